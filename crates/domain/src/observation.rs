@@ -197,9 +197,12 @@ impl TrafficStats {
     }
 
     /// Whether an endpoint has significantly more errors than its siblings' error rate predicts: five standard
-    /// deviations above the expected count. If the siblings have no errors, this requires at least five.
+    /// deviations above the expected count. If the siblings have no errors, this requires at least five. Each
+    /// argument counts the requests issued and the errors among them.
     #[must_use]
-    pub fn is_high_outlier((issued, errors): (u64, u64), (sibling_issued, sibling_errors): (u64, u64)) -> bool {
+    pub fn is_high_outlier(endpoint: (u64, u64), siblings: (u64, u64)) -> bool {
+        let (issued, errors) = endpoint;
+        let (sibling_issued, sibling_errors) = siblings;
         // Values are in thousandths, so their squares are in millionths.
         let expected = u128::from(sibling_errors) * 1_000 * u128::from(issued) / u128::from(sibling_issued.max(1));
         let over = (u128::from(errors) * 1_000).saturating_sub(expected);
@@ -207,9 +210,12 @@ impl TrafficStats {
     }
 
     /// Whether some edges have significantly fewer errors than the other edges' error rate predicts: four standard
-    /// deviations below the expected count. This requires at least sixteen expected errors.
+    /// deviations below the expected count. This requires at least sixteen expected errors. Each argument counts
+    /// the requests issued and the errors among them.
     #[must_use]
-    pub fn is_low_outlier((issued, errors): (u64, u64), (others_issued, others_errors): (u64, u64)) -> bool {
+    pub fn is_low_outlier(edges: (u64, u64), others: (u64, u64)) -> bool {
+        let (issued, errors) = edges;
+        let (others_issued, others_errors) = others;
         // Values are in thousandths, so their squares are in millionths.
         let expected = u128::from(others_errors) * 1_000 * u128::from(issued) / u128::from(others_issued.max(1));
         let under = expected.saturating_sub(u128::from(errors) * 1_000);

@@ -41,8 +41,9 @@ pub struct ClassSplit {
 impl ClassSplit {
     /// The regions that receive requests. Empty if all requests are shed.
     pub fn receivers(&self) -> impl Iterator<Item = RegionIx> {
-        let routed = self.serving != Serving::Routed { shed: Bps::FULL };
-        self.weights.iter().filter(move |_| routed).map(|w| w.region)
+        let is_all_shed = self.serving == Serving::Routed { shed: Bps::FULL };
+        let weights: &[Weight] = if is_all_shed { &[] } else { &self.weights };
+        weights.iter().map(|w| w.region)
     }
     /// The share of `region`, or zero if it has none.
     #[must_use]

@@ -112,7 +112,10 @@ impl Fleet {
     #[must_use]
     pub fn upstream_tls(&self, class: ClassIx) -> Option<VerifiedTls> {
         let index = self.classes[class.at()].service;
-        let service = Some(&self.services[index.at()]).filter(|service| service.uses_upstream_tls())?;
+        let service = &self.services[index.at()];
+        if !service.uses_upstream_tls() {
+            return None;
+        }
         let stated = service.upstream.tls.clone().unwrap_or_default();
         let probed = match &service.check.kind {
             CheckKind::Http { host, .. } | CheckKind::Grpc { host, .. } => host.as_ref(),
@@ -120,7 +123,9 @@ impl Fleet {
         };
         let hostname = stated.hostname.or_else(|| probed.map(|host| host.to_ascii_lowercase()));
         let mut names = stated.subject_alt_names;
-        names.extend(hostname.clone().filter(|_| names.is_empty()));
+        if names.is_empty() {
+            names.extend(hostname.clone());
+        }
         if names.is_empty() {
             let listed = self.endpoints.iter().filter(|e| e.service == index && !e.is_discovered());
             let hosts = listed.filter(|e| self.permits(class, e.region)).map(|e| e.host.to_ascii_lowercase());

@@ -375,6 +375,18 @@ impl Verdict {
         if self.health == Health::Degraded && by_user_path > 0 {
             votes += &format!("; {}", user_path_message(by_user_path, usize::from(eligible)));
         }
+        let mut parts = Vec::new();
+        if self.is_by_probers() {
+            parts.push(votes.clone());
+        }
+        if !matches!(self.health, Health::Healthy | Health::Unknown) {
+            parts.extend(self.evidence_from_edges(fleet, found));
+        }
+        if parts.is_empty() { votes } else { parts.join("; ") }
+    }
+
+    /// Describes the passive failures in the subject's location, and the ejection of the subject itself.
+    fn evidence_from_edges(&self, fleet: &Fleet, found: &[Finding]) -> Vec<String> {
         let enclosing = match self.subject {
             Subject::Endpoint(e) => Subject::Region(fleet.endpoints[e.at()].region),
             location => location,
@@ -389,7 +401,7 @@ impl Verdict {
             Subject::Endpoint(e) => fleet.services[fleet.endpoints[e.at()].service.at()].name.as_str() == service,
             Subject::Region(_) | Subject::Provider(_) => true,
         };
-        let edges = found.iter().filter(|f| f.kind == "place").filter_map(|f| {
+        let failures = found.iter().filter(|f| f.kind == "place").filter_map(|f| {
             let (service, location) = f.name.split_once(" in ")?;
             (is_here(location) && is_own_service(service)).then(|| format!("{service} is {}: {}", f.status, f.evidence))
         });
@@ -397,11 +409,7 @@ impl Verdict {
             Subject::Endpoint(e) => f.kind == "endpoint" && f.name == fleet.endpoints[e.at()].name.as_str(),
             Subject::Region(_) | Subject::Provider(_) => false,
         };
-        let edges =
-            edges.chain(found.iter().filter(is_own_ejection).map(|f| format!("it is {}: {}", f.status, f.evidence)));
-        let probers = self.is_by_probers().then_some(votes.clone());
-        let unhealthy = !matches!(self.health, Health::Healthy | Health::Unknown);
-        let parts: Vec<String> = probers.into_iter().chain(edges.filter(|_| unhealthy)).collect();
-        if parts.is_empty() { votes } else { parts.join("; ") }
+        let ejections = found.iter().filter(is_own_ejection).map(|f| format!("it is {}: {}", f.status, f.evidence));
+        failures.chain(ejections).collect()
     }
 }

@@ -63,7 +63,10 @@ pub fn regression(before: &RequestStats, now: &RequestStats, since: Millis) -> O
 /// least a quarter of its requests must fail.
 #[must_use]
 pub fn class_regression(before: &RequestStats, now: &RequestStats) -> Option<String> {
-    regression(before, now, Millis(0)).filter(|_| now.failed.saturating_mul(4) >= now.issued)
+    if now.failed.saturating_mul(4) < now.issued {
+        return None;
+    }
+    regression(before, now, Millis(0))
 }
 
 #[cfg(test)]

@@ -19,7 +19,10 @@ use tidegate_domain::{
 #[must_use]
 pub fn cycle(input: &CycleInput) -> CycleOutput {
     let output = evaluate_and_decide(input);
-    hold_down::waived(input, &output).map_or(output, |input| evaluate_and_decide(&input))
+    match hold_down::waived(input, &output) {
+        Some(without_hold_down) => evaluate_and_decide(&without_hold_down),
+        None => output,
+    }
 }
 
 fn evaluate_and_decide(input: &CycleInput) -> CycleOutput {
@@ -67,20 +70,8 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
     draft.round_down(&context);
     let plan = plan::write(&context, &draft.before, &draft.now, &draft.vacated);
     let report = explain::report(&context, &draft, &plan);
-    for (_, alarm) in explain::unknown_alarm_times(&context) {
-        draft.wake_at(Some(alarm));
-    }
-    let began = q.health.cut_off.iter().map(|c| c.since).chain(q.health.apis.iter().map(|a| a.since));
-    let began = began.chain(q.health.partition.iter().map(|p| p.since));
-    for since in began {
-        draft.wake_at(Some(since + q.fleet.rules.unknown_alarm));
-    }
-    for (split, until) in &context.resuming {
-        draft.wake_at(Some(*until).filter(|_| context.mode[*split] == SplitMode::AllDown));
-    }
-    draft.wake_at(context.next_spill_join());
-    draft.wake_at(q.health.wake);
-    let (moved, forced) = last_moves(&q, &report.moves);
+    schedule_next_cycle(&context, &mut draft);
+    let LastMoves { moved, forced } = last_moves(&q, &report.moves);
     let returning = failback::returning(&context, &draft);
     let displaced = failback::displaced(&context, &draft);
     let (lowered, reversals) = reversals::record(&context, &draft, &plan);
@@ -115,6 +106,27 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
     CycleOutput { state, verdicts: Vec::new(), report, wake: draft.wake }
 }
 
+/// Requests a cycle for the first time at which an alarm is due, a wait ends or a verdict could change.
+fn schedule_next_cycle(context: &PlanningContext, draft: &mut Draft) {
+    let health = context.q.health;
+    for (_, alarm) in explain::unknown_alarm_times(context) {
+        draft.wake_at(Some(alarm));
+    }
+    let cut_off = health.cut_off.iter().map(|prober| prober.since);
+    let impaired = health.apis.iter().map(|api| api.since);
+    let partitioned = health.partition.iter().map(|partition| partition.since);
+    for since in cut_off.chain(impaired).chain(partitioned) {
+        draft.wake_at(Some(since + context.q.fleet.rules.unknown_alarm));
+    }
+    for resuming in &context.resuming {
+        if context.mode[resuming.split] == SplitMode::AllDown {
+            draft.wake_at(Some(resuming.until));
+        }
+    }
+    draft.wake_at(context.next_spill_join());
+    draft.wake_at(health.wake);
+}
+
 /// Runs the paced tiers, and repeats them when a region no longer needs a ramp. A split that had no usable destination
 /// can then move there now, as it would in the next cycle.
 fn pace_all(context: &mut PlanningContext, draft: &mut Draft) {
@@ -126,8 +138,15 @@ fn pace_all(context: &mut PlanningContext, draft: &mut Draft) {
     }
 }
 
-/// By class: the time of the last move, and of the last non-economic move.
-fn last_moves(q: &PlanQuery, moves: &[Move]) -> (Vec<Option<Mono>>, Vec<Option<Mono>>) {
+/// When each class last moved.
+struct LastMoves {
+    /// By any kind of move.
+    moved: Vec<Option<Mono>>,
+    /// By a move that was not economic.
+    forced: Vec<Option<Mono>>,
+}
+
+fn last_moves(q: &PlanQuery, moves: &[Move]) -> LastMoves {
     let mut moved = q.state.moved.clone();
     let mut forced = q.state.forced.clone();
     moved.resize(q.fleet.classes.len(), None);
@@ -138,7 +157,7 @@ fn last_moves(q: &PlanQuery, moves: &[Move]) -> (Vec<Option<Mono>>, Vec<Option<M
             forced[m.class.at()] = Some(q.now);
         }
     }
-    (moved, forced)
+    LastMoves { moved, forced }
 }
 
 /// Maximum number of pre-Down snapshots. Beyond that the second is dropped, because the first is the one in use.
@@ -151,9 +170,11 @@ fn before_downs(q: &PlanQuery) -> Vec<WeightSnapshot> {
     let Some(first) = downs.iter().map(|d| d.1).min() else { return Vec::new() };
     let mut snapshots = q.state.before_downs.clone();
     let is_new = |d: &(EndpointIx, Mono)| q.state.recent_downs.binary_search_by_key(&d.0, |k| k.0).is_err();
-    if let Some(plan) = q.state.plan.as_ref().filter(|_| downs.iter().any(is_new)) {
-        let same = |s: &&WeightSnapshot| s.plan.fleet == plan.fleet && s.plan.splits == plan.splits;
-        if snapshots.last().filter(same).is_none() {
+    if let Some(plan) = &q.state.plan
+        && downs.iter().any(is_new)
+    {
+        let is_same = |s: &WeightSnapshot| s.plan.fleet == plan.fleet && s.plan.splits == plan.splits;
+        if !snapshots.last().is_some_and(is_same) {
             snapshots.push(WeightSnapshot { at: q.now, plan: plan.clone() });
         }
     }

@@ -7,8 +7,8 @@ use crate::draft::Draft;
 use crate::draft::ledger::quantum;
 use tidegate_domain::{
     Alarm, Bps, ClassIx, ClassSplit, CycleReport, Disposition, EndpointIx, Health, MilliRps, Mono, Move, MoveKind,
-    PassiveFailure, PathFrom, Plan, Reason, RegionIx, RegionReport, Scope, ServiceIx, Serving, SplitReport, Subject,
-    Verdict, VoteKind,
+    PassiveFailure, PathFailure, PathFrom, Plan, Reason, RegionIx, RegionReport, Scope, ServiceIx, Serving,
+    SplitReport, Subject, Verdict, VoteKind,
 };
 
 pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleReport {
@@ -17,24 +17,46 @@ pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleR
     let mut splits = Vec::with_capacity(plan.splits.len());
     let mut moves = Vec::new();
     for (split, after) in plan.splits.iter().enumerate() {
-        let carrying = cx.all_regions().filter(|r| draft.now.get(split, *r) > 0);
-        let near = carrying.map(|r| cx.ring(after.group, r)).min().unwrap_or(u16::MAX);
-        let far = after.weights.iter().map(|w| cx.ring(after.group, w.region)).max().unwrap_or(0);
+        let rings = UsedRings::of(cx, draft, split, after);
         let mut regions = entries(cx, split, after);
         for entry in &mut regions {
-            fill_reasons(cx, draft, split, (near, far), entry);
+            fill_reasons(cx, draft, split, rings, entry);
         }
-        let is_down = |region: RegionIx| cx.location(split, region).status == LocationStatus::Down;
-        for entry in regions.iter_mut().take_while(|_| any_recovers).filter(|entry| is_down(entry.region)) {
-            let up = recovery[cx.service_of(split).at() * cx.regions + entry.region.at()];
-            if let Some(up) = up.filter(|up| *up > cx.q.now) {
-                entry.reasons = [&*entry.reasons, &[Reason::Recovering { left: up.since(cx.q.now) }]].concat().into();
-            }
+        if any_recovers {
+            add_recovery_reasons(cx, split, &recovery, &mut regions);
         }
         splits.push(SplitReport { class: after.class, group: after.group, regions, waits: waits(cx, draft, split) });
         moves.extend(moved(cx, draft, split, after));
     }
     CycleReport { splits, moves, alarms: alarms(cx, plan), pools: Vec::new() }
+}
+
+/// The nearest and the farthest ring that a split uses.
+#[derive(Debug, Clone, Copy)]
+struct UsedRings {
+    near: u16,
+    far: u16,
+}
+
+impl UsedRings {
+    fn of(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) -> Self {
+        let carrying = cx.all_regions().filter(|r| draft.now.get(split, *r) > 0);
+        let near = carrying.map(|r| cx.ring(after.group, r)).min().unwrap_or(u16::MAX);
+        let far = after.weights.iter().map(|w| cx.ring(after.group, w.region)).max().unwrap_or(0);
+        Self { near, far }
+    }
+}
+
+/// Adds the remaining recovery time to each region that is Down. `recovery` comes from [`recovery_times`].
+fn add_recovery_reasons(cx: &PlanningContext, split: usize, recovery: &[Option<Mono>], regions: &mut [RegionReport]) {
+    for entry in regions {
+        if cx.location(split, entry.region).status == LocationStatus::Down
+            && let Some(up) = recovery[cx.service_of(split).at() * cx.regions + entry.region.at()]
+            && up > cx.q.now
+        {
+            entry.reasons = [&*entry.reasons, &[Reason::Recovering { left: up.since(cx.q.now) }]].concat().into();
+        }
+    }
 }
 
 fn waits(cx: &PlanningContext, draft: &Draft, split: usize) -> Vec<Reason> {
@@ -93,7 +115,7 @@ fn entries(cx: &PlanningContext, split: usize, after: &ClassSplit) -> Vec<Region
 }
 
 #[inline]
-fn fill_reasons(cx: &PlanningContext, draft: &Draft, split: usize, rings: (u16, u16), entry: &mut RegionReport) {
+fn fill_reasons(cx: &PlanningContext, draft: &Draft, split: usize, rings: UsedRings, entry: &mut RegionReport) {
     let region = entry.region;
     let is_idle = entry.disposition == Disposition::Idle;
     if let Some(reason) = excluded_reason(cx, split, region) {
@@ -173,13 +195,17 @@ fn unavailable_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> O
 
 /// The reason a region accepts no economic move.
 pub(crate) fn economic_block_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Reason {
-    let frozen =
-        cx.location(split, region).frozen.then(|| Reason::ApiImpaired { provider: cx.q.fleet.provider_of(region) });
-    excluded_reason(cx, split, region)
-        .or_else(|| unavailable_reason(cx, split, region))
-        .or(frozen)
-        .or(cx.location(split, region).pods_held.then_some(Reason::PodsHeld))
-        .unwrap_or(Reason::SafetyFirst)
+    if let Some(reason) = excluded_reason(cx, split, region).or_else(|| unavailable_reason(cx, split, region)) {
+        return reason;
+    }
+    let location = cx.location(split, region);
+    if location.frozen {
+        Reason::ApiImpaired { provider: cx.q.fleet.provider_of(region) }
+    } else if location.pods_held {
+        Reason::PodsHeld
+    } else {
+        Reason::SafetyFirst
+    }
 }
 
 /// The reason no more load fits in a region.
@@ -191,11 +217,13 @@ pub(crate) fn full(cx: &PlanningContext, split: usize, region: RegionIx) -> Reas
     }
     let backend = cx.backend_of(split);
     let limit = cx.backend_limit(split, region, false);
-    let limited_by_pods = cx.backends.placement(backend).filter(|_| cx.pod_limit(backend, region, false) == limit);
-    match limited_by_pods.and_then(|placement| cx.pods.ready_in(cx.q.fleet, placement, region)) {
-        Some(ready) => Reason::ReadyPods { region, ready },
-        None => Reason::Full { limit: MilliRps(u64::try_from(limit / LOAD_PER_MILLI_RPS).unwrap_or(u64::MAX)) },
+    if let Some(placement) = cx.backends.placement(backend)
+        && cx.pod_limit(backend, region, false) == limit
+        && let Some(ready) = cx.pods.ready_in(cx.q.fleet, placement, region)
+    {
+        return Reason::ReadyPods { region, ready };
     }
+    Reason::Full { limit: MilliRps(u64::try_from(limit / LOAD_PER_MILLI_RPS).unwrap_or(u64::MAX)) }
 }
 
 /// Names the drain that reduces the split's capacity in the region, unless an eviction notice does too.
@@ -207,9 +235,9 @@ fn endpoint_drain_reason(cx: &PlanningContext, split: usize, region: RegionIx) -
     (!cx.evicting[region.at()]).then_some(Reason::Drained { id: drain.id })
 }
 
-/// The reason a usable region carries nothing. `near` and `far` are the nearest and farthest rings that the split uses.
+/// The reason a usable region carries nothing.
 #[inline]
-fn idle(cx: &PlanningContext, draft: &Draft, split: usize, region: RegionIx, (near, far): (u16, u16)) -> Reason {
+fn idle(cx: &PlanningContext, draft: &Draft, split: usize, region: RegionIx, rings: UsedRings) -> Reason {
     let location = cx.location(split, region);
     let class = &cx.q.fleet.classes[cx.class_of(split).at()];
     if let Some(reason) = unavailable_reason(cx, split, region) {
@@ -232,14 +260,14 @@ fn idle(cx: &PlanningContext, draft: &Draft, split: usize, region: RegionIx, (ne
         return reason.clone();
     }
     let ring = cx.ring(cx.group_of(split), region);
-    if ring > far {
+    if ring > rings.far {
         return Reason::FartherRing { ring };
     }
     let max = class.provider_share_max;
     if max < Bps::FULL && draft.now.provider_share(cx, split, region) >= max.get() {
         return Reason::ProviderShare { max };
     }
-    if ring > near {
+    if ring > rings.near {
         return Reason::FartherRing { ring };
     }
     Reason::MoreExpensive
@@ -299,10 +327,12 @@ fn by_user_path(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> O
 
 /// The evidence that the split's clients cannot reach the region.
 fn unreachable_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Reason {
-    let path = cx.failed_path(split, region);
-    let (failing, near, healthy, elsewhere) =
-        path.map_or((0, 0, 0, 0), |p| (p.failing, p.near, p.healthy, p.elsewhere));
-    Reason::Unreachable { failing, near, healthy, elsewhere }
+    match cx.failed_path(split, region) {
+        Some(&PathFailure { failing, near, healthy, elsewhere, .. }) => {
+            Reason::Unreachable { failing, near, healthy, elsewhere }
+        }
+        None => Reason::Unreachable { failing: 0, near: 0, healthy: 0, elsewhere: 0 },
+    }
 }
 
 /// The change of one split, with the reason of the region that loses most.
@@ -355,12 +385,14 @@ fn move_cause(
     if let Some(reason) = excluded_reason(cx, split, loser) {
         return reason;
     }
-    if let Some(decision) = cx.cost_decision(split).filter(|_| kind == MoveKind::Economic) {
+    if kind == MoveKind::Economic
+        && let Some(decision) = cx.cost_decision(split)
+    {
         return Reason::Cost(Box::new(decision.clone()));
     }
     let unavailable =
         matches!(location.status, LocationStatus::Down | LocationStatus::Unreachable) || location.drain.is_some();
-    if let Some(to) = recovered.filter(|_| !unavailable) {
+    if !unavailable && let Some(to) = recovered {
         return Reason::Unfit { subject: Subject::Region(to), health: Health::Healthy };
     }
     match (kind, location.status, location.drain) {

@@ -11,6 +11,7 @@ use tidegate_domain::{
     Reversal, ServiceIx, Serving, SharedSlowdown, SuspectedPath, VantageIx, Weight, WeightSnapshot, apportion,
 };
 
+/// By old index: the new index of the same object, or `None` if it was removed.
 struct IndexMap {
     regions: Vec<Option<RegionIx>>,
     providers: Vec<Option<ProviderIx>>,
@@ -54,6 +55,44 @@ impl IndexMap {
             vantages: by_name(old.vantages.iter().map(|v| &v.name), new.vantages.iter().map(|v| &v.name)),
         }
     }
+
+    fn endpoint(&self, old: EndpointIx) -> Option<EndpointIx> {
+        lookup(&self.endpoints, old.at())
+    }
+    fn region(&self, old: RegionIx) -> Option<RegionIx> {
+        lookup(&self.regions, old.at())
+    }
+    fn provider(&self, old: ProviderIx) -> Option<ProviderIx> {
+        lookup(&self.providers, old.at())
+    }
+    fn service(&self, old: ServiceIx) -> Option<ServiceIx> {
+        lookup(&self.services, old.at())
+    }
+    fn vantage(&self, old: VantageIx) -> Option<VantageIx> {
+        lookup(&self.vantages, old.at())
+    }
+    fn class(&self, old: ClassIx) -> Option<ClassIx> {
+        lookup(&self.classes, old.at())
+    }
+    fn group(&self, old: GroupIx) -> Option<GroupIx> {
+        lookup(&self.groups, old.at())
+    }
+    fn side(&self, old: PathFrom) -> Option<PathFrom> {
+        match old {
+            PathFrom::Group(g) => self.group(g).map(PathFrom::Group),
+            PathFrom::Provider(p) => self.provider(p).map(PathFrom::Provider),
+        }
+    }
+    fn path(&self, old: &PathFailure) -> Option<PathFailure> {
+        let service = match old.service {
+            Some(service) => Some(self.service(service)?),
+            None => None,
+        };
+        Some(PathFailure { from: self.side(old.from)?, to: self.region(old.to)?, service, ..*old })
+    }
+    fn failure(&self, old: &PassiveFailure) -> Option<PassiveFailure> {
+        Some(PassiveFailure { service: self.service(old.service)?, region: self.region(old.region)?, ..*old })
+    }
 }
 
 /// Matches pools by cluster and Deployment. If several workloads share those, the one with the same name wins.
@@ -77,69 +116,74 @@ fn lookup<I: Copy>(map: &[Option<I>], old_index: usize) -> Option<I> {
 #[must_use]
 pub fn remap_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerState {
     let indexes = IndexMap::new(old, new);
-    let endpoint = |e: EndpointIx| lookup(&indexes.endpoints, e.at());
-    let region = |r: RegionIx| lookup(&indexes.regions, r.at());
-    let provider = |p: ProviderIx| lookup(&indexes.providers, p.at());
-    let service = |s: ServiceIx| lookup(&indexes.services, s.at());
-    let vantage = |v: VantageIx| lookup(&indexes.vantages, v.at());
-    let class = |c: ClassIx| lookup(&indexes.classes, c.at());
-    let group = |g: GroupIx| lookup(&indexes.groups, g.at());
-    let side = |from: PathFrom| match from {
-        PathFrom::Group(g) => group(g).map(PathFrom::Group),
-        PathFrom::Provider(p) => provider(p).map(PathFrom::Provider),
-    };
-    let path = |p: &PathFailure| {
-        let service = p.service.map_or(Some(None), |s| service(s).map(Some))?;
-        Some(PathFailure { from: side(p.from)?, to: region(p.to)?, service, ..*p })
-    };
-    let failure =
-        |f: &PassiveFailure| Some(PassiveFailure { service: service(f.service)?, region: region(f.region)?, ..*f });
-    let by_class = |times: &[Option<Mono>]| reindex(|i| Some(class(i.into())?.at()), times, new.classes.len());
+    let by_class = |times: &[Option<Mono>]| reindex(|i| Some(indexes.class(i.into())?.at()), times, new.classes.len());
     let snapshot = |s: &WeightSnapshot| WeightSnapshot { at: s.at, plan: plan(&indexes, new, &s.plan) };
-    let ramp = |r: &Ramp| Some(Ramp { class: class(r.class)?, group: group(r.group)?, ..*r });
+    let ramp = |r: &Ramp| Some(Ramp { class: indexes.class(r.class)?, group: indexes.group(r.group)?, ..*r });
     let mut ramps: Vec<Ramp> = state.ramps.iter().filter_map(ramp).collect();
     ramps.sort_by_key(|r| (r.class, r.group));
     PlannerState {
-        endpoints: reindex(|i| Some(endpoint(i.into())?.at()), &state.endpoints, new.endpoints.len()),
-        regions: reindex(|i| Some(region(i.into())?.at()), &state.regions, new.regions.len()),
-        providers: reindex(|i| Some(provider(i.into())?.at()), &state.providers, new.providers.len()),
-        recent_downs: sorted(&state.recent_downs, |(e, at)| Some((endpoint(*e)?, *at))),
+        endpoints: reindex(|i| Some(indexes.endpoint(i.into())?.at()), &state.endpoints, new.endpoints.len()),
+        regions: reindex(|i| Some(indexes.region(i.into())?.at()), &state.regions, new.regions.len()),
+        providers: reindex(|i| Some(indexes.provider(i.into())?.at()), &state.providers, new.providers.len()),
+        recent_downs: sorted(&state.recent_downs, |(e, at)| Some((indexes.endpoint(*e)?, *at))),
         plan: state.plan.as_ref().map(|p| plan(&indexes, new, p)),
         before_downs: state.before_downs.iter().map(snapshot).collect(),
         ramps,
         moved: by_class(&state.moved),
         forced: by_class(&state.forced),
-        returning: sorted(&state.returning, |r| region(*r)),
+        returning: sorted(&state.returning, |r| indexes.region(*r)),
         displaced: sorted(&state.displaced, |d| {
-            Some(DisplacedShare { class: class(d.class)?, group: group(d.group)?, region: region(d.region)?, ..*d })
+            Some(DisplacedShare {
+                class: indexes.class(d.class)?,
+                group: indexes.group(d.group)?,
+                region: indexes.region(d.region)?,
+                ..*d
+            })
         }),
         lowered: sorted(&state.lowered, |l| {
-            Some(LoweredWeight { class: class(l.class)?, group: group(l.group)?, region: region(l.region)?, ..*l })
+            Some(LoweredWeight {
+                class: indexes.class(l.class)?,
+                group: indexes.group(l.group)?,
+                region: indexes.region(l.region)?,
+                ..*l
+            })
         }),
-        reversals: sorted(&state.reversals, |r| Some(Reversal { class: class(r.class)?, ..*r })),
-        cut_off: sorted(&state.cut_off, |c| Some(CutOffProber { vantage: vantage(c.vantage)?, ..*c })),
-        paths: sorted(&state.paths, path),
-        ended_paths: sorted(&state.ended_paths, path),
-        passive_failures: sorted(&state.passive_failures, failure),
+        reversals: sorted(&state.reversals, |r| Some(Reversal { class: indexes.class(r.class)?, ..*r })),
+        cut_off: sorted(&state.cut_off, |c| Some(CutOffProber { vantage: indexes.vantage(c.vantage)?, ..*c })),
+        paths: sorted(&state.paths, |p| indexes.path(p)),
+        ended_paths: sorted(&state.ended_paths, |p| indexes.path(p)),
+        passive_failures: sorted(&state.passive_failures, |f| indexes.failure(f)),
         outliers: sorted(&state.outliers, |o| {
-            Some(Outlier { endpoint: endpoint(o.endpoint)?, failure: failure(&o.failure)? })
+            Some(Outlier { endpoint: indexes.endpoint(o.endpoint)?, failure: indexes.failure(&o.failure)? })
         }),
         // An obsolete impairment, such as that of a provider that is no longer probed, ends at the next evaluation.
-        apis: sorted(&state.apis, |api| Some(ApiImpairment { provider: provider(api.provider)?, ..api.clone() })),
-        partition: state.partition.as_ref().map(|p| Partition { lost: sorted(&p.lost, |v| vantage(*v)), ..*p }),
+        apis: sorted(&state.apis, |api| {
+            Some(ApiImpairment { provider: indexes.provider(api.provider)?, ..api.clone() })
+        }),
+        partition: state.partition.as_ref().map(|p| Partition { lost: sorted(&p.lost, |v| indexes.vantage(*v)), ..*p }),
         suspected_paths: sorted(&state.suspected_paths, |p| {
-            Some(SuspectedPath { from: side(p.from)?, to: region(p.to)?, ..*p })
+            Some(SuspectedPath { from: indexes.side(p.from)?, to: indexes.region(p.to)?, ..*p })
         }),
         low_visibility: sorted(&state.low_visibility, |l| {
-            Some(LowVisibility { provider: provider(l.provider)?, ..*l })
+            Some(LowVisibility { provider: indexes.provider(l.provider)?, ..*l })
         }),
         diversions: sorted(&state.diversions, |d| {
-            Some(Diversion { service: service(d.service)?, from: region(d.from)?, to: region(d.to)?, ..*d })
+            Some(Diversion {
+                service: indexes.service(d.service)?,
+                from: indexes.region(d.from)?,
+                to: indexes.region(d.to)?,
+                ..*d
+            })
         }),
         followed_failures: sorted(&state.followed_failures, |f| {
-            Some(FollowedFailure { service: service(f.service)?, from: region(f.from)?, to: region(f.to)?, ..*f })
+            Some(FollowedFailure {
+                service: indexes.service(f.service)?,
+                from: indexes.region(f.from)?,
+                to: indexes.region(f.to)?,
+                ..*f
+            })
         }),
-        slowdowns: sorted(&state.slowdowns, |s| Some(SharedSlowdown { service: service(s.service)?, ..*s })),
+        slowdowns: sorted(&state.slowdowns, |s| Some(SharedSlowdown { service: indexes.service(s.service)?, ..*s })),
         pools: reindex(|i| Some(lookup(&indexes.pools, i)?.at()), &state.pools, new.kubernetes.pools.len()),
     }
 }
@@ -162,12 +206,11 @@ pub fn remap_cost_state(old: &Fleet, costs: &CostState, new: &Fleet) -> CostStat
 }
 
 fn account(indexes: &IndexMap, old: &CostAccount) -> Option<CostAccount> {
-    let region = |r: RegionIx| lookup(&indexes.regions, r.at());
-    let departure = |l: &Departure| Some(Departure { region: region(l.region)?, ..*l });
+    let departure = |l: &Departure| Some(Departure { region: indexes.region(l.region)?, ..*l });
     let history =
         |t: &MoveHistory| MoveHistory { departures: t.departures.iter().filter_map(departure).collect(), ..*t };
     let layout = |(old_index, l): (usize, &Layout)| {
-        let weights = l.weights.iter().map(|w| Some(Weight { region: region(w.region)?, ..*w }));
+        let weights = l.weights.iter().map(|w| Some(Weight { region: indexes.region(w.region)?, ..*w }));
         let mut weights = weights.collect::<Option<Vec<Weight>>>()?;
         weights.sort();
         Some((old_index, Layout { weights, history: history(&l.history), ..*l }))
@@ -177,8 +220,11 @@ fn account(indexes: &IndexMap, old: &CostAccount) -> Option<CostAccount> {
     let new_index = |old_index: usize| remaining.iter().position(|k| k.0 == old_index);
     let active = new_index(old.active)?;
     Some(CostAccount {
-        class: lookup(&indexes.classes, old.class.at())?,
-        group: old.group.map_or(Some(None), |g| lookup(&indexes.groups, g.at()).map(Some))?,
+        class: indexes.class(old.class)?,
+        group: match old.group {
+            Some(group) => Some(indexes.group(group)?),
+            None => None,
+        },
         active,
         shadow: new_index(old.shadow).unwrap_or(active),
         layouts: remaining.into_iter().map(|k| k.1).collect(),
@@ -208,7 +254,7 @@ fn sorted<T, U: Ord>(old: &[T], remap: impl Fn(&T) -> Option<U>) -> Vec<U> {
 fn plan(indexes: &IndexMap, new: &Fleet, old: &Plan) -> Plan {
     let mut splits: Vec<ClassSplit> = old.splits.iter().filter_map(|s| split(indexes, s)).collect();
     splits.sort_by_key(|s| (s.class, s.group));
-    let excluded_endpoints = sorted(&old.excluded_endpoints, |e| lookup(&indexes.endpoints, e.at()));
+    let excluded_endpoints = sorted(&old.excluded_endpoints, |e| indexes.endpoint(*e));
     let replicas =
         old.replicas.iter().filter_map(|r| Some(Replicas { pool: lookup(&indexes.pools, r.pool.at())?, ..*r }));
     let mut replicas: Vec<Replicas> = replicas.collect();
@@ -219,19 +265,19 @@ fn plan(indexes: &IndexMap, new: &Fleet, old: &Plan) -> Plan {
 
 /// Returns `None` if the class, the group or every weighted region was removed; the next cycle plans it from scratch.
 fn split(indexes: &IndexMap, s: &ClassSplit) -> Option<ClassSplit> {
-    let class = lookup(&indexes.classes, s.class.at())?;
-    let group = lookup(&indexes.groups, s.group.at())?;
+    let class = indexes.class(s.class)?;
+    let group = indexes.group(s.group)?;
     let Serving::Routed { .. } = s.serving else {
         return Some(ClassSplit { class, group, serving: s.serving, weights: Vec::new(), spill: Vec::new() });
     };
-    let remaining = sorted(&s.weights, |w| Some((lookup(&indexes.regions, w.region.at())?, u64::from(w.share.get()))));
+    let remaining = sorted(&s.weights, |w| Some((indexes.region(w.region)?, u64::from(w.share.get()))));
     let shares = apportion(&remaining.iter().map(|k| k.1).collect::<Vec<_>>());
     let weights: Vec<Weight> =
         remaining.iter().zip(shares).map(|((region, _), share)| Weight { region: *region, share }).collect();
     if weights.is_empty() {
         return None;
     }
-    let ring = |ring: &Vec<RegionIx>| ring.iter().filter_map(|r| lookup(&indexes.regions, r.at())).collect::<Vec<_>>();
+    let ring = |ring: &Vec<RegionIx>| ring.iter().filter_map(|r| indexes.region(*r)).collect::<Vec<_>>();
     let spill = s.spill.iter().map(ring).filter(|r| !r.is_empty()).collect();
     Some(ClassSplit { class, group, serving: s.serving, weights, spill })
 }

@@ -37,7 +37,10 @@ pub(crate) fn size(q: PlanQuery, output: &mut CycleOutput, plan_weights: fn(Plan
     output.report.alarms.extend(problems::alarms(&cx, &needs, &sizer));
     output.report.alarms.sort();
     explain_waits(&cx, &plan, &goal, &mut output.report);
-    (plan.replicas, output.state.pools, output.report.pools) = sizer.finish();
+    let sizing = sizer.finish();
+    plan.replicas = sizing.replicas;
+    output.state.pools = sizing.states;
+    output.report.pools = sizing.reports;
     volumes::advise(&cx, &mut output.report.pools);
     output.state.plan = Some(plan);
 }
@@ -46,9 +49,10 @@ pub(crate) fn size(q: PlanQuery, output: &mut CycleOutput, plan_weights: fn(Plan
 fn explain_waits(cx: &PlanningContext, plan: &Plan, goal: &Plan, report: &mut CycleReport) {
     let loads = cx.pod_loads(goal);
     for ((now, later), explained) in plan.splits.iter().zip(&goal.splits).zip(&mut report.splits) {
-        let Some(placement) = cx.backends.placement(cx.backends.of_class(now.class)).filter(|_| now != later) else {
+        let Some(placement) = cx.backends.placement(cx.backends.of_class(now.class)) else { continue };
+        if now == later {
             continue;
-        };
+        }
         let lacking = later.receivers().find_map(|region| {
             let ready = cx.pods.ready_in(cx.q.fleet, placement, region)?;
             let needed = supply::pods_for(cx, placement, region, loads[cx.pod_cell(placement, region)]);

@@ -21,9 +21,9 @@ impl Needs {
         let kubernetes = &cx.q.fleet.kubernetes;
         let now = cx.pod_loads(plan);
         let later = cx.pod_loads(goal);
-        let (standby, standby_short) = standby::loads(cx, goal);
+        let standby = standby::loads(cx, goal);
         let pools = vec![Need::default(); kubernetes.pools.len()];
-        let mut needs = Self { pools, workloads: Vec::new(), standby_short };
+        let mut needs = Self { pools, workloads: Vec::new(), standby_short: standby.short };
         for (i, placement) in kubernetes.placements.iter().enumerate() {
             let index = PlacementIx::from(i);
             if placement.volumes.is_some() {
@@ -36,8 +36,14 @@ impl Needs {
             }
             for region in cx.all_regions() {
                 let cell = cx.pod_cell(index, region);
-                let loads = [now[cell], now[cell].max(later[cell]), now[cell].max(later[cell] + standby[cell])];
-                needs.divide(cx, index, region, loads.map(|load| pods_for(cx, index, region, load)));
+                let pods = |load| pods_for(cx, index, region, load);
+                let total = Need {
+                    serving: pods(now[cell]),
+                    planned: pods(now[cell].max(later[cell])),
+                    with_standby: pods(now[cell].max(later[cell] + standby.peak[cell])),
+                    short: false,
+                };
+                needs.divide(cx, index, region, total);
             }
             let splits = || placement.classes.iter().flat_map(|c| c.at() * cx.groups..(c.at() + 1) * cx.groups);
             let strands_load = |plan: &Plan, drains: bool| {
@@ -59,16 +65,19 @@ impl Needs {
     }
 
     /// Divides the pods that a region needs among its clusters.
-    fn divide(&mut self, cx: &PlanningContext, placement: PlacementIx, region: RegionIx, totals: [u32; 3]) {
+    fn divide(&mut self, cx: &PlanningContext, placement: PlacementIx, region: RegionIx, total: Need) {
         let fleet = cx.q.fleet;
         let pools: Vec<PoolIx> = fleet.pools_of(placement).filter(|p| fleet.cluster_of(*p).region == region).collect();
         let supplies: Vec<&Supply> = pools.iter().map(|p| &cx.pods.supply[p.at()]).collect();
-        let [mut serving, planned, with_standby] = totals.map(|total| spread(total, &supplies));
+        let mut serving = spread(total.serving, &supplies);
+        let planned = spread(total.planned, &supplies);
+        let with_standby = spread(total.with_standby, &supplies);
         // Request the pods that the current load needs, even from a pool whose scale-up has stalled.
-        let mut missing = totals[0] - serving.iter().sum::<u32>();
+        let mut missing = total.serving - serving.iter().sum::<u32>();
         for (count, supply) in serving.iter_mut().zip(&supplies).filter(|(_, s)| s.fixed.is_none()) {
             let more = missing.min(supply.max().saturating_sub(*count));
-            (*count, missing) = (*count + more, missing - more);
+            *count += more;
+            missing -= more;
         }
         for (i, pool) in pools.iter().enumerate() {
             let planned = planned[i].max(serving[i]);

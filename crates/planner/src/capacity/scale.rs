@@ -31,6 +31,16 @@ pub(super) struct Sizer<'a> {
     granted: Vec<u32>,
 }
 
+/// The result of a [`Sizer`].
+pub(super) struct Sizing {
+    /// Only for the pools that the planner scales.
+    pub(super) replicas: Vec<Replicas>,
+    /// Indexed by pool.
+    pub(super) states: Vec<PoolState>,
+    /// Indexed by pool.
+    pub(super) reports: Vec<PoolReport>,
+}
+
 impl<'a> Sizer<'a> {
     pub(super) fn new(cx: &'a PlanningContext<'a>, needs: &'a Needs) -> Self {
         let fleet = cx.q.fleet;
@@ -45,7 +55,9 @@ impl<'a> Sizer<'a> {
             if supply.observed.fresh {
                 state.changed.get_or_insert(cx.q.now);
             }
-            state.stalled = state.stalled.filter(|_| supply.stalled);
+            if !supply.stalled {
+                state.stalled = None;
+            }
         }
         let wanted = fleet.pools().map(|(pool, _)| current(fleet.placement_of(pool), &supplies[pool.at()]));
         Self {
@@ -67,7 +79,10 @@ impl<'a> Sizer<'a> {
             match self.supply(pool).fixed {
                 None => scalable.push(pool),
                 Some(PoolStatus::Forbidden) => self.evict(pool),
-                Some(_) => (self.states[pool.at()].surplus_since, self.states[pool.at()].progress) = (None, None),
+                Some(_) => {
+                    self.states[pool.at()].surplus_since = None;
+                    self.states[pool.at()].progress = None;
+                }
             }
         }
         scalable.sort_by_key(|pool| fleet.workload_priority(fleet.placement_of(*pool)));
@@ -98,7 +113,7 @@ impl<'a> Sizer<'a> {
         }
     }
 
-    pub(super) fn finish(self) -> (Vec<Replicas>, Vec<PoolState>, Vec<PoolReport>) {
+    pub(super) fn finish(self) -> Sizing {
         let wanted = self.wanted.iter().enumerate();
         let replicas = wanted.filter_map(|(pool, count)| Some(Replicas { pool: pool.into(), count: (*count)? }));
         let reports = self.needs.pools.iter().zip(self.status).map(|(need, status)| PoolReport {
@@ -107,7 +122,7 @@ impl<'a> Sizer<'a> {
             standby: need.with_standby - need.planned,
             status,
         });
-        (replicas.collect(), self.states, reports.collect())
+        Sizing { replicas: replicas.collect(), states: self.states, reports: reports.collect() }
     }
 
     fn supply(&self, pool: PoolIx) -> &'a Supply {
@@ -142,8 +157,9 @@ impl<'a> Sizer<'a> {
             let wanted = self.wanted[other.at()].unwrap_or(0);
             let taken = left.min(wanted.saturating_sub(need.serving.max(self.cx.reclaim_floor(other))));
             if taken > 0 && !need.short {
-                (self.wanted[other.at()], self.reclaimed[other.at()], left) =
-                    (Some(wanted - taken), true, left - taken);
+                self.wanted[other.at()] = Some(wanted - taken);
+                self.reclaimed[other.at()] = true;
+                left -= taken;
             }
         }
         missing - left
@@ -161,14 +177,21 @@ impl<'a> Sizer<'a> {
             state.progress = None;
             return;
         }
-        let (since, _) =
-            *state.progress.insert(state.progress.filter(|(_, most)| ready <= *most).unwrap_or((now, ready)));
+        // The timeout starts again whenever more pods are ready than ever before in this scale-up.
+        let since = match state.progress {
+            Some((since, most_ready)) if ready <= most_ready => since,
+            Some(_) | None => {
+                state.progress = Some((now, ready));
+                now
+            }
+        };
         let timeout = fleet.placement_of(pool).ready_timeout;
         // While load is unserved there is no time to wait for an image that is known to be broken.
         let unserved = self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()].unserved;
         let broken = unserved && ready == 0 && supply.observed.has(ProblemKind::NotStarting);
         if broken || now >= since + timeout {
-            (state.stalled, state.progress) = (Some((now + timeout + timeout, wanted)), None);
+            state.stalled = Some((now + timeout + timeout, wanted));
+            state.progress = None;
         }
     }
 
@@ -191,13 +214,14 @@ impl<'a> Sizer<'a> {
             return PoolStatus::Stalled;
         }
         if wanted <= floor || need.short {
-            return match wanted > supply.observed.ready {
-                true => PoolStatus::Starting,
-                false if supply.stalled => PoolStatus::Stalled,
-                false if wanted > need.with_standby.max(placement.min_replicas) && !need.short => {
-                    PoolStatus::AwaitingMove
-                }
-                false => PoolStatus::Steady,
+            return if wanted > supply.observed.ready {
+                PoolStatus::Starting
+            } else if supply.stalled {
+                PoolStatus::Stalled
+            } else if wanted > need.with_standby.max(placement.min_replicas) && !need.short {
+                PoolStatus::AwaitingMove
+            } else {
+                PoolStatus::Steady
             };
         }
         if let Some(status) = self.scale_down_blocker(pool, workload.moving) {
@@ -220,7 +244,7 @@ impl<'a> Sizer<'a> {
             return PoolStatus::ScalingDown;
         }
         // Kubernetes does not consult disruption budgets when replicas fall. It removes unready pods first.
-        let budget = supply.observed.disruptions_allowed.filter(|_| placement.scaled_by == Scaler::Tidegate);
+        let budget = if placement.scaled_by == Scaler::Tidegate { supply.observed.disruptions_allowed } else { None };
         let allowed = budget.map_or(u32::MAX, |n| n.saturating_add(wanted.saturating_sub(supply.observed.ready)));
         let step = (wanted / 4).max(STEP_MIN).min(allowed).min(wanted - floor);
         self.wanted[pool.at()] = Some(wanted - step);
@@ -236,7 +260,7 @@ impl<'a> Sizer<'a> {
         let pools = pools.filter(|other| placement.per_pod().is_some() && fleet.cluster_of(*other).region == region);
         let needed = pools.clone().map(|other| self.needs.pools[other.at()].with_standby).fold(0, u32::saturating_add);
         let ready = pools.filter(|other| *other != pool && self.supply(*other).observed.fresh).map(|other| {
-            let exact = self.wanted[other.at()].filter(|_| placement.scaled_by == Scaler::Tidegate);
+            let exact = if placement.scaled_by == Scaler::Tidegate { self.wanted[other.at()] } else { None };
             self.supply(other).ready.min(exact.unwrap_or(u32::MAX))
         });
         ready.fold(needed, u32::saturating_sub)

@@ -10,17 +10,23 @@ const OUTAGE: FillPass = FillPass { kind: MoveKind::Safety, capped: false, to: R
 /// A loss that leaves at most this many basis points unplaced counts as covered: the rest is rounding.
 const ROUNDING: u16 = 100;
 
-/// Returns, per cell, the load on top of `goal` for which standby pods are kept, and whether an outage would need more
-/// than fits there.
-pub(super) fn loads(cx: &PlanningContext, goal: &Plan) -> (Vec<Load>, Vec<bool>) {
+/// The standby of every workload, by cell (placement × region).
+pub(super) struct StandbyLoads {
+    /// The load on top of the goal for which standby pods are kept.
+    pub(super) peak: Vec<Load>,
+    /// An outage would need more than fits there.
+    pub(super) short: Vec<bool>,
+}
+
+pub(super) fn loads(cx: &PlanningContext, goal: &Plan) -> StandbyLoads {
     let fleet = cx.q.fleet;
     let mut peak = vec![0; fleet.kubernetes.placements.len() * cx.regions];
-    let mut full = vec![false; peak.len()];
+    let mut short = vec![false; peak.len()];
     let splits: Vec<(usize, PlacementIx, Bps)> = cx.sequence.iter().filter_map(|s| covered(cx, *s)).collect();
     if splits.is_empty() {
-        return (peak, full);
+        return StandbyLoads { peak, short };
     }
-    let base = ledger::of_plan(cx, Some(goal)).0;
+    let base = ledger::of_plan(cx, Some(goal)).ledger;
     let regions = || cx.all_regions();
     let providers = (0..fleet.providers.len()).map(|p| (p.into(), None));
     for (provider, only) in providers.chain(regions().map(|r| (fleet.provider_of(r), Some(r)))) {
@@ -43,11 +49,11 @@ pub(super) fn loads(cx: &PlanningContext, goal: &Plan) -> (Vec<Load>, Vec<bool>)
                 let load = quantum(cx, split) * Load::from(fits) * Load::from(standby.get()) / 10_000;
                 received[cx.pod_cell(placement, region)] += load;
             }
-            survivors.for_each(|region| full[cx.pod_cell(placement, region)] |= left > ROUNDING);
+            survivors.for_each(|region| short[cx.pod_cell(placement, region)] |= left > ROUNDING);
         }
         peak.iter_mut().zip(received).for_each(|(peak, received)| *peak = received.max(*peak));
     }
-    (peak, full)
+    StandbyLoads { peak, short }
 }
 
 /// The split with its placement and standby share, if it has one.

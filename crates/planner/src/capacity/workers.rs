@@ -36,28 +36,18 @@ pub(super) fn place(
     sites.sort_by_key(|site| (site.price.is_none(), site.price, site.pool));
     let mut layout = fill(&sites, replicas);
     let placed: u32 = layout.iter().sum();
-    if placed >= replicas && may_move_for_cost(cx, &sites) {
-        let movable =
-            |site: &Site| site.limit.is_some() && site.price.is_some() && allows(cx, site.pool, MoveKind::Economic);
-        let unpin = |(site, count): (&Site, &u32)| match movable(site) {
-            true => Site { retained: 0, ..*site },
-            false => Site { retained: *count, limit: None, ..*site },
-        };
-        let cheapest = fill(&sites.iter().zip(&layout).map(unpin).collect::<Vec<_>>(), replicas);
-        let cost = |layout: &[u32]| -> i128 {
-            sites.iter().zip(layout).map(|(site, n)| site.price.map_or(0, |p| p.0) * i128::from(*n)).sum()
-        };
-        let saving = cost(&layout) - cost(&cheapest);
-        let margin = i128::from(cx.q.fleet.rules.economic_margin.get());
-        if cheapest.iter().sum::<u32>() == placed && saving > 0 && saving * 10_000 >= cost(&layout) * margin {
-            layout = cheapest;
-        }
+    if placed >= replicas
+        && may_move_for_cost(cx, &sites)
+        && let Some(cheaper) = cheaper_layout(cx, &sites, &layout, replicas)
+    {
+        layout = cheaper;
     }
     // Replicas that have nowhere to go stay in a drained cluster.
     let mut unplaced = replicas.saturating_sub(placed);
     for (site, count) in sites.iter().zip(&mut layout).filter(|(site, _)| site.limit.is_some()) {
         let stay = unplaced.min(site.current.saturating_sub(*count));
-        (*count, unplaced) = (*count + stay, unplaced - stay);
+        *count += stay;
+        unplaced -= stay;
     }
     let supply = |site: &Site| &cx.pods.supply[site.pool.at()];
     let running: u32 = sites.iter().map(|site| site.current.max(supply(site).observed.running)).sum();
@@ -81,6 +71,22 @@ pub(super) fn place(
     }
     status.unserved = sites.iter().map(|site| supply(site).ready).sum::<u32>() < replicas;
     status
+}
+
+/// The cheapest layout of the replicas that may move, if it places as many as `layout` and saves at least the margin.
+fn cheaper_layout(cx: &PlanningContext, sites: &[Site], layout: &[u32], replicas: u32) -> Option<Vec<u32>> {
+    let unpin = |(site, count): (&Site, &u32)| {
+        let is_movable = site.limit.is_some() && site.price.is_some() && allows(cx, site.pool, MoveKind::Economic);
+        if is_movable { Site { retained: 0, ..*site } } else { Site { retained: *count, limit: None, ..*site } }
+    };
+    let cheapest = fill(&sites.iter().zip(layout).map(unpin).collect::<Vec<_>>(), replicas);
+    let cost = |layout: &[u32]| -> i128 {
+        sites.iter().zip(layout).map(|(site, n)| site.price.map_or(0, |p| p.0) * i128::from(*n)).sum()
+    };
+    let saving = cost(layout) - cost(&cheapest);
+    let margin = i128::from(cx.q.fleet.rules.economic_margin.get());
+    let places_as_many = cheapest.iter().sum::<u32>() == layout.iter().sum::<u32>();
+    (places_as_many && saving > 0 && saving * 10_000 >= cost(layout) * margin).then_some(cheapest)
 }
 
 fn site(cx: &PlanningContext, pool: PoolIx, safe_to_run_twice: bool) -> Site {
@@ -122,11 +128,13 @@ fn fill(sites: &[Site], replicas: u32) -> Vec<u32> {
     let mut excess = total.saturating_sub(replicas);
     for (site, count) in sites.iter().zip(&mut counts) {
         let more = missing.min(site.limit.unwrap_or(0).saturating_sub(*count));
-        (*count, missing) = (*count + more, missing - more);
+        *count += more;
+        missing -= more;
     }
     for (_, count) in sites.iter().zip(&mut counts).rev().filter(|(site, _)| site.limit.is_some()) {
         let fewer = excess.min(*count);
-        (*count, excess) = (*count - fewer, excess - fewer);
+        *count -= fewer;
+        excess -= fewer;
     }
     counts
 }

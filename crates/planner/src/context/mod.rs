@@ -135,6 +135,23 @@ impl<'a> PlanQuery<'a> {
     }
 }
 
+/// The objects that a split belongs to.
+#[derive(Debug, Clone, Copy)]
+struct SplitKey {
+    class: ClassIx,
+    group: GroupIx,
+    service: ServiceIx,
+    backend: u32,
+}
+
+/// A split that is recovering from all-down.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ResumingSplit {
+    pub(crate) split: usize,
+    /// The latest time until which it may keep its earlier weights.
+    pub(crate) until: Mono,
+}
+
 /// Dense tables over one fleet revision; splits are numbered class × groups + group.
 #[derive(Debug)]
 pub(crate) struct PlanningContext<'a> {
@@ -149,8 +166,8 @@ pub(crate) struct PlanningContext<'a> {
     restored: Vec<Option<Wall>>,
     /// Backend × region: since when an endpoint there has served without interruption. Computed only during recovery.
     serves_since: OnceCell<Vec<Option<Mono>>>,
-    /// By split: its class, group, service and backend. Precomputed because a cycle looks these up millions of times.
-    split_keys: Vec<(ClassIx, GroupIx, ServiceIx, u32)>,
+    /// By split. Precomputed because a cycle looks these up millions of times.
+    split_keys: Vec<SplitKey>,
     /// Class × region: permission bits from the configuration and policy.
     permissions: Vec<u8>,
     /// Split × region: alive, but unreachable from the group's side. Empty if no path has failed.
@@ -182,8 +199,8 @@ pub(crate) struct PlanningContext<'a> {
     pub(crate) returning: Vec<bool>,
     /// Backend × region: the active plan has weight there. Empty if no region is returning.
     carries: Vec<bool>,
-    /// Splits that are recovering from all-down, and the latest time until which they may be held.
-    pub(crate) resuming: Vec<(usize, Mono)>,
+    /// Splits that are recovering from all-down, sorted by split.
+    pub(crate) resuming: Vec<ResumingSplit>,
     /// Services with recovering endpoints.
     recovering: BTreeSet<ServiceIx>,
     /// No endpoint is Down.
@@ -212,8 +229,11 @@ impl<'a> PlanningContext<'a> {
             returning[r.at()] = true;
         }
         let backends = Backends::of(fleet);
-        let owner = |c: usize, group: usize| {
-            (c.into(), group.into(), fleet.classes[c].service, backends.of_class(c.into()) as u32)
+        let key = |c: usize, group: usize| SplitKey {
+            class: c.into(),
+            group: group.into(),
+            service: fleet.classes[c].service,
+            backend: backends.of_class(c.into()) as u32,
         };
         let mut context = Self {
             q,
@@ -222,7 +242,7 @@ impl<'a> PlanningContext<'a> {
             locations: Vec::new(),
             restored: Vec::new(),
             serves_since: OnceCell::new(),
-            split_keys: (0..fleet.classes.len()).flat_map(|c| (0..groups).map(move |group| owner(c, group))).collect(),
+            split_keys: (0..fleet.classes.len()).flat_map(|c| (0..groups).map(move |group| key(c, group))).collect(),
             backends,
             pods: Pods::default(),
             permissions: permission_bits(fleet, q.mask),
@@ -279,19 +299,19 @@ impl<'a> PlanningContext<'a> {
     }
     #[inline]
     pub(crate) fn class_of(&self, split: usize) -> ClassIx {
-        self.split_keys[split].0
+        self.split_keys[split].class
     }
     #[inline]
     pub(crate) fn group_of(&self, split: usize) -> GroupIx {
-        self.split_keys[split].1
+        self.split_keys[split].group
     }
     #[inline]
     pub(crate) fn service_of(&self, split: usize) -> ServiceIx {
-        self.split_keys[split].2
+        self.split_keys[split].service
     }
     #[inline]
     pub(crate) fn backend_of(&self, split: usize) -> usize {
-        self.split_keys[split].3 as usize
+        self.split_keys[split].backend as usize
     }
     pub(crate) fn priority(&self, split: usize) -> u8 {
         self.q.fleet.classes[self.class_of(split).at()].priority
@@ -314,10 +334,11 @@ impl<'a> PlanningContext<'a> {
     /// that is merely Unknown does not count.
     pub(crate) fn is_stranded(&self, split: usize) -> bool {
         self.weighted_regions(split).any(|r| {
-            r.at() >= self.regions || !self.is_candidate(split, r) || self.failed_path(split, r).is_some() || {
-                let location = self.location(split, r);
-                location.drain.is_some() || matches!(location.status, LocationStatus::Down | LocationStatus::Held)
+            if r.at() >= self.regions || !self.is_candidate(split, r) || self.failed_path(split, r).is_some() {
+                return true;
             }
+            let location = self.location(split, r);
+            location.drain.is_some() || matches!(location.status, LocationStatus::Down | LocationStatus::Held)
         })
     }
     #[inline]
@@ -340,9 +361,13 @@ impl<'a> PlanningContext<'a> {
     /// The order in which this kind of move fills regions. Forced moves of a cost-managed class prefer the currently
     /// cheapest ones.
     pub(crate) fn fill_order(&self, split: usize, kind: MoveKind) -> &[RegionIx] {
-        let priced = self.priced.get(self.group_of(split).at());
-        let priced = priced.filter(|_| kind != MoveKind::Economic && self.is_cost_managed(split));
-        priced.map_or(self.ranked(split), |order| order)
+        if kind != MoveKind::Economic
+            && let Some(by_price) = self.priced.get(self.group_of(split).at())
+            && self.is_cost_managed(split)
+        {
+            return by_price;
+        }
+        self.ranked(split)
     }
     pub(crate) fn is_cost_managed(&self, split: usize) -> bool {
         self.q.fleet.is_cost_managed(self.class_of(split))
@@ -426,7 +451,9 @@ impl<'a> PlanningContext<'a> {
     /// When the class may take its next paced step, if it must still wait.
     pub(crate) fn next_step(&self, split: usize) -> Option<Mono> {
         let moved = self.q.state.moved.get(self.class_of(split).at()).copied().flatten()?;
-        Some(moved + self.q.fleet.rules.settle).filter(|at| *at > self.q.now && self.q.assume != Assume::MovesFinished)
+        let settled = moved + self.q.fleet.rules.settle;
+        let must_wait = settled > self.q.now && self.q.assume != Assume::MovesFinished;
+        must_wait.then_some(settled)
     }
     /// The most that one paced step moves, in basis points.
     pub(crate) fn step_cap(&self) -> u16 {
@@ -531,8 +558,8 @@ impl<'a> PlanningContext<'a> {
     }
     /// Plans the splits that are recovering from all-down using only live regions.
     pub(crate) fn release(&mut self) {
-        for (split, _) in &self.resuming {
-            self.mode[*split] = SplitMode::Open;
+        for resuming in &self.resuming {
+            self.mode[resuming.split] = SplitMode::Open;
         }
     }
     /// Whether a recovering split has weight on a region that does not even respond, and so will not be back soon.
@@ -542,12 +569,12 @@ impl<'a> PlanningContext<'a> {
             location.status == LocationStatus::Down && location.recovering == 0
         };
         let awaits = |split: usize| self.weighted_regions(split).any(|r| r.at() < self.regions && dead(split, r));
-        self.resuming.iter().any(|(split, _)| awaits(*split))
+        self.resuming.iter().any(|resuming| awaits(resuming.split))
     }
     /// Makes the recovering splits keep their earlier weights.
     pub(crate) fn hold(&mut self) {
-        for (split, _) in &self.resuming {
-            self.mode[*split] = SplitMode::AllDown;
+        for resuming in &self.resuming {
+            self.mode[resuming.split] = SplitMode::AllDown;
         }
     }
 }

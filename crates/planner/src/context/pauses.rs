@@ -5,8 +5,16 @@
 use super::PlanningContext;
 use tidegate_domain::{AutomationSwitch, ClassIx, Drain, Mono, MoveKind, Reason, RegionIx};
 
-/// The reason and end time, if automation is paused for this kind of move.
-pub(crate) fn paused(cx: &PlanningContext, kind: MoveKind) -> Option<(Reason, Option<Mono>)> {
+/// The reason that a move must wait.
+#[derive(Debug, Clone)]
+pub(crate) struct Blocker {
+    pub(crate) reason: Reason,
+    /// When the wait ends, if that is known.
+    pub(crate) until: Option<Mono>,
+}
+
+/// The pause of automation for this kind of move, if any.
+pub(crate) fn paused(cx: &PlanningContext, kind: MoveKind) -> Option<Blocker> {
     let view = cx.q.view;
     let automation = match kind {
         MoveKind::Safety => &view.intents.automation.safety,
@@ -15,27 +23,32 @@ pub(crate) fn paused(cx: &PlanningContext, kind: MoveKind) -> Option<(Reason, Op
     };
     let AutomationSwitch::Paused { until, .. } = automation else { return None };
     let resumes_at = until.map(|until| cx.q.now + (until - view.wall));
-    (!automation.is_on(view.wall)).then_some((Reason::AutomationPaused { kind }, resumes_at))
+    if automation.is_on(view.wall) {
+        return None;
+    }
+    Some(Blocker { reason: Reason::AutomationPaused { kind }, until: resumes_at })
 }
 
 /// The pause or freeze window that holds paced steps everywhere, and when it ends.
-pub(crate) fn steps_paused(cx: &PlanningContext) -> Option<(Reason, Option<Mono>)> {
+pub(crate) fn steps_paused(cx: &PlanningContext) -> Option<Blocker> {
     let view = cx.q.view;
     if view.intents.ramps_paused {
-        return Some((Reason::RampHeld, None));
+        return Some(Blocker { reason: Reason::RampHeld, until: None });
     }
     if let Some(until) = view.intents.ramps_aborted_until.filter(|u| *u > view.wall) {
-        return Some((Reason::RampHeld, Some(cx.q.now + (until - view.wall))));
+        return Some(Blocker { reason: Reason::RampHeld, until: Some(cx.q.now + (until - view.wall)) });
     }
     let window = cx.q.fleet.rules.freeze.iter().find(|w| w.from <= view.wall && view.wall < w.until)?;
-    Some((Reason::Frozen { reason: window.reason.clone() }, Some(cx.q.now + (window.until - view.wall))))
+    let reason = Reason::Frozen { reason: window.reason.clone() };
+    Some(Blocker { reason, until: Some(cx.q.now + (window.until - view.wall)) })
 }
 
 /// The reason the split cannot take a paced step now, and when that ends.
-pub(crate) fn step_blocker(cx: &PlanningContext, split: usize) -> Option<(Reason, Option<Mono>)> {
+pub(crate) fn step_blocker(cx: &PlanningContext, split: usize) -> Option<Blocker> {
     steps_paused(cx).or_else(|| {
         let next = cx.next_step(split)?;
-        Some((Reason::ShareCap { cap: cx.q.fleet.rules.share_cap, left: next.since(cx.q.now) }, Some(next)))
+        let reason = Reason::ShareCap { cap: cx.q.fleet.rules.share_cap, left: next.since(cx.q.now) };
+        Some(Blocker { reason, until: Some(next) })
     })
 }
 

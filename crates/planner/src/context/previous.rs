@@ -11,7 +11,8 @@ pub(crate) fn ramp<'a>(cx: &PlanningContext<'a>, split: usize, kind: MoveKind) -
     let class = cx.class_of(split);
     let group = cx.group_of(split);
     let all = &cx.q.state.ramps;
-    all.binary_search_by_key(&(class, group), |r| (r.class, r.group)).ok().map(|at| &all[at]).filter(|r| r.kind == kind)
+    let at = all.binary_search_by_key(&(class, group), |r| (r.class, r.group)).ok()?;
+    (all[at].kind == kind).then_some(&all[at])
 }
 
 /// Whether the split lost a share of this region that it has not regained.

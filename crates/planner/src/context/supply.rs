@@ -3,7 +3,7 @@
 use super::PlanningContext;
 use super::pods::{Assume, Ceiling, LOAD_PER_MILLI_RPS, Load, Supply};
 use tidegate_domain::{
-    Bps, Fleet, Health, Millis, MoveKind, Placement, PlacementIx, Plan, PolicyMask, PoolIx, PoolObservation,
+    Bps, Fleet, Health, MilliRps, Millis, MoveKind, Placement, PlacementIx, Plan, PolicyMask, PoolIx, PoolObservation,
     PoolStatus, ProblemKind, RegionIx, Scaler, Serving,
 };
 
@@ -42,6 +42,22 @@ pub fn forbids_region(fleet: &Fleet, mask: &PolicyMask, placement: &Placement, r
     !placement.classes.iter().all(|class| allowed(*class))
 }
 
+/// The replicas of all pools in one cluster.
+#[derive(Debug, Clone, Copy, Default)]
+struct ClusterTotals {
+    claimed: u32,
+    /// Claimed, but not running yet.
+    unplaced: u32,
+}
+
+/// The load that the running pods of one pool could take beyond what they are sent.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SpareLoad {
+    pub(crate) placement: PlacementIx,
+    pub(crate) region: RegionIx,
+    pub(crate) load: MilliRps,
+}
+
 impl PlanningContext<'_> {
     pub(crate) fn pod_cell(&self, placement: PlacementIx, region: RegionIx) -> usize {
         placement.at() * self.regions + region.at()
@@ -72,7 +88,8 @@ impl PlanningContext<'_> {
         let mut loads = vec![0; fleet.kubernetes.placements.len() * self.regions];
         for s in plan.splits.iter().filter(|s| s.class.at() < fleet.classes.len() && s.group.at() < self.groups) {
             let placement = self.backends.placement(self.backends.of_class(s.class));
-            let (Some(placement), Serving::Routed { shed }) = (placement, s.serving) else { continue };
+            let Some(placement) = placement else { continue };
+            let Serving::Routed { shed } = s.serving else { continue };
             let demand = Load::from(self.demand[s.class.at() * self.groups + s.group.at()]);
             for region in s.receivers().filter(|r| r.at() < self.regions) {
                 let load = &mut loads[self.pod_cell(placement, region)];
@@ -82,8 +99,8 @@ impl PlanningContext<'_> {
         loads
     }
 
-    /// The load that the running pods of each pool could take beyond what they are sent.
-    pub(crate) fn spare_pod_loads(&self) -> Vec<(PlacementIx, RegionIx, u64)> {
+    /// The spare load of each pool that takes traffic, unless its region is down.
+    pub(crate) fn spare_pod_loads(&self) -> Vec<SpareLoad> {
         let fleet = self.q.fleet;
         let mut loads = self.q.state.plan.as_ref().map(|plan| self.pod_loads(plan)).unwrap_or_default();
         let spare = fleet.pools().filter_map(|(index, pool)| {
@@ -94,7 +111,8 @@ impl PlanningContext<'_> {
             let used = (*load).min(Load::from(capacity) * LOAD_PER_MILLI_RPS);
             *load -= used;
             let billed = pool.endpoint.is_some() && !self.region_is_down(region);
-            billed.then_some((pool.placement, region, capacity - (used / LOAD_PER_MILLI_RPS) as u64))
+            let spare = MilliRps(capacity - (used / LOAD_PER_MILLI_RPS) as u64);
+            billed.then_some(SpareLoad { placement: pool.placement, region, load: spare })
         });
         spare.collect()
     }
@@ -136,7 +154,8 @@ impl PlanningContext<'_> {
         let has_claims = |p: PoolIx| observations.get(p.at()).is_some_and(|o| o.has_volume_claims);
         let is_worker = fleet.placement_of(index).per_pod().is_none();
         let placed_elsewhere = is_worker && self.q.view.cell.as_ref().is_some_and(|cell| !cell.places_workers);
-        let wanted = self.q.state.plan.as_ref().and_then(|plan| plan.replicas_of(index)).filter(|_| !placed_elsewhere);
+        let planned = self.q.state.plan.as_ref().and_then(|plan| plan.replicas_of(index));
+        let wanted = if placed_elsewhere { None } else { planned };
         let volumes = self.volume_status(index);
         let placed_elsewhere = placed_elsewhere && volumes.is_none();
         let reasons = [
@@ -161,7 +180,8 @@ impl PlanningContext<'_> {
         let refused = observed.has(ProblemKind::Quota).then_some(observed.running);
         let stalled = self.q.state.pools.get(index.at()).and_then(|state| state.stalled);
         // Pods beyond the wanted number are about to be removed, unless an autoscaler keeps them.
-        let exact = wanted.filter(|_| fixed.is_none() && fleet.placement_of(index).scaled_by == Scaler::Tidegate);
+        let is_scaled_exactly = fixed.is_none() && fleet.placement_of(index).scaled_by == Scaler::Tidegate;
+        let exact = if is_scaled_exactly { wanted } else { None };
         Supply {
             fixed,
             wanted,
@@ -191,24 +211,27 @@ impl PlanningContext<'_> {
     fn share_clusters(&mut self) {
         let kubernetes = &self.q.fleet.kubernetes;
         let pending = |supply: &Supply| supply.claimed.saturating_sub(supply.observed.running);
-        let mut totals = vec![(0_u32, 0_u32); kubernetes.clusters.len()];
+        let mut totals = vec![ClusterTotals::default(); kubernetes.clusters.len()];
         for (pool, supply) in kubernetes.pools.iter().zip(&self.pods.supply) {
-            let (claimed, unplaced) = &mut totals[pool.cluster.at()];
-            (*claimed, *unplaced) = (claimed.saturating_add(supply.claimed), unplaced.saturating_add(pending(supply)));
+            let total = &mut totals[pool.cluster.at()];
+            total.claimed = total.claimed.saturating_add(supply.claimed);
+            total.unplaced = total.unplaced.saturating_add(pending(supply));
         }
         for (pool, supply) in kubernetes.pools.iter().zip(&mut self.pods.supply) {
             let cluster = &kubernetes.clusters[pool.cluster.at()];
-            let (claimed, unplaced) = totals[pool.cluster.at()];
+            let ClusterTotals { claimed, unplaced } = totals[pool.cluster.at()];
             let declared = supply.claimed.saturating_add(cluster.pods_max.saturating_sub(claimed));
-            let headroom = supply.observed.node_headroom.filter(|_| !cluster.node_autoscaling);
+            let headroom = if cluster.node_autoscaling { None } else { supply.observed.node_headroom };
             let on_nodes = headroom.map_or(u32::MAX, |headroom| {
                 supply.observed.running.saturating_add(headroom.saturating_sub(unplaced - pending(supply)))
             });
             supply.cluster_max = declared.min(on_nodes);
-            supply.ceiling = match supply.own_max <= supply.cluster_max {
-                true => Ceiling::Quota,
-                false if on_nodes < declared => Ceiling::Nodes,
-                false => Ceiling::PodsMax,
+            supply.ceiling = if supply.own_max <= supply.cluster_max {
+                Ceiling::Quota
+            } else if on_nodes < declared {
+                Ceiling::Nodes
+            } else {
+                Ceiling::PodsMax
             };
         }
     }

@@ -2,12 +2,22 @@
 
 use super::pods::Assume;
 use super::volumes::endpoints_without_volumes;
-use super::{ANY, CONFIG, Location, LocationStatus, PlanningContext, SplitMode, bit};
+use super::{ANY, CONFIG, Location, LocationStatus, PlanningContext, ResumingSplit, SplitMode, bit};
+use crate::health::PRESUMED_HEALTHY;
 use std::collections::BTreeSet;
 use tidegate_domain::{
     ClassIx, EndpointIx, Fleet, GroupIx, Health, Jurisdiction, Mono, Observations, PassiveFailure, PathFrom,
     PolicyMask, RegionIx, Scope, ServiceIx,
 };
+
+/// The endpoints of one location that are not Down.
+#[derive(Debug, Clone, Copy, Default)]
+struct EndpointCounts {
+    healthy: u32,
+    degraded: u32,
+    unknown: u32,
+    ejected: u32,
+}
 
 impl PlanningContext<'_> {
     pub(super) fn build_order(&mut self) {
@@ -29,8 +39,7 @@ impl PlanningContext<'_> {
     pub(super) fn build_locations(&mut self) {
         let fleet = self.q.fleet;
         self.locations = vec![Location::EMPTY; self.backends.count() * self.regions];
-        // Healthy, degraded, unknown and ejected endpoints per location. The rest of `total` is Down.
-        let mut counts = vec![[0_u32; 4]; self.locations.len()];
+        let mut counts = vec![EndpointCounts::default(); self.locations.len()];
         // Locations with recovering endpoints. Endpoints that are Down only because their region is do not count, since
         // the region may never return.
         let mut recovering = vec![false; self.locations.len()];
@@ -55,7 +64,9 @@ impl PlanningContext<'_> {
             }
             location.starting = unproven && (location.total == 0 || location.starting);
             let verdict = self.q.health.endpoints.get(i).copied().unwrap_or_default();
-            location.first = if location.total == 0 { i.into() } else { location.first };
+            if location.total == 0 {
+                location.first = i.into();
+            }
             location.total += 1;
             if self.q.view.is_withdrawn(i.into()) {
                 location.evicted += 1;
@@ -65,20 +76,21 @@ impl PlanningContext<'_> {
                 self.all_up = false;
                 continue;
             }
-            match if region_down[e.region.at()] { Health::Down } else { verdict.health } {
-                Health::Healthy => counts[at][0] += 1,
-                Health::Unknown if unproven => counts[at][0] += 1,
+            let health = if region_down[e.region.at()] { Health::Down } else { verdict.health };
+            match health {
+                Health::Healthy => counts[at].healthy += 1,
+                Health::Unknown if unproven => counts[at].healthy += 1,
                 Health::Degraded if self.q.health.is_ejected(i.into()) => {
-                    counts[at][3] += 1;
+                    counts[at].ejected += 1;
                     self.all_up = false;
                 }
-                Health::Degraded => counts[at][1] += 1,
-                Health::Unknown => counts[at][2] += 1,
+                Health::Degraded => counts[at].degraded += 1,
+                Health::Unknown => counts[at].unknown += 1,
                 Health::Down => {
-                    let is_spared = verdict.healthy_since == Some(crate::health::PRESUMED_HEALTHY);
+                    let is_spared = verdict.healthy_since == Some(PRESUMED_HEALTHY);
                     location.spared += u32::from(is_spared && verdict.recoveries == 0);
                     location.recovering += u32::from(verdict.healthy_since.is_some());
-                    recovering[at] |= verdict.healthy_since.is_some_and(|s| s != crate::health::PRESUMED_HEALTHY);
+                    recovering[at] |= verdict.healthy_since.is_some_and(|s| s != PRESUMED_HEALTHY);
                     location.was_down &= self.q.state.endpoints.get(i).is_some_and(|h| h.health == Health::Down);
                     self.all_up = false;
                 }
@@ -97,9 +109,9 @@ impl PlanningContext<'_> {
         self.health_of(endpoint.into()) == Health::Unknown && (new || !self.carries_pods(backend, region))
     }
 
-    fn set_statuses(&mut self, counts: Vec<[u32; 4]>, recovering: &[bool]) {
+    fn set_statuses(&mut self, counts: Vec<EndpointCounts>, recovering: &[bool]) {
         let any_held = !self.safety_on || !self.held_services.is_empty();
-        for (at, [healthy, degraded, unknown, ejected]) in counts.into_iter().enumerate() {
+        for (at, EndpointCounts { healthy, degraded, unknown, ejected }) in counts.into_iter().enumerate() {
             // Ejected endpoints count only if no sibling is alive; a sibling may still be recovering.
             let degraded = if healthy + degraded + unknown == 0 { ejected } else { degraded };
             let service = self.backends.service(at / self.regions.max(1));
@@ -293,7 +305,7 @@ impl PlanningContext<'_> {
                 && (self.weighted_regions(split).next().is_none() || self.is_stranded(split));
             let all_down = (lost && !self.is_held(self.service_of(split))) || !serving;
             let resuming = if all_down || placed { None } else { self.resuming_until(split) };
-            self.resuming.extend(resuming.map(|until| (split, until)));
+            self.resuming.extend(resuming.map(|until| ResumingSplit { split, until }));
             self.width.push(u16::try_from(width).unwrap_or(u16::MAX));
             self.mode.push(if !fleet.permits_group(class, group) {
                 SplitMode::WrongJurisdiction

@@ -43,7 +43,8 @@ pub(super) fn track_layout(
     let mut new = Layout { weights: weights.to_vec(), last_used: now, ..Layout::default() };
     new.work = sources().map(|(l, cost)| l.work + padded(cost).mul_div(lead, 100)).min().unwrap_or_default();
     if let Some((from, cost)) = sources().min_by_key(|(l, cost)| l.best + *cost) {
-        (new.best, new.history) = (from.best + cost, from.history.clone());
+        new.best = from.best + cost;
+        new.history = from.history.clone();
         push_move(&mut new.history, &from.weights, weights, now);
     }
     let at = account.layouts.partition_point(|l| l.weights.as_slice() < weights);
@@ -102,18 +103,23 @@ pub(super) fn record_move(account: &mut CostAccount, model: &CostModel, observed
         return PicoDollars::ZERO;
     }
     let cost = one_way(model, old, new);
-    if decision.filter(|_| at_goal || ramping).and_then(|r| r.evidence).is_none_or(|e| e.basis.is_limit()) {
+    let was_to_save = decision.and_then(|d| d.evidence).is_some_and(|e| !e.basis.is_limit());
+    let was_chosen = was_to_save && (at_goal || ramping);
+    if !was_chosen {
         // The cost algorithm did not choose this move, and may have to undo it.
         totals.allowance += distance(model, old, new).mul_div(2, 1) - rebate.min(PicoDollars::ZERO);
     }
     if !forced {
         let flaps = account.history.flaps;
         push_move(&mut account.history, old, new, began);
-        account.history.flaps = if ramping { flaps } else { account.history.flaps };
+        if ramping {
+            account.history.flaps = flaps;
+        }
     }
     totals.paid += cost;
     totals.moving += cost;
     totals.moves += u32::from(!ramping);
-    (account.active, account.overflow) = (to, PicoDollars::ZERO);
+    account.active = to;
+    account.overflow = PicoDollars::ZERO;
     cost
 }

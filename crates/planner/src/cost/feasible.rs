@@ -62,6 +62,14 @@ impl BarReason {
     }
 }
 
+/// A region's place in the order in which regions are filled. Lower ranks come first, and `is_avoided` counts most.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// It is avoided for its carbon intensity.
+    is_avoided: bool,
+    ring: u16,
+}
+
 /// The unit of cost evaluation: one split, or all splits of a single-site class.
 #[derive(Debug)]
 pub(super) struct CostSubject<'a> {
@@ -80,13 +88,13 @@ impl CostSubject<'_> {
     }
 
     /// Adjusts the regions' ranks for the carbon ceiling.
-    fn rank_by_carbon(&self, evaluator: &CostContext, max_share: &[Bps], ranks: &mut [(bool, u16)]) {
+    fn rank_by_carbon(&self, evaluator: &CostContext, max_share: &[Bps], ranks: &mut [Rank]) {
         let Some(ceiling) = self.model.workload.carbon_ceiling else { return };
         let is_clean =
             |r: usize| max_share[r] > Bps::ZERO && evaluator.intensity(r.into()).is_some_and(|mg| mg <= ceiling);
         let avoids_unknown = (0..ranks.len()).any(is_clean) || self.above_ceiling(evaluator, &self.current).is_some();
-        let farthest_used = self.current.iter().map(|w| ranks[w.region.at()].1).max().unwrap_or(0);
-        for (region, (is_avoided, ring)) in ranks.iter_mut().enumerate() {
+        let farthest_used = self.current.iter().map(|w| ranks[w.region.at()].ring).max().unwrap_or(0);
+        for (region, Rank { is_avoided, ring }) in ranks.iter_mut().enumerate() {
             let intensity = evaluator.intensity(region.into());
             let is_unused = share(&self.current, region.into()) == Bps::ZERO;
             *is_avoided = intensity.map_or(is_unused && avoids_unknown, |mg| mg > ceiling);
@@ -126,9 +134,11 @@ impl Feasible {
         let binds =
             configured < 10_000 && !workload.single_site && this.capacity(&providers, configured, |_| true) >= 10_000;
         let bound = if binds { configured } else { 10_000 };
-        for provider in (0..cx.q.fleet.providers.len()).filter(|_| binds) {
-            let coefficients = providers.iter().map(|p| u64::from(*p == provider)).collect();
-            this.limits.push(LinearConstraint { coefficients, bound });
+        if binds {
+            for provider in 0..cx.q.fleet.providers.len() {
+                let coefficients = providers.iter().map(|p| u64::from(*p == provider)).collect();
+                this.limits.push(LinearConstraint { coefficients, bound });
+            }
         }
         if let Some(mean) = workload.rtt_mean_max {
             let coefficients = regions().map(|r| evaluator.rtt(subject, r).unwrap_or_default().0).collect();
@@ -137,7 +147,7 @@ impl Feasible {
         let by_ring = workload.rtt_mean_max.is_none() && workload.rtt_max.is_none();
         let busiest = subject.splits.iter().rev().max_by_key(|s| cx.demand[**s]).copied().unwrap_or_default();
         let ring = |region| if by_ring { cx.ring(cx.group_of(busiest), region) } else { 0 };
-        let mut ranks: Vec<_> = regions().map(|r| (false, ring(r))).collect();
+        let mut ranks: Vec<_> = regions().map(|r| Rank { is_avoided: false, ring: ring(r) }).collect();
         subject.rank_by_carbon(evaluator, &this.max_share, &mut ranks);
         let is_slow =
             |r: usize| workload.rtt_mean_max.is_some_and(|mean| evaluator.rtt(subject, r.into()) > Some(mean));
@@ -161,25 +171,24 @@ impl Feasible {
         total.min(10_000_u64.saturating_sub(reserved))
     }
 
-    /// Adds constraints so that only load that does not fit within a rank goes beyond it. A region's rank is whether it
-    /// is avoided for its carbon intensity, then its ring. Load is never forced into a slow region.
-    fn fill_by_rank(
-        &mut self,
-        ranks: &[(bool, u16)],
-        providers: &[usize],
-        bound: u64,
-        is_slow: impl Fn(usize) -> bool,
-    ) {
+    /// Adds constraints so that only load that does not fit within a rank goes beyond it. Slow regions add nothing
+    /// to a rank's capacity, so that these constraints never force load into one.
+    fn fill_by_rank(&mut self, ranks: &[Rank], providers: &[usize], bound: u64, is_slow: impl Fn(usize) -> bool) {
         let last = ranks.iter().copied().max().unwrap_or_default();
-        let farthest = ranks.iter().map(|(_, ring)| *ring).max().unwrap_or(0);
-        let all = [false, true].into_iter().flat_map(|is_avoided| (0..=farthest).map(move |ring| (is_avoided, ring)));
+        let farthest = ranks.iter().map(|rank| rank.ring).max().unwrap_or(0);
+        let all =
+            [false, true].into_iter().flat_map(|is_avoided| (0..=farthest).map(move |ring| Rank { is_avoided, ring }));
         for rank in all.take_while(|rank| *rank < last) {
             let beyond = 10_000 - self.capacity(providers, bound, |r| ranks[r] <= rank && !is_slow(r));
             let coefficients = ranks.iter().map(|r| u64::from(*r > rank)).collect();
             self.limits.push(LinearConstraint { coefficients, bound: beyond });
             if beyond == 0 {
-                for (bar, (is_avoided, ring)) in self.bars.iter_mut().zip(ranks).filter(|(_, r)| **r > rank) {
-                    bar.get_or_insert(if *is_avoided && !rank.0 { BarReason::Carbon } else { BarReason::Ring(*ring) });
+                for (bar, Rank { is_avoided, ring }) in self.bars.iter_mut().zip(ranks).filter(|(_, r)| **r > rank) {
+                    bar.get_or_insert(if *is_avoided && !rank.is_avoided {
+                        BarReason::Carbon
+                    } else {
+                        BarReason::Ring(*ring)
+                    });
                 }
                 return;
             }
@@ -234,9 +243,13 @@ fn share_limit(evaluator: &CostContext, subject: &CostSubject, region: RegionIx)
     }
     let needs_rtt =
         workload.rtt_max.is_some() || workload.rtt_mean_max.is_some() || workload.latency_price > PicoDollars::ZERO;
+    if location.evicted > 0 {
+        return (current, Some(BarReason::Evicted));
+    }
+    if evaluator.fresh_until(region) <= cx.q.view.wall {
+        return (current, Some(BarReason::Stale));
+    }
     match evaluator.rtt(subject, region) {
-        _ if location.evicted > 0 => return (current, Some(BarReason::Evicted)),
-        _ if evaluator.fresh_until(region) <= cx.q.view.wall => return (current, Some(BarReason::Stale)),
         None if needs_rtt => return (current, Some(BarReason::Unmeasured)),
         // Round-trip times are measured in powers of two, so one step over the limit may be noise.
         Some(rtt) if workload.rtt_max.is_some_and(|bound| rtt.0 / 2 > bound.0) => {

@@ -33,7 +33,7 @@ use feasible::CostSubject;
 use std::borrow::Cow;
 use tidegate_domain::{
     CostDecision, CostState, Economics, Fleet, GroupIx, MilliRps, Millis, Mono, Observations, PicoDollars,
-    PlannerState, PolicyMask, Quote, RegionIx, RttClass, VolumeSite, Wall, Workload,
+    PlannerState, PolicyMask, Quote, RegionIx, RttClass, VolumeSite, Wall, Weight, Workload,
 };
 
 /// All inputs of a cost evaluation, apart from the cost state.
@@ -93,7 +93,10 @@ struct CostContext<'a> {
 impl<'a> CostContext<'a> {
     fn with<T: Default>(input: &CostInput, work: impl FnOnce(&mut CostContext) -> T) -> T {
         let CostInput { fleet, mask, state, view, quotes, policy, now } = *input;
-        let Some(economics) = fleet.economics.as_ref().filter(|_| state.plan.is_some()) else { return T::default() };
+        let Some(economics) = &fleet.economics else { return T::default() };
+        if state.plan.is_none() {
+            return T::default();
+        }
         let economics = &*with_volumes(fleet, economics, &view.pods.volumes);
         let assessment = HealthAssessment::from_state(state);
         let assume = Assume::PodsStarted;
@@ -109,39 +112,48 @@ impl<'a> CostContext<'a> {
             spare[at] = cx.limit[at] * beyond / (10_000 + beyond);
         }
         let rtts = (0..cx.groups).flat_map(|group| round_trips(input, group.into())).collect();
-        let ledger = ledger::of_active_plan(&cx).0;
+        let ledger = ledger::of_active_plan(&cx).ledger;
         work(&mut CostContext { cx: &cx, economics, ledger, prices, spare, quotes, policy, rtts })
     }
 
+    /// The units in which the class is evaluated: each routed split alone or, if it runs in a single site, all together.
     fn subjects(&self, workload: &'a Workload) -> Vec<CostSubject<'a>> {
         let cx = self.cx;
         let class = workload.class;
-        let active_weights = |split: usize| cx.active_split(split).map(|s| &s.weights);
         let routed = |s: &usize| {
             matches!(cx.mode[*s], SplitMode::Open | SplitMode::AllDown)
-                && active_weights(*s).is_some_and(|w| !w.is_empty())
+                && cx.active_split(*s).is_some_and(|active| !active.weights.is_empty())
         };
         let all: Vec<usize> = (class.at() * cx.groups..(class.at() + 1) * cx.groups).filter(routed).collect();
-        let demand = |splits: &[usize]| MilliRps(splits.iter().fold(0, |sum, s| cx.demand[*s].saturating_add(sum)));
-        let subject = |splits: &[usize]| {
-            let current = match splits {
-                [one] => active_weights(*one).cloned().unwrap_or_default(),
-                _ => {
-                    let load = |r: usize, s: usize| cx.demand[s].clamp(1, 1 << 40) * u64::from(self.ledger.row(s)[r]);
-                    weights(&(0..cx.regions).map(|r| splits.iter().map(|s| load(r, *s)).sum()).collect::<Vec<_>>())
-                }
-            };
-            let fleet = cx.q.fleet;
-            let economics = self.economics;
-            CostSubject {
-                key: (class, (!workload.single_site).then(|| cx.group_of(splits[0]))),
-                splits: splits.to_vec(),
-                model: CostModel { fleet, economics, workload, demand: demand(splits), class_demand: demand(&all) },
-                current,
-            }
+        let class_demand = self.demand(&all);
+        let subject = |splits: &[usize]| CostSubject {
+            key: (class, (!workload.single_site).then(|| cx.group_of(splits[0]))),
+            splits: splits.to_vec(),
+            model: CostModel {
+                fleet: cx.q.fleet,
+                economics: self.economics,
+                workload,
+                demand: self.demand(splits),
+                class_demand,
+            },
+            current: self.current_weights(splits),
         };
         let together = if workload.single_site { all.len().max(1) } else { 1 };
         all.chunks(together).map(subject).filter(|s| !s.current.is_empty()).collect()
+    }
+
+    fn demand(&self, splits: &[usize]) -> MilliRps {
+        MilliRps(splits.iter().fold(0, |sum, s| self.cx.demand[*s].saturating_add(sum)))
+    }
+
+    /// The active weights of one split, or those of several combined in proportion to their demand.
+    fn current_weights(&self, splits: &[usize]) -> Vec<Weight> {
+        let cx = self.cx;
+        if let [only] = splits {
+            return cx.active_split(*only).map(|active| active.weights.clone()).unwrap_or_default();
+        }
+        let load = |r: usize, s: usize| cx.demand[s].clamp(1, 1 << 40) * u64::from(self.ledger.row(s)[r]);
+        weights(&(0..cx.regions).map(|r| splits.iter().map(|s| load(r, *s)).sum()).collect::<Vec<_>>())
     }
 
     fn fresh_until(&self, region: RegionIx) -> Wall {
@@ -173,7 +185,11 @@ fn with_volumes<'a>(fleet: &Fleet, economics: &'a Economics, sites: &[VolumeSite
     let mut economics = Cow::Borrowed(economics);
     for site in sites {
         let placement = &fleet.kubernetes.placements[site.placement.at()];
-        let Some(settings) = placement.volumes.as_ref().filter(|_| placement.per_pod().is_some()) else { continue };
+        let Some(settings) = &placement.volumes else { continue };
+        let is_worker = placement.per_pod().is_none();
+        if is_worker {
+            continue;
+        }
         for workload in economics.to_mut().workloads.iter_mut().filter(|w| placement.classes.contains(&w.class)) {
             workload.volume = workload.volume.max(site.bytes);
             workload.overlap =
@@ -190,7 +206,8 @@ pub fn volume_move_cost(fleet: &Fleet, site: &VolumeSite, to: RegionIx) -> Optio
     let placement = fleet.placement_of(site.holder);
     let class = placement.classes[0];
     let data_only = Workload { volume: site.bytes, ..Workload::compute_only(class, MilliRps(1)) };
-    let workload = economics.workload(class).filter(|_| placement.per_pod().is_some()).unwrap_or(&data_only);
+    let is_worker = placement.per_pod().is_none();
+    let workload = if is_worker { &data_only } else { economics.workload(class).unwrap_or(&data_only) };
     let declared = fleet.classes[class.at()].demand.iter().fold(0, |sum, demand| demand.load.0.saturating_add(sum));
     let demand = MilliRps(declared.max(1));
     let model = CostModel { fleet, economics, workload, demand, class_demand: demand };
@@ -208,10 +225,10 @@ fn is_mostly_evicted(cx: &PlanningContext, region: RegionIx) -> bool {
 fn round_trips(input: &CostInput, group: GroupIx) -> impl Iterator<Item = Option<Millis>> {
     let mut counts = vec![[0_u32; 15]; input.fleet.regions.len()];
     for vantage in health::probers_near(input.fleet, group) {
-        let report = input.view.reports.get(vantage.at()).and_then(Option::as_ref);
-        let Some(report) = report.filter(|_| health::not_eligible(input.fleet, report, input.now).is_none()) else {
+        let Some(Some(report)) = input.view.reports.get(vantage.at()) else { continue };
+        if health::not_eligible(input.fleet, Some(report), input.now).is_some() {
             continue;
-        };
+        }
         for (endpoint, class) in input.fleet.endpoints.iter().zip(&report.rtt) {
             if let Some(count) = counts[endpoint.region.at()].get_mut(usize::from(class.0)) {
                 *count += 1;

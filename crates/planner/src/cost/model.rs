@@ -27,6 +27,13 @@ pub struct CostModel<'a> {
     pub class_demand: MilliRps,
 }
 
+/// The cost of sending data from one region to another.
+#[derive(Debug, Clone, Copy, Default)]
+struct TransferCost {
+    egress: PicoDollars,
+    nat: PicoDollars,
+}
+
 impl CostModel<'_> {
     /// The cost of one hour in `region`, whose instances cost `price`. If `price` is `None`, the region has no pool and
     /// `cost_per_million` includes everything.
@@ -56,7 +63,8 @@ impl CostModel<'_> {
         terms[CostTerm::Nat] =
             tariff.nat_per_gb.mul_div(bytes(self.demand, workload.nat_bytes), GB) + self.prorate(gateway + addresses);
         for replica in &workload.replicas {
-            let (egress, nat) = self.transfer_cost(region, *replica, workload.replication_bytes.saturating_mul(MONTH));
+            let TransferCost { egress, nat } =
+                self.transfer_cost(region, *replica, workload.replication_bytes.saturating_mul(MONTH));
             terms[CostTerm::Replication] += egress.mul_div(1, MONTH);
             terms[CostTerm::Nat] += nat.mul_div(1, MONTH);
         }
@@ -79,7 +87,9 @@ impl CostModel<'_> {
             return terms;
         }
         terms[CostTerm::Migration] = self.migration_cost();
-        (terms[CostTerm::Egress], terms[CostTerm::Nat]) = self.transfer_cost(from, to, workload.volume);
+        let copy = self.transfer_cost(from, to, workload.volume);
+        terms[CostTerm::Egress] = copy.egress;
+        terms[CostTerm::Nat] = copy.nat;
         let snapshot = self.tariff(from).map_or(PicoDollars::ZERO, |t| t.snapshot_per_gb.mul_div(workload.volume, GB));
         terms[CostTerm::Snapshots] = self.prorate(snapshot.mul_div(SNAPSHOT_HOURS, MONTH));
         let destination = match self.economics.pool(to) {
@@ -118,8 +128,8 @@ impl CostModel<'_> {
     }
     /// Egress and NAT cost of sending `bytes` in a month. The sender pays; another provider counts as the internet,
     /// and the same region as another zone.
-    fn transfer_cost(&self, from: RegionIx, to: RegionIx, bytes: u64) -> (PicoDollars, PicoDollars) {
-        let Some(tariff) = self.tariff(from) else { return Default::default() };
+    fn transfer_cost(&self, from: RegionIx, to: RegionIx, bytes: u64) -> TransferCost {
+        let Some(tariff) = self.tariff(from) else { return TransferCost::default() };
         let a = &self.fleet.regions[from.at()];
         let b = &self.fleet.regions[to.at()];
         let per_gb = match tariff.to_regions.iter().find(|(region, _)| *region == to) {
@@ -129,10 +139,10 @@ impl CostModel<'_> {
             None => Some(if a.area == b.area { tariff.same_area } else { tariff.other_area }),
         };
         if let Some(per_gb) = per_gb {
-            return (self.prorate(per_gb.mul_div(bytes, GB)), PicoDollars::ZERO);
+            return TransferCost { egress: self.prorate(per_gb.mul_div(bytes, GB)), nat: PicoDollars::ZERO };
         }
         let nat = tariff.nat_per_gb.mul_div(if self.workload.behind_nat { bytes } else { 0 }, GB);
-        (self.prorate(tiered(tariff, bytes)), self.prorate(nat))
+        TransferCost { egress: self.prorate(tiered(tariff, bytes)), nat: self.prorate(nat) }
     }
 }
 

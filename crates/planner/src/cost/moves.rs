@@ -16,7 +16,9 @@ pub(super) enum MoveCosts {
 
 impl MoveCosts {
     pub(super) fn of(model: &CostModel, layouts: &[Layout]) -> Self {
-        if let Some(flat) = model.flat().filter(|_| layouts.iter().all(|l| l.weights.len() == 1)) {
+        if let Some(flat) = model.flat()
+            && layouts.iter().all(|l| l.weights.len() == 1)
+        {
             return Self::Uniform(flat);
         }
         let n = layouts.len();

@@ -22,9 +22,8 @@ pub fn accept_reading(
     arrived: &AvailableReading,
 ) -> Result<(), ReadingRejection> {
     let reading = arrived.reading();
-    let (Some(economics), FeedFact::Region(name, value)) = (&fleet.economics, &reading.fact) else {
-        return Err(ReadingRejection::Unknown);
-    };
+    let Some(economics) = &fleet.economics else { return Err(ReadingRejection::Unknown) };
+    let FeedFact::Region(name, value) = &reading.fact else { return Err(ReadingRejection::Unknown) };
     let pool = fleet.region(name).and_then(|r| economics.pool(r)).ok_or(ReadingRejection::Unknown)?;
     if reading.at > reading.available_at + CLOCK_SKEW_MAX {
         return Err(ReadingRejection::Future);
@@ -82,7 +81,8 @@ impl InstancePrice {
             until = until.min(quote.available.map_or(never, |f| f.fresh_until));
         }
         if economics.carbon_price > PicoDollars::ZERO {
-            until = until.min(quote.carbon.map_or(pool.carbon.map_or(missing, |_| never), |f| f.fresh_until));
+            let without_feed = if pool.carbon.is_some() { never } else { missing };
+            until = until.min(quote.carbon.map_or(without_feed, |f| f.fresh_until));
         }
         let without_spot = quote.on_demand.map_or(pool.list_price, |f| f.value);
         let spot = quote.spot.map_or(without_spot, |f| f.value).share(pool.spot_share);

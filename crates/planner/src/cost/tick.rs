@@ -10,13 +10,14 @@ use super::work_function::{AccountTick, BestMove, HEAD_START, LayoutTick};
 use super::{CostContext, CostModel, CostOutput};
 use crate::context::pauses::{paused, step_blocker};
 use crate::context::previous::{is_displaced, is_ramping};
+use crate::context::supply::SpareLoad;
 use crate::context::{LocationStatus, SplitMode};
 use crate::draft::ledger::{pinned, weights};
 use crate::pace::cost_goal::is_stepping;
 use crate::why::reason_message;
 use std::borrow::Cow;
 use tidegate_domain::{
-    Bps, CostAccount, CostDecision, CostState, CostTerm, Layout, MilliRps, Millis, MonthlySpend, MoveBasis, MoveKind,
+    Bps, CostAccount, CostDecision, CostState, CostTerm, Layout, Millis, MonthlySpend, MoveBasis, MoveKind,
     PicoDollars, Reason, RegionIx, StayReason, Wall, Weight,
 };
 
@@ -61,9 +62,10 @@ pub(super) fn run(
     let cx = evaluator.cx;
     let wall = evaluator.cx.q.view.wall;
     let span = evaluator.economics.to_price_time(tick);
-    if std::mem::replace(&mut costs.month, month(wall)) < month(wall) {
+    if costs.month < month(wall) {
         costs.spent.clear();
     }
+    costs.month = month(wall);
     costs.spent.resize(cx.q.fleet.services.len(), MonthlySpend::default());
     costs.spot_history.resize_with(cx.regions, Default::default);
     forecast::learn(costs, evaluator.prices.iter().map(|p| p.as_ref().filter(|p| p.until > wall)), span);
@@ -90,7 +92,8 @@ pub(super) fn run(
     }
     charge_spare_pods(evaluator, costs, span);
     let mut committed = costs.spent.clone();
-    for (subject, running) in subjects.iter().filter_map(|s| Some((s, tick.running_decision(evaluator, s)?))) {
+    for subject in &subjects {
+        let Some(running) = tick.running_decision(evaluator, subject) else { continue };
         committed[cx.service_of(subject.splits[0]).at()].moves +=
             one_way(&subject.model, &subject.current, &running.goal);
     }
@@ -112,10 +115,10 @@ pub(super) fn run(
 fn charge_spare_pods(evaluator: &CostContext, costs: &mut CostState, span: Millis) {
     let fleet = evaluator.cx.q.fleet;
     let economics = evaluator.economics;
-    for (placement, region, spare) in evaluator.cx.spare_pod_loads() {
+    for SpareLoad { placement, region, load } in evaluator.cx.spare_pod_loads() {
         let classes = &fleet.kubernetes.placements[placement.at()].classes;
         let Some(workload) = classes.iter().find_map(|class| economics.workload(*class)) else { continue };
-        let model = CostModel { fleet, economics, workload, demand: MilliRps(spare), class_demand: MilliRps(spare) };
+        let model = CostModel { fleet, economics, workload, demand: load, class_demand: load };
         let hourly = model.hourly(region, evaluator.prices[region.at()].as_ref(), None)[CostTerm::Compute];
         costs.spent[fleet.classes[workload.class.at()].service.at()].running += hourly.over(span);
     }
@@ -150,15 +153,15 @@ impl CostTick<'_> {
     /// The last decision while its ramp runs, since a ramp is one move. A long-held ramp is evaluated again, and
     /// so is a move for the carbon ceiling whose target has risen above the ceiling too.
     fn running_decision<'a>(&self, evaluator: &CostContext<'a>, subject: &CostSubject) -> Option<&'a CostDecision> {
-        let has_target_above_ceiling = |decision: &CostDecision| {
-            decision.evidence.is_some_and(|evidence| evidence.basis == MoveBasis::CarbonCeiling)
-                && subject
-                    .above_ceiling(evaluator, &gains(&subject.current, &decision.goal).collect::<Vec<_>>())
-                    .is_some()
-        };
-        last_move_decision(evaluator, subject)
-            .filter(|decision| !has_target_above_ceiling(decision))
-            .filter(|_| subject.splits.iter().any(|s| is_stepping(evaluator.cx, *s, self.length)))
+        let decision = last_move_decision(evaluator, subject)?;
+        if decision.evidence.is_some_and(|evidence| evidence.basis == MoveBasis::CarbonCeiling) {
+            let targets: Vec<Weight> = gains(&subject.current, &decision.goal).collect();
+            if subject.above_ceiling(evaluator, &targets).is_some() {
+                return None;
+            }
+        }
+        let is_running = subject.splits.iter().any(|s| is_stepping(evaluator.cx, *s, self.length));
+        is_running.then_some(decision)
     }
 
     /// Whether moving to `to` resumes a ramp that has lost its decision. Turning back or going elsewhere is a new move.
@@ -205,10 +208,14 @@ impl CostTick<'_> {
         for w in &subject.current {
             spent.running += rates[w.region.at()].billed.share(w.share).over(self.span);
         }
-        let class = subject.key.0;
-        let group = cx.group_of(subject.splits[0]);
-        let stay = Some(StayReason::Best);
-        let mut decision = CostDecision { class, group, goal: Vec::new(), evidence: None, stay, until: self.until };
+        let mut decision = CostDecision {
+            class: subject.key.0,
+            group: cx.group_of(subject.splits[0]),
+            goal: Vec::new(),
+            evidence: None,
+            stay: Some(StayReason::Best),
+            until: self.until,
+        };
         if let Some(stale) = subject.current.iter().find(|w| evaluator.fresh_until(w.region) <= cx.q.view.wall) {
             // Record nothing: regret based on a possibly wrong value would later count as evidence.
             return CostDecision { stay: Some(StayReason::Stale(stale.region)), ..decision };
@@ -218,7 +225,7 @@ impl CostTick<'_> {
         let tasks = self.layout_ticks(evaluator, subject, account, &feasible, &rates);
         let moves = MoveCosts::of(&subject.model, &account.layouts);
         let above_ceiling = subject.above_ceiling(evaluator, &subject.current);
-        let limit = above_ceiling.map_or(MoveBasis::Limits, |_| MoveBasis::CarbonCeiling);
+        let limit = if above_ceiling.is_some() { MoveBasis::CarbonCeiling } else { MoveBasis::Limits };
         let violated = (!feasible.admits(&subject.current, margin)).then_some(limit);
         let payback_window = evaluator.economics.payback_window;
         let round = AccountTick { tasks: &tasks, moves: &moves, now: self.now, margin, violated, payback_window };
@@ -230,17 +237,16 @@ impl CostTick<'_> {
         let mut held = true;
         if let Some(running) = self.running_decision(evaluator, subject).filter(|r| feasible.admits(&r.goal, margin)) {
             decision = running.clone();
-        } else if let Some(BestMove { to, evidence, stay }) =
-            round.choose(account).filter(|choice| choice.stay.is_none() || refused.is_none()).or(refused)
-        {
+        } else if let Some(BestMove { to, evidence, stay }) = move_to_consider(round.choose(account), refused) {
             let resumed = || self.resumes(evaluator, subject, account, to);
             let stay = stay.or_else(|| stay_reason(evaluator, subject, spent, evidence.cost, resumed()));
             let stay = stay.or_else(|| awaits_proposal(evaluator, subject, evidence.basis));
             let stay = stay.or_else(|| veto(evaluator, subject, &account.layouts[to].weights, evidence));
             match stay {
                 None => {
-                    (held, account.rebate, spent.moves) =
-                        (false, saving(account.active, to), spent.moves + evidence.cost)
+                    held = false;
+                    account.rebate = saving(account.active, to);
+                    spent.moves += evidence.cost;
                 }
                 Some(StayReason::Best | StayReason::Evidence) => held = evidence.basis == MoveBasis::Free,
                 Some(StayReason::Regret(_)) => {}
@@ -249,7 +255,9 @@ impl CostTick<'_> {
             decision =
                 CostDecision { goal: account.layouts[to].weights.clone(), evidence: Some(evidence), stay, ..decision };
         }
-        if let Some(region) = above_ceiling.filter(|_| decision.stay == Some(StayReason::Best)) {
+        if decision.stay == Some(StayReason::Best)
+            && let Some(region) = above_ceiling
+        {
             decision.stay = Some(StayReason::AboveCeiling(region));
         }
         if account.tracking && held {
@@ -274,12 +282,12 @@ impl CostTick<'_> {
         let usable = |w: &Weight| {
             matches!(cx.location(subject.splits[0], w.region).status, LocationStatus::Healthy | LocationStatus::Unknown)
         };
-        let task = |(k, l): (usize, &Layout)| match k == account.active || feasible.admits(&l.weights, Bps::ZERO) {
-            true => self.task(&l.weights, rates),
-            false => LayoutTick {
-                suspended: self.now.0 <= l.last_used.0 + INFEASIBLE_GRACE.0 && l.weights.iter().all(usable),
-                ..LayoutTick::default()
-            },
+        let task = |(k, l): (usize, &Layout)| {
+            if k == account.active || feasible.admits(&l.weights, Bps::ZERO) {
+                return self.task(&l.weights, rates);
+            }
+            let suspended = self.now.0 <= l.last_used.0 + INFEASIBLE_GRACE.0 && l.weights.iter().all(usable);
+            LayoutTick { suspended, ..LayoutTick::default() }
         };
         account.layouts.iter().enumerate().map(task).collect()
     }
@@ -347,6 +355,13 @@ fn suspend_refused_layouts<'a>(
     (tasks, best)
 }
 
+/// The move that a decision is about: `chosen` if it may go ahead. Otherwise a `refused` move comes first, so that the
+/// decision names the refusal.
+fn move_to_consider(chosen: Option<BestMove>, refused: Option<BestMove>) -> Option<BestMove> {
+    let may_go_ahead = chosen.as_ref().is_some_and(|chosen| chosen.stay.is_none());
+    if may_go_ahead { chosen } else { refused.or(chosen) }
+}
+
 /// Indexed by region. Zero where the subject has no load and may not have any.
 fn rates(evaluator: &CostContext, subject: &CostSubject, feasible: &Feasible) -> Vec<HourlyRate> {
     let rate = |region: RegionIx| {
@@ -396,7 +411,7 @@ fn stay_reason(
             || is_ramping(cx, *s, MoveKind::Voluntary)
             || subject.current.iter().any(|w| pinned(cx.location(*s, w.region)))
     };
-    let hold = paused(cx, MoveKind::Economic).or_else(|| step_blocker(cx, first)).map(|(reason, _)| reason);
+    let hold = paused(cx, MoveKind::Economic).or_else(|| step_blocker(cx, first)).map(|blocker| blocker.reason);
     // The cycle itself enforces the wait between steps.
     let hold = hold.filter(|reason| !matches!(reason, Reason::ShareCap { .. }));
     if let Some(reason) = hold.or_else(|| subject.splits.iter().any(busy).then_some(Reason::SafetyFirst)) {

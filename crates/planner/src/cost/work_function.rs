@@ -19,8 +19,10 @@ const UNAVAILABLE: u64 = 20;
 /// The initial advantage of the first layout, which was not chosen by price. Together with [`REGRET`] it equals the
 /// cost of one move, as in ski rental.
 pub(super) const HEAD_START: u64 = 100 - REGRET;
-/// The minimum and maximum horizon of a reported saving, in quarters of an hour.
-const HORIZON: (u64, u64) = (16, 256);
+/// The shortest horizon of a reported saving, in quarters of an hour.
+const HORIZON_MIN: u64 = 16;
+/// The longest, in the same unit.
+const HORIZON_MAX: u64 = 256;
 /// The cost of an infeasible layout.
 const INFEASIBLE: PicoDollars = PicoDollars(1 << 120);
 
@@ -45,6 +47,19 @@ pub(super) struct BestMove {
     pub(super) to: usize,
     pub(super) evidence: MoveEvidence,
     pub(super) stay: Option<StayReason>,
+}
+
+/// The order in which moves are preferred. The least wins, and earlier fields count more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Preference {
+    /// There is a reason to stay.
+    is_refused: bool,
+    lacks_evidence: bool,
+    /// The active layout is at least as cheap, and no evidence speaks against it.
+    is_no_better: bool,
+    /// A limit forces a move, and this one returns to a region that was just left.
+    turns_back: bool,
+    rank: Reverse<PicoDollars>,
 }
 
 /// One tick of one account.
@@ -110,7 +125,8 @@ impl AccountTick<'_> {
         totals.tick_max = totals.tick_max.max(open().max().unwrap_or_default() - floor);
         totals.move_max = totals.move_max.max(self.moves.max_cost());
         let lead = (totals.paid - totals.floor) - (totals.shadow - totals.floor).mul_div(3, 2);
-        account.tracking = lead > if account.tracking { PicoDollars::ZERO } else { totals.move_max.mul_div(2, 1) };
+        let tolerated = if account.tracking { PicoDollars::ZERO } else { totals.move_max.mul_div(2, 1) };
+        account.tracking = lead > tolerated;
     }
 
     fn others(&self, than: usize) -> impl Iterator<Item = usize> {
@@ -126,7 +142,7 @@ impl AccountTick<'_> {
         let is_overdue =
             |to: &usize| self.violated.is_some() || (self.tasks[*to].cost < self.tasks[at].cost && is_capped(*to));
         let overdue = self.others(at).filter(is_overdue).map(|to| {
-            let choice = self.evaluate_move(account, to, PicoDollars::ZERO).0;
+            let (choice, _) = self.evaluate_move(account, to, PicoDollars::ZERO);
             self.with_saving(at, BestMove { stay: self.payback(at, &choice), ..choice })
         });
         overdue.collect()
@@ -145,25 +161,39 @@ impl AccountTick<'_> {
             let pays = choice.stay.is_none();
             let left = || flap_time_left(&account.history, &layouts[at].weights, &layouts[to].weights, self.now);
             if pays {
-                let flap = || flap_budget_spent.then(left).flatten().map(StayReason::ReturnBudget);
-                choice.stay = self.payback(at, &choice).or_else(flap);
+                choice.stay = self.payback(at, &choice);
             }
-            // A single-site ramp that lost its decision also violates a limit. It continues even if going back is
-            // shorter.
-            let back = self.violated.is_some() && left().is_some();
-            ((choice.stay.is_some(), !pays, choice.stay == Some(StayReason::Best), back, Reverse(rank)), choice)
+            if choice.stay.is_none() && flap_budget_spent {
+                choice.stay = left().map(StayReason::ReturnBudget);
+            }
+            let preference = Preference {
+                is_refused: choice.stay.is_some(),
+                lacks_evidence: !pays,
+                is_no_better: choice.stay == Some(StayReason::Best),
+                // A single-site class whose ramp lost its decision is left in two regions, which violates a limit. Going back
+                // may be the shorter way out, but would undo the move, so the ramp continues.
+                turns_back: self.violated.is_some() && left().is_some(),
+                rank: Reverse(rank),
+            };
+            (preference, choice)
         });
-        Some(self.with_saving(at, evaluated.min_by_key(|(key, _)| *key)?.1))
+        let (_, best) = evaluated.min_by_key(|(preference, _)| *preference)?;
+        Some(self.with_saving(at, best))
     }
 
     /// The reason to stay, if the move fails the payback test.
     fn payback(&self, from: usize, choice: &BestMove) -> Option<StayReason> {
-        let window = self.payback_window.filter(|_| self.violated.is_none())?;
+        if self.violated.is_some() {
+            return None;
+        }
+        let window = self.payback_window?;
         (self.saving_within(from, choice.to, window) <= choice.evidence.cost).then_some(StayReason::Payback)
     }
 
     fn with_saving(&self, from: usize, mut choice: BestMove) -> BestMove {
-        (choice.evidence.saving, choice.evidence.horizon) = self.saving(from, choice.to);
+        let (saving, horizon) = self.saving(from, choice.to);
+        choice.evidence.saving = saving;
+        choice.evidence.horizon = horizon;
         choice
     }
 
@@ -196,13 +226,14 @@ impl AccountTick<'_> {
             _ if accumulated < required => Some(StayReason::Evidence),
             MoveBasis::Limits | MoveBasis::CarbonCeiling | MoveBasis::Free => None,
             MoveBasis::Forecast | MoveBasis::Overflow | MoveBasis::RegretLimit => {
-                Some(unit.mul_div(REGRET, 100)).filter(|least| regret < *least).map(StayReason::Regret)
+                let least = unit.mul_div(REGRET, 100);
+                (regret < least).then_some(StayReason::Regret(least))
             }
         };
         let rank = match basis {
             MoveBasis::Free | MoveBasis::RegretLimit => accumulated,
             MoveBasis::Limits | MoveBasis::CarbonCeiling => {
-                (here.expected[0] - there.expected[0]).mul_div(HORIZON.0, 4) - cost
+                (here.expected[0] - there.expected[0]).mul_div(HORIZON_MIN, 4) - cost
             }
             MoveBasis::Forecast | MoveBasis::Overflow => score - enough,
         };
@@ -244,7 +275,7 @@ impl AccountTick<'_> {
         let mut stay = 0;
         for (interval, quarters) in QUARTERS.into_iter().enumerate() {
             let hourly = self.tasks[from].expected[interval] - self.tasks[to].expected[interval];
-            if stay >= HORIZON.1 || (stay >= HORIZON.0 && hourly <= PicoDollars::ZERO) {
+            if stay >= HORIZON_MAX || (stay >= HORIZON_MIN && hourly <= PicoDollars::ZERO) {
                 break;
             }
             saving += over_quarters(hourly, quarters);

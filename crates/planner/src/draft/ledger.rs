@@ -105,6 +105,13 @@ impl Ledger {
         self.backend_load[cx.backend_of(split) * self.regions + region.at()] -= load;
         taken
     }
+    /// Puts the split's shares back to `row`, to undo a step that was refused.
+    pub(crate) fn restore_row(&mut self, cx: &PlanningContext, split: usize, row: &[u16]) {
+        for region in cx.all_regions() {
+            self.take(cx, split, region, 10_000);
+            self.put(cx, split, region, row[region.at()]);
+        }
+    }
     /// How many basis points of the split's demand still fit in the region, up to `want`.
     #[inline]
     pub(crate) fn headroom(&self, cx: &PlanningContext, split: usize, region: RegionIx, want: u16) -> u16 {
@@ -165,7 +172,8 @@ impl Ledger {
             let here = self.free(cx, split, region);
             let part = ((Load::from(left) * here / free.max(1)) as u16).min(allowed(self, region));
             self.put(cx, split, region, part);
-            (left, free) = (left - part, free - here);
+            left -= part;
+            free -= here;
         }
         want - left
     }
@@ -302,12 +310,17 @@ pub(crate) fn share_where(cx: &PlanningContext, now: &Ledger, split: usize, test
     carried.filter(|(region, _)| test(cx.location(split, *region))).map(|(_, share)| share).sum()
 }
 
-/// The regions that gained share, and those that lost share.
-pub(crate) fn changed(before: &[u16], after: &[u16]) -> (Vec<RegionIx>, Vec<RegionIx>) {
+/// The regions whose share differs between two rows of a ledger.
+pub(crate) struct ChangedRegions {
+    pub(crate) gains: Vec<RegionIx>,
+    pub(crate) losses: Vec<RegionIx>,
+}
+
+pub(crate) fn changed(before: &[u16], after: &[u16]) -> ChangedRegions {
     let all = || before.iter().zip(after).enumerate();
     let gained = all().filter(|(_, (b, a))| a > b).map(|(r, _)| RegionIx::from(r));
     let lost = all().filter(|(_, (b, a))| a < b).map(|(r, _)| RegionIx::from(r));
-    (gained.collect(), lost.collect())
+    ChangedRegions { gains: gained.collect(), losses: lost.collect() }
 }
 
 /// Whether a region's share may be changed only by the rule that applies to its status.
@@ -365,16 +378,22 @@ pub(crate) fn receives(cx: &PlanningContext, split: usize, region: RegionIx, pas
     }
 }
 
-/// The active plan as basis points of demand, and which splits are fresh: absent from the plan, or without weights.
-pub(crate) fn of_active_plan(cx: &PlanningContext) -> (Ledger, Vec<bool>) {
+/// A plan as basis points of demand.
+pub(crate) struct LoadedPlan {
+    pub(crate) ledger: Ledger,
+    /// By split: it is absent from the plan, or has no weights.
+    pub(crate) fresh: Vec<bool>,
+}
+
+pub(crate) fn of_active_plan(cx: &PlanningContext) -> LoadedPlan {
     of_plan(cx, cx.q.state.plan.as_ref())
 }
 
 /// Like [`of_active_plan`], for any plan.
-pub(crate) fn of_plan(cx: &PlanningContext, plan: Option<&Plan>) -> (Ledger, Vec<bool>) {
+pub(crate) fn of_plan(cx: &PlanningContext, plan: Option<&Plan>) -> LoadedPlan {
     let mut ledger = Ledger::empty(cx);
     let mut fresh = vec![true; cx.splits()];
-    let Some(plan) = plan else { return (ledger, fresh) };
+    let Some(plan) = plan else { return LoadedPlan { ledger, fresh } };
     for s in &plan.splits {
         let split = s.class.at() * cx.groups + s.group.at();
         let known = s.group.at() < cx.groups
@@ -388,7 +407,7 @@ pub(crate) fn of_plan(cx: &PlanningContext, plan: Option<&Plan>) -> (Ledger, Vec
         fresh[split] = s.weights.is_empty() || (awaits_pods && !cx.carries_anywhere(cx.backend_of(split)));
         add_weights(cx, &mut ledger, split, &s.weights, shed);
     }
-    (ledger, fresh)
+    LoadedPlan { ledger, fresh }
 }
 
 /// The active plan's loads, without rounding.
@@ -402,9 +421,10 @@ impl ActiveLoads {
         let mut backend_load = vec![0; cx.backends.count() * cx.regions];
         for s in cx.q.state.plan.iter().flat_map(|p| &p.splits) {
             let split = s.class.at() * cx.groups + s.group.at();
-            let (Serving::Routed { shed }, true) = (s.serving, s.group.at() < cx.groups && split < cx.splits()) else {
+            let Serving::Routed { shed } = s.serving else { continue };
+            if s.group.at() >= cx.groups || split >= cx.splits() {
                 continue;
-            };
+            }
             for w in s.weights.iter().filter(|w| w.region.at() < cx.regions) {
                 let carried = Load::from(10_000 - shed.get());
                 let part = carried * Load::from(w.share.get());

@@ -5,7 +5,7 @@ pub(crate) mod plan;
 
 use crate::context::previous::ramp;
 use crate::context::{PlanningContext, SplitMode};
-use ledger::Ledger;
+use ledger::{Ledger, LoadedPlan};
 use std::collections::BTreeMap;
 use tidegate_domain::{Mono, MoveKind, PidState, Ramp, RampPhase, Reason};
 
@@ -38,7 +38,7 @@ pub(crate) struct Draft {
 
 impl Draft {
     pub(crate) fn new(cx: &PlanningContext) -> Self {
-        let (before, fresh) = ledger::of_active_plan(cx);
+        let LoadedPlan { ledger: before, fresh } = ledger::of_active_plan(cx);
         let n = cx.splits();
         Self {
             now: before.clone(),

@@ -19,9 +19,10 @@ pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewri
                 let same = !rewrite
                     && before.row(split) == after.row(split)
                     && before.unplaced[split] == after.unplaced[split];
-                let old = cx.active_split(split).filter(|_| same);
-                let (serving, weights) =
-                    old.map_or_else(|| shares(cx, after, split), |s| (s.serving, s.weights.clone()));
+                let (serving, weights) = match cx.active_split(split) {
+                    Some(old) if same => (old.serving, old.weights.clone()),
+                    Some(_) | None => shares(cx, after, split),
+                };
                 let spill = spill(cx, split, &weights);
                 ClassSplit { class, group, serving, weights, spill }
             }
@@ -100,31 +101,18 @@ fn excluded_endpoints(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<Endpoi
         }
     }
     let is = |i: usize, health: Health| cx.health_of(i.into()) == health;
-    let was_excluded = |i: &usize| before.binary_search(&(*i).into()).is_ok();
     let idle = cx.q.health.idle_endpoints(cx.q.fleet);
     let members = || cx.backends.members(cx.q.fleet).filter(|(i, ..)| !idle.contains(i));
-    let mut all: Vec<usize> = members()
-        .filter(|(i, ..)| !is(*i, Health::Healthy))
-        .filter(|(i, e, backend)| {
-            let location = cx.location_of(*backend, e.region);
-            let has_live_sibling =
-                !matches!(location.status, LocationStatus::Down | LocationStatus::Held | LocationStatus::Empty);
-            let answers = cx.q.health.endpoints.get(*i).is_some_and(|h| h.healthy_since.is_some());
-            let acted = !(cx.is_held(e.service) || answers)
-                || was_excluded(i)
-                || cx.q.view.is_endpoint_drained((*i).into())
-                || (cx.safety_on && cx.q.view.cost.is_evicted((*i).into()));
-            let ejected = cx.q.health.is_ejected((*i).into()) && (!cx.is_held(e.service) || was_excluded(i));
-            let newly_excluded = (is(*i, Health::Down) && acted || ejected) && has_live_sibling;
-            let undetermined =
-                is(*i, Health::Unknown) || (is(*i, Health::Down) && location.status == LocationStatus::Held);
-            let stays = undetermined
-                && was_excluded(i)
-                && !matches!(location.status, LocationStatus::Down | LocationStatus::Empty);
-            used[backend * cx.regions + e.region.at()] && (newly_excluded || stays)
-        })
-        .map(|(i, ..)| i)
-        .collect();
+    let mut all = Vec::new();
+    for (i, e, backend) in members() {
+        if is(i, Health::Healthy) || !used[backend * cx.regions + e.region.at()] {
+            continue;
+        }
+        let was_excluded = before.binary_search(&i.into()).is_ok();
+        if should_exclude(cx, i.into(), cx.location_of(backend, e.region).status, was_excluded) {
+            all.push(i);
+        }
+    }
     all.sort_unstable();
     all.dedup();
     if all.iter().any(|i| !is(*i, Health::Down)) {
@@ -136,4 +124,22 @@ fn excluded_endpoints(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<Endpoi
         all.retain(|i| is(*i, Health::Down) || !last.contains(i));
     }
     all.into_iter().map(Into::into).collect()
+}
+
+/// Whether to exclude an endpoint that is not Healthy, given the `status` of its location.
+fn should_exclude(cx: &PlanningContext, endpoint: EndpointIx, status: LocationStatus, was_excluded: bool) -> bool {
+    let health = cx.health_of(endpoint);
+    let is_held = cx.is_held(cx.q.fleet.endpoints[endpoint.at()].service);
+    let responds_again = cx.q.health.endpoints.get(endpoint.at()).is_some_and(|h| h.healthy_since.is_some());
+    let acts_on_down = !(is_held || responds_again)
+        || was_excluded
+        || cx.q.view.is_endpoint_drained(endpoint)
+        || (cx.safety_on && cx.q.view.cost.is_evicted(endpoint));
+    let is_ejected = cx.q.health.is_ejected(endpoint) && (!is_held || was_excluded);
+    let has_live_sibling = !matches!(status, LocationStatus::Down | LocationStatus::Held | LocationStatus::Empty);
+    if has_live_sibling && ((health == Health::Down && acts_on_down) || is_ejected) {
+        return true;
+    }
+    let is_undetermined = health == Health::Unknown || (health == Health::Down && status == LocationStatus::Held);
+    was_excluded && is_undetermined && !matches!(status, LocationStatus::Down | LocationStatus::Empty)
 }

@@ -58,7 +58,8 @@ pub(super) fn exclude(
     found.sort_unstable();
     for cut in &found {
         let member = &mut voters[cut.vantage.at()];
-        (member.targets, member.ineligible) = (None, VoteKind::CutOff);
+        member.targets = None;
+        member.ineligible = VoteKind::CutOff;
     }
     (found, wake)
 }
@@ -68,9 +69,8 @@ pub(super) fn exclude(
 ///
 /// INVARIANT: no prober loses its vote for noticing first (test `first_prober_to_notice_an_outage_keeps_its_vote`).
 fn was_first(fleet: &Fleet, voters: &[Voter<'_>], old: &CutOffProber) -> bool {
-    let (CutOffCause::Contradicted { failing, .. }, Some(voter)) = (old.cause, voters.get(old.vantage.at())) else {
-        return false;
-    };
+    let CutOffCause::Contradicted { failing, .. } = old.cause else { return false };
+    let Some(voter) = voters.get(old.vantage.at()) else { return false };
     let mut same = 0_u32;
     let mut contradicting = 0_u32;
     for e in (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region != voter.region).map(EndpointIx::from) {

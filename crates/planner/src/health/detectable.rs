@@ -49,7 +49,10 @@ pub fn unhandled_losses(fleet: &Fleet) -> impl Iterator<Item = String> {
 pub(crate) fn missing_quorum(fleet: &Fleet, subject: Subject) -> Option<String> {
     let serving = serving_regions(fleet);
     let lost: Vec<RegionIx> = serving.iter().copied().filter(|r| contains(fleet, subject, *r)).collect();
-    (!lost.is_empty()).then(|| quorum(fleet, &serving, subject, &lost).err())?
+    if lost.is_empty() {
+        return None;
+    }
+    quorum(fleet, &serving, subject, &lost).err()
 }
 
 fn serving_regions(fleet: &Fleet) -> Vec<RegionIx> {

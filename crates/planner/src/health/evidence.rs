@@ -26,7 +26,10 @@ impl RegionView {
             TargetState::Unseen => self.unseen += 1,
             TargetState::Ok => {}
             TargetState::Slow => self.slow += 1,
-            TargetState::UserPath => (self.slow, self.user_path) = (self.slow + 1, self.user_path + 1),
+            TargetState::UserPath => {
+                self.slow += 1;
+                self.user_path += 1;
+            }
             TargetState::Failing => self.failing += 1,
         }
     }

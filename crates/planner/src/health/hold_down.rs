@@ -22,7 +22,9 @@ pub(crate) fn waived(input: &CycleInput, output: &CycleOutput) -> Option<CycleIn
         if unserved.iter().any(|c| serves(c) && fleet.permits(*c, path.to)) {
             let paths = &mut waived.get_or_insert_with(|| input.clone()).state.paths;
             let same = paths.iter_mut().find(|p| (p.from, p.to, p.service) == (path.from, path.to, path.service));
-            same.into_iter().for_each(|p| p.healthy_since = Some(PRESUMED_HEALTHY));
+            if let Some(same) = same {
+                same.healthy_since = Some(PRESUMED_HEALTHY);
+            }
         }
     }
     waived
@@ -69,7 +71,9 @@ fn unserved_classes(fleet: &Fleet, output: &CycleOutput) -> BTreeSet<ClassIx> {
     for split in output.state.plan.iter().flat_map(|plan| &plan.splits) {
         let service = fleet.classes[split.class.at()].service;
         let is_cut = |region| PathFailure::blocking(&output.state.paths, split.group, service, region).is_some();
-        classes.extend(split.receivers().any(is_cut).then_some(split.class));
+        if split.receivers().any(is_cut) {
+            classes.insert(split.class);
+        }
     }
     classes
 }

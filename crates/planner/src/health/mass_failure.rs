@@ -154,8 +154,8 @@ pub(super) fn proposed_at(pass: &HealthPass<'_>, i: usize) -> Mono {
 /// fleet's current view (test `down_waits_for_newer_reports_from_half_the_fleet`). Passive health checks need no such
 /// confirmation.
 fn awaits_fleet_reports(pass: &HealthPass<'_>, i: usize) -> bool {
-    let (reported, _) = pass.visibility.reported_since(pass.fleet, pass.region_of(i), proposed_at(pass, i));
-    !reported && !pass.was_down(i) && pass.edges[i].status != Some(Health::Down)
+    let reported = pass.visibility.reported_since(pass.fleet, pass.region_of(i), proposed_at(pass, i));
+    !reported.outside_region && !pass.was_down(i) && pass.edges[i].status != Some(Health::Down)
 }
 fn in_window(pass: &HealthPass<'_>, i: usize) -> bool {
     recorded_at(pass, i).is_some_and(|at| pass.now <= at + pass.fleet.rules.mass_failure_window)
@@ -174,8 +174,9 @@ impl MassFailure {
         let mut softened_signals: Option<Vec<PassiveSignal>> = None;
         for i in pass.dirty() {
             let new = self.is_mass(pass.fleet.endpoints[i].service) && !pass.was_down(i);
-            if let Some(softened) =
-                pass.edges[i].softened().filter(|_| new && !pass.counts[i].outside_region.is_strong())
+            if new
+                && !pass.counts[i].outside_region.is_strong()
+                && let Some(softened) = pass.edges[i].softened()
             {
                 softened_signals.get_or_insert_with(|| pass.edges.to_vec())[i] = softened;
             }

@@ -25,22 +25,23 @@ mod tests;
 mod traffic;
 mod transition;
 mod unconfirmed;
+mod unservable;
 mod visibility;
 
 pub use api::{api_probers, probe_assignments};
 pub(crate) use detectable::missing_quorum;
 pub use detectable::{Detectability, detectability, unhandled_losses};
 pub use paths::probers_near;
-pub use quorum::{PROBE_FROM, PROBE_FROM_ALL, Quorum, assigned, not_eligible};
+pub use quorum::{Fraction, PROBE_FROM, PROBE_FROM_ALL, Quorum, assigned, not_eligible};
 
 use dirty::DirtyEndpoints;
 use evidence::RegionViews;
 use quorum::{EndpointVotes, RegionVoters, VoteOutcome};
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    ApiImpairment, Backends, ClassIx, CutOffProber, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health,
-    LowVisibility, Mono, Observations, Outlier, Partition, PassiveFailure, PathFailure, PlannerState, PolicyMask,
-    ProviderIx, RegionIx, ServiceIx, SharedSlowdown, Subject, SuspectedPath, Verdict,
+    ApiImpairment, ClassIx, CutOffProber, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health, LowVisibility,
+    Mono, Observations, Outlier, Partition, PassiveFailure, PathFailure, PlannerState, PolicyMask, ProviderIx,
+    RegionIx, ServiceIx, SharedSlowdown, Subject, SuspectedPath, Verdict,
 };
 use traffic::PassiveSignal;
 pub(crate) use traffic::{ERRORS_MIN, ends as passive_failure_ends};
@@ -181,7 +182,7 @@ impl HealthAssessment {
                 *provider = (Health::Down, now);
             }
         }
-        (self.all_down, self.all_unknown) = unservable_classes(fleet, &self);
+        self.update_unservable_classes(fleet);
         self
     }
 }
@@ -231,39 +232,40 @@ pub fn evaluate_with_rule(
     own_probers::confirm_healthy(&own, &mut counts);
 
     let (mut sums, mut single) = traffic::measured(view, before);
-    let (slowdowns, slowdown_wake) =
-        traffic::discard_shared(fleet, view, (&mut sums, &mut single, &mut counts), before, now);
+    let slowdowns = traffic::discard_shared(fleet, view, &mut sums, &mut single, &mut counts, before, now);
     let (followed, follow_wake) = followed::evaluate(&sums, before, now);
-    let (passive_failures, passive_wake) =
-        traffic::evaluate(fleet, (&sums, &view.traffic), &counts, before, (&followed, now));
-    let (outliers, outlier_wake) =
-        outliers::evaluate(fleet, (&sums, &single), (&counts, &passive_failures), before, now);
-    let edge_signals = traffic::by_endpoint(fleet, (&passive_failures, &outliers), (&sums, &single));
+    let passive = traffic::evaluate(fleet, &sums, &view.traffic, &counts, before, &followed, now);
+    let (outliers, outlier_wake) = outliers::evaluate(fleet, &sums, &single, &counts, &passive.failures, before, now);
+    let edge_signals = traffic::by_endpoint(fleet, &passive.failures, &outliers, &sums, &single);
     let dirty = &DirtyEndpoints::of(fleet, &counts, &edge_signals, before, now);
     let counts = counts.as_slice();
     let edges = edge_signals.as_slice();
     let visibility = &visibility;
     let first_pass = HealthPass { fleet, mask, view, before, now, visibility, counts, edges, dirty, softened: false };
     let mut assessment = repeat_until_stable(&first_pass);
-    (assessment.cut_off, assessment.idle, assessment.slowdowns) = (cut_off, idle, slowdowns);
-    assessment.wake = assessment.wake.into_iter().chain(slowdown_wake).chain(hold_wake).chain(own_wake).min();
+    assessment.cut_off = cut_off;
+    assessment.idle = idle;
+    assessment.slowdowns = slowdowns.services;
+    assessment.wake = assessment.wake.into_iter().chain(slowdowns.wake).chain(hold_wake).chain(own_wake).min();
     let views = RegionViews::views(fleet, &panels, counts);
-    let (paths, suspected, paths_wake) =
-        paths::evaluate(fleet, &panels, &views, visibility, before, (&assessment.regions, now));
+    let paths = paths::evaluate(fleet, &panels, &views, visibility, before, &assessment.regions, now);
     let (apis, apis_wake) = api::evaluate(fleet, view, &voters, before, now);
-    (assessment.paths, assessment.suspected_paths, assessment.passive_failures, assessment.apis) =
-        (paths, suspected, passive_failures, apis);
+    assessment.paths = paths.confirmed;
+    assessment.suspected_paths = paths.suspected;
+    assessment.passive_failures = passive.failures;
+    assessment.apis = apis;
     let reach_wake = reachability::add_findings(&first_pass, &panels, &own, &mut assessment);
     assessment.ended_paths = paths::ended(fleet, before, &assessment.paths, now);
-    let (partition, heal_wake) =
-        partition::evaluate(fleet, view, before.partition.as_ref(), (&assessment.regions, now));
-    (assessment.partition, assessment.low_visibility, assessment.followed_failures, assessment.outliers) =
-        (partition, visibility.low_visibility.clone(), followed, outliers);
+    let (partition, heal_wake) = partition::evaluate(fleet, view, before.partition.as_ref(), &assessment.regions, now);
+    assessment.partition = partition;
+    assessment.low_visibility = visibility.low_visibility.clone();
+    assessment.followed_failures = followed;
+    assessment.outliers = outliers;
     let wakes =
-        [stale_at, cut_wake, paths_wake, reach_wake, passive_wake, outlier_wake, follow_wake, apis_wake, heal_wake];
+        [stale_at, cut_wake, paths.wake, reach_wake, passive.wake, outlier_wake, follow_wake, apis_wake, heal_wake];
     assessment.wake = assessment.wake.into_iter().chain(wakes.into_iter().flatten()).min();
     assessment.verdicts = evidence::verdicts(fleet, &panels, counts, &views, &assessment);
-    (assessment.all_down, assessment.all_unknown) = unservable_classes(fleet, &assessment);
+    assessment.update_unservable_classes(fleet);
     assessment
 }
 
@@ -366,6 +368,13 @@ struct LocationHealth {
     providers: Vec<Health>,
 }
 
+/// The health that one endpoint counts as, in the verdicts on its region and on its provider.
+#[derive(Debug, Clone, Copy)]
+struct Contribution {
+    to_region: Health,
+    to_provider: Health,
+}
+
 impl EndpointEvidence {
     #[inline(always)]
     fn of(fleet: &Fleet, count: EndpointVotes, edges: PassiveSignal, was: &EndpointHealth, now: Mono) -> Self {
@@ -404,7 +413,7 @@ impl HealthPass<'_> {
     }
 
     /// The health that endpoint `i` contributes to its region and to its provider, before the mass-failure hold.
-    fn contribution(&self, i: usize) -> (Health, Health) {
+    fn contribution(&self, i: usize) -> Contribution {
         let endpoint = self.evidence(i);
         // A passive failure concerns one service, so only probe votes can take a region down, even while endpoints that
         // the edges ejected are recovering. A single outlier says nothing about its region.
@@ -439,18 +448,18 @@ impl HealthPass<'_> {
             VoteOutcome::Healthy if own != Health::Degraded => Health::Healthy,
             VoteOutcome::Healthy | VoteOutcome::Slow => Health::Degraded,
         };
-        (own, for_provider)
+        Contribution { to_region: own, to_provider: for_provider }
     }
 
     /// Like [`Self::contribution`], but a new Down counts only once the fleet has reported since it was proposed and, where
     /// it could cause a mass failure, only with a strong vote.
-    fn confirmed_contribution(&self, i: usize, hold: &mass_failure::MassFailure) -> (Health, Health) {
-        let (own, for_provider) = self.contribution(i);
+    fn confirmed_contribution(&self, i: usize, hold: &mass_failure::MassFailure) -> Contribution {
+        let proposed = self.contribution(i);
         let r = self.region_of(i);
         let endpoint = self.evidence(i);
         let p = self.fleet.provider_of(r);
         let admitted = hold.admits(self, i);
-        let keep = |health, at_stake, was_already_down: bool, (outcome, reported): (VoteOutcome, bool)| match health {
+        let keep = |health, at_stake, was_already_down: bool, outcome: VoteOutcome, reported: bool| match health {
             Health::Down
                 if at_stake && !(was_already_down && self.was_down(i)) && !(admitted && outcome.is_strong()) =>
             {
@@ -460,23 +469,33 @@ impl HealthPass<'_> {
             other => other,
         };
         let reported = self.visibility.reported_since(self.fleet, r, mass_failure::proposed_at(self, i));
-        let region = (endpoint.count.outside_region, reported.0);
-        let provider = (endpoint.count.outside_provider, reported.1);
-        (
-            keep(own, hold.regions[r.at()], self.region_was_down(r), region),
-            keep(for_provider, hold.providers[p.at()], self.provider_was_down(p), provider),
-        )
+        let votes = endpoint.count;
+        Contribution {
+            to_region: keep(
+                proposed.to_region,
+                hold.regions[r.at()],
+                self.region_was_down(r),
+                votes.outside_region,
+                reported.outside_region,
+            ),
+            to_provider: keep(
+                proposed.to_provider,
+                hold.providers[p.at()],
+                self.provider_was_down(p),
+                votes.outside_provider,
+                reported.outside_provider,
+            ),
+        }
     }
 
-    /// Aggregates the health of regions and providers. `counts` gives each endpoint's contribution to (its region, its
-    /// provider).
-    fn location_health(&self, counts: impl Fn(usize) -> (Health, Health)) -> LocationHealth {
+    /// Aggregates the health of regions and providers. `counts` gives each endpoint's contribution.
+    fn location_health(&self, counts: impl Fn(usize) -> Contribution) -> LocationHealth {
         let fleet = self.fleet;
         let mut own = self.dirty.stable.clone();
         let mut for_provider = self.dirty.stable.clone();
         for i in self.dirty() {
             let e = &fleet.endpoints[i];
-            let (to_region, to_provider) = counts(i);
+            let Contribution { to_region, to_provider } = counts(i);
             // The loss of an instance with an eviction notice says nothing about its region.
             if (to_region, to_provider) != (Health::Healthy, Health::Healthy) && self.view.cost.is_evicted(i.into()) {
                 continue;
@@ -548,47 +567,4 @@ impl HealthPass<'_> {
         };
         healths.iter().enumerate().map(with_time).collect()
     }
-}
-
-/// Classes that have lost every permitted region. Returns those with at least one region Down, and those whose regions
-/// are all Unknown but had verdicts before.
-pub(crate) fn unservable_classes(fleet: &Fleet, assessment: &HealthAssessment) -> (Vec<ClassIx>, Vec<ClassIx>) {
-    let HealthAssessment { endpoints, regions, .. } = assessment;
-    let mut found = (Vec::new(), Vec::new());
-    if endpoints.iter().all(|e| !matches!(e.health, Health::Down | Health::Unknown)) {
-        return found;
-    }
-    // By backend and region: the number of endpoints in total, Down, Unknown, and ever voted on.
-    let width = fleet.regions.len();
-    let backends = Backends::of(fleet);
-    let idle = assessment.idle_endpoints(fleet);
-    let mut counts = vec![[0_u32; 4]; backends.count() * width];
-    for (i, e, backend) in backends.members(fleet).filter(|(i, ..)| !idle.contains(i)) {
-        let c = &mut counts[backend * width + e.region.at()];
-        let h = &endpoints[i];
-        c[0] += 1;
-        c[1] += u32::from(h.health == Health::Down);
-        c[2] += u32::from(h.health == Health::Unknown);
-        c[3] += u32::from(!transition::never_had_quorum(h));
-    }
-    'classes: for class in (0..fleet.classes.len()).map(ClassIx::from) {
-        let backend = backends.of_class(class);
-        let mut any_down = false;
-        let mut any_known = false;
-        for r in (0..width).filter(|r| fleet.permits(class, RegionIx::from(*r))) {
-            let [all, down, unknown, known] = counts[backend * width + r];
-            let is_down = regions[r].0 == Health::Down || (all > 0 && down == all);
-            if all > 0 && !is_down && regions[r].0 != Health::Unknown && down + unknown < all {
-                continue 'classes;
-            }
-            any_down |= all > 0 && is_down;
-            any_known |= known > 0;
-        }
-        if any_down {
-            found.0.push(class);
-        } else if any_known {
-            found.1.push(class);
-        }
-    }
-    found
 }

@@ -32,8 +32,10 @@ impl Siblings {
 /// difference is far beyond chance, and most siblings are healthy (test `ejection_requires_all_outlier_conditions`).
 pub(super) fn evaluate(
     fleet: &Fleet,
-    (regions, endpoint_stats): (&RegionStats, &EndpointStats),
-    (counts, failures): (&[EndpointVotes], &[PassiveFailure]),
+    regions: &RegionStats,
+    endpoint_stats: &EndpointStats,
+    counts: &[EndpointVotes],
+    failures: &[PassiveFailure],
     before: &PlannerState,
     now: Mono,
 ) -> (Vec<Outlier>, Option<Mono>) {
@@ -48,7 +50,8 @@ pub(super) fn evaluate(
         previous.filter_map(|o| Some((o.endpoint, aged(o.failure, now, &mut None)?))).collect();
     let siblings = siblings(fleet, endpoint_stats, &found, counts);
     for (endpoint, sum) in endpoint_stats.iter().filter(|(e, _)| !is_dead(**e)) {
-        let (Some(config), Some(report)) = (fleet.endpoints.get(endpoint.at()), sum.problem()) else { continue };
+        let Some(config) = fleet.endpoints.get(endpoint.at()) else { continue };
+        let Some(report) = sum.problem() else { continue };
         let site = (config.service, config.region);
         let siblings_healthy = siblings.get(&site).is_some_and(|s| s.mostly_healthy());
         // Where all endpoints have errors, chance makes one look worse now and then.
@@ -56,7 +59,7 @@ pub(super) fn evaluate(
         if is_shared || !siblings_healthy || !regions.get(&site).is_some_and(|rest| is_worse(&report, sum, rest)) {
             continue;
         }
-        if let Some(failure) = report.merge(found.get(endpoint), site, sum, now) {
+        if let Some(failure) = report.merge(found.get(endpoint), config.service, config.region, sum, now) {
             found.insert(*endpoint, failure);
         }
     }

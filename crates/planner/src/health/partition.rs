@@ -17,7 +17,8 @@ pub(super) fn evaluate(
     fleet: &Fleet,
     view: &Observations,
     before: Option<&Partition>,
-    (regions, now): (&[(Health, Mono)], Mono),
+    regions: &[(Health, Mono)],
+    now: Mono,
 ) -> (Option<Partition>, Option<Mono>) {
     let was_partitioned = |m: &LostMember| before.is_some_and(|p| p.lost.contains(&m.vantage));
     let region_of = |m: &LostMember| fleet.vantages.get(m.vantage.at()).map(|v| v.region);
@@ -25,8 +26,8 @@ pub(super) fn evaluate(
     let in_healthy_region = |m: &&LostMember| region_of(m).is_some_and(|r| is_healthy(r) && fleet.has_endpoints(r));
     let is_overdue =
         |m: &&LostMember| was_partitioned(m) || region_of(m).is_some_and(|r| regions[r.at()].1 + REJOIN_TIME <= now);
-    let (overdue, rejoining): (Vec<_>, Vec<_>) =
-        view.lost_members.iter().filter(in_healthy_region).partition(is_overdue);
+    let unexplained = view.lost_members.iter().filter(in_healthy_region);
+    let (overdue, rejoining): (Vec<_>, Vec<_>) = unexplained.partition(is_overdue);
     let wake = rejoining.iter().filter_map(|m| Some(regions[region_of(m)?.at()].1 + REJOIN_TIME)).min();
     // INVARIANT: probers lost weeks apart are not a partition (test `probers_lost_one_by_one_are_not_a_partition`).
     let near = |a: &LostMember, b: &LostMember| a.since.since(b.since).max(b.since.since(a.since)) <= LOSS_SPREAD_MAX;

@@ -34,25 +34,33 @@ fn sides(fleet: &Fleet) -> Vec<(PathFrom, Vec<VantageIx>)> {
     groups.chain(providers).filter(|(_, near)| near.len() >= usize::from(NEAR_MIN)).collect()
 }
 
-/// Returns confirmed and suspected path failures, and the next time at which they could change without new input.
-/// `regions` are the current verdicts.
+/// The result of [`evaluate`].
+pub(super) struct PathFailures {
+    pub(super) confirmed: Vec<PathFailure>,
+    pub(super) suspected: Vec<SuspectedPath>,
+    /// The next time at which they could change without new input.
+    pub(super) wake: Option<Mono>,
+}
+
+/// Returns the current path failures. `regions` are the current verdicts.
 pub(super) fn evaluate(
     fleet: &Fleet,
     panels: &[RegionVoters<'_>],
     views: &RegionViews,
     visibility: &FleetVisibility,
     before: &PlannerState,
-    (regions, now): (&[(Health, Mono)], Mono),
-) -> (Vec<PathFailure>, Vec<SuspectedPath>, Option<Mono>) {
+    regions: &[(Health, Mono)],
+    now: Mono,
+) -> PathFailures {
     let is_candidate =
         |r: &usize| views.suspect[*r] || before.paths.iter().any(|p| p.to.at() == *r && p.service.is_none());
     let regions: Vec<(usize, bool)> =
         (0..panels.len()).filter(is_candidate).map(|r| (r, regions[r].0 == Health::Down)).collect();
-    let mut found = Vec::new();
+    let mut confirmed = Vec::new();
     let mut suspected = Vec::new();
     let mut wake = None;
     if regions.is_empty() {
-        return (found, suspected, wake);
+        return PathFailures { confirmed, suspected, wake };
     }
     for (from, near) in sides(fleet) {
         for (r, is_down) in &regions {
@@ -60,8 +68,8 @@ pub(super) fn evaluate(
             let previous = PathFailure::find(&before.paths, from, to, None).copied();
             let known = before.suspected_paths.binary_search_by_key(&(from, to), |p| (p.from, p.to)).ok();
             let since = known.map_or(now, |at| before.suspected_paths[at].since);
-            let count = PathVotes::of(&panels[*r], views, *r, (&near, FleetVisibility::noticed_by(fleet, to, since)));
-            let Some(path) = count.step(previous, (from, to), *is_down, now) else { continue };
+            let count = PathVotes::of(&panels[*r], views, *r, &near, FleetVisibility::noticed_by(fleet, to, since));
+            let Some(path) = count.step(previous, from, to, *is_down, now) else { continue };
             if previous.is_none() {
                 if visibility.is_low(fleet.provider_of(to)) {
                     continue;
@@ -81,10 +89,10 @@ pub(super) fn evaluate(
                     continue;
                 }
             }
-            found.extend(unless_recovered(fleet, before, path, now, &mut wake));
+            confirmed.extend(unless_recovered(fleet, before, path, now, &mut wake));
         }
     }
-    (found, suspected, wake)
+    PathFailures { confirmed, suspected, wake }
 }
 
 /// Returns the failure, unless its side has seen it healthy for long enough. Lowers `wake` to when that will be.
@@ -164,7 +172,7 @@ pub(super) fn two_thirds(count: u16, total: u16) -> bool {
 
 impl PathVotes {
     /// Reports that arrived at or after `from` count as confirmation.
-    fn of(panel: &RegionVoters<'_>, views: &RegionViews, region: usize, (near, from): (&[VantageIx], Mono)) -> Self {
+    fn of(panel: &RegionVoters<'_>, views: &RegionViews, region: usize, near: &[VantageIx], from: Mono) -> Self {
         let mut votes = Self::default();
         let mut last: Option<ProviderIx> = None;
         let mut last_fresh: Option<ProviderIx> = None;
@@ -183,14 +191,15 @@ impl PathVotes {
                 votes.far_healthy += u16::from(healthy);
                 // Members are sorted by provider.
                 if healthy && last != Some(member.provider) {
-                    (last, votes.far_healthy_providers) = (Some(member.provider), votes.far_healthy_providers + 1);
+                    last = Some(member.provider);
+                    votes.far_healthy_providers += 1;
                 }
                 if eligible && member.arrived >= Some(from) {
                     votes.fresh += 1;
                     votes.fresh_healthy += u16::from(healthy);
                     if healthy && last_fresh != Some(member.provider) {
-                        (last_fresh, votes.fresh_healthy_providers) =
-                            (Some(member.provider), votes.fresh_healthy_providers + 1);
+                        last_fresh = Some(member.provider);
+                        votes.fresh_healthy_providers += 1;
                     }
                 }
             }
@@ -210,7 +219,8 @@ impl PathVotes {
     fn step(
         &self,
         previous: Option<PathFailure>,
-        (from, to): (PathFrom, RegionIx),
+        from: PathFrom,
+        to: RegionIx,
         is_down: bool,
         now: Mono,
     ) -> Option<PathFailure> {

@@ -20,16 +20,29 @@ const OWN_PROVIDER_MAX: usize = 2;
 /// that a weaker rule is caught.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quorum {
-    /// Fraction of the voters that must be eligible, as (numerator, denominator).
-    pub eligible: (u32, u32),
+    /// Fraction of the voters that must be eligible.
+    pub eligible: Fraction,
     /// Fraction of the eligible voters that must agree.
-    pub agreeing: (u32, u32),
+    pub agreeing: Fraction,
     /// Number of different providers that the agreeing voters must span.
     pub providers: u16,
 }
 impl Quorum {
     /// At least half eligible, two thirds of these agreeing, from two providers.
-    pub const RULE: Self = Self { eligible: (1, 2), agreeing: (2, 3), providers: 2 };
+    pub const RULE: Self = Self { eligible: Fraction::new(1, 2), agreeing: Fraction::new(2, 3), providers: 2 };
+}
+
+/// An exact share of a number of voters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fraction {
+    pub numerator: u32,
+    pub denominator: u32,
+}
+impl Fraction {
+    #[must_use]
+    pub const fn new(numerator: u32, denominator: u32) -> Self {
+        Self { numerator, denominator }
+    }
 }
 
 /// The vantages that probe the endpoints of `region`, sorted by index. Servers use this to assign targets to probers.
@@ -144,15 +157,22 @@ pub fn not_eligible(fleet: &Fleet, report: Option<&VantageReport>, now: Mono) ->
     ineligibility(fleet, report, required_references(fleet), now)
 }
 
-/// References that a vantage must reach, and in how many networks: two, or as many as the fleet has.
-fn required_references(fleet: &Fleet) -> (usize, usize) {
-    let networks: std::collections::BTreeSet<_> = fleet.references.iter().map(|r| &r.network).collect();
-    (fleet.references.len().min(2), networks.len().min(2))
+/// The reference hosts that a vantage must reach in order to vote, and the networks that they must span.
+#[derive(Debug, Clone, Copy)]
+struct RequiredReferences {
+    hosts: usize,
+    networks: usize,
 }
 
-fn has_references(report: &VantageReport, (references, networks): (usize, usize)) -> bool {
+/// Two of each, or as many as the fleet has.
+fn required_references(fleet: &Fleet) -> RequiredReferences {
+    let networks: std::collections::BTreeSet<_> = fleet.references.iter().map(|r| &r.network).collect();
+    RequiredReferences { hosts: fleet.references.len().min(2), networks: networks.len().min(2) }
+}
+
+fn has_references(report: &VantageReport, needed: RequiredReferences) -> bool {
     let health = report.local_health;
-    usize::from(health.references_reached) >= references && usize::from(health.reference_networks) >= networks
+    usize::from(health.references_reached) >= needed.hosts && usize::from(health.reference_networks) >= needed.networks
 }
 
 /// Whether the vantage reaches enough references to vote.
@@ -168,7 +188,9 @@ pub(super) fn all_voters<'a>(fleet: &Fleet, view: &'a Observations, now: Mono) -
         .map(|i| {
             let report = view.reports.get(i).and_then(Option::as_ref);
             let ineligible = ineligibility(fleet, report, needed, now);
-            if let (None, Some(r)) = (ineligible, report) {
+            if ineligible.is_none()
+                && let Some(r) = report
+            {
                 let ends = Mono((r.arrived + fleet.rules.report_max_age).0.saturating_add(1));
                 stale_at = Some(stale_at.map_or(ends, |s| s.min(ends)));
             }
@@ -199,7 +221,12 @@ fn reaches_beyond(fleet: &Fleet, provider: ProviderIx, report: &VantageReport) -
 
 /// The reason a vantage may not vote, if any. A vantage that cannot reach the reference hosts is cut off itself, so its
 /// observations are ignored. Times are compared in nanoseconds, so that the wake-up time is exact.
-fn ineligibility(fleet: &Fleet, report: Option<&VantageReport>, needed: (usize, usize), now: Mono) -> Option<VoteKind> {
+fn ineligibility(
+    fleet: &Fleet,
+    report: Option<&VantageReport>,
+    needed: RequiredReferences,
+    now: Mono,
+) -> Option<VoteKind> {
     let Some(r) = report else { return Some(VoteKind::Stale) };
     if now > r.arrived + fleet.rules.report_max_age {
         Some(VoteKind::Stale)
@@ -242,8 +269,8 @@ impl<'a> RegionVoters<'a> {
         let outside = members.iter().filter(|m| m.region != region).count();
         let last = if members[..outside].iter().any(|m| m.targets.is_some()) { outside } else { members.len() };
         let eligible = members[..last].iter().filter_map(|m| m.targets).collect();
-        let all_healthy = EndpointVotes::of(&members, (foreign, outside), rule, |_| TargetState::Ok);
-        let all_failing = EndpointVotes::of(&members, (foreign, outside), rule, |_| TargetState::Failing);
+        let all_healthy = EndpointVotes::of(&members, foreign, outside, rule, |_| TargetState::Ok);
+        let all_failing = EndpointVotes::of(&members, foreign, outside, rule, |_| TargetState::Failing);
         let mut by_vantage: Vec<usize> = (0..members.len()).collect();
         by_vantage.sort_by_key(|m| members[*m].vantage);
         Self { members, foreign, outside, eligible, all_healthy, all_failing, by_vantage }
@@ -261,7 +288,7 @@ impl<'a> RegionVoters<'a> {
             EndpointVotes { all_healthy: false, ..self.all_failing }
         } else {
             let sees = |voter: &Voter<'_>| voter.sees(endpoint);
-            let votes = EndpointVotes::of(&self.members, (self.foreign, self.outside), rule, sees);
+            let votes = EndpointVotes::of(&self.members, self.foreign, self.outside, rule, sees);
             EndpointVotes { all_healthy: false, ..votes }
         }
     }
@@ -313,11 +340,16 @@ impl EndpointVotes {
     }
     /// What `voter` sees of `endpoint`, which these votes are on. An excused timeout counts as no result.
     pub(super) fn seen_by(&self, voter: &Voter<'_>, endpoint: EndpointIx) -> TargetState {
-        Some(voter.sees(endpoint)).filter(|state| !(self.stalled && *state == TargetState::Failing)).unwrap_or_default()
+        match voter.sees(endpoint) {
+            TargetState::Failing if self.stalled => TargetState::Unseen,
+            state => state,
+        }
     }
+    /// `foreign` and `outside` divide the `members` as in [`RegionVoters`].
     fn of<'a>(
         members: &[Voter<'a>],
-        (foreign, outside): (usize, usize),
+        foreign: usize,
+        outside: usize,
         rule: &Quorum,
         sees: impl Fn(&Voter<'a>) -> TargetState,
     ) -> Self {
@@ -390,7 +422,8 @@ impl VoteTally {
                 continue;
             }
             if provider != Some(m.provider) {
-                (provider, counted) = (Some(m.provider), 0);
+                provider = Some(m.provider);
+                counted = 0;
             }
             self.eligible += 1;
             let bits = match sees(m) {
@@ -473,8 +506,8 @@ impl VoteTally {
 }
 
 /// Whether `n` of `total` is at least the fraction.
-fn reaches(n: u16, total: u16, (numerator, denominator): (u32, u32)) -> bool {
-    u32::from(n) * denominator >= u32::from(total) * numerator
+fn reaches(n: u16, total: u16, fraction: Fraction) -> bool {
+    u32::from(n) * fraction.denominator >= u32::from(total) * fraction.numerator
 }
 
 /// The outcome of the current votes.

@@ -47,13 +47,19 @@ pub(super) fn add_findings(
                 Some(old) if witnesses.see_recovery() => (old.since, Some(old.healthy_since.unwrap_or(now))),
                 Some(old) => (old.since, None),
             };
-            let Tally { failing, probed: near } = witnesses.strongest();
-            let service = Some(service);
-            let recoveries = 0;
-            let healthy = 0;
-            let elsewhere = 0;
-            let path =
-                PathFailure { from, to, service, since, healthy_since, recoveries, failing, near, healthy, elsewhere };
+            let Tally { failing, probed } = witnesses.strongest();
+            let path = PathFailure {
+                from,
+                to,
+                service: Some(service),
+                since,
+                healthy_since,
+                recoveries: 0,
+                failing,
+                near: probed,
+                healthy: 0,
+                elsewhere: 0,
+            };
             found.extend(unless_recovered(fleet, before, path, now, &mut wake));
         }
     }
@@ -100,15 +106,24 @@ enum Evidence {
     None,
 }
 
-/// By region: whether a group's edges fail to reach some service there, and whether they reach some service there.
-struct RegionSignals(Vec<(bool, bool)>);
+/// The results of a group's edges in each region.
+struct RegionSignals(Vec<RegionSignal>);
+
+#[derive(Debug, Clone, Copy, Default)]
+struct RegionSignal {
+    /// The edges fail to reach some service there.
+    fails: bool,
+    /// They reach some service there.
+    reaches: bool,
+}
 
 impl RegionSignals {
     fn of(signals: &[SiteSignal], group: GroupIx, regions: usize) -> Self {
-        let mut by_region = vec![(false, false); regions];
+        let mut by_region = vec![RegionSignal::default(); regions];
         for signal in signals.iter().filter(|s| s.group == Some(group) && s.region.at() < regions) {
-            let (fails, reaches) = &mut by_region[signal.region.at()];
-            (*fails, *reaches) = (*fails || signal.failing, *reaches || !signal.failing);
+            let region = &mut by_region[signal.region.at()];
+            region.fails |= signal.failing;
+            region.reaches |= !signal.failing;
         }
         Self(by_region)
     }
@@ -118,10 +133,11 @@ impl RegionSignals {
     fn evidence(&self, signals: &[SiteSignal], group: GroupIx, site: Site) -> Evidence {
         let first = signals.partition_point(|s| (s.region, s.service) < site);
         let mut here = signals[first..].iter().take_while(|s| (s.region, s.service) == site);
+        let region = self.0[site.0.at()];
         match here.clone().find(|s| s.group == Some(group)) {
             Some(own) if own.failing => Evidence::Confirms,
             Some(_) => Evidence::Contradicts,
-            None if here.any(|s| s.failing) || self.0[site.0.at()] == (true, false) => Evidence::Confirms,
+            None if here.any(|s| s.failing) || (region.fails && !region.reaches) => Evidence::Confirms,
             None => Evidence::None,
         }
     }

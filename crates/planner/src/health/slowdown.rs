@@ -59,17 +59,18 @@ pub(super) fn evaluate(
     fleet: &Fleet,
     view: &Observations,
     before: &PlannerState,
-    (probed, measured, first_signs): (
-        impl Fn(usize) -> Option<Probed>,
-        BTreeMap<ServiceIx, Extent>,
-        BTreeSet<ServiceIx>,
-    ),
+    probed: impl Fn(usize) -> Option<Probed>,
+    measured: &BTreeMap<ServiceIx, Extent>,
+    first_signs: &BTreeSet<ServiceIx>,
     now: Mono,
 ) -> Slowdowns {
     let reports = view.reports.iter().map(Option::as_ref).zip(&fleet.vantages);
     let eligible = reports.filter(|(report, _)| not_eligible(fleet, *report, now).is_none());
     let probers: Vec<Prober<'_>> = eligible.filter_map(|(report, vantage)| Some((vantage.region, report?))).collect();
-    let excused = |e: usize| excused_until(before.endpoints.get(e), now).filter(|_| only_times_out(&probers, e));
+    let excused = |e: usize| {
+        let until = excused_until(before.endpoints.get(e), now)?;
+        only_times_out(&probers, e).then_some(until)
+    };
     let is_suspect = |e: usize| probed(e).filter(|p| p.responds || excused(e).is_some()).map(|p| p.is_suspect);
     let has_signs = |(_, report): &Prober<'_>| {
         report.causes.iter().any(|(_, cause)| cause.is_timeout())
@@ -80,8 +81,15 @@ pub(super) fn evaluate(
     let next = |service: ServiceIx| {
         let earlier = before.slowdowns.binary_search_by_key(&service, |s| s.service).ok();
         let of = |extents: &BTreeMap<ServiceIx, Extent>| extents.get(&service).copied().unwrap_or_default();
-        let extents = (of(&seen.services).max(seen.fleet), of(&measured));
-        advance(service, earlier.map(|at| before.slowdowns[at]), extents, first_signs.contains(&service), now)
+        let by_probers = of(&seen.services).max(seen.fleet);
+        advance(
+            service,
+            earlier.map(|at| before.slowdowns[at]),
+            by_probers,
+            of(measured),
+            first_signs.contains(&service),
+            now,
+        )
     };
     let services: Vec<SharedSlowdown> = (0..fleet.services.len()).map(ServiceIx::from).filter_map(next).collect();
     let ends = services.iter().flat_map(|s| [s.until, s.stalled_until]);
@@ -89,7 +97,10 @@ pub(super) fn evaluate(
     let mut wake = ends.filter(|end| *end > now).min();
     // Errors that only edges see everywhere may be the retries of a real outage, so they excuse no timeouts.
     let stalling: BTreeSet<ServiceIx> = services.iter().filter(|s| s.stalled_until > now).map(|s| s.service).collect();
-    for (i, e) in fleet.endpoints.iter().enumerate().take_while(|_| !stalling.is_empty()) {
+    if stalling.is_empty() {
+        return Slowdowns { services, stalled, wake };
+    }
+    for (i, e) in fleet.endpoints.iter().enumerate() {
         if stalling.contains(&e.service)
             && probed(i).is_some()
             && let Some(until) = excused(i)
@@ -105,7 +116,8 @@ pub(super) fn evaluate(
 fn advance(
     service: ServiceIx,
     earlier: Option<SharedSlowdown>,
-    (probed, measured): (Extent, Extent),
+    probed: Extent,
+    measured: Extent,
     has_first_signs: bool,
     now: Mono,
 ) -> Option<SharedSlowdown> {
@@ -202,6 +214,29 @@ pub(super) enum Extent {
     Stalled,
 }
 
+/// The responses that some probers got from some endpoints. Ordered by `slow` first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Responses {
+    /// Slow responses and timeouts.
+    slow: u64,
+    all: u64,
+}
+
+impl Responses {
+    fn are_slow(self) -> bool {
+        self.slow > 0 && self.slow * SLOW_ONE_IN >= self.all
+    }
+}
+
+/// Whether `domain` is slow for its own probers, or for all probers without the domain that sees most slow responses.
+fn is_affected(domain: usize, by_prober: &BTreeMap<usize, Responses>) -> bool {
+    let worst = by_prober.values().max().copied().unwrap_or_default();
+    let slow: u64 = by_prober.values().map(|responses| responses.slow).sum();
+    let all: u64 = by_prober.values().map(|responses| responses.all).sum();
+    let without_worst = Responses { slow: slow - worst.slow, all: all - worst.all };
+    without_worst.are_slow() || by_prober.get(&domain).is_some_and(|own| own.are_slow())
+}
+
 /// The domains are the providers, or the regions of a service that responds in only one provider.
 ///
 /// INVARIANT: the probers of one domain alone never show that another is affected, since the problem could be their own
@@ -209,8 +244,8 @@ pub(super) enum Extent {
 fn extent(fleet: &Fleet, endpoints: &[usize], probers: &[Prober<'_>]) -> Extent {
     let providers: BTreeSet<_> = endpoints.iter().map(|e| fleet.provider_of(fleet.endpoints[*e].region)).collect();
     let domain = |region: RegionIx| if providers.len() > 1 { fleet.provider_of(region).at() } else { region.at() };
-    // By the endpoints' domain and the probers': slow responses, and all responses.
-    let mut counts: BTreeMap<usize, BTreeMap<usize, (u64, u64)>> = BTreeMap::new();
+    // By the endpoints' domain and the probers'.
+    let mut counts: BTreeMap<usize, BTreeMap<usize, Responses>> = BTreeMap::new();
     // By region: slow responses, less the others.
     let mut balance: BTreeMap<RegionIx, i64> = BTreeMap::new();
     for e in endpoints {
@@ -224,18 +259,14 @@ fn extent(fleet: &Fleet, endpoints: &[usize], probers: &[Prober<'_>]) -> Extent 
             *balance.entry(fleet.endpoints[*e].region).or_default() += if slow > 0 { 1 } else { -1 };
             let by_prober = counts.entry(domain(fleet.endpoints[*e].region)).or_default();
             let count = by_prober.entry(domain(*region)).or_default();
-            *count = (count.0 + slow, count.1 + 1);
+            count.slow += slow;
+            count.all += 1;
         }
     }
-    let is_affected = |(domain, by_prober): (&usize, &BTreeMap<usize, (u64, u64)>)| {
-        let is_slow = |(slow, all): (u64, u64)| slow > 0 && slow * SLOW_ONE_IN >= all;
-        let worst = by_prober.values().max().copied().unwrap_or_default();
-        let (slow, all) = by_prober.values().fold((0, 0), |sum, count| (sum.0 + count.0, sum.1 + count.1));
-        is_slow((slow - worst.0, all - worst.1)) || by_prober.get(domain).copied().is_some_and(is_slow)
-    };
-    if counts.values().filter(|by_prober| by_prober.values().any(|(slow, _)| *slow > 0)).count() < 2 {
+
+    if counts.values().filter(|by_prober| by_prober.values().any(|responses| responses.slow > 0)).count() < 2 {
         Extent::Local
-    } else if !counts.iter().all(is_affected) {
+    } else if !counts.iter().all(|(domain, by_prober)| is_affected(*domain, by_prober)) {
         Extent::Partial
     } else if balance.values().all(|balance| *balance >= 0) {
         Extent::Stalled

@@ -65,7 +65,8 @@ impl EdgeProblem {
     pub(super) fn merge(
         &self,
         previous: Option<&PassiveFailure>,
-        (service, region): (ServiceIx, RegionIx),
+        service: ServiceIx,
+        region: RegionIx,
         sum: &EdgeStats,
         now: Mono,
     ) -> Option<PassiveFailure> {
@@ -87,12 +88,18 @@ impl EdgeProblem {
             Some(old) => (now, (old.relapses + 1).min(RELAPSES_MAX), self.health),
             None => (now, 0, self.health),
         };
-        let last_seen = now;
-        let edges = sum.edges;
-        let rate = sum.rate();
-        let affected = self.affected;
-        let slowness = self.slowness;
-        Some(PassiveFailure { service, region, health, since, last_seen, relapses, affected, edges, rate, slowness })
+        Some(PassiveFailure {
+            service,
+            region,
+            health,
+            since,
+            last_seen: now,
+            relapses,
+            affected: self.affected,
+            edges: sum.edges,
+            rate: sum.rate(),
+            slowness: self.slowness,
+        })
     }
 }
 
@@ -190,7 +197,8 @@ impl EdgeStats {
 fn suppresses_failure(
     followed: &[FollowedFailure],
     received: &[Diversion],
-    (service, region): (ServiceIx, RegionIx),
+    service: ServiceIx,
+    region: RegionIx,
     health: Health,
     now: Mono,
 ) -> bool {
@@ -241,16 +249,18 @@ fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a TrafficStats)> + Clone)
 }
 
 /// Discards the timeouts, slow votes and edges' problems of each service that is impaired everywhere. Returns those
-/// slowdowns, and the next time at which one ends.
+/// slowdowns.
 ///
 /// INVARIANT: a shared slowdown makes no region Degraded (test `shared_stalls_during_a_drain_and_restore_move_nothing`).
 pub(super) fn discard_shared(
     fleet: &Fleet,
     view: &Observations,
-    (sums, endpoint_stats, counts): (&mut RegionStats, &mut EndpointStats, &mut [EndpointVotes]),
+    sums: &mut RegionStats,
+    endpoint_stats: &mut EndpointStats,
+    counts: &mut [EndpointVotes],
     before: &PlannerState,
     now: Mono,
-) -> (Vec<SharedSlowdown>, Option<Mono>) {
+) -> Slowdowns {
     let state = |i: usize| {
         let responds = matches!(counts[i].outside_region, VoteOutcome::Healthy | VoteOutcome::Slow);
         (!counts[i].idle).then_some(Probed { responds, is_suspect: !counts[i].all_healthy })
@@ -259,15 +269,16 @@ pub(super) fn discard_shared(
     let sites = sums.iter().filter(|(_, sum)| sum.has_first_signs()).map(|((service, _), _)| *service);
     let outliers = endpoint_stats.keys().filter_map(|e| Some(fleet.endpoints.get(e.at())?.service));
     let first_signs = voted_slow.map(|(e, _)| e.service).chain(sites).chain(outliers).collect();
-    let Slowdowns { services: slowdowns, stalled, wake } =
-        slowdown::evaluate(fleet, view, before, (state, measured_extents(fleet, sums), first_signs), now);
-    stalled.into_iter().for_each(|i| counts[i].excuse_timeouts());
-    if slowdowns.is_empty() {
-        return (slowdowns, wake);
+    let slowdowns = slowdown::evaluate(fleet, view, before, state, &measured_extents(fleet, sums), &first_signs, now);
+    for i in &slowdowns.stalled {
+        counts[*i].excuse_timeouts();
+    }
+    if slowdowns.services.is_empty() {
+        return slowdowns;
     }
     let active = |service| {
-        let at = slowdowns.binary_search_by_key(&service, |s| s.service).ok()?;
-        Some(slowdowns[at]).filter(|s| s.until > now)
+        let at = slowdowns.services.binary_search_by_key(&service, |s| s.service).ok()?;
+        Some(slowdowns.services[at]).filter(|s| s.until > now)
     };
     for ((service, _), sum) in sums {
         // Lasting errors of a few percent elsewhere must not hide a region that fails most requests.
@@ -286,7 +297,7 @@ pub(super) fn discard_shared(
             }
         }
     }
-    (slowdowns, wake)
+    slowdowns
 }
 
 /// The extent of each service's errors and slowness at the edges. Slowness does not count beside a failing region,
@@ -303,7 +314,14 @@ fn measured_extents(fleet: &Fleet, sums: &RegionStats) -> BTreeMap<ServiceIx, Ex
     sums.chunk_by(|a, b| a.0.0 == b.0.0).map(extent).collect()
 }
 
-/// Returns the current passive failures, and the next time at which they could change without new input.
+/// The result of [`evaluate`].
+pub(super) struct PassiveFailures {
+    pub(super) failures: Vec<PassiveFailure>,
+    /// The next time at which they could change without new input.
+    pub(super) wake: Option<Mono>,
+}
+
+/// Returns the current passive failures.
 ///
 /// INVARIANT: a new failure needs all of these (test `passive_failure_requires_all_conditions`):
 /// - At least two edges sent enough requests, and most of them see the problem.
@@ -311,34 +329,39 @@ fn measured_extents(fleet: &Fleet, sums: &RegionStats) -> BTreeMap<ServiceIx, Ex
 /// - A sibling region is healthy, and not only for other edges.
 pub(super) fn evaluate(
     fleet: &Fleet,
-    (sums, rows): (&RegionStats, &[TrafficStats]),
+    sums: &RegionStats,
+    rows: &[TrafficStats],
     counts: &[EndpointVotes],
     before: &PlannerState,
-    (followed, now): (&[FollowedFailure], Mono),
-) -> (Vec<PassiveFailure>, Option<Mono>) {
+    followed: &[FollowedFailure],
+    now: Mono,
+) -> PassiveFailures {
     let endpoints = &before.endpoints;
     let received = &before.diversions;
     let before = &before.passive_failures;
     let mut found: BTreeMap<(ServiceIx, RegionIx), PassiveFailure> =
         before.iter().map(|f| ((f.service, f.region), *f)).collect();
     // If probers see it failing, they will see it recover too, so it need not wait out the hold time.
-    let through = |site: &(ServiceIx, RegionIx)| sums.get(site).is_some_and(EdgeStats::gets_through);
-    found.retain(|site, _| !is_seen_down(fleet, counts, *site, through(site)));
-    for ((service, region), sum) in sums {
-        let key = (*service, *region);
+    found.retain(|&(service, region), _| {
+        let through = sums.get(&(service, region)).is_some_and(EdgeStats::gets_through);
+        !is_seen_down(fleet, counts, service, region, through)
+    });
+    for (&key, sum) in sums {
+        let (service, region) = key;
         let Some(problem) = sum.problem() else { continue };
         let stored = before.iter().find(|f| (f.service, f.region) == key);
         let is_active = stored.is_some_and(|f| f.health != Health::Healthy);
-        if is_seen_down(fleet, counts, key, sum.gets_through())
-            || (!is_active && suppresses_failure(followed, received, key, problem.health, now))
+        let is_slow = problem.slowness.is_some();
+        if is_seen_down(fleet, counts, service, region, sum.gets_through())
+            || (!is_active && suppresses_failure(followed, received, service, region, problem.health, now))
             // Endpoints with a stored failure are recovering from that, not from failed health checks.
             || (stored.is_none() && has_just_recovered(fleet, endpoints, counts, key, now))
-            || !has_healthy_sibling(fleet, counts, sums, before, key, problem.slowness.is_some())
-            || (sum.rate() < OUTAGE_RATE && fails_everywhere(fleet, rows, key, problem.slowness.is_some()))
+            || !has_healthy_sibling(fleet, counts, sums, before, service, region, is_slow)
+            || (sum.rate() < OUTAGE_RATE && fails_everywhere(fleet, rows, service, region, is_slow))
         {
             continue;
         }
-        if let Some(failure) = problem.merge(found.get(&key), key, sum, now) {
+        if let Some(failure) = problem.merge(found.get(&key), service, region, sum, now) {
             found.insert(key, failure);
         }
     }
@@ -349,8 +372,8 @@ pub(super) fn evaluate(
         }
     }
     let mut wake = None;
-    let active = found.into_values().filter_map(|f| aged(f, now, &mut wake)).collect();
-    (active, wake)
+    let failures = found.into_values().filter_map(|f| aged(f, now, &mut wake)).collect();
+    PassiveFailures { failures, wake }
 }
 
 /// Whether the site's endpoints are recovering from failed health checks, or just have. The statistics then still hold
@@ -378,12 +401,7 @@ fn has_just_recovered(
 /// Whether the probers see every endpoint of the service in the region failing. If requests are getting
 /// through, the vote must be strong (nearly unanimous). The quorum can come from the voters outside the region or from
 /// those outside its provider, because with two clouds down the first set may be unable to reach one.
-fn is_seen_down(
-    fleet: &Fleet,
-    counts: &[EndpointVotes],
-    (service, region): (ServiceIx, RegionIx),
-    through: bool,
-) -> bool {
+fn is_seen_down(fleet: &Fleet, counts: &[EndpointVotes], service: ServiceIx, region: RegionIx, through: bool) -> bool {
     let all = fleet.endpoints.iter().zip(counts);
     let mut own = all.filter(|(e, c)| (e.service, e.region) == (service, region) && !c.idle).peekable();
     own.peek().is_some()
@@ -405,7 +423,8 @@ fn has_healthy_sibling(
     counts: &[EndpointVotes],
     sums: &RegionStats,
     before: &[PassiveFailure],
-    (service, region): (ServiceIx, RegionIx),
+    service: ServiceIx,
+    region: RegionIx,
     check_latency: bool,
 ) -> bool {
     let mut others = sums.iter().filter(|((s, r), _)| *s == service && *r != region).peekable();
@@ -425,7 +444,8 @@ fn has_healthy_sibling(
 fn fails_everywhere(
     fleet: &Fleet,
     rows: &[TrafficStats],
-    (service, region): (ServiceIx, RegionIx),
+    service: ServiceIx,
+    region: RegionIx,
     check_latency: bool,
 ) -> bool {
     let own = rows.iter().filter(|t| t.service == service);
@@ -462,8 +482,10 @@ impl PassiveSignal {
 /// The signal for each endpoint, by index.
 pub(super) fn by_endpoint(
     fleet: &Fleet,
-    (failures, outliers): (&[PassiveFailure], &[Outlier]),
-    (sums, endpoint_stats): (&RegionStats, &EndpointStats),
+    failures: &[PassiveFailure],
+    outliers: &[Outlier],
+    sums: &RegionStats,
+    endpoint_stats: &EndpointStats,
 ) -> Vec<PassiveSignal> {
     if failures.is_empty() && outliers.is_empty() && sums.is_empty() && endpoint_stats.is_empty() {
         return vec![PassiveSignal::NONE; fleet.endpoints.len()];
@@ -484,7 +506,8 @@ pub(super) fn by_endpoint(
     let mut signals: Vec<PassiveSignal> = fleet.endpoints.iter().map(signal).collect();
     for (endpoint, sum) in endpoint_stats {
         if let Some(signal) = signals.get_mut(endpoint.at()) {
-            (signal.through, signal.admits_down) = (sum.gets_through(), sum.admits_down());
+            signal.through = sum.gets_through();
+            signal.admits_down = sum.admits_down();
             signal.has_errors |= sum.errors > 0;
         }
     }
@@ -492,7 +515,8 @@ pub(super) fn by_endpoint(
         let Some(signal) = signals.get_mut(endpoint.at()) else { continue };
         // A region's failure applies to all of its endpoints.
         if !matches!(signal.status, Some(Health::Degraded | Health::Down)) {
-            (signal.status, signal.is_outlier) = (Some(failure.health), true);
+            signal.status = Some(failure.health);
+            signal.is_outlier = true;
         }
     }
     signals

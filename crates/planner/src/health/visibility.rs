@@ -31,6 +31,13 @@ struct MajorityReportTimes {
     providers: Vec<Option<Mono>>,
 }
 
+/// The result of [`FleetVisibility::reported_since`].
+#[derive(Debug, Clone, Copy)]
+pub(super) struct MajorityReported {
+    pub(super) outside_region: bool,
+    pub(super) outside_provider: bool,
+}
+
 impl FleetVisibility {
     pub(super) fn of(
         fleet: &Fleet,
@@ -66,7 +73,8 @@ impl FleetVisibility {
             Some(LowVisibility { provider, until })
         });
         let low_visibility = low_visibility.collect();
-        Self { reported: reported.filter(|_| is_large && any_doubt), low_visibility, is_large }
+        let reported = if is_large && any_doubt { reported } else { None };
+        Self { reported, low_visibility, is_large }
     }
 
     /// Whether any verdict must wait for reports from the wider fleet.
@@ -88,7 +96,11 @@ impl FleetVisibility {
         counts: &mut [EndpointVotes],
         before: &PlannerState,
     ) -> Option<Mono> {
-        let ends = self.low_visibility.iter().filter_map(|u| u.until).min().filter(|_| fleet.own_cell().is_some())?;
+        let is_cell = fleet.own_cell().is_some();
+        if !is_cell {
+            return None;
+        }
+        let ends = self.low_visibility.iter().filter_map(|u| u.until).min()?;
         for (i, (e, count)) in fleet.endpoints.iter().zip(counts).enumerate() {
             let was_down = before.endpoints.get(i).is_some_and(|was| was.health == Health::Down);
             if !was_down && self.is_low(fleet.provider_of(e.region)) {
@@ -130,13 +142,18 @@ impl FleetVisibility {
 
     /// Whether half of the vantages outside the region, and half of those outside its provider, have reported at or
     /// after `since`. Both are false shortly after a period of low visibility.
-    pub(super) fn reported_since(&self, fleet: &Fleet, region: RegionIx, since: Mono) -> (bool, bool) {
-        let Some(reported) = &self.reported else { return (true, true) };
+    pub(super) fn reported_since(&self, fleet: &Fleet, region: RegionIx, since: Mono) -> MajorityReported {
+        let Some(reported) = &self.reported else {
+            return MajorityReported { outside_region: true, outside_provider: true };
+        };
         let provider = fleet.provider_of(region);
         if self.is_low(provider) {
-            return (false, false);
+            return MajorityReported { outside_region: false, outside_provider: false };
         }
-        (reported.regions[region.at()] >= Some(since), reported.providers[provider.at()] >= Some(since))
+        MajorityReported {
+            outside_region: reported.regions[region.at()] >= Some(since),
+            outside_provider: reported.providers[provider.at()] >= Some(since),
+        }
     }
 }
 

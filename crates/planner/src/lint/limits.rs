@@ -65,7 +65,7 @@ pub(super) fn check(lint: &mut Lint) {
                 let usable = usable(backend, r).min(pods::capacity(lint, backend, r.into(), true).unwrap_or(u128::MAX));
                 let own_headroom = usable.saturating_sub(by_backend[backend * n + r]) + siblings;
                 if total_headroom.min(own_headroom) > demand[i] * 10_000 * SLACK + slack[r] && unpaced {
-                    wrongly_shed.push((i, r, lower > 0));
+                    wrongly_shed.push(WronglyShed { split: i, region: r.into(), serves_lower_class: lower > 0 });
                 }
             }
         }
@@ -74,15 +74,26 @@ pub(super) fn check(lint: &mut Lint) {
     report(lint, over, wrongly_shed);
 }
 
-/// Reports the regions over their limit, and each wrongly shed split as (split, region, a lower class is served).
-fn report(lint: &mut Lint, over: Vec<usize>, wrongly_shed: Vec<(usize, usize, bool)>) {
+/// A split that is shed although a region could take its load.
+struct WronglyShed {
+    split: usize,
+    region: RegionIx,
+    /// The region serves a class of lower priority.
+    serves_lower_class: bool,
+}
+
+/// Reports the regions that are `over` their limit, and each wrongly shed split.
+fn report(lint: &mut Lint, over: Vec<usize>, wrongly_shed: Vec<WronglyShed>) {
     for r in over {
         lint.report(LintRule::Limit, None, Some(RegionIx::from(r)), "carries more than its limit");
     }
-    for (i, r, lower) in wrongly_shed {
-        let message =
-            if lower { "is shed while a lower-priority class is served" } else { "is shed although there is headroom" };
-        lint.report(LintRule::ShedOrder, Some(&lint.plan.splits[i]), Some(RegionIx::from(r)), message);
+    for WronglyShed { split, region, serves_lower_class } in wrongly_shed {
+        let message = if serves_lower_class {
+            "is shed while a lower-priority class is served"
+        } else {
+            "is shed although there is headroom"
+        };
+        lint.report(LintRule::ShedOrder, Some(&lint.plan.splits[split]), Some(region), message);
     }
 }
 

@@ -156,8 +156,12 @@ impl<'a> Lint<'a> {
         let mut all_down = BTreeSet::new();
         for alarm in &output.report.alarms {
             match alarm {
-                Alarm::MassFailureHold { service } => drop(held_services.insert(*service)),
-                Alarm::AllDown { class } => drop(all_down.insert(*class)),
+                Alarm::MassFailureHold { service } => {
+                    held_services.insert(*service);
+                }
+                Alarm::AllDown { class } => {
+                    all_down.insert(*class);
+                }
                 Alarm::NoRegion { .. }
                 | Alarm::Shedding { .. }
                 | Alarm::LongUnknown { .. }
@@ -261,7 +265,9 @@ impl<'a> Lint<'a> {
         self.jurisdictions = jurisdictions.len();
         self.policy = vec![[false; 3]; self.fleet.classes.len() * jurisdictions.len()];
         for ((class, jurisdiction, kind), answer) in &self.input.mask.answers {
-            if let (Ok(l), true) = (jurisdictions.binary_search(jurisdiction), class.at() < self.fleet.classes.len()) {
+            if class.at() < self.fleet.classes.len()
+                && let Ok(l) = jurisdictions.binary_search(jurisdiction)
+            {
                 self.policy[class.at() * jurisdictions.len() + l][*kind as usize] = answer.allow;
             }
         }

@@ -38,7 +38,11 @@ fn is_break_glass(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> bool {
     let mut other = 0;
     for region in old.weights.iter().map(|w| w.region) {
         let lost = demand_share(Some(old), region).saturating_sub(demand_share(Some(s), region));
-        *if lint.break_glass.contains(&(lint.service(s.class), region)) { &mut covered } else { &mut other } += lost;
+        if lint.break_glass.contains(&(lint.service(s.class), region)) {
+            covered += lost;
+        } else {
+            other += lost;
+        }
     }
     covered > 0 && other <= slack
 }

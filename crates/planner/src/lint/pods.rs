@@ -19,8 +19,10 @@ pub(super) fn capacity(lint: &Lint, backend: usize, region: RegionIx, proven: bo
     let pods = pools_in(lint, placement, region).filter_map(|pool| {
         let endpoint = fleet.kubernetes.pools[pool.at()].endpoint?;
         let ready = lint.input.view.pods.pools.get(pool.at()).map_or(0, |o| o.reachable());
-        let planned_replicas =
-            lint.input.state.plan.as_ref().and_then(|plan| plan.replicas_of(pool)).filter(|_| proven);
+        let planned_replicas = match &lint.input.state.plan {
+            Some(plan) if proven => plan.replicas_of(pool),
+            Some(_) | None => None,
+        };
         Some(if counts(endpoint.at()) { u128::from(ready.min(planned_replicas.unwrap_or(u32::MAX))) } else { 0 })
     });
     let pods = pods.reduce(|a, b| a + b)?;

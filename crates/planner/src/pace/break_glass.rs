@@ -36,10 +36,7 @@ pub(super) fn evacuate(cx: &PlanningContext, draft: &mut Draft, split: usize) ->
         }
     }
     if left > 0 && all - left < PARTIAL_STEP_MIN {
-        for region in cx.all_regions() {
-            draft.now.take(cx, split, region, 10_000);
-            draft.now.put(cx, split, region, before[region.at()]);
-        }
+        draft.now.restore_row(cx, split, &before);
         return false;
     }
     for region in sources {

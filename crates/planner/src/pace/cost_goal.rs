@@ -18,10 +18,10 @@ pub(crate) fn set_goal(cx: &PlanningContext, split: usize, now: &Ledger, goal: &
     }
     let order = cx.fill_order(split, MoveKind::Voluntary);
     order.iter().filter(|r| now.get(split, **r) > 0).for_each(|r| goal.put(cx, split, *r, now.get(split, *r)));
+    let may_give = |r: RegionIx| back.iter().all(|(returning, _)| *returning != r) && !pinned(cx.location(split, r));
     for (region, owed) in &back {
         let mut left = *owed;
-        for giver in order.iter().rev().filter(|r| back.iter().all(|b| b.0 != **r) && !pinned(cx.location(split, **r)))
-        {
+        for giver in order.iter().rev().filter(|r| may_give(**r)) {
             left -= goal.take(cx, split, *giver, left);
         }
         goal.put(cx, split, *region, owed - left);
@@ -38,8 +38,8 @@ pub(crate) fn returning_shares(cx: &PlanningContext, split: usize, now: &Ledger)
     let requested = |r: &RegionIx| cx.restored(split, *r).is_some() || comes_back(cx, split, *r);
     let owed = |r: RegionIx| {
         let missing = displaced_share(cx, split, r)?.get().saturating_sub(now.get(split, r));
-        Some((r, now.goal_headroom(cx, split, r, missing)))
-            .filter(|(_, owed)| *owed > 0 && receives(cx, split, r, pass))
+        let fits = now.goal_headroom(cx, split, r, missing);
+        (fits > 0 && receives(cx, split, r, pass)).then_some((r, fits))
     };
     cx.ranked(split).iter().copied().filter(requested).filter_map(owed).collect()
 }

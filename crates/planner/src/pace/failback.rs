@@ -64,31 +64,34 @@ pub(crate) fn returning(cx: &PlanningContext, draft: &Draft) -> Vec<RegionIx> {
         }
     }
     // By region: the number of backends with endpoints there, and how many of those are Down or drained.
-    let mut counts = vec![(0_usize, 0_usize); cx.regions];
+    let mut present = vec![0_usize; cx.regions];
+    let mut unavailable = vec![0_usize; cx.regions];
     // It is not yet known how much a frozen or Unknown region will take. After a restart, every region is Unknown.
     let mut undetermined = vec![true; cx.regions];
     let mut emptied = vec![false; cx.regions];
     let mut carries = vec![false; cx.backends.count() * cx.regions];
-    for split in cx.sequence.iter().filter(|_| !cx.q.view.intents.drains.is_empty()) {
-        for (r, share) in draft.now.row(*split).iter().enumerate() {
-            carries[cx.backend_of(*split) * cx.regions + r] |= *share > 0;
+    if !cx.q.view.intents.drains.is_empty() {
+        for split in &cx.sequence {
+            for (r, share) in draft.now.row(*split).iter().enumerate() {
+                carries[cx.backend_of(*split) * cx.regions + r] |= *share > 0;
+            }
         }
     }
     for backend in 0..cx.backends.count() {
-        for (r, (present, unavailable)) in counts.iter_mut().enumerate() {
-            let location = cx.location_of(backend, RegionIx::from(r));
+        for region in cx.all_regions() {
+            let r = region.at();
+            let location = cx.location_of(backend, region);
             if location.status != LocationStatus::Empty {
-                *present += 1;
+                present[r] += 1;
                 emptied[r] |= location.drain.is_some() && !carries[backend * cx.regions + r];
                 undetermined[r] &= location.status == LocationStatus::Unknown || location.frozen;
                 let down = matches!(location.status, LocationStatus::Down | LocationStatus::Held);
-                *unavailable += usize::from(down || location.drain.is_some());
+                unavailable[r] += usize::from(down || location.drain.is_some());
             }
         }
     }
     let needs_ramp = |r: &RegionIx| {
-        let (present, unavailable) = counts[r.at()];
-        let gone = present > 0 && unavailable == present;
+        let gone = present[r.at()] > 0 && unavailable[r.at()] == present[r.at()];
         let was_returning = cx.returning[r.at()] && !gone;
         let unfinished = draft.pending[r.at()] || filling[r.at()] || undetermined[r.at()];
         (gone && !carried[r.at()]) || emptied[r.at()] || (was_returning && unfinished)

@@ -7,7 +7,7 @@
 
 use crate::context::{LocationStatus, PlanningContext};
 use crate::draft::Draft;
-use crate::draft::ledger::changed;
+use crate::draft::ledger::{ChangedRegions, changed};
 use crate::health::ERRORS_MIN;
 use tidegate_domain::{Bps, Diversion, Health, PassiveFailure, RegionIx, ServiceIx, TrafficStats};
 
@@ -23,9 +23,8 @@ pub(crate) fn follows(cx: &PlanningContext, split: usize, losses: &[RegionIx], g
         f.health != Health::Down || cx.location_of(cx.backend_of(split), f.region).status == LocationStatus::Degraded
     };
     let is_origin = |f: &&PassiveFailure| f.service == service && by_steps(f) && losses.contains(&f.region);
-    let origins = || cx.q.health.passive_failures.iter().filter(is_origin);
-    let (slow, with_errors): (Vec<&PassiveFailure>, Vec<&PassiveFailure>) =
-        origins().partition(|f| f.slowness.is_some());
+    let origins = cx.q.health.passive_failures.iter().filter(is_origin);
+    let (slow, with_errors): (Vec<_>, Vec<_>) = origins.partition(|f| f.slowness.is_some());
     errors_follow(cx, service, &with_errors, gains).or_else(|| slowness_follows(cx, service, slow.first()?, gains))
 }
 
@@ -41,7 +40,7 @@ pub(crate) fn diversions(cx: &PlanningContext, draft: &Draft) -> Vec<Diversion> 
         cx.q.state.diversions.iter().filter(|d| origin_fails(d) || followed(d)).copied().collect();
     for split in cx.sequence.iter().copied().filter(|s| draft.changed(*s) && !draft.fresh[*s]) {
         let service = cx.service_of(split);
-        let (gains, losses) = changed(draft.before.row(split), draft.now.row(split));
+        let ChangedRegions { gains, losses } = changed(draft.before.row(split), draft.now.row(split));
         let is_origin_failure =
             |f: &&PassiveFailure| f.service == service && f.health != Health::Healthy && losses.contains(&f.region);
         for from in assessment.passive_failures.iter().filter(is_origin_failure).map(|f| f.region) {
@@ -60,16 +59,33 @@ pub(crate) fn diversions(cx: &PlanningContext, draft: &Draft) -> Vec<Diversion> 
     all
 }
 
-/// The error rate that edges see in a region.
-fn error_rate(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> Bps {
-    let (issued, errors) = measured(cx, service, region);
-    if issued == 0 { Bps::ZERO } else { TrafficStats::rate(issued, errors) }
+/// The sums of the edges' statistics for one service in one region.
+#[derive(Debug, Clone, Copy, Default)]
+struct Measured {
+    issued: u64,
+    errors: u64,
+    edges: u32,
+    /// The edges that find it slow.
+    slow: u32,
 }
 
-/// Requests sent to a region, and how many of them failed.
-fn measured(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> (u64, u64) {
-    let rows = cx.q.view.traffic.iter().filter(|t| (t.service, t.region) == (service, region));
-    rows.fold((0, 0), |sum: (u64, u64), t| (sum.0.saturating_add(t.issued), sum.1.saturating_add(t.errors)))
+impl Measured {
+    fn of(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> Self {
+        let mut sum = Self::default();
+        for row in cx.q.view.traffic.iter().filter(|t| (t.service, t.region) == (service, region)) {
+            sum.issued = sum.issued.saturating_add(row.issued);
+            sum.errors = sum.errors.saturating_add(row.errors);
+            sum.edges = sum.edges.saturating_add(row.edges);
+            sum.slow = sum.slow.saturating_add(row.slow);
+        }
+        sum
+    }
+}
+
+/// The error rate that edges see in a region.
+fn error_rate(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> Bps {
+    let Measured { issued, errors, .. } = Measured::of(cx, service, region);
+    if issued == 0 { Bps::ZERO } else { TrafficStats::rate(issued, errors) }
 }
 
 /// Describes a receiver whose error rate is at least half that of the worst origin.
@@ -80,10 +96,14 @@ fn errors_follow(
     gains: &[RegionIx],
 ) -> Option<String> {
     let origin = origins.iter().max_by_key(|f| f.rate)?;
-    let rates = gains.iter().map(|r| (*r, measured(cx, service, *r))).filter(|(_, (_, errors))| *errors >= ERRORS_MIN);
-    let worst =
-        rates.map(|(r, (issued, errors))| (r, TrafficStats::rate(issued, errors))).max_by_key(|(_, rate)| *rate);
-    let (receiver, rate) = worst.filter(|(_, rate)| rate.get().saturating_mul(2) >= origin.rate.get())?;
+    let rates = gains.iter().filter_map(|region| {
+        let Measured { issued, errors, .. } = Measured::of(cx, service, *region);
+        (errors >= ERRORS_MIN).then(|| (*region, TrafficStats::rate(issued, errors)))
+    });
+    let (receiver, rate) = rates.max_by_key(|(_, rate)| *rate)?;
+    if rate.get().saturating_mul(2) < origin.rate.get() {
+        return None;
+    }
     let to = &cx.q.fleet.regions[receiver.at()].name;
     let from = &cx.q.fleet.regions[origin.region.at()].name;
     let rate = percent(rate);
@@ -98,13 +118,9 @@ fn slowness_follows(
     origin: &PassiveFailure,
     gains: &[RegionIx],
 ) -> Option<String> {
-    let measured = |r: RegionIx| {
-        let rows = cx.q.view.traffic.iter().filter(|t| t.service == service && t.region == r);
-        rows.fold((0_u32, 0_u32), |sum, t| (sum.0.saturating_add(t.slow), sum.1.saturating_add(t.edges)))
-    };
-    let all = gains.iter().map(|r| (*r, measured(*r)));
-    let mut slow = all.filter(|(_, (slow, edges))| u64::from(*slow) * 2 > u64::from(*edges));
-    let (receiver, (slow, edges)) = slow.next()?;
+    let mut receivers = gains.iter().map(|region| (*region, Measured::of(cx, service, *region)));
+    let (receiver, sum) = receivers.find(|(_, sum)| u64::from(sum.slow) * 2 > u64::from(sum.edges))?;
+    let Measured { slow, edges, .. } = sum;
     let to = &cx.q.fleet.regions[receiver.at()].name;
     let from = &cx.q.fleet.regions[origin.region.at()].name;
     Some(format!("the problem follows the traffic: {slow} of {edges} edges find {to} slow, as {from} is"))

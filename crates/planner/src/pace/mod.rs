@@ -15,12 +15,12 @@ mod pid;
 pub(crate) mod reversals;
 mod unsettled;
 
-use crate::context::pauses::{paused, step_blocker};
+use crate::context::pauses::{Blocker, paused, step_blocker};
 use crate::context::pods::Assume;
 use crate::context::previous::{comes_back, is_displaced, is_ramping, ramp};
 use crate::context::{Location, LocationStatus, PlanningContext, SplitMode};
 use crate::draft::Draft;
-use crate::draft::ledger::{FillPass, Ledger, Receivers, changed, drained, pinned, share_where};
+use crate::draft::ledger::{ChangedRegions, FillPass, Ledger, Receivers, changed, drained, pinned, share_where};
 use cost_goal::{is_stepping, returning_shares};
 use follow::follows;
 use goal::{target, target_ignoring_apis, within_share_max};
@@ -29,6 +29,8 @@ use unsettled::UnsettledMoves;
 
 /// Minimum size of a partial step, in basis points. Anything smaller is rounding noise and would flap.
 const PARTIAL_STEP_MIN: u16 = 100;
+/// The rule that is reported when a step away from a region cannot be placed in full.
+const NO_HEADROOM: &str = "the other regions cannot hold the rest";
 
 /// Runs drains, restores and economic moves. One step may free headroom that another split is waiting for, so this
 /// repeats until nothing moves. Each split steps at most once.
@@ -52,7 +54,7 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft) {
             } else if share_where(cx, &draft.now, split, |p| p.gray) > 0 {
                 // Like a safety move, this is triggered by verdicts alone, so the safety switch pauses it.
                 match paused(cx, MoveKind::Safety) {
-                    Some((reason, until)) => draft.wait(split, reason, until),
+                    Some(Blocker { reason, until }) => draft.wait(split, reason, until),
                     None => step_away(cx, draft, split, &unsettled, |p| p.gray),
                 }
             } else if !draft.fresh[split] {
@@ -89,8 +91,10 @@ fn report_api_blocks(cx: &PlanningContext, draft: &mut Draft) {
         };
         let ramping = [MoveKind::Voluntary, MoveKind::Economic].iter().any(|k| is_ramping(cx, split, *k));
         let wanted = ramping || cx.ranked(split).iter().any(owed) || is_worthwhile(cx, split, row, want);
-        let Some(reason) = frozen_at(cx, split, differs).filter(|_| wanted) else { continue };
-        if !draft.waits[split].contains(&reason) {
+        if wanted
+            && let Some(reason) = frozen_at(cx, split, differs)
+            && !draft.waits[split].contains(&reason)
+        {
             draft.wait(split, reason, None);
         }
     }
@@ -109,7 +113,7 @@ fn step_away(
     }
     // Keep the ramp even if this step is blocked, so that it resumes where it was.
     draft.keep_ramp(cx, split, MoveKind::Voluntary);
-    if let Some((reason, until)) = step_blocker(cx, split) {
+    if let Some(Blocker { reason, until }) = step_blocker(cx, split) {
         return draft.wait(split, reason, until);
     }
     let original = draft.now.row(split).to_vec();
@@ -123,23 +127,15 @@ fn step_away(
     }
     let step = all.min(cx.step_cap());
     let placed = shift_away(cx, draft, split, step, matches_location);
-    let (gains, losses) = changed(&original, draft.now.row(split));
-    // A drain begins only after earlier moves have settled, since the headroom that it needs may still be changing.
-    let settles_at = unsettled.delays(cx, split, &gains, drained_since(cx, split, &original));
-    let no_headroom = || "the other regions cannot hold the rest".to_owned();
-    let unsettled = settles_at.map(|until| (Reason::Unsettled { left: until.since(cx.q.now) }, settles_at));
-    let refusal = unsettled.or_else(|| reversals::blocker(cx, split, &gains)).or_else(|| {
-        follows(cx, split, &losses, &gains)
-            .or_else(|| (placed < step && placed < PARTIAL_STEP_MIN).then(no_headroom))
-            .or_else(|| too_few(cx, split, &original, &draft.now))
-            .map(|rule| (Reason::Assertion { rule }, None))
-    });
-    if let Some((reason, until)) = refusal {
-        undo(cx, &mut draft.now, split, &original);
+    let is_too_small = placed < step && placed < PARTIAL_STEP_MIN;
+    if let Some(Blocker { reason, until }) =
+        refusal_of_step_away(cx, split, &original, &draft.now, unsettled, is_too_small)
+    {
+        draft.now.restore_row(cx, split, &original);
         return draft.wait(split, reason, until);
     }
     if placed < step {
-        draft.wait(split, Reason::Assertion { rule: no_headroom() }, None);
+        draft.wait(split, Reason::Assertion { rule: NO_HEADROOM.to_owned() }, None);
     } else if all > step {
         let cap = cx.q.fleet.rules.share_cap;
         let left = cx.q.fleet.rules.settle;
@@ -148,6 +144,36 @@ fn step_away(
     if placed > 0 {
         draft.stepped(cx, split, MoveKind::Voluntary, (all > placed).then(PidState::default));
     }
+}
+
+/// The reason to undo the step that took the split from the row `before` to its row in `after`, if any.
+fn refusal_of_step_away(
+    cx: &PlanningContext,
+    split: usize,
+    before: &[u16],
+    after: &Ledger,
+    unsettled: &UnsettledMoves,
+    is_too_small: bool,
+) -> Option<Blocker> {
+    let ChangedRegions { gains, losses } = changed(before, after.row(split));
+    // A drain begins only after earlier moves have settled, since the headroom that it needs may still be changing.
+    if let Some(until) = unsettled.delays(cx, split, &gains, drained_since(cx, split, before)) {
+        return Some(settling(cx, until));
+    }
+    if let Some(blocker) = reversals::blocker(cx, split, &gains) {
+        return Some(blocker);
+    }
+    let rule = match follows(cx, split, &losses, &gains) {
+        Some(rule) => rule,
+        None if is_too_small => NO_HEADROOM.to_owned(),
+        None => too_few(cx, split, before, after)?,
+    };
+    Some(Blocker { reason: Reason::Assertion { rule }, until: None })
+}
+
+/// The wait for earlier moves that settle at `until`.
+fn settling(cx: &PlanningContext, until: Mono) -> Blocker {
+    Blocker { reason: Reason::Unsettled { left: until.since(cx.q.now) }, until: Some(until) }
 }
 
 /// Moves up to `step` from the matching regions to others, and returns how much was placed. The rest stays.
@@ -178,13 +204,6 @@ fn shift_away(
         stays -= back;
     }
     placed
-}
-
-fn undo(cx: &PlanningContext, now: &mut Ledger, split: usize, row: &[u16]) {
-    for region in cx.all_regions() {
-        now.take(cx, split, region, 10_000);
-        now.put(cx, split, region, row[region.at()]);
-    }
 }
 
 /// Describes the violation if a step would leave too few serving regions.
@@ -237,8 +256,8 @@ fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal
     if requested.is_empty() && !by_cost && cx.is_cost_managed(split) {
         return;
     }
-    let (kind, gains) =
-        if requested.is_empty() { (MoveKind::Economic, gains) } else { (MoveKind::Voluntary, requested) };
+    let kind = if requested.is_empty() { MoveKind::Economic } else { MoveKind::Voluntary };
+    let gains = if requested.is_empty() { gains } else { requested };
     // Keep the ramp even if this step is blocked, so that it resumes where it was.
     draft.keep_ramp(cx, split, kind);
     let gate = match kind {
@@ -246,12 +265,11 @@ fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal
         MoveKind::Safety | MoveKind::Voluntary => {
             // A restore begins only after earlier moves have settled, since its goal may still change.
             let since = gains.iter().filter_map(|r| cx.restored(split, *r)).max();
-            let until = unsettled.delays(cx, split, &gains, since);
-            until.map(|until| (Reason::Unsettled { left: until.since(cx.q.now) }, Some(until)))
+            unsettled.delays(cx, split, &gains, since).map(|until| settling(cx, until))
         }
     };
     match gate.or_else(|| step_blocker(cx, split)).or_else(|| reversals::blocker(cx, split, &gains)) {
-        Some((reason, until)) => draft.wait(split, reason, until),
+        Some(Blocker { reason, until }) => draft.wait(split, reason, until),
         None => step(cx, draft, split, want, kind, &gains),
     }
 }
@@ -276,9 +294,8 @@ fn step_size(
 /// Moves at most the share cap from the least preferred regions above their goal to the most preferred ones below it.
 fn step(cx: &PlanningContext, draft: &mut Draft, split: usize, want: &[u16], kind: MoveKind, gains: &[RegionIx]) {
     let row = draft.now.row(split).to_vec();
-    let spare = |now: &Ledger, r: RegionIx| match pinned(cx.location(split, r)) {
-        true => 0,
-        false => now.get(split, r).saturating_sub(want[r.at()]),
+    let spare = |now: &Ledger, r: RegionIx| {
+        if pinned(cx.location(split, r)) { 0 } else { now.get(split, r).saturating_sub(want[r.at()]) }
     };
     let movable: u16 = (0..cx.regions).map(|r| spare(&draft.now, RegionIx::from(r))).sum();
     let (mut left, pid) = step_size(cx, &draft.now, split, kind, gains, movable);
@@ -305,10 +322,10 @@ fn step(cx: &PlanningContext, draft: &mut Draft, split: usize, want: &[u16], kin
     }
     let desired: u16 = gains.iter().map(|r| want[r.at()] - row[r.at()]).sum();
     if placed < desired.min(movable) && placed < PARTIAL_STEP_MIN {
-        return undo(cx, &mut draft.now, split, &row);
+        return draft.now.restore_row(cx, split, &row);
     }
     if let Some(rule) = too_few(cx, split, &row, &draft.now) {
-        undo(cx, &mut draft.now, split, &row);
+        draft.now.restore_row(cx, split, &row);
         return draft.wait(split, Reason::Assertion { rule }, None);
     }
     if placed > 0 {
@@ -330,60 +347,74 @@ fn economic_gate(
     want: &[u16],
     gains: &[RegionIx],
     unsettled: &UnsettledMoves,
-) -> Option<(Reason, Option<Mono>)> {
+) -> Option<Blocker> {
     let rules = &cx.q.fleet.rules;
     if let Some(held) = paused(cx, MoveKind::Economic) {
         return Some(held);
     }
     let until = unsettled.until(cx, split, gains);
     if until.is_some() || unsettled.forbids(cx, split, gains) {
-        return Some((Reason::SafetyFirst, until));
+        return Some(Blocker { reason: Reason::SafetyFirst, until });
     }
     if is_ramping(cx, split, MoveKind::Economic) {
         return None;
     }
     let owed = |r: &RegionIx| cx.returning[r.at()] || is_displaced(cx, split, *r);
     if !cx.is_cost_managed(split) && !is_worthwhile(cx, split, row, want) && !gains.iter().any(owed) {
-        return Some((Reason::BelowMargin { margin: rules.economic_margin }, None));
+        return Some(Blocker { reason: Reason::BelowMargin { margin: rules.economic_margin }, until: None });
     }
     let moved = cx.q.state.moved.get(cx.class_of(split).at()).copied().flatten()?;
     let free = moved + rules.min_dwell;
-    (free > cx.q.now).then(|| (Reason::DwellTime { left: free.since(cx.q.now) }, Some(free)))
+    (free > cx.q.now).then(|| Blocker { reason: Reason::DwellTime { left: free.since(cx.q.now) }, until: Some(free) })
 }
 
 /// Whether a move is worthwhile. In order: it restores the required number of serving regions, brings a provider's
 /// share back under its maximum, serves clients from nearer, or is cheaper by the margin.
 fn is_worthwhile(cx: &PlanningContext, split: usize, row: &[u16], want: &[u16]) -> bool {
     let margin = i128::from(cx.q.fleet.rules.economic_margin.get());
-    let fleet = cx.q.fleet;
-    let max = fleet.classes[cx.class_of(split).at()].provider_share_max.get();
-    let excess = |row: &[u16]| {
-        let mut by_provider = vec![0_u16; fleet.providers.len()];
-        for (r, b) in row.iter().enumerate() {
-            by_provider[fleet.regions[r].provider.at()] += b;
-        }
-        by_provider.into_iter().map(|b| i128::from(b.saturating_sub(max))).sum::<i128>()
-    };
-    let distance = |row: &[u16]| -> i128 {
-        let each = row.iter().enumerate();
-        each.map(|(r, b)| i128::from(*b) * i128::from(cx.ring(cx.group_of(split), RegionIx::from(r)))).sum()
-    };
-    let cost = |row: &[u16]| -> i128 {
-        row.iter().enumerate().map(|(r, b)| i128::from(*b) * fleet.regions[r].cost_per_million.0).sum()
-    };
-    let serving = |row: &[u16]| row.iter().filter(|b| **b > 0).count();
-    if serving(row) < cx.min_regions(split) && serving(want) > serving(row) {
+    let now = LayoutScore::of(cx, split, row);
+    let goal = LayoutScore::of(cx, split, want);
+    if now.serving < cx.min_regions(split) && goal.serving > now.serving {
         return true;
     }
     // A share difference below a tenth of the margin is noise from rounding and demand.
-    if excess(want) + margin / 10 < excess(row) {
+    if goal.excess + margin / 10 < now.excess {
         return true;
     }
-    let nearer = distance(row) - distance(want);
+    let nearer = now.distance - goal.distance;
     if nearer >= margin {
         return true;
     }
-    nearer > -margin && (cost(row) - cost(want)) * 10_000 >= cost(row) * margin && cost(want) < cost(row)
+    nearer > -margin && (now.cost - goal.cost) * 10_000 >= now.cost * margin && goal.cost < now.cost
+}
+
+/// The figures by which [`is_worthwhile`] compares two rows of a split.
+struct LayoutScore {
+    /// The number of regions with a share.
+    serving: usize,
+    /// The basis points by which providers exceed the class's maximum share.
+    excess: i128,
+    /// The sum of each region's share times its ring.
+    distance: i128,
+    /// The sum of each region's share times its configured cost.
+    cost: i128,
+}
+
+impl LayoutScore {
+    fn of(cx: &PlanningContext, split: usize, row: &[u16]) -> Self {
+        let fleet = cx.q.fleet;
+        let mut score = Self { serving: 0, excess: 0, distance: 0, cost: 0 };
+        let mut by_provider = vec![0_u16; fleet.providers.len()];
+        for (r, share) in row.iter().copied().enumerate().filter(|(_, share)| *share > 0) {
+            by_provider[fleet.regions[r].provider.at()] += share;
+            score.serving += 1;
+            score.distance += i128::from(share) * i128::from(cx.ring(cx.group_of(split), RegionIx::from(r)));
+            score.cost += i128::from(share) * fleet.regions[r].cost_per_million.0;
+        }
+        let max = fleet.classes[cx.class_of(split).at()].provider_share_max.get();
+        score.excess = by_provider.into_iter().map(|share| i128::from(share.saturating_sub(max))).sum();
+        score
+    }
 }
 
 /// Schedules a cycle for each time at which an intent expires or a freeze window starts or ends.

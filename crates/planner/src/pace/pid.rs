@@ -9,14 +9,18 @@ use tidegate_domain::PidState;
 pub(super) const HEADROOM_MAX: u16 = 30_000;
 /// The minimum step, and the minimum remainder after a step, in basis points.
 const DEAD_BAND: u16 = 100;
-/// Proportional, integral and derivative gain, in per cent.
-const GAINS: (i64, i64, i64) = (50, 10, 10);
+// The gains, in per cent.
+const PROPORTIONAL_GAIN: i64 = 50;
+const INTEGRAL_GAIN: i64 = 10;
+const DERIVATIVE_GAIN: i64 = 10;
 
 /// Returns the step, at most `cap` and `left`, and the next state. Values are basis points of the split's demand.
 pub(super) fn step(pid: PidState, headroom: u16, left: u16, cap: u16) -> (u16, PidState) {
     let error = u32::from(headroom);
     let change = if pid.error == 0 { 0 } else { i64::from(error) - i64::from(pid.error) };
-    let desired = (GAINS.0 * i64::from(error) + GAINS.1 * i64::from(pid.integral) + GAINS.2 * change) / 100;
+    let desired =
+        (PROPORTIONAL_GAIN * i64::from(error) + INTEGRAL_GAIN * i64::from(pid.integral) + DERIVATIVE_GAIN * change)
+            / 100;
     // Anti-windup: steps limited by the cap must not accumulate into a large step when headroom is short.
     let integral = if desired < i64::from(cap) { pid.integral.saturating_add(error) } else { pid.integral };
     let desired = desired.clamp(i64::from(DEAD_BAND), 10_000) as u16;

@@ -5,6 +5,7 @@
 //! returns errors are never counted or delayed.
 
 use crate::context::PlanningContext;
+use crate::context::pauses::Blocker;
 use crate::draft::Draft;
 use tidegate_domain::{
     ClassSplit, Health, LoweredWeight, Millis, Mono, MoveKind, PassiveFailure, Plan, Reason, RegionIx, Reversal, Weight,
@@ -22,7 +23,7 @@ fn window(cx: &PlanningContext) -> Millis {
 }
 
 /// The reason a paced step that fills `gains` must wait, and until when.
-pub(crate) fn blocker(cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> Option<(Reason, Option<Mono>)> {
+pub(crate) fn blocker(cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> Option<Blocker> {
     let class = cx.class_of(split);
     let all = &cx.q.state.reversals;
     let own = &all[all.partition_point(|r| r.class < class)..all.partition_point(|r| r.class <= class)];
@@ -34,7 +35,7 @@ pub(crate) fn blocker(cx: &PlanningContext, split: usize, gains: &[RegionIx]) ->
     let left = until.since(cx.q.now);
     let rule =
         format!("at most {REVERSALS_MAX} moves in {window} may undo earlier ones; the next may follow in {left}");
-    Some((Reason::Assertion { rule }, Some(until)))
+    Some(Blocker { reason: Reason::Assertion { rule }, until: Some(until) })
 }
 
 /// The lowered weights and the reversals after this cycle. Expired entries are dropped at the next move.

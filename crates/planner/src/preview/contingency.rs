@@ -46,7 +46,8 @@ pub fn contingencies(fleet: &Fleet, mask: &PolicyMask, losses: &[Vec<Subject>]) 
     let view = capacity::assumed_view(&fleet, None);
     let mut input = CycleInput { fleet, mask, state: PlannerState::default(), view, now };
     // The first plan starts the pods, the second gives them traffic, and the third adds the standby that waited for them.
-    for _ in 0..if input.fleet.kubernetes.pools.is_empty() { 1 } else { 3 } {
+    let rounds = if input.fleet.kubernetes.pools.is_empty() { 1 } else { 3 };
+    for _ in 0..rounds {
         input.state = plan(&input, &assumed_verdicts(&input, &[])).state;
         input.view = capacity::assumed_view(&input.fleet, input.state.plan.as_ref());
     }
@@ -98,7 +99,9 @@ fn contingency(input: &CycleInput, mut assessment: HealthAssessment, lost: &[Sub
         lost.contains(&Subject::Region(region)) || lost.contains(&Subject::Provider(fleet.provider_of(region)))
     };
     for (pool, _) in fleet.pools().filter(|(pool, _)| is_lost(*pool)) {
-        input.to_mut().view.pods.pools.get_mut(pool.at()).into_iter().for_each(|observed| observed.fresh = false);
+        if let Some(observed) = input.to_mut().view.pods.pools.get_mut(pool.at()) {
+            observed.fresh = false;
+        }
     }
     let mut output = plan(&input, &assessment);
     let starts = capacity::pod_starts(fleet, &input.view, &output);
@@ -108,12 +111,15 @@ fn contingency(input: &CycleInput, mut assessment: HealthAssessment, lost: &[Sub
         }
         for start in &starts {
             let observed = &mut input.to_mut().view.pods.pools[start.pool.at()];
-            (observed.ready, observed.has_address) = (start.ready + start.pods, true);
+            observed.ready = start.ready + start.pods;
+            observed.has_address = true;
             let Some(endpoint) = fleet.kubernetes.pools[start.pool.at()].endpoint else { continue };
             assessment.endpoints[endpoint.at()].health = Health::Healthy;
-            assessment.idle.get_mut(start.pool.at()).into_iter().for_each(|idle| *idle = false);
+            if let Some(idle) = assessment.idle.get_mut(start.pool.at()) {
+                *idle = false;
+            }
         }
-        (assessment.all_down, assessment.all_unknown) = health::unservable_classes(fleet, &assessment);
+        assessment.update_unservable_classes(fleet);
         output = plan(&input, &assessment);
     }
     let violations = lint::check(&input, &output);
@@ -124,7 +130,7 @@ fn contingency(input: &CycleInput, mut assessment: HealthAssessment, lost: &[Sub
     };
     gaps.extend(output.report.alarms.iter().filter(relevant).map(|a| why::alarm_message(a, fleet)));
     gaps.extend(capacity::late(fleet, &starts));
-    let plan = output.state.plan.filter(|_| violations.is_empty());
+    let plan = if violations.is_empty() { output.state.plan } else { None };
     Contingency { lost: lost.to_vec(), plan, report: output.report, gaps, starts }
 }
 

@@ -138,21 +138,30 @@ fn simulate(cx: &PlanningContext, drain: &Drain) -> Result<DrainPreview, DrainEr
         if !moves.is_empty() {
             preview.steps.push(DrainStep { after: clock.since(now), moves });
         }
-        (state, preview.plan, preview.report) = (out.state, plan, out.report);
+        state = out.state;
+        preview.plan = plan;
+        preview.report = out.report;
         let next = if drain.break_glass && !preview.report.moves.is_empty() {
             clock + Millis(1)
         } else {
-            let Some((class, group, left_bps)) = largest_remainder(&preview.plan, must_be_empty) else { break };
-            if let Some(reason) = blocker(fleet, &preview.report, class, group).filter(|_| !drain.break_glass) {
+            let Some(Remainder { class, group, left_bps }) = largest_remainder(&preview.plan, must_be_empty) else {
+                break;
+            };
+            if !drain.break_glass
+                && let Some(reason) = blocker(fleet, &preview.report, class, group)
+            {
                 return Err(DrainError::Held { reason });
             }
             let stuck = |w: &Reason| matches!(w, Reason::Assertion { .. });
             let split = preview.report.splits.iter().find(|s| (s.class, s.group) == (class, group));
             let goes_on = !drain.break_glass && split.is_some_and(|s| !s.waits.iter().any(stuck));
-            out.wake.filter(|at| *at > clock && goes_on).ok_or_else(|| {
-                let group = fleet.groups[group.at()].name.to_string();
-                DrainError::DoesNotFit { class: fleet.class_name(class), group, left_bps }
-            })?
+            match out.wake {
+                Some(wake) if goes_on && wake > clock => wake,
+                Some(_) | None => {
+                    let group = fleet.groups[group.at()].name.to_string();
+                    return Err(DrainError::DoesNotFit { class: fleet.class_name(class), group, left_bps });
+                }
+            }
         };
         let passed = next.since(clock).max(Millis(1));
         clock = clock + passed;
@@ -174,13 +183,20 @@ fn drained_share(fleet: &Fleet, drain: &Drain, split: &ClassSplit) -> u16 {
     split.weights.iter().filter(|w| inside(w.region)).map(|w| w.share.get()).sum()
 }
 
-/// The split with the largest share still in the drained location, and that share.
-fn largest_remainder(plan: &Plan, inside: impl Fn(&ClassSplit, RegionIx) -> bool) -> Option<(ClassIx, GroupIx, u32)> {
+/// The share that a split still has in the drained location.
+struct Remainder {
+    class: ClassIx,
+    group: GroupIx,
+    left_bps: u32,
+}
+
+/// The largest remainder of any split, if there is one. Among equals, that of the first split.
+fn largest_remainder(plan: &Plan, inside: impl Fn(&ClassSplit, RegionIx) -> bool) -> Option<Remainder> {
     let left = |s: &ClassSplit| -> u32 {
         s.weights.iter().filter(|w| inside(s, w.region)).map(|w| u32::from(w.share.get())).sum()
     };
-    let each = plan.splits.iter().map(|s| (s.class, s.group, left(s))).filter(|s| s.2 > 0);
-    each.max_by_key(|(class, group, left)| (*left, std::cmp::Reverse((*class, *group))))
+    let each = plan.splits.iter().map(|s| Remainder { class: s.class, group: s.group, left_bps: left(s) });
+    each.filter(|r| r.left_bps > 0).max_by_key(|r| (r.left_bps, std::cmp::Reverse((r.class, r.group))))
 }
 
 /// Describes a rule or operator action that blocks the split. Normal pacing does not count.

@@ -90,8 +90,8 @@ fn fail_open(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down:
     let group = cx.group_of(split);
     let weights_of = |p: Option<&Plan>| p.and_then(|p| p.split(class, group)).map(|s| s.weights.clone());
     // A recovering split already has its earlier weights. The snapshot changes as endpoints return.
-    let is_resuming = cx.resuming.binary_search_by_key(&split, |(split, _)| *split).is_ok();
-    let earlier = weights_of(before_down.filter(|_| !is_resuming)).unwrap_or_default();
+    let is_resuming = cx.resuming.binary_search_by_key(&split, |resuming| resuming.split).is_ok();
+    let earlier = if is_resuming { Vec::new() } else { weights_of(before_down).unwrap_or_default() };
     let active = weights_of(cx.q.state.plan.as_ref()).unwrap_or_default();
     let permitted = |r: RegionIx| r.at() < cx.regions && cx.is_candidate(split, r);
     // Do not fail open to pods that have yet to start, since the first one would get all the traffic.

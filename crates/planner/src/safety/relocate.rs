@@ -54,7 +54,24 @@ enum ChainEnd {
     /// In free headroom at this link.
     Headroom(usize),
     /// By shedding a lower-priority split from the region of this link.
-    Shed(usize, usize),
+    Shed { link: usize, victim: usize },
+}
+
+/// The result of a search.
+struct Chain {
+    /// Every link that the search tried. The chain is those that lead back from `end`.
+    links: Vec<Link>,
+    end: ChainEnd,
+    /// The last move must stay within its provider share.
+    capped: bool,
+}
+
+/// A limit that blocks a split in a region.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Bottleneck {
+    region: RegionIx,
+    /// The backend whose live endpoints are the limit, or `None` if it is the region's own.
+    backend: Option<usize>,
 }
 
 /// Tries chains for every split that would be shed, highest priority first.
@@ -76,8 +93,8 @@ pub(super) fn run(cx: &PlanningContext, draft: &mut Draft, slack: &[Load]) {
         for is_small in [draft.touched[split], !draft.touched[split]] {
             while searches > 0 && (draft.touched[split] || !is_small) {
                 let left = draft.now.unplaced[split];
-                let (min_gain, floor) =
-                    if is_small { (left.clamp(1, CHAIN_GAIN_MIN), 0) } else { (STEADY_GAIN_MIN, 2 * slack + 1) };
+                let min_gain = if is_small { left.clamp(1, CHAIN_GAIN_MIN) } else { STEADY_GAIN_MIN };
+                let floor = if is_small { 0 } else { 2 * slack + 1 };
                 if left < min_gain {
                     break;
                 }
@@ -86,7 +103,7 @@ pub(super) fn run(cx: &PlanningContext, draft: &mut Draft, slack: &[Load]) {
                 // A chain that keeps every class within its provider share comes first.
                 let mut applies = |capped| {
                     let chain = search(cx, &draft.now, split, least, capped);
-                    chain.is_some_and(|(links, end)| apply_chain(cx, draft, split, (&links, end, capped), min_gain))
+                    chain.is_some_and(|chain| apply_chain(cx, draft, split, &chain, min_gain))
                 };
                 if !(any_cap && applies(true) || applies(false)) {
                     break;
@@ -106,26 +123,14 @@ fn stays(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
 }
 
 /// The limit that blocks `split` in `region`: the region's own, or that of its backend's live endpoints.
-fn bottleneck(
-    cx: &PlanningContext,
-    now: &Ledger,
-    split: usize,
-    region: RegionIx,
-    least: Load,
-) -> (RegionIx, Option<usize>) {
+fn bottleneck(cx: &PlanningContext, now: &Ledger, split: usize, region: RegionIx, least: Load) -> Bottleneck {
     let own = cx.backend_limit(split, region, false).saturating_sub(now.backend_load(cx, split, region));
-    (region, (own < least).then_some(cx.backend_of(split)))
+    Bottleneck { region, backend: (own < least).then_some(cx.backend_of(split)) }
 }
 
 /// Breadth-first search for the shortest chain that ends in headroom for `least`, or else the one that reaches the
 /// lowest-priority class. With `capped`, the last move stays within its provider share and nothing is shed.
-fn search(
-    cx: &PlanningContext,
-    now: &Ledger,
-    split: usize,
-    least: Load,
-    capped: bool,
-) -> Option<(Vec<Link>, ChainEnd)> {
+fn search(cx: &PlanningContext, now: &Ledger, split: usize, least: Load, capped: bool) -> Option<Chain> {
     let mut links: Vec<Link> = Vec::new();
     let mut visited = BTreeSet::new();
     let mut lowest: Option<(u8, ChainEnd)> = None;
@@ -138,9 +143,9 @@ fn search(
     while at < links.len() {
         let link = links[at];
         if fits(&link) {
-            return Some((links, ChainEnd::Headroom(at)));
+            return Some(Chain { links, end: ChainEnd::Headroom(at), capped });
         }
-        let backend = bottleneck(cx, now, link.split, link.region, least).1;
+        let backend = bottleneck(cx, now, link.split, link.region, least).backend;
         for other in cx.sequence.iter().rev().copied() {
             let has = quantum(cx, other) * Load::from(now.get(other, link.region));
             let helps = backend.is_none_or(|b| b == cx.backend_of(other));
@@ -149,7 +154,7 @@ fn search(
             }
             let priority = cx.priority(other);
             if priority > cx.priority(split) && lowest.is_none_or(|(p, _)| priority > p) {
-                lowest = Some((priority, ChainEnd::Shed(at, other)));
+                lowest = Some((priority, ChainEnd::Shed { link: at, victim: other }));
             }
             for to in cx.ranked(other).iter().copied() {
                 let next = Link { split: other, from: Some(link.region), region: to, before: Some(at) };
@@ -159,7 +164,7 @@ fn search(
                 if fits(&next) {
                     links.push(next);
                     let end = ChainEnd::Headroom(links.len() - 1);
-                    return Some((links, end));
+                    return Some(Chain { links, end, capped });
                 }
                 if visited.insert(bottleneck(cx, now, other, to, least)) {
                     links.push(next);
@@ -168,7 +173,10 @@ fn search(
         }
         at += 1;
     }
-    lowest.filter(|_| !capped).map(|(_, end)| (links, end))
+    if capped {
+        return None;
+    }
+    lowest.map(|(_, end)| Chain { links, end, capped })
 }
 
 /// One move within a chain. `None` stands for the unplaced share.
@@ -182,7 +190,9 @@ struct Shift {
 
 fn shift(cx: &PlanningContext, now: &mut Ledger, s: Shift) {
     match s.from {
-        Some(from) => drop(now.take(cx, s.split, from, s.amount)),
+        Some(from) => {
+            now.take(cx, s.split, from, s.amount);
+        }
         None => now.unplaced[s.split] -= s.amount,
     }
     match s.to {
@@ -193,20 +203,15 @@ fn shift(cx: &PlanningContext, now: &mut Ledger, s: Shift) {
 
 /// Applies a chain from its end, so that headroom is freed before it is filled. Undoes it if rounding consumes the
 /// split's gain. Returns whether it was applied.
-fn apply_chain(
-    cx: &PlanningContext,
-    draft: &mut Draft,
-    split: usize,
-    (links, end, capped): (&[Link], ChainEnd, bool),
-    min_gain: u16,
-) -> bool {
-    let chain = |last: usize| std::iter::successors(Some(last), |l| links[*l].before).map(|l| links[l]);
+fn apply_chain(cx: &PlanningContext, draft: &mut Draft, split: usize, chain: &Chain, min_gain: u16) -> bool {
+    let Chain { ref links, end, capped } = *chain;
+    let back_from = |last: usize| std::iter::successors(Some(last), |l| links[*l].before).map(|l| links[l]);
     let load = |s: usize, amount: u16| quantum(cx, s) * Load::from(amount);
-    let (ChainEnd::Headroom(last) | ChainEnd::Shed(last, _)) = end;
+    let (ChainEnd::Headroom(last) | ChainEnd::Shed { link: last, .. }) = end;
     let final_link = links[last];
     // The load that the narrowest link allows.
     let mut through = load(split, draft.now.unplaced[split]);
-    for link in chain(last) {
+    for link in back_from(last) {
         let has = link.from.map(|from| load(link.split, draft.now.get(link.split, from)));
         through = through.min(has.unwrap_or(through));
     }
@@ -216,7 +221,7 @@ fn apply_chain(
             let available = final_link.headroom(cx, &draft.now, capped);
             through = through.min(load(final_link.split, available));
         }
-        ChainEnd::Shed(_, victim) => {
+        ChainEnd::Shed { victim, .. } => {
             let has = draft.now.get(victim, final_link.region);
             through = through.min(load(victim, has));
             let amount = through.div_ceil(quantum(cx, victim).max(1)).min(u128::from(has)) as u16;
@@ -225,7 +230,7 @@ fn apply_chain(
         }
     }
     let mut gained = 0;
-    for link in chain(last) {
+    for link in back_from(last) {
         let has = link.from.map_or(draft.now.unplaced[split], |from| draft.now.get(link.split, from));
         let desired = through.div_ceil(quantum(cx, link.split).max(1)).min(u128::from(has)) as u16;
         let amount = draft.now.headroom(cx, link.split, link.region, desired);

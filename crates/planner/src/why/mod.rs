@@ -8,6 +8,7 @@ pub use cost::{decision_message, shares_message};
 pub use next::would_change;
 pub use pods::pool_message;
 
+use crate::health::{hold_down, slowdown};
 use std::collections::BTreeSet;
 use tidegate_domain::{
     Alarm, ApiCause, ApiImpairment, Bps, CutOffCause, CutOffProber, EndpointIx, Finding, Fleet, FollowedFailure,
@@ -31,7 +32,7 @@ pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
         }
         Reason::Unfit { subject, health } => format!("{} is {}", fleet.subject_name(*subject), health.as_str()),
         Reason::Unreachable { failing, near, healthy, elsewhere } => {
-            let evidence = path_message((*failing, *near), "near these clients", (*healthy, *elsewhere));
+            let evidence = path_message("near these clients", *failing, *near, *healthy, *elsewhere);
             format!("not reached from here: {evidence}")
         }
         Reason::RequestErrors { affected, edges, rate } => {
@@ -173,51 +174,60 @@ fn api_message(impairment: &ApiImpairment) -> String {
 /// All findings stored in `state`, other than verdicts.
 #[must_use]
 pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
-    let prober = |cut: &CutOffProber| {
-        let name = fleet.vantages.get(cut.vantage.at())?.name.to_string();
-        Some(Finding { kind: "prober", name, status: "cut off", since: cut.since, evidence: cut_off_message(cut) })
-    };
-    let passive = |failure: &PassiveFailure| {
-        let service = fleet.services.get(failure.service.at())?;
-        let region = fleet.regions.get(failure.region.at())?;
-        let (status, evidence) = describe_passive_failure(failure)?;
-        let name = format!("{} in {}", service.name, region.name);
-        Some(Finding { kind: "place", name, status, since: failure.since, evidence })
-    };
-    let endpoint = |o: &Outlier| {
-        let (status, evidence) = describe_passive_failure(&o.failure)?;
-        let name = fleet.endpoints.get(o.endpoint.at())?.name.to_string();
-        let evidence = format!("{evidence}; its siblings are healthy, so only this endpoint is ejected");
-        Some(Finding { kind: "endpoint", name, status, since: o.failure.since, evidence })
-    };
-    let probers = state.cut_off.iter().filter_map(prober);
     let same_path = state.paths.chunk_by(|a, b| (a.from, a.to) == (b.from, b.to));
-    let paths = same_path.filter_map(|failures| path_finding(failures, fleet));
-    let api = |impairment: &ApiImpairment| {
-        let name = fleet.providers.get(impairment.provider.at())?.name.to_string();
-        let evidence = api_message(impairment);
-        Some(Finding { kind: "api", name, status: "in trouble", since: impairment.since, evidence })
-    };
-    let gossip = |p: &Partition| {
-        let names: Vec<String> =
-            p.lost.iter().filter_map(|v| Some(fleet.vantages.get(v.at())?.name.to_string())).collect();
-        let total = fleet.vantages.len();
-        let evidence = format!(
-            "{} of {total} probers are unreachable although their regions are healthy: {}",
-            names.len(),
-            names.join(", ")
-        );
-        Finding { kind: "gossip", name: "of this server".to_owned(), status: "cut", since: p.since, evidence }
-    };
-    let probers = probers.chain(state.partition.iter().map(gossip));
-    let services = state.followed_failures.iter().filter_map(|followed| followed_finding(followed, fleet));
-    let failures = state.passive_failures.iter().filter_map(passive).chain(state.outliers.iter().filter_map(endpoint));
-    let services = services.chain(crate::health::slowdown::findings(state, fleet));
-    let failures = failures.chain(crate::health::hold_down::findings(state, fleet));
-    probers.chain(state.apis.iter().filter_map(api)).chain(paths).chain(failures).chain(services).collect()
+    let mut found = Vec::new();
+    found.extend(state.cut_off.iter().filter_map(|cut| cut_off_finding(cut, fleet)));
+    found.extend(state.partition.iter().map(|partition| partition_finding(partition, fleet)));
+    found.extend(state.apis.iter().filter_map(|impairment| api_finding(impairment, fleet)));
+    found.extend(same_path.filter_map(|failures| path_finding(failures, fleet)));
+    found.extend(state.passive_failures.iter().filter_map(|failure| passive_finding(failure, fleet)));
+    found.extend(state.outliers.iter().filter_map(|outlier| outlier_finding(outlier, fleet)));
+    found.extend(hold_down::findings(state, fleet));
+    found.extend(state.followed_failures.iter().filter_map(|followed| followed_finding(followed, fleet)));
+    found.extend(slowdown::findings(state, fleet));
+    found
 }
 
-fn path_message((failing, total): (u16, u16), side: &str, (healthy, elsewhere): (u16, u16)) -> String {
+fn cut_off_finding(cut: &CutOffProber, fleet: &Fleet) -> Option<Finding> {
+    let name = fleet.vantages.get(cut.vantage.at())?.name.to_string();
+    Some(Finding { kind: "prober", name, status: "cut off", since: cut.since, evidence: cut_off_message(cut) })
+}
+
+fn partition_finding(partition: &Partition, fleet: &Fleet) -> Finding {
+    let names: Vec<String> =
+        partition.lost.iter().filter_map(|v| Some(fleet.vantages.get(v.at())?.name.to_string())).collect();
+    let total = fleet.vantages.len();
+    let evidence = format!(
+        "{} of {total} probers are unreachable although their regions are healthy: {}",
+        names.len(),
+        names.join(", ")
+    );
+    Finding { kind: "gossip", name: "of this server".to_owned(), status: "cut", since: partition.since, evidence }
+}
+
+fn api_finding(impairment: &ApiImpairment, fleet: &Fleet) -> Option<Finding> {
+    let name = fleet.providers.get(impairment.provider.at())?.name.to_string();
+    let evidence = api_message(impairment);
+    Some(Finding { kind: "api", name, status: "in trouble", since: impairment.since, evidence })
+}
+
+fn passive_finding(failure: &PassiveFailure, fleet: &Fleet) -> Option<Finding> {
+    let service = fleet.services.get(failure.service.at())?;
+    let region = fleet.regions.get(failure.region.at())?;
+    let (status, evidence) = describe_passive_failure(failure)?;
+    let name = format!("{} in {}", service.name, region.name);
+    Some(Finding { kind: "place", name, status, since: failure.since, evidence })
+}
+
+fn outlier_finding(outlier: &Outlier, fleet: &Fleet) -> Option<Finding> {
+    let (status, evidence) = describe_passive_failure(&outlier.failure)?;
+    let name = fleet.endpoints.get(outlier.endpoint.at())?.name.to_string();
+    let evidence = format!("{evidence}; its siblings are healthy, so only this endpoint is ejected");
+    Some(Finding { kind: "endpoint", name, status, since: outlier.failure.since, evidence })
+}
+
+/// Describes a path that `failing` of the `total` probers on `side` see failing, and `healthy` of those `elsewhere` do not.
+fn path_message(side: &str, failing: u16, total: u16, healthy: u16, elsewhere: u16) -> String {
     if failing == 0 {
         return format!("it failed for the probers {side}, and has yet to stay healthy for long enough");
     }
@@ -243,7 +253,7 @@ fn path_finding(failures: &[PathFailure], fleet: &Fleet) -> Option<Finding> {
         name: format!("from {from} to {}", fleet.regions.get(first.to.at())?.name),
         status: "failing",
         since: first.since,
-        evidence: path_message((first.failing, first.near), side, (first.healthy, first.elsewhere)) + &services + &held,
+        evidence: path_message(side, first.failing, first.near, first.healthy, first.elsewhere) + &services + &held,
     })
 }
 

@@ -1,6 +1,6 @@
 //! Describes what would change a verdict.
 
-use crate::health::{self, PRESUMED_HEALTHY, Quorum, passive_failure_ends};
+use crate::health::{self, Fraction, PRESUMED_HEALTHY, Quorum, passive_failure_ends};
 use tidegate_domain::{
     Fleet, Health, Millis, Mono, PassiveFailure, PlannerState, RegionIx, Subject, Verdict, VoteKind,
 };
@@ -55,8 +55,8 @@ pub fn would_change(verdict: &Verdict, state: &PlannerState, fleet: &Fleet, now:
 }
 
 /// The smallest number that is at least the given fraction of `n`.
-fn fraction_ceil(n: u16, (numerator, denominator): (u32, u32)) -> u16 {
-    u16::try_from((u32::from(n) * numerator).div_ceil(denominator)).unwrap_or(u16::MAX)
+fn fraction_ceil(n: u16, fraction: Fraction) -> u16 {
+    u16::try_from((u32::from(n) * fraction.numerator).div_ceil(fraction.denominator)).unwrap_or(u16::MAX)
 }
 
 fn current_count(n: usize) -> String {

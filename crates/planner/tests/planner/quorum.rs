@@ -6,7 +6,9 @@ use crate::support::*;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use tidegate_domain::*;
-use tidegate_planner::health::{HealthAssessment, Quorum, assigned, detectability, evaluate, evaluate_with_rule};
+use tidegate_planner::health::{
+    Fraction, HealthAssessment, Quorum, assigned, detectability, evaluate, evaluate_with_rule,
+};
 
 const INTERVAL: u64 = 500;
 
@@ -224,7 +226,10 @@ fn a_weaker_rule_is_caught() {
     worlds.extend(lies);
     let rule = Quorum::RULE;
     assert!(!caught(rule, &worlds), "the rule itself passes");
-    assert!(caught(Quorum { eligible: (0, 1), ..rule }, &worlds), "a rule without a minimum of voters is caught");
+    assert!(
+        caught(Quorum { eligible: Fraction::new(0, 1), ..rule }, &worlds),
+        "a rule without a minimum of voters is caught"
+    );
     // In the example fleet, half of the voters always span two providers, so put more vantages in one provider.
     let mut lopsided = fleet.clone();
     for v in 2..6 {
@@ -234,7 +239,7 @@ fn a_weaker_rule_is_caught() {
     assert!(check(&lopsided, &outage, &evaluate_outage(rule, &lopsided, &outage)).is_ok());
     let single = evaluate_outage(Quorum { providers: 1, ..rule }, &lopsided, &outage);
     assert!(check(&lopsided, &outage, &single).is_err(), "a rule that accepts votes from one provider is caught");
-    let weak = Quorum { agreeing: (1, 8), providers: 1, ..rule };
+    let weak = Quorum { agreeing: Fraction::new(1, 8), providers: 1, ..rule };
     assert!(caught(weak, &worlds), "a rule that accepts one vote of eight is caught");
 }
 

@@ -52,15 +52,15 @@ pub(super) fn check(
             return Err(DrainError::DoesNotFit { class, group, left_bps: shed(&plan) - shed(&old) });
         }
     }
-    if let Some(largest) = moves.iter().max_by_key(|m| m.share).filter(|_| !drain.break_glass) {
-        if let Some((reason, _)) = steps_paused(&after) {
-            return Err(DrainError::Held { reason: reason_message(&reason, fleet) });
+    if !drain.break_glass
+        && let Some(largest) = moves.iter().max_by_key(|m| m.share)
+    {
+        if let Some(pause) = steps_paused(&after) {
+            return Err(DrainError::Held { reason: reason_message(&pause.reason, fleet) });
         }
         if largest.share > fleet.rules.share_cap {
             let class = fleet.class_name(largest.class);
-            let share = largest.share;
-            let cap = fleet.rules.share_cap;
-            return Err(DrainError::OverShareCap { class, share, cap });
+            return Err(DrainError::OverShareCap { class, share: largest.share, cap: fleet.rules.share_cap });
         }
     }
     let steps = if moves.is_empty() { Vec::new() } else { vec![DrainStep { after: Millis(0), moves }] };
