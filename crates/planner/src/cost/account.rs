@@ -11,6 +11,7 @@ const MIXED_MAX: usize = 8;
 /// How long an unused multi-region layout is kept.
 const MIXED_TTL: Millis = Millis(24 * Millis::HOUR.0);
 
+/// A new account, which knows only the subject's current layout.
 pub(super) fn open(subject: &CostSubject) -> CostAccount {
     CostAccount {
         class: subject.key.0,
@@ -55,7 +56,9 @@ pub(super) fn track_layout(
     at
 }
 
-/// Drops multi-region layouts that are no longer useful.
+/// Drops multi-region layouts that are no longer useful. The solver can propose a new one on every tick, and each tick
+/// compares all pairs of layouts, so their number must stay small. The layouts of the account, its shadow and the
+/// optimum always stay.
 pub(super) fn prune_layouts(account: &mut CostAccount, now: Millis) {
     loop {
         let mixed = || account.layouts.iter().enumerate().filter(|(_, l)| l.weights.len() > 1);
@@ -93,6 +96,8 @@ pub(super) fn record_move(account: &mut CostAccount, model: &CostModel, observed
     let old = &account.layouts[account.active].weights;
     let new = &account.layouts[to].weights;
     let totals = &mut account.totals;
+    // The last tick was charged at the old layout's price, before its decision was carried out. If the goal has been
+    // reached, the difference is refunded.
     let at_goal = decision.is_some_and(|r| r.goal == *new);
     if at_goal {
         totals.paid = totals.paid - rebate;
@@ -106,12 +111,14 @@ pub(super) fn record_move(account: &mut CostAccount, model: &CostModel, observed
     let was_to_save = decision.and_then(|d| d.evidence).is_some_and(|e| !e.basis.is_limit());
     let was_chosen = was_to_save && (at_goal || ramping);
     if !was_chosen {
-        // The cost algorithm did not choose this move, and may have to undo it.
+        // An outage, an operator or a limit caused this move. The cost algorithm did not choose it and may have to undo
+        // it, so the cost bound is widened by the way there and back.
         totals.allowance += distance(model, old, new).mul_div(2, 1) - rebate.min(PicoDollars::ZERO);
     }
     if !forced {
         let flaps = account.history.flaps;
         push_move(&mut account.history, old, new, began);
+        // A ramp is one move, so only its last step can count as a flap.
         if ramping {
             account.history.flaps = flaps;
         }

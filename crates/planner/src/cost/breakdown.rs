@@ -63,6 +63,7 @@ fn mean(subject: &CostSubject, terms_in: impl Fn(RegionIx) -> CostTerms) -> Cost
     sum
 }
 
+/// The term in which the more expensive of the two exceeds the other by most.
 fn deciding_term(current: &CostTerms, other: &CostTerms) -> Option<CostTerm> {
     let (low, high) = if other.total() < current.total() { (other, current) } else { (current, other) };
     let gap = |term: &CostTerm| high[*term] - low[*term];

@@ -98,7 +98,9 @@ impl CostSubject<'_> {
             let intensity = evaluator.intensity(region.into());
             let is_unused = share(&self.current, region.into()) == Bps::ZERO;
             *is_avoided = intensity.map_or(is_unused && avoids_unknown, |mg| mg > ceiling);
-            // Being nearer must not force a return to a region that hovers around the ceiling.
+            // Nearer rings must be filled first, so a near region whose intensity hovers around the ceiling would pull
+            // the load back each time it dips below. Until it is 10% below, it ranks no nearer than the regions in use,
+            // and a return has to pay for itself.
             if is_unused && intensity.is_none_or(|mg| mg > ceiling - ceiling / 10) {
                 *ring = farthest_used.max(*ring);
             }
@@ -208,7 +210,8 @@ impl Feasible {
             && self.limits.iter().all(satisfies)
     }
 
-    /// Returns `None` if the cheapest region can take everything, so that no solver is needed.
+    /// The linear program for the subject's cheapest layout. Returns `None` if no solver is needed, because the subject
+    /// must stay in one region or the cheapest region can take everything.
     pub(super) fn problem(self, subject: &CostSubject, hourly: impl Fn(usize) -> PicoDollars) -> Option<LayoutProblem> {
         let open = |r: &usize| self.max_share[*r] > Bps::ZERO && !self.bars[*r].is_some_and(BarReason::is_outranked);
         let cheapest = (0..self.max_share.len()).filter(open).min_by_key(|r| hourly(*r))?;
@@ -216,11 +219,13 @@ impl Feasible {
             return None;
         }
         let Self { mut max_share, mut limits, count, .. } = self;
-        // A minimum region count is not linear, so cap the shares until fewer regions cannot carry the load.
+        // A linear program cannot require a minimum number of regions. Instead, cap every share so low that fewer
+        // regions cannot carry the load.
         if let Some(bound) = u64::from(10_000 - MIN_REGION_SHARE).checked_div(*count.start() as u64 - 1) {
             max_share.iter_mut().for_each(|max_share| *max_share = Bps::clamped(bound).min(*max_share));
         }
-        // The solution need not be in whole basis points, so leave a margin for rounding.
+        // The solver's shares are rounded to whole basis points afterwards, which could push a solution at the bound
+        // over it and get it rejected. Tighten the bound by what one basis point in each region can add.
         for limit in limits.iter_mut().filter(|l| l.coefficients.iter().any(|c| *c > 1)) {
             limit.bound = limit.bound.saturating_sub(limit.coefficients.iter().sum());
         }
@@ -251,7 +256,8 @@ fn share_limit(evaluator: &CostContext, subject: &CostSubject, region: RegionIx)
     }
     match evaluator.rtt(subject, region) {
         None if needs_rtt => return (current, Some(BarReason::Unmeasured)),
-        // Round-trip times are measured in powers of two, so one step over the limit may be noise.
+        // Round-trip times are measured in powers of two, so one step over the limit may be noise. Such a region only
+        // gets no more load. One at more than twice the limit must give up what it has.
         Some(rtt) if workload.rtt_max.is_some_and(|bound| rtt.0 / 2 > bound.0) => {
             return (Bps::ZERO, Some(BarReason::Slow(rtt)));
         }

@@ -4,6 +4,14 @@
 //! It maintains the cost state and produces cost decisions, but moves nothing itself: the planning cycle paces each
 //! move, and the linter checks the evidence again. It is separate from the cycle because it runs far less often and
 //! keeps days of history.
+//!
+//! - A *layout* is one way to spread a load over regions.
+//! - A *subject* is the load that moves as one: a split, or all splits of a single-site class.
+//! - An *account* is a subject's history: the layouts that it tracks, and what each would have cost so far.
+//! - The *regret* against a layout is how much more the active one has cost.
+//!
+//! `tick` runs one evaluation. It asks `feasible` where load may go and `model` what that costs, and `work_function`
+//! decides whether the regret justifies a move.
 
 mod account;
 mod breakdown;
@@ -47,7 +55,7 @@ pub struct CostInput<'a> {
     pub view: &'a Observations,
     /// Indexed by region. May be shorter than the region list.
     pub quotes: &'a [Quote],
-    /// Is asked before each economic move.
+    /// The policy that can veto an economic move.
     pub policy: Option<&'a dyn MovePolicy>,
     pub now: Mono,
 }
@@ -91,6 +99,8 @@ struct CostContext<'a> {
 }
 
 impl<'a> CostContext<'a> {
+    /// Builds the tables and runs `work` on them. Without prices or a plan there is nothing to evaluate, and the result
+    /// is the default.
     fn with<T: Default>(input: &CostInput, work: impl FnOnce(&mut CostContext) -> T) -> T {
         let CostInput { fleet, mask, state, view, quotes, policy, now } = *input;
         let Some(economics) = &fleet.economics else { return T::default() };
@@ -99,6 +109,8 @@ impl<'a> CostContext<'a> {
         }
         let economics = &*with_volumes(fleet, economics, &view.pods.volumes);
         let assessment = HealthAssessment::from_state(state);
+        // A move starts the pods that it needs. Counting only ready pods would rule out every region that the class
+        // does not use yet.
         let assume = Assume::PodsStarted;
         let cx = PlanningContext::build(PlanQuery { fleet, mask, state, view, health: &assessment, now, assume });
         let mut prices = vec![None; cx.regions];
@@ -156,6 +168,7 @@ impl<'a> CostContext<'a> {
         weights(&(0..cx.regions).map(|r| splits.iter().map(|s| load(r, *s)).sum()).collect::<Vec<_>>())
     }
 
+    /// When the region's prices go stale. A region without a pool has only its configured cost, which never does.
     fn fresh_until(&self, region: RegionIx) -> Wall {
         self.prices[region.at()].map_or(Wall(i64::MAX), |p| p.until)
     }
@@ -214,8 +227,9 @@ pub fn volume_move_cost(fleet: &Fleet, site: &VolumeSite, to: RegionIx) -> Optio
     Some(model.moving(fleet.cluster_of(site.holder).region, to).total())
 }
 
-/// Whether most of the region's instances have an eviction notice, in which case spot counts as unavailable there.
-/// Individual evictions are routine.
+/// Whether most of the region's instances have an eviction notice. Single evictions are routine and say nothing about
+/// the price. When most instances go, spot counts as unavailable there whatever the feed reports, so that the region is
+/// priced on demand.
 fn is_mostly_evicted(cx: &PlanningContext, region: RegionIx) -> bool {
     let locations = || (0..cx.q.fleet.services.len()).map(|service| cx.location_of(service, region));
     cx.evicting[region.at()] && locations().map(|p| 2 * p.evicted).sum::<u32>() > locations().map(|p| p.total).sum()

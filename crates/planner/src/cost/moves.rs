@@ -6,9 +6,11 @@ use tidegate_domain::{Bps, Departure, Layout, Millis, MoveHistory, PicoDollars, 
 /// A move that returns to a region within this time is a flap.
 pub const FLAP_WINDOW: Millis = Millis(4 * Millis::HOUR.0);
 
-/// Symmetric move costs. The more expensive direction counts.
+/// The costs of moving between layouts. Real costs differ by direction, but the work function algorithm's bound holds
+/// only for symmetric ones, so the more expensive direction counts for both.
 #[derive(Debug)]
 pub(super) enum MoveCosts {
+    /// Every move costs the same.
     Uniform(PicoDollars),
     /// The number of layouts, and a layout × layout matrix.
     Matrix(usize, Vec<PicoDollars>),
@@ -88,6 +90,7 @@ pub(super) fn one_way(model: &CostModel, from: &[Weight], to: &[Weight]) -> Pico
     flows.map(cost).sum()
 }
 
+/// The cost of a move in its more expensive direction.
 pub(super) fn distance(model: &CostModel, a: &[Weight], b: &[Weight]) -> PicoDollars {
     one_way(model, a, b).max(one_way(model, b, a))
 }

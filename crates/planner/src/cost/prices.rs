@@ -45,7 +45,8 @@ pub fn accept_reading(
 }
 
 fn keep<T>(stored: &mut Option<AcceptedValue<T>>, value: T, reading: &FeedReading) -> Result<(), ReadingRejection> {
-    // A stale value never blocks a new one, because its timestamp may come from a clock that has since been set back.
+    // A reading older than the stored one is refused, but only while the stored one is fresh. If the feed's clock was
+    // ahead and has been set back, the stored timestamp would otherwise block new readings until the clock caught up.
     if stored.as_ref().is_some_and(|h| h.at > reading.at && h.fresh_until > reading.available_at) {
         return Err(ReadingRejection::Late);
     }

@@ -23,7 +23,8 @@ use tidegate_domain::{
 
 /// A decision stays valid for this many ticks, so that one late evaluation does not end a ramp.
 const DECISION_TICKS: u64 = 3;
-/// How long a layout may lack headroom or fresh data without losing its accumulated evidence.
+/// How long a layout keeps its regret while it lacks headroom or fresh data. An infeasible layout loses its regret, so
+/// without this a short peak in demand or a late feed would discard the evidence gathered so far.
 const INFEASIBLE_GRACE: Millis = Millis(900_000);
 /// About a trillion dollars. Capping hourly costs keeps forecast sums within 128 bits, however large the demand.
 const HOURLY_MAX: PicoDollars = PicoDollars(1 << 80);
@@ -31,11 +32,15 @@ const HOURLY_MAX: PicoDollars = PicoDollars(1 << 80);
 /// The hourly cost of a whole subject in one region.
 #[derive(Debug, Clone, Copy, Default)]
 struct HourlyRate {
+    /// All terms, at current prices.
     now: PicoDollars,
+    /// The terms that appear on a provider's bill.
     billed: PicoDollars,
     /// The extra cost when spot capacity is unavailable.
     swing: PicoDollars,
+    /// Spot capacity is unavailable at the moment.
     unavailable: bool,
+    /// Milligrams of CO₂e.
     carbon: u64,
 }
 
@@ -47,12 +52,14 @@ struct CostTick<'a> {
     span: Millis,
     /// The tick's length in real time.
     length: Millis,
+    /// When this tick's decisions expire at the latest.
     until: Wall,
     forecasts: Vec<SpotForecast>,
     proposals: &'a [LayoutProposal],
     output: CostOutput,
 }
 
+/// Accounts for one tick, and decides for each subject in turn.
 pub(super) fn run(
     evaluator: &mut CostContext,
     costs: &mut CostState,
@@ -78,7 +85,8 @@ pub(super) fn run(
     let until = wall + Millis(tick.0.saturating_mul(DECISION_TICKS));
     let forecasts = forecast::forecasts(costs);
     let mut tick = CostTick { now: costs.clock, span, length: tick, until, forecasts, proposals, output };
-    // Record completed moves first, so that their headroom and budget are not given away again.
+    // All subjects share the regions' headroom, and those of one service share its budget. Record every subject's moves
+    // before deciding for any, or an early subject could be given what a later one's move has already taken.
     let mut indexes = Vec::with_capacity(subjects.len());
     for subject in &subjects {
         let found = costs.accounts.binary_search_by_key(&subject.key, |a| (a.class, a.group));
@@ -91,6 +99,8 @@ pub(super) fn run(
         indexes.push(at);
     }
     charge_spare_pods(evaluator, costs, span);
+    // A running ramp is charged only for the steps that it has made. New moves are checked against a copy of the
+    // spending that includes its remaining steps, so that together they cannot exceed the budget.
     let mut committed = costs.spent.clone();
     for subject in &subjects {
         let Some(running) = tick.running_decision(evaluator, subject) else { continue };
@@ -142,6 +152,8 @@ fn has_economic_ramp(evaluator: &CostContext, subject: &CostSubject) -> bool {
     subject.splits.iter().any(|s| is_ramping(evaluator.cx, *s, MoveKind::Economic))
 }
 
+/// Adds the load that `goal` will bring to each region, so that no other move counts on the same headroom. The load
+/// stays counted in the regions that it leaves, because it has not left yet.
 fn reserve(evaluator: &mut CostContext, subject: &CostSubject, goal: &[Weight]) {
     for (split, w) in subject.splits.iter().flat_map(|s| goal.iter().map(move |w| (*s, w))) {
         let more = w.share.get().saturating_sub(evaluator.ledger.get(split, w.region));
@@ -150,8 +162,11 @@ fn reserve(evaluator: &mut CostContext, subject: &CostSubject, goal: &[Weight]) 
 }
 
 impl CostTick<'_> {
-    /// The last decision while its ramp runs, since a ramp is one move. A long-held ramp is evaluated again, and
-    /// so is a move for the carbon ceiling whose target has risen above the ceiling too.
+    /// The last decision, while its ramp is still stepping. A ramp takes several ticks but is one move, and deciding
+    /// afresh on each tick could leave it half done, so its decision is renewed.
+    ///
+    /// Two ramps are evaluated again instead: one that has not stepped for two ticks, and one that escapes the carbon
+    /// ceiling towards a region that has since risen above the ceiling too.
     fn running_decision<'a>(&self, evaluator: &CostContext<'a>, subject: &CostSubject) -> Option<&'a CostDecision> {
         let decision = last_move_decision(evaluator, subject)?;
         if decision.evidence.is_some_and(|evidence| evidence.basis == MoveBasis::CarbonCeiling) {
@@ -164,7 +179,9 @@ impl CostTick<'_> {
         is_running.then_some(decision)
     }
 
-    /// Whether moving to `to` resumes a ramp that has lost its decision. Turning back or going elsewhere is a new move.
+    /// Whether moving to `to` continues a ramp that has lost its decision, as after a reload or a change of leader. The
+    /// ramp's own last step would otherwise make it wait for the dwell time. Turning back or going elsewhere is a new
+    /// move, and does wait.
     fn resumes(&self, evaluator: &CostContext, subject: &CostSubject, account: &CostAccount, to: usize) -> bool {
         let from = &subject.current;
         let to = &account.layouts[to].weights;
@@ -184,17 +201,20 @@ impl CostTick<'_> {
         let lost = |w: Weight| is_displaced(cx, first, w.region) || pinned(cx.location(first, w.region));
         let decided = last_move_decision(evaluator, subject);
         let ramping = has_economic_ramp(evaluator, subject);
+        // Load that left a failed or drained region without a cost decision was forced out.
         let forced = decided.is_none() && gains(&subject.current, &account.layouts[account.active].weights).any(lost);
         let began = Millis(self.now.0.saturating_sub(self.span.0));
         let observed = ObservedMove { to, began, decision: decided, forced, ramping };
         let cost = account::record_move(account, &subject.model, observed);
         if ramping {
+            // The ramp only passes through this layout, so mark it to be pruned as soon as it is left.
             account.layouts[to].last_used = Millis(0);
         }
         account::prune_layouts(account, self.now);
         cost
     }
 
+    /// Records the tick in the subject's account, and decides whether the subject moves or stays.
     fn decide(
         &mut self,
         evaluator: &CostContext,
@@ -217,7 +237,8 @@ impl CostTick<'_> {
             until: self.until,
         };
         if let Some(stale) = subject.current.iter().find(|w| evaluator.fresh_until(w.region) <= cx.q.view.wall) {
-            // Record nothing: regret based on a possibly wrong value would later count as evidence.
+            // The price of a region in use is stale and may be wrong. Regret computed from it would stay in the account
+            // and could justify a move later, so this tick adds none (I13).
             return CostDecision { stay: Some(StayReason::Stale(stale.region)), ..decision };
         }
         self.add_candidates(subject, account, &feasible);
@@ -233,7 +254,8 @@ impl CostTick<'_> {
         let round = AccountTick { tasks: &open_tasks, ..round };
         round.record(account);
         let saving = |at: usize, to: usize| tasks[at].cost - tasks[to].cost;
-        // Whether a rule, rather than the algorithm's own choice, keeps the layout unchanged for this tick.
+        // Whether a rule, rather than the algorithm's own choice, keeps the layout unchanged for this tick. The cost
+        // bound cannot cover what is paid meanwhile, so that goes into its allowance below.
         let mut held = true;
         if let Some(running) = self.running_decision(evaluator, subject).filter(|r| feasible.admits(&r.goal, margin)) {
             decision = running.clone();
@@ -334,8 +356,12 @@ impl CostTick<'_> {
     }
 }
 
-/// Suspends the layouts that the payback window or the policy keeps refusing, so that the next best one can gather
-/// evidence. Also returns the refused move that would save most.
+/// Suspends the layouts that the payback window or the policy keeps refusing, and returns the refused move that would
+/// save most.
+///
+/// While the cheapest layout is refused tick after tick, its regret stays at the cap, and no other layout can gather
+/// enough evidence for a move. Treating it as infeasible lets the next best one do so. It keeps its regret for when the
+/// refusal ends.
 fn suspend_refused_layouts<'a>(
     evaluator: &CostContext,
     subject: &CostSubject,
@@ -384,7 +410,9 @@ fn rates(evaluator: &CostContext, subject: &CostSubject, feasible: &Feasible) ->
     evaluator.cx.all_regions().map(rate).collect()
 }
 
-/// Holds a move for the first tick of a carbon breach, because the solver's proposal is always one tick old.
+/// Holds a move for the first tick in which a region is above the carbon ceiling. The solver's proposal is always one
+/// tick old, so it was computed without the breach. Moving at once could miss a cheaper layout below the ceiling, which
+/// the next proposal will have.
 fn awaits_proposal(evaluator: &CostContext, subject: &CostSubject, basis: MoveBasis) -> Option<StayReason> {
     let last = evaluator.cx.q.view.cost.decision(subject.key.0, evaluator.cx.group_of(subject.splits[0]));
     let is_new = basis == MoveBasis::CarbonCeiling && last.and_then(|d| d.evidence).is_none_or(|e| e.basis != basis);
@@ -412,7 +440,7 @@ fn stay_reason(
             || subject.current.iter().any(|w| pinned(cx.location(*s, w.region)))
     };
     let hold = paused(cx, MoveKind::Economic).or_else(|| step_blocker(cx, first)).map(|blocker| blocker.reason);
-    // The cycle itself enforces the wait between steps.
+    // The wait between steps is no reason to refuse a move: the cycle enforces it when it carries the decision out.
     let hold = hold.filter(|reason| !matches!(reason, Reason::ShareCap { .. }));
     if let Some(reason) = hold.or_else(|| subject.splits.iter().any(busy).then_some(Reason::SafetyFirst)) {
         return Some(StayReason::Held(reason_message(&reason, cx.q.fleet)));

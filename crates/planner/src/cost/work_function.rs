@@ -23,7 +23,7 @@ pub(super) const HEAD_START: u64 = 100 - REGRET;
 const HORIZON_MIN: u64 = 16;
 /// The longest, in the same unit.
 const HORIZON_MAX: u64 = 256;
-/// The cost of an infeasible layout.
+/// The cost of an infeasible layout: more than any real cost, but small enough that adding to it cannot overflow.
 const INFEASIBLE: PicoDollars = PicoDollars(1 << 120);
 
 /// One layout in one tick.
@@ -77,7 +77,8 @@ pub(super) struct AccountTick<'a> {
 }
 
 impl AccountTick<'_> {
-    /// Accounts for the tick as if nothing moved.
+    /// Adds the tick's cost to every layout's work function, as if nothing moved. The regret against a layout is then
+    /// capped at the padded cost of moving there, and what the active layout pays beyond that cap is kept as overflow.
     pub(super) fn record(&self, account: &mut CostAccount) {
         self.hindsight(account);
         let active = &self.tasks[account.active];
@@ -109,8 +110,11 @@ impl AccountTick<'_> {
         account.totals.best = layouts.iter().map(|l| l.best).min().unwrap_or_default();
     }
 
-    /// Simulates the plain work function algorithm alongside the account, and switches to it while the account's cost
-    /// above the floor exceeds 1.5 times that algorithm's.
+    /// Limits the damage that wrong forecasts can do. The plain work function algorithm, which uses none, is simulated
+    /// alongside the account as its shadow.
+    ///
+    /// The account starts to follow the shadow once its cost above the floor exceeds 1.5 times the shadow's by two of
+    /// the most expensive moves. It returns to the forecasts when it is back at 1.5 times.
     fn update_regret_limit(&self, account: &mut CostAccount) {
         let previous = account.shadow;
         let totals = &mut account.totals;
@@ -148,12 +152,14 @@ impl AccountTick<'_> {
         overdue.collect()
     }
 
-    /// Returns `None` if there is no other feasible layout.
+    /// The most preferred move, with the reason against it if there is one. Returns `None` if there is no other
+    /// feasible layout.
     pub(super) fn choose(&self, account: &CostAccount) -> Option<BestMove> {
         let at = account.active;
         let layouts = &account.layouts;
         let ahead = self.potential();
-        // The optimum passes through some layout now, so it has at least as many flaps as the one with the fewest.
+        // The account may flap only as often as the optimum does. Which layout the optimum is in now is not known until
+        // later, but it is a feasible one, so it has flapped at least as often as the one with the fewest flaps.
         let allowed = layouts.iter().zip(self.tasks).filter(|(_, t)| t.feasible).map(|(l, _)| l.history.flaps).min();
         let flap_budget_spent = allowed.is_none_or(|flaps| flaps <= account.history.flaps) && self.violated.is_none();
         let evaluated = self.others(at).map(|to| {
@@ -181,7 +187,8 @@ impl AccountTick<'_> {
         Some(self.with_saving(at, best))
     }
 
-    /// The reason to stay, if the move fails the payback test.
+    /// The reason to stay, if the move is not forecast to save its cost within the payback window. A move that restores
+    /// a limit is not made to save, so it is exempt.
     fn payback(&self, from: usize, choice: &BestMove) -> Option<StayReason> {
         if self.violated.is_some() {
             return None;
@@ -255,6 +262,7 @@ impl AccountTick<'_> {
         ahead
     }
 
+    /// The forecast saving of running in `to` instead of `from` for the next `window`.
     fn saving_within(&self, from: usize, to: usize, window: Millis) -> PicoDollars {
         let mut left = window.0;
         let each = QUARTERS.into_iter().enumerate().map(|(interval, quarters)| {
@@ -285,6 +293,7 @@ impl AccountTick<'_> {
     }
 }
 
+/// The cost of a layout so far, after serving one more tick there.
 fn served(before: PicoDollars, task: &LayoutTick) -> PicoDollars {
     if task.feasible { before + task.cost } else { INFEASIBLE }
 }
