@@ -109,8 +109,7 @@ impl<'a> CostContext<'a> {
         }
         let economics = &*with_volumes(fleet, economics, &view.pods.volumes);
         let assessment = HealthAssessment::from_state(state);
-        // A move starts the pods that it needs. Counting only ready pods would rule out every region that the class
-        // does not use yet.
+        // A move starts the pods that it needs, so a region is not ruled out for having too few ready ones now.
         let assume = Assume::PodsStarted;
         let cx = PlanningContext::build(PlanQuery { fleet, mask, state, view, health: &assessment, now, assume });
         let mut prices = vec![None; cx.regions];

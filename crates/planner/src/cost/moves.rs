@@ -6,8 +6,8 @@ use tidegate_domain::{Bps, Departure, Layout, Millis, MoveHistory, PicoDollars, 
 /// A move that returns to a region within this time is a flap.
 pub const FLAP_WINDOW: Millis = Millis(4 * Millis::HOUR.0);
 
-/// The costs of moving between layouts. Real costs differ by direction, but the work function algorithm's bound holds
-/// only for symmetric ones, so the more expensive direction counts for both.
+/// The costs of moving between layouts. Real costs differ by direction, but the work function algorithm's bound
+/// assumes symmetric ones, so the more expensive direction counts for both.
 #[derive(Debug)]
 pub(super) enum MoveCosts {
     /// Every move costs the same.

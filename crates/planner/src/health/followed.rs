@@ -33,10 +33,8 @@ pub(super) fn evaluate(sums: &RegionStats, before: &PlannerState, now: Mono) -> 
         if is_healthy(f.service, f.from, f.slow) {
             continue;
         }
-        let service = f.service;
-        let region = f.from;
         let rate = u64::from(f.origin_rate.get());
-        let origin = Origin { service, region, since: None, rate, slow: f.slow };
+        let origin = Origin { service: f.service, region: f.from, since: None, rate, slow: f.slow };
         match origin.worst(sums, &before.diversions, now) {
             Some((to, sum)) => {
                 found.push(FollowedFailure { to, rate: sum.rate(), until: f.until.max(now + SUPPRESSION_TIME), ..*f })
@@ -51,12 +49,16 @@ pub(super) fn evaluate(sums: &RegionStats, before: &PlannerState, now: Mono) -> 
             continue;
         }
         let Some((to, sum)) = origin.worst(sums, &before.diversions, now) else { continue };
-        let service = failure.service;
-        let from = failure.region;
-        let origin_rate = failure.rate;
-        let slow = origin.slow;
-        let until = now + hold(failure);
-        found.push(FollowedFailure { service, from, to, since: now, until, origin_rate, rate: sum.rate(), slow });
+        found.push(FollowedFailure {
+            service: failure.service,
+            from: failure.region,
+            to,
+            since: now,
+            until: now + hold(failure),
+            origin_rate: failure.rate,
+            rate: sum.rate(),
+            slow: origin.slow,
+        });
     }
     found.sort_unstable();
     let observed_at = before.diversions.iter().flat_map(|r| [r.since + OBSERVATION_TIME, r.at + OBSERVATION_TIME]);
@@ -79,20 +81,25 @@ impl Origin {
     /// Uses the current error rate if one is measured, because this same evaluation will update the failure with it.
     fn of(failure: &PassiveFailure, sums: &RegionStats) -> Self {
         let measured = sums.get(&(failure.service, failure.region)).map(EdgeStats::rate);
-        let now = measured.filter(|rate| *rate >= TrafficStats::DEGRADED_RATE);
-        let service = failure.service;
-        let region = failure.region;
-        let rate = u64::from(now.unwrap_or(failure.rate).get());
-        Self { service, region, since: Some(failure.since), rate, slow: failure.slowness.is_some() }
+        let current = measured.filter(|rate| *rate >= TrafficStats::DEGRADED_RATE);
+        let rate = u64::from(current.unwrap_or(failure.rate).get());
+        Self {
+            service: failure.service,
+            region: failure.region,
+            since: Some(failure.since),
+            rate,
+            slow: failure.slowness.is_some(),
+        }
     }
 
     /// The receiver where the failure is most visible. Returns `None` if any receiver is healthy, since failures at the
     /// others are then their own.
     fn worst<'a>(&self, sums: &'a RegionStats, received: &[Diversion], now: Mono) -> Option<(RegionIx, &'a EdgeStats)> {
         let mut worst: Option<(RegionIx, &EdgeStats)> = None;
-        for r in received.iter().filter(|r| {
+        let is_own = |r: &&Diversion| {
             (r.service, r.from) == (self.service, self.region) && self.since.is_none_or(|since| r.at >= since)
-        }) {
+        };
+        for r in received.iter().filter(is_own) {
             let Some(sum) = sums.get(&(r.service, r.to)) else { continue };
             match self.receiver_status(r, sum, now) {
                 ReceiverStatus::Affected if worst.is_none_or(|(_, w)| w.rate() < sum.rate()) => {

@@ -27,6 +27,16 @@ pub(super) struct MassFailure {
     too_late: Vec<bool>,
 }
 
+/// The result of [`MassFailure::record`].
+pub(super) struct HoldRecord {
+    /// The Downs within the window, and those that are pending.
+    pub(super) recent_downs: Vec<(EndpointIx, Mono)>,
+    /// The services under a mass-failure hold.
+    pub(super) held_services: Vec<ServiceIx>,
+    /// The next time at which either could change without new input.
+    pub(super) wake: Option<Mono>,
+}
+
 /// When the endpoints of one service began to fail.
 #[derive(Debug, Clone, Copy, Default)]
 struct Onset {
@@ -207,14 +217,13 @@ impl MassFailure {
         on_hold || awaits_fleet_reports(pass, i)
     }
 
-    /// Returns the Downs to record, the services under a mass-failure hold, and the next time at which either could
-    /// change without new input.
+    /// Lists the Downs to remember and the services on hold, given the `current` verdicts.
     pub(super) fn record(
         &self,
         pass: &HealthPass<'_>,
         proposed: &LocationHealth,
         current: &[EndpointHealth],
-    ) -> (Vec<(EndpointIx, Mono)>, Vec<ServiceIx>, Option<Mono>) {
+    ) -> HoldRecord {
         let now = pass.now;
         let mut downs = Vec::new();
         let mut wake: Option<Mono> = None;
@@ -253,6 +262,6 @@ impl MassFailure {
                 wake_at(Mono((*at + pass.fleet.rules.mass_failure_window).0.saturating_add(1)));
             }
         }
-        (downs, held_services, wake)
+        HoldRecord { recent_downs: downs, held_services, wake }
     }
 }

@@ -36,6 +36,7 @@ pub use quorum::{Fraction, PROBE_FROM, PROBE_FROM_ALL, Quorum, assigned, not_eli
 
 use dirty::DirtyEndpoints;
 use evidence::RegionViews;
+use mass_failure::HoldRecord;
 use quorum::{EndpointVotes, RegionVoters, VoteOutcome};
 use std::collections::BTreeSet;
 use tidegate_domain::{
@@ -315,7 +316,7 @@ fn run_pass(pass: &HealthPass<'_>) -> HealthAssessment {
     let pools = fleet.kubernetes.pools.iter().filter_map(|pool| pool.endpoint);
     pools.filter(|e| pass.counts[e.at()].idle).for_each(|e| endpoints[e.at()] = EndpointHealth::default());
     pass.dirty().for_each(|i| endpoints[i] = pass.settle(i, &confirmed, &hold));
-    let (recent_downs, held_services, hold_wake) = hold.record(pass, &proposed, &endpoints);
+    let HoldRecord { recent_downs, held_services, wake: hold_wake } = hold.record(pass, &proposed, &endpoints);
     let regions = pass.since(&confirmed.regions, &before.regions, RegionIx::at);
     let providers = pass.since(&confirmed.providers, &before.providers, |r| fleet.provider_of(r).at());
     let steps = pass.dirty().filter_map(|i| pass.evidence(i).step.wake);

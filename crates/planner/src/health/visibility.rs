@@ -59,9 +59,10 @@ impl FleetVisibility {
             let outside = || voters.iter().filter(|m| m.provider != provider);
             // A small fleet has as few as two voters per provider, so the cell's own may be half of them.
             let silent = outside().filter(|m| m.age.is_none_or(|age| age > SILENCE_MAX)).count();
-            let is_quiet = match is_large {
-                true => reported.as_ref().is_some_and(quiet),
-                false => silent > 0 && silent * 2 >= outside().count(),
+            let is_quiet = if is_large {
+                reported.as_ref().is_some_and(quiet)
+            } else {
+                silent > 0 && silent * 2 >= outside().count()
             };
             let until = match was.map(|u| u.until) {
                 _ if is_quiet => None,

@@ -74,22 +74,31 @@ pub(super) fn check(lint: &mut Lint, loads: &[u128]) {
         let planned = input.state.plan.as_ref().and_then(|p| p.replicas_of(wanted.pool));
         let before = planned.unwrap_or(now.replicas.min(now.autoscaler_min.unwrap_or(u32::MAX)));
         let permitted = placement.classes.iter().all(|c| fleet.permits(*c, region) && lint.allowed_at_all(*c, region));
-        let left = pools_in(lint, index, region).map(|p| match p == wanted.pool {
-            true => wanted.count,
-            // Ready pods may be given up only for ready pods.
-            false if wanted.count < now.ready => observed(p).ready,
-            false => plan.replicas_of(p).unwrap_or(0).max(observed(p).ready),
+        let left = pools_in(lint, index, region).map(|p| {
+            if p == wanted.pool {
+                wanted.count
+            } else if wanted.count < now.ready {
+                // Ready pods may be given up only for ready pods.
+                observed(p).ready
+            } else {
+                plan.replicas_of(p).unwrap_or(0).max(observed(p).ready)
+            }
         });
         let left = left.map(u128::from).sum::<u128>() + listed(lint, index, region).count() as u128;
         let load = loads[lint.backends.of_placement(index) * fleet.regions.len() + region.at()];
-        let violation = match wanted.count < before {
-            _ if !permitted => (wanted.count > planned.unwrap_or(0))
-                .then_some((LintRule::Permitted, "is scaled up where residency forbids it")),
-            false => None,
-            true if !now.fresh => Some((LintRule::ScaleDown, "is scaled down without a current report")),
-            true if wanted.count < placement.min_replicas => Some((LintRule::ScaleDown, "is scaled below its minimum")),
-            true => (placement.per_pod().is_some_and(|each| left.saturating_mul(pod_load(each.0)) < load))
-                .then_some((LintRule::ScaleDown, "is scaled below what its traffic needs")),
+        let violation = if !permitted {
+            let is_scaled_up = wanted.count > planned.unwrap_or(0);
+            is_scaled_up.then_some((LintRule::Permitted, "is scaled up where residency forbids it"))
+        } else if wanted.count >= before {
+            None
+        } else if !now.fresh {
+            Some((LintRule::ScaleDown, "is scaled down without a current report"))
+        } else if wanted.count < placement.min_replicas {
+            Some((LintRule::ScaleDown, "is scaled below its minimum"))
+        } else if placement.per_pod().is_some_and(|each| left.saturating_mul(pod_load(each.0)) < load) {
+            Some((LintRule::ScaleDown, "is scaled below what its traffic needs"))
+        } else {
+            None
         };
         if let Some((rule, message)) = violation {
             lint.report(rule, None, Some(region), &format!("{} {message}", fleet.pool_name(wanted.pool)));

@@ -130,9 +130,10 @@ pub fn alarm_message(alarm: &Alarm, fleet: &Fleet) -> String {
         ),
         Alarm::ClusterUnreachable { cluster, api_error } => {
             let name = &fleet.kubernetes.clusters[cluster.at()].name;
-            let cause = match api_error.is_empty() {
-                true => "no report from its cluster-agent; check that the agent runs and reaches this server",
-                false => api_error,
+            let cause = if api_error.is_empty() {
+                "no report from its cluster-agent; check that the agent runs and reaches this server"
+            } else {
+                api_error
             };
             format!("cluster {name} is unreachable and is not scaled: {cause}")
         }
@@ -278,11 +279,10 @@ fn followed_finding(failure: &FollowedFailure, fleet: &Fleet) -> Option<Finding>
     let from = region(failure.from)?;
     let to = region(failure.to)?;
     let FollowedFailure { origin_rate: before, rate, .. } = failure;
-    let evidence = match failure.slow {
-        true => format!("most edges find {to} slow since it took over traffic from {from}"),
-        false => {
-            format!("{before} of the requests failed in {from}, and {rate} in {to} since it took over the traffic")
-        }
+    let evidence = if failure.slow {
+        format!("most edges find {to} slow since it took over traffic from {from}")
+    } else {
+        format!("{before} of the requests failed in {from}, and {rate} in {to} since it took over the traffic")
     };
     let name = fleet.services.get(failure.service.at())?.name.to_string();
     Some(Finding { kind: "service", name, status: "followed by its problem", since: failure.since, evidence })
