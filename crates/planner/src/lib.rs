@@ -1,8 +1,35 @@
 //! The planner: all of Tidegate's decisions, as pure functions of complete observations.
 //!
-//! It covers health verdicts ([`health`]), placement, cost evaluation, pacing, the report and the plan linter. A plan
-//! can only be acted on after passing [`authorize`]. The crate uses no I/O, async, clocks, randomness, floats or
-//! serialisation, so the same input gives bit-identical output and every decision can be replayed.
+//! The crate uses no I/O, async, clocks, randomness, floats or serialisation, so the same input gives bit-identical
+//! output and every decision can be replayed. Start reading at [`cycle()`], which runs the steps of one decision. Its
+//! plan can only be acted on after passing [`authorize()`].
+//!
+//! # Layers
+//!
+//! Lowest first. Each module imports only earlier ones, and `cargo xtask tidy` refuses a cycle.
+//!
+//! | Module | Step |
+//! |---|---|
+//! | [`health`] | Turns probers' votes and edges' statistics into verdicts |
+//! | [`why`] | Words reasons, alarms and findings as messages |
+//! | `context` | Builds the tables that the later steps read: permissions, the status of each location, pods and pauses |
+//! | `draft` | Holds the plan under construction, and does the arithmetic of shares and headroom |
+//! | `safety` | Moves traffic at once out of regions that are down, forbidden or overloaded |
+//! | `pace` | Moves traffic in steps: drains, restores, failback and economic moves |
+//! | `explain` | Reports the reason for each share and move, and raises alarms |
+//! | `capacity` | Derives replicas from the weights |
+//! | `cycle` | Runs the steps above, and builds the state for the next cycle |
+//! | [`lint`] | Checks a finished plan. It imports none of the above, so that one bug cannot hide on both sides |
+//! | `authorize` | Admits only a plan that passes the linter |
+//! | `preview` | Plans a drain or an outage before it happens |
+//!
+//! Three modules run outside the cycle, and no other module imports them:
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | [`cost`] | Decides once per tick which moves pay off. Later cycles get its decisions as observations |
+//! | [`canary`] | Detects that an edge's requests get worse under a new configuration |
+//! | `remap` | Carries state over to a new fleet revision |
 
 #![deny(clippy::float_arithmetic, clippy::lossy_float_literal)]
 
@@ -15,37 +42,21 @@ pub mod why;
 mod authorize;
 mod capacity;
 mod context;
-mod contingency;
-mod cost_goal;
 mod cycle;
 mod draft;
-mod drain;
 mod explain;
-mod failback;
-mod follow;
-mod goal;
-mod hold_down;
-mod ledger;
 mod pace;
-mod padding;
-mod pid;
-mod pods;
-mod previous;
-mod relocate;
+mod preview;
 mod remap;
-mod reversals;
 mod safety;
-mod slowdown;
-mod unconfirmed;
-mod unsettled;
 
 pub use authorize::{Authorized, PlanRejectedError, authorize};
-pub use capacity::{forbids_region, is_forbidden};
-pub use contingency::{Contingency, contingencies, gaps, simulate_cycle, single_losses, what_if};
+pub use context::supply::{forbids_region, is_forbidden};
 pub use cycle::cycle;
-pub use drain::{DrainError, DrainPreview, DrainStep, drain_check};
+pub use health::unconfirmed_failures;
+pub use preview::contingency::{Contingency, contingencies, gaps, simulate_cycle, single_losses, what_if};
+pub use preview::drain::{DrainError, DrainPreview, DrainStep, drain_check};
 pub use remap::{remap_cost_state, remap_state};
-pub use unconfirmed::unconfirmed_failures;
 
 /// The planner's version. Every decision records it, and must be replayed by the same version.
 pub const VERSION: &str = concat!("kernel-", env!("CARGO_PKG_VERSION"), "+", env!("TIDEGATE_KERNEL_SOURCE"));

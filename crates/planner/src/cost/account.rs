@@ -3,7 +3,7 @@
 use super::feasible::CostSubject;
 use super::model::CostModel;
 use super::moves::{distance, one_way, push_move};
-use crate::padding::padded;
+use super::padding::padded;
 use tidegate_domain::{CostAccount, CostDecision, CostTotals, Layout, Millis, MoveHistory, PicoDollars, Weight};
 
 /// Maximum number of multi-region layouts to keep. The least recently used one is dropped first.
@@ -11,6 +11,7 @@ const MIXED_MAX: usize = 8;
 /// How long an unused multi-region layout is kept.
 const MIXED_TTL: Millis = Millis(24 * Millis::HOUR.0);
 
+/// A new account, which knows only the subject's current layout.
 pub(super) fn open(subject: &CostSubject) -> CostAccount {
     CostAccount {
         class: subject.key.0,
@@ -43,7 +44,8 @@ pub(super) fn track_layout(
     let mut new = Layout { weights: weights.to_vec(), last_used: now, ..Layout::default() };
     new.work = sources().map(|(l, cost)| l.work + padded(cost).mul_div(lead, 100)).min().unwrap_or_default();
     if let Some((from, cost)) = sources().min_by_key(|(l, cost)| l.best + *cost) {
-        (new.best, new.history) = (from.best + cost, from.history.clone());
+        new.best = from.best + cost;
+        new.history = from.history.clone();
         push_move(&mut new.history, &from.weights, weights, now);
     }
     let at = account.layouts.partition_point(|l| l.weights.as_slice() < weights);
@@ -54,7 +56,9 @@ pub(super) fn track_layout(
     at
 }
 
-/// Drops multi-region layouts that are no longer useful.
+/// Drops multi-region layouts that are no longer useful. The solver can propose a new one on every tick, and each tick
+/// compares all pairs of layouts, so their number must stay small. The layouts of the account, its shadow and the
+/// optimum always stay.
 pub(super) fn prune_layouts(account: &mut CostAccount, now: Millis) {
     loop {
         let mixed = || account.layouts.iter().enumerate().filter(|(_, l)| l.weights.len() > 1);
@@ -92,6 +96,8 @@ pub(super) fn record_move(account: &mut CostAccount, model: &CostModel, observed
     let old = &account.layouts[account.active].weights;
     let new = &account.layouts[to].weights;
     let totals = &mut account.totals;
+    // The last tick was charged at the old layout's price, before its decision was carried out. If the goal has been
+    // reached, the difference is refunded.
     let at_goal = decision.is_some_and(|r| r.goal == *new);
     if at_goal {
         totals.paid = totals.paid - rebate;
@@ -102,18 +108,25 @@ pub(super) fn record_move(account: &mut CostAccount, model: &CostModel, observed
         return PicoDollars::ZERO;
     }
     let cost = one_way(model, old, new);
-    if decision.filter(|_| at_goal || ramping).and_then(|r| r.evidence).is_none_or(|e| e.basis.is_limit()) {
-        // The cost algorithm did not choose this move, and may have to undo it.
+    let was_to_save = decision.and_then(|d| d.evidence).is_some_and(|e| !e.basis.is_limit());
+    let was_chosen = was_to_save && (at_goal || ramping);
+    if !was_chosen {
+        // An outage, an operator or a limit caused this move. The cost algorithm did not choose it and may have to undo
+        // it, so the cost bound is widened by the way there and back.
         totals.allowance += distance(model, old, new).mul_div(2, 1) - rebate.min(PicoDollars::ZERO);
     }
     if !forced {
         let flaps = account.history.flaps;
         push_move(&mut account.history, old, new, began);
-        account.history.flaps = if ramping { flaps } else { account.history.flaps };
+        // A ramp is one move, so only its last step can count as a flap.
+        if ramping {
+            account.history.flaps = flaps;
+        }
     }
     totals.paid += cost;
     totals.moving += cost;
     totals.moves += u32::from(!ramping);
-    (account.active, account.overflow) = (to, PicoDollars::ZERO);
+    account.active = to;
+    account.overflow = PicoDollars::ZERO;
     cost
 }

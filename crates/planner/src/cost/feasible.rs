@@ -4,8 +4,8 @@
 use super::CostContext;
 use super::moves::share;
 use crate::context::LocationStatus;
-use crate::ledger::{FillPass, MIN_REGION_SHARE, Receivers, quantum, receives};
-use crate::pods::Load;
+use crate::context::pods::Load;
+use crate::draft::ledger::{FillPass, MIN_REGION_SHARE, Receivers, quantum, receives};
 use tidegate_domain::{Bps, ClassIx, GroupIx, Millis, MoveKind, PicoDollars, RegionIx, Weight};
 
 /// Headroom is rounded down to multiples of this many basis points, so that it does not change with every request.
@@ -62,6 +62,14 @@ impl BarReason {
     }
 }
 
+/// A region's place in the order in which regions are filled. Lower ranks come first, and `is_avoided` counts most.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// It is avoided for its carbon intensity.
+    is_avoided: bool,
+    ring: u16,
+}
+
 /// The unit of cost evaluation: one split, or all splits of a single-site class.
 #[derive(Debug)]
 pub(super) struct CostSubject<'a> {
@@ -80,17 +88,19 @@ impl CostSubject<'_> {
     }
 
     /// Adjusts the regions' ranks for the carbon ceiling.
-    fn rank_by_carbon(&self, evaluator: &CostContext, max_share: &[Bps], ranks: &mut [(bool, u16)]) {
+    fn rank_by_carbon(&self, evaluator: &CostContext, max_share: &[Bps], ranks: &mut [Rank]) {
         let Some(ceiling) = self.model.workload.carbon_ceiling else { return };
         let is_clean =
             |r: usize| max_share[r] > Bps::ZERO && evaluator.intensity(r.into()).is_some_and(|mg| mg <= ceiling);
         let avoids_unknown = (0..ranks.len()).any(is_clean) || self.above_ceiling(evaluator, &self.current).is_some();
-        let farthest_used = self.current.iter().map(|w| ranks[w.region.at()].1).max().unwrap_or(0);
-        for (region, (is_avoided, ring)) in ranks.iter_mut().enumerate() {
+        let farthest_used = self.current.iter().map(|w| ranks[w.region.at()].ring).max().unwrap_or(0);
+        for (region, Rank { is_avoided, ring }) in ranks.iter_mut().enumerate() {
             let intensity = evaluator.intensity(region.into());
             let is_unused = share(&self.current, region.into()) == Bps::ZERO;
             *is_avoided = intensity.map_or(is_unused && avoids_unknown, |mg| mg > ceiling);
-            // Being nearer must not force a return to a region that hovers around the ceiling.
+            // Nearer rings must be filled first, so a near region whose intensity hovers around the ceiling would pull
+            // the load back each time it dips below. Until it is 10% below, it ranks no nearer than the regions in use,
+            // and a return has to pay for itself.
             if is_unused && intensity.is_none_or(|mg| mg > ceiling - ceiling / 10) {
                 *ring = farthest_used.max(*ring);
             }
@@ -126,9 +136,11 @@ impl Feasible {
         let binds =
             configured < 10_000 && !workload.single_site && this.capacity(&providers, configured, |_| true) >= 10_000;
         let bound = if binds { configured } else { 10_000 };
-        for provider in (0..cx.q.fleet.providers.len()).filter(|_| binds) {
-            let coefficients = providers.iter().map(|p| u64::from(*p == provider)).collect();
-            this.limits.push(LinearConstraint { coefficients, bound });
+        if binds {
+            for provider in 0..cx.q.fleet.providers.len() {
+                let coefficients = providers.iter().map(|p| u64::from(*p == provider)).collect();
+                this.limits.push(LinearConstraint { coefficients, bound });
+            }
         }
         if let Some(mean) = workload.rtt_mean_max {
             let coefficients = regions().map(|r| evaluator.rtt(subject, r).unwrap_or_default().0).collect();
@@ -137,7 +149,7 @@ impl Feasible {
         let by_ring = workload.rtt_mean_max.is_none() && workload.rtt_max.is_none();
         let busiest = subject.splits.iter().rev().max_by_key(|s| cx.demand[**s]).copied().unwrap_or_default();
         let ring = |region| if by_ring { cx.ring(cx.group_of(busiest), region) } else { 0 };
-        let mut ranks: Vec<_> = regions().map(|r| (false, ring(r))).collect();
+        let mut ranks: Vec<_> = regions().map(|r| Rank { is_avoided: false, ring: ring(r) }).collect();
         subject.rank_by_carbon(evaluator, &this.max_share, &mut ranks);
         let is_slow =
             |r: usize| workload.rtt_mean_max.is_some_and(|mean| evaluator.rtt(subject, r.into()) > Some(mean));
@@ -161,25 +173,24 @@ impl Feasible {
         total.min(10_000_u64.saturating_sub(reserved))
     }
 
-    /// Adds constraints so that only load that does not fit within a rank goes beyond it. A region's rank is whether it
-    /// is avoided for its carbon intensity, then its ring. Load is never forced into a slow region.
-    fn fill_by_rank(
-        &mut self,
-        ranks: &[(bool, u16)],
-        providers: &[usize],
-        bound: u64,
-        is_slow: impl Fn(usize) -> bool,
-    ) {
+    /// Adds constraints so that only load that does not fit within a rank goes beyond it. Slow regions add nothing
+    /// to a rank's capacity, so that these constraints never force load into one.
+    fn fill_by_rank(&mut self, ranks: &[Rank], providers: &[usize], bound: u64, is_slow: impl Fn(usize) -> bool) {
         let last = ranks.iter().copied().max().unwrap_or_default();
-        let farthest = ranks.iter().map(|(_, ring)| *ring).max().unwrap_or(0);
-        let all = [false, true].into_iter().flat_map(|is_avoided| (0..=farthest).map(move |ring| (is_avoided, ring)));
+        let farthest = ranks.iter().map(|rank| rank.ring).max().unwrap_or(0);
+        let all =
+            [false, true].into_iter().flat_map(|is_avoided| (0..=farthest).map(move |ring| Rank { is_avoided, ring }));
         for rank in all.take_while(|rank| *rank < last) {
             let beyond = 10_000 - self.capacity(providers, bound, |r| ranks[r] <= rank && !is_slow(r));
             let coefficients = ranks.iter().map(|r| u64::from(*r > rank)).collect();
             self.limits.push(LinearConstraint { coefficients, bound: beyond });
             if beyond == 0 {
-                for (bar, (is_avoided, ring)) in self.bars.iter_mut().zip(ranks).filter(|(_, r)| **r > rank) {
-                    bar.get_or_insert(if *is_avoided && !rank.0 { BarReason::Carbon } else { BarReason::Ring(*ring) });
+                for (bar, Rank { is_avoided, ring }) in self.bars.iter_mut().zip(ranks).filter(|(_, r)| **r > rank) {
+                    bar.get_or_insert(if *is_avoided && !rank.is_avoided {
+                        BarReason::Carbon
+                    } else {
+                        BarReason::Ring(*ring)
+                    });
                 }
                 return;
             }
@@ -199,7 +210,8 @@ impl Feasible {
             && self.limits.iter().all(satisfies)
     }
 
-    /// Returns `None` if the cheapest region can take everything, so that no solver is needed.
+    /// The linear program for the subject's cheapest layout. Returns `None` if no solver is needed, because the subject
+    /// must stay in one region or the cheapest region can take everything.
     pub(super) fn problem(self, subject: &CostSubject, hourly: impl Fn(usize) -> PicoDollars) -> Option<LayoutProblem> {
         let open = |r: &usize| self.max_share[*r] > Bps::ZERO && !self.bars[*r].is_some_and(BarReason::is_outranked);
         let cheapest = (0..self.max_share.len()).filter(open).min_by_key(|r| hourly(*r))?;
@@ -207,11 +219,13 @@ impl Feasible {
             return None;
         }
         let Self { mut max_share, mut limits, count, .. } = self;
-        // A minimum region count is not linear, so cap the shares until fewer regions cannot carry the load.
+        // A linear program cannot require a minimum number of regions. Instead, cap every share so low that fewer
+        // regions cannot carry the load.
         if let Some(bound) = u64::from(10_000 - MIN_REGION_SHARE).checked_div(*count.start() as u64 - 1) {
             max_share.iter_mut().for_each(|max_share| *max_share = Bps::clamped(bound).min(*max_share));
         }
-        // The solution need not be in whole basis points, so leave a margin for rounding.
+        // The solver's shares are rounded to whole basis points afterwards, which could push a solution at the bound
+        // over it and get it rejected. Tighten the bound by what one basis point in each region can add.
         for limit in limits.iter_mut().filter(|l| l.coefficients.iter().any(|c| *c > 1)) {
             limit.bound = limit.bound.saturating_sub(limit.coefficients.iter().sum());
         }
@@ -234,11 +248,16 @@ fn share_limit(evaluator: &CostContext, subject: &CostSubject, region: RegionIx)
     }
     let needs_rtt =
         workload.rtt_max.is_some() || workload.rtt_mean_max.is_some() || workload.latency_price > PicoDollars::ZERO;
+    if location.evicted > 0 {
+        return (current, Some(BarReason::Evicted));
+    }
+    if evaluator.fresh_until(region) <= cx.q.view.wall {
+        return (current, Some(BarReason::Stale));
+    }
     match evaluator.rtt(subject, region) {
-        _ if location.evicted > 0 => return (current, Some(BarReason::Evicted)),
-        _ if evaluator.fresh_until(region) <= cx.q.view.wall => return (current, Some(BarReason::Stale)),
         None if needs_rtt => return (current, Some(BarReason::Unmeasured)),
-        // Round-trip times are measured in powers of two, so one step over the limit may be noise.
+        // Round-trip times are measured in powers of two, so one step over the limit may be noise. Such a region only
+        // gets no more load. One at more than twice the limit must give up what it has.
         Some(rtt) if workload.rtt_max.is_some_and(|bound| rtt.0 / 2 > bound.0) => {
             return (Bps::ZERO, Some(BarReason::Slow(rtt)));
         }

@@ -4,6 +4,14 @@
 //! It maintains the cost state and produces cost decisions, but moves nothing itself: the planning cycle paces each
 //! move, and the linter checks the evidence again. It is separate from the cycle because it runs far less often and
 //! keeps days of history.
+//!
+//! - A *layout* is one way to spread a load over regions.
+//! - A *subject* is the load that moves as one: a split, or all splits of a single-site class.
+//! - An *account* is a subject's history: the layouts that it tracks, and what each would have cost so far.
+//! - The *regret* against a layout is how much more the active one has cost.
+//!
+//! `tick` runs one evaluation. It asks `feasible` where load may go and `model` what that costs, and `work_function`
+//! decides whether the regret justifies a move.
 
 mod account;
 mod breakdown;
@@ -11,6 +19,7 @@ mod feasible;
 pub mod forecast;
 mod model;
 mod moves;
+mod padding;
 mod prices;
 mod tick;
 mod veto;
@@ -24,15 +33,15 @@ pub use breakdown::breakdowns;
 pub use prices::{InstancePrice, accept_reading};
 pub use veto::{MovePolicy, ProposedMove, RegionFacts};
 
+use crate::context::pods::{Assume, Load};
 use crate::context::{PlanQuery, PlanningContext, SplitMode};
+use crate::draft::ledger::{self, Ledger, weights};
 use crate::health::{self, HealthAssessment};
-use crate::ledger::{self, Ledger, weights};
-use crate::pods::{Assume, Load};
 use feasible::CostSubject;
 use std::borrow::Cow;
 use tidegate_domain::{
     CostDecision, CostState, Economics, Fleet, GroupIx, MilliRps, Millis, Mono, Observations, PicoDollars,
-    PlannerState, PolicyMask, Quote, RegionIx, RttClass, VolumeSite, Wall, Workload,
+    PlannerState, PolicyMask, Quote, RegionIx, RttClass, VolumeSite, Wall, Weight, Workload,
 };
 
 /// All inputs of a cost evaluation, apart from the cost state.
@@ -46,7 +55,7 @@ pub struct CostInput<'a> {
     pub view: &'a Observations,
     /// Indexed by region. May be shorter than the region list.
     pub quotes: &'a [Quote],
-    /// Is asked before each economic move.
+    /// The policy that can veto an economic move.
     pub policy: Option<&'a dyn MovePolicy>,
     pub now: Mono,
 }
@@ -90,11 +99,17 @@ struct CostContext<'a> {
 }
 
 impl<'a> CostContext<'a> {
+    /// Builds the tables and runs `work` on them. Without prices or a plan there is nothing to evaluate, and the result
+    /// is the default.
     fn with<T: Default>(input: &CostInput, work: impl FnOnce(&mut CostContext) -> T) -> T {
         let CostInput { fleet, mask, state, view, quotes, policy, now } = *input;
-        let Some(economics) = fleet.economics.as_ref().filter(|_| state.plan.is_some()) else { return T::default() };
+        let Some(economics) = &fleet.economics else { return T::default() };
+        if state.plan.is_none() {
+            return T::default();
+        }
         let economics = &*with_volumes(fleet, economics, &view.pods.volumes);
         let assessment = HealthAssessment::from_state(state);
+        // A move starts the pods that it needs, so a region is not ruled out for having too few ready ones now.
         let assume = Assume::PodsStarted;
         let cx = PlanningContext::build(PlanQuery { fleet, mask, state, view, health: &assessment, now, assume });
         let mut prices = vec![None; cx.regions];
@@ -108,41 +123,51 @@ impl<'a> CostContext<'a> {
             spare[at] = cx.limit[at] * beyond / (10_000 + beyond);
         }
         let rtts = (0..cx.groups).flat_map(|group| round_trips(input, group.into())).collect();
-        let ledger = ledger::of_active_plan(&cx).0;
+        let ledger = ledger::of_active_plan(&cx).ledger;
         work(&mut CostContext { cx: &cx, economics, ledger, prices, spare, quotes, policy, rtts })
     }
 
+    /// The units in which the class is evaluated: each routed split alone or, if it runs in a single site, all together.
     fn subjects(&self, workload: &'a Workload) -> Vec<CostSubject<'a>> {
         let cx = self.cx;
         let class = workload.class;
-        let active_weights = |split: usize| cx.active_split(split).map(|s| &s.weights);
         let routed = |s: &usize| {
             matches!(cx.mode[*s], SplitMode::Open | SplitMode::AllDown)
-                && active_weights(*s).is_some_and(|w| !w.is_empty())
+                && cx.active_split(*s).is_some_and(|active| !active.weights.is_empty())
         };
         let all: Vec<usize> = (class.at() * cx.groups..(class.at() + 1) * cx.groups).filter(routed).collect();
-        let demand = |splits: &[usize]| MilliRps(splits.iter().fold(0, |sum, s| cx.demand[*s].saturating_add(sum)));
-        let subject = |splits: &[usize]| {
-            let current = match splits {
-                [one] => active_weights(*one).cloned().unwrap_or_default(),
-                _ => {
-                    let load = |r: usize, s: usize| cx.demand[s].clamp(1, 1 << 40) * u64::from(self.ledger.row(s)[r]);
-                    weights(&(0..cx.regions).map(|r| splits.iter().map(|s| load(r, *s)).sum()).collect::<Vec<_>>())
-                }
-            };
-            let fleet = cx.q.fleet;
-            let economics = self.economics;
-            CostSubject {
-                key: (class, (!workload.single_site).then(|| cx.group_of(splits[0]))),
-                splits: splits.to_vec(),
-                model: CostModel { fleet, economics, workload, demand: demand(splits), class_demand: demand(&all) },
-                current,
-            }
+        let class_demand = self.demand(&all);
+        let subject = |splits: &[usize]| CostSubject {
+            key: (class, (!workload.single_site).then(|| cx.group_of(splits[0]))),
+            splits: splits.to_vec(),
+            model: CostModel {
+                fleet: cx.q.fleet,
+                economics: self.economics,
+                workload,
+                demand: self.demand(splits),
+                class_demand,
+            },
+            current: self.current_weights(splits),
         };
         let together = if workload.single_site { all.len().max(1) } else { 1 };
         all.chunks(together).map(subject).filter(|s| !s.current.is_empty()).collect()
     }
 
+    fn demand(&self, splits: &[usize]) -> MilliRps {
+        MilliRps(splits.iter().fold(0, |sum, s| self.cx.demand[*s].saturating_add(sum)))
+    }
+
+    /// The active weights of one split, or those of several combined in proportion to their demand.
+    fn current_weights(&self, splits: &[usize]) -> Vec<Weight> {
+        let cx = self.cx;
+        if let [only] = splits {
+            return cx.active_split(*only).map(|active| active.weights.clone()).unwrap_or_default();
+        }
+        let load = |r: usize, s: usize| cx.demand[s].clamp(1, 1 << 40) * u64::from(self.ledger.row(s)[r]);
+        weights(&(0..cx.regions).map(|r| splits.iter().map(|s| load(r, *s)).sum()).collect::<Vec<_>>())
+    }
+
+    /// When the region's prices go stale. A region without a pool has only its configured cost, which never does.
     fn fresh_until(&self, region: RegionIx) -> Wall {
         self.prices[region.at()].map_or(Wall(i64::MAX), |p| p.until)
     }
@@ -172,7 +197,11 @@ fn with_volumes<'a>(fleet: &Fleet, economics: &'a Economics, sites: &[VolumeSite
     let mut economics = Cow::Borrowed(economics);
     for site in sites {
         let placement = &fleet.kubernetes.placements[site.placement.at()];
-        let Some(settings) = placement.volumes.as_ref().filter(|_| placement.per_pod().is_some()) else { continue };
+        let Some(settings) = &placement.volumes else { continue };
+        let is_worker = placement.per_pod().is_none();
+        if is_worker {
+            continue;
+        }
         for workload in economics.to_mut().workloads.iter_mut().filter(|w| placement.classes.contains(&w.class)) {
             workload.volume = workload.volume.max(site.bytes);
             workload.overlap =
@@ -189,15 +218,17 @@ pub fn volume_move_cost(fleet: &Fleet, site: &VolumeSite, to: RegionIx) -> Optio
     let placement = fleet.placement_of(site.holder);
     let class = placement.classes[0];
     let data_only = Workload { volume: site.bytes, ..Workload::compute_only(class, MilliRps(1)) };
-    let workload = economics.workload(class).filter(|_| placement.per_pod().is_some()).unwrap_or(&data_only);
+    let is_worker = placement.per_pod().is_none();
+    let workload = if is_worker { &data_only } else { economics.workload(class).unwrap_or(&data_only) };
     let declared = fleet.classes[class.at()].demand.iter().fold(0, |sum, demand| demand.load.0.saturating_add(sum));
     let demand = MilliRps(declared.max(1));
     let model = CostModel { fleet, economics, workload, demand, class_demand: demand };
     Some(model.moving(fleet.cluster_of(site.holder).region, to).total())
 }
 
-/// Whether most of the region's instances have an eviction notice, in which case spot counts as unavailable there.
-/// Individual evictions are routine.
+/// Whether most of the region's instances have an eviction notice. Single evictions are routine and say nothing about
+/// the price. When most instances go, spot counts as unavailable there whatever the feed reports, so that the region is
+/// priced on demand.
 fn is_mostly_evicted(cx: &PlanningContext, region: RegionIx) -> bool {
     let locations = || (0..cx.q.fleet.services.len()).map(|service| cx.location_of(service, region));
     cx.evicting[region.at()] && locations().map(|p| 2 * p.evicted).sum::<u32>() > locations().map(|p| p.total).sum()
@@ -207,10 +238,10 @@ fn is_mostly_evicted(cx: &PlanningContext, region: RegionIx) -> bool {
 fn round_trips(input: &CostInput, group: GroupIx) -> impl Iterator<Item = Option<Millis>> {
     let mut counts = vec![[0_u32; 15]; input.fleet.regions.len()];
     for vantage in health::probers_near(input.fleet, group) {
-        let report = input.view.reports.get(vantage.at()).and_then(Option::as_ref);
-        let Some(report) = report.filter(|_| health::not_eligible(input.fleet, report, input.now).is_none()) else {
+        let Some(Some(report)) = input.view.reports.get(vantage.at()) else { continue };
+        if health::not_eligible(input.fleet, Some(report), input.now).is_some() {
             continue;
-        };
+        }
         for (endpoint, class) in input.fleet.endpoints.iter().zip(&report.rtt) {
             if let Some(count) = counts[endpoint.region.at()].get_mut(usize::from(class.0)) {
                 *count += 1;

@@ -6,7 +6,7 @@
 
 use super::forecast::QUARTERS;
 use super::moves::{MoveCosts, flap_time_left, push_move};
-use crate::padding::padded;
+use super::padding::padded;
 use std::cmp::Reverse;
 use tidegate_domain::{Bps, CostAccount, Millis, MoveBasis, MoveEvidence, PicoDollars, StayReason};
 
@@ -19,9 +19,11 @@ const UNAVAILABLE: u64 = 20;
 /// The initial advantage of the first layout, which was not chosen by price. Together with [`REGRET`] it equals the
 /// cost of one move, as in ski rental.
 pub(super) const HEAD_START: u64 = 100 - REGRET;
-/// The minimum and maximum horizon of a reported saving, in quarters of an hour.
-const HORIZON: (u64, u64) = (16, 256);
-/// The cost of an infeasible layout.
+/// The shortest horizon of a reported saving, in quarters of an hour.
+const HORIZON_MIN: u64 = 16;
+/// The longest, in the same unit.
+const HORIZON_MAX: u64 = 256;
+/// The cost of an infeasible layout: more than any real cost, but small enough that adding to it cannot overflow.
 const INFEASIBLE: PicoDollars = PicoDollars(1 << 120);
 
 /// One layout in one tick.
@@ -47,6 +49,19 @@ pub(super) struct BestMove {
     pub(super) stay: Option<StayReason>,
 }
 
+/// The order in which moves are preferred. The least wins, and earlier fields count more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Preference {
+    /// There is a reason to stay.
+    is_refused: bool,
+    lacks_evidence: bool,
+    /// The active layout is at least as cheap, and no evidence speaks against it.
+    is_no_better: bool,
+    /// A limit forces a move, and this one returns to a region that was just left.
+    turns_back: bool,
+    rank: Reverse<PicoDollars>,
+}
+
 /// One tick of one account.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct AccountTick<'a> {
@@ -62,7 +77,8 @@ pub(super) struct AccountTick<'a> {
 }
 
 impl AccountTick<'_> {
-    /// Accounts for the tick as if nothing moved.
+    /// Adds the tick's cost to every layout's work function, as if nothing moved. The regret against a layout is then
+    /// capped at the padded cost of moving there, and what the active layout pays beyond that cap is kept as overflow.
     pub(super) fn record(&self, account: &mut CostAccount) {
         self.hindsight(account);
         let active = &self.tasks[account.active];
@@ -94,8 +110,11 @@ impl AccountTick<'_> {
         account.totals.best = layouts.iter().map(|l| l.best).min().unwrap_or_default();
     }
 
-    /// Simulates the plain work function algorithm alongside the account, and switches to it while the account's cost
-    /// above the floor exceeds 1.5 times that algorithm's.
+    /// Limits the damage that wrong forecasts can do. The plain work function algorithm, which uses none, is simulated
+    /// alongside the account as its shadow.
+    ///
+    /// The account starts to follow the shadow once its cost above the floor exceeds 1.5 times the shadow's by two of
+    /// the most expensive moves. It returns to the forecasts when it is back at 1.5 times.
     fn update_regret_limit(&self, account: &mut CostAccount) {
         let previous = account.shadow;
         let totals = &mut account.totals;
@@ -110,7 +129,8 @@ impl AccountTick<'_> {
         totals.tick_max = totals.tick_max.max(open().max().unwrap_or_default() - floor);
         totals.move_max = totals.move_max.max(self.moves.max_cost());
         let lead = (totals.paid - totals.floor) - (totals.shadow - totals.floor).mul_div(3, 2);
-        account.tracking = lead > if account.tracking { PicoDollars::ZERO } else { totals.move_max.mul_div(2, 1) };
+        let tolerated = if account.tracking { PicoDollars::ZERO } else { totals.move_max.mul_div(2, 1) };
+        account.tracking = lead > tolerated;
     }
 
     fn others(&self, than: usize) -> impl Iterator<Item = usize> {
@@ -126,18 +146,20 @@ impl AccountTick<'_> {
         let is_overdue =
             |to: &usize| self.violated.is_some() || (self.tasks[*to].cost < self.tasks[at].cost && is_capped(*to));
         let overdue = self.others(at).filter(is_overdue).map(|to| {
-            let choice = self.evaluate_move(account, to, PicoDollars::ZERO).0;
+            let (choice, _) = self.evaluate_move(account, to, PicoDollars::ZERO);
             self.with_saving(at, BestMove { stay: self.payback(at, &choice), ..choice })
         });
         overdue.collect()
     }
 
-    /// Returns `None` if there is no other feasible layout.
+    /// The most preferred move, with the reason against it if there is one. Returns `None` if there is no other
+    /// feasible layout.
     pub(super) fn choose(&self, account: &CostAccount) -> Option<BestMove> {
         let at = account.active;
         let layouts = &account.layouts;
         let ahead = self.potential();
-        // The optimum passes through some layout now, so it has at least as many flaps as the one with the fewest.
+        // The account may flap only as often as the optimum does. Which layout the optimum is in now is not known until
+        // later, but it is a feasible one, so it has flapped at least as often as the one with the fewest flaps.
         let allowed = layouts.iter().zip(self.tasks).filter(|(_, t)| t.feasible).map(|(l, _)| l.history.flaps).min();
         let flap_budget_spent = allowed.is_none_or(|flaps| flaps <= account.history.flaps) && self.violated.is_none();
         let evaluated = self.others(at).map(|to| {
@@ -145,25 +167,40 @@ impl AccountTick<'_> {
             let pays = choice.stay.is_none();
             let left = || flap_time_left(&account.history, &layouts[at].weights, &layouts[to].weights, self.now);
             if pays {
-                let flap = || flap_budget_spent.then(left).flatten().map(StayReason::ReturnBudget);
-                choice.stay = self.payback(at, &choice).or_else(flap);
+                choice.stay = self.payback(at, &choice);
             }
-            // A single-site ramp that lost its decision also violates a limit. It continues even if going back is
-            // shorter.
-            let back = self.violated.is_some() && left().is_some();
-            ((choice.stay.is_some(), !pays, choice.stay == Some(StayReason::Best), back, Reverse(rank)), choice)
+            if choice.stay.is_none() && flap_budget_spent {
+                choice.stay = left().map(StayReason::ReturnBudget);
+            }
+            let preference = Preference {
+                is_refused: choice.stay.is_some(),
+                lacks_evidence: !pays,
+                is_no_better: choice.stay == Some(StayReason::Best),
+                // A single-site class whose ramp lost its decision is left in two regions, which violates a limit. Going back
+                // may be the shorter way out, but would undo the move, so the ramp continues.
+                turns_back: self.violated.is_some() && left().is_some(),
+                rank: Reverse(rank),
+            };
+            (preference, choice)
         });
-        Some(self.with_saving(at, evaluated.min_by_key(|(key, _)| *key)?.1))
+        let (_, best) = evaluated.min_by_key(|(preference, _)| *preference)?;
+        Some(self.with_saving(at, best))
     }
 
-    /// The reason to stay, if the move fails the payback test.
+    /// The reason to stay, if the move is not forecast to save its cost within the payback window. A move that restores
+    /// a limit is not made to save, so it is exempt.
     fn payback(&self, from: usize, choice: &BestMove) -> Option<StayReason> {
-        let window = self.payback_window.filter(|_| self.violated.is_none())?;
+        if self.violated.is_some() {
+            return None;
+        }
+        let window = self.payback_window?;
         (self.saving_within(from, choice.to, window) <= choice.evidence.cost).then_some(StayReason::Payback)
     }
 
     fn with_saving(&self, from: usize, mut choice: BestMove) -> BestMove {
-        (choice.evidence.saving, choice.evidence.horizon) = self.saving(from, choice.to);
+        let (saving, horizon) = self.saving(from, choice.to);
+        choice.evidence.saving = saving;
+        choice.evidence.horizon = horizon;
         choice
     }
 
@@ -196,13 +233,14 @@ impl AccountTick<'_> {
             _ if accumulated < required => Some(StayReason::Evidence),
             MoveBasis::Limits | MoveBasis::CarbonCeiling | MoveBasis::Free => None,
             MoveBasis::Forecast | MoveBasis::Overflow | MoveBasis::RegretLimit => {
-                Some(unit.mul_div(REGRET, 100)).filter(|least| regret < *least).map(StayReason::Regret)
+                let least = unit.mul_div(REGRET, 100);
+                (regret < least).then_some(StayReason::Regret(least))
             }
         };
         let rank = match basis {
             MoveBasis::Free | MoveBasis::RegretLimit => accumulated,
             MoveBasis::Limits | MoveBasis::CarbonCeiling => {
-                (here.expected[0] - there.expected[0]).mul_div(HORIZON.0, 4) - cost
+                (here.expected[0] - there.expected[0]).mul_div(HORIZON_MIN, 4) - cost
             }
             MoveBasis::Forecast | MoveBasis::Overflow => score - enough,
         };
@@ -224,6 +262,7 @@ impl AccountTick<'_> {
         ahead
     }
 
+    /// The forecast saving of running in `to` instead of `from` for the next `window`.
     fn saving_within(&self, from: usize, to: usize, window: Millis) -> PicoDollars {
         let mut left = window.0;
         let each = QUARTERS.into_iter().enumerate().map(|(interval, quarters)| {
@@ -244,7 +283,7 @@ impl AccountTick<'_> {
         let mut stay = 0;
         for (interval, quarters) in QUARTERS.into_iter().enumerate() {
             let hourly = self.tasks[from].expected[interval] - self.tasks[to].expected[interval];
-            if stay >= HORIZON.1 || (stay >= HORIZON.0 && hourly <= PicoDollars::ZERO) {
+            if stay >= HORIZON_MAX || (stay >= HORIZON_MIN && hourly <= PicoDollars::ZERO) {
                 break;
             }
             saving += over_quarters(hourly, quarters);
@@ -254,6 +293,7 @@ impl AccountTick<'_> {
     }
 }
 
+/// The cost of a layout so far, after serving one more tick there.
 fn served(before: PicoDollars, task: &LayoutTick) -> PicoDollars {
     if task.feasible { before + task.cost } else { INFEASIBLE }
 }

@@ -27,6 +27,16 @@ pub(super) struct MassFailure {
     too_late: Vec<bool>,
 }
 
+/// The result of [`MassFailure::record`].
+pub(super) struct HoldRecord {
+    /// The Downs within the window, and those that are pending.
+    pub(super) recent_downs: Vec<(EndpointIx, Mono)>,
+    /// The services under a mass-failure hold.
+    pub(super) held_services: Vec<ServiceIx>,
+    /// The next time at which either could change without new input.
+    pub(super) wake: Option<Mono>,
+}
+
 /// When the endpoints of one service began to fail.
 #[derive(Debug, Clone, Copy, Default)]
 struct Onset {
@@ -154,8 +164,8 @@ pub(super) fn proposed_at(pass: &HealthPass<'_>, i: usize) -> Mono {
 /// fleet's current view (test `down_waits_for_newer_reports_from_half_the_fleet`). Passive health checks need no such
 /// confirmation.
 fn awaits_fleet_reports(pass: &HealthPass<'_>, i: usize) -> bool {
-    let (reported, _) = pass.visibility.reported_since(pass.fleet, pass.region_of(i), proposed_at(pass, i));
-    !reported && !pass.was_down(i) && pass.edges[i].status != Some(Health::Down)
+    let reported = pass.visibility.reported_since(pass.fleet, pass.region_of(i), proposed_at(pass, i));
+    !reported.outside_region && !pass.was_down(i) && pass.edges[i].status != Some(Health::Down)
 }
 fn in_window(pass: &HealthPass<'_>, i: usize) -> bool {
     recorded_at(pass, i).is_some_and(|at| pass.now <= at + pass.fleet.rules.mass_failure_window)
@@ -174,8 +184,9 @@ impl MassFailure {
         let mut softened_signals: Option<Vec<PassiveSignal>> = None;
         for i in pass.dirty() {
             let new = self.is_mass(pass.fleet.endpoints[i].service) && !pass.was_down(i);
-            if let Some(softened) =
-                pass.edges[i].softened().filter(|_| new && !pass.counts[i].outside_region.is_strong())
+            if new
+                && !pass.counts[i].outside_region.is_strong()
+                && let Some(softened) = pass.edges[i].softened()
             {
                 softened_signals.get_or_insert_with(|| pass.edges.to_vec())[i] = softened;
             }
@@ -206,14 +217,13 @@ impl MassFailure {
         on_hold || awaits_fleet_reports(pass, i)
     }
 
-    /// Returns the Downs to record, the services under a mass-failure hold, and the next time at which either could
-    /// change without new input.
+    /// Lists the Downs to remember and the services on hold, given the `current` verdicts.
     pub(super) fn record(
         &self,
         pass: &HealthPass<'_>,
         proposed: &LocationHealth,
         current: &[EndpointHealth],
-    ) -> (Vec<(EndpointIx, Mono)>, Vec<ServiceIx>, Option<Mono>) {
+    ) -> HoldRecord {
         let now = pass.now;
         let mut downs = Vec::new();
         let mut wake: Option<Mono> = None;
@@ -252,6 +262,6 @@ impl MassFailure {
                 wake_at(Mono((*at + pass.fleet.rules.mass_failure_window).0.saturating_add(1)));
             }
         }
-        (downs, held_services, wake)
+        HoldRecord { recent_downs: downs, held_services, wake }
     }
 }

@@ -1,0 +1,336 @@
+//! The pods that each pool has and could get, and the load limits that follow from them.
+
+use super::PlanningContext;
+use super::pods::{Assume, Ceiling, LOAD_PER_MILLI_RPS, Load, Supply};
+use tidegate_domain::{
+    Bps, Fleet, Health, MilliRps, Millis, MoveKind, Placement, PlacementIx, Plan, PolicyMask, PoolIx, PoolObservation,
+    PoolStatus, ProblemKind, RegionIx, Scaler, Serving,
+};
+
+/// An agent reports the result of a write within this time.
+const WRITE_REPORTED: Millis = Millis(2_000);
+
+/// The pods that `load` needs in a region, in addition to its listed endpoints.
+pub(crate) fn pods_for(cx: &PlanningContext, placement: PlacementIx, region: RegionIx, load: Load) -> u32 {
+    let per_pod = cx.q.fleet.kubernetes.placements[placement.at()].per_pod().map_or(1, |load| load.0.max(1));
+    let pods = u32::try_from(load.div_ceil(Load::from(per_pod) * LOAD_PER_MILLI_RPS)).unwrap_or(u32::MAX);
+    pods.saturating_sub(cx.pods.listed[cx.pod_cell(placement, region)])
+}
+
+/// The replicas that a pool starts this cycle with. A pool that is scaled for the first time keeps its current count.
+pub(crate) fn current(placement: &Placement, supply: &Supply) -> Option<u32> {
+    let found = supply.observed.replicas.min(supply.observed.autoscaler_min.unwrap_or(u32::MAX));
+    match supply.fixed {
+        _ if placement.scaled_by == Scaler::Nobody || placement.volumes.is_some() => None,
+        None => supply.wanted.or(Some(found)),
+        Some(PoolStatus::Pinned) => None,
+        Some(_) => supply.wanted,
+    }
+}
+
+/// Whether residency keeps the pool's workload out of its cluster, by the configuration or by policy.
+#[must_use]
+pub fn is_forbidden(fleet: &Fleet, mask: &PolicyMask, pool: PoolIx) -> bool {
+    forbids_region(fleet, mask, fleet.placement_of(pool), fleet.cluster_of(pool).region)
+}
+
+/// Whether residency keeps a workload and its data out of `region`.
+#[must_use]
+pub fn forbids_region(fleet: &Fleet, mask: &PolicyMask, placement: &Placement, region: RegionIx) -> bool {
+    let country = fleet.regions[region.at()].jurisdiction;
+    let allowed = |class| fleet.permits(class, region) && MoveKind::ALL.iter().any(|k| mask.allows(class, country, *k));
+    !placement.classes.iter().all(|class| allowed(*class))
+}
+
+/// The replicas of all pools in one cluster.
+#[derive(Debug, Clone, Copy, Default)]
+struct ClusterTotals {
+    claimed: u32,
+    /// Claimed, but not running yet.
+    unplaced: u32,
+}
+
+/// The load that the running pods of one pool could take beyond what they are sent.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SpareLoad {
+    pub(crate) placement: PlacementIx,
+    pub(crate) region: RegionIx,
+    pub(crate) load: MilliRps,
+}
+
+impl PlanningContext<'_> {
+    pub(crate) fn pod_cell(&self, placement: PlacementIx, region: RegionIx) -> usize {
+        placement.at() * self.regions + region.at()
+    }
+
+    /// The load up to which the weights of `backend` may rise in `region`, now or in a goal.
+    #[inline]
+    pub(crate) fn pod_limit(&self, backend: usize, region: RegionIx, goal: bool) -> Load {
+        let Some(placement) = self.backends.placement(backend) else { return Load::MAX };
+        let limits = if goal { &self.pods.goal_limit } else { &self.pods.limit };
+        limits[self.pod_cell(placement, region)]
+    }
+
+    /// Whether the current plan sends requests of a placement's backend to `region`.
+    pub(crate) fn carries_pods(&self, backend: usize, region: RegionIx) -> bool {
+        self.backends.placement(backend).is_some_and(|p| self.pods.carrying[self.pod_cell(p, region)])
+    }
+
+    /// Whether the current plan sends the backend's requests to any region.
+    pub(crate) fn carries_anywhere(&self, backend: usize) -> bool {
+        (0..self.regions).any(|region| self.carries_pods(backend, region.into()))
+    }
+
+    /// By cell (placement × region): the load that `plan` sends there at current demand. It is at least 1 in every cell
+    /// that gets requests.
+    pub(crate) fn pod_loads(&self, plan: &Plan) -> Vec<Load> {
+        let fleet = self.q.fleet;
+        let mut loads = vec![0; fleet.kubernetes.placements.len() * self.regions];
+        for s in plan.splits.iter().filter(|s| s.class.at() < fleet.classes.len() && s.group.at() < self.groups) {
+            let placement = self.backends.placement(self.backends.of_class(s.class));
+            let Some(placement) = placement else { continue };
+            let Serving::Routed { shed } = s.serving else { continue };
+            let demand = Load::from(self.demand[s.class.at() * self.groups + s.group.at()]);
+            for region in s.receivers().filter(|r| r.at() < self.regions) {
+                let load = &mut loads[self.pod_cell(placement, region)];
+                *load = (*load + demand * Load::from(10_000 - shed.get()) * Load::from(s.share(region).get())).max(1);
+            }
+        }
+        loads
+    }
+
+    /// The spare load of each pool that takes traffic, unless its region is down.
+    pub(crate) fn spare_pod_loads(&self) -> Vec<SpareLoad> {
+        let fleet = self.q.fleet;
+        let mut loads = self.q.state.plan.as_ref().map(|plan| self.pod_loads(plan)).unwrap_or_default();
+        let spare = fleet.pools().filter_map(|(index, pool)| {
+            let region = fleet.cluster_of(index).region;
+            let observed = &self.pods.supply[index.at()].observed;
+            let capacity = fleet.placement_of(index).per_pod()?.0.saturating_mul(u64::from(observed.running));
+            let load = loads.get_mut(self.pod_cell(pool.placement, region))?;
+            let used = (*load).min(Load::from(capacity) * LOAD_PER_MILLI_RPS);
+            *load -= used;
+            let billed = pool.endpoint.is_some() && !self.region_is_down(region);
+            let spare = MilliRps(capacity - (used / LOAD_PER_MILLI_RPS) as u64);
+            billed.then_some(SpareLoad { placement: pool.placement, region, load: spare })
+        });
+        spare.collect()
+    }
+
+    /// Fills the pod tables. Must run before the location table is built, which reads them.
+    pub(super) fn build_pod_tables(&mut self) {
+        let fleet = self.q.fleet;
+        if fleet.kubernetes.placements.is_empty() {
+            return;
+        }
+        let loads = self.pod_loads(self.q.state.plan.as_ref().unwrap_or(&Plan::default()));
+        self.pods.carrying = loads.iter().map(|load| *load > 0).collect();
+        self.pods.listed = vec![0; loads.len()];
+        for (i, e, backend) in self.backends.members(fleet).filter(|(_, e, _)| !e.is_discovered()) {
+            if let Some(placement) = self.backends.placement(backend) {
+                let cell = self.pod_cell(placement, e.region);
+                self.pods.listed[cell] += u32::from(self.health_of(i.into()) != Health::Down);
+            }
+        }
+        self.pods.supply = fleet.pools().map(|(pool, _)| self.supply_of(pool)).collect();
+        self.share_clusters();
+        self.find_reclaimable(&loads);
+        self.pods.goal_limit = self.load_limits(&loads, Supply::obtainable);
+        self.pods.limit = match self.q.assume {
+            Assume::ReadyPods => self.load_limits(&loads, |supply| supply.ready),
+            Assume::PodsStarted | Assume::MovesFinished => self.pods.goal_limit.clone(),
+        };
+    }
+
+    fn supply_of(&self, index: PoolIx) -> Supply {
+        let fleet = self.q.fleet;
+        let observations = &self.q.view.pods.pools;
+        let pool = fleet.kubernetes.pools[index.at()];
+        let region = fleet.cluster_of(index).region;
+        let observed = observations.get(index.at()).cloned().unwrap_or_default();
+        let health = pool.endpoint.map(|e| self.health_of(e));
+        // Workers are not probed, so the agent's report takes precedence over a verdict on the region.
+        let down = health.map_or(self.region_is_down(region) && !observed.fresh, |health| health == Health::Down);
+        let has_claims = |p: PoolIx| observations.get(p.at()).is_some_and(|o| o.has_volume_claims);
+        let is_worker = fleet.placement_of(index).per_pod().is_none();
+        let placed_elsewhere = is_worker && self.q.view.cell.as_ref().is_some_and(|cell| !cell.places_workers);
+        let planned = self.q.state.plan.as_ref().and_then(|plan| plan.replicas_of(index));
+        let wanted = if placed_elsewhere { None } else { planned };
+        let volumes = self.volume_status(index);
+        let placed_elsewhere = placed_elsewhere && volumes.is_none();
+        let reasons = [
+            (placed_elsewhere, PoolStatus::Observed),
+            (is_forbidden(fleet, self.q.mask, index), PoolStatus::Forbidden),
+            (down, PoolStatus::Down),
+            (!observed.fresh, PoolStatus::Unreachable),
+            (volumes.is_some(), volumes.unwrap_or(PoolStatus::Pinned)),
+            (fleet.pools_of(pool.placement).any(has_claims), PoolStatus::Pinned),
+            (fleet.placement_of(index).scaled_by == Scaler::Nobody, PoolStatus::Observed),
+            (self.is_blocked(index, &observed, wanted), PoolStatus::Blocked),
+        ];
+        let fixed = reasons.into_iter().find_map(|(applies, status)| applies.then_some(status));
+        let backend = self.backends.of_placement(pool.placement);
+        let ready = match health {
+            _ if matches!(fixed, Some(PoolStatus::Forbidden | PoolStatus::Down)) => 0,
+            None => observed.ready,
+            // New pods wait for a probe, except in the very first plan.
+            Some(Health::Unknown) if !self.carries_pods(backend, region) && self.q.state.plan.is_some() => 0,
+            Some(_) => observed.reachable(),
+        };
+        let refused = observed.has(ProblemKind::Quota).then_some(observed.running);
+        let stalled = self.q.state.pools.get(index.at()).and_then(|state| state.stalled);
+        // Pods beyond the wanted number are about to be removed, unless an autoscaler keeps them.
+        let is_scaled_exactly = fixed.is_none() && fleet.placement_of(index).scaled_by == Scaler::Tidegate;
+        let exact = if is_scaled_exactly { wanted } else { None };
+        Supply {
+            fixed,
+            wanted,
+            claimed: exact.unwrap_or(wanted.unwrap_or(0).max(observed.replicas)),
+            ready: self.volume_pods(index, fixed).unwrap_or(ready.min(exact.unwrap_or(u32::MAX))),
+            reclaimable: 0,
+            cluster_max: 0,
+            own_max: observed.replicas_max.into_iter().chain(refused).min().unwrap_or(u32::MAX),
+            ceiling: Ceiling::PodsMax,
+            stalled: stalled.is_some_and(|(until, wanted)| self.q.now < until && observed.ready < wanted),
+            observed,
+        }
+    }
+
+    /// Whether the agent cannot scale the pool up.
+    fn is_blocked(&self, pool: PoolIx, observed: &PoolObservation, wanted: Option<u32>) -> bool {
+        // A refused scale-down does not predict the next scale-up, whose result takes a moment to be reported.
+        let lowering = wanted.is_some_and(|wanted| wanted < observed.autoscaler_min.unwrap_or(observed.replicas));
+        let changed = self.q.state.pools.get(pool.at()).and_then(|state| state.changed);
+        let reported = changed.is_none_or(|at| self.q.now >= at + WRITE_REPORTED);
+        let blockers = [ProblemKind::Missing, ProblemKind::Permission, ProblemKind::Conflict];
+        blockers.iter().any(|kind| observed.has(*kind))
+            || (observed.has(ProblemKind::WriteRefused) && reported && !lowering)
+    }
+
+    /// Gives each pool the cluster capacity that is not assigned to other pools.
+    fn share_clusters(&mut self) {
+        let kubernetes = &self.q.fleet.kubernetes;
+        let pending = |supply: &Supply| supply.claimed.saturating_sub(supply.observed.running);
+        let mut totals = vec![ClusterTotals::default(); kubernetes.clusters.len()];
+        for (pool, supply) in kubernetes.pools.iter().zip(&self.pods.supply) {
+            let total = &mut totals[pool.cluster.at()];
+            total.claimed = total.claimed.saturating_add(supply.claimed);
+            total.unplaced = total.unplaced.saturating_add(pending(supply));
+        }
+        for (pool, supply) in kubernetes.pools.iter().zip(&mut self.pods.supply) {
+            let cluster = &kubernetes.clusters[pool.cluster.at()];
+            let ClusterTotals { claimed, unplaced } = totals[pool.cluster.at()];
+            let declared = supply.claimed.saturating_add(cluster.pods_max.saturating_sub(claimed));
+            let headroom = if cluster.node_autoscaling { None } else { supply.observed.node_headroom };
+            let on_nodes = headroom.map_or(u32::MAX, |headroom| {
+                supply.observed.running.saturating_add(headroom.saturating_sub(unplaced - pending(supply)))
+            });
+            supply.cluster_max = declared.min(on_nodes);
+            supply.ceiling = if supply.own_max <= supply.cluster_max {
+                Ceiling::Quota
+            } else if on_nodes < declared {
+                Ceiling::Nodes
+            } else {
+                Ceiling::PodsMax
+            };
+        }
+    }
+
+    /// Finds the replicas that unserved workloads may reclaim. Verdicts arrive in any order, so a lower-priority
+    /// workload may have claimed the cluster a moment earlier.
+    fn find_reclaimable(&mut self, loads: &[Load]) {
+        let fleet = self.q.fleet;
+        for placement in (0..fleet.kubernetes.placements.len()).map(PlacementIx::from) {
+            if !self.q.state.plan.as_ref().is_some_and(|plan| self.sheds(plan, placement))
+                && !self.has_lost_pods(placement)
+            {
+                continue;
+            }
+            for pool in fleet.pools_of(placement) {
+                let spare = self.lower_priorities(pool).into_iter().map(|other| {
+                    let workload = fleet.kubernetes.pools[other.at()].placement;
+                    let region = fleet.cluster_of(other).region;
+                    let serving = pods_for(self, workload, region, loads[self.pod_cell(workload, region)]);
+                    self.pods.supply[other.at()].claimed.saturating_sub(serving.max(self.reclaim_floor(other)))
+                });
+                self.pods.supply[pool.at()].reclaimable = spare.fold(0, u32::saturating_add);
+            }
+        }
+    }
+
+    /// The replicas that a more important workload cannot take: the minimum, and every pod that may be getting requests.
+    pub(crate) fn reclaim_floor(&self, pool: PoolIx) -> u32 {
+        let fleet = self.q.fleet;
+        let observed = &self.pods.supply[pool.at()].observed;
+        let placement = fleet.placement_of(pool);
+        let region = fleet.cluster_of(pool).region;
+        let used = self.pods.carrying[self.pod_cell(fleet.kubernetes.pools[pool.at()].placement, region)]
+            || placement.classes.iter().any(|class| self.q.view.pods.receiving.contains(&(*class, region)));
+        let established = self.q.state.pools.get(pool.at()).map_or(observed.running, |state| state.established);
+        placement.min_replicas.max(if used { established.max(observed.ready) } else { 0 })
+    }
+
+    /// Whether `plan` sheds requests of the workload.
+    pub(crate) fn sheds(&self, plan: &Plan, placement: PlacementIx) -> bool {
+        let classes = &self.q.fleet.kubernetes.placements[placement.at()].classes;
+        let mut splits =
+            classes.iter().flat_map(|class| (0..self.groups).filter_map(|group| plan.split(*class, group.into())));
+        splits.any(|split| matches!(split.serving, Serving::Routed { shed } if shed > Bps::ZERO))
+    }
+
+    /// Whether the current plan sends requests of the workload to a pool that is down.
+    fn has_lost_pods(&self, placement: PlacementIx) -> bool {
+        let carries = |pool: PoolIx| self.pods.carrying[self.pod_cell(placement, self.q.fleet.cluster_of(pool).region)];
+        self.q.fleet.pools_of(placement).any(|p| carries(p) && self.pods.supply[p.at()].fixed == Some(PoolStatus::Down))
+    }
+
+    /// The pools in the cluster of `pool` whose spare replicas it may take, the least important first.
+    pub(crate) fn lower_priorities(&self, pool: PoolIx) -> Vec<PoolIx> {
+        let fleet = self.q.fleet;
+        let priority = |pool: PoolIx| fleet.workload_priority(fleet.placement_of(pool));
+        let cluster = fleet.kubernetes.pools[pool.at()].cluster;
+        let neighbours = fleet.pools().filter(|(_, other)| other.cluster == cluster && other.endpoint.is_some());
+        let scaled =
+            |p: PoolIx| self.pods.supply[p.at()].fixed.is_none() && fleet.placement_of(p).scaled_by == Scaler::Tidegate;
+        let mut lower: Vec<PoolIx> =
+            neighbours.map(|(p, _)| p).filter(|p| scaled(*p) && priority(*p) > priority(pool)).collect();
+        lower.sort_by_key(|p| std::cmp::Reverse(priority(*p)));
+        lower
+    }
+
+    /// By cell: the load that `count` pods of each pool can take. Never less than `current`, so that a
+    /// falling pod count does not cause shedding.
+    fn load_limits(&self, current: &[Load], count: impl Fn(&Supply) -> u32) -> Vec<Load> {
+        let fleet = self.q.fleet;
+        let mut pods: Vec<Option<Load>> = vec![None; current.len()];
+        for (index, pool) in fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()) {
+            let cell = self.pod_cell(pool.placement, fleet.cluster_of(index).region);
+            *pods[cell].get_or_insert(0) += Load::from(count(&self.pods.supply[index.at()]));
+        }
+        let limit = |(cell, pods): (usize, Option<Load>)| {
+            let listed = Load::from(self.pods.listed[cell]);
+            // Listed endpoints that have a region to themselves are bounded by the region's capacity alone.
+            let pods = pods.filter(|pods| *pods > 0 || listed == 0)?;
+            let per_pod = Load::from(fleet.kubernetes.placements[cell / self.regions].per_pod()?.0);
+            Some((pods + listed).saturating_mul(per_pod * LOAD_PER_MILLI_RPS).max(current[cell]))
+        };
+        pods.into_iter().enumerate().map(|cell| limit(cell).unwrap_or(Load::MAX)).collect()
+    }
+
+    /// The (backend, region) pairs where only safety moves may add load, and no economic move may take any away:
+    /// the state of the pods is unknown, or they are pinned by their volumes.
+    pub(super) fn held_pools(&self) -> Vec<(usize, RegionIx)> {
+        let fleet = self.q.fleet;
+        let held = fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()).filter_map(|(index, pool)| {
+            let supply = &self.pods.supply[index.at()];
+            let region = fleet.cluster_of(index).region;
+            let backend = self.backends.of_placement(pool.placement);
+            let has_pods = supply.observed.replicas > 0 || supply.observed.ready > 0;
+            let none_ready = has_pods && supply.observed.ready == 0 && self.carries_pods(backend, region);
+            let unknown =
+                supply.fixed == Some(PoolStatus::Unreachable) && (has_pods || self.carries_pods(backend, region));
+            (unknown || none_ready || supply.fixed == Some(PoolStatus::Pinned)).then_some((backend, region))
+        });
+        held.collect()
+    }
+}

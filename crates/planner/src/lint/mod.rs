@@ -1,0 +1,511 @@
+//! The plan linter: derives from the input alone what a valid plan looks like, and reports every violation.
+//!
+//! It is the last check before a plan is authorised, and deliberately shares no code with the planner so that a bug
+//! there cannot hide here. From the cycle's output it trusts only the verdicts and the mass-failure alarms; it verifies
+//! all-down alarms.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use tidegate_domain::{
+    Alarm, Backends, Bps, ClassIx, ClassSplit, CycleInput, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Move,
+    MoveKind, Plan, RegionIx, ServiceIx, Serving,
+};
+
+mod limits;
+mod paces;
+mod pods;
+
+/// The rule that a plan violates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum LintRule {
+    /// The plan is malformed: wrong revision, missing splits, or weights that do not sum to 10,000.
+    Shape,
+    /// I6: weight or spill outside the permitted set.
+    Permitted,
+    /// I6: weight, gain or spill that policy denies.
+    Policy,
+    /// Weight on a region that is Down, or that the clients cannot reach.
+    Down,
+    /// I8: a region above its limit.
+    Limit,
+    /// A class is shed although there is headroom, or before a lower-priority class.
+    ShedOrder,
+    /// A drained region gains weight.
+    Drain,
+    /// I9: a paced step above the share cap or before the settle time.
+    ShareCap,
+    /// I10: an economic move within the dwell time.
+    Residency,
+    /// E1, E2, I13: an economic move of a cost-managed class without enough fresh evidence.
+    Evidence,
+    /// I16: a paced move in a freeze window, or while its automation is paused.
+    Frozen,
+    /// I9: a paced move changes the share of a provider whose API is impaired.
+    Api,
+    /// I9: too few serving regions after a paced move.
+    Assertion,
+    /// A change without a reported move, or a safety move without a cause.
+    Unexplained,
+    /// An excluded endpoint that is not Down, an outlier, drained or evicted, or that has no live sibling.
+    Endpoints,
+    /// I17: pods are removed that serve traffic, are below a minimum, or cannot be observed.
+    ScaleDown,
+}
+
+/// One rule violation in a plan.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Violation {
+    pub rule: LintRule,
+    /// The affected split, if any.
+    pub split: Option<(ClassIx, GroupIx)>,
+    /// The affected region, if any.
+    pub region: Option<RegionIx>,
+    /// A description that names the affected objects.
+    pub message: String,
+}
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}: {}", self.rule, self.message)
+    }
+}
+
+/// Checks the output of a cycle against its input, and returns all violations.
+#[must_use]
+pub fn check(input: &CycleInput, output: &CycleOutput) -> Vec<Violation> {
+    let Some(plan) = &output.state.plan else {
+        let message = "there is no plan".to_owned();
+        return vec![Violation { rule: LintRule::Shape, split: None, region: None, message }];
+    };
+    let mut lint = Lint::new(input, output, plan);
+    if !lint.shape() {
+        return lint.violations;
+    }
+    lint.splits();
+    limits::check(&mut lint);
+    paces::check(&mut lint);
+    lint.endpoints();
+    lint.violations.sort();
+    lint.violations.dedup();
+    lint.violations
+}
+
+/// Endpoints of one service in one region.
+#[derive(Debug, Clone, Copy, Default)]
+struct Site {
+    total: u32,
+    down: u32,
+    unknown: u32,
+    healthy: u32,
+    /// Down, but recovering.
+    recovering: u32,
+}
+
+impl Site {
+    /// The living and total endpoints, or equal numbers if none or all are lost. Recovering ones count as living.
+    fn fraction(self) -> (u128, u128) {
+        let living = self.total - self.down + self.recovering;
+        if living == 0 || living >= self.total { (1, 1) } else { (living.into(), self.total.into()) }
+    }
+    /// How much of its region's limit a split uses here. `part` is the product of its served and weighted basis points.
+    fn usage(self, demand: u128, part: u128) -> u128 {
+        match self.fraction() {
+            (1, 1) => demand * part,
+            (living, total) => demand * 10_000 * total / living * part / 10_000,
+        }
+    }
+}
+
+struct Lint<'a> {
+    input: &'a CycleInput,
+    fleet: &'a Fleet,
+    plan: &'a Plan,
+    moves: BTreeMap<(ClassIx, GroupIx), &'a Move>,
+    backends: Backends,
+    /// Endpoints of idle pools, according to the cycle.
+    idle: BTreeSet<usize>,
+    /// Backend × region.
+    sites: Vec<Site>,
+    /// Service × region.
+    drained: Vec<bool>,
+    /// The drained locations whose drain records a break-glass.
+    break_glass: BTreeSet<(ServiceIx, RegionIx)>,
+    /// Class × jurisdiction: whether policy allows each kind of move.
+    policy: Vec<[bool; 3]>,
+    jurisdictions: usize,
+    jurisdiction_of: Vec<usize>,
+    held_services: BTreeSet<ServiceIx>,
+    all_down: BTreeSet<ClassIx>,
+    /// Regions that a group's clients cannot reach, according to the cycle: for one service, or for all.
+    cut: BTreeSet<(GroupIx, RegionIx, Option<ServiceIx>)>,
+    /// By provider: its API is impaired, according to the cycle.
+    frozen: Vec<bool>,
+    /// Regions whose own verdict is Down or Unknown.
+    down_or_unknown: Vec<bool>,
+    /// Endpoints that respond but are ejected as outliers, according to the cycle.
+    ejected: BTreeSet<EndpointIx>,
+    /// The endpoint verdicts that the plan is based on.
+    health: &'a [tidegate_domain::EndpointHealth],
+    paused: bool,
+    violations: Vec<Violation>,
+}
+
+impl<'a> Lint<'a> {
+    fn new(input: &'a CycleInput, output: &'a CycleOutput, plan: &'a Plan) -> Self {
+        let fleet = &input.fleet;
+        let mut held_services = BTreeSet::new();
+        let mut all_down = BTreeSet::new();
+        for alarm in &output.report.alarms {
+            match alarm {
+                Alarm::MassFailureHold { service } => {
+                    held_services.insert(*service);
+                }
+                Alarm::AllDown { class } => {
+                    all_down.insert(*class);
+                }
+                Alarm::NoRegion { .. }
+                | Alarm::Shedding { .. }
+                | Alarm::LongUnknown { .. }
+                | Alarm::CutOff { .. }
+                | Alarm::ApiImpaired { .. }
+                | Alarm::Partition
+                | Alarm::FailureFollowed { .. }
+                | Alarm::ClusterUnreachable { .. }
+                | Alarm::Workload { .. }
+                | Alarm::PlanRefused { .. } => {}
+            }
+        }
+        let paused = !input.view.intents.automation.safety.is_on(input.view.wall);
+        let backends = Backends::of(fleet);
+        let idle = fleet.kubernetes.pools.iter().zip(&output.state.pools).filter(|(_, state)| state.idle);
+        let is_down_or_unknown = |(health, _): &(Health, _)| matches!(health, Health::Down | Health::Unknown);
+        let mut lint = Self {
+            input,
+            fleet,
+            plan,
+            moves: output.report.moves.iter().map(|m| ((m.class, m.group), m)).collect(),
+            sites: vec![Site::default(); backends.count() * fleet.regions.len()],
+            backends,
+            idle: idle.filter_map(|(pool, _)| Some(pool.endpoint?.at())).collect(),
+            drained: vec![false; fleet.services.len() * fleet.regions.len()],
+            break_glass: BTreeSet::new(),
+            policy: Vec::new(),
+            jurisdictions: 0,
+            jurisdiction_of: Vec::new(),
+            held_services,
+            all_down,
+            cut: output.state.paths.iter().filter_map(cut_of).collect(),
+            frozen: (0..fleet.providers.len()).map(|p| is_frozen(input, output, p)).collect(),
+            down_or_unknown: output.state.regions.iter().map(is_down_or_unknown).collect(),
+            ejected: output.state.outliers.iter().filter(|o| o.is_ejected()).map(|o| o.endpoint).collect(),
+            health: &output.state.endpoints,
+            paused,
+            violations: Vec::new(),
+        };
+        lint.count_endpoints(output);
+        lint.read_drains();
+        lint.read_policy();
+        lint
+    }
+
+    fn count_endpoints(&mut self, output: &CycleOutput) {
+        let state = &output.state;
+        let idle = &self.idle;
+        let backends = &self.backends;
+        let members = |of_idle: bool| backends.members(self.fleet).filter(move |(i, ..)| idle.contains(i) == of_idle);
+        let absent = pods::without_volumes(self.input);
+        for (i, e, backend) in members(false).chain(members(true).take(idle.len())) {
+            let site = &mut self.sites[backend * self.fleet.regions.len() + e.region.at()];
+            if (site.total > 0 && idle.contains(&i)) || absent.contains(&i) {
+                continue;
+            }
+            let provider = self.fleet.regions[e.region.at()].provider;
+            let evicted = self.input.view.is_withdrawn(i.into());
+            let forced_down = evicted
+                || state.regions.get(e.region.at()).is_some_and(|r| r.0 == Health::Down)
+                || state.providers.get(provider.at()).is_some_and(|p| p.0 == Health::Down);
+            let own = state.endpoints.get(i).map_or(Health::Unknown, |h| h.health);
+            site.total += 1;
+            let ejected = own == Health::Degraded && self.plan.excluded_endpoints.binary_search(&i.into()).is_ok();
+            let down = forced_down || own == Health::Down;
+            site.down += u32::from(down || ejected);
+            site.recovering +=
+                u32::from(down && !evicted && state.endpoints.get(i).is_some_and(|h| h.healthy_since.is_some()));
+            site.unknown += u32::from(!forced_down && own == Health::Unknown);
+            site.healthy += u32::from(!forced_down && own == Health::Healthy);
+        }
+    }
+
+    fn read_drains(&mut self) {
+        let n = self.fleet.regions.len();
+        for d in &self.input.view.intents.drains {
+            if d.until.is_some_and(|u| u <= self.input.view.wall) {
+                continue;
+            }
+            for at in 0..self.drained.len() {
+                let service = at / n;
+                let region = at % n;
+                let inside = match d.scope {
+                    tidegate_domain::Scope::Provider(p) => self.fleet.regions[region].provider == p,
+                    tidegate_domain::Scope::Region(r) => r.at() == region,
+                    tidegate_domain::Scope::Endpoint(_) => false,
+                };
+                let covered = inside && d.service.is_none_or(|s| s.at() == service);
+                self.drained[at] |= covered;
+                if covered && d.break_glass {
+                    self.break_glass.insert((service.into(), region.into()));
+                }
+            }
+        }
+    }
+
+    fn read_policy(&mut self) {
+        let mut jurisdictions: Vec<_> = self.fleet.regions.iter().map(|r| r.jurisdiction).collect();
+        jurisdictions.sort();
+        jurisdictions.dedup();
+        self.jurisdictions = jurisdictions.len();
+        self.policy = vec![[false; 3]; self.fleet.classes.len() * jurisdictions.len()];
+        for ((class, jurisdiction, kind), answer) in &self.input.mask.answers {
+            if class.at() < self.fleet.classes.len()
+                && let Ok(l) = jurisdictions.binary_search(jurisdiction)
+            {
+                self.policy[class.at() * jurisdictions.len() + l][*kind as usize] = answer.allow;
+            }
+        }
+        let find = |r: &tidegate_domain::Region| jurisdictions.iter().position(|l| *l == r.jurisdiction).unwrap_or(0);
+        self.jurisdiction_of = self.fleet.regions.iter().map(find).collect();
+    }
+
+    fn allowed(&self, class: ClassIx, region: RegionIx, kind: MoveKind) -> bool {
+        self.policy[class.at() * self.jurisdictions + self.jurisdiction_of[region.at()]][kind as usize]
+    }
+    fn allowed_at_all(&self, class: ClassIx, region: RegionIx) -> bool {
+        self.policy[class.at() * self.jurisdictions + self.jurisdiction_of[region.at()]] != [false; 3]
+    }
+    fn service(&self, class: ClassIx) -> ServiceIx {
+        self.fleet.classes[class.at()].service
+    }
+    fn site(&self, class: ClassIx, region: RegionIx) -> Site {
+        self.sites[self.backends.of_class(class) * self.fleet.regions.len() + region.at()]
+    }
+    fn is_drained(&self, class: ClassIx, region: RegionIx) -> bool {
+        self.drained[self.service(class).at() * self.fleet.regions.len() + region.at()]
+    }
+    /// Whether verdicts on the class's service are currently not acted on.
+    fn is_held(&self, class: ClassIx) -> bool {
+        self.paused || self.held_services.contains(&self.service(class))
+    }
+    /// Whether the region is alive but unreachable for the split's clients, and they can reach another live region.
+    fn is_cut(&self, s: &ClassSplit, region: RegionIx) -> bool {
+        let alive = |r: RegionIx| {
+            let site = self.site(s.class, r);
+            let living = site.total - site.down;
+            living > 0 && 2 * site.unknown <= living
+        };
+        let usable = |r: RegionIx| self.is_candidate(s.class, r) && !self.is_drained(s.class, r);
+        let is_cut = |r| [None, Some(self.service(s.class))].iter().any(|only| self.cut.contains(&(s.group, r, *only)));
+        let reached = |r: RegionIx| usable(r) && alive(r) && !is_cut(r);
+        let site = self.site(s.class, region);
+        is_cut(region)
+            && site.down < site.total
+            && !self.is_held(s.class)
+            && (0..self.fleet.regions.len()).map(RegionIx::from).any(reached)
+    }
+    /// Whether configuration, policy and endpoints allow the class to have weight in the region.
+    fn is_candidate(&self, class: ClassIx, region: RegionIx) -> bool {
+        self.fleet.permits(class, region)
+            && !self.fleet.regions[region.at()].vantage_only
+            && self.site(class, region).total > 0
+            && self.allowed_at_all(class, region)
+    }
+    /// Verifies an all-down alarm: no permitted, undrained region is known to be alive, or the class is only just
+    /// recovering.
+    fn is_all_down(&self, class: ClassIx) -> bool {
+        self.all_down.contains(&class) && (self.is_lost(class) || self.is_recovering(class))
+    }
+    fn is_lost(&self, class: ClassIx) -> bool {
+        let regions = || (0..self.fleet.regions.len()).map(RegionIx::from).filter(|r| self.is_candidate(class, *r));
+        // If the regions are merely Unknown, the weights stay anyway, so no exemption is needed.
+        let gone = |r: RegionIx| self.site(class, r).down == self.site(class, r).total || self.is_drained(class, r);
+        regions().any(gone)
+            && regions().all(|r| {
+                let site = self.site(class, r);
+                let unknown =
+                    2 * site.unknown > site.total - site.down || self.down_or_unknown.get(r.at()).is_none_or(|d| *d);
+                self.is_drained(class, r) || unknown || site.down == site.total
+            })
+    }
+    /// Whether the class is recovering from all-down: the active plan has weight on a region that was and still is
+    /// Down, and the first recovered endpoint has served for less than twice `SafetyRules::up_after`.
+    fn is_recovering(&self, class: ClassIx) -> bool {
+        let mut since = None;
+        let mut still_down = BTreeSet::new();
+        let plan = self.input.state.plan.iter().flat_map(|p| &p.splits).filter(|s| s.class == class);
+        let weighted: BTreeSet<RegionIx> = plan.flat_map(|s| s.weights.iter().map(|w| w.region)).collect();
+        for (i, e) in self.fleet.endpoints.iter().enumerate().filter(|(_, e)| e.service == self.service(class)) {
+            let was = self.input.state.endpoints.get(i).map(|h| h.health);
+            let site = self.site(class, e.region);
+            if was == Some(Health::Down) && site.down == site.total && weighted.contains(&e.region) {
+                still_down.insert(e.region);
+            }
+            let serves = self.health.get(i).filter(|h| matches!(h.health, Health::Healthy | Health::Degraded));
+            if self.is_candidate(class, e.region) && !self.is_drained(class, e.region) && site.down < site.total {
+                since = since.into_iter().chain(serves.map(|h| h.since)).min();
+            }
+        }
+        let limit = tidegate_domain::Millis(2 * self.fleet.rules.up_after.0);
+        !still_down.is_empty() && since.is_some_and(|s| s + limit > self.input.now)
+    }
+    fn old(&self, s: &ClassSplit) -> Option<&'a ClassSplit> {
+        self.input.state.plan.as_ref()?.split(s.class, s.group).filter(|o| !o.weights.is_empty())
+    }
+    fn report(&mut self, rule: LintRule, s: Option<&ClassSplit>, region: Option<RegionIx>, message: &str) {
+        let fleet = self.fleet;
+        let split = s.map(|s| format!("{} for {}: ", fleet.class_name(s.class), fleet.groups[s.group.at()].name));
+        let region_prefix = region.and_then(|r| fleet.regions.get(r.at())).map(|r| format!("{}: ", r.name));
+        let message = format!("{}{}{message}", split.unwrap_or_default(), region_prefix.unwrap_or_default());
+        self.violations.push(Violation { rule, split: s.map(|s| (s.class, s.group)), region, message });
+    }
+
+    /// Checks that the plan is well-formed enough for the other checks.
+    fn shape(&mut self) -> bool {
+        let fleet = self.fleet;
+        let plan = self.plan;
+        if plan.fleet != fleet.revision {
+            self.report(LintRule::Shape, None, None, "the plan is for another fleet revision");
+        }
+        let pairs = (0..fleet.classes.len()).flat_map(|c| (0..fleet.groups.len()).map(move |g| (c, g)));
+        if !plan.splits.iter().map(|s| (s.class.at(), s.group.at())).eq(pairs) {
+            let message = "the plan does not have exactly one split per class and group, in order";
+            self.report(LintRule::Shape, None, None, message);
+        }
+        for s in &plan.splits {
+            let sum: u32 = s.weights.iter().map(|w| u32::from(w.share.get())).sum();
+            let sorted = s.weights.windows(2).all(|w| w[0].region < w[1].region);
+            let complete = match s.serving {
+                Serving::Routed { .. } => sum == 10_000,
+                Serving::WrongJurisdiction | Serving::NoRegion => s.weights.is_empty() && s.spill.is_empty(),
+            };
+            let known = s.weights.iter().map(|w| &w.region).chain(s.spill.iter().flatten());
+            let known = known.into_iter().all(|r| r.at() < fleet.regions.len());
+            if !complete || !sorted || !known || s.weights.iter().any(|w| w.share == Bps::ZERO) {
+                let message = format!("weights sum to {sum} basis points, or are unsorted, zero or of unknown regions");
+                let split = Some((s.class, s.group));
+                self.violations.push(Violation { rule: LintRule::Shape, split, region: None, message });
+            }
+        }
+        self.violations.is_empty()
+    }
+
+    fn splits(&mut self) {
+        for s in &self.plan.splits {
+            let wrong = !self.fleet.permits_group(s.class, s.group);
+            if wrong != (s.serving == Serving::WrongJurisdiction) {
+                let message = "the serving mode does not match the group's jurisdiction";
+                self.report(LintRule::Permitted, Some(s), None, message);
+            }
+            let regions = (0..self.fleet.regions.len()).map(RegionIx::from);
+            if s.serving == Serving::NoRegion && regions.into_iter().any(|r| self.is_candidate(s.class, r)) {
+                self.report(LintRule::Shape, Some(s), None, "is refused although there is a permitted region");
+            }
+            for w in &s.weights {
+                self.weight(s, w.region);
+            }
+            for r in s.spill.iter().flatten() {
+                let open = self.fleet.permits(s.class, *r) && self.site(s.class, *r).total > 0;
+                if !open || self.is_drained(s.class, *r) || s.share(*r) > Bps::ZERO {
+                    self.report(LintRule::Permitted, Some(s), Some(*r), "may not be in the spill order");
+                }
+                if !self.allowed(s.class, *r, MoveKind::Safety) {
+                    self.report(LintRule::Policy, Some(s), Some(*r), "policy denies the spill");
+                }
+            }
+        }
+    }
+
+    fn weight(&mut self, s: &ClassSplit, region: RegionIx) {
+        let site = self.site(s.class, region);
+        if !self.fleet.permits(s.class, region) || self.fleet.regions[region.at()].vantage_only {
+            self.report(LintRule::Permitted, Some(s), Some(region), "is outside the permitted set");
+        } else if site.total == 0 {
+            self.report(LintRule::Shape, Some(s), Some(region), "has no endpoint of the service");
+        } else if !self.allowed_at_all(s.class, region) {
+            self.report(LintRule::Policy, Some(s), Some(region), "policy denies it");
+        }
+        let old = self.old(s);
+        let all_down = self.is_all_down(s.class);
+        let gains = demand_share(Some(s), region) > demand_share(old, region) + 1;
+        if site.down == site.total && site.total > 0 && !all_down && (gains || !self.is_held(s.class)) {
+            self.report(LintRule::Down, Some(s), Some(region), "is Down but has weight");
+        }
+        if !all_down && self.is_cut(s, region) {
+            self.report(LintRule::Down, Some(s), Some(region), "is unreachable from this group but has weight");
+        }
+        if !gains {
+            return;
+        }
+        let kind = self.moves.get(&(s.class, s.group)).map_or(MoveKind::Safety, |m| m.kind);
+        let first = old.is_none() && self.allowed_at_all(s.class, region);
+        let excused = first || all_down;
+        if !excused && !self.allowed(s.class, region, kind) {
+            self.report(LintRule::Policy, Some(s), Some(region), "policy denies the move there");
+        }
+        let has_alternative = s.weights.iter().any(|w| !self.is_drained(s.class, w.region));
+        if self.is_drained(s.class, region) && (has_alternative || !all_down) {
+            self.report(LintRule::Drain, Some(s), Some(region), "is drained but gains weight");
+        }
+    }
+
+    fn endpoints(&mut self) {
+        let before: BTreeSet<&EndpointIx> = self.input.state.plan.iter().flat_map(|p| &p.excluded_endpoints).collect();
+        let mut has_sibling = BTreeSet::new();
+        if !self.plan.excluded_endpoints.is_empty() {
+            let members = || self.backends.members(self.fleet).filter(|(i, ..)| !self.idle.contains(i));
+            let out: BTreeSet<usize> = self.plan.excluded_endpoints.iter().map(|e| e.at()).collect();
+            let remaining: BTreeSet<_> =
+                members().filter(|(i, ..)| !out.contains(i)).map(|(_, e, b)| (b, e.region)).collect();
+            has_sibling.extend(
+                members().filter(|(i, e, b)| out.contains(i) && remaining.contains(&(*b, e.region))).map(|m| m.0),
+            );
+        }
+        for e in &self.plan.excluded_endpoints {
+            let Some(endpoint) = self.fleet.endpoints.get(e.at()) else {
+                return self.report(LintRule::Endpoints, None, None, "an unknown endpoint is left out");
+            };
+
+            let own = self.health.get(e.at()).map_or(Health::Unknown, |h| h.health);
+            let was_excluded = before.contains(e);
+            let worse = own == Health::Degraded && self.ejected.contains(e);
+            let unhealthy = own == Health::Down || worse || (own == Health::Unknown && was_excluded);
+            let caused = unhealthy || self.input.view.is_withdrawn(*e);
+            if !caused || !has_sibling.contains(&e.at()) {
+                self.report(LintRule::Endpoints, None, Some(endpoint.region), "an endpoint is left out without cause");
+            }
+        }
+    }
+}
+
+fn cut_of(path: &tidegate_domain::PathFailure) -> Option<(GroupIx, RegionIx, Option<ServiceIx>)> {
+    match path.from {
+        tidegate_domain::PathFrom::Group(g) => Some((g, path.to, path.service)),
+        tidegate_domain::PathFrom::Provider(_) => None,
+    }
+}
+
+/// Share of the *demand* on a region in basis points, rounded down: weights apply to what is not shed.
+fn demand_share(s: Option<&ClassSplit>, region: RegionIx) -> u32 {
+    s.map_or(0, |s| u32::from(s.share(region).get()) * (10_000 - shed(s)) / 10_000)
+}
+
+fn shed(s: &ClassSplit) -> u32 {
+    match s.serving {
+        Serving::Routed { shed } => u32::from(shed.get()),
+        Serving::WrongJurisdiction | Serving::NoRegion => 0,
+    }
+}
+
+/// Whether the provider's API is impaired, by operator override or, without one, according to the cycle.
+fn is_frozen(input: &CycleInput, output: &CycleOutput, provider: usize) -> bool {
+    let view = &input.view;
+    let overridden = view.intents.api_overrides.iter().find(|w| w.provider.at() == provider && w.until > view.wall);
+    overridden.map_or_else(|| output.state.apis.iter().any(|a| a.provider.at() == provider), |w| w.impaired)
+}

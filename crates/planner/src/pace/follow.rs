@@ -1,0 +1,132 @@
+//! Checks whether a problem follows the traffic. Before each step away from a gray region, the error rate that edges
+//! see at the receivers is compared with that at the origin. The receivers are recorded, so that `health::followed` can
+//! tell later whether the problem moved with the traffic.
+//!
+//! Passive health check failures themselves are detected in `health::traffic`, which records no new one when every
+//! measured region has errors.
+
+use crate::context::{LocationStatus, PlanningContext};
+use crate::draft::Draft;
+use crate::draft::ledger::{ChangedRegions, changed};
+use crate::health::ERRORS_MIN;
+use tidegate_domain::{Bps, Diversion, Health, PassiveFailure, RegionIx, ServiceIx, TrafficStats};
+
+/// Describes a receiver that shows at least half of the origin's excess error rate, or that is slow like the origin.
+///
+/// INVARIANT: no step of a drain, or away from a gray region, goes to such a receiver while the origin is failing
+/// passive checks or recently was (test `no_step_goes_to_a_receiver_with_half_the_error_rate`).
+pub(crate) fn follows(cx: &PlanningContext, split: usize, losses: &[RegionIx], gains: &[RegionIx]) -> Option<String> {
+    let service = cx.service_of(split);
+    // A failure that has ended still counts while it is stored, because its endpoints recover later than that. A Down
+    // region is evacuated at once, unless it is too large for that.
+    let by_steps = |f: &PassiveFailure| {
+        f.health != Health::Down || cx.location_of(cx.backend_of(split), f.region).status == LocationStatus::Degraded
+    };
+    let is_origin = |f: &&PassiveFailure| f.service == service && by_steps(f) && losses.contains(&f.region);
+    let origins = cx.q.health.passive_failures.iter().filter(is_origin);
+    let (slow, with_errors): (Vec<_>, Vec<_>) = origins.partition(|f| f.slowness.is_some());
+    errors_follow(cx, service, &with_errors, gains).or_else(|| slowness_follows(cx, service, slow.first()?, gains))
+}
+
+/// The regions that took over traffic from regions failing passive checks, in this cycle or earlier. An entry is
+/// dropped once its failure and any followed failure are gone.
+pub(crate) fn diversions(cx: &PlanningContext, draft: &Draft) -> Vec<Diversion> {
+    let assessment = cx.q.health;
+    let origin_fails =
+        |d: &Diversion| assessment.passive_failures.iter().any(|f| (f.service, f.region) == (d.service, d.from));
+    let followed =
+        |d: &Diversion| assessment.followed_failures.iter().any(|f| (f.service, f.from) == (d.service, d.from));
+    let mut all: Vec<Diversion> =
+        cx.q.state.diversions.iter().filter(|d| origin_fails(d) || followed(d)).copied().collect();
+    for split in cx.sequence.iter().copied().filter(|s| draft.changed(*s) && !draft.fresh[*s]) {
+        let service = cx.service_of(split);
+        let ChangedRegions { gains, losses } = changed(draft.before.row(split), draft.now.row(split));
+        let is_origin_failure =
+            |f: &&PassiveFailure| f.service == service && f.health != Health::Healthy && losses.contains(&f.region);
+        for from in assessment.passive_failures.iter().filter(is_origin_failure).map(|f| f.region) {
+            for to in gains.iter().copied() {
+                if let Some(known) = all.iter_mut().find(|d| (d.service, d.from, d.to) == (service, from, to)) {
+                    known.at = cx.q.now;
+                } else {
+                    let since = cx.q.now;
+                    let baseline = error_rate(cx, service, to);
+                    all.push(Diversion { service, from, to, since, at: since, baseline });
+                }
+            }
+        }
+    }
+    all.sort_unstable();
+    all
+}
+
+/// The sums of the edges' statistics for one service in one region.
+#[derive(Debug, Clone, Copy, Default)]
+struct Measured {
+    issued: u64,
+    errors: u64,
+    edges: u32,
+    /// The edges that find it slow.
+    slow: u32,
+}
+
+impl Measured {
+    fn of(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> Self {
+        let mut sum = Self::default();
+        for row in cx.q.view.traffic.iter().filter(|t| (t.service, t.region) == (service, region)) {
+            sum.issued = sum.issued.saturating_add(row.issued);
+            sum.errors = sum.errors.saturating_add(row.errors);
+            sum.edges = sum.edges.saturating_add(row.edges);
+            sum.slow = sum.slow.saturating_add(row.slow);
+        }
+        sum
+    }
+}
+
+/// The error rate that edges see in a region.
+fn error_rate(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> Bps {
+    let Measured { issued, errors, .. } = Measured::of(cx, service, region);
+    if issued == 0 { Bps::ZERO } else { TrafficStats::rate(issued, errors) }
+}
+
+/// Describes a receiver whose error rate is at least half that of the worst origin.
+fn errors_follow(
+    cx: &PlanningContext,
+    service: ServiceIx,
+    origins: &[&PassiveFailure],
+    gains: &[RegionIx],
+) -> Option<String> {
+    let origin = origins.iter().max_by_key(|f| f.rate)?;
+    let rates = gains.iter().filter_map(|region| {
+        let Measured { issued, errors, .. } = Measured::of(cx, service, *region);
+        (errors >= ERRORS_MIN).then(|| (*region, TrafficStats::rate(issued, errors)))
+    });
+    let (receiver, rate) = rates.max_by_key(|(_, rate)| *rate)?;
+    if rate.get().saturating_mul(2) < origin.rate.get() {
+        return None;
+    }
+    let to = &cx.q.fleet.regions[receiver.at()].name;
+    let from = &cx.q.fleet.regions[origin.region.at()].name;
+    let rate = percent(rate);
+    let before = percent(origin.rate);
+    Some(format!("the problem follows the traffic: {rate} of the requests fail in {to}, {before} failed in {from}"))
+}
+
+/// Describes a receiver that most of its edges also find slow.
+fn slowness_follows(
+    cx: &PlanningContext,
+    service: ServiceIx,
+    origin: &PassiveFailure,
+    gains: &[RegionIx],
+) -> Option<String> {
+    let mut receivers = gains.iter().map(|region| (*region, Measured::of(cx, service, *region)));
+    let (receiver, sum) = receivers.find(|(_, sum)| u64::from(sum.slow) * 2 > u64::from(sum.edges))?;
+    let Measured { slow, edges, .. } = sum;
+    let to = &cx.q.fleet.regions[receiver.at()].name;
+    let from = &cx.q.fleet.regions[origin.region.at()].name;
+    Some(format!("the problem follows the traffic: {slow} of {edges} edges find {to} slow, as {from} is"))
+}
+
+/// Formats a share with exactly two decimals: `12.30 %`.
+fn percent(part: Bps) -> String {
+    format!("{}.{:02} %", part.get() / 100, part.get() % 100)
+}

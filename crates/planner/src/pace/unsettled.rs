@@ -1,0 +1,101 @@
+//! Tracks recent moves that have not settled. No new move starts towards a region that they affect.
+//!
+//! Interference is tracked by class and by receiving region, never for the fleet as a whole.
+
+use crate::context::PlanningContext;
+use crate::context::previous::is_ramping;
+use crate::draft::Draft;
+use crate::draft::ledger::drained;
+use tidegate_domain::{Millis, Mono, MoveKind, RegionIx, Wall};
+
+/// An operator's drain or restore waits for other moves for at most this many settle times.
+const WAIT_MAX_SETTLES: u64 = 3;
+
+/// The moves made within the settle time, and those that are about to be made.
+#[derive(Debug)]
+pub(super) struct UnsettledMoves {
+    /// Per class: its latest non-economic move. Steps of economic moves do not delay other moves.
+    class: Vec<Option<Mono>>,
+    /// Per region: the latest Down of an endpoint there, or non-economic move of a class that has load there.
+    region: Vec<Option<Mono>>,
+    /// Per region: a shed split may use it.
+    wanted: Vec<bool>,
+    /// No economic move may begin or go on anywhere.
+    all_blocked: bool,
+}
+
+impl UnsettledMoves {
+    /// Collects the safety tier's moves in this cycle, and those from earlier cycles.
+    pub(super) fn of(cx: &PlanningContext, draft: &Draft) -> Self {
+        let settle = cx.q.fleet.rules.settle;
+        let recent = |at: &Mono| *at + settle > cx.q.now;
+        let mut class: Vec<Option<Mono>> = vec![None; cx.q.fleet.classes.len()];
+        for (to, at) in class.iter_mut().zip(&cx.q.state.forced) {
+            *to = at.filter(recent);
+        }
+        let mut wanted = vec![false; cx.regions];
+        for split in cx.sequence.iter().copied() {
+            if draft.was_moved(split) && !draft.fresh[split] {
+                class[cx.class_of(split).at()] = Some(cx.q.now);
+            }
+            if draft.now.unplaced[split] > 0 {
+                for region in cx.ranked(split).iter().filter(|r| cx.may(split, **r, MoveKind::Safety)) {
+                    wanted[region.at()] = true;
+                }
+            }
+        }
+        let mut region: Vec<Option<Mono>> = vec![None; cx.regions];
+        for (e, at) in cx.q.health.recent_downs.iter().filter(|d| recent(&d.1)) {
+            if let Some(e) = cx.q.fleet.endpoints.get(e.at()) {
+                region[e.region.at()] = region[e.region.at()].max(Some(*at));
+            }
+        }
+        for split in cx.sequence.iter().copied() {
+            let Some(at) = class[cx.class_of(split).at()] else { continue };
+            for (region, _) in region.iter_mut().zip(draft.now.row(split)).filter(|(_, b)| **b > 0) {
+                *region = (*region).max(Some(at));
+            }
+        }
+        // A drain is over once its last step has settled.
+        let drains =
+            |s: usize| cx.ranked(s).iter().any(|r| cx.is_candidate(s, *r) && cx.location(s, *r).drain.is_some());
+        let draining = |s: &usize| drained(cx, &draft.now, *s) > 0 || (class[s / cx.groups].is_some() && drains(*s));
+        let draining = !cx.q.view.intents.drains.is_empty() && cx.sequence.iter().any(draining);
+        let quiet = cx.safety_on && cx.held_services.is_empty() && cx.resuming.is_empty() && !draining;
+        Self { class, region, wanted, all_blocked: !quiet }
+    }
+
+    /// The time until which moves affecting the split's class or destinations are still settling.
+    pub(super) fn until(&self, cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> Option<Mono> {
+        let there = gains.iter().filter_map(|r| self.region[r.at()]);
+        let newest = there.chain(self.class[cx.class_of(split).at()]).max()?;
+        Some(newest + cx.q.fleet.rules.settle).filter(|until| *until > cx.q.now)
+    }
+
+    /// The time until which a drain or restore requested at `since` must wait to begin. One that is already running
+    /// continues, and the wait is bounded.
+    pub(super) fn delays(
+        &self,
+        cx: &PlanningContext,
+        split: usize,
+        gains: &[RegionIx],
+        since: Option<Wall>,
+    ) -> Option<Mono> {
+        if is_ramping(cx, split, MoveKind::Voluntary) {
+            return None;
+        }
+        let settled = self.until(cx, split, gains)?;
+        let Some(since) = since else { return Some(settled) };
+        let deadline = since + Millis(cx.q.fleet.rules.settle.0 * WAIT_MAX_SETTLES);
+        let last = cx.q.now + (deadline - cx.q.view.wall);
+        Some(settled.min(last)).filter(|until| *until > cx.q.now)
+    }
+
+    /// Whether economic moves are blocked by something without a known end: a mass-failure hold, a drain, shed load
+    /// that could use the same regions, or recovering endpoints that are about to change their capacity.
+    pub(super) fn forbids(&self, cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> bool {
+        self.all_blocked
+            || cx.has_recovering_location(cx.service_of(split))
+            || gains.iter().any(|r| self.wanted[r.at()] || cx.region_is_recovering(*r))
+    }
+}

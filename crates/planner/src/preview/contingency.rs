@@ -1,0 +1,172 @@
+//! Contingency planning: computes and checks the plan for an outage before it happens.
+
+use crate::capacity;
+use crate::context::PlanQuery;
+use crate::context::pods::Assume;
+use crate::cycle::{decide, plan_weights};
+use crate::health::{self, HealthAssessment};
+use crate::lint;
+use crate::why;
+use std::borrow::Cow;
+use std::sync::Arc;
+use tidegate_domain::{
+    Alarm, Backends, ClassIx, CycleInput, CycleOutput, CycleReport, EndpointHealth, Fleet, Health, Mono, Plan,
+    PlannerState, PodStart, PolicyMask, PoolIx, RegionIx, Subject,
+};
+
+/// One outage and its plan.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Contingency {
+    /// The subjects that fail, all at the same time.
+    pub lost: Vec<Subject>,
+    /// The resulting plan, or `None` if the linter rejected it.
+    pub plan: Option<Plan>,
+    pub report: CycleReport,
+    /// Describes what would not be served, or why there is no plan. Empty if the outage is covered.
+    pub gaps: Vec<String>,
+    /// The pods that would have to start. `plan` is the one that follows once they are ready.
+    pub starts: Vec<PodStart>,
+}
+
+/// The loss of each provider and of each region that has endpoints.
+#[must_use]
+pub fn single_losses(fleet: &Fleet) -> Vec<Vec<Subject>> {
+    let used: Vec<usize> = (0..fleet.regions.len()).filter(|r| fleet.has_endpoints((*r).into())).collect();
+    let providers = (0..fleet.providers.len()).filter(|p| used.iter().any(|r| fleet.regions[*r].provider.at() == *p));
+    let providers = providers.map(|p| vec![Subject::Provider(p.into())]);
+    providers.chain(used.iter().map(|r| vec![Subject::Region((*r).into())])).collect()
+}
+
+/// Plans each outage as the safety tier would, starting from the layout of a healthy fleet, and checks the plan.
+#[must_use]
+pub fn contingencies(fleet: &Fleet, mask: &PolicyMask, losses: &[Vec<Subject>]) -> Vec<Contingency> {
+    let now = Mono(1 << 50);
+    let fleet = Arc::new(fleet.clone());
+    let mask = Arc::new(mask.clone());
+    let view = capacity::assumed_view(&fleet, None);
+    let mut input = CycleInput { fleet, mask, state: PlannerState::default(), view, now };
+    // The first plan starts the pods, the second gives them traffic, and the third adds the standby that waited for them.
+    let rounds = if input.fleet.kubernetes.pools.is_empty() { 1 } else { 3 };
+    for _ in 0..rounds {
+        input.state = plan(&input, &assumed_verdicts(&input, &[])).state;
+        input.view = capacity::assumed_view(&input.fleet, input.state.plan.as_ref());
+    }
+    losses.iter().map(|lost| contingency(&input, assumed_verdicts(&input, lost), lost)).collect()
+}
+
+/// Describes each single provider or region outage for which no plan serves all traffic. Each entry is a sentence
+/// without a full stop that starts like `losing aws: payroll/eu: `.
+#[must_use]
+pub fn gaps(fleet: &Fleet, mask: &PolicyMask) -> Vec<String> {
+    let found = contingencies(fleet, mask, &single_losses(fleet));
+    let describe = |outage: &Contingency| {
+        let lost: Vec<String> = outage.lost.iter().map(|subject| fleet.subject_name(*subject)).collect();
+        format!("losing {}: {}", lost.join(" and "), outage.gaps.join("; "))
+    };
+    found.iter().filter(|outage| !outage.gaps.is_empty()).map(describe).collect()
+}
+
+/// The plan that would follow immediately if all of `lost` failed now with certainty. It starts from the current
+/// drains, shares, verdicts and measured demand, and is linted like any other plan.
+#[must_use]
+pub fn what_if(input: &CycleInput, lost: &[Subject]) -> Contingency {
+    let CycleInput { fleet, mask, state, view, now } = input;
+    let assessment = health::evaluate(fleet, mask, view, state, *now).with_down(fleet, lost, *now);
+    contingency(input, assessment, lost)
+}
+
+/// Runs a hypothetical cycle in which `lost` are down and all other verdicts stay as in `input.state`. The result must
+/// never be acted on.
+#[must_use]
+pub fn simulate_cycle(input: &CycleInput, lost: &[Subject]) -> CycleOutput {
+    let CycleInput { fleet, state, now, .. } = input;
+    let mut assessment = HealthAssessment::from_state(state);
+    assessment.endpoints.resize(fleet.endpoints.len(), EndpointHealth::default());
+    assessment.regions.resize(fleet.regions.len(), Default::default());
+    plan_weights(PlanQuery::new(input, &assessment.with_down(fleet, lost, *now), Assume::PodsStarted))
+}
+
+fn plan(input: &CycleInput, assessment: &HealthAssessment) -> CycleOutput {
+    decide(PlanQuery::new(input, assessment, Assume::ReadyPods))
+}
+
+/// Plans the loss. Where pods must start, plans it again with those pods ready.
+fn contingency(input: &CycleInput, mut assessment: HealthAssessment, lost: &[Subject]) -> Contingency {
+    let fleet = &input.fleet;
+    let mut input = Cow::Borrowed(input);
+    let is_lost = |pool: PoolIx| {
+        let region = fleet.cluster_of(pool).region;
+        lost.contains(&Subject::Region(region)) || lost.contains(&Subject::Provider(fleet.provider_of(region)))
+    };
+    for (pool, _) in fleet.pools().filter(|(pool, _)| is_lost(*pool)) {
+        if let Some(observed) = input.to_mut().view.pods.pools.get_mut(pool.at()) {
+            observed.fresh = false;
+        }
+    }
+    let mut output = plan(&input, &assessment);
+    let starts = capacity::pod_starts(fleet, &input.view, &output);
+    if !starts.is_empty() {
+        if let (Some(before), Some(after)) = (&mut input.to_mut().state.plan, output.state.plan) {
+            before.replicas = after.replicas;
+        }
+        for start in &starts {
+            let observed = &mut input.to_mut().view.pods.pools[start.pool.at()];
+            observed.ready = start.ready + start.pods;
+            observed.has_address = true;
+            let Some(endpoint) = fleet.kubernetes.pools[start.pool.at()].endpoint else { continue };
+            assessment.endpoints[endpoint.at()].health = Health::Healthy;
+            if let Some(idle) = assessment.idle.get_mut(start.pool.at()) {
+                *idle = false;
+            }
+        }
+        assessment.update_unservable_classes(fleet);
+        output = plan(&input, &assessment);
+    }
+    let violations = lint::check(&input, &output);
+    let mut gaps: Vec<String> = violations.iter().map(ToString::to_string).collect();
+    // Cluster and workload problems are reported separately. Here they show up as shedding.
+    let relevant = |a: &&Alarm| {
+        !matches!(a, Alarm::LongUnknown { .. } | Alarm::ClusterUnreachable { .. } | Alarm::Workload { .. })
+    };
+    gaps.extend(output.report.alarms.iter().filter(relevant).map(|a| why::alarm_message(a, fleet)));
+    gaps.extend(capacity::late(fleet, &starts));
+    let plan = if violations.is_empty() { output.state.plan } else { None };
+    Contingency { lost: lost.to_vec(), plan, report: output.report, gaps, starts }
+}
+
+/// The verdicts of a fleet in which `lost` are down and all else is healthy.
+fn assumed_verdicts(input: &CycleInput, lost: &[Subject]) -> HealthAssessment {
+    let CycleInput { fleet, mask, now, .. } = input;
+    let now = *now;
+    let assumed = |e: usize| if health::is_within(fleet, e.into(), lost) { Health::Down } else { Health::Healthy };
+    let each: Vec<Health> = (0..fleet.endpoints.len()).map(assumed).collect();
+    let endpoint = |h: &Health| EndpointHealth { health: *h, since: now, ..EndpointHealth::default() };
+    let backends = Backends::of(fleet);
+    let alive = |c: ClassIx, r: RegionIx| {
+        let mut members = backends.members(fleet);
+        members.any(|(i, e, backend)| (backend, e.region) == (backends.of_class(c), r) && each[i] == Health::Healthy)
+    };
+    let allowed = |c: ClassIx, r: RegionIx| {
+        let jurisdiction = fleet.regions[r.at()].jurisdiction;
+        fleet.permits(c, r) && tidegate_domain::MoveKind::ALL.iter().any(|k| mask.allows(c, jurisdiction, *k))
+    };
+    let lost = |c: ClassIx| (0..fleet.regions.len()).map(RegionIx::from).all(|r| !allowed(c, r) || !alive(c, r));
+    let worst = |includes: &dyn Fn(RegionIx) -> bool| {
+        let mut all = fleet.endpoints.iter().zip(&each).filter(|(e, _)| includes(e.region)).peekable();
+        let health = if all.peek().is_none() {
+            Health::Unknown
+        } else if all.all(|(_, h)| *h == Health::Down) {
+            Health::Down
+        } else {
+            Health::Healthy
+        };
+        (health, now)
+    };
+    HealthAssessment {
+        endpoints: each.iter().map(endpoint).collect(),
+        regions: (0..fleet.regions.len()).map(|i| worst(&|r| r.at() == i)).collect(),
+        providers: (0..fleet.providers.len()).map(|i| worst(&|r| fleet.provider_of(r).at() == i)).collect(),
+        all_down: (0..fleet.classes.len()).map(ClassIx::from).filter(|c| lost(*c)).collect(),
+        ..HealthAssessment::default()
+    }
+}
