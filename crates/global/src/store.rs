@@ -9,7 +9,7 @@ use tidegate_store::{Row, Store, StoreError, Txn, TxnOutcome};
 /// After a write fails with [`tidegate_store::WriteEffect::Perhaps`], the next read on this handle settles it: if that
 /// read does not show the write, it never takes effect.
 ///
-/// To work on every backend, use no leases, ignore [`Row::version`], use [`TxnOutcome::revision`] only after a write
+/// To work on every backend, ignore [`Row::version`], use [`TxnOutcome::revision`] only after a write
 /// that succeeded, and keep a transaction within 60 compares and operations and 256 KiB.
 pub trait GlobalStore: fmt::Debug + Send + Sync {
     fn get(&self, key: &str) -> Result<Option<Row>, StoreError>;

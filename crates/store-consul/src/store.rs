@@ -110,11 +110,10 @@ impl GlobalStore for Consul {
     fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
         txn.check()?;
         let write = |op: &Op| match op {
-            Op::Put { key, value, lease: None } => Ok(set(&self.inner.key(key), value)),
-            Op::Put { key, .. } => Err(StoreError::Invalid { what: format!("a lease on `{key}`: Consul has none") }),
-            Op::Delete { key } => Ok(operation("delete", &self.inner.key(key))),
+            Op::Put { key, value } => set(&self.inner.key(key), value),
+            Op::Delete { key } => operation("delete", &self.inner.key(key)),
         };
-        let writes: Vec<Value> = txn.ops.iter().map(write).collect::<Result<_, _>>()?;
+        let writes: Vec<Value> = txn.ops.iter().map(write).collect();
         self.run(|inner, end| async move {
             let revision = inner.commit(&txn.compares, &writes, end).await?;
             Ok(TxnOutcome { revision: revision.unwrap_or(0), succeeded: revision.is_some() })

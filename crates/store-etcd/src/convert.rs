@@ -1,8 +1,8 @@
 //! Pure conversions between the store's types and etcd's.
 
-use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, TxnOp};
+use etcd_client::{Compare, CompareOp, KeyValue, TxnOp};
 use tidegate_store::record::Row;
-use tidegate_store::{Condition, LeaseId, Op, StoreError};
+use tidegate_store::{Condition, Op, StoreError};
 
 /// The key layout under a store's prefix.
 #[derive(Debug, Clone)]
@@ -18,9 +18,6 @@ impl Keys {
     }
     pub(crate) fn blob(&self, hash: impl std::fmt::Display) -> String {
         format!("{}/b/{hash}", self.prefix)
-    }
-    pub(crate) fn lease(&self, lease: LeaseId) -> String {
-        format!("{}/l/{:x}", self.prefix, lease.0)
     }
     pub(crate) fn format(&self) -> String {
         format!("{}/format", self.prefix)
@@ -50,16 +47,13 @@ impl Keys {
     }
     pub(crate) fn op(&self, op: Op) -> TxnOp {
         match op {
-            Op::Put { key, value, lease } => {
-                let options = lease.map(|LeaseId(id)| PutOptions::new().with_lease(signed(id)));
-                TxnOp::put(self.key(&key), value, options)
-            }
+            Op::Put { key, value } => TxnOp::put(self.key(&key), value, None),
             Op::Delete { key } => TxnOp::delete(self.key(&key), None),
         }
     }
 }
 
-/// etcd's ids and revisions are positive `i64`s. A larger number maps to one that matches nothing.
+/// etcd's revisions are positive `i64`s. A larger number maps to one that matches nothing.
 pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
@@ -73,7 +67,7 @@ pub(crate) fn row(found: &KeyValue) -> Row {
         created: unsigned(found.create_revision()),
         modified: unsigned(found.mod_revision()),
         version: unsigned(found.version()),
-        lease: Some(unsigned(found.lease())).filter(|lease| *lease != 0),
+        lease: None,
     }
 }
 

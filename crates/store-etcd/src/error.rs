@@ -12,8 +12,6 @@ pub(crate) enum EtcdCallError {
     Compacted,
     /// The requested revision does not exist yet.
     Future,
-    /// The lease does not exist.
-    NoLease,
     /// The member's database is at its quota.
     Full,
     /// The request is invalid.
@@ -26,14 +24,13 @@ impl EtcdCallError {
     pub(crate) fn unavailable(reason: UnavailableReason, why: impl Into<String>, changed: WriteEffect) -> Self {
         Self::Unavailable { reason, why: why.into(), changed }
     }
-    /// Converts to a store error, for callers that need no lease or revision details.
+    /// Converts to a store error, for callers that need no revision details.
     pub(crate) fn into_store_error(self) -> StoreError {
         match self {
             Self::Compacted | Self::Future => {
                 let why = "the revision being read is no longer available";
                 StoreError::unavailable(UnavailableReason::TimedOut, why, WriteEffect::No)
             }
-            Self::NoLease => StoreError::NoLease { lease: 0 },
             Self::Full => StoreError::Full {
                 works: "etcd has reached its quota and rejects writes; free space or raise the quota, then \
                         disarm the NOSPACE alarm (`tidegate explain runbook store-full`)",
@@ -42,19 +39,12 @@ impl EtcdCallError {
             Self::Unavailable { reason, why, changed } => StoreError::Unavailable { reason, why, changed },
         }
     }
-    pub(crate) fn into_lease_error(self, lease: u64) -> StoreError {
-        match self {
-            Self::NoLease => StoreError::NoLease { lease },
-            other => other.into_store_error(),
-        }
-    }
 }
 
 impl From<Error> for EtcdCallError {
     fn from(error: Error) -> Self {
         match &error {
             Error::GRpcStatus(status) => classify_status(status),
-            Error::LeaseKeepAliveError(why) if why.contains("not found") => Self::NoLease,
             Error::InvalidArgs(_) | Error::InvalidUri(_) | Error::InvalidMetadataValue(_) => {
                 Self::Refused(error.to_string())
             }
@@ -76,7 +66,6 @@ fn classify_status(status: &Status) -> EtcdCallError {
     match status.code() {
         Code::OutOfRange if message.contains("compacted") => EtcdCallError::Compacted,
         Code::OutOfRange if message.contains("future") => EtcdCallError::Future,
-        Code::NotFound if message.contains("lease not found") => EtcdCallError::NoLease,
         Code::ResourceExhausted if message.contains("space exceeded") => EtcdCallError::Full,
         Code::Unauthenticated | Code::PermissionDenied => not_applied(Denied),
         Code::InvalidArgument | Code::FailedPrecondition if is_auth_error => not_applied(Denied),
@@ -131,7 +120,6 @@ mod tests {
             classify(Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision"),
             EtcdCallError::Future
         );
-        assert_eq!(classify(Code::NotFound, "etcdserver: requested lease not found"), EtcdCallError::NoLease);
         assert_eq!(classify(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"), EtcdCallError::Full);
         assert!(matches!(
             classify(Code::InvalidArgument, "etcdserver: request is too large"),

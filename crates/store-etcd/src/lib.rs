@@ -4,8 +4,7 @@
 //! Handles member selection, timeouts and writes with unknown outcomes. Reads are linearizable, and only immutable
 //! blobs are cached.
 //!
-//! Keys under the prefix: `k/KEY`, `b/HASH` (blobs), `l/LEASE` (keep-alives), `format`, and `fence`, which blocks late
-//! writes.
+//! Keys under the prefix: `k/KEY`, `b/HASH` (blobs), `format`, and `fence`, which blocks late writes.
 
 mod blob_cache;
 mod convert;

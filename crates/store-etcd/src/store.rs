@@ -1,5 +1,4 @@
-//! The `Store` implementation. Blocking calls run on a dedicated runtime, so that a busy caller delays neither leases
-//! nor watches.
+//! The `Store` implementation. Blocking calls run on a dedicated runtime, so that a busy caller delays no watch.
 
 use crate::blob_cache::BlobCache;
 use crate::convert::{Keys, end_of, row, signed, unsigned};
@@ -10,8 +9,7 @@ use crate::quota::QuotaUsage;
 use crate::snapshot::EtcdSnapshot;
 use crate::watch;
 use etcd_client::{
-    Compare, CompareOp, Error, GetOptions, GetResponse, PutOptions, ResponseHeader, StatusResponse, TxnOp,
-    TxnOpResponse, TxnResponse,
+    Compare, CompareOp, GetOptions, GetResponse, ResponseHeader, StatusResponse, TxnOp, TxnOpResponse, TxnResponse,
 };
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,10 +18,9 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tidegate_domain::Millis;
 use tidegate_store::record::{BlobHash, Row};
 use tidegate_store::{
-    HealthMode, LeaseId, Snapshot, Store, StoreError, StoreHealth, Txn, TxnOutcome, UnavailableReason, Urgency, Watch,
+    HealthMode, Snapshot, Store, StoreError, StoreHealth, Txn, TxnOutcome, UnavailableReason, Urgency, Watch,
     WatchSender, WriteEffect, check_blob, check_keys,
 };
 use tokio::runtime::{Handle, Runtime};
@@ -64,14 +61,13 @@ pub(crate) struct Inner {
     fence: AtomicI64,
     /// The version that the fence must reach before any read, because a write under a lower one has an unknown outcome.
     required_fence: AtomicI64,
-    leases: AtomicU64,
     pub(crate) watches: AtomicU64,
     health: Mutex<LastHealth>,
     usage: Mutex<QuotaUsage>,
     cache: Mutex<BlobCache>,
 }
 
-/// A store under one prefix of an etcd. Dropping it ends its watches; leases end by themselves.
+/// A store under one prefix of an etcd. Dropping it ends its watches.
 pub struct Etcd {
     runtime: Option<Runtime>,
     inner: Arc<Inner>,
@@ -102,7 +98,6 @@ impl Etcd {
             members: Members::new(location),
             fence: AtomicI64::new(0),
             required_fence: AtomicI64::new(0),
-            leases: AtomicU64::new(0),
             watches: AtomicU64::new(0),
             health: Mutex::new(LastHealth { mode: HealthMode::Down, file_bytes: 0, last_error: None }),
             usage: Mutex::default(),
@@ -338,74 +333,9 @@ impl Inner {
             return Err(StoreError::Full { works: ONLY_RESERVE_LEFT });
         }
         let when: Vec<Compare> = txn.compares.iter().map(|c| self.keys.compare(&c.key, &c.condition)).collect();
-        let lease_of = |op: &tidegate_store::Op| match op {
-            tidegate_store::Op::Put { lease, .. } => *lease,
-            tidegate_store::Op::Delete { .. } => None,
-        };
-        let leases: Vec<LeaseId> = txn.ops.iter().filter_map(lease_of).collect();
         let ops: Vec<TxnOp> = txn.ops.into_iter().map(|op| self.keys.op(op)).collect();
-        match self.commit(&when, &ops).await {
-            Ok(answer) => Ok(TxnOutcome { revision: revision_of(answer.header()), succeeded: answer.succeeded() }),
-            Err(EtcdCallError::NoLease) => Err(StoreError::NoLease { lease: self.missing_lease(&leases).await }),
-            Err(error) => Err(error.into_store_error()),
-        }
-    }
-    /// Finds the missing lease, because etcd's error does not name it.
-    async fn missing_lease(&self, leases: &[LeaseId]) -> u64 {
-        for lease in leases.iter().skip(1) {
-            let id = signed(lease.0);
-            let call = |client: etcd_client::Client| async move { client.lease_client().time_to_live(id, None).await };
-            if self.members.call(RetryMode::Read, call).await.is_ok_and(|answer| answer.ttl() <= 0) {
-                return lease.0;
-            }
-        }
-        leases.first().map_or(0, |lease| lease.0)
-    }
-
-    async fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError> {
-        let seconds = signed(ttl.0.div_ceil(1000).max(1));
-        let call = |client: etcd_client::Client| async move { client.lease_client().grant(seconds, None).await };
-        // A lease granted without a response expires by itself.
-        let granted = self.members.call(RetryMode::Idempotent, call).await.map_err(EtcdCallError::into_store_error)?;
-        self.leases.fetch_add(1, Ordering::Relaxed);
-        Ok(LeaseId(unsigned(granted.id())))
-    }
-
-    /// Renews the lease, and then writes a key under it. A stalled etcd leader that was replaced may confirm a lease
-    /// that its successor expires, whereas the write needs a majority, the same term and a live lease.
-    async fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError> {
-        let id = signed(lease.0);
-        let key = self.keys.lease(lease);
-        let call = |mut client: etcd_client::Client| {
-            let key = key.clone();
-            async move {
-                let (mut keeper, mut answers) = client.lease_client().keep_alive(id).await?;
-                // `etcd-client` consumes the first response itself.
-                keeper.keep_alive().await?;
-                let no_answer = || Error::LeaseKeepAliveError("no answer".to_owned());
-                let answer = answers.message().await?.ok_or_else(no_answer)?;
-                let written = client.put(key, "", Some(PutOptions::new().with_lease(id))).await?;
-                let term = |header: Option<&ResponseHeader>| header.map(ResponseHeader::raft_term);
-                if term(answer.header()) != term(written.header()) {
-                    return Err(Error::LeaseKeepAliveError("the leader changed".to_owned()));
-                }
-                Ok(answer.ttl())
-            }
-        };
-        let ttl = self.members.call(RetryMode::Read, call).await.map_err(|error| error.into_lease_error(lease.0))?;
-        if ttl <= 0 {
-            return Err(StoreError::NoLease { lease: lease.0 });
-        }
-        Ok(Millis(unsigned(ttl) * 1000))
-    }
-
-    async fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError> {
-        let id = signed(lease.0);
-        let call = |client: etcd_client::Client| async move { client.lease_client().revoke(id).await };
-        let answer =
-            self.members.call(RetryMode::Never, call).await.map_err(|error| error.into_lease_error(lease.0))?;
-        let _ = self.leases.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |n| n.checked_sub(1));
-        Ok(revision_of(answer.header()))
+        let answer = self.commit(&when, &ops).await.map_err(EtcdCallError::into_store_error)?;
+        Ok(TxnOutcome { revision: revision_of(answer.header()), succeeded: answer.succeeded() })
     }
 
     async fn put_blob(self: Arc<Self>, hash: BlobHash, bytes: Vec<u8>) -> Result<(), StoreError> {
@@ -570,15 +500,6 @@ impl Store for Etcd {
         }
         Ok(watch)
     }
-    fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError> {
-        self.run(|inner| async move { inner.grant(ttl).await })
-    }
-    fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError> {
-        self.run(|inner| async move { inner.keep_alive(lease).await })
-    }
-    fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError> {
-        self.run(|inner| async move { inner.revoke(lease).await })
-    }
     fn put_blob(&self, bytes: &[u8], urgency: Urgency) -> Result<BlobHash, StoreError> {
         let hash = BlobHash::of(bytes);
         self.put_blobs(&[(hash, bytes.to_vec())], urgency).map(|()| hash)
@@ -626,7 +547,6 @@ impl Store for Etcd {
             quota_bytes: usage.quota,
             reserve_bytes: usage.reserve(),
             reserve_wanted: usage.full_reserve(),
-            leases: self.inner.leases.load(Ordering::Relaxed),
             watches: self.inner.watches.load(Ordering::Relaxed),
             last_error,
         }

@@ -6,7 +6,6 @@ use crate::watch::Watch;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
-use tidegate_domain::Millis;
 
 /// The longest key in bytes.
 pub const KEY_MAX: usize = 512;
@@ -16,10 +15,6 @@ pub const VALUE_MAX: usize = 64 * 1024;
 pub const OPS_MAX: usize = 100;
 /// Maximum bytes of keys and values in one transaction. Every backend accepts this much with its default settings.
 pub const TXN_MAX: usize = 1024 * 1024;
-
-/// A lease id, never reused by a store. A remote store's ids are unordered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct LeaseId(pub u64);
 
 /// Whether a write must go through on a full disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -61,21 +56,15 @@ impl Condition {
 /// One write of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
-    /// Writes the key, detaching it from any previous lease that is not named again.
-    Put {
-        key: String,
-        value: Vec<u8>,
-        /// The key is deleted when this lease ends.
-        lease: Option<LeaseId>,
-    },
+    /// Creates or replaces the key.
+    Put { key: String, value: Vec<u8> },
     /// Deletes the key, if it exists.
     Delete { key: String },
 }
 impl Op {
-    /// Writes `key` without a lease.
     #[must_use]
     pub fn put(key: impl Into<String>, value: impl Into<Vec<u8>>) -> Self {
-        Self::Put { key: key.into(), value: value.into(), lease: None }
+        Self::Put { key: key.into(), value: value.into() }
     }
     #[must_use]
     pub fn delete(key: impl Into<String>) -> Self {
@@ -88,7 +77,7 @@ impl Op {
     }
     fn bytes(&self) -> usize {
         match self {
-            Self::Put { key, value, .. } => key.len() + value.len(),
+            Self::Put { key, value } => key.len() + value.len(),
             Self::Delete { key } => key.len(),
         }
     }
@@ -136,7 +125,7 @@ impl Txn {
             if !seen.insert(op.key()) {
                 return Err(StoreError::invalid(format!("the key `{}` twice in one transaction", op.key())));
             }
-            if let Op::Put { value, key, .. } = op
+            if let Op::Put { key, value } = op
                 && value.len() > VALUE_MAX
             {
                 let what = format!("a value of {} bytes under `{key}` (limit {VALUE_MAX}); use a blob", value.len());
@@ -187,8 +176,6 @@ pub struct StoreHealth {
     pub reserve_bytes: u64,
     /// Bytes that the reserve should hold.
     pub reserve_wanted: u64,
-    /// Active leases. For a remote store, those granted by this process.
-    pub leases: u64,
     /// Open watches. For a remote store, those of this process.
     pub watches: u64,
     /// The last failure, if any.
@@ -232,14 +219,6 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// Watches keys that begin with `prefix` from revision `from` on, in order and without gaps. Fails with
     /// [`StoreError::Compacted`] if history no longer reaches back to `from`.
     fn watch(&self, prefix: &str, from: u64) -> Result<Watch, StoreError>;
-    /// Grants a lease that ends no earlier than `ttl` after its last keep-alive. The holder must track expiry itself:
-    /// see [`crate::HeldLease`].
-    fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError>;
-    /// Renews a lease and returns its TTL, counted from some moment between request and response. Fails with
-    /// [`StoreError::NoLease`] if it has ended.
-    fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError>;
-    /// Ends a lease and deletes its keys in one revision. Fails with [`StoreError::NoLease`] if it has already ended.
-    fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError>;
     /// Stores up to [`BLOB_MAX`] bytes under their hash. Idempotent.
     fn put_blob(&self, bytes: &[u8], urgency: Urgency) -> Result<BlobHash, StoreError>;
     /// Stores several blobs, concurrently if the store is remote. After an error, some may be stored.

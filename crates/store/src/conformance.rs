@@ -1,6 +1,6 @@
 //! The conformance checks that every backend must pass. A check panics on failure.
 
-use crate::api::{Compare, Condition, LeaseId, OPS_MAX, Op, Store, TXN_MAX, Txn, Urgency, VALUE_MAX};
+use crate::api::{Compare, Condition, OPS_MAX, Op, Store, TXN_MAX, Txn, Urgency, VALUE_MAX};
 use crate::error::StoreError;
 use crate::record::{BLOB_MAX, Batch, BlobHash};
 use crate::{Clock, Watch, WatchEndedError};
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tidegate_domain::{Millis, Mono};
 
-/// A clock that advances only when a check moves it.
+/// A clock that advances only when a test moves it.
 #[derive(Debug, Clone, Default)]
 pub struct ManualClock(Arc<AtomicU64>);
 impl ManualClock {
@@ -27,17 +27,12 @@ impl ManualClock {
 
 /// Backend-specific controls for the checks.
 pub trait ConformanceEnv {
-    /// Advances time for leases, by moving a manual clock or sleeping.
-    fn advance(&self, time: Millis);
     /// How long the effects of a change may take to become visible. Zero means before the call returns.
     fn timeout(&self) -> Duration;
     /// Compacts to the newest 32 revisions, for stores that do not compact by themselves.
     fn compact(&self);
 }
 impl ConformanceEnv for ManualClock {
-    fn advance(&self, time: Millis) {
-        Self::advance(self, time);
-    }
     fn timeout(&self) -> Duration {
         Duration::ZERO
     }
@@ -59,8 +54,6 @@ pub const CHECKS: &[(&str, Check)] = &[
     ("a watch resumes where another ended", resumed),
     ("compacted history is reported", compaction),
     ("a slow reader is notified", lagging),
-    ("keys vanish with their lease", leases),
-    ("keep-alives extend a lease and its id is never reused", lease_renewal),
     ("blobs are found by content", blobs),
     ("a snapshot ignores later writes", snapshots),
 ];
@@ -244,9 +237,6 @@ fn limits(store: &dyn Store, _: &dyn ConformanceEnv) {
     let last = must(store.txn(conditions));
     assert!(last.succeeded);
     assert!(store.put_blob(&vec![0; BLOB_MAX + 1], Urgency::Ordinary).is_err());
-    let unknown_lease = Op::Put { key: "l".into(), value: vec![], lease: Some(LeaseId(99)) };
-    assert_eq!(store.txn(Txn::of(vec![Op::put("m", ""), unknown_lease])), Err(StoreError::NoLease { lease: 99 }));
-    assert_eq!(must(store.get("m")), None);
     assert_eq!(must(store.revision()), last.revision);
 }
 
@@ -322,46 +312,6 @@ fn lagging(store: &dyn Store, env: &dyn ConformanceEnv) {
     };
     assert_eq!(end, WatchEndedError::Lagged);
     assert!(reads < written.len());
-}
-
-fn leased(key: &str, lease: LeaseId) -> Op {
-    Op::Put { key: key.into(), value: vec![], lease: Some(lease) }
-}
-
-fn leases(store: &dyn Store, env: &dyn ConformanceEnv) {
-    let lease = must(store.grant(Millis(1000)));
-    let other = must(store.grant(Millis(60_000)));
-    let ops = vec![leased("a", lease), leased("aa", lease), leased("b", lease), leased("c", other), Op::put("d", "")];
-    must(store.txn(Txn::of(ops)));
-    assert_eq!(must(store.get("c")).and_then(|r| r.lease), Some(other.0));
-    let last = put(store, "b", "no longer leased");
-    let mut watch = must(store.watch("", last + 1));
-    env.advance(Millis(999));
-    assert!(must(store.get("a")).is_some());
-    env.advance(Millis(1));
-    eventually(env, "the lease ends", || must(store.get("a")).is_none());
-    let keys: Vec<String> = must(store.range("")).1.into_iter().map(|(k, _)| k).collect();
-    assert_eq!(keys, ["b", "c", "d"]);
-    assert_eq!(next_keys(&mut watch, env).1, vec![("a".to_owned(), None), ("aa".to_owned(), None)], "in one revision");
-    assert_eq!(store.keep_alive(lease), Err(StoreError::NoLease { lease: lease.0 }));
-    let ended = must(store.revoke(other));
-    assert_eq!(next_keys(&mut watch, env), (ended, vec![("c".to_owned(), None)]));
-    assert_eq!(must(store.get("c")), None);
-    assert_eq!(store.revoke(other), Err(StoreError::NoLease { lease: other.0 }));
-}
-
-fn lease_renewal(store: &dyn Store, env: &dyn ConformanceEnv) {
-    let lease = must(store.grant(Millis(1000)));
-    must(store.txn(Txn::of(vec![leased("a", lease)]).when("a", Condition::Absent)));
-    for _ in 0..5 {
-        env.advance(Millis(900));
-        assert!(must(store.keep_alive(lease)) >= Millis(1000));
-    }
-    assert!(must(store.get("a")).is_some());
-    env.advance(Millis(1000));
-    eventually(env, "the lease ends", || must(store.get("a")).is_none());
-    let next = must(store.grant(Millis(1000)));
-    assert_ne!(next, lease, "a lease id is never reused");
 }
 
 fn blobs(store: &dyn Store, env: &dyn ConformanceEnv) {

@@ -78,9 +78,6 @@ pub enum StoreError {
         /// The oldest revision that can still be watched from.
         oldest: u64,
     },
-    /// The lease does not exist (any more). Nothing was changed; a new lease is needed.
-    #[error("lease {lease} does not exist or has ended")]
-    NoLease { lease: u64 },
     /// The request itself breaks a limit. Nothing was changed; trying again does not help.
     #[error("the store rejects {what}")]
     Invalid { what: String },
@@ -98,7 +95,6 @@ impl StoreError {
             | Self::Newer { .. }
             | Self::Older { .. }
             | Self::Compacted { .. }
-            | Self::NoLease { .. }
             | Self::Invalid { .. } => WriteEffect::No,
         }
     }
@@ -112,7 +108,6 @@ impl StoreError {
             | Self::Newer { .. }
             | Self::Older { .. }
             | Self::Compacted { .. }
-            | Self::NoLease { .. }
             | Self::Invalid { .. } => false,
         }
     }

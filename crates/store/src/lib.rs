@@ -1,4 +1,4 @@
-//! An etcd-like store: small keys under one global revision, transactions, watches, leases, and content-addressed
+//! An etcd-like store: small keys under one global revision, transactions, watches, and content-addressed
 //! blobs. `embedded` serves a single host. Other backends implement the same [`Store`] and pass [`conformance`].
 //!
 //! A damaged file is an error with a hint, never an empty store. Time comes from an injected clock. Every call blocks
@@ -10,24 +10,22 @@ pub mod archive;
 pub mod conformance;
 pub mod embedded;
 mod error;
-mod lease;
 mod memory;
 pub mod record;
 mod watch;
 
 pub use crate::record::{BLOB_MAX, Batch, BlobHash, Row};
 pub use api::{
-    Compare, Condition, HealthMode, KEY_MAX, LeaseId, OPS_MAX, Op, Snapshot, Store, StoreHealth, TXN_MAX, Txn,
-    TxnOutcome, Urgency, VALUE_MAX, check_blob, check_keys, off_runtime,
+    Compare, Condition, HealthMode, KEY_MAX, OPS_MAX, Op, Snapshot, Store, StoreHealth, TXN_MAX, Txn, TxnOutcome,
+    Urgency, VALUE_MAX, check_blob, check_keys, off_runtime,
 };
 pub use embedded::{Embedded, Options};
 pub use error::{StoreError, UnavailableReason, WriteEffect};
-pub use lease::{HeldLease, LeaseRenewal};
 pub use memory::Memory;
 pub use watch::{Watch, WatchEndedError, WatchSender};
 
 use std::sync::Arc;
 use tidegate_domain::Mono;
 
-/// The clock for lease expiry, injected by the program or a test.
+/// A monotonic clock, injected by the program or a test.
 pub type Clock = Arc<dyn Fn() -> Mono + Send + Sync>;

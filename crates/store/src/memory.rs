@@ -3,7 +3,7 @@
 
 use crate::Clock;
 use crate::api::{
-    Compare, HealthMode, LeaseId, Op, Snapshot, Store, StoreHealth, Txn, TxnOutcome, Urgency, check_blob, check_keys,
+    Compare, HealthMode, Op, Snapshot, Store, StoreHealth, Txn, TxnOutcome, Urgency, check_blob, check_keys,
 };
 use crate::error::StoreError;
 use crate::record::{Batch, BlobHash, Row};
@@ -11,7 +11,6 @@ use crate::watch::{Watch, WatchHub};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use tidegate_domain::{Millis, Mono};
 
 #[derive(Default)]
 struct Inner {
@@ -19,8 +18,6 @@ struct Inner {
     keys: BTreeMap<String, Row>,
     history: Vec<Batch>,
     compacted: u64,
-    leases: BTreeMap<u64, (Millis, Mono)>,
-    next_lease: u64,
     blobs: BTreeMap<BlobHash, Vec<u8>>,
     hub: WatchHub,
 }
@@ -28,7 +25,6 @@ struct Inner {
 /// A store in memory. Ends with the process.
 pub struct Memory {
     inner: Mutex<Inner>,
-    clock: Clock,
     history: usize,
 }
 impl fmt::Debug for Memory {
@@ -38,26 +34,14 @@ impl fmt::Debug for Memory {
 }
 
 impl Memory {
-    /// An empty store that keeps the last `history` revisions for watches.
+    /// An empty store that keeps the last `history` revisions for watches. Nothing in it depends on time, so it never
+    /// reads the clock.
     #[must_use]
-    pub fn new(clock: Clock, history: usize) -> Self {
-        Self { inner: Mutex::new(Inner::default()), clock, history }
+    pub fn new(_clock: Clock, history: usize) -> Self {
+        Self { inner: Mutex::new(Inner::default()), history }
     }
-    /// Locks, and first ends the leases that are due.
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = (self.clock)();
-        let due: Vec<u64> = inner.leases.iter().filter(|(_, (_, end))| *end <= now).map(|(id, _)| *id).collect();
-        for id in due {
-            self.end_lease(&mut inner, id);
-        }
-        inner
-    }
-    fn end_lease(&self, inner: &mut Inner, id: u64) {
-        inner.leases.remove(&id);
-        let gone: Vec<String> =
-            inner.keys.iter().filter(|(_, row)| row.lease == Some(id)).map(|(key, _)| key.clone()).collect();
-        self.change(inner, gone.into_iter().map(|key| (key, None)).collect());
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
     fn change(&self, inner: &mut Inner, changes: Vec<(String, Option<Row>)>) {
         if changes.is_empty() {
@@ -106,15 +90,11 @@ impl Store for Memory {
         let mut changes = Vec::new();
         for op in txn.ops {
             match op {
-                Op::Put { key, value, lease } => {
-                    let lease = lease.map(|l| l.0);
-                    if let Some(lease) = lease.filter(|l| !inner.leases.contains_key(l)) {
-                        return Err(StoreError::NoLease { lease });
-                    }
+                Op::Put { key, value } => {
                     let old = inner.keys.get(&key);
                     let created = old.map_or(next, |r| r.created);
                     let version = old.map_or(1, |r| r.version + 1);
-                    changes.push((key, Some(Row { value, created, modified: next, version, lease })));
+                    changes.push((key, Some(Row { value, created, modified: next, version, lease: None })));
                 }
                 Op::Delete { key } if inner.keys.contains_key(&key) => changes.push((key, None)),
                 Op::Delete { .. } => {}
@@ -131,29 +111,6 @@ impl Store for Memory {
         }
         let Inner { hub, history, .. } = &mut *inner;
         Ok(hub.add(prefix, from, history))
-    }
-    fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError> {
-        let now = (self.clock)();
-        let mut inner = self.inner();
-        inner.next_lease += 1;
-        let id = inner.next_lease;
-        inner.leases.insert(id, (ttl, now + ttl));
-        Ok(LeaseId(id))
-    }
-    fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError> {
-        let now = (self.clock)();
-        let mut inner = self.inner();
-        let (ttl, end) = inner.leases.get_mut(&lease.0).ok_or(StoreError::NoLease { lease: lease.0 })?;
-        *end = now + *ttl;
-        Ok(*ttl)
-    }
-    fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError> {
-        let mut inner = self.inner();
-        if !inner.leases.contains_key(&lease.0) {
-            return Err(StoreError::NoLease { lease: lease.0 });
-        }
-        self.end_lease(&mut inner, lease.0);
-        Ok(inner.revision)
     }
     fn put_blob(&self, bytes: &[u8], _urgency: Urgency) -> Result<BlobHash, StoreError> {
         check_blob(bytes)?;
@@ -183,7 +140,6 @@ impl Store for Memory {
             quota_bytes: 0,
             reserve_bytes: 0,
             reserve_wanted: 0,
-            leases: inner.leases.len() as u64,
             watches: inner.hub.len(),
             last_error: None,
         }

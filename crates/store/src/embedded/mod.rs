@@ -8,9 +8,7 @@ mod tables;
 pub use medium::{Backend, Medium};
 
 use crate::Clock;
-use crate::api::{
-    Compare, HealthMode, LeaseId, Snapshot, Store, StoreHealth, Txn, TxnOutcome, Urgency, check_blob, check_keys,
-};
+use crate::api::{Compare, HealthMode, Snapshot, Store, StoreHealth, Txn, TxnOutcome, Urgency, check_blob, check_keys};
 use crate::error::{StoreError, UnavailableReason, WriteEffect};
 use crate::record::{BlobHash, Row};
 use crate::watch::Watch;
@@ -21,11 +19,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use tidegate_domain::Millis;
 
 /// Request queue length. Further callers block.
 const REQUESTS: usize = 256;
-/// Interval at which the idle thread expires leases and retries a failed disk.
+/// Interval at which the idle thread records the latest revision and retries a failed disk.
 const TICK: Duration = Duration::from_millis(100);
 
 /// Sizes of an embedded store.
@@ -82,7 +79,6 @@ impl Embedded {
             quota_bytes: 0,
             reserve_bytes: 0,
             reserve_wanted: options.reserve_bytes,
-            leases: 0,
             watches: 0,
             last_error: None,
         }));
@@ -185,15 +181,6 @@ impl Store for Embedded {
     fn watch(&self, prefix: &str, from: u64) -> Result<Watch, StoreError> {
         let prefix = prefix.to_owned();
         self.call(move |owner| owner.watch(&prefix, from))
-    }
-    fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError> {
-        self.call(move |owner| owner.grant(ttl))
-    }
-    fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError> {
-        self.call(move |owner| owner.keep_alive(lease))
-    }
-    fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError> {
-        self.call(move |owner| owner.revoke(lease))
     }
     fn put_blob(&self, bytes: &[u8], urgency: Urgency) -> Result<BlobHash, StoreError> {
         check_blob(bytes)?;

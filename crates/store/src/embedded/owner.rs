@@ -1,16 +1,15 @@
-//! Owns the database on the store's thread: executes requests, expires leases and handles disk failures.
+//! Owns the database on the store's thread: executes requests and handles disk failures.
 
 use super::Options;
 use super::medium::Medium;
 use super::snapshot::EmbeddedSnapshot;
 use super::tables::{self, HistoryLimits, TableError};
 use crate::Clock;
-use crate::api::{Compare, HealthMode, LeaseId, StoreHealth, Txn, TxnOutcome, Urgency};
+use crate::api::{Compare, HealthMode, StoreHealth, Txn, TxnOutcome, Urgency};
 use crate::error::{StoreError, UnavailableReason, WriteEffect};
 use crate::record::{Batch, BlobHash, Row};
 use crate::watch::{Watch, WatchHub};
 use redb::{Database, Durability, ReadTransaction, ReadableDatabase, WriteTransaction};
-use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -38,8 +37,6 @@ pub(crate) struct DatabaseOwner {
     mode: HealthMode,
     clock: Clock,
     options: Options,
-    /// The TTL and expiry time of each lease.
-    leases: BTreeMap<LeaseId, (Millis, Mono)>,
     hub: WatchHub,
     disk_retry_at: Mono,
     last_error: Option<String>,
@@ -75,7 +72,6 @@ impl DatabaseOwner {
             mode: HealthMode::Good,
             clock,
             options,
-            leases: BTreeMap::new(),
             hub: WatchHub::default(),
             disk_retry_at,
             last_error: None,
@@ -102,7 +98,8 @@ impl DatabaseOwner {
     fn check_not_rolled_back(&mut self) -> Result<(), StoreError> {
         let found = self.revision()?;
         let known = self.medium.recorded_revision()?;
-        (self.latest_revision, self.recorded_revision) = (found, known);
+        self.latest_revision = found;
+        self.recorded_revision = known;
         if found < known {
             return Err(StoreError::Older { file: self.medium.name(), found, known });
         }
@@ -143,7 +140,7 @@ impl DatabaseOwner {
         step(self).map_err(|e| self.store_error(e, WriteEffect::No))
     }
 
-    /// Opens and checks the database, and loads the leases with their full TTL.
+    /// Opens and checks the database.
     fn load(&mut self, check: Check) -> Result<(), StoreError> {
         let name = self.medium.name();
         let corrupt = |what: String| damaged(&name, what);
@@ -169,10 +166,10 @@ impl DatabaseOwner {
         };
         let read = |db: &Database| -> Result<_, TableError> {
             let txn = db.begin_read()?;
-            Ok((tables::meta(&txn, "format")?, tables::leases(&txn)?))
+            tables::meta(&txn, "format")
         };
-        let (format, leases) = match read(&db) {
-            Ok(read) => read,
+        let format = match read(&db) {
+            Ok(format) => format,
             Err(TableError::Disk(redb::Error::TableDoesNotExist(what))) => {
                 return Err(corrupt(format!("it has no table `{what}`")));
             }
@@ -184,10 +181,6 @@ impl DatabaseOwner {
                 return Err(StoreError::Newer { file: name, found, known: tables::FORMAT });
             }
             other => return Err(corrupt(format!("its format is {other:?}"))),
-        }
-        let now = (self.clock)();
-        for lease in leases {
-            self.leases.entry(LeaseId(lease.id)).or_insert((lease.ttl, now + lease.ttl));
         }
         self.db = Some(db);
         Ok(())
@@ -389,31 +382,6 @@ impl DatabaseOwner {
         Ok(self.hub.add(prefix, from, &history))
     }
 
-    /// Leases determine who may act, so granting and ending them may use the reserve.
-    pub(crate) fn grant(&mut self, ttl: Millis) -> Result<LeaseId, StoreError> {
-        let id = self.write(Urgency::Safety, |w| Ok((tables::grant(w, ttl)?, None)))?;
-        self.leases.insert(id, (ttl, (self.clock)() + ttl));
-        Ok(id)
-    }
-    pub(crate) fn keep_alive(&mut self, lease: LeaseId) -> Result<Millis, StoreError> {
-        let now = (self.clock)();
-        match self.leases.get_mut(&lease) {
-            Some((ttl, end)) if *end > now => {
-                *end = now + *ttl;
-                Ok(*ttl)
-            }
-            // The lease has expired, even if its keys are not yet deleted on disk.
-            _ => Err(StoreError::NoLease { lease: lease.0 }),
-        }
-    }
-    pub(crate) fn revoke(&mut self, lease: LeaseId) -> Result<u64, StoreError> {
-        let limits = self.limits();
-        let revision = self.write(Urgency::Safety, |w| tables::end_lease(w, lease, limits));
-        if matches!(revision, Ok(_) | Err(StoreError::NoLease { .. })) {
-            self.leases.remove(&lease);
-        }
-        revision
-    }
     pub(crate) fn put_blob(&mut self, hash: BlobHash, bytes: &[u8], urgency: Urgency) -> Result<(), StoreError> {
         if self.read(|txn| tables::get_blob(txn, hash))?.is_some() {
             return Ok(());
@@ -432,8 +400,8 @@ impl DatabaseOwner {
         self.write(Urgency::Safety, |w| Ok((tables::remove_blobs(w, hashes, when)?, None)))
     }
 
-    /// Expires due leases and checks whether a failed disk has recovered. Also runs before every request, so that no
-    /// response shows a key whose lease has expired.
+    /// Records the latest revision and checks whether a failed disk has recovered, each when it is due. Also runs
+    /// before every request, because a busy thread is never idle.
     pub(crate) fn tick(&mut self) {
         let now = (self.clock)();
         if now >= self.record_at {
@@ -449,13 +417,6 @@ impl DatabaseOwner {
                 self.refill();
             }
         }
-        let due: Vec<LeaseId> = self.leases.iter().filter(|(_, (_, end))| *end <= now).map(|(id, _)| *id).collect();
-        for lease in due {
-            // A failed revocation is retried at the next tick. The lease cannot be renewed meanwhile.
-            if let Err(e) = self.revoke(lease) {
-                self.last_error = Some(e.to_string());
-            }
-        }
     }
 
     pub(crate) fn update_health(&self) {
@@ -465,7 +426,6 @@ impl DatabaseOwner {
             quota_bytes: 0,
             reserve_bytes: self.medium.reserve_len(),
             reserve_wanted: self.options.reserve_bytes,
-            leases: self.leases.len() as u64,
             watches: self.hub.len(),
             last_error: self.last_error.clone(),
         };

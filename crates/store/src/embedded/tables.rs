@@ -1,14 +1,10 @@
 //! The redb tables and the transactions on them.
 
-use crate::api::{Compare, LeaseId, Op, Txn, TxnOutcome};
+use crate::api::{Compare, Op, Txn, TxnOutcome};
 use crate::error::StoreError;
-use crate::record::{
-    Batch, BlobHash, LeaseRow, RecordError, Row, decode_batch, decode_lease, decode_row, encode_batch, encode_lease,
-    encode_row,
-};
+use crate::record::{Batch, BlobHash, RecordError, Row, decode_batch, decode_row, encode_batch, encode_row};
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use std::ops::Bound;
-use tidegate_domain::Millis;
 
 /// Schema version of these tables, separate from redb's file format.
 pub(crate) const FORMAT: u64 = 1;
@@ -16,6 +12,8 @@ pub(crate) const FORMAT: u64 = 1;
 const META: TableDefinition<&str, u64> = TableDefinition::new("meta");
 const KEYS: TableDefinition<&str, &[u8]> = TableDefinition::new("keys");
 const HISTORY: TableDefinition<u64, &[u8]> = TableDefinition::new("history");
+// The two lease tables stay empty. They are created because 0.1.0 and 0.2.0 take a file without `leases` for damaged,
+// which would prevent a downgrade.
 const LEASES: TableDefinition<u64, &[u8]> = TableDefinition::new("leases");
 const LEASE_KEYS: TableDefinition<(u64, &str), ()> = TableDefinition::new("lease_keys");
 const BLOBS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("blobs");
@@ -135,14 +133,6 @@ pub(crate) fn history(txn: &ReadTransaction, from: u64) -> TableResult<Vec<Batch
     Ok(batches)
 }
 
-pub(crate) fn leases(txn: &ReadTransaction) -> TableResult<Vec<LeaseRow>> {
-    let mut leases = Vec::new();
-    for entry in txn.open_table(LEASES)?.range(0..)? {
-        leases.push(decode_lease(entry?.1.value())?);
-    }
-    Ok(leases)
-}
-
 pub(crate) fn get_blob(txn: &ReadTransaction, hash: BlobHash) -> TableResult<Option<Vec<u8>>> {
     Ok(txn.open_table(BLOBS)?.get(hash.0.as_slice())?.map(|v| v.value().to_vec()))
 }
@@ -160,34 +150,6 @@ pub(crate) fn remove_blobs(txn: &WriteTransaction, hashes: &[BlobHash], when: &[
         deleted += u64::from(blobs.remove(hash.0.as_slice())?.is_some());
     }
     Ok(deleted)
-}
-
-pub(crate) fn grant(txn: &WriteTransaction, ttl: Millis) -> TableResult<LeaseId> {
-    let id = meta_or_zero(txn, "lease")? + 1;
-    set_meta(txn, "lease", id)?;
-    txn.open_table(LEASES)?.insert(id, encode_lease(&LeaseRow { id, ttl }).as_slice())?;
-    Ok(LeaseId(id))
-}
-
-/// Ends a lease and deletes its keys in one revision.
-pub(crate) fn end_lease(
-    txn: &WriteTransaction,
-    lease: LeaseId,
-    limits: HistoryLimits,
-) -> TableResult<(u64, Option<Batch>)> {
-    let mut deleted = Vec::new();
-    for entry in txn.open_table(LEASE_KEYS)?.range((lease.0, "")..)? {
-        let (key, _) = entry?;
-        let (owner, key) = key.value();
-        if owner != lease.0 {
-            break;
-        }
-        deleted.push((key.to_owned(), None));
-    }
-    if txn.open_table(LEASES)?.remove(lease.0)?.is_none() {
-        return Err(StoreError::NoLease { lease: lease.0 }.into());
-    }
-    write_batch(txn, deleted, limits)
 }
 
 fn all_hold(txn: &WriteTransaction, compares: &[Compare]) -> TableResult<bool> {
@@ -214,19 +176,12 @@ pub(crate) fn apply(
         let keys = txn.open_table(KEYS)?;
         let row =
             |key: &str| -> TableResult<Option<Row>> { Ok(keys.get(key)?.map(|v| decode_row(v.value())).transpose()?) };
-        let leases = txn.open_table(LEASES)?;
         for op in &request.ops {
             let old = row(op.key())?;
             match op {
-                Op::Put { key, value, lease } => {
-                    let lease = lease.map(|l| l.0);
-                    if let Some(lease) = lease
-                        && leases.get(lease)?.is_none()
-                    {
-                        return Err(StoreError::NoLease { lease }.into());
-                    }
+                Op::Put { key, value } => {
                     let (created, version) = old.map_or((revision + 1, 1), |r| (r.created, r.version + 1));
-                    let row = Row { value: value.clone(), created, modified: revision + 1, version, lease };
+                    let row = Row { value: value.clone(), created, modified: revision + 1, version, lease: None };
                     changes.push((key.clone(), Some(row)));
                 }
                 Op::Delete { key } if old.is_some() => changes.push((key.clone(), None)),
@@ -249,18 +204,11 @@ fn write_batch(
     }
     let batch = Batch { revision: revision + 1, changes };
     let mut keys = txn.open_table(KEYS)?;
-    let mut lease_keys = txn.open_table(LEASE_KEYS)?;
     for (key, row) in &batch.changes {
-        let old = match row {
-            Some(row) => keys.insert(key.as_str(), encode_row(row).as_slice())?.map(|v| v.value().to_vec()),
-            None => keys.remove(key.as_str())?.map(|v| v.value().to_vec()),
+        match row {
+            Some(row) => keys.insert(key.as_str(), encode_row(row).as_slice())?,
+            None => keys.remove(key.as_str())?,
         };
-        if let Some(lease) = old.map(|o| decode_row(&o)).transpose()?.and_then(|o| o.lease) {
-            lease_keys.remove((lease, key.as_str()))?;
-        }
-        if let Some(lease) = row.as_ref().and_then(|r| r.lease) {
-            lease_keys.insert((lease, key.as_str()), ())?;
-        }
     }
     set_meta(txn, "revision", batch.revision)?;
     append_history(txn, &batch, limits)?;

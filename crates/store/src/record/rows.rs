@@ -14,7 +14,8 @@ pub struct Row {
     pub modified: u64,
     /// Writes since it was created, from 1.
     pub version: u64,
-    /// The lease that the key is attached to.
+    /// Always `None` in a row that a store returns. Format 1 has the field, and decoding is strict, so it must survive
+    /// a round trip.
     pub lease: Option<u64>,
 }
 
@@ -26,7 +27,7 @@ pub struct Batch {
     pub changes: Vec<(String, Option<Row>)>,
 }
 
-/// A stored lease. Only the TTL is stored, not a deadline, so the lease gets its full TTL again after a restart.
+/// A lease record of format 1. No store grants leases, so none is written; the golden bytes pin the encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseRow {
     /// Lease id, never reused.

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use std::sync::Arc;
 use tidegate_domain::Millis;
 use tidegate_store::conformance::{CHECKS, ManualClock};
-use tidegate_store::{Condition, Embedded, LeaseId, Memory, Op, Options, Store, Txn, Urgency, off_runtime};
+use tidegate_store::{Condition, Embedded, Memory, Op, Options, Store, Txn, Urgency, off_runtime};
 
 fn options() -> Options {
     Options { reserve_bytes: 4096, history_revisions: 32, ..Options::default() }
@@ -40,10 +40,7 @@ fn unshared_store_numbers_revisions_from_one() {
         assert_eq!(store.revision().unwrap(), 0);
         store.put_blob(b"body", Urgency::Ordinary).unwrap();
         assert_eq!(store.txn(Txn::of(vec![Op::put("a", "1")])).unwrap().revision, 1);
-        let lease = store.grant(Millis(1000)).unwrap();
-        assert_eq!(store.keep_alive(lease).unwrap(), Millis(1000));
         assert_eq!(store.revision().unwrap(), 1);
-        assert!(store.grant(Millis(1)).unwrap() > lease);
     }
 }
 
@@ -51,32 +48,14 @@ fn unshared_store_numbers_revisions_from_one() {
 fn writes_survive_a_restart() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
     let store = open(&dir, &clock);
-    let lease = store.grant(Millis(1000)).unwrap();
-    let op = Op::Put { key: "l".into(), value: b"x".to_vec(), lease: Some(lease) };
-    store.txn(Txn::of(vec![op, Op::put("a", "1")])).unwrap();
+    store.txn(Txn::of(vec![Op::put("b", "x"), Op::put("a", "1")])).unwrap();
     let blob = store.put_blob(b"body", Urgency::Ordinary).unwrap();
-    clock.advance(Millis(900));
     drop(store);
     let store = open(&dir, &clock);
     assert_eq!(store.revision().unwrap(), 1);
     assert_eq!(store.get_blob(blob).unwrap(), Some(b"body".to_vec()));
     assert_eq!(store.watch("", 1).unwrap().try_next().unwrap().unwrap().changes.len(), 2, "history outlives a restart");
-    clock.advance(Millis(999));
-    assert!(store.get("l").unwrap().is_some(), "the TTL restarts in full");
-    clock.advance(Millis(1));
-    assert!(store.get("l").unwrap().is_none());
     assert!(store.get("a").unwrap().is_some());
-}
-
-#[test]
-fn leases_expire_without_requests() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
-    let store = open(&dir, &clock);
-    let lease = store.grant(Millis(1000)).unwrap();
-    store.txn(Txn::of(vec![Op::Put { key: "l".into(), value: vec![], lease: Some(lease) }])).unwrap();
-    let mut watch = store.watch("", 2).unwrap();
-    clock.advance(Millis(1000));
-    assert_eq!(watch.blocking_next().unwrap().changes, [("l".to_owned(), None)]);
 }
 
 #[test]
@@ -90,21 +69,16 @@ fn off_runtime_runs_blocking_calls() {
 #[derive(Debug, Clone)]
 enum Step {
     Txn(Txn),
-    Grant(u64),
-    KeepAlive(u64),
-    Revoke(u64),
     AdvanceClock(u64),
     Range(String),
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let key = prop::sample::select(vec!["a", "a/1", "a/2", "b", "b/1"]);
-    let op = (key.clone(), prop::option::weighted(0.7, (0_u8..4, prop::option::weighted(0.3, 1_u64..4)))).prop_map(
-        |(key, put)| match put {
-            None => Op::delete(key),
-            Some((value, lease)) => Op::Put { key: key.into(), value: vec![value], lease: lease.map(LeaseId) },
-        },
-    );
+    let op = (key.clone(), prop::option::weighted(0.7, 0_u8..4)).prop_map(|(key, value)| match value {
+        None => Op::delete(key),
+        Some(value) => Op::put(key, [value]),
+    });
     let condition = prop_oneof![
         Just(Condition::Absent),
         Just(Condition::Present),
@@ -117,9 +91,6 @@ fn step() -> impl Strategy<Value = Step> {
             None => Step::Txn(Txn::of(ops)),
             Some((key, condition)) => Step::Txn(Txn::of(ops).when(key, condition)),
         }),
-        1 => (100_u64..2000).prop_map(Step::Grant),
-        1 => (1_u64..4).prop_map(Step::KeepAlive),
-        1 => (1_u64..4).prop_map(Step::Revoke),
         1 => (1_u64..900).prop_map(Step::AdvanceClock),
         1 => key.prop_map(|k| Step::Range(k.into())),
     ]
@@ -129,9 +100,6 @@ fn step() -> impl Strategy<Value = Step> {
 fn run_step(store: &dyn Store, step: &Step) -> String {
     match step {
         Step::Txn(txn) => format!("{:?}", store.txn(txn.clone())),
-        Step::Grant(ttl) => format!("{:?}", store.grant(Millis(*ttl))),
-        Step::KeepAlive(lease) => format!("{:?}", store.keep_alive(LeaseId(*lease))),
-        Step::Revoke(lease) => format!("{:?}", store.revoke(LeaseId(*lease))),
         Step::AdvanceClock(_) => format!("{:?}", store.revision()),
         Step::Range(prefix) => format!("{:?}", store.range(prefix)),
     }
