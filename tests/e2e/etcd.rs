@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tidegate_domain::{Millis, Mono};
+use tidegate_domain::Mono;
 use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{TestEtcd, Testbed, until, until_value};
@@ -18,15 +18,12 @@ use tidegate_store::{Embedded, HealthMode, Op, Options, Store, StoreError, Txn, 
 use tidegate_store_etcd::{Etcd, EtcdAccess, EtcdLocation};
 use tokio::runtime::Handle;
 
-/// Conformance environment with real time and access to etcd's compaction.
+/// Conformance environment with access to etcd's compaction.
 struct RealEnvironment {
     runtime: Handle,
     client: etcd_client::Client,
 }
 impl ConformanceEnv for RealEnvironment {
-    fn advance(&self, time: Millis) {
-        self.runtime.block_on(tokio::time::sleep(Duration::from_millis(time.0)));
-    }
     fn timeout(&self) -> Duration {
         Duration::from_secs(10)
     }

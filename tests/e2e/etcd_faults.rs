@@ -1,17 +1,13 @@
 //! Tests the store while members of a real etcd are killed, paused, compacted and restarted.
 
 use anyhow::{Context, Result, bail, ensure};
-use nix::sys::signal::Signal;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tidegate_domain::{Millis, Mono};
 use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{Process, TestEtcd, until, until_value};
-use tidegate_store::{
-    Clock, Condition, HeldLease, Op, Store, StoreError, Txn, UnavailableReason, WatchEndedError, WriteEffect,
-};
+use tidegate_e2e::{TestEtcd, until, until_value};
+use tidegate_store::{Op, Store, StoreError, Txn, UnavailableReason, WatchEndedError, WriteEffect};
 
 /// Results of a writer.
 #[derive(Debug, Default)]
@@ -183,8 +179,7 @@ async fn store_recovers_after_all_members_restart() -> Result<()> {
     let store = cluster.open("/all")?;
     let before = write(&*store, 3)?[2];
     let mut watch = store.watch("", before + 1)?;
-    let lease = store.grant(Millis(60_000))?;
-    store.txn(Txn::of(vec![Op::Put { key: "leased".into(), value: vec![], lease: Some(lease) }]))?;
+    store.txn(Txn::of(vec![Op::put("watched", "")]))?;
     watch.next().await?;
 
     let reason = || match store.get("a") {
@@ -211,8 +206,6 @@ async fn store_recovers_after_all_members_restart() -> Result<()> {
         observed = tokio::time::timeout(TIMEOUT, watch.next()).await.context("the watch did not resume")??.revision;
     }
     ensure!(observed == after[0], "got revision {observed}, expected {}", after[0]);
-    store.keep_alive(lease)?;
-    ensure!(store.get("leased")?.is_some(), "the lease must outlive a restart");
     Ok(())
 }
 
@@ -226,110 +219,5 @@ async fn member_down_at_startup_causes_no_delay() -> Result<()> {
     cluster.etcd.start(0)?;
     cluster.etcd.kill(1).await;
     until("the late member provides quorum when another stops", TIMEOUT, || async { write(&*store, 1) }).await?;
-    Ok(())
-}
-
-/// The clock required for leases, which keeps running during suspend.
-fn boot_time() -> Clock {
-    Arc::new(|| {
-        let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).expect("a clock");
-        Mono(Duration::from(now).as_nanos() as u64)
-    })
-}
-
-const TTL: Millis = Millis(4_000);
-/// Environment variable that passes the etcd URL to the holder subprocess.
-const HOLDER: &str = "TIDEGATE_E2E_HOLDER";
-
-pub(crate) fn take_lock(store: &Arc<tidegate_store_etcd::Etcd>) -> Result<Option<HeldLease>> {
-    if store.get("office")?.is_some() {
-        return Ok(None);
-    }
-    let held = HeldLease::take(Arc::clone(store) as Arc<dyn Store>, TTL, boot_time())?;
-    let op = Op::Put { key: "office".into(), value: vec![], lease: Some(held.id()) };
-    let taken = store.txn(Txn::of(vec![op]).when("office", Condition::Absent))?.succeeded;
-    Ok(taken.then_some(held))
-}
-
-/// Body of the holder subprocess. It takes the lock and then leaves renewal to the background until it is killed.
-#[test]
-fn holder() -> Result<()> {
-    let Ok(url) = std::env::var(HOLDER) else { return Ok(()) };
-    let store = Arc::new(tidegate_store_etcd::Etcd::open(url.parse::<tidegate_store_etcd::EtcdLocation>()?)?);
-    let held = take_lock(&store)?.context("the lock is already held")?;
-    while held.is_held() {
-        std::thread::park_timeout(Duration::from_millis(100));
-    }
-    bail!("a busy holder lost its lease")
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_busy_holder_keeps_its_lease_and_a_stopped_process_loses_it() -> Result<()> {
-    let Some(cluster) = TestEtcd::start().await? else { return Ok(()) };
-    let store = cluster.open("/lease")?;
-    let log = cluster.dir().join("holder.log");
-    let args = ["etcd_faults::holder", "--exact", "--nocapture"].map(str::to_owned);
-    let env = [(HOLDER.to_owned(), cluster.etcd.store_url("/lease"))];
-    let mut holder = Process::start_with(&std::env::current_exe()?, &args, &env, &log)?;
-    let taken = until("the lock is taken", TIMEOUT, || async { store.get("office")?.context("nobody") }).await?;
-    // The busy holder keeps the lock for three times its TTL.
-    let end = Instant::now() + Duration::from_millis(3 * TTL.0);
-    while Instant::now() < end {
-        ensure!(store.get("office")?.is_some_and(|row| row.created == taken.created), "{}", holder.printed());
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    ensure!(take_lock(&store)?.is_none(), "two holders of one lock");
-    holder.signal(Signal::SIGSTOP)?;
-    let stopped = Instant::now();
-    let held = until("the lock is free", TIMEOUT, || async { take_lock(&store)?.context("it is held") }).await?;
-    let after = stopped.elapsed();
-    println!("free {after:?} after the holder was paused, with a lease of {TTL}");
-    ensure!(after > Duration::from_millis(TTL.0 / 2), "the lease expired early, or was not renewed in time");
-    holder.signal(Signal::SIGCONT)?;
-    let status = holder.wait_for_exit(TIMEOUT).await?;
-    ensure!(!status.success() && holder.printed().contains("lost its lease"), "the holder did not notice the loss");
-    held.release()?;
-    ensure!(store.get("office")?.is_none(), "releasing must free the lock");
-    Ok(())
-}
-
-/// Pauses the etcd leader, the only member the holder knows, for `pause_ms`. It briefly acts as leader after resuming.
-/// Returns whether the lock became free.
-async fn is_freed_by_pause(cluster: &TestEtcd, pause_ms: u64) -> Result<bool> {
-    let leader = cluster.etcd.leader().await?;
-    let holder = cluster.open_alone("/office", leader)?;
-    let held = until("the lock is taken", TIMEOUT, || async { take_lock(&holder)?.context("it is held") }).await?;
-    let other = cluster.open_at("/office", (leader + 1) % 3)?;
-    cluster.etcd.freeze(leader);
-    let started = Instant::now();
-    let (mut frozen, mut free) = (true, false);
-    while !free && started.elapsed() < Duration::from_millis(2 * TTL.0 + pause_ms) {
-        if frozen && started.elapsed() > Duration::from_millis(pause_ms) {
-            cluster.etcd.thaw(leader);
-            frozen = false;
-        }
-        // Order matters: a lease that is alive after the lock was seen free was also alive while it was free.
-        free = matches!(other.get("office"), Ok(None));
-        ensure!(!free || !held.is_held(), "the lock is free after {:?}, before its holder noticed", started.elapsed());
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    cluster.etcd.thaw(leader);
-    println!("paused for {pause_ms} ms: free {free} after {:?}", started.elapsed());
-    Ok(free)
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lock_is_not_freed_before_holder_considers_lease_lost() -> Result<()> {
-    let Some(cluster) = TestEtcd::start().await? else { return Ok(()) };
-    for (pause_ms, lost) in [(800, false), (1_600, false), (12_000, true)] {
-        let mut free = is_freed_by_pause(&cluster, pause_ms).await?;
-        // A busy host may pause for longer than intended, which never grants the lock too early.
-        for _ in 0..2 {
-            if free != lost {
-                free = is_freed_by_pause(&cluster, pause_ms).await?;
-            }
-        }
-        ensure!(free == lost, "in three pauses of {pause_ms} ms, the lock was freed: {free}");
-    }
     Ok(())
 }

@@ -1,23 +1,21 @@
-//! Partitions, pauses and kills each member of a real three-member etcd while clients compare-and-set, read and hold
-//! leases through the store. Their history must be linearizable.
+//! Partitions, pauses and kills each member of a real three-member etcd while clients compare-and-set and read
+//! through the store. Their history must be linearizable.
 
-use crate::etcd_faults::take_lock;
 use crate::linearizability::{
     CallResult, HistoryRecorder, KeyHistory, Value, is_linearizable, with_a_lost_write, with_a_stale_read,
 };
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tidegate_e2e::extras::{SeededRng, exclusive_host};
 use tidegate_e2e::{skip, until_value};
 use tidegate_harness::etcd::{NamespacedEtcd, PartitionScope};
-use tidegate_store::{Condition, HeldLease, Op, Store, StoreError, Txn, WriteEffect};
+use tidegate_store::{Condition, Op, Store, StoreError, Txn, WriteEffect};
 use tidegate_store_etcd::{Etcd, EtcdLocation};
 
 const CLIENTS: usize = 5;
-const CONTENDERS: usize = 3;
 const KEYS: u64 = 6;
 /// Delay between one client's calls. More concurrency makes the linearizability check slower.
 const PACE: Duration = Duration::from_millis(15);
@@ -31,15 +29,12 @@ struct Run {
     answered: AtomicU64,
     /// Writes with an unknown outcome.
     unknown_outcomes: AtomicU64,
-    /// The client that currently believes it holds the lock, and how often the lock was taken.
-    lock_holder: Mutex<(Option<Arc<HeldLease>>, u64)>,
 }
 
 impl Run {
-    /// Whether the faults had an effect: a write's response was lost, and the lock changed hands.
+    /// Whether the faults had an effect: a write's response was lost.
     fn faults_had_effect(&self) -> bool {
         self.unknown_outcomes.load(Ordering::Relaxed) > 0
-            && self.lock_holder.lock().unwrap_or_else(PoisonError::into_inner).1 > 3
     }
 
     fn keep_running(&self) -> bool {
@@ -94,33 +89,6 @@ impl Run {
             if rng.below(3) > 0 && self.keep_running() {
                 number += 1;
                 self.swap(store, &key, process, (from, number * 100 + process as u64))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Takes the lock whenever it is free, and holds it for a while.
-    fn contender(&self, store: &Arc<Etcd>) -> Result<()> {
-        let holder = || self.lock_holder.lock().unwrap_or_else(PoisonError::into_inner);
-        while self.keep_running() {
-            // If the store does not respond, any granted lease simply expires.
-            let Ok(Some(held)) = take_lock(store) else { continue };
-            let held = Arc::new(held);
-            {
-                let mut now = holder();
-                let other = now.0.as_ref().is_some_and(|other| other.is_held());
-                ensure!(!other || !held.is_held(), "two clients hold the lock, both with a live lease");
-                *now = (Some(Arc::clone(&held)), now.1 + 1);
-            }
-            for _ in 0..20 {
-                self.keep_running();
-            }
-            let mut now = holder();
-            now.0.take_if(|own| Arc::ptr_eq(own, &held));
-            drop(now);
-            if let Some(held) = Arc::into_inner(held) {
-                // If this fails, the lease expires.
-                let _ = held.release();
             }
         }
         Ok(())
@@ -201,10 +169,6 @@ async fn history_is_linearizable_under_member_faults() -> Result<()> {
         let (run, store) = (Arc::clone(&run), open(&etcd, process)?);
         clients.push(std::thread::spawn(move || run.client(&*store, process, SeededRng::new())));
     }
-    for first in 0..CONTENDERS {
-        let (run, store) = (Arc::clone(&run), open(&etcd, first)?);
-        clients.push(std::thread::spawn(move || run.contender(&store)));
-    }
     let injected = many_faults(&mut etcd, &run).await;
     run.stop.store(true, Ordering::Relaxed);
     let ended = tokio::task::spawn_blocking(|| -> Result<()> {
@@ -213,9 +177,8 @@ async fn history_is_linearizable_under_member_faults() -> Result<()> {
     ended.await??;
     injected.with_context(|| etcd.log_tail())?;
     let run = Arc::into_inner(run).context("a client is still running")?;
-    let (unknown_outcomes, taken) =
-        (run.unknown_outcomes.into_inner(), run.lock_holder.into_inner().unwrap_or_else(PoisonError::into_inner).1);
+    let unknown_outcomes = run.unknown_outcomes.into_inner();
     let calls = check_histories(&run.record.end())?;
-    println!("{calls} calls are linearizable ({unknown_outcomes} with unknown outcome); {taken} locks were taken");
+    println!("{calls} calls are linearizable ({unknown_outcomes} with unknown outcome)");
     Ok(())
 }

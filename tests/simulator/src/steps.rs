@@ -7,10 +7,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
-use tidegate_domain::Millis;
 use tidegate_store::{
-    BlobHash, LeaseId, Memory, Row, Snapshot, Store, StoreError, StoreHealth, Txn, TxnOutcome, UnavailableReason,
-    Urgency, Watch, WriteEffect,
+    BlobHash, Memory, Row, Snapshot, Store, StoreError, StoreHealth, Txn, TxnOutcome, UnavailableReason, Urgency,
+    Watch, WriteEffect,
 };
 
 /// A request to the store.
@@ -127,15 +126,6 @@ impl Store for ReplayStore<'_> {
     }
     fn watch(&self, _: &str, _: u64) -> Result<Watch, StoreError> {
         no_answer("a watch")
-    }
-    fn grant(&self, _: Millis) -> Result<LeaseId, StoreError> {
-        no_answer("a lease")
-    }
-    fn keep_alive(&self, _: LeaseId) -> Result<Millis, StoreError> {
-        no_answer("a lease")
-    }
-    fn revoke(&self, _: LeaseId) -> Result<u64, StoreError> {
-        no_answer("a lease")
     }
     fn remove_blobs(&self, _: &[BlobHash], _: &[tidegate_store::Compare]) -> Result<u64, StoreError> {
         no_answer("removing blobs")

@@ -110,7 +110,7 @@ pub fn write(snapshot: &dyn Snapshot, head: &BackupHeader, out: impl Write) -> R
         let rows = snapshot.rows(&after, ROWS)?;
         let Some((last, _)) = rows.last() else { break };
         after.clone_from(last);
-        let durable = rows.into_iter().filter(|(key, row)| row.lease.is_none() && is_durable(key));
+        let durable = rows.into_iter().filter(|(key, _)| is_durable(key));
         for keys in batches(durable.map(|(key, row)| (key, row.value))) {
             out.part(&BackupPart::Keys(keys))?;
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tidegate_domain::Millis;
 use tidegate_store::conformance::ManualClock;
 use tidegate_store::record::BlobHash;
-use tidegate_store::{LeaseId, Memory, Row, StoreHealth, TxnOutcome, UnavailableReason, Watch};
+use tidegate_store::{Memory, Row, StoreHealth, TxnOutcome, UnavailableReason, Watch};
 
 const HEAD: BackupHeader = BackupHeader { at: Wall(1_700_000_000_000), version: String::new() };
 
@@ -25,8 +25,6 @@ fn filled() -> Memory {
     }
     store.txn(Txn::of(vec![Op::put(keys::TERM, 12_u64.to_be_bytes()), Op::put(keys::LEADER, "lives")])).unwrap();
     store.txn(Txn::of(vec![Op::put(format!("{}one", keys::SERVERS), "lives")])).unwrap();
-    let lease = store.grant(Millis(1_000)).unwrap();
-    store.txn(Txn::of(vec![Op::Put { key: "leased".into(), value: vec![], lease: Some(lease) }])).unwrap();
     store
 }
 fn backup(store: &dyn Store) -> Vec<u8> {
@@ -67,7 +65,7 @@ fn restore_brings_back_durable_keys_and_advances_counters() {
     let restored = restore(Cursor::new(backup(&old)), &new, now).unwrap();
     assert_eq!((restored.term, restored.generation, restored.entries), ((12, ticks), None, 1));
     let (mut was, mut is) = (rows(&old), rows(&new));
-    for gone in [keys::LEADER, &format!("{}one", keys::SERVERS), "leased", keys::TERM] {
+    for gone in [keys::LEADER, &format!("{}one", keys::SERVERS), keys::TERM] {
         was.remove(gone);
     }
     // Exclude what the restore itself wrote.
@@ -158,15 +156,6 @@ impl Store for UnansweringStore {
     }
     fn watch(&self, prefix: &str, from: u64) -> Result<Watch, StoreError> {
         self.store.watch(prefix, from)
-    }
-    fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError> {
-        self.store.grant(ttl)
-    }
-    fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError> {
-        self.store.keep_alive(lease)
-    }
-    fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError> {
-        self.store.revoke(lease)
     }
     fn put_blob(&self, bytes: &[u8], urgency: Urgency) -> Result<BlobHash, StoreError> {
         self.store.put_blob(bytes, urgency)

@@ -1,9 +1,8 @@
 //! Tests of partial store failures and of storing resolved addresses.
 
 use super::*;
-use tidegate_domain::Millis;
 use tidegate_store::conformance::ManualClock;
-use tidegate_store::{LeaseId, Memory, Row, Snapshot, StoreHealth, TxnOutcome, UnavailableReason, Watch, WriteEffect};
+use tidegate_store::{Memory, Row, Snapshot, StoreHealth, TxnOutcome, UnavailableReason, Watch, WriteEffect};
 
 /// A store whose blob reads time out.
 #[derive(Debug)]
@@ -30,15 +29,6 @@ impl Store for WithoutBlobs {
     }
     fn watch(&self, prefix: &str, from: u64) -> Result<Watch, StoreError> {
         self.0.watch(prefix, from)
-    }
-    fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError> {
-        self.0.grant(ttl)
-    }
-    fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError> {
-        self.0.keep_alive(lease)
-    }
-    fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError> {
-        self.0.revoke(lease)
     }
     fn put_blob(&self, bytes: &[u8], urgency: Urgency) -> Result<BlobHash, StoreError> {
         self.0.put_blob(bytes, urgency)

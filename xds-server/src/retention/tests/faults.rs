@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use tidegate_domain::Millis;
 use tidegate_store::{
-    BlobHash, Compare, LeaseId, Row, Snapshot, Store, StoreError, StoreHealth, Txn, TxnOutcome, UnavailableReason,
-    Urgency, Watch, WriteEffect,
+    BlobHash, Compare, Row, Snapshot, Store, StoreError, StoreHealth, Txn, TxnOutcome, UnavailableReason, Urgency,
+    Watch, WriteEffect,
 };
 
 #[derive(Debug)]
@@ -64,15 +63,6 @@ impl Store for FullStore {
     }
     fn watch(&self, prefix: &str, from: u64) -> Result<Watch, StoreError> {
         self.store.watch(prefix, from)
-    }
-    fn grant(&self, ttl: Millis) -> Result<LeaseId, StoreError> {
-        self.store.grant(ttl)
-    }
-    fn keep_alive(&self, lease: LeaseId) -> Result<Millis, StoreError> {
-        self.store.keep_alive(lease)
-    }
-    fn revoke(&self, lease: LeaseId) -> Result<u64, StoreError> {
-        self.store.revoke(lease)
     }
     fn put_blob(&self, bytes: &[u8], urgency: Urgency) -> Result<BlobHash, StoreError> {
         self.store.put_blob(bytes, urgency)
