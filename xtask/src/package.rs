@@ -183,7 +183,7 @@ impl Staging {
         self.copy(&root().join("CHANGELOG.md"), "usr/share/doc/tidegate/CHANGELOG.md")?;
         fs::create_dir(self.dir.join("usr/share/tidegate"))?;
         for dir in SHARED {
-            // Examples share files through symbolic links, which would break when a user copies one example.
+            // Examples and charts share files through symbolic links, which would break when a user copies one.
             self.run("cp", &["-R", "--dereference", &root().join(dir).to_string_lossy(), "usr/share/tidegate"])?;
         }
         // `tidegate dev` keeps its keys and tokens in a hidden directory of the example that it ran.

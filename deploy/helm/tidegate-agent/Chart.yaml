@@ -4,3 +4,6 @@ description: Tidegate's cluster agent and probers for one Kubernetes cluster
 version: 0.3.0
 appVersion: 0.3.0
 kubeVersion: ">=1.30.0-0"
+dependencies:
+  - name: tidegate-common
+    version: 0.3.0

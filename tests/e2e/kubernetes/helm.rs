@@ -15,6 +15,8 @@ use tokio::process::Command;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const CHARTS: [&str; 3] = ["tidegate-server", "tidegate-agent", "tidegate-edge"];
+/// The library chart, to which each of the others has a symbolic link.
+const LIBRARY: &str = "tidegate-common";
 const NAMESPACE: &str = "tidegate";
 /// A server, an agent, two probers and an edge.
 const PODS: usize = 5;
@@ -109,11 +111,15 @@ async fn charts_pass_lint_and_programs_accept_their_flags() -> Result<()> {
     for chart in CHARTS {
         helm.run(&format!("lint --strict CHARTS/{chart} -f {chart}.json")).await?;
         rendered += &helm.release("template", chart, "--set tls.roles={server=spiffe://corp.example/server}").await?;
-        let common = "templates/_common.tpl";
-        ensure!(read(chart, common)? == read(CHARTS[0], common)?, "copy {common} to every chart");
+        let link = fs::read_link(format!("{ROOT}/deploy/helm/{chart}/charts/{LIBRARY}"));
+        ensure!(link.is_ok_and(|to| to.ends_with(LIBRARY)), "{chart}/charts must link to {LIBRARY}, not copy it");
         let versions = format!("\nversion: {0}\nappVersion: {0}\n", env!("CARGO_PKG_VERSION"));
         ensure!(read(chart, "Chart.yaml")?.contains(&versions), "{chart}/Chart.yaml must have{versions}");
+        let dependency = format!("- name: {LIBRARY}\n    version: {}\n", env!("CARGO_PKG_VERSION"));
+        ensure!(read(chart, "Chart.yaml")?.contains(&dependency), "{chart}/Chart.yaml must have\n{dependency}");
     }
+    let version = format!("\nversion: {}\n", env!("CARGO_PKG_VERSION"));
+    ensure!(read(LIBRARY, "Chart.yaml")?.contains(&version), "{LIBRARY}/Chart.yaml must have{version}");
     let rendered = rendered.replace("$(POD_IP)", &NOWHERE.to_string()).replace("$(POD_NAME)", "pod-0");
     let containers: Vec<&str> = rendered.split("command: [/usr/bin/").skip(1).collect();
     ensure!(containers.len() == PODS + 1, "{rendered}");

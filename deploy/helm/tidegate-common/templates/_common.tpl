@@ -1,4 +1,7 @@
-{{/* Every chart has a copy of this file, so that it installs without `helm dependency build`. A test compares them. */}}
+{{/*
+Each chart has a symbolic link to this library in its `charts` directory, so that it installs without
+`helm dependency build`. `helm package` and the release packages replace the link with a copy.
+*/}}
 
 {{- define "tidegate.name" -}}
 {{- $name := contains .Chart.Name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) -}}

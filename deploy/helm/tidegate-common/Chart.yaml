@@ -1,0 +1,5 @@
+apiVersion: v2
+name: tidegate-common
+description: Templates that Tidegate's charts share
+type: library
+version: 0.3.0
