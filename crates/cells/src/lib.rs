@@ -13,6 +13,8 @@ mod report;
 mod rules;
 mod shared;
 mod state;
+#[cfg(test)]
+mod tests;
 pub mod workers;
 
 pub use gossip::{Inbox, Message};
@@ -20,6 +22,6 @@ pub use head::{Author, Configuration, Head, HeadChange, Lift, Member, Owner};
 pub use intents::{DRAINS_MAX, SharedSetFull};
 pub use quota::{Grant, Ledger, Quota, Resource, Want};
 pub use report::{Confirmed, Report, Version};
-pub use rules::{Rule, Rules};
+pub use rules::Rules;
 pub use shared::{Body, Record, SharedSet};
 pub use state::{Acknowledged, CellState, Enforcement, Facts, Phase};

@@ -1,8 +1,12 @@
-//! Switches for the safety rules, so that the simulation can show what each one prevents.
+//! The safety rules, by name.
+//!
+//! The code asks `Rules::has` wherever it applies one. In this crate's own tests, the simulation removes one rule at a
+//! time, to show that its checks notice the damage. No other build has that switch: there, [`Rules`] has no fields and
+//! every rule always holds.
 
 /// One safety rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rule {
+pub(crate) enum Rule {
     /// A change of the head is a compare-and-set on its parent.
     CompareParent,
     /// A cell adopts only a head with a higher sequence.
@@ -39,8 +43,9 @@ pub enum Rule {
     HearAllAfterRestore,
 }
 
+#[cfg(test)]
 impl Rule {
-    pub const ALL: [Self; 17] = [
+    pub(crate) const ALL: [Self; 17] = [
         Self::CompareParent,
         Self::AdoptOnlyNewer,
         Self::ConfirmAfterAck,
@@ -61,15 +66,24 @@ impl Rule {
     ];
 }
 
-/// The rules in force. Servers use only the default, which is all of them.
+/// The rules in force. Outside this crate's tests, that is always all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct Rules {
+    #[cfg(test)]
     removed: Option<Rule>,
 }
 
+#[cfg(not(test))]
 impl Rules {
-    #[must_use]
-    pub fn without(rule: Rule) -> Self {
+    pub(crate) fn has(self, _: Rule) -> bool {
+        true
+    }
+}
+
+#[cfg(test)]
+impl Rules {
+    pub(crate) fn without(rule: Rule) -> Self {
         Self { removed: Some(rule) }
     }
 

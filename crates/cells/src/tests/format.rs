@@ -1,7 +1,7 @@
 //! The stored bytes of a cell, which include its Automerge document.
 
-use tidegate_cells::CellState;
-use tidegate_cells::codec::{self, DecodeError};
+use crate::CellState;
+use crate::codec::{self, DecodeError};
 
 /// Format 1, from a cell with a drain, a deny, quotas and a layout. Never regenerate it.
 const STATE: &[u8] = include_bytes!("state-1.bin");

@@ -1,7 +1,7 @@
 //! Random and scripted faults in the simulation, and proof that it notices each missing rule.
 
-use crate::sim::{Fault, Invariant, Mutation, Outcome, Request, TEN_MINUTES, World};
-use tidegate_cells::Rule;
+use super::sim::{Fault, Invariant, Mutation, Outcome, Request, TEN_MINUTES, World};
+use crate::rules::Rule;
 
 #[expect(clippy::disallowed_methods, reason = "it selects the runs, and no run reads it")]
 fn setting(name: &str) -> Option<u64> {

@@ -3,9 +3,9 @@
 use super::server::forbidden;
 use super::{CAPACITY, CELLS, COUNTRIES, LIMIT, POOL, REPLICAS, RESOURCES, WORKER};
 use super::{Cell, Documents, Outcome, Request, Stored, World, region_of};
+use crate::workers::{Layout, LayoutVersion};
+use crate::{Head, global};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_cells::workers::{Layout, LayoutVersion};
-use tidegate_cells::{Head, global};
 use tidegate_domain::AutomationSwitch;
 use tidegate_global::lock;
 

@@ -18,13 +18,14 @@ pub(crate) use checks::Invariant;
 pub(crate) use faults::Fault;
 pub(crate) use operator::Request;
 
+use crate::rules::{Rule, Rules};
+use crate::{CellState, Message, codec};
 use checks::Truth;
 use server::Server;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use store::Global;
-use tidegate_cells::{CellState, Message, Rule, Rules, codec};
 use tidegate_domain::Wall;
 
 pub(crate) const CELLS: [&str; 3] = ["a", "b", "c"];

@@ -2,9 +2,9 @@
 
 use super::checks::{Ban, Entry};
 use super::{CELLS, COUNTRIES, Documents, Outcome, RESOURCES, World};
+use crate::global::{self, Proposer};
+use crate::{Author, HeadChange};
 use std::rc::Rc;
-use tidegate_cells::global::{self, Proposer};
-use tidegate_cells::{Author, HeadChange};
 use tidegate_domain::{AutomationSwitch, Deny, Jurisdiction, Millis, Principal, Wall};
 use tidegate_store::record::{Location, NamedDrain, NamedRestore};
 

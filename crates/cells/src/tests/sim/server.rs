@@ -2,12 +2,12 @@
 
 use super::{CAPACITY, CELLS, COUNTRIES, LIMIT, POOL, REPLICAS, RESOURCES, WORKER};
 use super::{Documents, Mutation, Outcome, Packet, Plan, World, region_of};
+use crate::global::{self, Proposer};
+use crate::workers::{LOCK, Layout, SiteFacts, Worker};
+use crate::{Acknowledged, Author, CellState, Configuration, Facts, Head, Inbox, Message, Phase};
+use crate::{Resource, Want, codec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use tidegate_cells::global::{self, Proposer};
-use tidegate_cells::workers::{LOCK, Layout, SiteFacts, Worker};
-use tidegate_cells::{Acknowledged, Author, CellState, Configuration, Facts, Head, Inbox, Message, Phase};
-use tidegate_cells::{Resource, Want, codec};
 use tidegate_domain::{Incarnation, Wall};
 use tidegate_global::lock::{Guard, Lock, LockState};
 
