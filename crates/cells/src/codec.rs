@@ -6,7 +6,8 @@ use std::fmt::Write;
 use std::io::Read;
 
 const FORMAT: u8 = 1;
-/// Maximum bytes after decompression.
+/// A few bytes from another cell or from a damaged record can decompress to gigabytes, so decoding reads no more than
+/// this.
 const DECODED_MAX: u64 = 64 << 20;
 
 /// Why bytes could not be decoded. Retrying with the same bytes will not help.

@@ -13,11 +13,16 @@ use tidegate_global::{GlobalStore, incarnation, incarnation_is};
 use tidegate_store::{Condition, Op, StoreError, Txn};
 
 const HEAD: &str = "cells/head";
-/// Followed by the sequence that brought the documents, their digest, and the number of the chunk.
+/// The prefix of the documents' keys, which continue with the sequence that brought them, their digest, and the number
+/// of the chunk. Documents are written before their head, and the digest keeps two cells that race for one sequence
+/// from overwriting each other's chunks.
 const DOCUMENTS: &str = "cells/documents/";
 const LAYOUTS: &str = "cells/layouts/";
+/// Documents can be larger than the store's limit of 64 KiB for one value, so they are stored in chunks.
 const CHUNK_BYTES: usize = 60 * 1024;
-/// The first change after a restore raises the sequence by this much, above any head that an evicted cell may hold.
+/// A restored store may have lost heads that only an evicted cell still holds. If their sequences were used again, that
+/// cell would take its own head for the newer one when it returns. So the first change after a restore raises the
+/// sequence by this much.
 const RESTORE_GAP: u64 = 100_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -36,27 +41,33 @@ pub enum GlobalError {
     /// Nothing was changed.
     #[error("the global store was restored, and a silent cell ({}) may know a newer configuration", .0.join(", "))]
     Restored(Vec<String>),
-    /// Nothing was changed. Filling a store that was named by mistake would give the fleet two heads.
+    /// The store has no head and was never restored, although this cell's fleet has cells. Probably the wrong store was
+    /// named, and filling it would give the fleet two heads. Nothing was changed.
     #[error("it has no record of this fleet: check --global-store, or restore a backup with --restore-global")]
     Empty,
 }
 
-/// A value with the incarnation of the global store in which it was the newest. A backup's may not be.
+/// A value, with the incarnation of the global store under which it was written. A restore brings back old values and
+/// raises the incarnation, so a value with another stamp may not be the newest that the cells have seen.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Stamped<T> {
     value: T,
+    /// `None` for a head that a cell wrote back after a restore, because another cell may hold a newer one still.
     incarnation: Option<u64>,
 }
 
 /// One read of the head.
 struct Found {
     head: Head,
+    /// The store revision that wrote the head, for compare-and-set. `None` if there is no head.
     modified: Option<u64>,
     incarnation: Incarnation,
+    /// No change has been committed since the store was restored, so a cell may hold a newer head than this one.
     is_restored: bool,
 }
 
 impl Found {
+    /// Fails if the store has never been used although the cell belongs to a fleet with cells.
     fn check_used(&self, state: &CellState) -> Result<(), GlobalError> {
         let is_new = self.modified.is_none() && self.incarnation == Incarnation::default();
         if is_new && state.head.has_cells() { Err(GlobalError::Empty) } else { Ok(()) }
@@ -95,6 +106,8 @@ pub fn documents(store: &dyn GlobalStore, head: &Head) -> Result<Vec<u8>, Global
     Ok(documents)
 }
 
+/// Replaces the head that was read as `found`. New documents are written first, so that no cell ever reads a head whose
+/// documents are incomplete.
 fn write(
     store: &dyn GlobalStore,
     found: &Found,
@@ -102,8 +115,10 @@ fn write(
     documents: Option<&[u8]>,
 ) -> Result<(), GlobalError> {
     let prefix = documents_prefix(head.value);
-    for (number, chunk) in documents.map(codec::compress).unwrap_or_default().chunks(CHUNK_BYTES).enumerate() {
-        store.txn(Txn::of(vec![Op::put(format!("{prefix}{number:06}"), chunk)]))?;
+    if let Some(documents) = documents {
+        for (number, chunk) in codec::compress(documents).chunks(CHUNK_BYTES).enumerate() {
+            store.txn(Txn::of(vec![Op::put(format!("{prefix}{number:06}"), chunk)]))?;
+        }
     }
     let unchanged = found.modified.map_or(Condition::Absent, Condition::Modified);
     let mut txn = Txn::of(vec![Op::put(HEAD, codec::encode(head))]).when(HEAD, unchanged);
@@ -112,7 +127,8 @@ fn write(
         return Err(GlobalError::Raced);
     }
     if documents.is_some() {
-        // A failure leaves garbage for the next configuration to remove.
+        // Delete the documents of earlier configurations. The change is already committed, so errors are ignored; the
+        // next configuration deletes whatever is left.
         let current = format!("{DOCUMENTS}{:016x}", head.value.revised);
         for (key, _) in store.range(DOCUMENTS).unwrap_or_default().into_iter().filter(|(key, _)| *key < current) {
             let _ = store.txn(Txn::of(vec![Op::delete(key)]));
@@ -139,19 +155,25 @@ pub fn commit(
 ) -> Result<Head, GlobalError> {
     let found = read(store)?;
     found.check_used(state)?;
+    // Servers without cells may replace a head without cells, whatever it holds: no cell depends on it.
     let is_unused = state.phase == Phase::Standalone && !found.head.has_cells();
+    // The change was checked against the proposer's head, so it must not be applied to another. A peer that reports a
+    // higher sequence shows that the store has lost a head.
     let is_parent =
         (found.head == state.head || is_unused) && state.peers.values().all(|r| r.head <= state.head.sequence);
     if !is_parent && state.rules.has(Rule::CompareParent) {
         return Err(GlobalError::Raced);
     }
+    // After a restore, a silent cell may hold a head that the store has lost. Evicting that cell must stay possible,
+    // because nothing else ends the wait for it.
     let is_evicted = |name: &str| matches!(&change, HeadChange::Evict { cell, .. } if cell == name);
     let silent = state.others().map(|(name, _)| name).filter(|name| !agreeing.contains(*name) && !is_evicted(name));
     let silent: Vec<String> = silent.map(str::to_owned).collect();
     if found.is_restored && !is_unused && !silent.is_empty() && state.rules.has(Rule::HearAllAfterRestore) {
         return Err(GlobalError::Restored(silent));
     }
-    let sequence = found.head.sequence.max(state.head.sequence) + if found.is_restored { RESTORE_GAP } else { 1 };
+    let increase = if found.is_restored { RESTORE_GAP } else { 1 };
+    let sequence = found.head.sequence.max(state.head.sequence) + increase;
     let head = state.next_head(change, sequence, wall);
     write(store, &found, &Stamped { value: &head, incarnation: Some(found.incarnation.0) }, documents)?;
     Ok(head)
@@ -171,6 +193,7 @@ pub fn poll(
         return Ok(found.head);
     }
     if found.head.sequence < state.head.sequence {
+        // The store has lost this cell's head. Write it back, together with its documents.
         let (configuration, documents) = running()?;
         if configuration.documents != state.head.configuration.documents {
             return Err(GlobalError::Raced);
@@ -187,7 +210,8 @@ pub fn poll(
     }
 }
 
-/// The layouts by worker, without those from before a restore, and the store's incarnation.
+/// Reads the layouts by worker, and the store's incarnation. Layouts from before a restore are left out: workers may
+/// have moved since the backup, so those layouts prove nothing about what runs.
 pub fn layouts(store: &dyn GlobalStore) -> Result<(BTreeMap<String, Layout>, Incarnation), GlobalError> {
     let incarnation = incarnation(store)?;
     let mut layouts = BTreeMap::new();
@@ -203,11 +227,14 @@ pub fn layouts(store: &dyn GlobalStore) -> Result<(BTreeMap<String, Layout>, Inc
 /// Records a worker's layout. Returns false if the lock has been lost. After an error, read the layouts again.
 pub fn record_layout(
     store: &dyn GlobalStore,
-    (state, guard): (&CellState, &Guard),
-    (worker, layout): (&str, &Layout),
+    state: &CellState,
+    guard: &Guard,
+    worker: &str,
+    layout: &Layout,
     incarnation: Incarnation,
 ) -> Result<bool, StoreError> {
     let stamped = Stamped { value: layout, incarnation: Some(incarnation.0) };
     let txn = Txn::of(vec![Op::put(format!("{LAYOUTS}{worker}"), codec::encode(&stamped))]);
-    Ok(store.txn(if state.rules.has(Rule::FenceByToken) { guard.apply(txn) } else { txn })?.succeeded)
+    let txn = if state.rules.has(Rule::FenceByToken) { guard.apply(txn) } else { txn };
+    Ok(store.txn(txn)?.succeeded)
 }

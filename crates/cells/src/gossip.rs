@@ -5,7 +5,8 @@ use crate::shared::SharedSet;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Everything that one cell has stored. Messages may be lost, repeated or reordered.
+/// The reports and the shared set that one cell has stored. Every message carries all of them, so it does no harm if
+/// messages are lost, repeated or reordered.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Message {
     /// The sender's report, and the newest that it has of every other cell.
@@ -13,12 +14,14 @@ pub struct Message {
     pub shared: SharedSet,
 }
 
-/// The union of the messages that one server has received. It may be lost at any time.
+/// The union of the messages that one server has received. It is held only in memory: if it is lost, the next messages
+/// bring the same contents again.
 #[derive(Debug, Clone, Default)]
 pub struct Inbox(pub(crate) Message);
 
 impl Inbox {
-    /// Returns whether the message had news.
+    /// Merges the message's shared set, and keeps the newest report of each cell. Returns whether that changed
+    /// anything.
     pub fn receive(&mut self, message: Message) -> bool {
         let mut has_news = self.0.shared.merge(&message.shared);
         for (cell, report) in message.reports {

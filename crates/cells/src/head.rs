@@ -1,4 +1,5 @@
-//! The head: the one record on which all cells agree through the global store.
+//! The head: the one record on which all cells agree through the global store. It holds the decisions that cannot be
+//! merged afterwards: the configuration, the members, the regions' owners and the lifted denies.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,31 +38,36 @@ impl Configuration {
 /// A cell that has started at least once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
+    /// The [`crate::Version::incarnation`] with which it joined or was evicted.
     pub incarnation: u64,
     /// The sequence at which it joined or was evicted.
     pub since: u64,
-    /// Set if an admin has vouched that the edges of this incarnation, and of earlier ones, are off.
+    /// Set if an admin has evicted it, which attests that the edges of this incarnation and of earlier ones are off.
+    /// The other cells then stop waiting for its confirmations, and reuse its quotas.
     pub evicted: Option<Author>,
 }
 
 /// The cell that grants a region's capacity.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Owner {
-    /// Empty after the region has left the fleet.
+    /// Empty after the region has left the fleet. The entry stays, so that the region counts as inherited if it
+    /// returns.
     pub cell: String,
     /// The sequence from which it has owned the region.
     pub since: u64,
-    /// The region had an owner before, whose grants may still be in use.
+    /// The region had an owner before. Cells that have not adopted this head may still be using that owner's grants.
     pub inherited: bool,
 }
 
-/// The end of a deny.
+/// An admin's decision to end a deny. Any cell may add a deny alone, but ending one widens residency, so it is
+/// committed to the head.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lift {
     pub sequence: u64,
     pub author: Author,
 }
 
+/// The fleet's configuration and membership. Every change is a compare-and-set in the global store.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Head {
     /// Rises with every change. 0 before the first.
@@ -72,9 +78,10 @@ pub struct Head {
     pub members: BTreeMap<String, Member>,
     /// By region.
     pub owners: BTreeMap<String, Owner>,
-    /// By the id of the deny, until the shared set records its end.
+    /// By the id of the deny. A lift is dropped once the shared set of every cell records the end of its deny.
     pub lifted: BTreeMap<String, Lift>,
-    /// The cell that ran the whole fleet before there were cells, until it has adopted the first head with cells.
+    /// The cell that ran the whole fleet before there were cells. Its edges already use every region, so it starts with
+    /// all quotas instead of joining. Cleared when it registers, after it has adopted the first head with cells.
     pub founder: Option<String>,
 }
 
@@ -109,8 +116,9 @@ impl Head {
         self.members.get(cell).is_some_and(|member| member.evicted.is_some() && incarnation <= member.incarnation)
     }
 
-    /// The sequence from which the present incarnation of its present owner has owned `region`. It orders everyone who
-    /// has ever scaled the region's clusters.
+    /// The sequence from which the present incarnation of its present owner has owned `region`. It rises when the
+    /// region changes owner, and when the owner joins again or is evicted. So of two cells that have scaled the
+    /// region's clusters, the later one has the higher tenure.
     #[must_use]
     pub fn tenure(&self, region: &str) -> u64 {
         let joined = |owner: &Owner| self.members.get(&owner.cell).map_or(0, |member| member.since);
@@ -120,14 +128,22 @@ impl Head {
     /// Replaces the configuration on behalf of `proposer`, as of this head's sequence.
     pub(crate) fn configure(&mut self, configuration: Configuration, proposer: &str) {
         if !self.has_cells() {
-            (self.members, self.owners, self.lifted, self.founder) = Default::default();
+            self.members.clear();
+            self.owners.clear();
+            self.lifted.clear();
+            self.founder = None;
         }
-        // When the last `Cell` goes, the proposer stays a member, which tells it apart from removed cells.
+        // If the new configuration has no cells, the proposer goes on to run the whole fleet and the others must stop.
+        // Each cell reads the same head, so the proposer stays a member to mark which one it is.
         let cells = &configuration.cells;
         self.members.retain(|name, _| cells.contains_key(name) || (cells.is_empty() && name == proposer));
         let owned = cells.iter().flat_map(|(cell, regions)| regions.iter().map(move |region| (region, cell)));
         let owned: BTreeMap<&String, &String> = owned.collect();
-        self.owners.iter_mut().filter(|(region, _)| !owned.contains_key(region)).for_each(|(_, o)| o.cell.clear());
+        for (region, owner) in &mut self.owners {
+            if !owned.contains_key(region) {
+                owner.cell.clear();
+            }
+        }
         for (region, cell) in owned {
             let previous = self.owners.get(region);
             if previous.is_none_or(|owner| owner.cell != *cell) {
@@ -135,6 +151,7 @@ impl Head {
                 self.owners.insert(region.clone(), owner);
             }
         }
-        (self.configuration, self.revised) = (configuration, self.sequence);
+        self.configuration = configuration;
+        self.revised = self.sequence;
     }
 }

@@ -6,14 +6,17 @@ use std::collections::BTreeMap;
 use tidegate_domain::{Automation, AutomationSwitch, Wall};
 use tidegate_store::record::{NamedIntents, decode_named_intents, encode_named_intents};
 
-/// The most drains that apply, oldest first, and the most restores and API overrides. Together they fit in one store value.
+/// The merged intents must fit in one store value, but cells that cannot reach each other may together add more than
+/// fits. So at most this many drains apply, oldest first.
 pub const DRAINS_MAX: usize = 100;
+/// The same limit for restores, and for API overrides.
 const OTHERS_MAX: usize = 50;
-/// With this many entries, live or ended, no intent is added until the set can be compacted.
+/// The set cannot be compacted while a cell is silent, and every message carries all of it. So with this many entries,
+/// live or ended, new intents are refused.
 const ENTRIES_MAX: usize = 1_000;
 pub(crate) const DENIES_MAX: usize = 200;
 
-/// Nothing was changed.
+/// The shared set has reached a limit. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SharedSetFull {
     #[error("{ENTRIES_MAX} drains, pauses and overrides are waiting for a silent cell")]
@@ -22,7 +25,8 @@ pub enum SharedSetFull {
     Denies,
 }
 
-/// The subject of an intent. Of concurrent intents for one slot, the strictest holds.
+/// The subject of an intent. Cells that cannot reach each other may each set the same slot, and then the strictest
+/// intent holds.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Slot {
     Drain(u64, String),
@@ -34,45 +38,61 @@ enum Slot {
     Api(String),
 }
 
+/// Orders the intents of one slot. The fields are compared in order, and the greater intent is the stricter one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Strictness {
+    /// A drain is a break-glass, or an override declares its API impaired. That outranks any time.
+    is_severe: bool,
+    /// When the intent ends, or when a restore was made.
+    time: Wall,
+}
+
+impl Strictness {
+    fn by_time(time: Wall) -> Self {
+        Self { is_severe: false, time }
+    }
+}
+
 /// One intent, and how strict it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Single {
-    strictness: (bool, i64),
+    strictness: Strictness,
     intent: NamedIntents,
 }
 
+/// Splits intents into one per slot. Each becomes its own entry, so that changes to different slots merge.
 fn split(all: &NamedIntents) -> BTreeMap<Slot, Single> {
     let NamedIntents { drains, restores, automation, ramps_paused, ramps_aborted_until, api_overrides } = all.clone();
     let none = NamedIntents::default;
-    let end = |until: Option<Wall>| until.map_or(i64::MAX, |until| until.0);
+    let end = |until: Option<Wall>| until.unwrap_or(Wall(i64::MAX));
     let mut singles = BTreeMap::new();
     let mut add = |slot, strictness, intent| singles.insert(slot, Single { strictness, intent });
     for drain in drains {
         let slot = Slot::Drain(drain.id, drain.location.to_string());
-        let strictness = (drain.break_glass, end(drain.until));
+        let strictness = Strictness { is_severe: drain.break_glass, time: end(drain.until) };
         add(slot, strictness, NamedIntents { drains: vec![drain], ..none() });
     }
     for restore in restores {
         let slot = Slot::Restore(restore.location.to_string(), restore.service.as_ref().map(ToString::to_string));
-        add(slot, (false, restore.at.0), NamedIntents { restores: vec![restore], ..none() });
+        add(slot, Strictness::by_time(restore.at), NamedIntents { restores: vec![restore], ..none() });
     }
     if let AutomationSwitch::Paused { until, .. } = automation.safety {
         let automation = Automation { economic: AutomationSwitch::On, ..automation.clone() };
-        add(Slot::SafetyPause, (false, end(until)), NamedIntents { automation, ..none() });
+        add(Slot::SafetyPause, Strictness::by_time(end(until)), NamedIntents { automation, ..none() });
     }
     if let AutomationSwitch::Paused { until, .. } = automation.economic {
         let automation = Automation { safety: AutomationSwitch::On, ..automation };
-        add(Slot::EconomicPause, (false, end(until)), NamedIntents { automation, ..none() });
+        add(Slot::EconomicPause, Strictness::by_time(end(until)), NamedIntents { automation, ..none() });
     }
     if ramps_paused {
-        add(Slot::RampPause, (false, 0), NamedIntents { ramps_paused, ..none() });
+        add(Slot::RampPause, Strictness::by_time(Wall(0)), NamedIntents { ramps_paused, ..none() });
     }
     if let Some(until) = ramps_aborted_until {
-        add(Slot::RampAbort, (false, until.0), NamedIntents { ramps_aborted_until, ..none() });
+        add(Slot::RampAbort, Strictness::by_time(until), NamedIntents { ramps_aborted_until, ..none() });
     }
     for api in api_overrides {
         let slot = Slot::Api(api.provider.to_string());
-        let strictness = (api.impaired, api.until.0);
+        let strictness = Strictness { is_severe: api.impaired, time: api.until };
         add(slot, strictness, NamedIntents { api_overrides: vec![api], ..none() });
     }
     singles
@@ -123,11 +143,13 @@ impl SharedSet {
         all
     }
 
-    /// Records that an operator of `cell` changed the intents from `before` to `after`. A changed slot loses the
-    /// entries that are known here, and no others.
+    /// Records that an operator of `cell` changed the intents from `before` to `after`. In each changed slot, it ends
+    /// the entries that this cell knows. An entry that another cell has added meanwhile stays, because the operator has
+    /// not seen it.
     pub(crate) fn change_intents(
         &mut self,
-        (before, after): (&NamedIntents, &NamedIntents),
+        before: &NamedIntents,
+        after: &NamedIntents,
         cell: &str,
         author: &Author,
         wall: Wall,
@@ -137,7 +159,8 @@ impl SharedSet {
         let is_changed = |slot: &Slot| before.get(slot) != after.get(slot);
         let mut added: Vec<(&Slot, &Single)> = after.iter().filter(|(slot, _)| is_changed(slot)).collect();
         if self.entries() >= ENTRIES_MAX {
-            // A restore still ends its drains. It only loses its waiver of the dwell time.
+            // An operator must be able to end a drain even if the set is full, and ending adds no entry. So a restore
+            // is accepted without its own entry, which only waives the dwell time.
             added.retain(|(slot, _)| !matches!(slot, Slot::Restore(..)));
             if !added.is_empty() {
                 return Err(SharedSetFull::Entries);

@@ -1,7 +1,8 @@
 //! The state that cells replicate, and the rules that keep it safe under partition (`docs/concepts/cells.md`).
 //!
 //! A [`CellState`] changes only by pure functions that return its successor. The caller stores the successor before it
-//! acts on it or sends it to another cell. Only [`global`] blocks, on the store that it is given.
+//! acts on it or sends it to another cell. Otherwise a crash could make the cell forget something that others rely on,
+//! such as a grant. Only [`global`] blocks, on the store that it is given.
 
 pub mod codec;
 pub mod global;

@@ -8,16 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Orders the reports of one cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Version {
-    /// Rises whenever the cell joins. 0 until it has chosen one.
+    /// Rises whenever the cell joins, so that its reports outrank those that a restored or wiped store has forgotten. 0
+    /// until it has chosen one.
     pub incarnation: u64,
+    /// Rises with every change of the report within one incarnation.
     pub sequence: u64,
 }
 
 /// The state that a cell's edges have acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Confirmed {
-    /// [`crate::Head::revised`].
+    /// [`crate::Head::revised`] of the configuration that they follow.
     pub revised: u64,
+    /// The ids of the denies that they obey.
     pub denies: BTreeSet<String>,
     /// The drains that are done in this cell.
     pub drains: BTreeSet<u64>,
@@ -30,7 +33,8 @@ pub struct Report {
     pub version: Version,
     /// Whether it has finished joining. Until then its quotas may be out of date.
     pub active: bool,
-    /// Its edges may still follow a plan that it has forgotten, so they may use more than its quotas say.
+    /// The cell was restored, wiped or evicted, and its edges have not acknowledged a new plan yet. They may still
+    /// follow a plan that it has forgotten, and so use more than its quotas say.
     pub recovering: bool,
     pub leader: String,
     /// The sequence of the head that it has adopted.
@@ -38,7 +42,8 @@ pub struct Report {
     pub revision: String,
     /// The digest of its shared set.
     pub shared: String,
-    /// The newest incarnation that it knows of each other cell. It refuses reports from earlier ones.
+    /// The newest incarnation that it knows of each other cell. It refuses reports from earlier ones. A joining cell
+    /// looks for its own incarnation here, as proof that this report was made after it began to join.
     pub known: BTreeMap<String, u64>,
     pub confirmed: Confirmed,
     /// By resource that it could use.

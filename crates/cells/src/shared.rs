@@ -1,7 +1,8 @@
 //! The set of operator intents and denies that every cell may change, as an Automerge document with flat keys.
 //!
-//! `entry/ID` adds an entry and `ended/ID` removes it, so a removal ends exactly the entries that its author saw. Automerge
-//! keeps all history. To bound it, one cell starts a new document, in the next epoch, with only the live entries.
+//! `entry/ID` adds an entry and `ended/ID` removes it, so a removal ends exactly the entries that its author saw.
+//! Automerge keeps all history, so the document would grow forever. To bound it, one cell starts a new document, in the
+//! next epoch, with only the live entries.
 
 use crate::codec::digest;
 use crate::head::Author;
@@ -30,7 +31,8 @@ pub enum Body {
 pub struct Record {
     /// The cell that wrote it.
     pub cell: String,
-    /// Unix milliseconds. Strictly increasing among the records of one cell.
+    /// Unix milliseconds. Ids and watermarks are derived from it, so each change of a cell gets a higher value than its
+    /// last, even if the clock goes back.
     pub at: i64,
     pub author: Author,
     pub body: Body,
@@ -39,7 +41,8 @@ pub struct Record {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct Saved {
     epoch: u64,
-    /// By cell: the time of its newest record when this epoch began. An older record that is missing has ended.
+    /// By cell: the time of its newest record when this epoch began. A set from an earlier epoch may have a record that
+    /// this one lacks. If that record is no newer than the watermark, compaction dropped it, and it must not return.
     watermarks: BTreeMap<String, i64>,
     document: Vec<u8>,
 }
@@ -137,6 +140,8 @@ impl SharedSet {
             return false;
         }
         let mut document = self.document();
+        // Documents of different epochs share no history, and an Automerge merge would bring back all that compaction
+        // dropped. So the missing records are copied instead.
         if other.epoch() == self.epoch() && document.merge(&mut other.document()).is_ok() {
             self.save(document);
         } else {
@@ -148,9 +153,11 @@ impl SharedSet {
     /// Starts the next epoch with only the live entries.
     pub(crate) fn compact(&mut self, remember_ended: bool) {
         let mut watermarks = self.saved.watermarks.clone();
-        for record in self.records.values().filter(|_| remember_ended) {
-            let mark = watermarks.entry(record.cell.clone()).or_insert(record.at);
-            *mark = record.at.max(*mark);
+        if remember_ended {
+            for record in self.records.values() {
+                let mark = watermarks.entry(record.cell.clone()).or_insert(record.at);
+                *mark = record.at.max(*mark);
+            }
         }
         let live = self.live().map(|(id, record)| (format!("{ENTRY}{id}"), record.clone())).collect();
         let saved = Saved { epoch: self.saved.epoch + 1, watermarks, document: Vec::new() };
@@ -158,11 +165,13 @@ impl SharedSet {
         self.put(live);
     }
 
-    /// Orders compactions. A restored cell may compact into an epoch twice, and knows more the second time.
+    /// Orders compactions. The number alone is not enough: a cell that was restored from a backup may compact into the
+    /// same epoch a second time. It knows more records by then, so the watermarks break the tie.
     fn epoch(&self) -> (u64, &BTreeMap<String, i64>) {
         (self.saved.epoch, &self.saved.watermarks)
     }
 
+    /// The time for a new record of `cell`: now, but later than all its earlier records, including compacted ones.
     fn next_time(&self, cell: &str, wall: Wall) -> i64 {
         let own = self.records.values().filter(|record| record.cell == cell).map(|record| record.at);
         own.chain(self.saved.watermarks.get(cell).copied()).map(|at| at + 1).fold(wall.0, i64::max)
@@ -184,8 +193,9 @@ impl SharedSet {
         let text = |record: &Record| serde_json::to_string(record).expect("a record has no maps");
         let values: Vec<(String, String)> = records.into_iter().map(|(key, record)| (key, text(&record))).collect();
         let mut document = self.document();
-        // An actor must never make two different changes with one number, not even after a restore. This one is
-        // derived from the change and its parents, so it makes no other.
+        // Automerge numbers each actor's changes, and cannot merge two different changes with the same actor and
+        // number. With a fixed actor per cell, a restore from a backup would produce such a pair. So the actor is
+        // derived from the change and its parents, and never makes another.
         let heads: Vec<String> = document.get_heads().iter().map(ToString::to_string).collect();
         let change = serde_json::to_vec(&(heads, &values)).expect("lists of strings");
         document.set_actor(ActorId::from(&digest(&change).as_bytes()[..16]));

@@ -23,7 +23,8 @@ const COMPACT_AFTER: usize = 32;
 pub enum Phase {
     /// The fleet has no cells, so these servers own everything.
     Standalone,
-    /// The cell is new, restored or evicted. It publishes nothing until it has heard every other cell.
+    /// The cell is new, restored or evicted, so it may lack a deny or hold quotas that have been granted to others. It
+    /// publishes nothing until it has heard every other cell.
     Joining,
     Active,
     /// The head's configuration has no cell of this name. It publishes nothing.
@@ -44,7 +45,7 @@ pub struct Facts {
     pub leader: String,
     pub resources: BTreeMap<String, Resource>,
     pub acknowledged: Option<Acknowledged>,
-    /// The cells against whose quota the margin may be lent.
+    /// The cells that count as silent. Their quota stays reserved, but owners may lend their margin against it.
     pub silent: BTreeSet<String>,
     /// By worker: the layout last read from the global store.
     pub layouts: Option<BTreeMap<String, Layout>>,
@@ -63,7 +64,8 @@ pub struct Enforcement {
 pub struct CellState {
     pub name: String,
     pub phase: Phase,
-    /// The stored plan was made after the cell joined. An older one may ignore a deny or a quota.
+    /// The stored plan was made after the cell joined. An older one may ignore a deny or a quota, so it is not
+    /// published.
     pub has_planned: bool,
     pub head: Head,
     pub own: Report,
@@ -74,14 +76,16 @@ pub struct CellState {
     pub layouts: BTreeMap<String, Layout>,
     /// The incarnation of the cell's own store, which a restore raises.
     store_incarnation: u64,
-    /// The highest incarnation that this cell is known to have had before its current one.
+    /// The highest incarnation that this cell is known to have had before its current one. Above 0, it may have made
+    /// grants that it does not remember.
     former_incarnation: u64,
     #[serde(skip)]
     pub rules: Rules,
 }
 
 impl CellState {
-    /// The state to run with: the `stored` one, unless there is none or the store has been restored since.
+    /// Returns the state to run with: the `stored` one, or a new one if there is none. If the cell's store has been
+    /// restored since, the stored state is outdated, so the cell joins again.
     #[must_use]
     pub fn load(stored: Option<Self>, name: &str, has_cells: bool, store_incarnation: u64) -> Self {
         let mut state = stored.unwrap_or_else(|| Self {
@@ -97,7 +101,9 @@ impl CellState {
             former_incarnation: 0,
             rules: Rules::default(),
         });
-        if std::mem::replace(&mut state.store_incarnation, store_incarnation) != store_incarnation && has_cells {
+        let is_restored = state.store_incarnation != store_incarnation;
+        state.store_incarnation = store_incarnation;
+        if is_restored && has_cells {
             state.rejoin(0);
             state.own.recovering = true;
         }
@@ -110,14 +116,15 @@ impl CellState {
         self.phase == Phase::Standalone || (self.phase == Phase::Active && self.has_planned)
     }
 
-    /// The lowest generation for its next plan. A store that was wiped has forgotten which ones the edges hold, so they
-    /// resume at the time of joining, in tenths of a second as after a restore.
+    /// The lowest generation for its next plan. Edges refuse a generation below the one that they hold, and a store
+    /// that was wiped has forgotten which that is. So generations resume at the time of joining, in tenths of a second,
+    /// as they do after a restore.
     #[must_use]
     pub fn generation_min(&self) -> u64 {
         if self.own.recovering { self.own.version.incarnation / 100 } else { 0 }
     }
 
-    /// The message for other cells, if there is anything to tell them.
+    /// The message for other cells. `None` unless this is a cell of the fleet that has chosen its incarnation.
     #[must_use]
     pub fn message(&self) -> Option<Message> {
         let is_member = matches!(self.phase, Phase::Joining | Phase::Active) && self.own.version.incarnation > 0;
@@ -165,15 +172,16 @@ impl CellState {
         self.others().all(|(_, report)| report.is_some_and(|report| report.head == self.head.sequence))
     }
 
-    /// Applies an operator's change of the intents.
+    /// Applies an operator's change of the intents from `before` to `after`.
     pub fn with_intents(
         &self,
-        change: (&NamedIntents, &NamedIntents),
+        before: &NamedIntents,
+        after: &NamedIntents,
         author: &Author,
         wall: Wall,
     ) -> Result<Self, SharedSetFull> {
         let mut next = self.clone();
-        next.shared.change_intents(change, &self.name, author, wall)?;
+        next.shared.change_intents(before, after, &self.name, author, wall)?;
         Ok(next.sealed(self))
     }
 
@@ -194,7 +202,8 @@ impl CellState {
         head.sequence > self.head.sequence || (!self.rules.has(Rule::AdoptOnlyNewer) && *head != self.head)
     }
 
-    /// Whether adopting `head` means running its configuration.
+    /// Whether adopting `head` means running its configuration. That is so if it declares this cell, or if it removes
+    /// all cells and leaves this one to run the whole fleet.
     #[must_use]
     pub fn runs_configuration_of(&self, head: &Head) -> bool {
         let is_last = !head.has_cells() && self.phase != Phase::Standalone && head.members.contains_key(&self.name);
@@ -212,14 +221,18 @@ impl CellState {
         match (self.phase, member) {
             (Phase::Standalone, _) if !head.has_cells() => {}
             _ if !self.runs_configuration_of(head) => next.phase = Phase::Undeclared,
+            // The last cell was removed, and these servers run the whole fleet again.
             _ if !head.has_cells() => {
                 let standalone = Self::load(None, &self.name, false, self.store_incarnation);
                 return Self { head: next.head, rules: self.rules, ..standalone };
             }
+            // These servers introduced the cells. No other cell can hold anything yet, so they need not join.
             (Phase::Standalone, Some(Member { incarnation, evicted: None, .. })) if is_founder => {
                 let all = |limit: u64| Quota { amount: limit, held: limit, ..Quota::default() };
                 next.own.quotas = limits.iter().map(|(name, limit)| (name.clone(), all(*limit))).collect();
-                (next.phase, next.has_planned, next.own.version.incarnation) = (Phase::Active, true, incarnation);
+                next.phase = Phase::Active;
+                next.has_planned = true;
+                next.own.version.incarnation = incarnation;
             }
             (Phase::Standalone | Phase::Undeclared, member) => next.rejoin(member.map_or(0, |m| m.incarnation)),
             (Phase::Joining | Phase::Active, Some(member)) => {
@@ -230,7 +243,8 @@ impl CellState {
                     next.note_former(member.incarnation);
                 }
             }
-            // It was removed and declared again.
+            // The head has no member of this name, so the cell was removed and declared again while it was not reading
+            // the head. The others have forgotten its quotas.
             (Phase::Active, None) => next.rejoin(0),
             (Phase::Joining, None) => {}
         }
@@ -241,12 +255,16 @@ impl CellState {
     /// The head that would follow from `change`, with this sequence.
     pub(crate) fn next_head(&self, change: HeadChange, sequence: u64, wall: Wall) -> Head {
         let mut head = Head { sequence, ..self.head.clone() };
-        // A deny that is missing here has ended only if the cell that lifted it lacks it too.
+        // Drop the lifts whose deny has ended everywhere. It is not enough that this cell lacks the deny: it may not
+        // have received it yet, and the deny would then apply again. So every other cell must have adopted the lift,
+        // and have the same shared set.
         let has_ended_in =
             |report: &Report, lift: &Lift| report.head >= lift.sequence && report.shared == self.own.shared;
         head.lifted.retain(|id, lift| {
-            self.shared.live().any(|(live, _)| live == id)
-                || !self.others().all(|(_, report)| report.is_some_and(|report| has_ended_in(report, lift)))
+            let is_live_here = self.shared.live().any(|(live, _)| live == id);
+            let has_ended_elsewhere =
+                self.others().all(|(_, report)| report.is_some_and(|report| has_ended_in(report, lift)));
+            is_live_here || !has_ended_elsewhere
         });
         let member = |incarnation, evicted| Member { incarnation, since: sequence, evicted };
         match change {
@@ -280,7 +298,9 @@ impl CellState {
         self.head.members.get(&self.name).is_some_and(is_own) && self.head.founder.as_ref() != Some(&self.name)
     }
 
-    /// The cells that a joining cell has yet to hear: they must know its incarnation, and have no newer head.
+    /// The cells that a joining cell has yet to hear. A report counts only if it names this incarnation, because an
+    /// earlier one may lack what happened since. It must not show a newer head either, because this cell has to adopt
+    /// that first.
     #[must_use]
     pub fn awaited(&self) -> Vec<&str> {
         let has_answered = |report: &Report| {
@@ -297,7 +317,9 @@ impl CellState {
         if matches!(self.phase, Phase::Standalone | Phase::Undeclared) {
             return next;
         }
-        // An acknowledgement is about the stored state, so it must be counted before anything is merged.
+        // The edges acknowledged the plan that was made under the stored state. If gossip were merged first, the cell
+        // would confirm denies that its edges have not received. So acknowledgements are counted before anything is
+        // merged.
         if self.may_publish() {
             next.confirm(facts.acknowledged.as_ref());
         }
@@ -321,13 +343,15 @@ impl CellState {
         next.sealed(self)
     }
 
+    /// Records that the edges follow the stored configuration and denies, if they have acknowledged them.
     fn confirm(&mut self, acknowledged: Option<&Acknowledged>) {
-        let assumed = Acknowledged::default();
-        let acknowledged = acknowledged.or((!self.rules.has(Rule::ConfirmAfterAck)).then_some(&assumed));
-        if let Some(Acknowledged { drains, missing_edges }) = acknowledged.cloned() {
-            let denies = self.denies().map(|(id, ..)| id.to_owned()).collect();
-            self.own.confirmed = Confirmed { revised: self.head.revised, denies, drains, missing_edges };
-        }
+        let Acknowledged { drains, missing_edges } = match acknowledged {
+            Some(acknowledged) => acknowledged.clone(),
+            None if self.rules.has(Rule::ConfirmAfterAck) => return,
+            None => Acknowledged::default(),
+        };
+        let denies = self.denies().map(|(id, ..)| id.to_owned()).collect();
+        self.own.confirmed = Confirmed { revised: self.head.revised, denies, drains, missing_edges };
     }
 
     fn merge(&mut self, Inbox(received): &Inbox) {
@@ -337,7 +361,8 @@ impl CellState {
                 continue;
             }
             if *cell == self.name {
-                // Another cell knows more about this one than its own store does.
+                // Another cell relays a newer report of this cell than its own store has. So the store has lost state,
+                // and the cell must join again.
                 self.rejoin(report.version.incarnation);
             } else {
                 self.peers.insert(cell.clone(), report.clone());
@@ -346,6 +371,8 @@ impl CellState {
         self.forget_departed();
     }
 
+    /// Drops the reports of evicted and removed cells. A cell that the head does not declare stays if it reports a
+    /// newer head, because that head may declare it.
     fn forget_departed(&mut self) {
         let head = &self.head;
         self.peers.retain(|cell, report| {
@@ -356,26 +383,32 @@ impl CellState {
     /// Starts again under a new incarnation, which the next [`Self::advance`] chooses.
     fn rejoin(&mut self, known_incarnation: u64) {
         self.note_former(known_incarnation.max(self.own.version.incarnation));
-        // Its quotas may have been granted to others since.
+        // Its quotas may have been granted to others since, so it must not plan with them. `held` stays, because its
+        // edges may still be using that much.
         let Report { mut quotas, recovering, .. } = std::mem::take(&mut self.own);
         quotas.values_mut().for_each(|quota| quota.amount = 0);
         self.own = Report { quotas, recovering, ..Report::default() };
-        (self.phase, self.has_planned) = (Phase::Joining, false);
+        self.phase = Phase::Joining;
+        self.has_planned = false;
     }
 
+    /// Records an earlier incarnation of this cell, whose plan the edges may still follow. 0 means none.
     fn note_former(&mut self, incarnation: u64) {
         self.former_incarnation = self.former_incarnation.max(incarnation);
         self.own.recovering |= incarnation > 0;
     }
 
-    /// The time makes it exceed incarnations that a restored or wiped store has forgotten.
+    /// Chooses an incarnation above all earlier ones. A restored or wiped store has forgotten some of those, so
+    /// counting up is not enough, and the time in milliseconds is used as well.
     fn new_incarnation(&self, wall: Wall) -> u64 {
         u64::try_from(wall.0).unwrap_or(0).max(self.former_incarnation + 1)
     }
 
     /// Ends the denies whose lift every cell has adopted, and compacts the set once every cell has all of it.
     fn tidy_shared_set(&mut self, wall: Wall) {
-        // A cell with an older head may lack the narrowing that has replaced the deny.
+        // An admin may lift a deny because a new configuration forbids the country anyway. A cell with an older head
+        // lacks that configuration, and if the shared set ended the deny there, nothing would forbid the country. So
+        // the end is recorded only once every cell has adopted the lift.
         let oldest = self.others().map(|(_, report)| report.map_or(0, |r| r.head)).min().unwrap_or(u64::MAX);
         for (id, lift) in self.head.lifted.iter().filter(|(_, lift)| lift.sequence <= oldest) {
             if self.shared.live().any(|(live, _)| live == id) {
@@ -385,16 +418,19 @@ impl CellState {
         if self.shared.ended() >= COMPACT_AFTER {
             let digest = self.shared.digest();
             let agrees = |report: &Report| report.shared == digest;
+            // Only the cell with the lowest name compacts, so that no two cells start rival epochs.
             if self.others().all(|(name, report)| self.name.as_str() < name && report.is_some_and(agrees)) {
                 self.shared.compact(self.rules.has(Rule::RememberEnded));
             }
         }
     }
 
-    /// Completes the own report, and gives it a new version if it differs from that of `before`.
+    /// Fills in the derived fields of this cell's report. Other cells take only a report with a higher version, so it
+    /// gets one if it differs from that of `before`.
     fn sealed(mut self, before: &Self) -> Self {
         self.own.active = self.phase == Phase::Active;
-        (self.own.head, self.own.shared) = (self.head.sequence, self.shared.digest());
+        self.own.head = self.head.sequence;
+        self.own.shared = self.shared.digest();
         self.own.revision.clone_from(&self.head.configuration.revision);
         self.own.known = self.peers.iter().map(|(cell, report)| (cell.clone(), report.version.incarnation)).collect();
         self.own.layouts = self.layouts.iter().map(|(worker, layout)| (worker.clone(), layout.version)).collect();

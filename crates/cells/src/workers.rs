@@ -23,9 +23,11 @@ pub struct LayoutVersion {
 pub struct Site {
     /// `None` leaves the cluster as it is.
     pub count: Option<u32>,
-    /// The most replicas that it may be running.
+    /// The most replicas that it may be running. This stays above a lowered `count` until the pods are known to be
+    /// gone.
     pub possible: u32,
-    /// The layout that its owner must confirm before `possible` can fall.
+    /// The layout that added the cluster or last lowered `count`. Until the owner has applied it, the owner may still
+    /// scale to an earlier, higher count, so `possible` cannot fall.
     pub lowered: LayoutVersion,
     /// [`crate::Head::tenure`] of the one owner that may apply it.
     pub tenure: u64,
@@ -35,7 +37,7 @@ pub struct Site {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SiteOwner {
     pub tenure: u64,
-    /// No cell applies an older layout than this.
+    /// The layout that the owner has confirmed. No cell can still apply an older one to the cluster.
     pub applied: LayoutVersion,
 }
 
@@ -58,9 +60,11 @@ pub struct SiteFacts {
 }
 
 impl SiteFacts {
-    /// The running replicas, once no order for more than `site` says can be under way.
+    /// The running replicas, if that number can be relied on. While the owner may still apply a layout from before
+    /// `site` was lowered, or the known owner is an earlier one than `site` names, more pods could start at any moment.
     fn settled(&self, site: &Site) -> Option<u32> {
-        self.running.filter(|_| self.owner.tenure >= site.tenure && self.owner.applied >= site.lowered)
+        let has_applied = self.owner.tenure >= site.tenure && self.owner.applied >= site.lowered;
+        if has_applied { self.running } else { None }
     }
 }
 
@@ -74,8 +78,10 @@ pub struct Worker {
 }
 
 impl Layout {
-    /// The next layout under `token`, or `None` if nothing changes. Without a `recorded` one, which includes one from
-    /// before a restore of the global store, every cluster may be running all replicas.
+    /// The next layout under `token`, or `None` if nothing changes.
+    ///
+    /// At first, and after a restore of the global store, there is no `recorded` layout and nobody knows what the
+    /// owners are applying. Every cluster is then assumed to run all replicas, until its owner has confirmed a layout.
     #[must_use]
     pub fn next(recorded: Option<&Self>, worker: &Worker, token: u64, rules: Rules) -> Option<Self> {
         let version = LayoutVersion { token, step: recorded.map_or(0, |layout| layout.version.step) + 1 };
@@ -99,11 +105,15 @@ impl Layout {
         let mut free = if is_exclusive { worker.replicas.saturating_sub(possible) } else { u32::MAX };
         for (cluster, site) in &mut sites {
             let facts = worker.sites[cluster];
-            // Pods that somebody else started in a forbidden cluster are reported, not removed.
-            let wanted = if facts.is_forbidden { site.count.map(|_| 0) } else { facts.wanted };
-            let found = facts.settled(site);
-            let (Some(wanted), Some(current)) = (wanted, site.count.or(found).or((!is_exclusive).then_some(0))) else {
-                continue;
+            // A forbidden cluster is emptied only if a layout has set its count. Pods that somebody else started there
+            // are reported, not removed.
+            let wanted = if facts.is_forbidden { site.count.and(Some(0)) } else { facts.wanted };
+            let Some(wanted) = wanted else { continue };
+            let current = match site.count.or(facts.settled(site)) {
+                Some(current) => current,
+                // Without knowing what runs there, any count might add a replica.
+                None if is_exclusive => continue,
+                None => 0,
             };
             let count = wanted.min(current.saturating_add(free));
             free -= count.saturating_sub(current);

@@ -17,25 +17,28 @@ impl CellState {
 
     /// The replicas of `worker` that this cell must run in `cluster`. `None` leaves the cluster as it is.
     ///
-    /// A layout that was recorded for an earlier owner is ignored: that one may have confirmed a later layout.
+    /// A layout that was recorded for an earlier owner is ignored. That owner may have confirmed a later layout with
+    /// fewer replicas, which have since started elsewhere. Applying the old count would run them twice.
     #[must_use]
     pub fn worker_replicas(&self, worker: &str, cluster: &str, region: &str) -> Option<u32> {
         let site = self.layouts.get(worker)?.sites.get(cluster)?;
-        site.count.filter(|_| self.own_tenure(region) == Some(site.tenure) || !self.rules.has(Rule::LayoutNamesOwner))
+        let names_this_owner = self.own_tenure(region) == Some(site.tenure);
+        if names_this_owner || !self.rules.has(Rule::LayoutNamesOwner) { site.count } else { None }
     }
 
-    /// What the lock holder knows of the owner of `region`.
+    /// The tenure of the owner of `region`, and the layout of `worker` that it has confirmed, for the lock holder.
     #[must_use]
     pub fn site_owner(&self, worker: &str, region: &str) -> SiteOwner {
-        let (tenure, Some(owner)) = (self.head.tenure(region), self.head.owners.get(region)) else {
-            return SiteOwner::default();
-        };
+        let Some(owner) = self.head.owners.get(region) else { return SiteOwner::default() };
+        let tenure = self.head.tenure(region);
         let has_let_go = |report: Option<&Report>| report.is_some_and(|report| report.head >= owner.since);
         let applied = if owner.inherited && !self.others().all(|(_, report)| has_let_go(report)) {
-            // A former owner may still apply an older layout.
+            // A cell that has not adopted the change of owner may be the former one, and may still apply an older
+            // layout. So the new owner's confirmation proves nothing yet.
             None
         } else if self.head.members.get(&owner.cell).is_some_and(|member| member.evicted.is_some()) {
-            // It applies nothing, so the agent's report is all there is.
+            // An evicted owner applies no layout and will never confirm one. It counts as having confirmed all, so that
+            // the agent's report alone decides.
             Some(LayoutVersion { token: u64::MAX, step: 0 })
         } else {
             self.report_of(&owner.cell).and_then(|report| report.layouts.get(worker)).copied()
@@ -43,6 +46,8 @@ impl CellState {
         SiteOwner { tenure, applied: applied.unwrap_or_default() }
     }
 
+    /// Stores the layouts that were read from the global store. A late read may return an older one than this cell has
+    /// already confirmed, and that one is ignored.
     pub(super) fn take_layouts(&mut self, read: Option<&BTreeMap<String, Layout>>) {
         for (worker, layout) in read.into_iter().flatten() {
             let is_newer = self.layouts.get(worker).is_none_or(|known| known.version < layout.version);

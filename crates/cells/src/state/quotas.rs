@@ -44,14 +44,20 @@ impl CellState {
         Some(if self.rules.has(Rule::KeepGrantedPods) { wanted.max(reserved) } else { wanted })
     }
 
-    /// Lowers `held` to what the acknowledged plan can use. A plan exceeds its quota only while it cannot move the load.
+    /// Lowers `held` to the quota once the edges have acknowledged the plan that was made under it, so that the owner
+    /// can grant the difference to others. A plan exceeds its quota while it cannot move the load, so `held` never
+    /// falls below what the plan uses.
     pub(super) fn return_quotas(&mut self, facts: &Facts) {
+        // A new cell that has never planned has no edges with a plan, so it knows that they use nothing.
         let is_known = if self.has_planned { facts.acknowledged.is_some() } else { !self.own.recovering };
-        self.own.recovering &= !is_known;
+        if is_known {
+            self.own.recovering = false;
+        }
         let may_return = is_known || !self.rules.has(Rule::ReturnAfterAck);
         for (name, quota) in &mut self.own.quotas {
             let used = facts.resources.get(name).and_then(|r| r.want.as_ref()).map_or(0, |want| want.used);
-            quota.held = used.max(if may_return { quota.amount } else { quota.held });
+            let floor = if may_return { quota.amount } else { quota.held };
+            quota.held = used.max(floor);
         }
     }
 
@@ -73,11 +79,13 @@ impl CellState {
             let grant = self.ledger(name, &resource.region).and_then(|ledger| ledger.grants.get(&self.name));
             let Some(grant) = grant.copied() else { continue };
             let quota = self.own.quotas.entry(name.clone()).or_default();
-            (quota.amount, quota.held, quota.raised) = (grant.amount, quota.held.max(grant.amount), grant.raised);
+            quota.amount = grant.amount;
+            quota.held = quota.held.max(grant.amount);
+            quota.raised = grant.raised;
         }
     }
 
-    /// `None` while the grants of an earlier owner, or of this cell before a restore, are not all known.
+    /// The updated ledger of a resource that this cell owns. `None` while [`Self::first_ledger`] has to wait.
     fn next_ledger(&self, name: &str, resource: &Resource, owner: &Owner, facts: &Facts) -> Option<Ledger> {
         let version = Version { sequence: self.own.version.sequence + 1, ..self.own.version };
         let reports = self.peers.iter().chain([(&self.name, &self.own)]);
@@ -99,6 +107,9 @@ impl CellState {
         Some(ledger)
     }
 
+    /// Starts a ledger. If an earlier owner had one, or this cell before it joined again, other cells may be using
+    /// grants that are unknown here, and granting anything could overload the region. So this returns `None` until
+    /// every other cell is active and obeys this owner. Their reports then show what they hold.
     fn first_ledger(&self, resource: &Resource, owner: &Owner, holders: &[Holder], version: Version) -> Option<Ledger> {
         let obeys_only_us = |report: &Report| report.active && (report.head >= owner.since || !owner.inherited);
         let had_ledger = (owner.inherited && self.rules.has(Rule::AwaitHandover))

@@ -85,7 +85,8 @@ impl Entry {
 }
 
 impl Truth {
-    /// Narrowings that were committed before an enforced deny is lifted must take over from it without a gap.
+    /// Records that an operator has lifted a deny. If it was enforced, a narrowing of the same country that is already
+    /// committed must keep traffic out without a gap, so that narrowing counts as enforced from here on.
     pub(super) fn lift(&mut self, id: &str, documents: &Documents) {
         self.entries.get_mut(id).unwrap().is_ended = true;
         let deny = self.bans.get_mut(id).unwrap();
@@ -129,7 +130,8 @@ impl World {
             let loads = self.loads(resource);
             let (load, what) = (loads.iter().sum::<u64>(), || format!("the cells send {loads:?} to {name}"));
             if self.truth.is_unknown[resource] {
-                // See the assumptions of the model.
+                // Two restored cells may overload a resource while nobody remembers what they use. The model allows
+                // that.
             } else if resource == POOL {
                 let what = || format!("{}, which has {} pods", what(), self.pods);
                 self.require(load <= self.pods, Invariant::GrantedPodsStay, what)?;
@@ -147,7 +149,8 @@ impl World {
         self.require(running.iter().sum::<u32>() <= REPLICAS, Invariant::WorkerRunsOnce, what)
     }
 
-    /// A loan may begin when an owner finds a cell silent. Its recall ends when the region's owner says so.
+    /// Tracks when a region may be above its limit. That begins when its owner finds a cell silent and so may lend, and
+    /// ends when the present owner's reservations are within the limit again.
     pub(super) fn note_loans(&mut self, cell: usize, finds_silence: bool) {
         for (resource, name) in RESOURCES.iter().enumerate() {
             let Some(ledger) = self.state(cell).own.ledgers.get(*name) else { continue };
@@ -166,7 +169,8 @@ impl World {
         }
     }
 
-    /// Excuses the changes of which no copy is left, other than in a cell that may be evicted.
+    /// A restore or wipe can destroy the last copy of a change, and no protocol could keep it then. This excuses such
+    /// changes from the invariants. A copy in a cell that is shut off does not count, because that cell may be evicted.
     pub(super) fn note_losses(&mut self) {
         let head = self.head();
         let documents = global::documents(&*self.global.direct(), &head).ok();
@@ -183,7 +187,8 @@ impl World {
         }
     }
 
-    /// An operator has committed `new`, having started from `old`.
+    /// Checks an operator's commit of `new`, which was edited from `old`. It may end only narrowings that the operator
+    /// saw.
     pub(super) fn check_commit(&mut self, old: &Documents, new: &Documents) -> Outcome {
         self.truth.writes += 1;
         for (number, country) in old.narrowings.symmetric_difference(&new.narrowings) {
@@ -197,7 +202,8 @@ impl World {
         Ok(())
     }
 
-    /// `cell` has stored a successor of `before`.
+    /// Checks the state that `cell` has just stored against the one `before`, and notes which bans it reports as
+    /// enforced.
     pub(super) fn check_transition(&mut self, cell: usize, before: &Stored) -> Outcome {
         self.truth.writes += 1;
         let stored = self.cells[cell].stored.clone();
@@ -256,7 +262,7 @@ impl World {
         self.require(applies, Invariant::IntentStays, || format!("{name} does not apply its drains or strictest pause"))
     }
 
-    /// `cell` has tried to record `layout`.
+    /// Checks an attempt of `cell` to record `layout`. If the store has it, it must carry the lock's current token.
     pub(super) fn check_layout(&mut self, cell: usize, layout: Layout) -> Outcome {
         let store = self.global.direct();
         if global::layouts(&*store).unwrap().0.get(WORKER) != Some(&layout) {
@@ -273,7 +279,8 @@ impl World {
         Ok(())
     }
 
-    /// The agent of `cluster` is about to obey `layout`.
+    /// Checks a layout that the agent of `cluster` is about to obey. If it changes the count, it must have been
+    /// recorded, and be no older than any that the agent has obeyed.
     pub(super) fn check_order(&mut self, cluster: usize, layout: &Layout, count: u32) -> Outcome {
         if count != self.clusters[cluster].workers_requested {
             let what = || format!("cluster {cluster} obeys {:?}", layout.version);

@@ -5,7 +5,7 @@ use super::{CELLS, Outcome, POOL, REPLICAS, Request, Stored, TEN_MINUTES, World}
 /// Each fault strikes one cell, for a number of ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// From the other cells, their clusters and the global store.
+    /// Cuts it off from the other cells, their clusters and the global store.
     Isolate,
     CutFromCells,
     CutOneWay {
@@ -19,13 +19,13 @@ pub(crate) enum Fault {
     },
     CutEdge,
     Stop,
-    /// Between computing a state and storing it.
+    /// Its server crashes between computing a state and storing it.
     Crash,
     /// Its edges stop too, so that it may be evicted.
     ShutOff,
     RestoreCell,
     Wipe,
-    /// Between computing a layout and writing it.
+    /// Its server pauses between computing a layout and writing it, so that another cell may take the lock meanwhile.
     PauseLockHolder,
     GlobalOutage,
     RestoreGlobalStore,
@@ -34,7 +34,8 @@ pub(crate) enum Fault {
 /// Something that happens to a cell, with a second random cell or region.
 type Event = fn(&mut World, usize, usize) -> Outcome;
 
-/// A restore of the global store lasts longer than a cell counts as just heard.
+/// The global store is unreachable for this long after a restore. That is longer than a cell counts as just heard, so
+/// no agreement from before the restore is used after it.
 const RESTORE_TICKS: u64 = 8;
 
 impl World {

@@ -124,7 +124,7 @@ impl World {
             }
             _ => after.automation.safety = AutomationSwitch::On,
         }
-        let Ok(next) = state.with_intents((&before, &after), &Author::default(), at) else { return Ok(()) };
+        let Ok(next) = state.with_intents(&before, &after, &Author::default(), at) else { return Ok(()) };
         let known = self.truth.entries.clone();
         for (seen, _) in state.shared.live() {
             let Some(entry) = self.truth.entries.get_mut(seen) else { continue };

@@ -39,7 +39,8 @@ pub(super) struct Server {
 impl Server {
     pub(super) fn receive(&mut self, packet: &Packet) {
         self.heard = [0, 1, 2].map(|cell| self.heard[cell].max(packet.heard[cell]));
-        // Like a connection, which does not carry the same state twice in a row.
+        // Skips a message that it has just received. A real connection does not carry the same state twice in a row
+        // either.
         if !self.received.iter().any(|message| Rc::ptr_eq(message, &packet.message)) {
             self.received.insert(0, Rc::clone(&packet.message));
             self.received.truncate(2);
@@ -282,7 +283,7 @@ impl World {
         let Some((_, guard, layout, incarnation)) = self.server(cell).writing.take_if(|(due, ..)| *due <= tick) else {
             return Ok(());
         };
-        let written = global::record_layout(&*store, (&state, &guard), (WORKER, &layout), incarnation);
+        let written = global::record_layout(&*store, &state, &guard, WORKER, &layout, incarnation);
         self.server(cell).layouts = (written == Ok(true)).then(|| [(WORKER.to_owned(), layout.clone())].into());
         self.check_layout(cell, layout)
     }

@@ -11,7 +11,7 @@ use tidegate_store::{Clock, Memory, Row, StoreError, Txn, TxnOutcome, Unavailabl
 pub(super) struct Global {
     store: Mutex<Arc<dyn GlobalStore>>,
     now_ms: AtomicU64,
-    /// The calls that succeed before the link fails.
+    /// The calls that still reach the store before the link fails. The last of them loses its answer.
     calls_left: AtomicU64,
 }
 
