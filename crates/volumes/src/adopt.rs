@@ -6,6 +6,10 @@ use crate::record::VolumeRecord;
 use tidegate_proto::v1::WorkloadReport;
 
 /// Returns the record, or the reason why there cannot be one yet (rule 12).
+///
+/// The volumes may have moved since the `old` record was backed up, and any one cluster may be the only one that knows.
+/// Choosing an earlier holder would serve outdated data. So every permitted cluster and the old holder must report, and
+/// the holder with the highest epoch continues.
 pub(crate) fn adopt(old: Option<&VolumeRecord>, facts: &Facts) -> Result<VolumeRecord, String> {
     let needed = |name: &&String| facts.permits(name) || old.is_some_and(|old| old.holder == **name);
     if let Some(silent) = facts.clusters.keys().filter(needed).find(|name| facts.report(name).is_none()) {
@@ -20,12 +24,14 @@ pub(crate) fn adopt(old: Option<&VolumeRecord>, facts: &Facts) -> Result<VolumeR
     match known.filter(|(epoch, _)| *epoch > 0) {
         Some((_, holder)) => {
             record.holder.clone_from(holder);
+            // Its nodes may hold leases that this store has never heard of.
             record.fence.sessions.insert(UNKNOWN_SESSIONS.to_owned());
             record.fence.longest_ms = old.map_or(0, |old| old.fence.longest_ms);
         }
         None => record.holder = first_holder(facts)?,
     }
-    // Agents ignore orders below the newest that they have seen, also if the store was replaced by an empty one.
+    // Agents ignore an order that is older than the newest that they have seen. If the store was replaced by an empty
+    // one, a record that began at revision 0 would never be obeyed, so it continues from theirs.
     record.revision = reports().map(|report| report.revision).max().unwrap_or(0);
     if let Some(newer) = reports().map(|report| report.incarnation).find(|seen| *seen > facts.incarnation) {
         return Err(format!(
@@ -38,7 +44,9 @@ pub(crate) fn adopt(old: Option<&VolumeRecord>, facts: &Facts) -> Result<VolumeR
     Ok(record)
 }
 
-/// The cluster that runs the workload, or else the one with its data, or else the first.
+/// Chooses the holder if there has never been one: the cluster that runs the workload, or else the one with bound
+/// claims, or else the first that may run it. If several qualify, a guess could serve the wrong data, so an operator
+/// must decide.
 fn first_holder(facts: &Facts) -> Result<String, String> {
     let having = |test: fn(&WorkloadReport) -> bool| -> Vec<&str> {
         let names = facts.clusters.keys().map(String::as_str);

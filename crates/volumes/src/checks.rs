@@ -3,6 +3,7 @@
 use crate::facts::Facts;
 use crate::record::{Backup, Cause, Claim, Migration, Phase, VolumeRecord};
 use tidegate_domain::{Millis, Wall};
+use tidegate_proto::v1::VolumeReport;
 
 /// A request to change the holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +42,8 @@ pub fn estimate(record: &VolumeRecord, facts: &Facts) -> Estimate {
     Estimate { duration, write_pause: duration, loss }
 }
 
-/// The holder may write until the fence is proven.
+/// The period of writes that restoring `backup` would lose. A holder that seems down may still be writing until the
+/// fence is proven, so the wait for that counts too.
 fn expected_loss(record: &VolumeRecord, backup: &Backup, facts: &Facts) -> Millis {
     facts.wall + record.fence.wait() - Wall(backup.point_ms)
 }
@@ -55,6 +57,8 @@ pub fn failover_outlook(record: &VolumeRecord, facts: &Facts) -> Result<String, 
     best.cloned().unwrap_or_else(|| Err("no other cluster is permitted; add one".to_owned()))
 }
 
+/// Checks a planned move to `to`, and returns its migration. Within one provider it uses snapshots instead of the
+/// bucket, if both clusters have a snapshot class.
 pub(crate) fn planned(record: &VolumeRecord, facts: &Facts, to: &str, cause: &Cause) -> Result<Migration, String> {
     let from = &record.holder;
     let provider = |name: &str| facts.clusters.get(name).filter(|c| !c.snapshot_class.is_empty()).map(|c| &c.provider);
@@ -65,12 +69,25 @@ pub(crate) fn planned(record: &VolumeRecord, facts: &Facts, to: &str, cause: &Ca
             "cluster {from} is not reporting, so it cannot take a final backup; wait for it, or use --failover"
         ));
     };
-    match [&source.problem, &source.backup_problem][..if snapshots { 1 } else { 2 }].iter().find(|p| !p.is_empty()) {
-        Some(problem) => Err(format!("cluster {from}: {problem}")),
-        None => Ok(Migration { snapshots, ..migration(record, facts, to, cause) }),
+    if let Some(problem) = copy_problem(source, snapshots) {
+        return Err(format!("cluster {from}: {problem}"));
+    }
+    Ok(Migration { snapshots, ..migration(record, facts, to, cause) })
+}
+
+/// Why a cluster's agent cannot copy volumes, if it reports a reason. Snapshots need no bucket, so they ignore its problems.
+fn copy_problem(report: &VolumeReport, snapshots: bool) -> Option<&str> {
+    if !report.problem.is_empty() {
+        Some(&report.problem)
+    } else if !snapshots && !report.backup_problem.is_empty() {
+        Some(&report.backup_problem)
+    } else {
+        None
     }
 }
 
+/// Checks a failover to `to`, and returns its migration. Fencing stops a holder that may still be serving, so a
+/// failover that could not finish is refused before it begins.
 pub(crate) fn failover(
     record: &VolumeRecord,
     facts: &Facts,
@@ -116,9 +133,12 @@ fn migration(record: &VolumeRecord, facts: &Facts, to: &str, cause: &Cause) -> M
     }
 }
 
-/// The conditions of every migration. No break-glass overrides them.
+/// Checks the conditions of every migration. No break-glass overrides them.
 fn check(record: &VolumeRecord, facts: &Facts, to: &str, claims: &[Claim], snapshots: bool) -> Result<(), String> {
-    if let Some(running) = record.migration.as_ref().filter(|_| record.phase < Phase::Starting) {
+    // From `Starting` on, the target is the holder. If its pods never become ready, another move is the way out.
+    if let Some(running) = &record.migration
+        && record.phase < Phase::Starting
+    {
         return Err(format!("a move to {} is in progress; wait for it, or use --abort", running.to));
     }
     let Some(target) = facts.clusters.get(to) else {
@@ -144,19 +164,22 @@ fn check(record: &VolumeRecord, facts: &Facts, to: &str, claims: &[Claim], snaps
             "cluster {to} has no StorageClass `{class}`, which claim {name} needs; create it there, with a CSI provisioner"
         ));
     }
-    let pinned = workload.claims.iter().find(|claim| !claim.pinned.is_empty());
-    let pinned = pinned.map(|claim| format!("claim {} {}", claim.name, claim.pinned));
-    let problems = [report.problem.clone(), if snapshots { String::new() } else { report.backup_problem.clone() }];
-    match problems.into_iter().chain(pinned).find(|problem| !problem.is_empty()) {
-        Some(problem) => Err(format!("cluster {to}: {problem}")),
-        None => Ok(()),
+    if let Some(problem) = copy_problem(report, snapshots) {
+        return Err(format!("cluster {to}: {problem}"));
     }
+    if let Some(claim) = workload.claims.iter().find(|claim| !claim.pinned.is_empty()) {
+        return Err(format!("cluster {to}: claim {} {}", claim.name, claim.pinned));
+    }
+    Ok(())
 }
 
-/// Why residency forbids a migration to `to`, if it does (I6).
+/// Why residency forbids a migration to `to`, if it does (I6). Unless it uses snapshots, the data passes through the
+/// bucket, so that must be permitted too.
 pub(crate) fn forbidden(facts: &Facts, to: &str, snapshots: bool) -> Option<String> {
-    let cluster = (!facts.permits(to)).then(|| format!("residency forbids cluster {to} or its snapshots"));
-    cluster.or_else(|| facts.bucket_forbidden.clone().filter(|_| !snapshots))
+    if !facts.permits(to) {
+        return Some(format!("residency forbids cluster {to} or its snapshots"));
+    }
+    if snapshots { None } else { facts.bucket_forbidden.clone() }
 }
 
 impl VolumeRecord {

@@ -1,7 +1,7 @@
 //! The state machine: scheduled backups, planned moves and failovers.
 //!
-//! INVARIANT: the holder changes only in [`Draft::hand_over`], after the fence is proven. Until then any failure
-//! restarts the source, and from then on none does.
+//! INVARIANT: the holder changes only in [`Draft::hand_over`], after the fence is proven. Until then the source has the
+//! newest data, so any failure restarts it. From then on the target may have written, so no failure does.
 
 use crate::adopt::adopt;
 use crate::checks::{self, Request};
@@ -14,15 +14,29 @@ use tidegate_domain::{Millis, Mono, Wall};
 /// The longest wait for proxies to acknowledge the new route.
 const ROUTE_TIMEOUT: Millis = Millis(5_000);
 
-/// One server's timers. They are not stored, so a new coordinator starts every wait again.
+/// One server's timers. They use its monotonic clock, which means nothing to another process, so they are not stored. A
+/// new coordinator starts every wait again, which can only make it longer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Coordinator {
-    /// The incarnation and epoch that were found sealed, and when.
-    sealed: Option<((u64, u64), Mono)>,
+    sealed: Option<Seal>,
     /// By cluster: since when it has not reported.
     silent: BTreeMap<String, Mono>,
-    /// The holder that is down, and since when.
-    down: Option<(String, Mono)>,
+    down: Option<Outage>,
+}
+
+/// This server has seen that no lease from before an epoch can be extended any more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Seal {
+    incarnation: u64,
+    epoch: u64,
+    seen: Mono,
+}
+
+/// The holder is down.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Outage {
+    holder: String,
+    since: Mono,
 }
 
 /// The result of one step.
@@ -37,7 +51,8 @@ pub struct Step {
 }
 
 impl Coordinator {
-    /// Computes the next step. Call it regularly, on followers too, and store the result only under the lock.
+    /// Computes the next step. Call it regularly, and on followers too, so that their timers are already running when
+    /// they take over. Store the result only under the lock.
     pub fn step(&mut self, record: Option<&VolumeRecord>, facts: &Facts) -> Step {
         let Some(record) = record.filter(|record| record.incarnation == facts.incarnation) else {
             return match adopt(record, facts) {
@@ -75,12 +90,15 @@ impl Coordinator {
         let silent = facts.clusters.keys().chain([&record.holder]).filter(|name| facts.report(name).is_none());
         self.silent = silent.map(|name| (name.clone(), self.silent.get(name).copied().unwrap_or(facts.now))).collect();
         let is_down = facts.clusters.get(&record.holder).is_some_and(|holder| holder.down);
-        let before = self.down.take().filter(|(holder, _)| *holder == record.holder);
-        self.down = is_down.then(|| before.unwrap_or_else(|| (record.holder.clone(), facts.now)));
-        let stamp = (record.incarnation, record.epoch);
-        self.sealed = self.sealed.filter(|(sealed, _)| *sealed == stamp);
+        if !is_down {
+            self.down = None;
+        } else if self.down.as_ref().is_none_or(|outage| outage.holder != record.holder) {
+            self.down = Some(Outage { holder: record.holder.clone(), since: facts.now });
+        }
+        // A seal says nothing about the leases of a later epoch, or about those from a restored store.
+        self.sealed = self.sealed.filter(|seal| seal.incarnation == record.incarnation && seal.epoch == record.epoch);
         if record.phase == Phase::Fencing && record.is_sealed(facts) {
-            self.sealed.get_or_insert((stamp, facts.now));
+            self.sealed.get_or_insert(Seal { incarnation: record.incarnation, epoch: record.epoch, seen: facts.now });
         }
     }
 
@@ -88,7 +106,10 @@ impl Coordinator {
     fn serve(&self, draft: &mut Draft) {
         let facts = draft.facts;
         let record = &draft.next;
-        let is_lost = self.down.as_ref().is_some_and(|(_, at)| facts.now >= *at + facts.settings.failover_after);
+        let is_lost =
+            self.down.as_ref().is_some_and(|outage| facts.now >= outage.since + facts.settings.failover_after);
+        // Advice from before the last move is outdated. And a failover loses writes, so advice to leave a holder that
+        // is down is followed only after `failoverAfter`.
         let advice = facts.advice.clone().filter(|advice| advice.from == record.holder);
         let Some(advice) = advice.filter(|advice| advice.cause != Cause::Outage || is_lost) else {
             let why = "the holder is down, and no other cluster may take over now; see `tidegate workloads`";
@@ -100,16 +121,22 @@ impl Coordinator {
             Cause::Cost => facts.min_dwell.max(Millis(facts.ready_timeout.0 * 2)),
             _ => Millis(facts.ready_timeout.0 * 2),
         };
-        let last = record.last.as_ref().filter(|last| facts.wall < Wall(last.ended_ms) + pause);
+        let recent = record.last.as_ref().filter(|last| facts.wall < Wall(last.ended_ms) + pause);
         let dwells = record.moved_ms.is_some_and(|at| facts.wall < Wall(at) + facts.min_dwell);
         let is_optional = advice.cause == Cause::Cost;
-        let result = match last.and_then(|last| last.error.as_ref()) {
+        if is_optional && dwells {
+            return draft.back_up();
+        }
+        // An attempt may stop the workload, so one that has failed is not repeated at once.
+        let result = match recent.and_then(|last| last.error.as_ref()) {
             Some(error) => Err(format!("the last attempt failed, and is repeated after {pause}: {error}")),
-            None if is_optional && dwells => Err(String::new()),
             None => draft.follow(&advice.to, &advice.cause),
         };
         if let Err(why) = result {
-            draft.blocked = Some(why).filter(|_| !is_optional);
+            // Staying in a more expensive cluster needs no operator, so it does not count as blocked.
+            if !is_optional {
+                draft.blocked = Some(why);
+            }
             draft.back_up();
         }
     }
@@ -123,7 +150,9 @@ impl Coordinator {
         let to = migration.to.as_str();
         if phase < Phase::Starting {
             self.check_progress(facts, migration, phase)?;
-            draft.next.immovable().map_or(Ok(()), Err)?;
+            if let Some(why) = draft.next.immovable() {
+                return Err(why);
+            }
         }
         let is_failover = migration.loss_max_ms.is_some();
         let is_overdue = waited > facts.ready_timeout;
@@ -163,7 +192,8 @@ impl Coordinator {
             },
             Phase::Starting => {
                 if let Some(why) = draft.await_pods(to, is_overdue) {
-                    // Some pods may be writing, so they need backups and failover.
+                    // The move cannot finish, but the pods that did start may be writing. So the new holder gets
+                    // backups and can fail over, like one that is serving.
                     self.serve(draft);
                     draft.blocked.get_or_insert(why);
                 }
@@ -174,7 +204,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Fails if a migration that can still be abandoned should be.
+    /// Returns why a migration that has not reached the hand-over must be abandoned, if there is a reason.
     fn check_progress(&self, facts: &Facts, migration: &Migration, phase: Phase) -> Result<(), String> {
         let from = &migration.from;
         let to = &migration.to;
@@ -184,15 +214,25 @@ impl Coordinator {
         if migration.cause == Cause::Outage && facts.report(from).is_some() && facts.permits(from) {
             return Err(format!("cluster {from} returned, so it continues without losing a write"));
         }
-        let source = Some(from).filter(|_| migration.loss_max_ms.is_none() && phase < Phase::Restoring);
-        let is_gone = |name: &&String| {
-            self.silent.get(*name).is_some_and(|since| facts.now >= *since + facts.settings.failover_after)
-        };
-        source.into_iter().chain([to]).find(is_gone).map_or(Ok(()), |name| Err(format!("{name} stopped reporting")))
+        // A failover never needs the source, and a planned move needs it only until the final backup is done.
+        let needs_source = migration.loss_max_ms.is_none() && phase < Phase::Restoring;
+        if needs_source && self.is_gone(from, facts) {
+            return Err(format!("{from} stopped reporting"));
+        }
+        if self.is_gone(to, facts) {
+            return Err(format!("{to} stopped reporting"));
+        }
+        Ok(())
     }
 
-    /// Rule 8: every session is released, or no lease can have outlasted the seal.
+    /// Whether `cluster` has not reported for `failoverAfter`.
+    fn is_gone(&self, cluster: &str, facts: &Facts) -> bool {
+        self.silent.get(cluster).is_some_and(|since| facts.now >= *since + facts.settings.failover_after)
+    }
+
+    /// Whether the source provably cannot write (rule 8). Either its nodes have released every session, or the longest
+    /// lease has run out since the seal, after which none could be extended.
     fn is_fenced(&self, record: &VolumeRecord, facts: &Facts) -> bool {
-        record.fence.sessions.is_empty() || self.sealed.is_some_and(|(_, at)| facts.now >= at + record.fence.wait())
+        record.fence.sessions.is_empty() || self.sealed.is_some_and(|seal| facts.now >= seal.seen + record.fence.wait())
     }
 }

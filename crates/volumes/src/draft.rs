@@ -22,13 +22,17 @@ pub(crate) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// Starts from `record`, with the holder's current claims and nodes.
+    /// Starts from `record`, and takes in the holder's reported claims and nodes. That stops once the epoch has risen
+    /// for a migration, and a report counts only if it is of the current epoch. Until there is one, any report may
+    /// supply the first claims.
     pub(crate) fn new(record: &VolumeRecord, facts: &'a Facts) -> Self {
         let mut next = record.clone();
         if record.holder_epoch == record.epoch {
             next.fence.configure(facts, &record.holder);
             let current = facts.report(&record.holder).filter(|(_, volumes)| volumes.epoch == record.epoch);
-            if let Some((report, volumes)) = current.filter(|_| record.phase != Phase::Stopping) {
+            if let Some((report, volumes)) = current
+                && record.phase != Phase::Stopping
+            {
                 next.claims = report.claims.iter().map(Claim::from).collect();
                 next.fence.observe(&volumes.writer_nodes);
             } else if record.claims.is_empty() {
@@ -39,6 +43,7 @@ impl<'a> Draft<'a> {
         Self { next, facts, event: None, blocked: None }
     }
 
+    /// Ends the step. It has a record to store only if that differs from `before`.
     pub(crate) fn finish(mut self, before: Option<&VolumeRecord>) -> Step {
         let changed = before != Some(&self.next);
         self.next.revision += 1;
@@ -52,14 +57,22 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Tries the advised cluster and then, unless cost is the cause, the others.
+    /// Begins a migration to the advised cluster. If that is refused and the volumes have to leave, any other cluster
+    /// will do. A move for cost pays only at the advised one. The error is that of the advised cluster.
     pub(crate) fn follow(&mut self, advised: &str, cause: &Cause) -> Result<(), String> {
         let request = |to: &str| match (to.to_owned(), cause.clone()) {
             (to, cause @ Cause::Outage) => Request::Failover { to, cause, accept_loss: None },
             (to, cause) => Request::Move { to, cause },
         };
-        let mut others = self.facts.clusters.keys().filter(|_| *cause != Cause::Cost);
-        self.request(&request(advised)).or_else(|why| others.find_map(|to| self.request(&request(to)).ok()).ok_or(why))
+        let Err(why) = self.request(&request(advised)) else { return Ok(()) };
+        if *cause != Cause::Cost {
+            for to in self.facts.clusters.keys() {
+                if self.request(&request(to)).is_ok() {
+                    return Ok(());
+                }
+            }
+        }
+        Err(why)
     }
 
     pub(crate) fn request(&mut self, request: &Request) -> Result<(), String> {
@@ -85,7 +98,8 @@ impl<'a> Draft<'a> {
         let Migration { from, to, cause, loss_max_ms, .. } = self.next.migration.insert(migration).clone();
         match loss_max_ms {
             Some(_) => self.stop_source(Phase::Fencing),
-            // The pods of a forbidden cluster are stopped already.
+            // The first backup exists to shorten the pause in writes. The pods of a forbidden cluster are stopped
+            // already, so it is skipped.
             None if !self.facts.permits(&from) => self.stop_source(Phase::Stopping),
             None => self.begin_task(Phase::Copying, String::new()),
         }
@@ -94,23 +108,28 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Enters [`Phase::Stopping`] or [`Phase::Fencing`]. Any running backup is forgotten (rule 10).
+    /// Enters [`Phase::Stopping`] or [`Phase::Fencing`]. The latter raises the epoch, which ends the renewal of leases.
+    /// A backup that is still running is forgotten, because it could complete after its epoch has ended (rule 10).
     pub(crate) fn stop_source(&mut self, phase: Phase) {
         let now = self.facts.wall;
         self.migration(|m| m.stopped_ms = m.stopped_ms.or(Some(now.0)));
         self.next.enter(phase, now);
-        self.next.epoch += u64::from(phase == Phase::Fencing);
+        if phase == Phase::Fencing {
+            self.next.epoch += 1;
+        }
         self.event = Some(format!("{} the writers in {}", phase.as_str(), self.next.holder));
     }
 
     pub(crate) fn begin_task(&mut self, phase: Phase, event: String) {
         self.next.enter(phase, self.facts.wall);
-        (self.next.task, self.event) = (Some(self.new_task()), Some(event));
+        self.next.task = Some(self.new_task());
+        self.event = Some(event);
     }
 
     fn new_task(&self) -> Task {
         let Facts { workload, settings, wall, .. } = self.facts;
-        // Velero keeps the backups of all namespaces in one. The hash (FNV-1a) tells shortened names apart.
+        // Velero puts the backups of all namespaces into its own, so the name must identify the workload. It has space
+        // for only the start of `NAMESPACE/NAME`, and a hash (FNV-1a) tells apart those that start alike.
         let hash = workload.bytes().fold(0x811c_9dc5_u32, |hash, b| (hash ^ u32::from(b)).wrapping_mul(0x0100_0193));
         let short: String =
             workload.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).take(20).collect();
@@ -143,7 +162,8 @@ impl<'a> Draft<'a> {
 
     pub(crate) fn finished_backup(&self) -> Result<Option<Backup>, String> {
         let holder = &self.next.holder;
-        // A claim may have been created after the record was last updated.
+        // A claim may have been created after the record was last updated, and restoring a backup without it would lose
+        // its data. So the backup must have the claims that are reported now, too.
         let reported = self.facts.report(holder).into_iter().flat_map(|(report, _)| &report.claims);
         let expected: Vec<Claim> = reported.map(Claim::from).chain(self.next.claims.clone()).collect();
         let done = self.finished_task(holder, "backup", &expected)?.zip(self.next.task.clone());
@@ -154,7 +174,8 @@ impl<'a> Draft<'a> {
         self.finished_task(&migration.to, "restore", migration.source.as_ref().map_or(&[], |source| &source.claims))
     }
 
-    /// Records a recovery point. Snapshots are none, because they fail together with their provider.
+    /// Records a backup as a recovery point. A snapshot is not recorded: it stays with its provider, so it would be
+    /// unreachable in the outage that a failover needs it for.
     pub(crate) fn keep(&mut self, backup: Backup, snapshots: bool) {
         if !snapshots {
             self.next.next_backup_ms = (Wall(backup.point_ms) + self.facts.settings.backup_every).0;
@@ -170,9 +191,10 @@ impl<'a> Draft<'a> {
         let holder = self.next.holder.clone();
         let forbidden = checks::forbidden(facts, &holder, false);
         let has_data = !self.next.claims.is_empty() && self.next.claims.iter().all(|c| c.bound && c.pinned.is_empty());
-        // A new claim is unbound for a moment.
+        // No backup is taken while a claim is unbound. Every new claim is unbound for a moment, so that is an error
+        // only once the backup is `readyTimeout` late.
         let is_overdue = facts.wall > Wall(self.next.next_backup_ms.max(self.next.since_ms)) + facts.ready_timeout;
-        let unbound = self.next.claims.iter().find(|claim| !claim.bound).filter(|_| is_overdue);
+        let unbound = self.next.claims.iter().find(|claim| !claim.bound);
         let result = match (&self.next.task, forbidden) {
             (_, Some(why)) if self.next.task.is_some() || self.next.backup_error.as_ref() != Some(&why) => Err(why),
             (Some(_), _) => self.finished_backup(),
@@ -180,9 +202,12 @@ impl<'a> Draft<'a> {
                 self.next.task = Some(self.new_task());
                 return;
             }
-            (None, None) => unbound.map_or(Ok(None), |Claim { name, .. }| {
-                Err(format!("claim {name} is not bound, so no backup can be taken; fix its pod, or delete the claim"))
-            }),
+            (None, None) => match unbound {
+                Some(Claim { name, .. }) if is_overdue => Err(format!(
+                    "claim {name} is not bound, so no backup can be taken; fix its pod, or delete the claim"
+                )),
+                _ => return,
+            },
             (None, _) => return,
         };
         match result {
@@ -192,7 +217,8 @@ impl<'a> Draft<'a> {
                 self.keep(backup, false);
             }
             Err(why) => {
-                self.event = Some(why.clone()).filter(|_| self.next.backup_error.is_none());
+                // Only the first of a series of failures goes into the journal.
+                self.event = if self.next.backup_error.is_none() { Some(why.clone()) } else { None };
                 self.next.backup_error = Some(why);
                 self.next.next_backup_ms = (facts.wall + facts.settings.backup_every.min(BACKUP_RETRY)).0;
             }
@@ -200,14 +226,17 @@ impl<'a> Draft<'a> {
         self.next.task = None;
     }
 
-    /// Restores the newest recovery point or, after an `error`, the next older one (rule 11).
+    /// Restores the newest recovery point or, after an `error`, the next older one (rule 11). An older one loses more
+    /// writes, so the bound on the loss is checked for each.
     pub(crate) fn restore_recovery_point(&mut self, error: Option<String>) -> Result<(), String> {
         let Some(Migration { source: tried, fenced_ms, loss_max_ms, .. }) = self.next.migration.clone() else {
             return Ok(());
         };
-        let all = self.next.backups_in(&self.facts.settings.backup_location.bucket);
-        let is_newer = |backup: &&Backup| tried.as_ref().is_some_and(|tried| tried != *backup);
-        let next = all.skip_while(is_newer).nth(usize::from(tried.is_some())).cloned();
+        let mut all = self.next.backups_in(&self.facts.settings.backup_location.bucket);
+        let next = match &tried {
+            None => all.next().cloned(),
+            Some(tried) => all.skip_while(|backup| *backup != tried).nth(1).cloned(),
+        };
         let Some(backup) = next else { return Err(error.unwrap_or_else(|| "there is no backup".to_owned())) };
         let loss = Wall(fenced_ms.unwrap_or(i64::MAX)) - Wall(backup.point_ms);
         let allowed = loss_max_ms.unwrap_or(0);
@@ -228,12 +257,19 @@ impl<'a> Draft<'a> {
         self.begin_task(Phase::Restoring, event);
     }
 
-    /// Makes the target the holder. Its history begins with the restored backup, and the source's backups are void.
+    /// Makes the target the holder. The source's backups are forgotten: the target's data continues from the restored
+    /// backup, and they may hold writes that it never had (rule 10). The restored backup is its first recovery point,
+    /// and is complete as of now, because the target has not written yet.
     pub(crate) fn hand_over(&mut self, migration: &Migration, claims: Vec<Claim>) {
         let now = self.facts.wall;
         let next = &mut self.next;
-        (next.holder, next.holder_epoch, next.moved_ms) = (migration.to.clone(), next.epoch, Some(now.0));
-        (next.claims, next.backups, next.next_backup_ms, next.fence) = (claims, Vec::new(), 0, Fence::default());
+        next.holder = migration.to.clone();
+        next.holder_epoch = next.epoch;
+        next.moved_ms = Some(now.0);
+        next.claims = claims;
+        next.backups = Vec::new();
+        next.next_backup_ms = 0;
+        next.fence = Fence::default();
         next.fence.configure(self.facts, &migration.to);
         if let Some(source) = migration.source.clone() {
             self.keep(Backup { point_ms: now.0, ..source }, migration.snapshots);
@@ -251,12 +287,17 @@ impl<'a> Draft<'a> {
             self.event = Some(format!("the pods in {cluster} are ready"));
             return None;
         }
-        is_overdue.then(|| format!(
-                "the pods in {cluster} are not ready. They may have written, so the source stays stopped; fix them, or move the volumes again"
-            ))
+        if !is_overdue {
+            return None;
+        }
+        Some(format!(
+            "the pods in {cluster} are not ready. They may have written, so the source stays stopped; fix them, or move the volumes again"
+        ))
     }
 
-    /// Gives the current epoch to the source. It needs no fence, and its earlier sessions stay on record (rule 9).
+    /// Abandons the migration, and lets the source write in the current epoch. No other cluster has written, so this
+    /// needs no fence. The source's earlier sessions may still hold leases, so they stay on record for the next fence
+    /// (rule 9).
     pub(crate) fn abandon(&mut self, why: String) {
         self.next.holder_epoch = self.next.epoch;
         self.end(Some(why));

@@ -26,7 +26,8 @@ pub struct Facts {
     /// The store's current incarnation.
     pub incarnation: u64,
     pub wall: Wall,
-    /// Read after the record and the reports.
+    /// Must be read after the record and the reports. The wait for the fence counts from this time, so with an earlier
+    /// one it would begin before the seal, and could end while a lease is still valid.
     pub now: Mono,
 }
 
@@ -41,7 +42,7 @@ pub struct ClusterFacts {
     /// Probes find it down, and its agent is silent.
     pub down: bool,
     pub provider: String,
-    /// The URL of its agent, or empty.
+    /// The URL at which nodes can reach its agent as a witness. Empty if it is none.
     pub witness: String,
     pub snapshot_class: String,
 }
@@ -67,7 +68,8 @@ impl Facts {
         self.clusters.get(cluster).is_some_and(|facts| facts.permitted)
     }
 
-    /// The witnesses that the configuration gives to `holder`.
+    /// The witnesses that the configuration gives to `holder`, with their URLs: the agents of the other permitted
+    /// clusters.
     pub(crate) fn witnesses(&self, holder: &str) -> BTreeMap<String, String> {
         let others = self.clusters.iter().filter(|(name, c)| *name != holder && c.permitted && !c.witness.is_empty());
         others.map(|(name, cluster)| (name.clone(), cluster.witness.clone())).collect()

@@ -1,4 +1,9 @@
 //! The leases that nodes may hold, and the proof that they have all ended.
+//!
+//! A server renews a node's lease. So that an outage of the servers does not stop the workload, a node that reaches
+//! none may extend its lease if all of its witnesses confirm its epoch. To end such a lease, the coordinator raises the
+//! epoch, which stops the servers, and waits until one witness is sealed: it has stored the new epoch, and confirms no
+//! older one.
 
 use crate::facts::Facts;
 use crate::record::VolumeRecord;
@@ -9,29 +14,34 @@ use tidegate_proto::v1::{LeaseGrant, LeaseRequest};
 
 /// Represents sessions whose names are not known. Nobody releases it, so only waiting proves the fence.
 pub(crate) const UNKNOWN_SESSIONS: &str = "*";
-/// Beyond this many, sessions are replaced by [`UNKNOWN_SESSIONS`].
+/// A node that crashes never releases its session, so the set could grow without end. Beyond this many, sessions are
+/// replaced by [`UNKNOWN_SESSIONS`].
 const SESSIONS_MAX: usize = 256;
 
-/// Everything under which the holder's nodes may be writing. It is reset only with another holder.
+/// The sessions and witnesses under which the holder's nodes may be writing. It is reset only when the holder changes,
+/// because until then nothing proves that old leases have ended.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Fence {
     /// The sessions that were granted a lease and have not been released, as `NODE/ID`.
     pub sessions: BTreeSet<String>,
     /// The duration of new leases.
     pub lease_ms: u64,
-    /// The longest duration that was ever granted.
+    /// The longest duration that was ever granted. If the configuration shortens the lease, nodes may still hold a
+    /// longer one, so the fence waits for this.
     pub longest_ms: u64,
     /// The witnesses of new leases, with their URLs.
     pub witnesses: BTreeMap<String, String>,
     /// Rises whenever `witnesses` changes.
     pub witness_version: u64,
-    /// The sessions that have not yet reported `witness_version`.
+    /// The sessions that have not yet reported `witness_version`, and so may still ask the earlier witnesses.
     pub outdated: BTreeSet<String>,
-    /// The witnesses of every lease that had any. Sealing one of them ends all confirmations.
+    /// The witnesses that are common to every lease that has any. A node needs all of its witnesses to confirm, so
+    /// sealing one of these stops every node from extending its lease.
     pub counted: BTreeSet<String>,
     /// Nodes that ran a pod without a session, and so may write whatever the leases say.
     pub unfenced: Vec<String>,
-    /// Nodes that have released a session, until they have no pod. The API lists a fenced pod as running.
+    /// Nodes that have released a session, until they have no pod. The Kubernetes API still lists a fenced pod as
+    /// running, so without this its node would count as unfenced.
     pub released: BTreeSet<String>,
 }
 
@@ -51,7 +61,9 @@ fn node_of(session: &str) -> &str {
 }
 
 impl Fence {
-    /// Follows the configuration, as far as earlier leases can still be fenced (rule 6).
+    /// Takes the lease's duration and the witnesses from the configuration (rule 6). A node may not have received a new
+    /// list of witnesses, and sealing one that it never asks would not stop it. So a new witness counts only once no
+    /// session is outdated.
     pub(crate) fn configure(&mut self, facts: &Facts, holder: &str) {
         self.lease_ms = facts.settings.lease.0;
         self.longest_ms = self.longest_ms.max(self.lease_ms);
@@ -60,13 +72,15 @@ impl Fence {
         }
         let mut wanted = facts.witnesses(holder);
         if !wanted.keys().any(|name| self.counted.contains(name)) {
-            // The old witnesses stay until a new one counts.
+            // None of the wanted witnesses counts yet. Dropping the old ones now would leave no witness that all leases
+            // share, so they stay until a new one counts.
             wanted.extend(self.witnesses.clone().into_iter().filter(|(name, _)| self.counted.contains(name)));
         }
         if wanted != self.witnesses {
             let counts = |name: &&String| self.counted.is_empty() || self.counted.contains(*name);
             self.counted = wanted.keys().filter(counts).cloned().collect();
-            (self.witnesses, self.outdated) = (wanted, self.sessions.clone());
+            self.witnesses = wanted;
+            self.outdated = self.sessions.clone();
             self.witness_version += 1;
         }
     }
@@ -101,28 +115,32 @@ impl Fence {
 }
 
 impl VolumeRecord {
-    /// Grants a lease (rules 2 and 3). Also returns the record that must be stored first, if it changes.
+    /// Grants a lease (rules 2 and 3). Also returns the next record, if it changes. That must be stored before the
+    /// grant is sent, or a fence could be proven without waiting for this session.
     pub fn renew(&self, incarnation: u64, request: &LeaseRequest) -> Result<(LeaseGrant, Option<Self>), LeaseError> {
         let LeaseRequest { cluster, workload, epoch, session, unprotected, witness_version } = request;
         if incarnation != self.incarnation {
             let why = format!("the store was restored, and not every cluster of {workload} has reported yet");
             return Err(LeaseError::Unavailable(why));
         }
-        let why = if *cluster != self.holder {
-            format!("cluster {} holds the volumes of {workload}", self.holder)
-        } else if *epoch != self.epoch || self.holder_epoch != self.epoch {
-            format!("epoch {epoch} of {workload} may not be written; the current epoch is {}", self.epoch)
-        } else {
-            // The node may never get this answer, and then has no deadline.
-            let mut fence = self.fence.clone();
-            if !unprotected {
-                fence.admit(session, *witness_version);
-            }
-            let witnesses = fence.witnesses.clone().into_iter().collect();
-            let grant = LeaseGrant { lease_ms: fence.lease_ms, witnesses, witness_version: fence.witness_version };
-            return Ok((grant, (fence != self.fence).then(|| Self { fence, ..self.clone() })));
-        };
-        Err(LeaseError::Denied(why))
+        if *cluster != self.holder {
+            return Err(LeaseError::Denied(format!("cluster {} holds the volumes of {workload}", self.holder)));
+        }
+        if *epoch != self.epoch || self.holder_epoch != self.epoch {
+            let why = format!("epoch {epoch} of {workload} may not be written; the current epoch is {}", self.epoch);
+            return Err(LeaseError::Denied(why));
+        }
+        // An `unprotected` node has a volume mounted that no deadline covers yet. If this answer is lost, it never gets one,
+        // and waiting out its lease would prove nothing. So its session is recorded only at a later request, which shows that
+        // the answer arrived.
+        let mut fence = self.fence.clone();
+        if !unprotected {
+            fence.admit(session, *witness_version);
+        }
+        let witnesses = fence.witnesses.clone().into_iter().collect();
+        let grant = LeaseGrant { lease_ms: fence.lease_ms, witnesses, witness_version: fence.witness_version };
+        let changed = (fence != self.fence).then(|| Self { fence, ..self.clone() });
+        Ok((grant, changed))
     }
 
     /// The record without this session, or `None` if it has no such session.
@@ -135,7 +153,8 @@ impl VolumeRecord {
         (is_own && next.fence.sessions.remove(&request.session)).then_some(next)
     }
 
-    /// Whether no lease of an earlier epoch can be extended any more.
+    /// Whether no lease of an earlier epoch can be extended any more: a witness that counts has stored the current
+    /// epoch, or the leases have no witnesses.
     pub(crate) fn is_sealed(&self, facts: &Facts) -> bool {
         let is_sealed = |name: &String| facts.report(name).is_some_and(|(_, report)| report.epoch >= self.epoch);
         self.fence.counted.is_empty() || self.fence.counted.iter().any(is_sealed)

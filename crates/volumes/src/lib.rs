@@ -1,8 +1,10 @@
 //! Moves a workload's volumes between clusters, so that only one cluster can write them (I18). See
 //! `docs/concepts/volumes.md`, whose rules the code cites by number.
 //!
-//! A [`Coordinator`] turns a [`VolumeRecord`] and the current [`Facts`] into the next record. Only once that is stored
-//! do agents get a new [`order`]. Nodes write under a [`NodeLease`], which servers grant from the record.
+//! A [`Coordinator`] turns a [`VolumeRecord`] and the current [`Facts`] into the next record. Agents get a new
+//! [`order`] only once that is stored, so a server that takes over finds every step that they may have acted on. Nodes
+//! write under a [`NodeLease`], which servers grant from the record. A node that is cut off therefore stops by itself,
+//! and another cluster can safely take over.
 
 mod adopt;
 mod checks;

@@ -10,13 +10,16 @@ pub struct NodeLease {
 }
 
 impl NodeLease {
-    /// Applies a server's grant. `sent` is from before the request.
+    /// Applies a server's grant. `sent` must be from before the request. The answer may arrive long after the server
+    /// gave it, and a lease that was timed from its arrival could outlast the coordinator's wait.
     pub fn grant(&mut self, sent: Mono, duration: Millis) {
-        (self.until, self.duration) = (self.until.max(sent + duration), duration);
+        self.until = self.until.max(sent + duration);
+        self.duration = duration;
     }
 
     /// Applies confirmations from all witnesses, of which there must be at least one. `sent` is from before the first
-    /// request. They extend a valid lease, but never revive one.
+    /// request. They extend a valid lease, but never revive one: only a server, which records the session, may begin a
+    /// lease (rule 4).
     pub fn confirm(&mut self, sent: Mono, now: Mono) {
         if self.is_valid(now) {
             self.until = self.until.max(sent + self.duration);

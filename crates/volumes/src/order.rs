@@ -30,6 +30,8 @@ pub fn order(record: Option<&VolumeRecord>, settings: &VolumeSettings, cluster: 
 fn task(record: &VolumeRecord, settings: &VolumeSettings, cluster: &str) -> Option<Task> {
     let name = record.task.as_ref()?.name.clone();
     let timeout_ms = settings.copy_timeout.0;
+    // From `Starting` on, a task is a scheduled backup of the new holder. That must go to the bucket, even if the move
+    // used snapshots.
     let snapshots =
         record.migration.as_ref().is_some_and(|migration| migration.snapshots) && record.phase < Phase::Starting;
     if record.phase != Phase::Restoring {

@@ -1,4 +1,5 @@
-//! The stored state of one workload's volumes. Times are UTC milliseconds, on which no fencing rule depends.
+//! The stored state of one workload's volumes. Times are UTC milliseconds. Clocks can jump or differ between servers,
+//! so no fencing rule depends on them.
 
 use crate::fence::Fence;
 use serde::{Deserialize, Serialize};
@@ -10,7 +11,7 @@ use tidegate_proto::v1::VolumeClaim;
 pub struct VolumeRecord {
     /// The store's incarnation when the record was created.
     pub incarnation: u64,
-    /// Rises with every step of a coordinator.
+    /// Rises with every change by a coordinator, so that agents can ignore an older order.
     pub revision: u64,
     /// The fencing token. It only rises, and at most one cluster writes in each.
     pub epoch: u64,
@@ -24,7 +25,8 @@ pub struct VolumeRecord {
     pub fence: Fence,
     /// The holder's claims, as last reported.
     pub claims: Vec<Claim>,
-    /// The recovery points of the holder's history, newest first. No other backup is ever restored.
+    /// The recovery points of the holder's history, newest first. The bucket may hold newer backups that a deposed
+    /// writer uploaded, so only these are ever restored.
     pub backups: Vec<Backup>,
     /// The backup or restore that an agent is running.
     pub task: Option<Task>,
@@ -194,8 +196,11 @@ impl VolumeRecord {
         self.backups.iter().filter(move |backup| backup.bucket == bucket)
     }
 
+    /// Enters `phase`, and forgets the task of the previous one.
     pub(crate) fn enter(&mut self, phase: Phase, now: Wall) {
-        (self.phase, self.since_ms, self.task) = (phase, now.0, None);
+        self.phase = phase;
+        self.since_ms = now.0;
+        self.task = None;
     }
 
     pub(crate) fn time_in_phase(&self, now: Wall) -> Millis {

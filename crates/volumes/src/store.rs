@@ -74,12 +74,16 @@ impl RecordStore<'_> {
         let unchanged = before.modified.map_or(Condition::Absent, Condition::Modified);
         let mut txn = Txn::of(vec![Op::put(self.key(), bytes)]).when(self.key(), unchanged).urgent();
         txn.compares.push(incarnation_is(Incarnation(before.incarnation)));
-        let outcome = self.store.txn(guard.iter().fold(txn, |txn, guard| guard.apply(txn)))?;
+        if let Some(guard) = guard {
+            txn = guard.apply(txn);
+        }
+        let outcome = self.store.txn(txn)?;
         let stored = Stored { record: Some(next), incarnation: before.incarnation, modified: Some(outcome.revision) };
         Ok(outcome.succeeded.then_some(stored))
     }
 
-    /// Answers a node's renewal. A known session needs only a read.
+    /// Answers a node's renewal. It writes only if the session is new or has learned of new witnesses, so most renewals
+    /// need only a read.
     pub fn renew(self, request: &LeaseRequest) -> Result<LeaseGrant, LeaseError> {
         let unknown = || LeaseError::Unavailable(format!("the volumes of {} have no record yet", self.workload));
         self.update(|record, incarnation| record.ok_or_else(unknown)?.renew(incarnation, request))
@@ -89,6 +93,8 @@ impl RecordStore<'_> {
         self.update(|record, _| Ok(((), record.and_then(|record| record.release(request)))))
     }
 
+    /// Reads the record, and stores the one that `change` returns, if any. Any server may answer a node, so this takes
+    /// no lock, and starts again if another writer came first.
     fn update<T>(
         self,
         change: impl Fn(Option<&VolumeRecord>, u64) -> Result<(T, Option<VolumeRecord>), LeaseError>,
