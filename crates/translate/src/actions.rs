@@ -26,11 +26,18 @@ use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatchAndSubstitute, Regex
 use tidegate_domain::{Affinity, ClassIx, Fleet, Header, HeaderEdits, Redirect, Route as FleetRoute, UrlChange};
 use tidegate_proto::{metadata, request::WHOLE_PATH};
 
-/// The matches of `route` among the requests that meet `conditions`, each with the replacement of its matched prefix.
+/// One of the Envoy matches that together select the requests of a route.
+pub(crate) struct PathMatch {
+    pub(crate) matched: RouteMatch,
+    /// Replaces the matched prefix, if the route rewrites or redirects it.
+    new_prefix: Option<String>,
+}
+
+/// The matches of `route` among the requests that meet `conditions`.
 ///
 /// A prefix that is replaced matches whole path segments only, as in the Gateway API. Otherwise `/api..` could be
 /// rewritten to `/..`.
-pub(crate) fn matches(route: &FleetRoute, conditions: &Conditions) -> Vec<(RouteMatch, Option<String>)> {
+pub(crate) fn matches(route: &FleetRoute, conditions: &Conditions) -> Vec<PathMatch> {
     let options = &route.options;
     let prefix = route.prefix.clone();
     let url = options.redirect.as_ref().map(|redirect| &redirect.url).or(options.rewrite.as_ref());
@@ -45,7 +52,9 @@ pub(crate) fn matches(route: &FleetRoute, conditions: &Conditions) -> Vec<(Route
         }
     };
     let mut headers = conditions.headers.clone();
-    headers.extend((!options.methods.is_empty()).then(|| matchers::methods(&options.methods.join("|"))));
+    if !options.methods.is_empty() {
+        headers.push(matchers::methods(&options.methods.join("|")));
+    }
     headers.extend(options.headers.iter().map(|Header { name, value }| matchers::exact(name, value)));
     let with_path = |path| RouteMatch {
         path_specifier: Some(path),
@@ -53,16 +62,17 @@ pub(crate) fn matches(route: &FleetRoute, conditions: &Conditions) -> Vec<(Route
         dynamic_metadata: conditions.claims.clone(),
         ..RouteMatch::default()
     };
-    paths.into_iter().map(|(path, new)| (with_path(path), new)).collect()
+    paths.into_iter().map(|(path, new_prefix)| PathMatch { matched: with_path(path), new_prefix }).collect()
 }
 
-/// The Envoy routes for one of the [`matches()`] of `route`, whose requests belong to `class`.
+/// The Envoy routes for one of the [`matches()`] of `route`, whose requests belong to `class`. An Envoy route has one
+/// retry policy for all methods, so forwarding takes two: one for the safe methods, and one for the rest.
 pub(crate) fn routes(
     fleet: &Fleet,
     class: ClassIx,
     route: &FleetRoute,
     name: &str,
-    (matched, new_prefix): (RouteMatch, Option<String>),
+    PathMatch { matched, new_prefix }: PathMatch,
 ) -> Vec<Route> {
     let options = &route.options;
     let common = Route {
@@ -81,7 +91,9 @@ pub(crate) fn routes(
     let spec = &fleet.classes[class.at()];
     let of_kind = |(kind, retries): (&str, Retries)| {
         let mut matched = matched.clone();
-        matched.headers.extend((retries == Retries::AnyFailure).then(|| matchers::methods("GET|HEAD|OPTIONS")));
+        if retries == Retries::AnyFailure {
+            matched.headers.push(matchers::methods("GET|HEAD|OPTIONS"));
+        }
         let action = RouteAction {
             prefix_rewrite: new_prefix.clone().unwrap_or_default(),
             ..forward(fleet, class, route, retries)
@@ -99,7 +111,7 @@ pub(crate) fn routes(
 }
 
 fn additions(edits: &HeaderEdits) -> Vec<HeaderValueOption> {
-    // Envoy would read `%` as the start of a variable.
+    // Envoy reads `%` in a header's value as the start of a variable, so a literal one is doubled.
     let set = |Header { name, value }: &Header| header(name, &value.replace('%', "%%"));
     let add =
         |new: &Header| HeaderValueOption { append_action: HeaderAppendAction::AppendIfExistsOrAdd as i32, ..set(new) };
@@ -130,17 +142,19 @@ fn forward(fleet: &Fleet, class: ClassIx, route: &FleetRoute, retries: Retries) 
     let whole_path = RegexMatcher { regex: WHOLE_PATH.to_owned(), ..RegexMatcher::default() };
     let is_stream = route.timeout.0 == 0;
     let websocket = UpgradeConfig { upgrade_type: "websocket".to_owned(), ..UpgradeConfig::default() };
+    let policy = retry_policy(route, retries);
+    // The policy also holds the per-try timeout, which applies without retries too.
+    let needs_policy = route.retries > 0 || policy.per_try_timeout.is_some();
     RouteAction {
         cluster_specifier: Some(ClusterSpecifier::Cluster(crate::names::cluster(fleet, class))),
         // 0 disables the timeout, in Envoy as in Tidegate.
         timeout: millis(route.timeout.0),
-        // A stream with no timeout may also be idle indefinitely.
+        // A route without a timeout is for streams, which may be quiet for long, so Envoy's idle timeout is off too.
         idle_timeout: if is_stream { millis(0) } else { None },
-        // Streams have their own circuit breaker.
+        // Open streams could use up the limit on requests. Envoy keeps one circuit breaker per priority, so streams get
+        // the high one.
         priority: if is_stream { RoutingPriority::High } else { RoutingPriority::Default } as i32,
-        // The policy also holds the per-try timeout, which applies without retries too.
-        retry_policy: Some(retry_policy(route, retries))
-            .filter(|policy| route.retries > 0 || policy.per_try_timeout.is_some()),
+        retry_policy: needs_policy.then_some(policy),
         // WebSockets are long-lived, so only a route without a timeout may open one. On other routes, and for other
         // upgrade protocols, Envoy returns 403.
         upgrade_configs: Vec::from_iter(is_stream.then_some(websocket)),

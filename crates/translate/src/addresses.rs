@@ -22,7 +22,8 @@ pub fn without_misplaced(fleet: &Fleet, resolved: &ResolvedHosts) -> (ResolvedHo
         let host = endpoint.host.to_ascii_lowercase();
         let found = resolved.get(&host).into_iter().flatten().copied();
         named.extend(found.clone().map(|address| (endpoint, host.clone(), address)));
-        // An address that the ranges already refuse must not discredit its rightful endpoint.
+        // Two endpoints in different countries that share an address can both lose it. If the ranges show which one is
+        // wrong, that one is not counted as a user, so that the right one keeps the address.
         let plausible = found.filter(|address| fleet.range_violation(endpoint.region, *address).is_none());
         for address in literal.into_iter().chain(plausible) {
             users.entry(address.to_canonical()).or_default().push(endpoint);
@@ -43,8 +44,9 @@ pub fn without_misplaced(fleet: &Fleet, resolved: &ResolvedHosts) -> (ResolvedHo
     (usable, alarms.into_iter().collect())
 }
 
-/// Names an endpoint in another country among the `users` of `address`. A service without residency rules may share
-/// addresses, for example an anycast one.
+/// Names an endpoint in another country among the `users` of `address`. A machine is in only one country, so one of the
+/// two must be wrong. A service without residency rules is not checked: it may share an address, such as an anycast
+/// one.
 fn foreign_user(fleet: &Fleet, endpoint: &Endpoint, address: IpAddr, users: &[&Endpoint]) -> Option<String> {
     let classes = &fleet.services[endpoint.service.at()].classes;
     if classes.iter().all(|class| fleet.classes[class.at()].permitted == Permitted::Anywhere) {

@@ -108,7 +108,8 @@ pub fn envoy(params: &BootstrapParams) -> Value {
                     "set_node_on_first_message_only": true,
                     "grpc_services": [{ "envoy_grpc": {
                         "cluster_name": ADS_CLUSTER,
-                        // Envoy's default maximum backoff of 30 s is longer than many outages.
+                        // With Envoy's default maximum backoff of 30 s, it could stay disconnected for longer than many
+                        // outages last, and miss the failover.
                         "retry_policy": { "retry_back_off": { "base_interval": "0.2s", "max_interval": "1s" } },
                     } }],
                 },
@@ -154,7 +155,8 @@ pub fn grpc(
     let files = |GrpcFiles { ca, key_pair }: &GrpcFiles| {
         let mut config = json!({ "ca_certificate_file": ca, "refresh_interval": "5s" });
         if let Some((certificate, key)) = key_pair {
-            (config["certificate_file"], config["private_key_file"]) = (json!(certificate), json!(key));
+            config["certificate_file"] = json!(certificate);
+            config["private_key_file"] = json!(key);
         }
         config
     };
@@ -218,7 +220,8 @@ fn ads_cluster(servers: &[HostPort], tls: Option<&Tls>) -> Value {
     cluster
 }
 
-/// Envoy reloads secrets only through SDS, so use file-based SDS.
+/// Envoy reads a certificate that the bootstrap names only once, and would miss its renewal. It reloads secrets that
+/// come through SDS, so this names an SDS file instead.
 fn sds_secret(tls: &Tls, name: &str) -> Value {
     json!({ "name": name, "sds_config": file_source(&tls.directory, name) })
 }
@@ -280,9 +283,10 @@ pub fn references(resources: &GroupResources) -> (Vec<String>, Vec<String>) {
 /// The connection manager in `filter` and the name of its routes, if it takes them from RDS.
 fn with_rds(filter: &Filter) -> Option<(HttpConnectionManager, String)> {
     let Some(filter::ConfigType::TypedConfig(config)) = &filter.config_type else { return None };
-    let manager = HttpConnectionManager::decode(config.value.as_slice())
-        .ok()
-        .filter(|_| filter.name == HTTP_CONNECTION_MANAGER)?;
+    if filter.name != HTTP_CONNECTION_MANAGER {
+        return None;
+    }
+    let manager = HttpConnectionManager::decode(config.value.as_slice()).ok()?;
     let Some(RouteSpecifier::Rds(rds)) = manager.route_specifier.clone() else { return None };
     Some((manager, rds.route_config_name))
 }

@@ -84,6 +84,8 @@ pub(crate) fn cluster(
         UpstreamProtocol::Http2 => &["h2"],
     };
     let transport_socket = verified.map(|verified| tls::upstream(&verified, alpn, used));
+    // No endpoint matches this socket. It names the TLS files directly, so that Envoy rejects the cluster if they are
+    // unusable; see `crate::tls`.
     let file_check = transport_socket.iter().map(|socket| TransportSocketMatch {
         name: secrets::FILE_CHECK.to_owned(),
         r#match: Some(Struct { fields: [(secrets::FILE_CHECK.to_owned(), text("no endpoint"))].into() }),
@@ -109,17 +111,26 @@ fn class_metadata(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> Opti
     let name = (metadata::CLASS, text(fleet.class_name(class)));
     let permitted = (metadata::PERMITTED, permitted(fleet, class));
     let forbidden = forbidden_regions(fleet, class, hosts);
+    let mut fields = vec![name, permitted];
+    if !forbidden.is_empty() {
+        fields.push((metadata::FORBIDDEN, list(forbidden)));
+    }
+    let tls_endpoints = tls_endpoints(fleet, class);
+    if !tls_endpoints.is_empty() {
+        fields.push((metadata::TLS_ENDPOINTS, list(tls_endpoints)));
+    }
+    tidegate(fields)
+}
+
+/// `host:port` of each listed endpoint that `class` may use, if its service uses TLS to them.
+fn tls_endpoints(fleet: &Fleet, class: ClassIx) -> Vec<String> {
     let service = fleet.classes[class.at()].service;
-    let verified = if fleet.services[service.at()].uses_upstream_tls() { &fleet.endpoints[..] } else { &[] };
-    let verified = verified.iter().filter(|endpoint| endpoint.service == service && !endpoint.is_discovered());
-    let listed: Vec<String> = verified
-        .filter(|e| fleet.permits(class, e.region))
-        .map(|e| format!("{}:{}", e.host.to_ascii_lowercase(), e.port))
-        .collect();
-    let lists = [(metadata::FORBIDDEN, forbidden), (metadata::TLS_ENDPOINTS, listed)]
-        .into_iter()
-        .filter(|(_, items)| !items.is_empty());
-    tidegate([name, permitted].into_iter().chain(lists.map(|(key, items)| (key, list(items)))))
+    if !fleet.services[service.at()].uses_upstream_tls() {
+        return Vec::new();
+    }
+    let listed = fleet.endpoints.iter().filter(|endpoint| endpoint.service == service && !endpoint.is_discovered());
+    let permitted = listed.filter(|endpoint| fleet.permits(class, endpoint.region));
+    permitted.map(|endpoint| format!("{}:{}", endpoint.host.to_ascii_lowercase(), endpoint.port)).collect()
 }
 
 /// The regions that have endpoints of the class's service, but that the class does not permit.
@@ -159,8 +170,9 @@ pub(crate) fn permitted(fleet: &Fleet, class: ClassIx) -> Value {
     }
 }
 
-/// Connect timeout: the shortest per-try timeout among the service's routes, clamped. A longer one would have no
-/// effect. A TLS handshake adds up to two round trips.
+/// The connect timeout, unless the service sets one: the shortest per-try timeout among its routes, clamped. A longer
+/// one would have no effect, because the attempt ends first. With TLS it is tripled, because the handshake adds up to
+/// two round trips.
 fn connect_ms(service: &Service) -> u64 {
     let timeouts = service.routes.iter().map(|r| r.per_try_timeout.0).filter(|ms| *ms > 0);
     let round_trips = if service.uses_upstream_tls() { 3 } else { 1 };
@@ -201,7 +213,8 @@ fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBre
     let limit = |value: u64| uint(u32::try_from(value).unwrap_or(u32::MAX));
     let thresholds = |priority: RoutingPriority, in_flight: u64| Thresholds {
         priority: priority as i32,
-        // A request that waited for a connection would hang, so the limit on requests must be reached first.
+        // At the limit on connections Envoy queues a request, which then hangs; at the limit on requests it refuses at
+        // once. So HTTP gets twice as many connections, and the limit on requests is reached first.
         max_connections: limit(if service.listener.settings.tcp { in_flight } else { in_flight.saturating_mul(2) }),
         max_pending_requests: limit(in_flight),
         max_requests: limit(in_flight),
@@ -220,14 +233,7 @@ fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBre
     let default = if service.listener.settings.tcp { streams } else { requests.unwrap_or(by_capacity) };
     let mut all = vec![thresholds(RoutingPriority::Default, default)];
     let mut host_connections = host_rps.saturating_mul(2).max(requests.unwrap_or(0).max(256));
-    let leads_here = |other: &Service, route: &tidegate_domain::Route| {
-        *route.options.backend.as_ref().unwrap_or(&other.name) == service.name
-    };
-    if fleet
-        .services
-        .iter()
-        .any(|other| other.routes.iter().any(|route| route.timeout.0 == 0 && leads_here(other, route)))
-    {
+    if receives_streams(fleet, service) {
         all.push(thresholds(RoutingPriority::High, streams));
         // Envoy counts a host's connections across both priorities, and one host may hold every stream.
         host_connections = host_connections.saturating_add(streams);
@@ -237,11 +243,23 @@ fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBre
     CircuitBreakers { thresholds: all, per_host_thresholds: vec![per_host] }
 }
 
-/// Ejects a host after consecutive failures of any kind, by default three. With split errors, a host that accepts connections but
-/// never responds would reset its count on every connect. Success rate and failure percentage are off: the servers
-/// detect gray failures, and a ratio over few requests ejects healthy hosts when the edge itself stalls.
+/// Whether a route without a timeout leads to `service`, from itself or from another service.
+fn receives_streams(fleet: &Fleet, service: &Service) -> bool {
+    fleet.services.iter().any(|source| {
+        let mut streams = source.routes.iter().filter(|route| route.timeout.0 == 0);
+        streams.any(|route| *route.options.backend.as_ref().unwrap_or(&source.name) == service.name)
+    })
+}
+
+/// Ejects a host after consecutive failures of any kind, by default three. Envoy can count connection errors
+/// separately, but then a host that accepts connections and never responds would reset its count on every connect.
+/// Success rate and failure percentage are off: the servers detect gray failures, and a ratio over few requests ejects
+/// healthy hosts when the edge itself stalls.
 fn ejection(settings: &UpstreamSettings) -> Option<OutlierDetection> {
-    let failures = Some(settings.eject_after.unwrap_or(3)).filter(|count| *count > 0)?;
+    let failures = settings.eject_after.unwrap_or(3);
+    if failures == 0 {
+        return None;
+    }
     let ejection_ms = settings.ejection_time.map_or(5_000, |time| time.0);
     Some(OutlierDetection {
         consecutive_5xx: uint(failures),

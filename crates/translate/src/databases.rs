@@ -75,18 +75,20 @@ impl DatabaseRoute {
     /// Explains why `fleet` cannot serve this route, and how to fix it. `None` if it can.
     #[must_use]
     pub fn problem(&self, fleet: &Fleet) -> Option<String> {
-        let outside = |class| {
-            let inside = |to: &Upstream| fleet.region(&to.region).is_some_and(|region| fleet.permits(class, region));
-            let Upstream { member, region, .. } = self.upstreams.iter().find(|to| !inside(to))?;
-            Some(format!("{member} is in {region}, where {} is not permitted; switch over", self.class))
+        let class = match self.class_in(fleet) {
+            Ok(class) => class,
+            Err(why) => return Some(why),
         };
-        self.class_in(fleet).map_or_else(Some, outside)
+        let is_permitted = |to: &Upstream| fleet.region(&to.region).is_some_and(|region| fleet.permits(class, region));
+        let Upstream { member, region, .. } = self.upstreams.iter().find(|to| !is_permitted(to))?;
+        Some(format!("{member} is in {region}, where {} is not permitted; switch over", self.class))
     }
 
     /// The route's class in `fleet`, or a message that explains why no proxy gets the route.
     fn class_in(&self, fleet: &Fleet) -> Result<ClassIx, String> {
         let port = self.listen.port();
-        // A proxy gives the port to whichever listener comes first, and that must not cost a service its traffic.
+        // If two listeners have one port, a proxy gives it to whichever comes first. The service could lose its traffic
+        // that way, so the database's route is withheld.
         if let Some(service) = fleet.services.iter().find(|service| service.listener.port == port) {
             return Err(format!("service {} also listens on port {port}; choose another in spec.routes", service.name));
         }
@@ -99,8 +101,8 @@ impl DatabaseRoute {
         let class = self.class_in(fleet).ok().filter(|class| fleet.permits_group(*class, group))?;
         let located = self.upstreams.iter().filter_map(|upstream| Some((upstream, fleet.region(&upstream.region)?)));
         let upstreams: Vec<_> = located.filter(|(_, region)| fleet.permits(class, *region)).collect();
-        // One cluster per primary makes the listener update the whole switch, so no session can start between two
-        // updates.
+        // If a switch changed both the cluster and the listener, a session could start between the two updates. So each
+        // primary has a cluster of its own name, and the listener's update is the whole switch.
         let name = match (self.role, upstreams.first()) {
             (Role::Writer(_), Some((primary, _))) => format!("{}/{}", self.name(), primary.member),
             (Role::Writer(_), None) | (Role::Reader, _) => self.name(),
@@ -110,8 +112,8 @@ impl DatabaseRoute {
     }
 
     fn listener(&self, fleet: &Fleet, class: ClassIx, cluster: &str) -> Listener {
-        // Envoy closes open connections only when their filter chain changes, so the chain includes the values that a
-        // session must not outlive.
+        // Envoy closes open connections only when their filter chain changes. A writer's session must end with its
+        // epoch, and a reader's when the permitted countries change, so the chain's metadata holds those values.
         let (metadata, attempts) = match self.role {
             Role::Writer(epoch) => (tidegate([(metadata::EPOCH, text(epoch.to_string()))]), 1),
             Role::Reader => (tidegate([(metadata::PERMITTED, permitted(fleet, class))]), READER_ATTEMPTS),

@@ -47,13 +47,14 @@ pub struct Encoder {
 #[derive(Debug)]
 struct ResourceCache {
     fleet: Revision,
-    /// With `permitted`, what [`Fleet::for_cell`] varies within a revision.
+    /// [`Fleet::for_cell`] changes the local cell and the permitted sets without changing the revision. So this and
+    /// `permitted` are part of the cache's key too.
     cell: Option<Name>,
     /// By class.
     permitted: Vec<Permitted>,
     /// In the order of [`Profile::all`].
     profiles: Vec<ProfileCache>,
-    assignments: BTreeMap<(ClassIx, GroupIx), (ClassSplit, Arc<Resource>)>,
+    assignments: BTreeMap<(ClassIx, GroupIx), CachedAssignment>,
     excluded: BTreeSet<EndpointIx>,
     resolved: ResolvedHosts,
     discovered: Discovered,
@@ -64,8 +65,22 @@ struct ProfileCache {
     clusters: BTreeMap<ClassIx, Arc<Resource>>,
     /// Listeners, secrets and the application's cluster, which every group gets.
     common: Vec<Arc<Resource>>,
-    /// By group index: the route configurations, and the class outcomes they were built from.
-    routes: Vec<(Vec<RouteOutcome>, Vec<Arc<Resource>>)>,
+    /// By group index.
+    routes: Vec<CachedRoutes>,
+}
+
+/// An encoded assignment, which is valid while the plan has the same split.
+#[derive(Debug)]
+struct CachedAssignment {
+    split: ClassSplit,
+    resource: Arc<Resource>,
+}
+
+/// A group's encoded route configurations, which are valid while its classes have the same outcomes.
+#[derive(Debug, Clone, Default)]
+struct CachedRoutes {
+    outcomes: Vec<RouteOutcome>,
+    resources: Vec<Arc<Resource>>,
 }
 
 impl Encoder {
@@ -83,8 +98,8 @@ impl Encoder {
             Some(cache) => cache,
             None => self.new_cache(fleet)?,
         };
-        // A failure leaves the cache partly updated. That part is correct, and the next call finds the rest missing or
-        // stale.
+        // A failure leaves the cache partly updated. The updated part is correct, and the next call finds the rest
+        // missing or stale, so the cache is put back either way.
         let built = self.update_cache(&mut cache, fleet, plan, resolved);
         self.cache = Some(cache);
         built
@@ -112,11 +127,7 @@ impl Encoder {
                 .iter()
                 .map(|(class, c)| Ok((*class, encode(&c.name, c)?)))
                 .collect::<Result<_, ResourceError>>()?;
-            profiles.push(ProfileCache {
-                clusters,
-                common,
-                routes: vec![(Vec::new(), Vec::new()); fleet.groups.len()],
-            });
+            profiles.push(ProfileCache { clusters, common, routes: vec![CachedRoutes::default(); fleet.groups.len()] });
         }
         Ok(ResourceCache {
             fleet: fleet.revision,
@@ -152,19 +163,21 @@ impl Encoder {
         let mut all = Vec::new();
         for (profile, cached) in Profile::all(fleet).into_iter().zip(&mut cache.profiles) {
             for (&group, outcomes) in groups.iter().zip(&outcomes) {
-                let (built_from, built) = &mut cached.routes[group.at()];
+                let built = &mut cached.routes[group.at()];
                 let own: Vec<RouteOutcome> = cached.clusters.keys().map(|class| outcomes[class.at()]).collect();
-                if *built_from != own {
+                if built.outcomes != own {
                     let routes = routes::all(fleet, plan, group, profile, &profile.frontends(fleet));
                     self.encoded += routes.len();
-                    *built = routes.iter().map(|r| encode(&r.name, r)).collect::<Result<_, _>>()?;
-                    *built_from = own;
+                    built.resources = routes.iter().map(|r| encode(&r.name, r)).collect::<Result<_, _>>()?;
+                    built.outcomes = own;
                 }
-                let mut resources: Vec<Arc<Resource>> = built.iter().chain(&cached.common).map(Arc::clone).collect();
+                let mut resources: Vec<Arc<Resource>> =
+                    built.resources.iter().chain(&cached.common).map(Arc::clone).collect();
                 for (class, cluster) in cached.clusters.iter().filter(|(c, _)| outcomes[c.at()] == RouteOutcome::Routed)
                 {
                     resources.push(Arc::clone(cluster));
-                    resources.extend(cache.assignments.get(&(*class, group)).map(|(_, built)| Arc::clone(built)));
+                    resources
+                        .extend(cache.assignments.get(&(*class, group)).map(|cached| Arc::clone(&cached.resource)));
                 }
                 all.push(EncodedGroup { group, suffix: profile.suffix(), resources });
             }
@@ -180,7 +193,7 @@ impl Encoder {
         resolved: &ResolvedHosts,
         wanted: &BTreeMap<(ClassIx, GroupIx), &ClassSplit>,
     ) -> Result<(), EncodeError> {
-        cache.assignments.retain(|key, (split, _)| wanted.get(key).is_some_and(|wanted_split| *wanted_split == split));
+        cache.assignments.retain(|key, cached| wanted.get(key).is_some_and(|split| **split == cached.split));
         let missing = || wanted.iter().filter(|(key, _)| !cache.assignments.contains_key(key));
         let services: BTreeSet<ServiceIx> = missing().map(|((c, _), _)| fleet.classes[c.at()].service).collect();
         if services.is_empty() {
@@ -191,17 +204,16 @@ impl Encoder {
         let missing: Vec<_> = missing().map(|(key, split)| (*key, *split)).collect();
         for ((class, group), split) in missing {
             // An assignment does not name its group, so groups can share it.
-            let mut same = cache.assignments.range((class, GroupIx(0))..=(class, GroupIx(u16::MAX)));
-            let shared =
-                same.find(|(_, (other, _))| same_assignment(other, split)).map(|(_, (_, built))| Arc::clone(built));
-            let built = match shared {
-                Some(built) => built,
+            let of_class = cache.assignments.range((class, GroupIx(0))..=(class, GroupIx(u16::MAX)));
+            let shared = of_class.map(|(_, cached)| cached).find(|cached| same_assignment(&cached.split, split));
+            let resource = match shared {
+                Some(cached) => Arc::clone(&cached.resource),
                 None => {
                     self.encoded += 1;
                     encode(&names::cluster(fleet, class), &endpoints::assignment(fleet, split, &by_region))?
                 }
             };
-            cache.assignments.insert((class, group), (split.clone(), built));
+            cache.assignments.insert((class, group), CachedAssignment { split: split.clone(), resource });
         }
         Ok(())
     }

@@ -38,8 +38,12 @@ const OVERPROVISIONING: u32 = 140;
 /// The only `drop_overloads` category, since Envoy supports just one.
 const SHED: &str = "shed";
 
-/// The addresses of a discovered pool, and whether they are a gateway's.
-type Pool = (Arc<PoolAddresses>, bool);
+/// A discovered pool.
+struct Pool {
+    addresses: Arc<PoolAddresses>,
+    /// The addresses are those of a gateway in front of the pods.
+    is_gateway: bool,
+}
 
 /// Endpoints that may be listed, by service and region: built once, used by every group.
 pub(crate) struct EndpointsByRegion {
@@ -85,12 +89,14 @@ impl EndpointsByRegion {
         let localities = fleet.regions.iter().map(|region| tidegate([country(region)])).collect();
         let mut pools: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (pool, _) in fleet.pools().filter(|(_, pool)| pool.endpoint.is_some_and(|e| !excluded.contains(&e))) {
-            let (Some(addresses), cluster) = (discovered.get(&fleet.pool_key(pool)), fleet.cluster_of(pool)) else {
-                continue;
-            };
+            let Some(addresses) = discovered.get(&fleet.pool_key(pool)) else { continue };
+            let cluster = fleet.cluster_of(pool);
             for class in &fleet.placement_of(pool).classes {
                 let is_gateway = cluster.reach != Reach::Pods;
-                pools.entry((*class, cluster.region)).or_default().push((Arc::clone(addresses), is_gateway));
+                pools
+                    .entry((*class, cluster.region))
+                    .or_default()
+                    .push(Pool { addresses: Arc::clone(addresses), is_gateway });
             }
         }
         let listener_logs = fleet.services.iter().map(|service| &service.listener.settings.access_log);
@@ -102,21 +108,23 @@ impl EndpointsByRegion {
     fn hosts(&self, fleet: &Fleet, class: ClassIx, region: RegionIx) -> Vec<LbEndpoint> {
         let mut hosts = self.by_region.get(&(fleet.classes[class.at()].service, region)).cloned().unwrap_or_default();
         let pools = self.pools.get(&(class, region)).map_or(&[][..], Vec::as_slice);
-        // A gateway is weighted by the pods behind it. If it is alone in its region it needs no weight, so pod changes
-        // cause no update.
+        // A gateway stands for many pods, so beside other hosts it is weighted by their number. If it is alone in its
+        // region it gets no weight, so that a change of its pods causes no update.
         let shared = pools.len() > 1 || !hosts.is_empty();
         // While a service migrates to discovery, a listed endpoint is often the same load balancer that is discovered.
-        let gateways = pools.iter().filter(|(_, gateway)| *gateway).flat_map(|(pool, _)| &pool.all);
+        // The listed one is dropped, so that the address appears once.
+        let gateways = pools.iter().filter(|pool| pool.is_gateway).flat_map(|pool| &pool.addresses.all);
         let gateways: Vec<_> = gateways.map(|at| address(&at.ip().to_string(), at.port())).collect();
         hosts.retain(
             |host| !matches!(&host.host_identifier, Some(HostIdentifier::Endpoint(e)) if gateways.contains(&e.address)),
         );
-        for (pool, gateway) in pools {
-            let weight = (shared && *gateway).then(|| (pool.ready / pool.all.len().max(1) as u32).max(1));
+        for Pool { addresses, is_gateway } in pools {
+            let weight = (shared && *is_gateway).then(|| (addresses.ready / addresses.all.len().max(1) as u32).max(1));
             // Pods get no metadata: there are many, and their locality already names the country. The exception is an
             // access log, because Envoy can log only an endpoint's own metadata.
-            let metadata = self.metadata[region.at()].as_ref().filter(|_| *gateway || self.has_access_log);
-            let in_range = pool.all.iter().filter(|at| fleet.range_violation(region, at.ip()).is_none());
+            let needs_metadata = *is_gateway || self.has_access_log;
+            let metadata = if needs_metadata { self.metadata[region.at()].as_ref() } else { None };
+            let in_range = addresses.all.iter().filter(|at| fleet.range_violation(region, at.ip()).is_none());
             hosts.extend(in_range.map(|at| LbEndpoint {
                 load_balancing_weight: weight.and_then(uint),
                 ..lb_endpoint(&at.ip().to_string(), at.port(), String::new(), metadata.cloned())
@@ -167,7 +175,7 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, locations: &Endpoint
             .filter(|(region, _)| seen.insert(*region))
             .collect();
         included.sort_unstable();
-        // Envoy requires contiguous priorities.
+        // Envoy requires priorities without gaps, so a ring with no usable region takes no number.
         if !included.is_empty() {
             priorities.push(included);
         }

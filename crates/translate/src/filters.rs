@@ -35,13 +35,14 @@ pub(crate) fn http_filter(name: &str, config: Any) -> HttpFilter {
 /// The filters of a listener that serves `services`. The user's own come first, and the router last.
 pub(crate) fn chain(services: &[&Service], own: &[EnvoyFilter]) -> Vec<HttpFilter> {
     let raw = |filter: &EnvoyFilter| {
-        // `config` wrote this JSON.
+        // The `config` crate serialised this JSON itself, so parsing cannot fail.
         let config = serde_json::from_str(&filter.config).unwrap_or_default();
         http_filter(&filter.name, typed_struct::encode(&filter.type_url, &config))
     };
     let mut routes = services.iter().flat_map(|service| &service.routes);
     let buffer = routes.any(|route| route.options.max_body_bytes.is_some()).then(|| HttpFilter {
-        // Each route with a limit turns it on.
+        // The filter buffers whole bodies, which only routes with a limit need. So it is off by default, and each of
+        // those turns it on with its own limit.
         disabled: true,
         ..http_filter(BUFFER, any(&Buffer { max_request_bytes: uint(1) }))
     });
@@ -64,13 +65,13 @@ fn router() -> Router {
     Router { upstream_http_filters, ..Router::default() }
 }
 
-/// Verifies a bearer token if there is one, and routes the request again with its claims.
+/// Verifies a bearer token if there is one. Envoy has chosen a route before the token's claims are known, so the filter
+/// makes it route the request again.
 fn jwt(services: &[&Service]) -> Option<HttpFilter> {
     let mut config = json!({});
     for service in services {
-        let (Some(JwtProvider { issuer, audiences, jwks }), name) = (&service.jwt, service.name.as_str()) else {
-            continue;
-        };
+        let Some(JwtProvider { issuer, audiences, jwks }) = &service.jwt else { continue };
+        let name = service.name.as_str();
         config["providers"][name] = json!({
             "issuer": issuer,
             "audiences": audiences,
@@ -83,13 +84,14 @@ fn jwt(services: &[&Service]) -> Option<HttpFilter> {
         let requirements = json!([{ "provider_name": name }, { "allow_missing": {} }]);
         config["requirement_map"][name] = json!({ "requires_any": { "requirements": requirements } });
     }
-    config.get("providers").map(|_| http_filter(JWT, typed_struct::encode(JWT_TYPE, &config)))
+    let has_provider = config.get("providers").is_some();
+    has_provider.then(|| http_filter(JWT, typed_struct::encode(JWT_TYPE, &config)))
 }
 
 /// The entry of a virtual host's `typed_per_filter_config` that applies the token verification of `service`.
 pub(crate) fn token_requirement(service: &Service) -> Option<(String, Any)> {
     let requirement_specifier = Some(RequirementSpecifier::RequirementName(service.name.to_string()));
-    service.jwt.as_ref().map(|_| (JWT.to_owned(), any(&PerRouteConfig { requirement_specifier })))
+    service.jwt.is_some().then(|| (JWT.to_owned(), any(&PerRouteConfig { requirement_specifier })))
 }
 
 /// The entry of a route's `typed_per_filter_config` that limits the request body.
@@ -98,7 +100,8 @@ pub(crate) fn body_limit(bytes: u32) -> (String, Any) {
     (BUFFER.to_owned(), any(&BufferPerRoute { r#override: Some(limit) }))
 }
 
-/// Puts the names of the client's certificate into a header before routing, replacing whatever the client sent.
+/// Puts the names of the client's certificate into a header before routing, so that routes can match them. It replaces
+/// whatever the client sent in that header, or a client could claim any name.
 pub(crate) fn client_names() -> TypedExtensionConfig {
     let header =
         json!({ "key": CLIENT_NAMES_HEADER, "value": ",%DOWNSTREAM_PEER_URI_SAN%,%DOWNSTREAM_PEER_DNS_SAN%," });
@@ -128,8 +131,10 @@ pub(crate) fn access_log(path: &str, listener: &str, tcp_class: Option<&str>) ->
         ("request_id", "%REQ(X-REQUEST-ID)%"),
         ("traceparent", "%REQ(TRACEPARENT)%"),
     ];
-    for (key, value) in http.into_iter().filter(|_| tcp_class.is_none()) {
-        format[key] = value.into();
+    if tcp_class.is_none() {
+        for (key, value) in http {
+            format[key] = value.into();
+        }
     }
     let config =
         typed_struct::encode(ACCESS_LOG_TYPE, &json!({ "path": path, "log_format": { "json_format": format } }));

@@ -24,7 +24,7 @@ pub(crate) struct Frontend<'a> {
     pub(crate) name: String,
     pub(crate) address: &'a str,
     pub(crate) port: u16,
-    /// With the certificates of all of its services.
+    /// The listener's settings, with the certificates of all of its services.
     pub(crate) settings: ListenerSettings,
     pub(crate) services: Vec<ServiceIx>,
     /// Every request is for its single service, whatever the host.
@@ -124,7 +124,8 @@ fn outbound<'a>(fleet: &Fleet, sidecar: &'a Sidecar) -> Vec<Frontend<'a>> {
     each.collect()
 }
 
-/// gRPC verifies no tokens and ignores the matchers for paths and certificates, so it could pick the wrong class.
+/// Whether gRPC clients without a proxy may call `service`. gRPC verifies no tokens and ignores the matchers for paths
+/// and certificates, so it could pick the wrong class. Services that need any of those are not offered.
 fn supports_grpc_clients(fleet: &Fleet, service: &Service) -> bool {
     let is_understood = |class: &ClassIx| {
         matches!(
@@ -138,7 +139,8 @@ fn supports_grpc_clients(fleet: &Fleet, service: &Service) -> bool {
         && service.classes.iter().all(is_understood)
 }
 
-/// Clients dial a service's name, `service/class`, or one of its hosts. A name that two services have is left out.
+/// One frontend for each name that a client can dial: a service's name, `service/class`, or one of its hosts. A name
+/// that two services have does not say which is meant, so it is left out.
 fn grpc(fleet: &Fleet) -> Vec<Frontend<'_>> {
     let mut targets: BTreeMap<String, BTreeMap<ServiceIx, Option<ClassIx>>> = BTreeMap::new();
     for (i, service) in fleet.services.iter().enumerate().filter(|(_, service)| supports_grpc_clients(fleet, service)) {
@@ -155,10 +157,13 @@ fn grpc(fleet: &Fleet) -> Vec<Frontend<'_>> {
             }
         }
     }
-    let unique = targets.into_iter().filter(|(_, services)| services.len() == 1);
-    unique
-        .filter_map(|(name, mut services)| {
-            services.pop_first().map(|(service, class)| Frontend::single(name, service, class))
-        })
-        .collect()
+    let mut frontends = Vec::new();
+    for (name, mut services) in targets {
+        if services.len() == 1
+            && let Some((service, class)) = services.pop_first()
+        {
+            frontends.push(Frontend::single(name, service, class));
+        }
+    }
+    frontends
 }

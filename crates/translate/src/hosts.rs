@@ -2,9 +2,10 @@
 //! The caller does the DNS lookups.
 
 use crate::ResolvedHosts;
+use crate::addresses::without_misplaced;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use tidegate_domain::{Endpoint, Fleet};
+use tidegate_domain::{Endpoint, Fleet, Name};
 
 /// Host names among the endpoints, lower case, each with a port to look it up by.
 #[must_use]
@@ -13,8 +14,8 @@ pub fn hosts(fleet: &Fleet) -> BTreeMap<String, u16> {
     named.map(|e| (e.host.to_ascii_lowercase(), e.port)).collect()
 }
 
-/// Every host name of `fleet` with its last known addresses. Unknown names get an empty list, so only they are left
-/// out.
+/// Every host name of `fleet` with its last known addresses. A name that is missing would fail the whole translation,
+/// so an unknown one gets an empty list, which leaves out only its own endpoints.
 #[must_use]
 pub fn known(fleet: &Fleet, last: &ResolvedHosts) -> ResolvedHosts {
     hosts(fleet).into_keys().map(|host| (host.clone(), last.get(&host).cloned().unwrap_or_default())).collect()
@@ -26,17 +27,19 @@ fn groups_without_address<K: Ord>(
     resolved: &ResolvedHosts,
     key: impl Fn(&Endpoint) -> K,
 ) -> BTreeMap<K, String> {
-    let mut all: BTreeMap<K, (bool, BTreeSet<String>)> = BTreeMap::new();
+    let mut with_address = BTreeSet::new();
+    let mut unresolved: BTreeMap<K, BTreeSet<String>> = BTreeMap::new();
     for endpoint in &fleet.endpoints {
         let host = endpoint.host.to_ascii_lowercase();
         let literal = endpoint.is_discovered() || endpoint.host.parse::<IpAddr>().is_ok();
-        let has_address = literal || resolved.get(&host).is_some_and(|found| !found.is_empty());
-        let (any_address, unresolved) = all.entry(key(endpoint)).or_default();
-        *any_address |= has_address;
-        unresolved.extend((!has_address).then_some(host));
+        if literal || resolved.get(&host).is_some_and(|found| !found.is_empty()) {
+            with_address.insert(key(endpoint));
+        } else {
+            unresolved.entry(key(endpoint)).or_default().insert(host);
+        }
     }
-    let missing = all.into_iter().filter(|(_, (has_address, _))| !has_address);
-    missing.map(|(key, (_, hosts))| (key, hosts.into_iter().collect::<Vec<_>>().join(", "))).collect()
+    unresolved.retain(|key, _| !with_address.contains(key));
+    unresolved.into_iter().map(|(key, hosts)| (key, Vec::from_iter(hosts).join(", "))).collect()
 }
 
 /// Alarm messages for each service and region that has no address because none of its host names resolves.
@@ -51,16 +54,19 @@ pub fn unresolved_locations(fleet: &Fleet, resolved: &ResolvedHosts) -> Vec<Stri
     messages.collect()
 }
 
+fn services_without_address(fleet: &Fleet, resolved: &ResolvedHosts) -> BTreeMap<Name, String> {
+    groups_without_address(fleet, resolved, |endpoint| fleet.services[endpoint.service.at()].name.clone())
+}
+
 /// Validates the host names of `new` before it replaces `old`. Returns a warning if some are unresolved, or one error
-/// per service that would be left with no address. A service that already has none does not block the change.
+/// per service that would be left with no address. A service that already has none is no error, or one broken DNS name
+/// would block every other change.
 pub fn validate(old: &Fleet, new: &Fleet, resolved: &ResolvedHosts) -> Result<Option<String>, Vec<String>> {
-    let usable = |fleet: &Fleet| crate::addresses::without_misplaced(fleet, resolved);
-    let services = |fleet: &Fleet| {
-        groups_without_address(fleet, &usable(fleet).0, |e| fleet.services[e.service.at()].name.clone())
-    };
-    let mut warnings = usable(new).1;
-    let before = services(old);
-    let broken = services(new).into_iter().filter(|(service, _)| !before.contains_key(service));
+    let (usable_before, _) = without_misplaced(old, resolved);
+    let (usable, mut warnings) = without_misplaced(new, resolved);
+    let before = services_without_address(old, &usable_before);
+    let broken =
+        services_without_address(new, &usable).into_iter().filter(|(service, _)| !before.contains_key(service));
     let errors: Vec<String> =
         broken.map(|(service, hosts)| format!("{service} would have no address: not resolved: {hosts}")).collect();
     if !errors.is_empty() {

@@ -20,7 +20,8 @@ use tidegate_domain::{Fleet, ListenerSettings, ListenerTls, Sidecar, SidecarInbo
 
 /// Name of the listener and of the cluster.
 const NAME: &str = "inbound";
-/// The callers' own circuit breakers apply first.
+/// The limit on connections and requests to the application. It is this high so that the callers' own circuit breakers
+/// apply first.
 const IN_FLIGHT_MAX: u32 = 100_000;
 
 pub(crate) fn resources(
@@ -70,7 +71,7 @@ pub(crate) fn resources(
         typed_extension_protocol_options: clusters::protocol_options(service),
         ..Cluster::default()
     };
-    Ok((listeners::listener(NAME, (&inbound.address, inbound.port), &settings, vec![chain])?, cluster))
+    Ok((listeners::listener(NAME, &inbound.address, inbound.port, &settings, vec![chain])?, cluster))
 }
 
 /// Forwards everything without timeouts or retries, which are the caller's job.
@@ -100,7 +101,7 @@ fn connection_manager(inbound: &SidecarInbound, settings: &ListenerSettings) -> 
     HttpConnectionManager {
         http_filters: filters::chain(&[], &inbound.filters),
         upgrade_configs: vec![UpgradeConfig { upgrade_type: "websocket".to_owned(), ..UpgradeConfig::default() }],
-        // The caller is a proxy that has already set the forwarding headers.
+        // The caller is a proxy that has already set the forwarding headers, so it counts as a trusted hop.
         xff_num_trusted_hops: 1,
         // The application learns the caller's SPIFFE ID from `X-Forwarded-Client-Cert`.
         forward_client_cert_details: ForwardClientCertDetails::SanitizeSet as i32,

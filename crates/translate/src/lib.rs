@@ -4,8 +4,9 @@
 //! refusals and shedding are copied from the plan. The same fleet and plan give the same bytes in any process, so a
 //! content hash can serve as the version.
 //!
-//! To keep version changes minimal, clusters and listeners depend only on the fleet; routes on the fleet and the
-//! [`tidegate_domain::Serving`] variant; and assignments on weights, spill rings, shed share and removed endpoints.
+//! Envoy warms a changed cluster again and drains a changed listener, which a new plan must not cause. So clusters and
+//! listeners depend only on the fleet; routes on the fleet and the [`tidegate_domain::Serving`] variant; and
+//! assignments on weights, spill rings, shed share and removed endpoints.
 
 mod actions;
 pub mod addresses;

@@ -1,6 +1,8 @@
 //! Envoy listeners, with routes by RDS. Listeners depend only on the fleet, so a plan never drains their connections.
 //!
-//! A change to a class's residency rules changes its listener on purpose: Envoy ends open streams only when it drains.
+//! A stream that is open to a region must end when residency forbids that region, and Envoy ends open streams only when
+//! it drains their listener. So each filter chain carries its classes' residency rules as metadata, and changes with
+//! them.
 
 use crate::frontends::Frontend;
 use crate::routes::Refusal;
@@ -61,18 +63,20 @@ pub(crate) fn all(
             let routes = if settings.trusted_hops.is_some() { names::untrusted_routes(name) } else { name.clone() };
             chains.push(chain(http_filter(&connection_manager(fleet, frontend, routes)), &[]));
         }
-        if let Some(hops) = settings.trusted_hops.as_ref().filter(|_| frontend.has_trusted_hops()) {
+        if let Some(hops) = &settings.trusted_hops
+            && frontend.has_trusted_hops()
+        {
             let manager = connection_manager(fleet, frontend, name.clone());
             chains
                 .push(chain(http_filter(&HttpConnectionManager { xff_num_trusted_hops: 1, ..manager }), &hops.ranges));
         }
-        all.push(listener(name, (address, *port), settings, chains)?);
+        all.push(listener(name, address, *port, settings, chains)?);
         if let Some(port) = frontend.redirect_port() {
             let name = names::redirect_listener(name);
             let filters = vec![http_filter(&basic_manager(&name, rds(name.clone()), settings))];
             let chain =
                 FilterChain { filters, filter_chain_match: chain_match(settings, &[]), ..FilterChain::default() };
-            all.push(listener(&name, (address, port), settings, vec![chain])?);
+            all.push(listener(&name, address, port, settings, vec![chain])?);
         }
     }
     Ok(all)
@@ -99,7 +103,8 @@ fn residency_rule(fleet: &Fleet, class: ClassIx, hosts: &clusters::EndpointCount
 
 pub(crate) fn listener(
     name: &str,
-    (host, port): (&str, u16),
+    host: &str,
+    port: u16,
     settings: &ListenerSettings,
     mut chains: Vec<FilterChain>,
 ) -> Result<Listener, TranslateError> {
@@ -115,6 +120,8 @@ pub(crate) fn listener(
         chain.transport_socket_connect_timeout = headers_timeout(settings);
     }
     if let Some(socket) = chains.first().and_then(|chain| chain.transport_socket.as_ref()) {
+        // This chain matches another port, so no connection uses it. It names the TLS files directly, so that Envoy
+        // rejects the listener if they are unusable; see `crate::tls`.
         let other_port = uint(if port == 1 { 2 } else { 1 });
         chains.push(FilterChain {
             name: secrets::FILE_CHECK.to_owned(),
@@ -164,14 +171,16 @@ pub(crate) fn tcp_filter(proxy: &TcpProxy) -> Filter {
     network_filter("envoy.filters.network.tcp_proxy", any(proxy))
 }
 
-/// Envoy closes each connection at once if the subscriber's group does not get the cluster.
+/// Forwards a TCP service's connections to its class. TCP has no refusals: a group that may not serve the class does
+/// not get the cluster, and Envoy then closes each connection at once.
 fn tcp_proxy(fleet: &Fleet, frontend: &Frontend<'_>) -> TcpProxy {
     let class = frontend.classes(fleet).first().map(|class| names::cluster(fleet, *class)).unwrap_or_default();
     let log = |path: &String| filters::access_log(path, &frontend.name, Some(&class));
     TcpProxy {
         stat_prefix: frontend.name.clone(),
         idle_timeout: millis(frontend.settings.idle_timeout.map_or(3_600_000, |time| time.0)),
-        // Three failures eject a host, so this gets past two dead ones.
+        // A connection may pick the same dead host again until that is ejected, which by default takes three failures.
+        // Seven attempts therefore get past two dead hosts.
         max_connect_attempts: uint(7),
         access_log: frontend.settings.access_log.iter().map(log).collect(),
         cluster_specifier: Some(ClusterSpecifier::Cluster(class)),

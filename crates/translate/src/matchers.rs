@@ -31,7 +31,8 @@ pub(crate) fn only_class(own: ClassHeader<'_>, all: &[ClassHeader<'_>]) -> Vec<H
             matchers.push(not(value(name, MatchPattern::Contains(other.to_owned()), true)));
             continue;
         }
-        // `eu-de` contains `eu`, so only a whole value or a list can be ruled out.
+        // The own value contains the other, as `eu-de` does `eu`, so ruling out that substring would rule out the class
+        // itself. Only the other value as a whole, and any list of values, can be ruled out.
         matchers.push(not(value(name, MatchPattern::Exact(other.to_owned()), !own_value.eq_ignore_ascii_case(other))));
         let no_list = not(value(name, MatchPattern::Contains(",".to_owned()), false));
         if !own_value.contains(',') && !matchers.contains(&no_list) {
@@ -81,7 +82,8 @@ pub(crate) fn malformed_hosts(own: &[String], listener: &BTreeSet<String>) -> Ve
             && !own.iter().any(|mine| mine == *domain || covers(domain, mine))
     };
     for domain in listener.iter().filter(is_more_specific) {
-        // With a single port, such a host would have matched its own domain.
+        // Envoy removes one port before it matches hosts, so `domain:80` goes to its own virtual host. If such a host
+        // reaches the wildcard, it has more after the colon, which a backend may ignore.
         patterns.push(match domain.strip_prefix('*') {
             Some(tail) => MatchPattern::Contains(format!("{tail}:")),
             None => MatchPattern::Prefix(format!("{domain}:")),
@@ -107,15 +109,20 @@ pub(crate) fn ambiguous_paths(prefixes: &[&str]) -> Vec<HeaderMatcher> {
     /// A path without empty segments, `;`, and encoded `/`, `\`, `;` or `%`.
     const PLAIN: &str =
         r"(/([^/?;%]|%([0146-9a-fA-F][0-9a-fA-F]|2[0-46-9a-eA-E]|3[0-9aAc-fC-F]|5[0-9abABd-fD-F]))+)*/?(\?.*)?";
+    if prefixes.is_empty() {
+        return Vec::new();
+    }
     // Rails reads `/eu.json` as `/eu`, and IIS drops a trailing dot or space.
     let near = prefixes.iter().flat_map(|prefix| {
         [".", "%"].map(|next| value(":path", MatchPattern::Prefix(format!("{prefix}{next}")), true))
     });
-    (!prefixes.is_empty()).then(|| not(regex(":path", PLAIN))).into_iter().chain(near).collect()
+    std::iter::once(not(regex(":path", PLAIN))).chain(near).collect()
 }
 
 /// Matches a client whose certificate has, or lacks, a name that fits `pattern`.
 pub(crate) fn client_name(pattern: &str, present: bool) -> HeaderMatcher {
+    // The header has a comma on both sides of every name, so with commas the text matches a whole name. A `*` at either
+    // end removes the comma on that side.
     let text = format!(",{pattern},").replace(",*", "").replace("*,", "");
     let has_name = value(CLIENT_NAMES_HEADER, MatchPattern::Contains(text), true);
     if present { has_name } else { not(has_name) }

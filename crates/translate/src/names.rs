@@ -67,10 +67,12 @@ impl EndpointAddressIndex {
         for (i, e) in fleet.endpoints.iter().enumerate() {
             let known = by_service.entry(fleet.services[e.service.at()].name.to_string()).or_default();
             let literal: Option<IpAddr> = e.host.parse().ok();
-            let named = literal.is_none().then(|| resolved.get(&e.host.to_ascii_lowercase())).flatten();
+            let named = if literal.is_none() { resolved.get(&e.host.to_ascii_lowercase()) } else { None };
             for ip in literal.iter().chain(named.into_iter().flatten()) {
-                let own = known.entry(SocketAddr::new(*ip, e.port)).or_insert(Some(i.into()));
-                *own = own.filter(|known| known.at() == i);
+                let owner = known.entry(SocketAddr::new(*ip, e.port)).or_insert(Some(i.into()));
+                if *owner != Some(EndpointIx::from(i)) {
+                    *owner = None;
+                }
             }
         }
         let unambiguous = |addresses: BTreeMap<SocketAddr, Option<EndpointIx>>| {

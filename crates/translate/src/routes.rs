@@ -73,22 +73,31 @@ pub(crate) fn all(
             .collect();
         let build = |name: String, trusted: bool| {
             let builder = |&service| Builder { fleet, plan, group, frontend, service, trusted, listener_domains };
+            let removed = if trusted { Vec::new() } else { class_headers.iter().map(ToString::to_string).collect() };
             RouteConfiguration {
                 name,
                 virtual_hosts: frontend.services.iter().flat_map(|service| builder(service).virtual_hosts()).collect(),
-                // `example.org:8080` is `example.org`.
+                // Clients may put the port into the host, and `example.org:8080` must select the same class as
+                // `example.org`.
                 ignore_port_in_host_matching: true,
-                request_headers_to_remove: class_headers.iter().filter(|_| !trusted).map(ToString::to_string).collect(),
+                request_headers_to_remove: removed,
                 ..RouteConfiguration::default()
             }
         };
         let declares_hops = frontend.settings.trusted_hops.is_some();
-        all.extend((!declares_hops || frontend.has_trusted_hops()).then(|| build(frontend.name.clone(), true)));
-        all.extend(declares_hops.then(|| build(names::untrusted_routes(&frontend.name), false)));
-        all.extend(frontend.redirect_port().map(|port| redirect_to_https(frontend, port)));
+        if !declares_hops || frontend.has_trusted_hops() {
+            all.push(build(frontend.name.clone(), true));
+        }
+        if declares_hops {
+            all.push(build(names::untrusted_routes(&frontend.name), false));
+        }
+        if let Some(port) = frontend.redirect_port() {
+            all.push(redirect_to_https(frontend, port));
+        }
     }
     if let Profile::Grpc = profile {
-        // gRPC rejects settings for a filter that it does not have, and a retry policy without retries.
+        // gRPC rejects the whole configuration for a setting of a filter that it does not have, or for a retry policy
+        // without retries. So its routes get no filter settings and no retry policy.
         for host in all.iter_mut().flat_map(|config| &mut config.virtual_hosts) {
             host.typed_per_filter_config.clear();
             for route in &mut host.routes {
@@ -103,7 +112,8 @@ pub(crate) fn all(
 }
 
 fn redirect_to_https(frontend: &Frontend<'_>, from: u16) -> RouteConfiguration {
-    let port = Some(frontend.port).filter(|to| (from, *to) != (80, 443));
+    let has_default_ports = from == 80 && frontend.port == 443;
+    let port = if has_default_ports { None } else { Some(frontend.port) };
     let to = Redirect { scheme: Some("https".to_owned()), port, status: 308, ..Redirect::default() };
     let action = Some(Action::Redirect(actions::redirect(&to, None)));
     let routes = vec![Route { r#match: Some(any_path(&Conditions::default())), action, ..Route::default() }];
@@ -126,6 +136,13 @@ fn class_hosts(fleet: &Fleet, service: &Service) -> BTreeMap<String, ClassIx> {
         _ => None,
     };
     service.classes.iter().filter_map(host).collect()
+}
+
+/// The response that a proxy gives instead of forwarding a request.
+struct Reply {
+    status: u32,
+    reason: Refusal,
+    message: String,
 }
 
 /// Builds one service's routes.
@@ -178,10 +195,11 @@ impl Builder<'_> {
         let fleet = self.fleet;
         let routes = &self.service().routes;
         let name = format!("{tag}{}", fleet.class_name(class));
-        // Another service may be available even if this one is not.
+        // Normally one refusal covers all paths of an unavailable class. But a route may pass requests to another
+        // service that is available, and then each route is decided by itself.
         let uses_others =
             fleet.permits_group(class, self.group) && routes.iter().any(|route| route.options.backend.is_some());
-        if let Some(refusal) = self.unavailable(class, any_path(conditions), &name).filter(|_| !uses_others) {
+        if !uses_others && let Some(refusal) = self.unavailable(class, any_path(conditions), &name) {
             return vec![refusal];
         }
         let mut all = Vec::new();
@@ -191,16 +209,16 @@ impl Builder<'_> {
                 .and_then(|backend| fleet.class_of(backend, fleet.classes[class.at()].name.as_str()))
                 .unwrap_or(class);
             let name = format!("{name}#{i}");
-            for matched in actions::matches(route, conditions) {
-                match self.unavailable(class, matched.0.clone(), &name) {
+            for path in actions::matches(route, conditions) {
+                match self.unavailable(class, path.matched.clone(), &name) {
                     Some(refusal) => all.push(refusal),
-                    None => all.extend(actions::routes(fleet, class, route, &name, matched)),
+                    None => all.extend(actions::routes(fleet, class, route, &name, path)),
                 }
             }
         }
         let everything = tidegate_domain::Route { prefix: "/".to_owned(), ..Default::default() };
         if !routes.iter().any(|route| route.covers(&everything)) {
-            let reply = (404, Refusal::NoRoute, "no route has this path".to_owned());
+            let reply = Reply { status: 404, reason: Refusal::NoRoute, message: "no route has this path".to_owned() };
             all.push(self.refusal(Some(class), any_path(conditions), &format!("{name}#none"), reply));
         }
         all
@@ -217,19 +235,15 @@ impl Builder<'_> {
                     Permitted::Only(set) => set.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
                 };
                 let here = self.fleet.groups[self.group.at()].jurisdiction;
-                (
-                    451,
-                    Refusal::Jurisdiction,
-                    format!("class `{class_name}` may not be served from here ({here}). Permitted: {permitted}"),
-                )
+                let message =
+                    format!("class `{class_name}` may not be served from here ({here}). Permitted: {permitted}");
+                Reply { status: 451, reason: Refusal::Jurisdiction, message }
             }
             RouteOutcome::NoLocation => {
                 let seconds = refusal_header::RETRY_AFTER_SECONDS;
-                (
-                    503,
-                    Refusal::NoLocation,
-                    format!("no permitted place can serve class `{class_name}` now. Try again in {seconds} seconds"),
-                )
+                let message =
+                    format!("no permitted place can serve class `{class_name}` now. Try again in {seconds} seconds");
+                Reply { status: 503, reason: Refusal::NoLocation, message }
             }
         };
         Some(self.refusal(Some(class), matched, name, reply))
@@ -238,21 +252,17 @@ impl Builder<'_> {
     fn no_class(&self, conditions: &Conditions) -> Route {
         let service = &self.service().name;
         let message = format!("the request does not name exactly one residency class of service `{service}`");
-        self.refusal(None, any_path(conditions), &format!("{service}/none"), (451, Refusal::NoClass, message))
+        let reply = Reply { status: 451, reason: Refusal::NoClass, message };
+        self.refusal(None, any_path(conditions), &format!("{service}/none"), reply)
     }
 
     fn malformed(&self, conditions: &Conditions, part: &str, problem: &str) -> Route {
-        let reply = (400, Refusal::Malformed, format!("the {part} is {problem}"));
+        let reply = Reply { status: 400, reason: Refusal::Malformed, message: format!("the {part} is {problem}") };
         self.refusal(None, any_path(conditions), &format!("{}/{part}", self.service().name), reply)
     }
 
-    fn refusal(
-        &self,
-        class: Option<ClassIx>,
-        matched: RouteMatch,
-        name: &str,
-        (status, reason, message): (u32, Refusal, String),
-    ) -> Route {
+    fn refusal(&self, class: Option<ClassIx>, matched: RouteMatch, name: &str, reply: Reply) -> Route {
+        let Reply { status, reason, message } = reply;
         let response = DirectResponseAction {
             status,
             body: inline(format!("{status}: {message}.\n")),

@@ -1,8 +1,9 @@
 //! Turns a service's class selectors into an ordered list of matchers, each with the class that it selects.
 //!
-//! A request can select a class by its certificate, token, host, header and path at once. The class that is within all
-//! the others wins; if there is none, the request is refused. A class header or token that selects no class is refused
-//! too, so only a request that claims nothing gets the fallback ([`crate::names::unmatched`]).
+//! A request can select a class by its certificate, token, host, header and path at once, and they may disagree. It
+//! must not go anywhere that one of them forbids, so the class whose permitted set is within all the others wins. If
+//! there is none, the request is refused. A class header or token that selects no class is refused too, so only a
+//! request that claims nothing gets the fallback ([`crate::names::unmatched`]).
 
 use crate::matchers::{self, ClassHeader};
 use crate::names;
@@ -28,7 +29,7 @@ pub(crate) enum Selected {
     Class(ClassIx),
     /// The fallback class.
     Unmatched(ClassIx),
-    /// 451.
+    /// 451, because the request does not select exactly one class.
     NoClass,
     /// 400, because a backend might read the path as that of another class.
     AmbiguousPath,
@@ -39,7 +40,8 @@ pub(crate) enum Selected {
 struct Choice {
     conditions: Conditions,
     classes: Vec<ClassIx>,
-    /// A certificate, token or host selects a class.
+    /// A certificate, token, host or listener selects a class, so an untrusted class header can be ignored instead of
+    /// refused.
     overrides_header: bool,
     has_untrusted_header: bool,
 }
@@ -102,9 +104,10 @@ pub(crate) fn rules(
         selectors.by_header(trusted),
         selectors.by_path(),
     ];
-    let combine =
-        |all: Vec<Choice>, kind: &Vec<Choice>| all.iter().flat_map(|a| kind.iter().map(|b| a.and(b))).collect();
-    let combinations = kinds.iter().fold(vec![Choice::default()], combine);
+    let mut combinations = vec![Choice::default()];
+    for kind in &kinds {
+        combinations = combinations.iter().flat_map(|so_far| kind.iter().map(|choice| so_far.and(choice))).collect();
+    }
 
     let alone = |selected: Selected| move |matcher: HeaderMatcher| (Conditions::from(vec![matcher]), selected);
     let prefixes: Vec<&str> = selectors.paths.iter().map(|(_, prefix)| *prefix).collect();
@@ -116,7 +119,9 @@ pub(crate) fn rules(
     let fallback = names::unmatched(fleet, service);
     for choice in combinations {
         let selected = resolve(fleet, &choice, fallback);
-        // The last rule refuses these too, unless the rule for "any other path" would match first.
+        // A combination that is refused normally needs no rule, because the last rule refuses whatever is left. With
+        // path selectors it does: the rule for "any other path" has no condition on the path, and would match the
+        // request first.
         if selected != Selected::NoClass || !prefixes.is_empty() {
             rules.push((choice.conditions, selected));
         }
@@ -172,7 +177,7 @@ impl Selectors<'_> {
             };
             return self.headers.iter().map(with).chain([absent]).collect();
         }
-        // A service's classes all use one header name.
+        // A service's classes all use one header name, so testing for the first is enough.
         let present = all.first().map(|(name, _)| Choice::new(vec![matchers::presence(name, true)], None, false));
         present.map(|choice| Choice { has_untrusted_header: true, ..choice }).into_iter().chain([absent]).collect()
     }

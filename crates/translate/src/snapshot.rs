@@ -1,5 +1,6 @@
-//! Publishes plans as xDS snapshots: one variant per client group and kind of subscriber, plus an optional canary for one edge. A canary that
-//! cannot be published never blocks the other edges' configuration.
+//! Publishes plans as xDS snapshots: one variant per client group and kind of subscriber, plus an optional canary for
+//! one edge. The other edges may be waiting for a failover, so a canary that cannot be published is left out instead of
+//! blocking them.
 
 use crate::addresses::without_misplaced;
 use crate::databases::{self, DatabaseRoute};
@@ -75,43 +76,52 @@ impl Publisher {
     pub fn publish(
         &mut self,
         engine: &Engine,
-        (fleet, plan, generation): (&Fleet, &Plan, u64),
+        fleet: &Fleet,
+        plan: &Plan,
+        generation: u64,
         canary: Option<CanaryPlan<'_>>,
         resolved: &ResolvedHosts,
     ) -> Result<Option<String>, PlanPublishError> {
         let mut canary_error = None;
         if canary.is_some() {
-            match self.publish_snapshot(engine, (fleet, plan, generation), canary, resolved) {
+            match self.publish_snapshot(engine, fleet, plan, generation, canary, resolved) {
                 Ok(()) => return Ok(None),
                 Err(error) => canary_error = Some(error.to_string()),
             }
         }
-        self.publish_snapshot(engine, (fleet, plan, generation), None, resolved)?;
+        self.publish_snapshot(engine, fleet, plan, generation, None, resolved)?;
         Ok(canary_error)
     }
 
     fn publish_snapshot(
         &mut self,
         engine: &Engine,
-        (fleet, plan, generation): (&Fleet, &Plan, u64),
+        fleet: &Fleet,
+        plan: &Plan,
+        generation: u64,
         canary: Option<CanaryPlan<'_>>,
         resolved: &ResolvedHosts,
     ) -> Result<(), PlanPublishError> {
         let mut builder = Snapshot::builder();
-        for group in self.all.encode(fleet, plan, &without_misplaced(fleet, resolved).0)? {
+        let (usable, _) = without_misplaced(fleet, resolved);
+        for group in self.all.encode(fleet, plan, &usable)? {
             let name = fleet.groups[group.group.at()].name.as_str();
-            self.partial.extend((!group.suffix.is_empty()).then(|| format!("{name}{}", group.suffix)));
+            if !group.suffix.is_empty() {
+                self.partial.insert(format!("{name}{}", group.suffix));
+            }
             self.add_variant(&mut builder, name, fleet, group)?;
         }
         if fleet.groups.is_empty() && fleet.local_cell.is_some() {
-            // A cell may have no client group, and must still reach each generation to confirm it.
+            // A cell without a client group has no edges, but must still reach each generation to confirm it. So it
+            // publishes one empty variant.
             builder.variant(&Variant::new(""));
         }
         for name in &self.partial {
             builder.variant(&Variant::new(name));
         }
         if let Some(CanaryPlan { edge, group, variant, fleet, plan }) = canary {
-            let groups = self.canary.encode(fleet, plan, &without_misplaced(fleet, resolved).0)?;
+            let (usable, _) = without_misplaced(fleet, resolved);
+            let groups = self.canary.encode(fleet, plan, &usable)?;
             for own in groups.into_iter().filter(|g| fleet.groups[g.group.at()].name.as_str() == group) {
                 let with_suffix = |name: &str| Variant::new(&format!("{name}{}", own.suffix));
                 builder.override_node(edge, &with_suffix(group), &with_suffix(variant));

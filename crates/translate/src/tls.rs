@@ -15,6 +15,7 @@ use envoy_types::pb::envoy::extensions::transport_sockets::tls::v3::{
     CertificateProviderPluginInstance, CertificateValidationContext, CommonTlsContext, DownstreamTlsContext,
     SdsSecretConfig, Secret, SubjectAltNameMatcher, TlsCertificate, TlsParameters, UpstreamTlsContext,
     common_tls_context::{CombinedCertificateValidationContext, ValidationContextType},
+    downstream_tls_context::SessionTicketKeysType,
     secret,
     subject_alt_name_matcher::SanType,
     tls_parameters::TlsProtocol,
@@ -44,10 +45,9 @@ pub(crate) fn downstream(
     socket(&DownstreamTlsContext {
         common_tls_context: Some(common(&tls.certificates, tls.client_ca_file.as_deref(), callers, alpn, used)),
         require_client_certificate: is_mutual.then_some(BoolValue { value: !tls.client_certificate_optional }),
-        // A resumed session would outlive its client's certificate or CA.
-        session_ticket_keys_type: is_mutual.then_some(
-            envoy_types::pb::envoy::extensions::transport_sockets::tls::v3::downstream_tls_context::SessionTicketKeysType::DisableStatelessSessionResumption(true),
-        ),
+        // A resumed session skips the check of the client's certificate, and so would outlive that certificate or its
+        // CA. With mutual TLS, resumption is therefore off.
+        session_ticket_keys_type: is_mutual.then_some(SessionTicketKeysType::DisableStatelessSessionResumption(true)),
         disable_stateful_session_resumption: is_mutual,
         ..DownstreamTlsContext::default()
     })
@@ -63,7 +63,8 @@ pub(crate) fn upstream(tls: &VerifiedTls, alpn: &[&str], used: &mut SecretNames)
     })
 }
 
-/// gRPC clients take their files from their own bootstrap.
+/// TLS to backends for gRPC clients. They have no SDS, so this names the certificate provider in their own bootstrap,
+/// which has the files.
 #[allow(deprecated, reason = "gRPC supports only the untyped name matchers")]
 pub(crate) fn upstream_for_grpc(tls: &VerifiedTls) -> TransportSocket {
     let provider = CertificateProviderPluginInstance { instance_name: GRPC_PROVIDER.to_owned(), ..Default::default() };
@@ -120,8 +121,9 @@ fn common(
     }
 }
 
-/// What `edge-proxy` supports. By default, Envoy lacks TLS 1.3 towards backends, P-384 key exchange, and Ed25519. A client
-/// whose key type is not offered sends no certificate, and so would lose its class.
+/// The TLS versions and algorithms that `edge-proxy` supports, so that both proxies accept the same peers. By default,
+/// Envoy lacks TLS 1.3 towards backends, P-384 key exchange, and Ed25519. A client whose key type is not offered sends
+/// no certificate, and so would lose its class.
 fn parameters() -> TlsParameters {
     let signatures = "ecdsa_secp256r1_sha256 ecdsa_secp384r1_sha384 ed25519 rsa_pss_rsae_sha256 rsa_pss_rsae_sha384 \
         rsa_pss_rsae_sha512 rsa_pkcs1_sha256 rsa_pkcs1_sha384 rsa_pkcs1_sha512";

@@ -60,7 +60,7 @@ pub(crate) fn inline(text: String) -> Option<DataSource> {
     Some(DataSource { specifier: Some(data_source::Specifier::InlineString(text)), ..DataSource::default() })
 }
 
-/// A response header that replaces one of the same name.
+/// A header that replaces one of the same name.
 pub(crate) fn header(key: &str, value: &str) -> HeaderValueOption {
     HeaderValueOption {
         header: Some(HeaderValue { key: key.to_owned(), value: value.to_owned(), ..HeaderValue::default() }),
