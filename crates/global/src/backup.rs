@@ -112,7 +112,7 @@ pub fn restore(input: impl Read, store: &dyn GlobalStore, now: Wall) -> Result<u
 fn commit(store: &dyn GlobalStore, mut txn: Txn, incarnation: Incarnation) -> Result<(), GlobalBackupError> {
     txn.compares.push(incarnation_is(incarnation));
     let outcome = store.txn(txn).map_err(|error| interrupted(&error))?;
-    outcome.succeeded.then_some(()).ok_or_else(|| interrupted(&"another program wrote to the store"))
+    if outcome.succeeded { Ok(()) } else { Err(interrupted(&"another program wrote to the store")) }
 }
 
 fn interrupted(why: &dyn std::fmt::Display) -> GlobalBackupError {

@@ -166,14 +166,17 @@ impl Inner {
         let fence_key = self.own_key("fence");
         loop {
             self.settle(end).await?;
-            let mut ops = vec![check(&fence_key, Some(self.fence.load(SeqCst)).filter(|index| *index > 0))];
+            let fence = self.fence.load(SeqCst);
+            let mut ops = vec![check(&fence_key, (fence > 0).then_some(fence))];
             for compare in compares {
                 let Some(op) = self.translate(compare, end).await? else { return Ok(None) };
                 ops.push(op);
             }
             ops.extend(writes.iter().cloned().chain([set(&self.own_key("revision"), &[])]));
             let answer = self.send(RetryMode::Never, ops, end).await.inspect_err(|error| {
-                self.unknown.fetch_add(u64::from(error.changed() == WriteEffect::Perhaps), SeqCst);
+                if error.changed() == WriteEffect::Perhaps {
+                    self.unknown.fetch_add(1, SeqCst);
+                }
             })?;
             match answer.failures().iter().map(|failure| failure.op_index).min() {
                 Some(FENCE_CHECK) => {

@@ -95,8 +95,10 @@ impl EtcdLocation {
             let host = member.rsplit_once(':').map_or(member, |(host, _)| host).trim_matches(['[', ']']);
             host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
         };
-        let plain = self.members.iter().filter(|_| self.access.ca.is_none());
-        plain.map(String::as_str).filter(|m| !local(m)).collect()
+        if self.access.ca.is_some() {
+            return Vec::new();
+        }
+        self.members.iter().map(String::as_str).filter(|m| !local(m)).collect()
     }
     /// Checks the settings and reads the credential files, without contacting etcd.
     pub fn check(&self) -> Result<(), EtcdLocationError> {

@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Whether a request may be retried when its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RetryMode {
-    /// A read or keep-alive: idempotent, and retried on another member after a short timeout.
+    /// A read: idempotent, and retried on another member after a short timeout.
     Read,
     /// An idempotent write.
     Idempotent,
@@ -156,7 +156,9 @@ impl Members {
         };
         let mut connection = member.connection().get_or_insert_with(start).clone();
         let outcome = timeout(READ_TIMEOUT, async { connection.wait_for(Option::is_some).await.ok()?.clone() }).await;
-        match outcome.map_err(|_| no_answer(READ_TIMEOUT))?.unwrap_or_else(|| Err(no_answer(LOGIN_TIMEOUT))) {
+        let outcome = outcome.map_err(|_| no_answer(READ_TIMEOUT))?;
+        // Without an outcome, the login's task has ended before it could send one.
+        match outcome.unwrap_or_else(|| Err(no_answer(LOGIN_TIMEOUT))) {
             Ok(client) => Ok((client, connection)),
             Err(error) => {
                 member.forget(&connection);
@@ -174,14 +176,14 @@ impl Members {
     }
 
     fn combined_error(&self, errors: &[Option<(UnavailableReason, String)>], changed: WriteEffect) -> EtcdCallError {
-        let failures: Vec<(&str, UnavailableReason, &str)> = self
-            .all
-            .iter()
-            .zip(errors)
-            .filter_map(|(m, error)| error.as_ref().map(|(reason, why)| (m.name.as_str(), *reason, why.as_str())))
-            .collect();
-        let reasons: Vec<UnavailableReason> = failures.iter().map(|(_, reason, _)| *reason).collect();
-        let messages: Vec<String> = failures.iter().map(|(name, _, why)| format!("{name}: {why}")).collect();
+        let mut reasons = Vec::new();
+        let mut messages = Vec::new();
+        for (member, error) in self.all.iter().zip(errors) {
+            if let Some((reason, why)) = error {
+                reasons.push(*reason);
+                messages.push(format!("{}: {why}", member.name));
+            }
+        }
         EtcdCallError::unavailable(cluster_reason(&reasons), messages.join("; "), changed)
     }
 }

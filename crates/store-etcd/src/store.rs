@@ -317,9 +317,9 @@ impl Inner {
             for found in page.kvs() {
                 rows.push((self.keys.strip_prefix(found.key())?, row(found)));
             }
-            match page.kvs().last().filter(|_| page.more()) {
-                Some(last) => from = [last.key(), &[0]].concat(),
-                None => return Ok((revision, rows)),
+            match page.kvs().last() {
+                Some(last) if page.more() => from = [last.key(), &[0]].concat(),
+                _ => return Ok((revision, rows)),
             }
         }
     }

@@ -96,12 +96,12 @@ async fn stream(inner: &Inner, at: usize, prefix: &str, next: &mut u64, feed: &W
     };
     let options = WatchOptions::new().with_prefix().with_start_revision(start_revision(*next));
     let mut watches = client.watch_client().max_decoding_message_size(RESPONSE_MAX);
-    let (mut requests, mut answers) =
-        match timeout(SILENCE_TIMEOUT, watches.watch(inner.keys.key(prefix), Some(options))).await {
-            Ok(Ok(stream)) => stream.split(),
-            Ok(Err(e)) => return StreamEnd::Unavailable(e.to_string()),
-            Err(_) => return StreamEnd::Unavailable("no answer".to_owned()),
-        };
+    let stream = match timeout(SILENCE_TIMEOUT, watches.watch(inner.keys.key(prefix), Some(options))).await {
+        Ok(Ok(stream)) => stream,
+        Ok(Err(e)) => return StreamEnd::Unavailable(e.to_string()),
+        Err(_) => return StreamEnd::Unavailable("no answer".to_owned()),
+    };
+    let (mut requests, mut answers) = stream.split();
     let mut ticks = interval(PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last_response = Instant::now();

@@ -323,9 +323,11 @@ mod tests {
 
     /// A segment of three events by `who`.
     fn segment(after: Position, who: &str) -> (Span, Segment) {
-        let (mut last, mut segment) = (after, Segment::default());
+        let mut last = after;
+        let mut segment = Segment::default();
         for _ in 0..3 {
-            let (subject, kind) = (Principal(who.to_owned()), EventKind::RampsPaused);
+            let subject = Principal(who.to_owned());
+            let kind = EventKind::RampsPaused;
             let body = EntryBody::Event(Event { subject, reason: String::new(), kind, decision: None });
             let entry = Entry::following(&last.link, Wall(7), body);
             last = last.advanced(&entry);
@@ -369,7 +371,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let archive = Archive::new(dir.path());
         let first = segment(Position::default(), "anna");
-        let [abandoned, second] = ["bob", "anna"].map(|who| segment(first.0.last, who));
+        let abandoned = segment(first.0.last, "bob");
+        let second = segment(first.0.last, "anna");
         let third = segment(second.0.last, "anna");
         for (span, segment) in [&first, &abandoned, &second, &third] {
             archive.ensure(*span, segment).unwrap();

@@ -119,8 +119,9 @@ impl DatabaseOwner {
             Ok((txn, revision))
         });
         let (txn, revision) = begun.map_err(|e| self.store_error(e, WriteEffect::No))?;
-        let opened = (Arc::clone(&self.opened), self.opened.load(Ordering::SeqCst));
-        Ok(EmbeddedSnapshot { txn, revision, file: self.medium.name(), opened })
+        let opened = Arc::clone(&self.opened);
+        let opened_at_start = opened.load(Ordering::SeqCst);
+        Ok(EmbeddedSnapshot { txn, revision, file: self.medium.name(), opened, opened_at_start })
     }
 
     fn limits(&self) -> HistoryLimits {

@@ -13,15 +13,17 @@ pub(crate) struct EmbeddedSnapshot {
     pub(crate) txn: ReadTransaction,
     pub(crate) revision: u64,
     pub(crate) file: String,
-    /// The reopen counter, and its value when the snapshot began.
-    pub(crate) opened: (Arc<AtomicU64>, u64),
+    /// How often the file has been reopened, shared with the store's thread.
+    pub(crate) opened: Arc<AtomicU64>,
+    /// The value of `opened` when the snapshot began.
+    pub(crate) opened_at_start: u64,
 }
 
 impl EmbeddedSnapshot {
     fn read<T>(&self, step: impl FnOnce(&ReadTransaction) -> Result<T, TableError>) -> Result<T, StoreError> {
         let read = step(&self.txn);
         // A database reopened after a disk failure does not know of this reader and may overwrite its pages.
-        if self.opened.0.load(Ordering::SeqCst) != self.opened.1 {
+        if self.opened.load(Ordering::SeqCst) != self.opened_at_start {
             let why = "the disk failed while the store was being read";
             return Err(StoreError::unavailable(UnavailableReason::Disk, why, WriteEffect::No));
         }

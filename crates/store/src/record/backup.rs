@@ -102,10 +102,10 @@ impl<W: Write> BackupWriter<W> {
 }
 
 fn length(bytes: &[u8]) -> io::Result<[u8; 4]> {
-    let length = u32::try_from(bytes.len()).ok().filter(|_| bytes.len() <= FRAME_MAX);
-    length
-        .map(u32::to_be_bytes)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a part of a backup is too large"))
+    match u32::try_from(bytes.len()) {
+        Ok(length) if bytes.len() <= FRAME_MAX => Ok(length.to_be_bytes()),
+        _ => Err(io::Error::new(io::ErrorKind::InvalidInput, "a part of a backup is too large")),
+    }
 }
 
 /// Reads a backup part by part. The data is verified only once [`Self::part`] has returned `None`.
@@ -136,8 +136,10 @@ impl<R: Read> BackupReader<R> {
         hash.update(&first);
         let mut reader = Self { input, hash, head: BackupHeader { at: Wall(0), version: String::new() }, ended: false };
         let (kind, body) = reader.frame()?;
-        let (at, version) =
-            body.split_first_chunk::<8>().filter(|_| kind == b'H').ok_or(BackupError::Damaged("invalid header"))?;
+        if kind != b'H' {
+            return Err(BackupError::Damaged("invalid header"));
+        }
+        let (at, version) = body.split_first_chunk::<8>().ok_or(BackupError::Damaged("invalid header"))?;
         let version = String::from_utf8(version.to_vec()).map_err(|_| BackupError::Damaged("invalid header"))?;
         reader.head = BackupHeader { at: Wall(i64::from_be_bytes(*at)), version };
         Ok(reader)
