@@ -490,7 +490,7 @@ impl Loop {
             let CanaryPlan { edge, group, fleet, plan, .. } = canary;
             CanaryOverride { edge, group, variant: &variant, fleet, plan }
         });
-        match self.publisher.publish(&self.app.engine, (fleet, plan, *generation), canary, &self.resolved) {
+        match self.publisher.publish(&self.app.engine, fleet, plan, *generation, canary, &self.resolved) {
             Err(error) => {
                 self.app.metrics.publish_failures.inc();
                 tracing::error!(

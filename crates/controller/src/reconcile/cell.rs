@@ -203,8 +203,7 @@ impl CellSync {
         let mut next = cell.with_head(head.clone(), &limits);
         if (cell.phase, next.phase) == (Phase::Standalone, Phase::Active) {
             let intents = NamedIntents::of(&cx.current.intents, &live.fleet);
-            next =
-                next.with_intents((&NamedIntents::default(), &intents), &head.configuration.author, now.wall).ok()?;
+            next = next.with_intents(&NamedIntents::default(), &intents, &head.configuration.author, now.wall).ok()?;
         }
         change.events.extend(head_events(cell, &next));
         Some(StateChange { cell: Some(Arc::new(next)), ..change })
@@ -236,7 +235,7 @@ fn without_orphans(cell: CellState, live: &ActiveConfig, now: Now) -> CellState 
         return cell;
     }
     let author = Author { by: "server".to_owned(), reason: "the configuration no longer has its location".to_owned() };
-    cell.with_intents((&all, &known), &author, now.wall).unwrap_or(cell)
+    cell.with_intents(&all, &known, &author, now.wall).unwrap_or(cell)
 }
 
 /// Makes the cell's state, the intents and the fleet of `change` agree. An operator's change of the intents enters the
@@ -248,7 +247,7 @@ pub(crate) fn complete(cx: Context, change: &mut StateChange, now: Now) -> Resul
         let after = NamedIntents::of(intents, &live.fleet);
         let expiry = || Author { by: "expiry".to_owned(), reason: String::new() };
         let author = change.reply.as_ref().map_or_else(expiry, |(requester, _)| requester.author());
-        let next = cell.with_intents((&before, &after), &author, now.wall).map_err(|full| {
+        let next = cell.with_intents(&before, &after, &author, now.wall).map_err(|full| {
             Denial::new(
                 DenialKind::Cells,
                 full.to_string(),

@@ -105,7 +105,7 @@ pub fn sync_layouts(
         Some((name, next))
     });
     for (name, layout) in changed.take(WRITES_MAX).collect::<Vec<_>>() {
-        if !global::record_layout(store, (state, &guard), (&name, &layout), incarnation)? {
+        if !global::record_layout(store, state, &guard, &name, &layout, incarnation)? {
             return Ok((None, false));
         }
         layouts.insert(name, layout);
