@@ -395,7 +395,9 @@ impl CellState {
     /// Records an earlier incarnation of this cell, whose plan the edges may still follow. 0 means none.
     fn note_former(&mut self, incarnation: u64) {
         self.former_incarnation = self.former_incarnation.max(incarnation);
-        self.own.recovering |= incarnation > 0;
+        if incarnation > 0 {
+            self.own.recovering = true;
+        }
     }
 
     /// Chooses an incarnation above all earlier ones. A restored or wiped store has forgotten some of those, so

@@ -75,7 +75,8 @@ pub(crate) fn planned(record: &VolumeRecord, facts: &Facts, to: &str, cause: &Ca
     Ok(Migration { snapshots, ..migration(record, facts, to, cause) })
 }
 
-/// Why a cluster's agent cannot copy volumes, if it reports a reason. Snapshots need no bucket, so they ignore its problems.
+/// Why a cluster's agent cannot copy volumes, if it reports a reason. Snapshots need no bucket, so they ignore its
+/// problems.
 fn copy_problem(report: &VolumeReport, snapshots: bool) -> Option<&str> {
     if !report.problem.is_empty() {
         Some(&report.problem)

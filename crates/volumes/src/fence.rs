@@ -130,9 +130,9 @@ impl VolumeRecord {
             let why = format!("epoch {epoch} of {workload} may not be written; the current epoch is {}", self.epoch);
             return Err(LeaseError::Denied(why));
         }
-        // An `unprotected` node has a volume mounted that no deadline covers yet. If this answer is lost, it never gets one,
-        // and waiting out its lease would prove nothing. So its session is recorded only at a later request, which shows that
-        // the answer arrived.
+        // An `unprotected` node has a volume mounted that no deadline covers yet. If this answer is lost, it never gets
+        // one, and waiting out its lease would prove nothing. So its session is recorded only at a later request, which
+        // shows that the answer arrived.
         let mut fence = self.fence.clone();
         if !unprotected {
             fence.admit(session, *witness_version);
