@@ -167,7 +167,6 @@ fn full_disk_accepts_only_safety_writes_and_recovers() {
     assert!(matches!(store.txn(Txn::of(vec![Op::put("x", "")])), Err(StoreError::Full { .. })));
     assert!(matches!(store.put_blob(&[1], Urgency::Ordinary), Err(StoreError::Full { .. })));
     assert!(store.put_blob(&[2], Urgency::Safety).is_ok());
-    store.grant(Millis(1000)).unwrap();
     disk.set_capacity(disk.used() + 4 * 1024 * 1024);
     clock.advance(Millis(5000));
     store.txn(Txn::of(vec![Op::put("x", "")])).unwrap();
