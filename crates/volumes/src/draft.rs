@@ -232,10 +232,10 @@ impl<'a> Draft<'a> {
         let Some(Migration { source: tried, fenced_ms, loss_max_ms, .. }) = self.next.migration.clone() else {
             return Ok(());
         };
-        let mut all = self.next.backups_in(&self.facts.settings.backup_location.bucket);
+        let bucket = &self.facts.settings.backup_location.bucket;
         let next = match &tried {
-            None => all.next().cloned(),
-            Some(tried) => all.skip_while(|backup| *backup != tried).nth(1).cloned(),
+            None => self.next.backups_in(bucket).next().cloned(),
+            Some(tried) => self.next.backups_in(bucket).skip_while(|backup| *backup != tried).nth(1).cloned(),
         };
         let Some(backup) = next else { return Err(error.unwrap_or_else(|| "there is no backup".to_owned())) };
         let loss = Wall(fenced_ms.unwrap_or(i64::MAX)) - Wall(backup.point_ms);
