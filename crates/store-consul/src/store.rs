@@ -110,11 +110,10 @@ impl GlobalStore for Consul {
     fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
         txn.check()?;
         let write = |op: &Op| match op {
-            Op::Put { key, value, lease: None } => Ok(set(&self.inner.key(key), value)),
-            Op::Put { key, .. } => Err(StoreError::Invalid { what: format!("a lease on `{key}`: Consul has none") }),
-            Op::Delete { key } => Ok(operation("delete", &self.inner.key(key))),
+            Op::Put { key, value } => set(&self.inner.key(key), value),
+            Op::Delete { key } => operation("delete", &self.inner.key(key)),
         };
-        let writes: Vec<Value> = txn.ops.iter().map(write).collect::<Result<_, _>>()?;
+        let writes: Vec<Value> = txn.ops.iter().map(write).collect();
         self.run(|inner, end| async move {
             let revision = inner.commit(&txn.compares, &writes, end).await?;
             Ok(TxnOutcome { revision: revision.unwrap_or(0), succeeded: revision.is_some() })
@@ -167,14 +166,17 @@ impl Inner {
         let fence_key = self.own_key("fence");
         loop {
             self.settle(end).await?;
-            let mut ops = vec![check(&fence_key, Some(self.fence.load(SeqCst)).filter(|index| *index > 0))];
+            let fence = self.fence.load(SeqCst);
+            let mut ops = vec![check(&fence_key, (fence > 0).then_some(fence))];
             for compare in compares {
                 let Some(op) = self.translate(compare, end).await? else { return Ok(None) };
                 ops.push(op);
             }
             ops.extend(writes.iter().cloned().chain([set(&self.own_key("revision"), &[])]));
             let answer = self.send(RetryMode::Never, ops, end).await.inspect_err(|error| {
-                self.unknown.fetch_add(u64::from(error.changed() == WriteEffect::Perhaps), SeqCst);
+                if error.changed() == WriteEffect::Perhaps {
+                    self.unknown.fetch_add(1, SeqCst);
+                }
             })?;
             match answer.failures().iter().map(|failure| failure.op_index).min() {
                 Some(FENCE_CHECK) => {

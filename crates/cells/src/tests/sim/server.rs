@@ -2,12 +2,12 @@
 
 use super::{CAPACITY, CELLS, COUNTRIES, LIMIT, POOL, REPLICAS, RESOURCES, WORKER};
 use super::{Documents, Mutation, Outcome, Packet, Plan, World, region_of};
+use crate::global::{self, Proposer};
+use crate::workers::{LOCK, Layout, SiteFacts, Worker};
+use crate::{Acknowledged, Author, CellState, Configuration, Facts, Head, Inbox, Message, Phase};
+use crate::{Resource, Want, codec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use tidegate_cells::global::{self, Proposer};
-use tidegate_cells::workers::{LOCK, Layout, SiteFacts, Worker};
-use tidegate_cells::{Acknowledged, Author, CellState, Configuration, Facts, Head, Inbox, Message, Phase};
-use tidegate_cells::{Resource, Want, codec};
 use tidegate_domain::{Incarnation, Wall};
 use tidegate_global::lock::{Guard, Lock, LockState};
 
@@ -39,7 +39,8 @@ pub(super) struct Server {
 impl Server {
     pub(super) fn receive(&mut self, packet: &Packet) {
         self.heard = [0, 1, 2].map(|cell| self.heard[cell].max(packet.heard[cell]));
-        // Like a connection, which does not carry the same state twice in a row.
+        // Skips a message that it has just received. A real connection does not carry the same state twice in a row
+        // either.
         if !self.received.iter().any(|message| Rc::ptr_eq(message, &packet.message)) {
             self.received.insert(0, Rc::clone(&packet.message));
             self.received.truncate(2);
@@ -282,7 +283,7 @@ impl World {
         let Some((_, guard, layout, incarnation)) = self.server(cell).writing.take_if(|(due, ..)| *due <= tick) else {
             return Ok(());
         };
-        let written = global::record_layout(&*store, (&state, &guard), (WORKER, &layout), incarnation);
+        let written = global::record_layout(&*store, &state, &guard, WORKER, &layout, incarnation);
         self.server(cell).layouts = (written == Ok(true)).then(|| [(WORKER.to_owned(), layout.clone())].into());
         self.check_layout(cell, layout)
     }

@@ -2,9 +2,9 @@
 
 use super::checks::{Ban, Entry};
 use super::{CELLS, COUNTRIES, Documents, Outcome, RESOURCES, World};
+use crate::global::{self, Proposer};
+use crate::{Author, HeadChange};
 use std::rc::Rc;
-use tidegate_cells::global::{self, Proposer};
-use tidegate_cells::{Author, HeadChange};
 use tidegate_domain::{AutomationSwitch, Deny, Jurisdiction, Millis, Principal, Wall};
 use tidegate_store::record::{Location, NamedDrain, NamedRestore};
 
@@ -124,7 +124,7 @@ impl World {
             }
             _ => after.automation.safety = AutomationSwitch::On,
         }
-        let Ok(next) = state.with_intents((&before, &after), &Author::default(), at) else { return Ok(()) };
+        let Ok(next) = state.with_intents(&before, &after, &Author::default(), at) else { return Ok(()) };
         let known = self.truth.entries.clone();
         for (seen, _) in state.shared.live() {
             let Some(entry) = self.truth.entries.get_mut(seen) else { continue };
