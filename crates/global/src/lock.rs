@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn stored_bytes_are_stable() {
         let clock: Clock = Arc::new(|| Mono(0));
-        let store = crate::over(Arc::new(Memory::new(Arc::clone(&clock), 8)));
+        let store = crate::over(Arc::new(Memory::new(8)));
         let mut lock = Lock::new(Arc::clone(&store), "database/payroll", "server-1", clock);
         lock.acquire().unwrap();
         assert!(lock.record(["aws".to_owned()].into(), Some(Wall(7))).unwrap());

@@ -1,7 +1,6 @@
 //! An in-memory store for tests and simulation. It is the reference model for `embedded`, and deliberately an
 //! independent implementation.
 
-use crate::Clock;
 use crate::api::{
     Compare, HealthMode, Op, Snapshot, Store, StoreHealth, Txn, TxnOutcome, Urgency, check_blob, check_keys,
 };
@@ -34,10 +33,9 @@ impl fmt::Debug for Memory {
 }
 
 impl Memory {
-    /// An empty store that keeps the last `history` revisions for watches. Nothing in it depends on time, so it never
-    /// reads the clock.
+    /// An empty store that keeps the last `history` revisions for watches.
     #[must_use]
-    pub fn new(_clock: Clock, history: usize) -> Self {
+    pub fn new(history: usize) -> Self {
         Self { inner: Mutex::new(Inner::default()), history }
     }
     fn inner(&self) -> MutexGuard<'_, Inner> {

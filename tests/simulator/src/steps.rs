@@ -142,11 +142,10 @@ impl Store for ReplayStore<'_> {
 mod tests {
     use super::*;
     use tidegate_store::Op;
-    use tidegate_store::conformance::ManualClock;
 
     #[test]
     fn function_resumes_and_sees_concurrent_writes() {
-        let memory = Memory::new(ManualClock::default().clock(), 8);
+        let memory = Memory::new(8);
         let put = |key: &str, value: &str| memory.txn(Txn::of(vec![Op::put(key, value)])).unwrap();
         put("a", "old");
         put("b", "old");

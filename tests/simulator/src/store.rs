@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_controller::{Candidate, HeadRead, LoadedState, WriteResult, history, keys, persist};
-use tidegate_domain::{CycleInput, Mono};
+use tidegate_domain::CycleInput;
 use tidegate_store::record::{BlobHash, ChainLink, CommittedPlan, Decision, Entry, decode_entry, read_input};
 use tidegate_store::{Memory, Op, Store, StoreError, Txn, Urgency};
 
@@ -64,8 +64,7 @@ impl WrittenKeys {
 impl SimStore {
     /// Creates a store for this many servers.
     pub(crate) fn new(servers: usize) -> Self {
-        let clock: tidegate_store::Clock = Arc::new(|| Mono(0));
-        let (memory, fault) = (Memory::new(clock, 64), StoreFault::None);
+        let (memory, fault) = (Memory::new(64), StoreFault::None);
         Self { memory, fault, plans: BTreeMap::new(), fences: vec![0; servers], ignore_compares: false }
     }
 

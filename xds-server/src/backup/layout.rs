@@ -111,7 +111,6 @@ mod tests {
     use std::cell::Cell;
     use tidegate_domain::Wall;
     use tidegate_store::Memory;
-    use tidegate_store::conformance::ManualClock;
     use tidegate_store::record::ChainLink;
 
     fn head() -> BackupHeader {
@@ -120,7 +119,7 @@ mod tests {
 
     /// An unversioned store with 250 keys that a later layout moves.
     fn old() -> Memory {
-        let store = Memory::new(ManualClock::default().clock(), 8);
+        let store = Memory::new(8);
         let end = keys::encode_end(&ChainLink { sequence: 0, hash: [0; 32] });
         store.txn(Txn::of(vec![Op::put(keys::END, end)])).unwrap();
         for n in 0..250 {
@@ -161,7 +160,7 @@ mod tests {
             panic!("expected a migration from layout 0")
         };
         assert_eq!((count(&store, "old/"), count(&store, "new/"), layout(&store).unwrap()), (0, 250, Some(2)));
-        let restored = Memory::new(ManualClock::default().clock(), 8);
+        let restored = Memory::new(8);
         crate::backup::restore_from(&file, &restored, head().at, "0.1.0").unwrap();
         assert_eq!((count(&restored, "old/"), layout(&restored).unwrap()), (250, Some(0)), "the backup's layout");
         assert_eq!(run_steps(&store, Some(dir.path()), &head(), 2, LATER).unwrap(), MigrationOutcome::Current);
@@ -194,7 +193,7 @@ mod tests {
         let refused = migrate(&store, None, &head()).unwrap_err();
         assert!(refused.to_string().contains("layout 2"), "{refused}");
         assert!(matches!(refused, BackupOperationError::Newer { .. }), "{refused}");
-        let empty = Memory::new(ManualClock::default().clock(), 8);
+        let empty = Memory::new(8);
         assert_eq!(layout(&empty).unwrap(), None);
         assert_eq!(migrate(&empty, None, &head()).unwrap(), MigrationOutcome::Current);
         assert_eq!(layout(&empty).unwrap(), Some(CURRENT_LAYOUT));

@@ -11,7 +11,7 @@ use tidegate_store::{Memory, Row, StoreHealth, TxnOutcome, UnavailableReason, Wa
 const HEAD: BackupHeader = BackupHeader { at: Wall(1_700_000_000_000), version: String::new() };
 
 fn memory() -> Memory {
-    Memory::new(ManualClock::default().clock(), 8)
+    Memory::new(8)
 }
 /// A store with more rows than a page, some of them large, and a few blobs.
 fn filled() -> Memory {

@@ -228,7 +228,7 @@ mod tests {
     }
 
     fn store() -> Arc<dyn Store> {
-        Arc::new(Memory::new(Arc::new(|| at(1)), 100))
+        Arc::new(Memory::new(100))
     }
 
     #[test]

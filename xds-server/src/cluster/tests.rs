@@ -382,7 +382,7 @@ fn rolled_back_store_is_detected() {
 /// Copying one host's flags to another is enough to cause a duplicate name.
 #[tokio::test]
 async fn duplicate_name_stops_later_server_but_not_a_restart() {
-    let store: Arc<dyn Store> = Arc::new(Memory::new(Arc::new(|| at(0).mono), 100));
+    let store: Arc<dyn Store> = Arc::new(Memory::new(100));
     let engine = crate::tests::engine();
     let server = |host: &str| {
         let (name, api, grpc) = ("server-1".to_owned(), format!("http://{host}:8400"), format!("http://{host}:8401"));

@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn only_a_leader_takes_the_lock_and_a_former_leader_frees_it() {
         let clock: Clock = Arc::new(|| Mono(0));
-        let store = tidegate_global::over(Arc::new(Memory::new(Arc::clone(&clock), 8)));
+        let store = tidegate_global::over(Arc::new(Memory::new(8)));
         let contender = |name| Contender::from(Lock::new(Arc::clone(&store), "lock", name, Arc::clone(&clock)));
         let mut a = contender("a");
         let mut b = contender("b");

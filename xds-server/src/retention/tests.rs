@@ -17,7 +17,6 @@ use std::sync::atomic::Ordering;
 use tempfile::{TempDir, tempdir};
 use tidegate_controller::{Now, history, keys, persist};
 use tidegate_domain::{Millis, Wall};
-use tidegate_store::conformance::ManualClock;
 use tidegate_store::record::BackupHeader;
 use tidegate_store::{Memory, Op, Store, Txn};
 
@@ -25,7 +24,7 @@ const LIMIT: u64 = 128 << 10;
 const YEAR: Millis = Millis(365 * 24 * Millis::HOUR.0);
 
 fn memory() -> Arc<dyn Store> {
-    Arc::new(Memory::new(ManualClock::default().clock(), 8))
+    Arc::new(Memory::new(8))
 }
 
 /// A server whose history is over the limit, and whose worker has not run yet.

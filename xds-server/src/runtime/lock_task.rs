@@ -156,7 +156,7 @@ mod tests {
 
     fn contenders() -> [Contender; 2] {
         let clock: Clock = Arc::new(|| Mono(0));
-        let store = tidegate_global::over(Arc::new(Memory::new(Arc::clone(&clock), 8)));
+        let store = tidegate_global::over(Arc::new(Memory::new(8)));
         ["a", "b"].map(|server| Lock::new(Arc::clone(&store), "lock", server, Arc::clone(&clock)).into())
     }
 

@@ -24,7 +24,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("cells", &["domain", "global", "store"]),
     ("volumes", &["domain", "global", "proto", "store"]),
     ("store-consul", &["global", "process", "store"]),
-    ("store-etcd", &["domain", "process", "store"]),
+    ("store-etcd", &["process", "store"]),
     ("translate", &["domain", "proto", "xds"]),
     ("failover", &["domain", "global", "identity", "proto", "store"]),
     ("controller", &["cells", "domain", "global", "planner", "store", "volumes"]),

@@ -1,7 +1,6 @@
 //! Tests of partial store failures and of storing resolved addresses.
 
 use super::*;
-use tidegate_store::conformance::ManualClock;
 use tidegate_store::{Memory, Row, Snapshot, StoreHealth, TxnOutcome, UnavailableReason, Watch, WriteEffect};
 
 /// A store whose blob reads time out.
@@ -46,7 +45,7 @@ impl Store for WithoutBlobs {
 
 #[test]
 fn blob_read_timeout_is_not_reported_as_damage() {
-    let store = WithoutBlobs(Memory::new(ManualClock::default().clock(), 64));
+    let store = WithoutBlobs(Memory::new(64));
     let chunked = chunk(b"a plan").unwrap();
     for (_, bytes) in &chunked.blobs {
         store.put_blob(bytes, Urgency::Ordinary).unwrap();
@@ -60,7 +59,7 @@ fn blob_read_timeout_is_not_reported_as_damage() {
 
 #[test]
 fn resolved_addresses_span_several_keys_and_shrink_again() {
-    let store = Memory::new(ManualClock::default().clock(), 64);
+    let store = Memory::new(64);
     let addresses = |count: usize| -> BTreeMap<String, Vec<IpAddr>> {
         let name = |n| format!("a-rather-long-host-name-of-an-endpoint-{n}.example");
         (0..count).map(|n| (name(n), vec![[192, 0, 2, 1].into(), [192, 0, 2, 2].into()])).collect()

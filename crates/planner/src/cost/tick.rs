@@ -165,8 +165,8 @@ impl CostTick<'_> {
     /// The last decision, while its ramp is still stepping. A ramp takes several ticks but is one move, and deciding
     /// afresh on each tick could leave it half done, so its decision is renewed.
     ///
-    /// Two ramps are evaluated again instead: one that has not stepped for two ticks, and one that escapes the carbon
-    /// ceiling towards a region that has since risen above the ceiling too.
+    /// Two ramps are evaluated again instead: one whose next step is two ticks overdue, and one that escapes the
+    /// carbon ceiling towards a region that has since risen above the ceiling too.
     fn running_decision<'a>(&self, evaluator: &CostContext<'a>, subject: &CostSubject) -> Option<&'a CostDecision> {
         let decision = last_move_decision(evaluator, subject)?;
         if decision.evidence.is_some_and(|evidence| evidence.basis == MoveBasis::CarbonCeiling) {

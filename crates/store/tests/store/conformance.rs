@@ -19,7 +19,7 @@ fn memory_conforms() {
     for (name, check) in CHECKS {
         println!("{name}");
         let clock = ManualClock::default();
-        check(&Memory::new(clock.clock(), 32), &clock);
+        check(&Memory::new(32), &clock);
     }
 }
 
@@ -35,7 +35,7 @@ fn embedded_conforms() {
 #[test]
 fn unshared_store_numbers_revisions_from_one() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
-    let stores: [&dyn Store; 2] = [&open(&dir, &clock), &Memory::new(clock.clock(), 8)];
+    let stores: [&dyn Store; 2] = [&open(&dir, &clock), &Memory::new(8)];
     for store in stores {
         assert_eq!(store.revision().unwrap(), 0);
         store.put_blob(b"body", Urgency::Ordinary).unwrap();
@@ -61,7 +61,7 @@ fn writes_survive_a_restart() {
 #[test]
 fn off_runtime_runs_blocking_calls() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let store: Arc<dyn Store> = Arc::new(Memory::new(ManualClock::default().clock(), 8));
+    let store: Arc<dyn Store> = Arc::new(Memory::new(8));
     let done = runtime.block_on(off_runtime(Arc::clone(&store), |s| s.txn(Txn::of(vec![Op::put("a", "1")]))));
     assert_eq!(done.unwrap().revision, 1);
 }
@@ -110,7 +110,7 @@ proptest! {
     #[test]
     fn embedded_matches_the_model(steps in prop::collection::vec(step(), 1..40)) {
         let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());
-        let model = Memory::new(clock.clock(), 8);
+        let model = Memory::new(8);
         let options = Options { history_revisions: 8, ..options() };
         let store = Embedded::open(&dir.path().join("store"), options, clock.clock()).unwrap();
         for step in &steps {

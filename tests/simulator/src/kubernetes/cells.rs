@@ -65,10 +65,10 @@ impl World {
         let (now, candidate) = (Arc::new(AtomicU64::new(0)), fleet(edits));
         let time = Arc::clone(&now);
         let clock: Clock = Arc::new(move || Mono(0) + Millis(time.load(Ordering::Relaxed)));
-        let global = tidegate_global::over(Arc::new(Memory::new(Arc::clone(&clock), 8)));
+        let global = tidegate_global::over(Arc::new(Memory::new(8)));
         let server = |name| Server {
             controller: Controller::new().in_cell(name, name),
-            store: Memory::new(Arc::clone(&clock), 8),
+            store: Memory::new(8),
             lock: Lock::new(Arc::clone(&global), LOCK, name, Arc::clone(&clock)),
             published: None,
             applied: None,

@@ -14,7 +14,6 @@ use tidegate_domain::{
     VantageHealth, Wall,
 };
 use tidegate_store::Memory;
-use tidegate_store::conformance::ManualClock;
 
 const FLEET: &str = include_str!("../../scenarios/fleets/kubernetes/fleet.yaml");
 /// Virtual time advances by this much. Proxies and agents follow a plan one step after it is published.
@@ -61,7 +60,7 @@ impl World {
         let clusters = &candidate.fleet.kubernetes.clusters;
         let mut world = Self {
             now: 0,
-            store: Memory::new(ManualClock::default().clock(), 64),
+            store: Memory::new(64),
             clusters: clusters.iter().map(|cluster| (cluster.name.clone(), FakeCluster::default())).collect(),
             demand_percent: 100,
             proxies_report: true,

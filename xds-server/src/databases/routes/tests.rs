@@ -115,7 +115,7 @@ fn server_without_store_adopts_only_newer_routes() {
 
 #[test]
 fn routes_are_current_once_the_writer_of_the_store_is_published() {
-    let store: Arc<dyn tidegate_store::Store> = Arc::new(tidegate_store::Memory::new(Arc::new(|| Mono(0)), 100));
+    let store: Arc<dyn tidegate_store::Store> = Arc::new(tidegate_store::Memory::new(100));
     let records = tidegate_failover::DatabaseRecordStore::new(tidegate_global::over(Arc::clone(&store)), "payroll");
     let stamp = |incarnation| EpochStamp { incarnation, epoch: Epoch(2) };
     records.create(|current| DatabaseRecord { stamp: stamp(current), ..record(FailoverPhase::Steady) }).unwrap();
@@ -131,7 +131,7 @@ fn routes_are_current_once_the_writer_of_the_store_is_published() {
 
 #[test]
 fn saved_target_follows_the_global_store_and_only_advances_without_it() {
-    let store: Arc<dyn tidegate_store::Store> = Arc::new(tidegate_store::Memory::new(Arc::new(|| Mono(0)), 100));
+    let store: Arc<dyn tidegate_store::Store> = Arc::new(tidegate_store::Memory::new(100));
     let (closed, open) = (target(FailoverPhase::Fencing), target(FailoverPhase::Routing));
     let update = |here, global| {
         super::saved::update(&*store, &database(), here, || global).unwrap();

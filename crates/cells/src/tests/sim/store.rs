@@ -16,7 +16,7 @@ pub(super) struct Global {
 }
 
 fn empty() -> Arc<dyn GlobalStore> {
-    over(Arc::new(Memory::new(Arc::new(|| Mono(0)), 1)))
+    over(Arc::new(Memory::new(1)))
 }
 
 fn unreachable(changed: WriteEffect) -> StoreError {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use tidegate_controller::{Candidate, HeadRead, LoadedState, WriteResult, history, keys, persist};
-use tidegate_store::conformance::ManualClock;
 use tidegate_store::record::*;
 use tidegate_store::{Condition, Memory, Op, Store, Txn};
 
@@ -37,7 +36,7 @@ pub struct SimulatedStore {
 
 impl Default for SimulatedStore {
     fn default() -> Self {
-        Self::on(Arc::new(Memory::new(ManualClock::default().clock(), 64)))
+        Self::on(Arc::new(Memory::new(64)))
     }
 }
 

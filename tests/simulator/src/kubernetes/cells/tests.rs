@@ -190,7 +190,7 @@ fn empty_store_does_not_join_while_its_cell_is_heard() {
 fn cell_does_not_fill_an_empty_global_store() {
     let world = &mut World::new(&[]);
     world.until(60, "service", serves_all);
-    let (state, empty) = (world.model("aws").cell.unwrap(), Memory::new(Arc::new(|| Mono(0)), 8));
+    let (state, empty) = (world.model("aws").cell.unwrap(), Memory::new(8));
     let (empty, proposer) = (
         tidegate_global::over(Arc::new(empty)),
         Proposer { state: &state.state, agreeing: &state.agreeing, wall: Wall(0) },
