@@ -102,7 +102,7 @@ fn cases(services_max: usize) -> Result<Vec<Case>> {
         let texts = vec![("residency.rego".to_owned(), DEFAULT_POLICY.to_owned())];
         Bundle::compile(black_box(texts)).is_ok_and(|bundle| bundle.mask(&fleet, None).errors.is_empty())
     };
-    // The largest valid configuration.
+    // With 30 endpoints each, this many services come closest to the limit of 4,000 endpoints.
     let loadable = HealthCheck::TARGETS_MAX / 30;
     Ok(vec![
         ("payroll", planned(input(payroll(), healthy))),

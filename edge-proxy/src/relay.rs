@@ -2,7 +2,7 @@
 //!
 //! INVARIANT: once [`Relays::cuts_done`] returns, no session is open to a member, or under an epoch, that the routes no
 //! longer name. The subscriber awaits it before acknowledging a response: rule 17 of
-//! `docs/concepts/database-failover.md`.
+//! `crates/failover/src/core/mod.rs`.
 
 use crate::model::{HostPort, TcpCluster};
 use nix::sys::socket::{setsockopt, sockopt};

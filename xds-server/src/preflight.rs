@@ -1,6 +1,10 @@
 //! Has the connected probers try a configuration's new and changed targets before it is committed.
 //!
 //! A canary cannot find a wrong health path, or a wrong address in a standby region, because no request uses them.
+//!
+//! A target counts as changed if its address, health check, user path or TLS settings differ, and so does a provider's
+//! changed `apiStatus`. The results decide only whether the configuration is committed, and never affect a verdict. A
+//! dry run sends no probes.
 
 use crate::runtime::{ModelWatch, clock, lock};
 use crate::targets::authenticate;

@@ -10,6 +10,15 @@
 //!
 //! There is one exception. If two holders were restored or wiped, and no ledger remembers what they use, each may be
 //! granted what the other's edges still use. Otherwise both would get nothing, and shed everything.
+//!
+//! The owner grants by rank, in this order:
+//!
+//! 1. current load, by class priority;
+//! 2. load that is being shed;
+//! 3. what each cell needs to use its nearest regions;
+//! 4. what each cell needs if it is cut off;
+//! 5. what each cell needs after its worst loss of one provider;
+//! 6. the rest, evenly.
 
 use crate::report::Version;
 use crate::rules::{Rule, Rules};

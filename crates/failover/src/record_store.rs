@@ -1,7 +1,7 @@
 //! Reads one database's record from the store and updates it by compare-and-set.
 //!
 //! INVARIANT: a change is written only if neither the record nor the store's incarnation has changed since the read:
-//! rules 1 and 23 of `docs/concepts/database-failover.md`.
+//! rules 1 and 23 of [`crate::core`].
 
 use crate::core::{LeaseClaim, LeaseDeniedError, RecordSummary, renew};
 use std::sync::Arc;

@@ -1,7 +1,20 @@
 //! TCP routes to databases: a `tcp_proxy` listener and a cluster for each, with the members' addresses inline.
 //!
-//! Client groups and members outside the class's permitted set are always excluded. See `docs/how-to/databases.md` for
-//! how Envoy treats open connections and why a switch is a listener update.
+//! Client groups and members outside the class's permitted set are always excluded. See also
+//! `docs/reference/envoy.md`.
+//!
+//! Envoy acknowledges an update before it closes the affected connections, so its acknowledgement never proves that
+//! clients have left the old primary. This is the state of an open `tcp_proxy` connection 2 s after each change, on
+//! Envoy 1.40.0 with `close_connections_on_host_health_failure`:
+//!
+//! | Change | Connection |
+//! |---|---|
+//! | Endpoint removed or marked `UNHEALTHY`, with or without active health checks | Open |
+//! | Endpoint removed, with `close_connections_on_host_set_change` | Open |
+//! | Cluster changed or removed | Open |
+//! | Filter chain changed or listener removed, with the default drain time (600 s) | Open |
+//! | Filter chain changed, with `check_drain_close` and `--drain-strategy immediate` | Forwards one more write, then closes |
+//! | Filter chain changed or listener removed, with `--drain-time-s 1` | Closed |
 
 use crate::clusters::permitted;
 use crate::values::{address, ip, lb_endpoint, millis, text, tidegate, uint};

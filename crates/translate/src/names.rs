@@ -1,4 +1,14 @@
 //! Maps Tidegate names to Envoy resource names and back. An unknown name gives `None`.
+//!
+//! | Resource | Name | One for each |
+//! |---|---|---|
+//! | Listener and route configuration | `public` | `listener` in the configuration. A TCP listener has no routes |
+//! | Route configuration | `public/untrusted` | Listener with `trustedHops`. It serves all other clients |
+//! | Listener and route configuration | `public/redirect` | `redirectPort` |
+//! | Cluster and endpoint assignment | `payroll/eu` | Class |
+//! | Secret | `file-cert:CERTIFICATE\|KEY`, `file-ca:PATH` | Key pair or CA bundle |
+//! | Listener and route configuration | `outbound/SERVICE-PORT` | Outbound port of a sidecar |
+//! | Listener and cluster | `inbound` | Sidecar with an inbound port |
 
 use crate::ResolvedHosts;
 use std::collections::BTreeMap;

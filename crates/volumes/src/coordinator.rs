@@ -2,6 +2,9 @@
 //!
 //! INVARIANT: the holder changes only in [`Draft::hand_over`], after the fence is proven. Until then the source has the
 //! newest data, so any failure restarts it. From then on the target may have written, so no failure does.
+//!
+//! A restore is verified if it completed without errors, and every claim of the backup is bound, was created by this
+//! restore, and has a completed download. A failed failover is repeated after `failoverAfter`.
 
 use crate::adopt::adopt;
 use crate::checks::{self, Request};

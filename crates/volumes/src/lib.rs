@@ -1,10 +1,34 @@
 //! Moves a workload's volumes between clusters, so that only one cluster can write them (I18). See
-//! `docs/concepts/volumes.md`, whose rules the code cites by number.
+//! `docs/concepts/volumes.md`.
 //!
 //! A [`Coordinator`] turns a [`VolumeRecord`] and the current [`Facts`] into the next record. Agents get a new
 //! [`order`] only once that is stored, so a server that takes over finds every step that they may have acted on. Nodes
 //! write under a [`NodeLease`], which servers grant from the record. A node that is cut off therefore stops by itself,
 //! and another cluster can safely take over.
+//!
+//! # Rules
+//!
+//! The code cites these rules by number. A *witness* is the agent of another of the workload's clusters.
+//!
+//! 1. A coordinator changes the record by compare-and-set, under the lock `volume/NAMESPACE/NAME`. Agents act only on a
+//!    stored record, and ignore one that is older than the newest that their cluster has seen.
+//! 2. A server grants a lease only to the holder, for a claim of the current epoch. It is timed from before the
+//!    request.
+//! 3. A node's session is recorded before its first lease, and released only when nothing can write under it.
+//! 4. A volume is mounted only under a valid lease. Only a server begins one. Confirmations from all witnesses extend
+//!    it.
+//! 5. An agent stores the newest epoch in its cluster, which **seals** it, and from then on confirms no older one.
+//! 6. A witness counts towards a proof only if it is a witness of every lease that the holder may have. So a new
+//!    witness counts once every session has reported it, and the last old one stays until then.
+//! 7. No move or failover begins while a pod runs on a node without a session.
+//! 8. The fence is proven when every session is released, or when the lease and the watchdog's time have passed since a
+//!    witness was seen sealed. A new coordinator starts that wait again.
+//! 9. The holder changes only after the proof. Restarting the source needs none, and its sessions stay on record.
+//! 10. A backup is recorded only if it completes before its epoch ends, or if it is the final one. A new holder starts
+//!     with the backup that it was restored from, and no other.
+//! 11. Only a recorded backup is restored, so nothing that a deposed writer uploads is ever used.
+//! 12. After a store restore, every permitted cluster must report. The newest holder that any of them knows continues,
+//!     under an epoch above all that they have seen. Its pods restart, and its backups are forgotten.
 
 mod adopt;
 mod checks;

@@ -1,4 +1,8 @@
 //! Sets the MySQL variables that failover depends on, and warns about those that are the owner's to change.
+//!
+//! With `group_replication_member_expel_timeout` at 0, a member that stalls for 5 s is expelled, and then rejoins. The
+//! local address, seeds, communication stack and member weight always come from the database's file. The group name,
+//! `server_id` and XCom's allowlist come from it only if the owner has not set them.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;

@@ -2,6 +2,14 @@
 //!
 //! Real: the control planes, kubelets and pods, the CSI protocol, all of Tidegate, the S3 server and the data. Fake:
 //! Velero, and the CSI driver with its provisioner and snapshotter.
+//!
+//! The checks compare the client's acknowledgements with the files in both clusters.
+//!
+//! | Scenario | What happens | What must hold |
+//! |---|---|---|
+//! | `volume-move` | `tidegate migrate` moves a StatefulSet from AWS to GCP | No acknowledged record is lost, checksums match, and the old volume is kept. The write pause is at most 5 s longer than the final backup, its sync and the restore; `--untimed` waives that, as the tests do |
+//! | `volume-failover` | Backups are pointed at a forbidden region. The server is down for two leases. Then the holder is cut off from all but the bucket and a local client, makes backups of its own, returns, and is scaled up by hand | The forbidden bucket stays empty, and writes outlast the server. There is one history, the old writer stops before the new one starts and never writes again, and the loss is within the printed bound |
+//! | `volume-faults` | A Deployment's moves meet a missing storage class, a full bucket, a missing bucket and a corrupt backup. The only server is killed and restarted in every phase. The last move uses VolumeSnapshots | Each error names its cause, every interrupted move resumes, no record is lost, and all old volumes are kept |
 
 pub(crate) mod app;
 mod cluster;

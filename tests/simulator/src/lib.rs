@@ -3,6 +3,13 @@
 //!
 //! It runs the real gossip, prober, controller and planner code with no real time or I/O, so a violation found here is
 //! a bug in the product.
+//!
+//! The model simplifies these things:
+//!
+//! - Probes are four-packet exchanges with Linux's retransmission times. A paused process buffers 400 datagrams.
+//! - Proxies acknowledge after 40 ms, eject an endpoint for 5 s, and do not report open requests.
+//! - A single server's store answers after 8 ms. The simulated etcd elects a leader in 1 to 2 s, and its members fail
+//!   only with their region.
 
 mod apis;
 mod bandwidth;

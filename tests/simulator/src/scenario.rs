@@ -1,4 +1,55 @@
 //! The scenario file format: fleet, network, faults and expectations. Unknown keys and empty expectations are rejected.
+//!
+//! Paths are relative to the file. Every entry of `faults` happens in every seed, and `random` adds `count` more, drawn
+//! with replacement.
+//!
+//! `fleet: { providers: 5, regionsEach: 4, vantages: 32, endpoints: 64 }` generates a fleet with names such as `p1`,
+//! `p1/r1`, `v1`, `s1` and `s1-p1-r1-0`. Odd regions are in Germany and even ones in the US, with the client groups
+//! `edge-de` and `edge-us`. `outside: 2` puts two vantages and the server in `outside/hub`, `services` sets the number
+//! of services, and `apis` and `userPath` add those probes.
+//!
+//! # Faults
+//!
+//! Every fault needs `at`, `what` and `of`. It also needs `lasts`, except for a permanent `crash` and a clock step.
+//! Keys that do not apply to a fault are errors.
+//!
+//! | `what` | `of` | Effect | Keys |
+//! |---|---|---|---|
+//! | `down` | Provider, region, endpoint, or `s1 in p1/r1` | Backends fail, together with the vantages and servers there | `how`: `refuse`, `hang`, `black-hole`, `err`, `any` |
+//! | `slow` | The same | Responses take longer | `times` |
+//! | `errs` | The same | Some responses are errors | `share` |
+//! | `lies` | The same | Requests and user-path probes fail, or take a multiple of their usual 20 ms, while health checks pass | `share`, `times` |
+//! | `follows` | Provider, region | Like `lies`, but the failures also appear wherever the traffic moves | `share` |
+//! | `stall` | `everything` | Each answer of a backend, and each proxy, waits for a random time up to `delay`, at most until the stall ends. Requests time out after 250 ms. Probers and servers keep running | `delay` |
+//! | `path` | Provider, region | It is unreachable from one provider, region or client group | `from`, `oneWay` |
+//! | `cut` | Provider, region | Nothing gets in or out; with `oneWay`, only outbound packets are lost | `oneWay` |
+//! | `split` | Region, server | Its region and random others are partitioned from the rest. The smaller side counts as down unless it has the server | `regions` |
+//! | `crash` | Vantage, server | The process dies, and restarts after `lasts` | |
+//! | `pause` | Vantage, server, `everything` | The process stops running | |
+//! | `mute`, `deaf`, `gossip-cut` | Vantage, server | It loses outbound packets, inbound packets, or gossip only | |
+//! | `lossy` | Vantage, server | It loses extra packets | `share` |
+//! | `clock` | Vantage, server | Its wall clock steps, or its timers drift by up to 100000 ppm | `step`, `drift`, `back` |
+//! | `api` | Provider | Only its API fails. The fleet must probe that API | `how` |
+//! | `store-away` | Server | The store does not answer it. With several servers and `how: hang`, its writes are still applied | `how` |
+//! | `store-full`, `store-stall` | All servers | `store-full` leaves only the reserve for safety moves. `store-stall` delays all store requests until the fault ends | |
+//!
+//! `of` is a name from the fleet, or `any-provider`, `any-region`, `any-endpoint`, `any-vantage`, `server` or
+//! `everything`. With several servers, `server` means all of them. To choose one, use `server-1`, `any-server` or
+//! `driver` (the leader when the fault starts). For `down` and `cut`, `driver-provider` is the leader's cloud.
+//!
+//! # Expectations
+//!
+//! Each expectation is an upper limit on a count or a time. These have rules that their fields do not show:
+//!
+//! | `expect` | What it limits |
+//! |---|---|
+//! | `falseVerdicts` | Down verdicts on something that was not down, or that outlast recovery. Verdicts in the 15 s after a repair do not count. A target that is slow, or fails less than half of its requests, counts as not down |
+//! | `falseFindings` | Wrong findings of a path failure, gossip partition or cut-off prober, or ones that last 15 s beyond the repair |
+//! | `verdictWithin`, `movedWithin` | Time until a failed provider or region has a verdict, or has no weight at any proxy. Time in which no server could act is excluded |
+//! | `failoverWithin` | Time until no proxy sends a class to a region where its service is dead, while a permitted endpoint has had no fault for 15 s. A further outage restarts the clock. The limit is at least 15 s if the evidence is weak: no surviving prober is in the client group's area, the survivors are in one provider, and `config check` makes no promise for the loss |
+//! | `falsePages` | Kinds of alarm that page without a failure in the last 15 s: `all_down` or `no_place` while a permitted endpoint works, `doubt` or `problem_followed` while the service's requests succeed, `long_unknown` for a working region, and any `plan_refused` |
+//! | `wrongPredictions` | Losses of a provider or region whose result after 6 s differs from what `status` or `config check` predicted just before: a gap or none, and the unserved share to within 2% of all demand |
+//! | `drivenWithin` | Time until there is a new leader, counted from when another server has been able to reach the store for a second |
 
 use crate::generated_fleet::FleetSize;
 use crate::units::{Drift, Length, Share, Span, some_whole, whole};

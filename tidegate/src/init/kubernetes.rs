@@ -1,4 +1,9 @@
 //! Drafts a fleet from the nodes, Deployments and Services of Kubernetes clusters. It only lists them.
+//!
+//! The region comes from the nodes' `providerID` and `topology.kubernetes.io/region` label, and must be given if any
+//! node lacks them. `podsMax` is the nodes' allocatable pods. The port is the Service's port 80 or 443, or one with a
+//! well-known name; otherwise it is the one with the readiness probe, or the first. `reach` is `gateway` if that
+//! Service is a load balancer or has external IPs, and `pods` otherwise.
 
 use super::prompt::Prompt;
 use super::template::{Backends, Cluster, Draft, HealthCheck, Target};

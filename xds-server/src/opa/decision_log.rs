@@ -1,5 +1,9 @@
 //! Decisions as events of OPA's decision log: the answers of the residency and economics rules, and the planner's
 //! decisions. IDs derive from the contents, so a receiver can discard an event that is sent twice.
+//!
+//! No test runs OPA itself. In a separate run, OPA 1.17.0 loaded the same bundle and answered the example fleet's 75
+//! residency inputs, and `path`, `input`, `result` and `bundles` were equal in both decision logs. A residency answer
+//! differs from the rule's if the configuration overrules it, or if the class shares pods with a denied class.
 
 use super::Opa;
 use super::bundle::{NAME, revision_in};

@@ -1,5 +1,8 @@
 //! Polls the bundle server. Every server downloads and verifies the bundle, so that a wrong key or token shows before
 //! that server leads. Only the leader applies it.
+//!
+//! Requests carry `If-None-Match`, so an unchanged bundle is not downloaded again. After a failure, the delay starts at
+//! 0.5 s and doubles up to `--bundle-interval`, with jitter.
 
 use super::bundle::{SIZE_MAX, VerifiedBundle};
 use super::signature::Verifier;

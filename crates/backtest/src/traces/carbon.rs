@@ -1,4 +1,8 @@
 //! Hourly carbon intensity, in Tidegate's columns or as Electricity Maps exports it.
+//!
+//! Of several files for one zone, the backtest uses the one that covers the AWS prices, then the year that most files
+//! share, then the latest year, then the one with the most hours. A single intensity column serves as both direct and
+//! life-cycle intensity.
 
 use super::table::{Row, Table, key};
 use crate::BacktestError;

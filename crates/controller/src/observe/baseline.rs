@@ -3,6 +3,9 @@
 //!
 //! Baselines adapt slowly and are not used until enough windows were seen. They are not persisted, so a restarted
 //! server learns them again. The planner makes the verdicts.
+//!
+//! A region is slow when its mean response time is both three times its baseline and 50 ms above it. Beside a slow
+//! region, twice the baseline and half of that region's delay are enough.
 
 use std::collections::BTreeMap;
 use tidegate_domain::{Fleet, GroupIx, Millis, Mono, RegionIx, ServiceIx, TrafficStats};

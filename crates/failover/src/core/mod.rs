@@ -3,6 +3,45 @@
 //! Covers the transition table, the proof of fencing, candidate election and lease renewal. It performs no I/O: the
 //! failover coordinator calls [`step`], stores the record by compare-and-set, and only then runs the effects.
 //! `tests/failover/model` model-checks this code.
+//!
+//! # Protocol rules
+//!
+//! The code cites these rules by number. The *coordinator* is the server that runs the failover, and the *incarnation*
+//! counts store restores.
+//!
+//! 1. Every change to the record is a compare-and-set on the incarnation and epoch. Nothing acts on the change before
+//!    that succeeds.
+//! 2. A lease is timed from before its renewal is sent. A renewal succeeds only for this incarnation, epoch and member,
+//!    and never in FENCING.
+//! 3. Only a lease from the store opens a gate. A promotion does not.
+//! 4. The gate checks the lease before forwarding a request, and again before relaying the reply.
+//! 5. A session belongs to one epoch.
+//! 6. When the lease ends, the agent stops PostgreSQL. If the agent is silent, the watchdog does.
+//! 7. Without the store, the primary asks the other members to confirm its epoch. Confirmations keep a gate open but
+//!    never open it.
+//! 8. Every counted member must confirm. A confirmation is timed from before its request is sent.
+//! 9. An agent confirms an epoch only if it has seen no newer one, and is not primary in that epoch or a newer one.
+//! 10. A confirmation is a promise not to become primary for a fixed time.
+//! 11. A restarted agent waits for that time, has no lease, and stops a running primary.
+//! 12. Every wait outlasts the lease or promise that it waits for, under the worst clock drift.
+//! 13. An agent starts PostgreSQL as primary only if the record names it and it has no open promise.
+//! 14. A failover begins by raising the epoch. A new coordinator restarts the wait.
+//! 15. Members are sealed with the new epoch: they store it on disk and confirm nothing older.
+//! 16. The fence is proven when the old primary confirms that it has stopped, or when the wait is over and the
+//!     candidate is sealed and its promise has ended. Without a gate, every proxy must confirm that it has cut the
+//!     writer route; that mode (`route_fenced`) is model-checked but cannot be configured.
+//! 17. A proxy confirms a cut only after closing its sessions. After a restart it has no writer route until it receives
+//!     one.
+//! 18. Positions are read after the fence is proven. In synchronous mode, the coordinator reads enough standbys to be
+//!     sure that one of them holds every acknowledged write.
+//! 19. The candidate is recorded before it is notified. It refuses an older epoch, and refuses while it has an open
+//!     promise.
+//! 20. The candidate becomes primary with its first lease. If it never gets one, it is fenced too.
+//! 21. Only a member that the primary has counted can succeed it.
+//! 22. Only the primary removes a member, once the remaining members hold all writes.
+//! 23. A store restore starts a new incarnation, which voids earlier waits, proofs and leases.
+//! 24. After a restore, every member reports its epoch, the epoch rises above all of them, and all are sealed.
+//! 25. After a restore, only the full wait proves the fence, and the old primary is an ordinary candidate.
 
 pub mod agent;
 pub mod coordinator;

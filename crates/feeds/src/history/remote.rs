@@ -2,6 +2,19 @@
 //!
 //! A record is one sample for its value and one for each of its other timestamps. Samples are floats, so 15 digits
 //! survive exactly.
+//!
+//! | Response | Effect |
+//! |---|---|
+//! | A write gets 401, 403, 408, 429 or 5xx | It is retried in order, after any `Retry-After` of up to 5 minutes |
+//! | A write is too large (413, or a 400 that names the message size) | Batches are halved until they fit |
+//! | A write gets another 4xx, as for samples that are too old or out of order (Thanos: 409) | The batch counts as dropped, although the store may have kept its valid samples. The store's message is shown |
+//! | A query exceeds a limit on samples, chunks or range | Its range of 6 hours is halved, down to a minute. Then the export fails with the store's message |
+//! | A query has a warning | The export fails instead of omitting records |
+//!
+//! | Series | Labels besides `history` and `server` | Timestamp |
+//! |---|---|---|
+//! | `tidegate_history_reading`, `…_at_ms`, `…_fresh_until_ms` | `subject`, `signal` | Arrival |
+//! | `tidegate_history_cost_dollars`, `tidegate_history_cost_start_ms` | `service`, `class`, `region`, `term` | End of the period |
 
 use super::Entry;
 use crate::error::{FeedError, FeedErrorKind, malformed};

@@ -23,7 +23,7 @@ const AHEAD: [usize; 10] = [3, 9, 18, 36, 72, 144, 288, 576, 1152, 2304];
 /// Upper bounds of the age buckets, in minutes.
 const AGES: [u64; 9] = [6, 15, 30, 60, 120, 240, 480, 960, 1920];
 /// Prior rate of state changes, as a percentage of chance. Rows are the age buckets without spot capacity, then those
-/// with it; columns are horizons. Measured on the tuning days (`docs/concepts/cost.md`), then made monotonic.
+/// with it; columns are horizons. Measured on the tuning days (`docs/reference/benchmarks.md`), then made monotonic.
 const PRIOR: [[u64; 10]; 20] = [
     [73, 86, 92, 97, 100, 100, 100, 100, 100, 100],
     [43, 61, 75, 81, 84, 96, 96, 96, 96, 97],

@@ -2,6 +2,21 @@
 //!
 //! Every term is linear in a region's share: instances are counted fractionally, and price tiers are blended at the
 //! volume of the whole load.
+//!
+//! | Term | Per hour | Per move |
+//! |---|---|---|
+//! | Compute | Instances needed (demand ÷ `perInstance`) × the price of the region's mix of on-demand, spot and spare instances | |
+//! | Egress | Responses, at the month's volume tier, and traffic between zones | Copying the stored data (`volume`), at the rate between the two regions |
+//! | NAT | Bytes, gateway and public addresses | That copy, if `behindNat` |
+//! | DNS | Queries | |
+//! | Replication | Bytes to each replica, and their CPU. A replica in the same region counts as in another zone | That CPU during the overlap |
+//! | Snapshots | Storing `volume` | A second snapshot for a day |
+//! | Double running | | Running in the second region for `overlap`, at list price |
+//! | Migration | | The class's `migrationCost` |
+//! | Carbon | Instances × power × grid intensity × `carbonPrice` | |
+//! | Latency | Requests × round-trip time × `latencyPrice` | |
+//!
+//! A GB is 2³⁰ bytes and a month is 730 hours.
 
 use super::prices::InstancePrice;
 use tidegate_domain::{

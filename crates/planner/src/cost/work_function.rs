@@ -3,6 +3,38 @@
 //! The work function is that of Borodin, Linial and Saks, "An optimal on-line algorithm for metrical task system", JACM
 //! 39 (1992). Forecasts are only advisory, and a regret limit falls back to the plain algorithm when following them has
 //! cost too much. `docs/concepts/cost.md` gives the bound. This module knows nothing about regions, feeds or clocks.
+//!
+//! Choosing among layouts when every switch has a cost is a metrical task system. With M as the padded cost of a move
+//! in its more expensive direction, each tick takes these steps:
+//!
+//! 1. **Work function.** `w(k)` is the least that could have been paid so far to end in layout `k`. Regret against `k`
+//!    is `w(current) − w(k)`, capped at ±M. The amount above the cap accumulates as *overflow*. Regret starts at
+//!    −0.55 M instead of −M, because the first layout was not chosen by price.
+//! 2. **Forecast.** Tidegate learns how long spot instances stay available or unavailable in each region, starting from
+//!    estimates fitted to public traces. `Φ(k)` is the least expected cost of the next 320 hours when starting in `k`,
+//!    at constant prices.
+//! 3. **Evidence** for `k` is regret + ½ (`Φ(current) − Φ(k)`), with a penalty of 0.2 M for a layout that has no spot
+//!    instances now.
+//! 4. **Move** if evidence reaches 1.15 M or overflow reaches 1 M, and only if regret alone is at least 0.45 M. A
+//!    forecast never causes a move by itself.
+//! 5. **Fallback.** Tidegate also simulates the plain work-function algorithm, which uses no forecast. Call the cost
+//!    above each tick's cheapest layout the *excess*. If Tidegate's excess is more than 1.5 times that algorithm's
+//!    excess plus 2 M, Tidegate copies the algorithm's moves until the ratio is back at 1.5.
+//!
+//! The bound follows from the last step. Forecasts are followed only while the excess is at most twice the largest
+//! move, M̂, above 1.5 times the plain algorithm's. One more move can overshoot that by M̂ plus three ticks' largest
+//! excess, and moving to the plain algorithm's layout costs M̂ once. The allowance is what was paid while another rule
+//! blocked the fallback, plus twice the cost of each move made for another reason.
+//!
+//! The account makes no more returns within four hours than the optimum over the same layouts, apart from moves that a
+//! limit forces. A backtest's optimum can make fewer, because it may use a split before the linear program proposes it,
+//! and it pays each direction's actual cost.
+//!
+//! The fallback is from Antoniadis, Coester, Eliáš, Polak and Simon, "Online metric algorithms with untrusted
+//! predictions", ICML 2020. If a workload can end at any time, every deterministic rule pays 2 − L/U times the optimum
+//! on some trace, where L and U are the lowest and highest price (Karlin, Manasse, Rudolph and Sleator, "Competitive
+//! snoopy caching", Algorithmica 3, 1988). The forecast's prior was fitted to the traces of Wu and others, "Can't be
+//! late", NSDI 2024.
 
 use super::forecast::QUARTERS;
 use super::moves::{MoveCosts, flap_time_left, push_move};

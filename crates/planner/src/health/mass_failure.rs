@@ -5,6 +5,11 @@
 //! edges whose requests still succeed. In a large fleet, every new Down also waits for reports from half of the
 //! vantages. Endpoints that only the edges report as Down are not held; they are treated as Degraded and drained in
 //! steps.
+//!
+//! A wrong health check shows on one endpoint after another, so traffic can leave the first regions before the rest are
+//! reported. If every endpoint of that one service has failed for a probe interval within 2.5 s of the first Down, and
+//! no request failed in those first regions, successful requests do not hold the rest back. In other cases, such as
+//! several services at once, the weights stay where they were when the hold began.
 
 use super::traffic::PassiveSignal;
 use super::{HealthPass, LocationHealth};

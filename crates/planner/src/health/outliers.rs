@@ -3,6 +3,10 @@
 //!
 //! The failure thresholds, ejection time and retries are defined in `traffic`. An outlier's errors count towards no
 //! region or provider verdict, and are excluded from the region's passive health statistics.
+//!
+//! An endpoint is an outlier if its failure rate exceeds its siblings' by five standard deviations, or if most edges
+//! find it slow and it takes twice as long as its siblings. While the service is already Degraded in the region, the
+//! region is evaluated as a whole.
 
 use super::quorum::EndpointVotes;
 use super::traffic::{EdgeProblem, EdgeStats, EndpointStats, RegionStats, aged};

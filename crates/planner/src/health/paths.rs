@@ -3,6 +3,8 @@
 //!
 //! A path failure starts immediately and ends slowly. It affects only that side and is never a global verdict
 //! (docs/concepts/detection.md).
+//!
+//! If every region appears unreachable from a group, nothing moves, because its probers are more likely at fault.
 
 use super::evidence::RegionViews;
 use super::quorum::{RegionVoters, Voter, probers_in};

@@ -3,6 +3,18 @@
 //! Moving one group's traffic is reversible, so it needs less evidence than a verdict. This is how fleets with probers in
 //! fewer than three providers fail over. A finding changes no verdict, and so promotes no database and removes no pod.
 //! In a cell, the cell's own probers are enough, even if they cannot vote.
+//!
+//! A finding needs nearby probers to see 60% of the service's endpoints in the region fail. How many depends on the
+//! group's requests:
+//!
+//! | The group's latest requests there | Probers needed |
+//! |---|---|
+//! | Fail or hang | One |
+//! | None, but the health query, another group's requests or the group's requests to other services there show a failure | One |
+//! | None | Two, one of which may be anywhere, and only where no quorum is possible |
+//! | Succeed | Nothing moves |
+//!
+//! A finding ends when the probers have reached the endpoints for `upAfter`.
 
 use super::evidence::RegionView;
 use super::own_probers::OwnProber;

@@ -3,6 +3,10 @@
 //! It never hits all regions equally at any one moment, so some region always looks worse than some other. No comparison
 //! between regions means anything until it is over, and `health::traffic` discards them. Probers and edges each miss
 //! some: a starved host can answer its few probes in time while real requests time out.
+//!
+//! The first slowness or errors of a service get 2 s to appear elsewhere before anything is Degraded. A stall that
+//! outlasts the limit is an outage, and so is a stall of the only live region. The regions may then recover at
+//! different times, and traffic moves to those that are first.
 
 use super::quorum::not_eligible;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,6 +3,10 @@
 //!
 //! It vacates, trims, refills and sheds. Policy, the safety switch and the mass-failure hold restrict it; the share
 //! cap, dwell time and freeze windows do not. A returning region receives only load that would otherwise be shed.
+//!
+//! If every permitted region of a class is Down or Unknown, the last weights stay, and proxies try Unknown regions
+//! before those that are Down. A region that passes its checks, and is Down only with its provider, gets the weight
+//! instead. The `all_down` alarm is raised only if the weights lead to a region that is Down or unreachable.
 
 mod relocate;
 

@@ -5,6 +5,10 @@
 //! |---|---|---|
 //! | CDS, LDS | every resource that the client is to keep | the absence of the resource |
 //! | EDS, RDS | only new and changed resources | not sent; the client drops it with its cluster or listener |
+//!
+//! One `version_info` cannot say which resources a reconnecting client holds, so the client is sent everything again.
+//! After a NACK, the server assumes that the resources which it does not name were applied, although Envoy applies none
+//! if one fails schema validation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! Black-box tests of the delta xDS protocol rules. A test named `row_NN_…` checks row NN of the table in
-//! `docs/reference/xds.md`.
+//! Black-box tests of the delta xDS protocol rules. A test named `row_NN_…` checks row NN of the list in `main.rs`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
 //! Black-box tests of state-of-the-world subscriptions, versions, admission and limits. A test named `row_NN_…`
-//! checks row NN of the table in `docs/reference/xds.md`.
+//! checks row NN of the list in `main.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;

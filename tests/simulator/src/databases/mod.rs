@@ -2,6 +2,10 @@
 //! PostgreSQL.
 //!
 //! Production code makes every decision. Only the I/O is modelled; see `docs/reference/scenarios.md`.
+//!
+//! Every open gate receives ten writes per second regardless of routes, so safety depends only on the gate and on the
+//! record in the store. The model writes fixed-size records at a constant rate, never recycles WAL, and rewinds in one
+//! step. Its store is one process, and its proxy always obeys.
 
 mod check;
 mod controller;

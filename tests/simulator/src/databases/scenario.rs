@@ -1,4 +1,21 @@
 //! The file format of a database scenario: cluster shapes, faults and expectations.
+//!
+//! Members need the first 10 s to find each other, so faults should start later.
+//!
+//! | Key | Meaning |
+//! |---|---|
+//! | `shapes` | Combinations of `members`, `writesWaitFor` and `controllers`, which seeds use in turn |
+//! | `delay` | Message delay between machines |
+//! | `faults`, `random` | `faults` happen in every seed. `random` draws `count` faults from a list (`among`), each with a `chance` |
+//! | `expect` | `wholeWithin` limits the recovery time. `neverAttemptedBelow` limits the share of seeds with neither a promotion nor a refusal |
+//! | `at`, `lasts` | A time or range. Without `lasts`, a fault is permanent. An operator repeats a request while it lasts |
+//! | `when` | Counts `at` from when the database next enters this state: `fencing`, `promoting`, `routing` or `blocked` |
+//! | `then` | Faults whose `at` counts from this one. There, `of: same` is this fault's target |
+//! | `of` | `primary`, `standby`, `standbys`, `candidate`, `spare` (for `add`), `controller`, `controllers`, `store` |
+//! | `what`, for processes | `kill`, `pause`. They affect the whole machine, unless `only` lists some of `agent`, `guard` (the watchdog) and `postgres` |
+//! | `what`, for the network | `cut-off`, `cut-from-store`, `cut-from-members`, `slow-network` (one message in three takes up to 6 s) |
+//! | `what`, for a member | `clock-forward`, `clock-back` (5 min), `behind` (6 s), `replay-paused`, `walsender-stopped`, `wrong-timeline`, `wrong-system`, `disk-full`, `idle` |
+//! | `what`, for operators | `switchover`, `add`, `remove`, `forbid`, `vouch`; with `of: store`: `backup`, `restore`, `break-glass` |
 
 use crate::units::{Length, Share, Span};
 use anyhow::{Context, Result, anyhow, ensure};
@@ -7,7 +24,7 @@ use std::path::Path;
 
 const KIND: &str = "DatabaseScenario";
 
-/// A parsed scenario file. `docs/reference/scenarios.md` explains every key.
+/// A parsed scenario file.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Scenario {

@@ -1,6 +1,19 @@
 //! The scenario `fleets`, in which the seed generates the topology as well as the faults.
 //!
 //! Each seed yields a configuration and a scenario file as text, which then run like any others.
+//!
+//! | Drawn | Range |
+//! |---|---|
+//! | Locations | 1 to 4 providers with 1 to 3 regions each, in up to three countries; 1 or 2 probers per region |
+//! | Optional parts | An outside site with 1 or 2 probers; reference hosts |
+//! | Traffic | 1 to 20 services with 1 or 2 classes, some restricted to countries; 1 to 3 client groups of 1 to 3 proxies |
+//! | Capacity | Ample (any region can carry everything) or tight (the fleet needs most of its regions) |
+//! | Outages | A provider, a region or a service in a region, in any mode; often a second within 15 s; sometimes a repair |
+//! | Shared stalls | 1 to 4 bursts of 1 to 6 s, in which all backends and proxies are slow or frozen, sometimes with the probers and the server |
+//! | Flapping | An endpoint or a location fails 3 to 6 times, with 2 to 8 s between changes |
+//!
+//! Every seed expects `failoverWithin: 4s`, `settledWithin: 30s`, and no false page, false region verdict or wrong
+//! prediction.
 
 mod schedule;
 #[cfg(test)]

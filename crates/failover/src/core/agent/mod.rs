@@ -3,7 +3,7 @@
 //! It decides when PostgreSQL may run as primary and when clients are served. It does not choose the primary, but
 //! follows the store's record and the latest epoch. [`Agent::handle`] takes an event and a `CLOCK_BOOTTIME` reading,
 //! which advances during suspend, and returns effects for the I/O task. Rule numbers refer to
-//! `docs/concepts/database-failover.md`.
+//! [`crate::core`].
 
 mod gate;
 mod heartbeat;

@@ -10,6 +10,9 @@
 //!
 //! `cargo test -p tidegate-failover --test failover model -- --nocapture` prints the bounds and the shortest trace to
 //! each violation. Add `--include-ignored` to search wider bounds and longer traces.
+//!
+//! The default bounds are one coordinator, one failover, one synchronous write and no crash. A lease lasts two steps of
+//! the model's clock, and any message may be late or lost. Lag and the watchdog are left to the simulator.
 
 mod events;
 mod mutations;

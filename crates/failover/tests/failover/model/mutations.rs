@@ -2,7 +2,7 @@
 //!
 //! The production state machines have no switches for their rules. The model feeds them false values instead, which has
 //! the same effect as removing a check. Each mutation gives the numbers of the rules in
-//! `docs/concepts/database-failover.md` that it disables.
+//! `crates/failover/src/core/mod.rs` that it disables.
 
 /// One disabled rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
