@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use std::time::Duration;
 use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::process::envoy;
-use tidegate_e2e::{NO_ENVOY, scenarios, skip};
+use tidegate_e2e::{NO_ENVOY, scenarios, skip, skip_unsupported};
 use tidegate_harness::consul::Consul;
 
 const LIMIT: Duration = Duration::from_secs(300);
@@ -15,8 +15,11 @@ async fn hold(names: &[&str]) -> Result<()> {
     if envoy().is_none() {
         return skip(NO_ENVOY);
     }
-    if Consul::program().is_none() || !nix::unistd::geteuid().is_root() {
-        return skip("cells need root, and Consul from `cargo xtask setup`");
+    if Consul::program().is_none() {
+        return skip("Consul is required: run `cargo xtask setup`");
+    }
+    if !nix::unistd::geteuid().is_root() {
+        return skip_unsupported("cells need root");
     }
     let _host_lock = exclusive_host().await;
     let (dir, args) = (tempfile::tempdir()?, Vec::from_iter(names.iter().flat_map(|name| ["--story", name])));

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::process::envoy;
-use tidegate_e2e::{NO_ENVOY, scenarios, skip};
+use tidegate_e2e::{NO_ENVOY, NO_KUBERNETES, scenarios, skip, skip_unsupported};
 
 /// The default demo takes under three minutes on an idle machine.
 const LIMIT: Duration = Duration::from_secs(300);
@@ -28,7 +28,7 @@ async fn default_demo_moves_pods_and_keeps_the_eu_class_out_of_belgium() -> Resu
         return skip(NO_ENVOY);
     }
     if !tidegate_harness::kubernetes::is_installed() {
-        return Ok(());
+        return skip(NO_KUBERNETES);
     }
     let (_host_lock, dir) = (exclusive_host().await, tempfile::tempdir()?);
     let prometheus = Prometheus::start(&dir.path().join("runs/payroll-kubernetes/targets.json"))?;
@@ -53,10 +53,8 @@ async fn drain_moves_real_pods_without_a_failed_request() -> Result<()> {
     }
     let (_host_lock, dir) = (exclusive_host().await, tempfile::tempdir()?);
     let row = run_scenario(&["--story", "pods-move"], dir.path()).await?;
-    // No setup step can provide the cgroups that a kubelet needs, so skipping is allowed.
     if let Some(reason) = row["skipped"].as_str() {
-        eprintln!("skipped: {reason}");
-        return Ok(());
+        return skip_unsupported(reason);
     }
     ensure!(row["requests"].as_u64() > Some(0), "{row:#}");
     ensure!(row["failed_get"] == 0 && row["failed_post"] == 0 && row["shed"] == 0, "{row:#}");

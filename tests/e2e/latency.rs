@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::process::envoy;
-use tidegate_e2e::{NO_ENVOY, scenarios, skip};
+use tidegate_e2e::{NO_ENVOY, scenarios, skip, skip_unsupported};
 
 const MATRIX: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/simulator/scenarios/latency/invented.csv");
 const LIMIT: Duration = Duration::from_secs(180);
@@ -45,7 +45,7 @@ fn missing_prerequisites_are_reported() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn latency_causes_no_false_positives_and_outage_is_detected() -> Result<()> {
     if let Some(missing) = missing_prerequisite(envoy().is_some(), nix::unistd::geteuid().is_root(), Path::new(TUN)) {
-        return skip(missing);
+        return if missing == NO_ENVOY { skip(missing) } else { skip_unsupported(missing) };
     }
     let _host_lock = exclusive_host().await;
     let dir = tempfile::tempdir()?;

@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
-use tidegate_e2e::{program, skip};
+use tidegate_e2e::{program, skip_unsupported};
 
 const PROGRAMS: [&str; 7] =
     ["tidegate", "xds-server", "health-prober", "edge-proxy", "cluster-agent", "csi-gate", "replica-agent"];
@@ -30,7 +30,7 @@ fn package(dir: &Path, programs: &Path) -> Result<String> {
 #[test]
 fn every_format_unpacks_and_runs() -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
-        return skip("installing into a temporary root directory needs root");
+        return skip_unsupported("installing into a temporary root directory needs root");
     }
     let dir = tempfile::tempdir()?;
     let dir = dir.path();

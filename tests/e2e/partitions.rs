@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tidegate_e2e::extras::{SeededRng, exclusive_host};
-use tidegate_e2e::{skip, until_value};
+use tidegate_e2e::{skip_unsupported, until_value};
 use tidegate_harness::etcd::{NamespacedEtcd, PartitionScope};
 use tidegate_store::{Condition, HeldLease, Op, Store, StoreError, Txn, WriteEffect};
 use tidegate_store_etcd::{Etcd, EtcdLocation};
@@ -193,7 +193,7 @@ async fn history_is_linearizable_under_member_faults() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut etcd = match NamespacedEtcd::start(dir.path(), 3).await? {
         Ok(etcd) => etcd,
-        Err(why) => return skip(&format!("members cannot be cut off from each other here: {why}")),
+        Err(why) => return skip_unsupported(&format!("members cannot be cut off from each other here: {why}")),
     };
     let run = Arc::new(Run::default());
     let mut clients = Vec::new();

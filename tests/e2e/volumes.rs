@@ -4,14 +4,17 @@ use anyhow::{Result, ensure};
 use serde_json::Value;
 use std::time::Duration;
 use tidegate_e2e::extras::exclusive_host;
-use tidegate_e2e::{scenarios, skip};
+use tidegate_e2e::{scenarios, skip, skip_unsupported};
 
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// Runs `names` on one pair of clusters, and passes their results to `check`.
 async fn run(names: &[&str], check: impl Fn(&[Value]) -> bool) -> Result<()> {
+    if !tidegate_harness::volumes::is_installed() {
+        return skip("containerd, the kubelet or SeaweedFS is missing: run `cargo xtask setup` on Debian");
+    }
     if let Some(reason) = tidegate_harness::volumes::unsupported() {
-        return skip(&reason);
+        return skip_unsupported(&reason);
     }
     let (_host_lock, dir) = (exclusive_host().await, tempfile::tempdir()?);
     let args: Vec<&str> = names.iter().flat_map(|name| ["--story", name]).chain(["--untimed"]).collect();

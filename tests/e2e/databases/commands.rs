@@ -3,7 +3,8 @@
 use crate::databases::fault_test::{DATABASE_PERMITS, MISSING};
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
-use tidegate_harness::databases::{ALL_PROCESSES, DatabaseTestbed, TestDatabase, TestDatabaseSpec, output, skip};
+use tidegate_e2e::skip;
+use tidegate_harness::databases::{ALL_PROCESSES, DatabaseTestbed, TestDatabase, TestDatabaseSpec, output};
 use tokio::process::Command;
 
 async fn run(db: &TestDatabase, line: &str) -> Result<String> {

@@ -2,8 +2,9 @@
 
 use crate::databases::fault_test::{DATABASE_PERMITS, MISSING};
 use anyhow::{Result, ensure};
+use tidegate_e2e::skip;
 use tidegate_harness::databases::postgres::unprivileged_command;
-use tidegate_harness::databases::{DatabaseTestbed, Host, TestDatabase, output, skip};
+use tidegate_harness::databases::{DatabaseTestbed, Host, TestDatabase, output};
 use tokio::process::Command;
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, LEASE, SECOND};
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
+use tidegate_e2e::skip_unsupported;
 use tidegate_harness::databases::MemberProcess::{Agent, Postgres, Watchdog};
 use tidegate_harness::databases::{
     ALL_PROCESSES, DATABASE, DatabaseTestbed, Host, TestDatabaseSpec, now_ns, stall_fsync,
@@ -78,9 +79,7 @@ async fn partitioned_primary_serves_only_while_safe() -> Result<()> {
     let _permit = DATABASE_PERMITS.acquire().await?;
     let testbed = DatabaseTestbed::with_namespaces()?;
     if !testbed.can_cut() {
-        // No setup step can grant permission to create namespaces.
-        eprintln!("skipped: partitions need network namespaces");
-        return Ok(());
+        return skip_unsupported("partitions need network namespaces");
     }
     FaultTest::run_on(testbed.clone(), TestDatabaseSpec::default(), async |test| {
         testbed.cut(test.old().host, &[Host::Store(0)])?;

@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::DatabaseLine;
+use tidegate_e2e::skip;
 use tidegate_harness::databases::{
     ALL_PROCESSES, DatabaseTestbed, Member, Server, TIMEOUT, TestDatabase, TestDatabaseSpec, WriteEvidence, WriteLoad,
-    now_ns, output, skip, until,
+    now_ns, output, until,
 };
 use tokio::process::Command;
 use tokio::sync::Semaphore;

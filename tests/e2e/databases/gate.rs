@@ -8,10 +8,11 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Instant;
 use tidegate_domain::{Epoch, EpochStamp, Incarnation, MemberId, MemberSet, Millis, SyncMode};
+use tidegate_e2e::skip;
 use tidegate_failover::core::LeaseTimes;
 use tidegate_failover::core::agent::{self, Agent, GateAccess, Lease};
 use tidegate_harness::databases::postgres::connect;
-use tidegate_harness::databases::{Postgres, TIMEOUT, bin, skip};
+use tidegate_harness::databases::{Postgres, TIMEOUT, bin};
 use tokio_postgres::{Client, Config, NoTls};
 
 struct GateFixture {

@@ -3,9 +3,10 @@
 use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, MISSING, SECOND};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use tidegate_e2e::skip;
 use tidegate_harness::databases::postgres::chown_to_postgres;
 use tidegate_harness::databases::{
-    ALL_PROCESSES, DATABASE, DatabaseTestbed, TIMEOUT, TestDatabase, TestDatabaseSpec, output, skip, until,
+    ALL_PROCESSES, DATABASE, DatabaseTestbed, TIMEOUT, TestDatabase, TestDatabaseSpec, output, until,
 };
 use tokio::process::Command;
 

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
 use tidegate_e2e::testbed::{LISTEN_IP, free};
+use tidegate_e2e::{NO_KUBERNETES, skip};
 use tidegate_harness::kubernetes::{self, ControlPlane, FakeNodes, NodeOptions, Rates};
 use tidegate_proto::v1::{DesiredWorkload, Scaler};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -40,10 +41,10 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// `None` if Kubernetes is not installed.
+    /// If Kubernetes is not installed, skips the test and returns `None`.
     pub(crate) async fn start_two() -> Result<Option<(Self, Self)>> {
         if !kubernetes::is_installed() {
-            return Ok(None);
+            return skip(NO_KUBERNETES).map(|()| None);
         }
         futures::try_join!(Self::start(), Self::start()).map(Some)
     }

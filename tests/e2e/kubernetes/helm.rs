@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use tidegate_e2e::{program, skip};
+use tidegate_e2e::{NO_KUBERNETES, program, skip, skip_unsupported};
 use tidegate_harness::kubernetes::{self, ControlPlane, Rates, real_node};
 use tokio::process::Command;
 
@@ -162,10 +162,12 @@ async fn bad_values_are_refused_with_their_cause() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn charts_install_upgrade_and_uninstall() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let Some(mut helm) = Helm::find(dir.path())?.filter(|_| kubernetes::is_installed()) else { return Ok(()) };
-    // No setup step can provide the cgroups that a kubelet needs, so skipping is allowed.
+    let Some(mut helm) = Helm::find(dir.path())? else { return Ok(()) };
+    if !kubernetes::is_installed() {
+        return skip(NO_KUBERNETES);
+    }
     if let Some(reason) = real_node::unsupported() {
-        eprintln!("skipped running the pods: {reason}");
+        skip_unsupported(&format!("the charts' pods are not run: {reason}"))?;
         let plane = ControlPlane::start(&dir.path().join("cluster"), Rates::Raised).await?;
         return life_cycle(&mut helm, &plane, None).await;
     }

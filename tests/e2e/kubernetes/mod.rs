@@ -26,9 +26,13 @@ use anyhow::{Result, ensure};
 use fixture::Cluster;
 use futures::future::{LocalBoxFuture, join_all};
 use std::time::{Duration, Instant};
+use tidegate_e2e::skip_unsupported;
 
 async fn run<const N: usize>(cases: [(&str, LocalBoxFuture<'_, Result<()>>); N]) -> Result<()> {
     let filter = std::env::var("TIDEGATE_CASES").unwrap_or_default();
+    if !filter.is_empty() {
+        skip_unsupported(&format!("TIDEGATE_CASES leaves out the cases that do not match `{filter}`"))?;
+    }
     let chosen = cases.into_iter().filter(|(name, _)| filter.split(',').any(|text| name.contains(text)));
     let results = join_all(chosen.map(async |(name, case)| {
         let (started, result) = (Instant::now(), case.await);

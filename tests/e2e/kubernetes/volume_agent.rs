@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_e2e::testbed::{LISTEN_IP, free};
+use tidegate_e2e::{NO_KUBERNETES, skip};
 use tidegate_harness::kubernetes;
 use tidegate_identity::ca::{CA, CertificateAuthority};
 use tidegate_identity::{ComponentId, ComponentRole, Identity, TlsArgs, connect_to_cluster};
@@ -24,7 +25,7 @@ const DRIVER: &str = "disk.example";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn agent_carries_out_volume_orders() -> Result<()> {
     if !kubernetes::is_installed() {
-        return Ok(());
+        return skip(NO_KUBERNETES);
     }
     let cluster = Cluster::start().await?;
     let mut class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "disk"}});

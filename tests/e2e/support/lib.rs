@@ -21,7 +21,7 @@ pub use load::Load;
 pub use paging::OnCall;
 pub use process::{Process, program};
 pub use testbed::Testbed;
-pub use tidegate_harness::real_dependencies_required;
+pub use tidegate_harness::{skip, skip_unsupported};
 
 use anyhow::{Context, Result, bail};
 use std::fmt::Debug;
@@ -61,30 +61,7 @@ pub async fn until_true(what: &str, holds: impl Fn() -> bool) -> Result<()> {
     until_value(what, || async { Ok(holds()) }, |held| held).await
 }
 
-/// Reports that a test is skipped for the reason `missing`, or fails if real dependencies are required.
-pub fn skip(missing: &str) -> Result<()> {
-    skip_if_allowed(missing, !real_dependencies_required())
-}
-
-fn skip_if_allowed(missing: &str, allowed: bool) -> Result<()> {
-    if !allowed {
-        bail!("{missing}; tests may not be skipped when TIDEGATE_REAL_PARTS=required");
-    }
-    eprintln!("skipped: {missing}");
-    Ok(())
-}
-
 /// Skip reason when Envoy is missing.
 pub const NO_ENVOY: &str = "Envoy is not on PATH or in target/tools: run `cargo xtask setup`";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn skipping_fails_when_real_dependencies_are_required() {
-        assert!(skip_if_allowed(NO_ENVOY, true).is_ok());
-        let refused = skip_if_allowed(NO_ENVOY, false).map_err(|e| e.to_string());
-        assert!(refused.is_err_and(|text| text.starts_with(NO_ENVOY)));
-    }
-}
+/// Skip reason when a Kubernetes control plane cannot be started.
+pub const NO_KUBERNETES: &str = "kube-apiserver or etcd is missing: run `cargo xtask setup`";

@@ -3,6 +3,7 @@
 use super::User;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
+use tidegate_e2e::{NO_KUBERNETES, skip};
 use tidegate_harness::kubernetes::{ControlPlane, Rates, is_installed, workload_manifest};
 
 const WEB: &str = "\
@@ -40,7 +41,7 @@ fn node(name: &str, region: &str) -> String {
 #[tokio::test]
 async fn init_reads_clusters_but_never_guesses_a_country() -> Result<()> {
     if !is_installed() {
-        return Ok(());
+        return skip(NO_KUBERNETES);
     }
     let (user, dir) = (User::new()?, tempfile::tempdir()?);
     let cluster = ControlPlane::start(dir.path(), Rates::Default).await?;

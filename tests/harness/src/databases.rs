@@ -55,13 +55,6 @@ where
     }
 }
 
-/// Reports that a test is skipped for the reason `missing`, or fails if real dependencies are required.
-pub fn skip(missing: &str) -> Result<()> {
-    ensure!(!crate::real_dependencies_required(), "{missing}; TIDEGATE_REAL_PARTS=required forbids skipping");
-    eprintln!("skipped: {missing}");
-    Ok(())
-}
-
 /// Runs a command and returns its standard output. On failure, the error has its exit status and all its output.
 pub async fn output(command: &mut Command) -> Result<String> {
     let shown = format!("{:?}", command.as_std());

@@ -1,7 +1,7 @@
 //! A small mounted file system for disk-full tests.
 
-use crate::real_dependencies_required;
-use anyhow::{Result, bail};
+use crate::{skip, skip_unsupported};
+use anyhow::Result;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,7 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts `mebibytes` at `at`. Returns `None` if this host does not allow it. As root with real dependencies
-    /// required, any failure other than missing permissions is an error.
+    /// Mounts `mebibytes` at `at`. If that fails, skips the test and returns `None`.
     pub fn mount(at: &Path, mebibytes: u32) -> Result<Option<Self>> {
         fs::create_dir_all(at)?;
         let root = nix::unistd::geteuid().is_root();
@@ -30,10 +29,12 @@ impl SmallDisk {
         };
         // No setup step can grant the mount capability to root in an unprivileged container.
         let forbidden = ["permission denied", "not permitted"].iter().any(|w| refused.to_lowercase().contains(w));
-        if root && real_dependencies_required() && !forbidden {
-            bail!("a small file system could not be mounted: {refused}");
+        let reason = format!("a small file system could not be mounted: {refused}");
+        if !root || forbidden {
+            skip_unsupported(&reason)?;
+        } else {
+            skip(&reason)?;
         }
-        eprintln!("skipped: {refused}");
         Ok(None)
     }
 

@@ -34,6 +34,7 @@ mod scenarios;
 mod schedule;
 mod schema;
 mod server_api;
+mod skip;
 mod starvation;
 mod subscribers;
 mod summary;
@@ -42,6 +43,7 @@ mod topology;
 pub mod volumes;
 
 pub use args::main;
+pub use skip::{skip, skip_unsupported};
 
 /// Installs the TLS crypto provider. Idempotent.
 pub(crate) fn install_crypto() {
@@ -55,12 +57,6 @@ pub(crate) fn random_hex(bytes: usize) -> String {
 
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
     ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().iter().map(|b| format!("{b:02x}")).collect()
-}
-
-/// Whether tests must fail rather than skip when a real dependency is missing.
-#[must_use]
-pub fn real_dependencies_required() -> bool {
-    std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required")
 }
 
 /// Locks `mutex`, even if a thread panicked while holding it.

@@ -180,6 +180,12 @@ pub fn unsupported() -> Option<String> {
     real_node::unsupported().or_else(|| s3::program().err().map(|error| error.to_string()))
 }
 
+/// Whether the programs that the volume scenarios need are installed.
+#[must_use]
+pub fn is_installed() -> bool {
+    real_node::is_installed() && s3::program().is_ok()
+}
+
 /// Runs `wanted`, and fails if this machine cannot. With `untimed`, a missed time target is only printed.
 pub(crate) async fn run(
     wanted: &[VolumeScenario],

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
 use tidegate_harness::kubernetes::{self, ControlPlane, FakeGateway, FakeNodes, NodeOptions, Rates};
+use tidegate_harness::{skip, skip_unsupported};
 
 async fn wait_for_status(url: &str, status: u16) -> Result<()> {
     let http = reqwest::Client::builder().no_proxy().build()?;
@@ -18,7 +19,7 @@ async fn wait_for_status(url: &str, status: u16) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fake_gateway_follows_fake_pods_across_an_api_server_restart() -> Result<()> {
     if !kubernetes::is_installed() {
-        return Ok(());
+        return skip("kube-apiserver or etcd is missing: run `cargo xtask setup`");
     }
     let dir = tempfile::tempdir()?;
     let mut cluster = ControlPlane::start(dir.path(), Rates::Raised).await?;
@@ -36,6 +37,8 @@ async fn fake_gateway_follows_fake_pods_across_an_api_server_restart() -> Result
         let addresses = cluster.kubectl(&["-n", "shop", "get", "pods", "-o=jsonpath={.items[*].status.podIP}"]).await?;
         let address = addresses.split_whitespace().next().unwrap_or_default();
         wait_for_status(&format!("http://{address}:8080/"), 200).await.context("asking a pod")?;
+    } else {
+        skip_unsupported("fake pods answer HTTP only as root")?;
     }
 
     cluster.kubectl(&["-n", "kube-node-lease", "wait", "--for=create", "lease/fake-0", "--timeout=120s"]).await?;

@@ -31,7 +31,7 @@ pub(super) fn envoy_installed() -> bool {
     if !found {
         // `cargo xtask test` requires all real dependencies to be present.
         assert!(!std::env::var("TIDEGATE_REAL_PARTS").is_ok_and(|v| v == "required"), "no `envoy` on the path");
-        println!("skipped: no `envoy` on the path");
+        eprintln!("skipped: no `envoy` on the path");
     }
     found
 }

@@ -4,7 +4,7 @@ use super::workload::{PODS, REACTION_TIME, Spec, requests};
 use super::{A, B, Fleet, Options};
 use crate::kubernetes::fixture::{Cluster, POD_PORT, deployment, eventually, service};
 use anyhow::{Context, Result, ensure};
-use tidegate_e2e::{NO_ENVOY, process, skip};
+use tidegate_e2e::{NO_ENVOY, process, skip, skip_unsupported};
 
 const WITH_WORKER: Spec = Spec {
     extra: "
@@ -61,7 +61,7 @@ pub(crate) async fn envoy_follows_pods_through_churn_and_a_move(clusters: [&Clus
         return skip(NO_ENVOY);
     }
     if !nix::unistd::geteuid().is_root() {
-        return skip("fake pods answer HTTP only as root");
+        return skip_unsupported("fake pods answer HTTP only as root");
     }
     let (spec, objects) = (Spec::named("direct"), [deployment("api", 0), service("api")]);
     let fleet = Fleet::start(clusters, Options { reach_pods: true, workloads: &[spec], ..Options::default() }).await?;

@@ -32,6 +32,11 @@ fn runtime() -> PathBuf {
     tools().join("container-runtime")
 }
 
+/// Whether containerd and the kubelet are installed.
+pub(crate) fn is_installed() -> bool {
+    runtime().join("usr/bin/containerd").exists() && program("kubelet").is_ok()
+}
+
 /// The reason why this machine cannot run a real node, if there is one.
 #[must_use]
 pub fn unsupported() -> Option<String> {
@@ -41,7 +46,7 @@ pub fn unsupported() -> Option<String> {
     let writable = |path: &PathBuf| nix::unistd::access(path, nix::unistd::AccessFlags::W_OK).is_ok();
     let reason = if !nix::unistd::geteuid().is_root() {
         "a kubelet needs root"
-    } else if !runtime().join("usr/bin/containerd").exists() || program("kubelet").is_err() {
+    } else if !is_installed() {
         "containerd or the kubelet is missing: run `cargo xtask setup` on Debian"
     } else if !Path::new("/sys/fs/cgroup/memory/cgroup.procs").exists() {
         "the harness can isolate a kubelet only with cgroup v1, and this machine has v2"
