@@ -16,6 +16,7 @@ mod fake_server;
 mod faults;
 mod fixture;
 mod fleet;
+mod harness;
 mod helm;
 mod policy;
 mod problems;

@@ -2,8 +2,8 @@
 
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
+use tidegate_e2e::{NO_KUBERNETES, skip, skip_unsupported};
 use tidegate_harness::kubernetes::{self, ControlPlane, FakeGateway, FakeNodes, NodeOptions, Rates};
-use tidegate_harness::{skip, skip_unsupported};
 
 async fn wait_for_status(url: &str, status: u16) -> Result<()> {
     let http = reqwest::Client::builder().no_proxy().build()?;
@@ -19,7 +19,7 @@ async fn wait_for_status(url: &str, status: u16) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fake_gateway_follows_fake_pods_across_an_api_server_restart() -> Result<()> {
     if !kubernetes::is_installed() {
-        return skip("kube-apiserver or etcd is missing: run `cargo xtask setup`");
+        return skip(NO_KUBERNETES);
     }
     let dir = tempfile::tempdir()?;
     let mut cluster = ControlPlane::start(dir.path(), Rates::Raised).await?;
