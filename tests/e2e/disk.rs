@@ -4,8 +4,9 @@
 use crate::refusals::refused;
 use anyhow::{Context, Result, ensure};
 use std::fs;
+use std::time::Duration;
 use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{Backend, Testbed, until};
+use tidegate_e2e::{Backend, Testbed, until, until_every};
 use tidegate_harness::disk::SmallDisk;
 
 const MEBIBYTE: u64 = 1024 * 1024;
@@ -16,7 +17,8 @@ async fn until_refused(testbed: &Testbed) -> Result<()> {
     let good = fs::read_to_string(&path)?;
     let filler = "0123456789abcdef".repeat(256);
     let round = std::cell::Cell::new(0_u64);
-    until("a write is refused", TIMEOUT, || async {
+    // Each attempt fills the store further, so the pauses stay short.
+    until_every(Duration::from_millis(25), "a write is refused", TIMEOUT, || async {
         round.set(round.get() + 1);
         // Change the demand and add unique text, so that revisions cannot be deduplicated.
         let n = round.get();

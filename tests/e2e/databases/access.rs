@@ -2,7 +2,8 @@
 
 use crate::databases::fault_test::FaultTest;
 use anyhow::{Context, Result, ensure};
-use tidegate_harness::databases::{TIMEOUT, TestDatabaseSpec, until};
+use tidegate_e2e::until;
+use tidegate_harness::databases::{TIMEOUT, TestDatabaseSpec};
 
 /// Gives the role `anna` a password, and puts `rules` at the top of the primary's `pg_hba.conf`.
 pub(crate) async fn require_password(test: &mut FaultTest, rules: &str) -> Result<()> {

@@ -5,8 +5,9 @@ use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
+use tidegate_e2e::until;
 use tidegate_harness::databases::postgres::{chown_to_postgres, connect, unprivileged_command};
-use tidegate_harness::databases::{TIMEOUT, TestDatabaseSpec, bin, output, until};
+use tidegate_harness::databases::{TIMEOUT, TestDatabaseSpec, bin, output};
 use tokio_postgres::Config;
 
 /// Archives with the command from PostgreSQL's manual, which refuses to replace a file.

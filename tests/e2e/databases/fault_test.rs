@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::DatabaseLine;
-use tidegate_e2e::skip;
+use tidegate_e2e::{skip, until};
 use tidegate_harness::databases::{
     ALL_PROCESSES, DatabaseTestbed, Member, Server, TIMEOUT, TestDatabase, TestDatabaseSpec, WriteEvidence, WriteLoad,
-    now_ns, output, until,
+    now_ns, output,
 };
 use tokio::process::Command;
 use tokio::sync::Semaphore;

@@ -3,9 +3,10 @@
 use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest};
 use anyhow::{Context, Result, ensure};
 use tidegate_api::{LockLine, Locks};
+use tidegate_e2e::until;
 use tidegate_harness::databases::proxy::{Routes, start_edge};
 use tidegate_harness::databases::{
-    ALL_PROCESSES, DatabaseTestbed, Member, TIMEOUT, TestDatabase, TestDatabaseSpec, app, output, until,
+    ALL_PROCESSES, DatabaseTestbed, Member, TIMEOUT, TestDatabase, TestDatabaseSpec, app, output,
 };
 use tokio::process::Command;
 

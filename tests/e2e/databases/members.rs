@@ -2,8 +2,9 @@
 
 use crate::databases::fault_test::{FaultTest, SECOND};
 use anyhow::{Context, Result, ensure};
+use tidegate_e2e::until;
 use tidegate_harness::databases::postgres::chown_to_postgres;
-use tidegate_harness::databases::{ALL_PROCESSES, DATABASE, EUROPE, OWN_DIRECTORY, TIMEOUT, TestDatabaseSpec, until};
+use tidegate_harness::databases::{ALL_PROCESSES, DATABASE, EUROPE, OWN_DIRECTORY, TIMEOUT, TestDatabaseSpec};
 
 fn pair(writes_wait_for: u8, settings: &'static [&'static str]) -> TestDatabaseSpec {
     TestDatabaseSpec { regions: EUROPE[..2].to_vec(), writes_wait_for, settings, ..TestDatabaseSpec::default() }

@@ -4,9 +4,9 @@ use crate::databases::fault_test::DATABASE_PERMITS;
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
 use tidegate_api::DatabaseLine;
-use tidegate_e2e::skip;
+use tidegate_e2e::{skip, until};
 use tidegate_harness::databases::mysql::{AppSession, MysqlMember, TestGroup, mysqld};
-use tidegate_harness::databases::{DATABASE, DatabaseTestbed, TIMEOUT, now_ns, until};
+use tidegate_harness::databases::{DATABASE, DatabaseTestbed, TIMEOUT, now_ns};
 
 async fn switch_over(group: &TestGroup, to: &str) -> Result<String> {
     group.db.tidegate(&["switchover", DATABASE, "--to", to, "--reason", "test"]).await

@@ -3,7 +3,8 @@
 use crate::databases::access::require_password;
 use crate::databases::fault_test::FaultTest;
 use anyhow::{Result, ensure};
-use tidegate_harness::databases::{ALL_PROCESSES, DATABASE, TIMEOUT, TestDatabaseSpec, until};
+use tidegate_e2e::until;
+use tidegate_harness::databases::{ALL_PROCESSES, DATABASE, TIMEOUT, TestDatabaseSpec};
 
 /// Waits until `member` has a usable copy of the slot `cdc`.
 async fn slot_is_copied_to(test: &FaultTest, member: usize) -> Result<()> {

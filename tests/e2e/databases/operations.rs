@@ -3,10 +3,10 @@
 use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, MISSING, SECOND};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tidegate_e2e::skip;
+use tidegate_e2e::{skip, until};
 use tidegate_harness::databases::postgres::chown_to_postgres;
 use tidegate_harness::databases::{
-    ALL_PROCESSES, DATABASE, DatabaseTestbed, TIMEOUT, TestDatabase, TestDatabaseSpec, output, until,
+    ALL_PROCESSES, DATABASE, DatabaseTestbed, TIMEOUT, TestDatabase, TestDatabaseSpec, output,
 };
 use tokio::process::Command;
 

@@ -6,9 +6,9 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
-use tidegate_e2e::skip;
+use tidegate_e2e::{skip, until};
 use tidegate_harness::databases::patroni::Mode;
-use tidegate_harness::databases::{DatabaseTestbed, Patroni, TIMEOUT, WriteLoad, output, until};
+use tidegate_harness::databases::{DatabaseTestbed, Patroni, TIMEOUT, WriteLoad, output};
 use tokio::process::Command;
 
 const CONFIG: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/examples/payroll");

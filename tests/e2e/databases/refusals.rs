@@ -5,9 +5,9 @@ use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, SECOND};
 use anyhow::{Result, ensure};
 use std::time::Instant;
 use tidegate_api::ReplicaLine;
-use tidegate_e2e::skip;
+use tidegate_e2e::{skip, until};
 use tidegate_harness::databases::postgres::{chown_to_postgres, init};
-use tidegate_harness::databases::{ALL_PROCESSES, DATABASE, DatabaseTestbed, EUROPE, TIMEOUT, TestDatabaseSpec, until};
+use tidegate_harness::databases::{ALL_PROCESSES, DATABASE, DatabaseTestbed, EUROPE, TIMEOUT, TestDatabaseSpec};
 use tidegate_harness::disk::SmallDisk;
 
 /// A primary with one asynchronous standby.

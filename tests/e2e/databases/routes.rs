@@ -5,11 +5,10 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use tidegate_api::DatabaseLine;
-use tidegate_e2e::skip;
+use tidegate_e2e::{skip, until};
 use tidegate_harness::databases::proxy::{Routes, find_envoy, start_edge, start_envoy};
 use tidegate_harness::databases::{
     ALL_PROCESSES, ChildProcess, DatabaseTestbed, TIMEOUT, TestDatabase, TestDatabaseSpec, WriteLoad, app, now_ns,
-    until,
 };
 use tokio::net::TcpStream;
 use tokio_postgres::error::SqlState;

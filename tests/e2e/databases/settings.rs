@@ -4,8 +4,9 @@ use crate::databases::fault_test::{FaultTest, LEASE, SECOND};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tidegate_e2e::until;
 use tidegate_harness::databases::postgres::chown_to_postgres;
-use tidegate_harness::databases::{ALL_PROCESSES, DATABASE, TIMEOUT, TestDatabaseSpec, until};
+use tidegate_harness::databases::{ALL_PROCESSES, DATABASE, TIMEOUT, TestDatabaseSpec};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn session_defaults_and_failing_application_do_not_block_failover() -> Result<()> {

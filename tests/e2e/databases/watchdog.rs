@@ -10,11 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::{Millis, Mono};
-use tidegate_e2e::skip;
+use tidegate_e2e::{skip, until};
 use tidegate_harness::databases::postgres::{
     connect, init, processes, run_single_user, signal_all, unprivileged_command,
 };
-use tidegate_harness::databases::{ChildProcess, DatabaseTestbed, Host, bin, until};
+use tidegate_harness::databases::{ChildProcess, DatabaseTestbed, Host, bin};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};

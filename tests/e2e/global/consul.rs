@@ -6,11 +6,10 @@ use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use tidegate_e2e::skip;
 use tidegate_e2e::testbed::TIMEOUT;
+use tidegate_e2e::{skip, until};
 use tidegate_global::GlobalStore;
 use tidegate_harness::consul::Consul as Datacenter;
-use tidegate_harness::databases::until;
 use tidegate_store::{Op, StoreError, Txn, UnavailableReason, WriteEffect};
 use tidegate_store_consul::{Consul, ConsulAccess, ConsulLocation};
 

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
 use tidegate_e2e::testbed::{LISTEN_IP, free};
-use tidegate_e2e::{NO_KUBERNETES, skip};
+use tidegate_e2e::{NO_KUBERNETES, skip, until_every};
 use tidegate_harness::kubernetes::{self, ControlPlane, FakeNodes, NodeOptions, Rates};
 use tidegate_proto::v1::{DesiredWorkload, Scaler};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -21,15 +21,9 @@ pub(crate) const NODES: u32 = 2;
 pub(crate) const POD_PORT: u16 = 8080;
 const PODS_PER_NODE: u32 = 100;
 
-/// Polls until `attempt` succeeds.
-pub(crate) async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        match attempt().await {
-            Err(_) if tokio::time::Instant::now() < deadline => tokio::time::sleep(Duration::from_millis(400)).await,
-            result => return result,
-        }
-    }
+/// Polls until `attempt` succeeds. It pauses for long, because most attempts start `kubectl`.
+pub(crate) async fn eventually<T>(attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+    until_every(Duration::from_millis(400), "the expected state", TIMEOUT, || async { attempt().await }).await
 }
 
 pub(crate) struct Cluster {

@@ -2,18 +2,17 @@
 
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
-use tidegate_e2e::{NO_KUBERNETES, skip, skip_unsupported};
+use tidegate_e2e::{NO_KUBERNETES, skip, skip_unsupported, until};
 use tidegate_harness::kubernetes::{self, ControlPlane, FakeGateway, FakeNodes, NodeOptions, Rates};
 
 async fn wait_for_status(url: &str, status: u16) -> Result<()> {
     let http = reqwest::Client::builder().no_proxy().build()?;
-    let poll = async {
-        let get = || http.get(url).header("x-residency-class", "eu").send();
-        while !get().await.is_ok_and(|response| response.status() == status) {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    Ok(tokio::time::timeout(Duration::from_secs(120), poll).await?)
+    until(&format!("{url} answers {status}"), Duration::from_secs(120), || async {
+        let response = http.get(url).header("x-residency-class", "eu").send().await?;
+        ensure!(response.status() == status, "it answers {}", response.status());
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

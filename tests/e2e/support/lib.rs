@@ -21,34 +21,21 @@ pub use load::Load;
 pub use paging::OnCall;
 pub use process::{Process, program};
 pub use testbed::Testbed;
-pub use tidegate_harness::{skip, skip_unsupported};
+pub use tidegate_harness::{skip, skip_unsupported, until, until_every};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use std::fmt::Debug;
 use std::time::Duration;
-use tokio::time::Instant;
 
-/// Polls `condition` until it succeeds. After `limit`, fails with `what` and the last error.
-pub async fn until<T, F>(what: &str, limit: Duration, mut condition: impl FnMut() -> F) -> Result<T>
-where
-    F: Future<Output = Result<T>>,
-{
-    let end = Instant::now() + limit;
-    loop {
-        match condition().await {
-            Ok(value) => return Ok(value),
-            Err(error) if Instant::now() >= end => bail!("{what}: not within {limit:?}: {error:#}"),
-            Err(_) => tokio::time::sleep(Duration::from_millis(25)).await,
-        }
-    }
-}
+/// Short, because tests measure how long [`until_value`] takes.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Polls `fetch` until its value satisfies `holds`. After [`testbed::TIMEOUT`], fails with the last value or error.
 pub async fn until_value<T: Debug, F>(what: &str, fetch: impl Fn() -> F, holds: impl Fn(T) -> bool) -> Result<()>
 where
     F: Future<Output = Result<T>>,
 {
-    until(what, testbed::TIMEOUT, || async {
+    until_every(POLL_INTERVAL, what, testbed::TIMEOUT, || async {
         let value = fetch().await?;
         let shown = format!("{value:?}");
         holds(value).then_some(()).context(shown)

@@ -2,7 +2,8 @@
 
 use crate::ledger::{Slot, home};
 use crate::network::{Network, on_path};
-use crate::process::{ChildProcess, ProcessSpec, until};
+use crate::process::{ChildProcess, ProcessSpec};
+use crate::wait::until_some;
 use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -114,7 +115,7 @@ impl Consul {
             let leads = futures::future::join_all(self.servers.iter().map(|server| self.leads(server))).await;
             leads.iter().position(|leads| *leads == Some(true))
         };
-        until("Consul has a leader", ELECTION_TIMEOUT, found).await.with_context(|| self.log_tail())
+        until_some("Consul has a leader", ELECTION_TIMEOUT, found).await.with_context(|| self.log_tail())
     }
 
     async fn leads(&self, server: &Server) -> Option<bool> {

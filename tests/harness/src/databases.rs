@@ -29,9 +29,9 @@ pub use postgres::{Postgres, bin};
 pub use server::Server;
 pub use testbed::{DatabaseTestbed, Host};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -39,21 +39,6 @@ use tokio::time::timeout;
 pub const DATABASE: &str = "payroll";
 /// Timeout for operations that take seconds on an idle host.
 pub const TIMEOUT: Duration = Duration::from_secs(90);
-
-/// Polls `condition` until it succeeds. After `limit`, fails with `what` and the last error.
-pub async fn until<T, F>(what: &str, limit: Duration, mut condition: impl FnMut() -> F) -> Result<T>
-where
-    F: Future<Output = Result<T>>,
-{
-    let (begun, soon) = (Instant::now(), Duration::from_millis(10));
-    loop {
-        match timeout(limit, condition()).await.with_context(|| what.to_owned())? {
-            Ok(value) => return Ok(value),
-            Err(error) if begun.elapsed() >= limit => bail!("{what}: not within {limit:?}: {error:#}"),
-            Err(_) => tokio::time::sleep((begun.elapsed() / 20).clamp(soon, soon * 10)).await,
-        }
-    }
-}
 
 /// Runs a command and returns its standard output. On failure, the error has its exit status and all its output.
 pub async fn output(command: &mut Command) -> Result<String> {

@@ -18,7 +18,7 @@ use crate::fleet_dir::{self, FleetConfig};
 use crate::ledger::{Slot, home};
 use crate::load::{LoadSpec, LoadTarget};
 use crate::network::{Interconnect, Network, Site, is_within};
-use crate::process::{ChildProcess, ProcessSpec, until, wait_for_listener};
+use crate::process::{ChildProcess, ProcessSpec};
 use crate::programs::{self, Paths, Secrets};
 use crate::raw::{AttemptCounts, AttemptsLine, LineWriter};
 use crate::relay::{Delays, LatencyMatrix};
@@ -27,6 +27,7 @@ use crate::subscribers::SubscriberSpec;
 use crate::summary::{RUN_FILE, RunMetadata};
 use crate::timeline::{Icon, Timeline};
 use crate::topology::{ControlPlane, Groups, Layout, OUTSIDE, Proxy, Region, Sites, Topology, lay_out};
+use crate::wait::{until_some, wait_for_listener};
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use serde::Serialize;
@@ -432,7 +433,7 @@ impl TestDeployment {
         let spec = LoadSpec { proxies: targets.collect(), raw: self.options.runs.join(format!("{name}.jsonl")) };
         self.start_with_spec(name, site, "load", &spec)?;
         let has_requests = || async { std::fs::metadata(&spec.raw).is_ok_and(|file| file.len() > 2_000).then_some(()) };
-        until("the first requests", Duration::from_secs(10), has_requests).await
+        until_some("the first requests", Duration::from_secs(10), has_requests).await
     }
 
     /// Polls each proxy's upstream attempt counters five times a second.
@@ -480,7 +481,7 @@ impl TestDeployment {
     /// Waits until all edges and subscribers have acknowledged the newest plan.
     pub(crate) async fn await_edges(&self) -> Result<()> {
         let expected = self.subscribers();
-        until("all edges and subscribers synced", Duration::from_secs(30), || async {
+        until_some("all edges and subscribers synced", Duration::from_secs(30), || async {
             let s = self.server.status().await.ok()?;
             (u64::from(s.edges) >= expected && s.edges == s.edges_acked).then_some(())
         })

@@ -7,7 +7,8 @@ pub use namespaced::{NamespacedEtcd, PartitionScope};
 
 use crate::ledger::{Slot, home};
 use crate::network::{Network, on_path};
-use crate::process::{ChildProcess, ProcessSpec, until};
+use crate::process::{ChildProcess, ProcessSpec};
+use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -158,7 +159,7 @@ impl Etcd {
     /// presents no client certificate.
     pub async fn leader(&self) -> Result<usize> {
         ensure!(!self.uses_tls, "cannot query the leader when TLS is enabled");
-        until("etcd has a leader", ELECTION_TIMEOUT, || async {
+        until_some("etcd has a leader", ELECTION_TIMEOUT, || async {
             let mut statuses = Vec::new();
             for member in &self.members {
                 statuses.push(self.status(member.client).await);
@@ -195,7 +196,8 @@ impl Etcd {
         let mut etcdctl = tokio::process::Command::new(program);
         etcdctl.env("ETCDCTL_API", "3").arg(format!("--endpoints={}", self.members[leader].client));
         crate::databases::output(etcdctl.args(["move-leader", &format!("{:x}", id.parse::<u64>()?)])).await?;
-        until("the member leads", ELECTION_TIMEOUT, || async { (self.leader().await.ok()? == i).then_some(()) }).await
+        until_some("the member leads", ELECTION_TIMEOUT, || async { (self.leader().await.ok()? == i).then_some(()) })
+            .await
     }
 
     /// Kills member `i` with SIGKILL and waits for it to exit.

@@ -41,9 +41,11 @@ mod summary;
 mod timeline;
 mod topology;
 pub mod volumes;
+mod wait;
 
 pub use args::main;
 pub use skip::{skip, skip_unsupported};
+pub use wait::{until, until_every};
 
 /// Installs the TLS crypto provider. Idempotent.
 pub(crate) fn install_crypto() {

@@ -124,7 +124,7 @@ pub(crate) async fn run(spec: LoadSpec) -> anyhow::Result<()> {
     // Stop sending, but wait for requests in flight: late failures matter most.
     tasks.abort_all();
     let idle = || async { (Arc::strong_count(&lines) == 1).then_some(()) };
-    let _ = crate::process::until("the last responses", DEADLINE + Duration::from_millis(500), idle).await;
+    let _ = crate::wait::until_some("the last responses", DEADLINE + Duration::from_millis(500), idle).await;
     Ok(())
 }
 

@@ -6,7 +6,6 @@ use crate::network::Network;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::OpenOptions;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -114,30 +113,4 @@ impl ChildProcess {
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(12)..].join("\n")
     }
-}
-
-/// Calls `poll` until it returns a value, for at most `limit`.
-pub(crate) async fn until<T, F>(what: &str, limit: Duration, mut poll: impl FnMut() -> F) -> anyhow::Result<T>
-where
-    F: Future<Output = Option<T>>,
-{
-    let wait = async {
-        loop {
-            if let Some(found) = poll().await {
-                return found;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    let out = tokio::time::timeout(limit, wait).await;
-    out.map_err(|_| anyhow::anyhow!("timed out after {:.1} s waiting for: {what}", limit.as_secs_f64()))
-}
-
-/// Waits until a connection opens.
-pub(crate) async fn wait_for_listener(what: &str, address: SocketAddr, limit: Duration) -> anyhow::Result<()> {
-    let poll = || async move {
-        let attempt = tokio::time::timeout(Duration::from_millis(500), tokio::net::TcpStream::connect(address)).await;
-        matches!(attempt, Ok(Ok(_))).then_some(())
-    };
-    until(what, limit, poll).await
 }

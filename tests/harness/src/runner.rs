@@ -17,7 +17,6 @@ pub(crate) use pods::follow_pods;
 use crate::backend::BASELINE_PROXY;
 use crate::clock::now_ns;
 use crate::deployment::TestDeployment;
-use crate::process::until;
 use crate::raw::{LineWriter, Mark, MarkKind};
 use crate::scenarios::{DemoScenario, FailureMode, RAMP_TIMEOUT, Step};
 use crate::server_api::Split;
@@ -25,6 +24,7 @@ use crate::starvation::StarvationMonitor;
 use crate::summary::CONTROL_SUFFIX;
 use crate::timeline::{Icon, Timeline, split_table};
 use crate::topology::ControlPlane;
+use crate::wait::until_some;
 use splits::{covers, describe_step};
 use std::time::{Duration, Instant};
 
@@ -308,7 +308,7 @@ impl<'a> ScenarioRunner<'a> {
             Step::CarriesWithin { class, region, limit } => {
                 let what = format!("{region} serves {class}");
                 let found =
-                    until(&what, *limit, || async { (self.share(class, region).await > 0).then_some(()) }).await;
+                    until_some(&what, *limit, || async { (self.share(class, region).await > 0).then_some(()) }).await;
                 self.check(&format!("without the rule {what}, so violations are detectable"), found.is_ok());
             }
             Step::Carries { class, region, expected } => self.carries(class, region, *expected).await,

@@ -35,7 +35,7 @@ async fn start_backend(workers: usize) -> (tempfile::TempDir, BackendSpec, Socke
     tokio::spawn(async move { serve(running).await.expect("serve") });
     let control = spec.control.clone();
     let poll = || async { send_command(&control, "erring off").await.ok() };
-    crate::process::until("the backend", std::time::Duration::from_secs(10), poll).await.expect("the backend starts");
+    crate::wait::until_some("the backend", std::time::Duration::from_secs(10), poll).await.expect("the backend starts");
     (dir, spec, address)
 }
 

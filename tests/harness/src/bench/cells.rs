@@ -5,9 +5,9 @@ use crate::cells::{CELLS, PROVIDERS, STRETCHED};
 use crate::clock::{ms_between, now_ns};
 use crate::databases::{DATABASE, DatabaseTestbed, TIMEOUT, TestDatabase, TestDatabaseSpec, WriteEvidence};
 use crate::deployment::{DeploymentOptions, TestDeployment};
-use crate::process::until;
 use crate::schema::BenchRow;
 use crate::topology::ControlPlane;
+use crate::wait::until_some;
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -136,11 +136,11 @@ async fn take_overs(
         let (target, api) = (&db.members[(primary + 1) % db.members.len()].name, db.servers[owner].api);
         let (target, url) = (format!("--to={target}"), format!("--server=http://{api}"));
         let switchover = ["switchover", DATABASE, &target, &url, "--reason=bench"];
-        let begun = until("the switchover begins", TIMEOUT, || async {
+        let begun = until_some("the switchover begins", TIMEOUT, || async {
             db.coordinator().await.ok().filter(|(_, line)| line.phase != "steady")
         });
         // The previous run's primary may still be catching up, or bound by a promise.
-        let ended = until("the target has caught up", TIMEOUT, || async {
+        let ended = until_some("the target has caught up", TIMEOUT, || async {
             let result = db.tidegate(&switchover).await;
             (!result.as_ref().is_err_and(|error| error.to_string().contains("TG-2013"))).then_some(result)
         });
@@ -150,7 +150,7 @@ async fn take_overs(
         };
         let killed = now_ns();
         db.servers[owner].kill().await;
-        until("the other cell takes the next step", TIMEOUT, || async {
+        until_some("the other cell takes the next step", TIMEOUT, || async {
             let (_, line) = db.coordinator().await.ok()?;
             (![interrupted.phase.as_str(), "unread", "blocked"].contains(&line.phase.as_str())).then_some(())
         })
@@ -160,7 +160,7 @@ async fn take_overs(
         samples.add(&format!("lock-takeover.{store}.first_commit"), killed, first.acked_ns, runner);
         db.servers[owner].start()?;
         let knows_lock = async || db.tidegate(&["locks", &url]).await.ok();
-        until("the killed server is back", TIMEOUT, knows_lock).await?;
+        until_some("the killed server is back", TIMEOUT, knows_lock).await?;
     }
     db.steady().await?;
     let evidence = WriteEvidence::gather(db, &load).await?;

@@ -4,11 +4,12 @@
 use super::{BenchRunner, row};
 use crate::ledger::{self, Slot};
 use crate::network::Network;
-use crate::process::{ChildProcess, until};
+use crate::process::ChildProcess;
 use crate::programs::{self, Paths};
 use crate::schema::BenchRow;
 use crate::server_api::ApiClient;
 use crate::topology::ServerAddresses;
+use crate::wait::until_some;
 use anyhow::{Context, Result};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, header::CONTENT_TYPE};
@@ -128,7 +129,7 @@ impl Testbed {
             let all = self.api.get::<Verdicts>("/v1/verdicts").await.ok()?.verdicts;
             (!all.is_empty() && all.iter().all(|verdict| verdict.health == "healthy")).then_some(())
         };
-        until("every endpoint is healthy", TIMEOUT, healthy).await.with_context(|| server.log_tail())?;
+        until_some("every endpoint is healthy", TIMEOUT, healthy).await.with_context(|| server.log_tail())?;
         Ok(server)
     }
 

@@ -2,10 +2,11 @@
 
 use super::testbed::{GROUP, REGIONS, TIMEOUT, Testbed, cpu_seconds, median_row, memory_mib, ratio_row};
 use super::{BenchOptions, BenchRunner};
-use crate::process::{ChildProcess, until};
+use crate::process::ChildProcess;
 use crate::raw::{ReceivedResponse, read_lines};
 use crate::schema::BenchRow;
 use crate::subscribers::SubscriberSpec;
+use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -141,7 +142,7 @@ impl Server {
 /// Waits until the subscribers have recorded `count` responses.
 async fn responses(raw: &Path, count: usize) -> Result<()> {
     let (mut file, mut lines, mut bytes) = (std::fs::File::open(raw)?, 0, Vec::new());
-    until("every stream has its responses", TIMEOUT * 3, || {
+    until_some("every stream has its responses", TIMEOUT * 3, || {
         bytes.clear();
         let _ = std::io::Read::read_to_end(&mut file, &mut bytes);
         lines += bytes.iter().filter(|byte| **byte == b'\n').count();

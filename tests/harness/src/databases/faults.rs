@@ -2,7 +2,8 @@
 //! lost store.
 
 use super::postgres::{connect, processes};
-use super::{ChildProcess, DatabaseTestbed, Host, Member, MemberProcess, TIMEOUT, TestDatabase, output, until};
+use super::{ChildProcess, DatabaseTestbed, Host, Member, MemberProcess, TIMEOUT, TestDatabase, output};
+use crate::wait::until;
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

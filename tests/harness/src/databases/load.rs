@@ -3,10 +3,11 @@
 //! Clients never switch members. An old primary that kept serving would therefore receive writes, and they would show
 //! up as lost.
 
+use super::TIMEOUT;
 use super::postgres::connect;
-use super::{TIMEOUT, until};
 use crate::clock::now_ns;
 use crate::lock;
+use crate::wait::until;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

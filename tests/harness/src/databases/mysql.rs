@@ -6,8 +6,9 @@ use super::proxy::{Routes, start_edge, start_envoy};
 use super::testbed::flags;
 use super::{
     ChildProcess, DATABASE, DatabaseTestbed, EUROPE, Host, Region, TIMEOUT, TestDatabase, TestDatabaseSpec,
-    WriteEvidence, WriteLoad, certificate, output, until,
+    WriteEvidence, WriteLoad, certificate, output,
 };
+use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};

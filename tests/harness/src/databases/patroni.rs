@@ -4,9 +4,10 @@
 
 use super::load::{SCHEMA, WriteLoad};
 use super::postgres::{bin, chown_to_postgres, connect, processes, signal_all};
-use super::{DatabaseTestbed, Host, TIMEOUT, output, until};
+use super::{DatabaseTestbed, Host, TIMEOUT, output};
 use crate::etcd::Etcd;
 use crate::process::ChildProcess;
+use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};

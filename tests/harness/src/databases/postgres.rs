@@ -1,6 +1,7 @@
 //! Creates and runs PostgreSQL servers. PostgreSQL refuses to run as root, so under root it runs as another user.
 
-use super::{output, until};
+use super::output;
+use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, User};

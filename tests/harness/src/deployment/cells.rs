@@ -8,11 +8,12 @@ use crate::consul::{Consul, ConsulHost};
 use crate::databases::output;
 use crate::etcd::Etcd;
 use crate::network::{Site, is_within};
-use crate::process::{ProcessSpec, until, wait_for_listener};
+use crate::process::ProcessSpec;
 use crate::relay::Delays;
 use crate::server_api::Split;
 use crate::timeline::{Icon, Timeline};
 use crate::topology::{ControlPlane, Proxy, Topology};
+use crate::wait::{until_every, wait_for_listener};
 use crate::{fleet_dir, programs};
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
@@ -25,6 +26,8 @@ use tokio::process::Command;
 
 /// Time allowed for anything that a scenario waits for.
 const TIMEOUT: Duration = Duration::from_secs(40);
+/// Short, because benchmarks measure how long the waits for cells take.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const STOP_GRACE: Duration = Duration::from_secs(5);
 /// The key prefix of every store until it is restored.
 const PREFIX: &str = "/tidegate";
@@ -46,13 +49,6 @@ pub(super) fn delays(sites: &[Site], round_trip_ms: u64) -> Delays {
     let apart = pairs.filter(|(a, b)| provider(*a) != provider(*b));
     let one_way = apart.map(|pair| (pair, Duration::from_millis(round_trip_ms) / 2)).collect();
     Delays { one_way, jitter_percent: super::JITTER_PERCENT }
-}
-
-/// Polls `condition` every 20 ms until it succeeds. A timeout's error includes its last one.
-async fn eventually<F: Future<Output = Result<()>>>(what: &str, condition: impl Fn() -> F) -> Result<()> {
-    let last = std::sync::Mutex::new(String::new());
-    let poll = || async { condition().await.map_err(|error| *crate::lock(&last) = format!("{error:#}")).ok() };
-    until(what, TIMEOUT, poll).await.map_err(|error| anyhow::anyhow!("{error}: {}", crate::lock(&last)))
 }
 
 impl TestDeployment {
@@ -180,7 +176,9 @@ impl TestDeployment {
             ensure!(hears_all && s.generation > 0 && all_up, "{}: {s:?}", group(i));
             Ok(())
         };
-        try_join_all(servers.map(|i| eventually("all is healthy", move || is_healthy(i)))).await.map(drop)
+        try_join_all(servers.map(|i| until_every(POLL_INTERVAL, "all is healthy", TIMEOUT, move || is_healthy(i))))
+            .await
+            .map(drop)
     }
 
     /// The proxies of the client group next to server `i`. Envoy is left out if it is not installed.
@@ -267,7 +265,7 @@ impl TestDeployment {
             ensure!(holds(&view), "{:?}", Cells { quotas: Vec::new(), ..view });
             Ok(())
         };
-        try_join_all(servers.map(|i| eventually(what, move || check(i)))).await.map(drop)
+        try_join_all(servers.map(|i| until_every(POLL_INTERVAL, what, TIMEOUT, move || check(i)))).await.map(drop)
     }
 
     /// Waits until the cells of `servers` agree on everything, and report it enforced.
@@ -297,7 +295,7 @@ impl TestDeployment {
             ensure!(listed.generation == generation && self.proxies_of(i).iter().all(is_synced), "{listed:?}");
             Ok(())
         };
-        try_join_all(servers.map(|i| eventually(what, move || check(i)))).await.map(drop)
+        try_join_all(servers.map(|i| until_every(POLL_INTERVAL, what, TIMEOUT, move || check(i)))).await.map(drop)
     }
 
     /// Waits until the proxies next to `servers` send traffic to each of `locations`.

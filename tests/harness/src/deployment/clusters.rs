@@ -4,9 +4,9 @@ use super::TestDeployment;
 use crate::backend::BackendSpec;
 use crate::kubernetes::{Cluster, Host};
 use crate::network::{Network, add_node_site};
-use crate::process::until;
 use crate::programs;
 use crate::topology::Region;
+use crate::wait::until_some;
 use anyhow::{Context, Result};
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,7 +82,7 @@ impl TestDeployment {
         let agents = std::mem::take(&mut self.agents);
         let Some(first) = agents.first() else { return Ok(()) };
         agents.iter().try_for_each(|agent| self.start(agent))?;
-        let reported = until("every cluster agent has reported", Duration::from_secs(120), || async {
+        let reported = until_some("every cluster agent has reported", Duration::from_secs(120), || async {
             let workloads = self.server.workloads().await.ok()?;
             workloads.iter().flat_map(|w| &w.clusters).all(|pool| pool.state != "unreachable").then_some(())
         });

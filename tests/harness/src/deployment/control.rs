@@ -6,11 +6,11 @@ use crate::clock::now_ns;
 use crate::etcd::Etcd;
 use crate::fleet_dir;
 use crate::network::is_within;
-use crate::process::until;
 use crate::programs;
 use crate::raw::ServerLine;
 use crate::timeline::{Icon, Timeline};
 use crate::topology::ControlPlane;
+use crate::wait::until_some;
 use anyhow::{Context, Result, bail};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl TestDeployment {
     pub(crate) async fn await_server(&self, i: usize) -> Result<()> {
         let (server, name) = (self.server.at(i), &self.topology.servers[i].name);
         let what = format!("the operator API of {name}");
-        let ready = until(&what, STARTUP_TIMEOUT, || async {
+        let ready = until_some(&what, STARTUP_TIMEOUT, || async {
             let status = server.status().await.ok()?;
             status.leader.is_none_or(|d| !d.name.is_empty()).then_some(())
         });
@@ -74,7 +74,7 @@ impl TestDeployment {
         let mut plans = Vec::new();
         for (i, at) in self.topology.servers.iter().enumerate() {
             let server = self.server.at(i);
-            let all = until("all probers reporting and a plan committed", Duration::from_secs(60), || async {
+            let all = until_some("all probers reporting and a plan committed", Duration::from_secs(60), || async {
                 let s = server.status().await.ok()?;
                 let all_reporting = s.vantages_eligible == s.vantages_configured && s.vantages_configured > 0;
                 (all_reporting && s.generation > 0 && s.unhealthy.is_empty()).then_some(s)
@@ -156,9 +156,9 @@ impl TestDeployment {
     /// Waits until etcd agrees on a leader and all servers see all probers and agree on generation and leader. Returns
     /// the leader's name.
     pub(crate) async fn await_control_healthy(&self, limit: Duration) -> Result<String> {
-        until("etcd is healthy", limit, || async { self.store().ok()?.agrees().await.then_some(()) }).await?;
+        until_some("etcd is healthy", limit, || async { self.store().ok()?.agrees().await.then_some(()) }).await?;
         let servers: Vec<_> = (0..self.topology.servers.len()).map(|i| self.server.at(i)).collect();
-        let healthy = until("all servers are healthy", limit, || async {
+        let healthy = until_some("all servers are healthy", limit, || async {
             let all = futures::future::join_all(servers.iter().map(|server| server.status())).await;
             let all: Vec<_> = all.into_iter().map(|s| s.ok()).collect::<Option<_>>()?;
             let all_healthy = all.iter().all(|s| s.vantages_eligible == s.vantages_configured && s.store == "ok");

@@ -2,9 +2,9 @@
 
 use super::TestDeployment;
 use crate::backend::BackendSpec;
-use crate::process::until;
 use crate::programs::write_private;
 use crate::server_api::ApiClient;
+use crate::wait::until_some;
 use std::time::Duration;
 use tidegate_api::tokens::{Role, new_token};
 
@@ -47,7 +47,7 @@ impl TestDeployment {
         // This token is written last, so the server has read the others once it accepts this one.
         let viewer = ApiClient::new(&[api], &add_token("onlooker", Role::Viewer)?)?;
         write_private(&self.secrets.tokens, &lines)?;
-        until("the server has read the new tokens", limit, || async { viewer.status().await.ok() }).await?;
+        until_some("the server has read the new tokens", limit, || async { viewer.status().await.ok() }).await?;
         for machine in self.machines(region) {
             let mut args = ["notice", "watch", &machine, "--cloud=azure"].map(str::to_owned).to_vec();
             args.extend([format!("--metadata={}", metadata(&machine)), format!("--server=http://{api}")]);
@@ -57,7 +57,7 @@ impl TestDeployment {
         }
         for name in self.machines(region).iter().map(|machine| format!("watcher {machine}")) {
             let connected =
-                until(&name, limit, || async { self.log_tail(&name).contains("service answers").then_some(()) });
+                until_some(&name, limit, || async { self.log_tail(&name).contains("service answers").then_some(()) });
             connected.await.map_err(|e| anyhow::anyhow!("{e}\n{}", self.log_tail(&name)))?;
         }
         Ok(())

@@ -4,8 +4,9 @@ use super::program;
 use crate::etcd::Etcd;
 use crate::ledger::{Slot, home};
 use crate::network::Network;
-use crate::process::{ChildProcess, ProcessSpec, until};
+use crate::process::{ChildProcess, ProcessSpec};
 use crate::programs::write_private;
+use crate::wait::until_every;
 use anyhow::{Context, Result, ensure};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::json;
@@ -108,16 +109,13 @@ impl ControlPlane {
     }
 
     async fn wait_for(&self, path: &str) -> Result<()> {
-        let poll = || async {
-            let request = http::Request::get(path).body(Vec::new()).ok()?;
-            let response = tokio::time::timeout(Duration::from_secs(5), self.client.request_text(request)).await;
-            if !matches!(response, Ok(Ok(_))) {
-                // Polling faster takes processor time from the programs that are starting.
-                tokio::time::sleep(Duration::from_millis(200)).await;
-            }
-            response.ok()?.ok().map(drop)
+        let answers = || async {
+            let request = http::Request::get(path).body(Vec::new())?;
+            tokio::time::timeout(Duration::from_secs(5), self.client.request_text(request)).await??;
+            Ok(())
         };
-        until(&format!("Kubernetes answers {path}"), START_TIMEOUT, poll)
+        // Polling faster takes processor time from the programs that are starting.
+        until_every(Duration::from_millis(200), &format!("Kubernetes answers {path}"), START_TIMEOUT, answers)
             .await
             .with_context(|| format!("logs are in {}:\n{}", self.dir.display(), self.api_server.log_tail()))
     }

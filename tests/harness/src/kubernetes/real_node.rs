@@ -3,7 +3,8 @@
 use super::{ControlPlane, Host, Rates, program, tools};
 use crate::ledger::{Slot, home};
 use crate::network::{Interconnect, Network, add_node_site, namespace, on_path};
-use crate::process::{ChildProcess, ProcessSpec, until};
+use crate::process::{ChildProcess, ProcessSpec};
+use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
 use nix::sys::resource::{Resource, getrlimit};
@@ -127,7 +128,7 @@ impl RealNode {
         let spec = ProcessSpec { name: "node".into(), site: String::new(), program: "sh".into(), args, env, log };
         let mut process = spec.start(&Network::Loopback { slot: host.slot.number }, &host.slot)?;
         let nodes = kube::Api::<Node>::all(cluster.client());
-        let schedulable = until("the node is ready", Duration::from_secs(120), || async {
+        let schedulable = until_some("the node is ready", Duration::from_secs(120), || async {
             tokio::time::sleep(Duration::from_millis(200)).await;
             nodes.get("node").await.ok()?.spec?.taints.is_none_or(|taints| taints.is_empty()).then_some(())
         });

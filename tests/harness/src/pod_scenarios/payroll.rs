@@ -6,10 +6,10 @@ use crate::databases::Region;
 use crate::deployment::TestDeployment;
 use crate::fleet_dir::{self, FleetConfig};
 use crate::kubernetes::{Cluster, ControlPlane, NodeOptions, Rates, workload_manifest};
-use crate::process::until;
 use crate::scenarios::Step;
 use crate::timeline::{Icon, Timeline};
 use crate::topology::DATA_PORT;
+use crate::wait::until_some;
 use anyhow::Result;
 use std::time::Duration;
 
@@ -92,7 +92,7 @@ pub(crate) async fn start_clusters(tidegate: &mut TestDeployment, timeline: &Tim
             cluster.scale(deployment, count).await?;
         }
         let ready = || async { cluster.replicas().await.ok().filter(|(wanted, ready)| wanted == ready) };
-        until("the first pods are ready", Duration::from_secs(60), ready).await?;
+        until_some("the first pods are ready", Duration::from_secs(60), ready).await?;
         anyhow::Ok(cluster)
     };
     let clusters = futures::future::try_join_all((100..).zip(CLUSTERS).map(start)).await?;

@@ -5,12 +5,12 @@ use crate::backend::BackendSpec;
 use crate::deployment::{DeploymentOptions, TestDeployment};
 use crate::fleet_dir::FleetConfig;
 use crate::kubernetes::{Cluster, ControlPlane, Rates, real_node};
-use crate::process::until;
 use crate::runner::ScenarioRunner;
 use crate::scenarios::{DemoScenario, Step};
 use crate::schema::ScenarioRow;
 use crate::timeline::Timeline;
 use crate::topology::{self, DATA_PORT};
+use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::path::Path;
@@ -138,7 +138,7 @@ async fn start_cluster(tidegate: &TestDeployment, name: &str, region: &str, last
         tokio::time::sleep(Duration::from_millis(200)).await;
         cluster.replicas().await.ok().filter(|(_, ready)| *ready == pods)
     };
-    until("the first pods are ready", Duration::from_secs(120), ready).await?;
+    until_some("the first pods are ready", Duration::from_secs(120), ready).await?;
     Ok(cluster)
 }
 

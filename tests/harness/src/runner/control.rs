@@ -3,8 +3,8 @@
 
 use super::ScenarioRunner;
 use crate::clock::now_ns;
-use crate::process::until;
 use crate::timeline::Icon;
+use crate::wait::until_some;
 use std::time::Duration;
 
 /// Time allowed for a restarted component to become healthy.
@@ -26,7 +26,7 @@ impl ScenarioRunner<'_> {
             self.deployment.stop(&others, SHUTDOWN_GRACE).await;
             let server = self.deployment.server.at(at);
             let is_leader = || async { server.status().await.ok()?.leader.filter(|d| d.here).map(|_| ()) };
-            let elected = until("the only remaining server becomes leader", RECOVERY_TIMEOUT, is_leader).await;
+            let elected = until_some("the only remaining server becomes leader", RECOVERY_TIMEOUT, is_leader).await;
             self.deployment.restart(&others)?;
             elected?;
             self.deployment.await_control_healthy(RECOVERY_TIMEOUT).await?;
@@ -54,7 +54,7 @@ impl ScenarioRunner<'_> {
     pub(super) async fn await_takeover(&mut self, limit: Duration) -> anyhow::Result<()> {
         let (event_log, zero) = (self.deployment.event_log.clone(), self.zero_ns);
         let (at, leader_name, term) =
-            until("another server becomes leader", limit, || async { event_log.leader_since(zero) }).await?;
+            until_some("another server becomes leader", limit, || async { event_log.leader_since(zero) }).await?;
         self.timeline.log_at(at, Icon::Seen, &format!("{leader_name} is the leader in term {term}"));
         Ok(())
     }

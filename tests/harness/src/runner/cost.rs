@@ -5,11 +5,11 @@ use crate::clock::now_ns;
 use crate::cost_scenarios::{CLASS, CostFixtures, CostStep, PAYROLL, POOL, US_REGIONS, set_spot};
 use crate::databases::scenarios::outcome::DatabaseOutcome;
 use crate::databases::{ALL_PROCESSES, WriteEvidence, output};
-use crate::process::until;
 use crate::raw::{MarkKind, ServerLine};
 use crate::scenarios::{DemoScenario, FailureMode};
 use crate::server_api::{ApiClient, EventLog, Split};
 use crate::timeline::{Icon, Timeline};
+use crate::wait::until_some;
 use anyhow::{Context, Result};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -44,7 +44,7 @@ impl ScenarioRunner<'_> {
             CostStep::AwaitPrices => {
                 let fresh = |all: &CostFeeds| all.pools.iter().all(|pool| !pool.stale);
                 let poll = || async { self.deployment.server.get("/v1/cost/feeds").await.ok().filter(fresh) };
-                until("every pool has fresh data", STEP_TIMEOUT, poll).await?;
+                until_some("every pool has fresh data", STEP_TIMEOUT, poll).await?;
             }
             CostStep::AzurePrice(1) => {
                 set_spot(&self.cost_fixtures()?.feeds, "azure", 1);
@@ -61,7 +61,7 @@ impl ScenarioRunner<'_> {
                     let has_left = |split: &Split| !split.shares.is_empty() && !split.shares.contains_key(POOL);
                     self.splits().await.into_iter().find(|split| split.class == CLASS && has_left(split))
                 };
-                until("the class leaves the expensive pool", Duration::from_secs(120), left).await?;
+                until_some("the class leaves the expensive pool", Duration::from_secs(120), left).await?;
             }
             CostStep::Show(command_line) => self.timeline.block(&self.tidegate(command_line).await?),
             CostStep::Storm(seconds) => self.storm(seconds).await?,
@@ -130,7 +130,7 @@ impl ScenarioRunner<'_> {
         self.failing.push((FailureMode::Refused, region.to_owned()));
         let text = format!("{region}: backends, prober and the database's primary are killed");
         self.timeline.log_at(self.zero_ns, Icon::Fault, &text);
-        let t_ns = until("the verdict", STEP_TIMEOUT, || async {
+        let t_ns = until_some("the verdict", STEP_TIMEOUT, || async {
             self.deployment.event_log.provider_down(region, self.zero_ns)
         })
         .await?;

@@ -5,9 +5,9 @@ use super::{ScenarioRunner, provider_of};
 use crate::backend::BASELINE_PROXY;
 use crate::clock::now_ns;
 use crate::fleet_dir;
-use crate::process::until;
 use crate::raw::MarkKind;
 use crate::timeline::Icon;
+use crate::wait::until_some;
 use std::time::Duration;
 use tidegate_domain::Fleet;
 
@@ -47,7 +47,7 @@ impl ScenarioRunner<'_> {
         let (moved, share_cap) = (largest / 100, cap / 100);
         let text = format!("{location} is empty after {steps} steps of at most {moved} % each (cap: {share_cap} %)");
         self.check(&text, steps >= 2 && largest <= cap);
-        let left = until("the drain completes", limit, || async {
+        let left = until_some("the drain completes", limit, || async {
             let drains = server.drains().await.ok()?;
             drains.iter().find(|d| d.location == location && d.phase == "done").map(|_| ())
         });
@@ -88,7 +88,7 @@ impl ScenarioRunner<'_> {
 
     pub(super) async fn all_seen_down(&mut self, limit: Duration) -> anyhow::Result<()> {
         let (server, n) = (self.deployment.server.clone(), self.deployment.fleet.endpoints.len());
-        until("every endpoint seen down", limit, || async {
+        until_some("every endpoint seen down", limit, || async {
             let status = server.status().await.ok()?;
             let down = server.endpoints_down().await.ok()?;
             // If the edges' passive checks report first, a mass-failure hold begins and no further endpoints are marked

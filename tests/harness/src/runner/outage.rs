@@ -6,10 +6,10 @@ use crate::backend::BASELINE_PROXY;
 use crate::clock::now_ns;
 use crate::deployment::read_attempts;
 use crate::network::is_within;
-use crate::process::until;
 use crate::raw::{LineWriter, MarkKind, ServerLine};
 use crate::scenarios::FailureMode;
 use crate::timeline::Icon;
+use crate::wait::until_some;
 use nix::sys::signal::Signal;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -74,7 +74,7 @@ impl ScenarioRunner<'_> {
         let mut last = 0_u64;
         for provider in providers {
             let what = format!("verdict on {provider}");
-            let at = until(&what, limit, || async {
+            let at = until_some(&what, limit, || async {
                 if let Some(t) = event_log.provider_down(&provider, zero) {
                     return Some(t);
                 }
@@ -109,7 +109,7 @@ impl ScenarioRunner<'_> {
     pub(super) async fn await_acks(&mut self, limit: Duration) -> anyhow::Result<()> {
         let dead: BTreeSet<String> = self.failing.iter().map(|(_, p)| p.clone()).collect();
         let server = self.deployment.server.clone();
-        let found: (u64, Vec<String>) = until("a plan without the dead provider", limit, || async {
+        let found: (u64, Vec<String>) = until_some("a plan without the dead provider", limit, || async {
             let (generation, splits) = server.splits().await.ok()?;
             let carries: BTreeSet<String> = splits.iter().flat_map(|s| s.shares.keys().cloned()).collect();
             let left = carries.iter().any(|r| dead.iter().any(|location| is_within(r, location)));
@@ -200,7 +200,7 @@ impl ScenarioRunner<'_> {
         self.killed.retain(|n| *n != name);
         self.deployment.restart(&[name])?;
         let server = self.deployment.server.clone();
-        until("the server's return", limit, || async { server.status().await.ok().map(|_| ()) }).await?;
+        until_some("the server's return", limit, || async { server.status().await.ok().map(|_| ()) }).await?;
         self.mark(MarkKind::ServerBack);
         self.log(Icon::Seen, "the server is back, and serves its committed plan until it makes a new decision");
         let (generation, splits) = self.deployment.server.splits().await.unwrap_or_default();
@@ -216,7 +216,7 @@ impl ScenarioRunner<'_> {
         self.deployment.replace("edge", Duration::from_secs(10))?;
         let (http, host) = (self.http.clone(), self.deployment.topology.host.clone());
         // The old process never reports this, because it was configured by a server.
-        let from_disk = until("the edge reports that it started from disk", Duration::from_secs(20), || async {
+        let from_disk = until_some("the edge reports that it started from disk", Duration::from_secs(20), || async {
             let metrics = http.get(format!("http://{}/metrics", edge.admin)).send().await.ok()?.text().await.ok()?;
             metrics.lines().any(|l| l == "tidegate_edge_booted_from_disk 1").then_some(())
         });

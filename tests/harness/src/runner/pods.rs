@@ -3,9 +3,9 @@
 use super::ScenarioRunner;
 use crate::kubernetes::Cluster;
 use crate::pod_scenarios::PodStep;
-use crate::process::until;
 use crate::server_api::ApiClient;
 use crate::timeline::{Icon, Timeline};
+use crate::wait::until_some;
 use anyhow::{Context, Result};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
@@ -21,7 +21,7 @@ impl ScenarioRunner<'_> {
         match step {
             PodStep::Has { cluster: name, deployment, pods } => {
                 let cluster = self.cluster(name)?;
-                let _ = until("the pods", Duration::from_secs(90), || async {
+                let _ = until_some("the pods", Duration::from_secs(90), || async {
                     tokio::time::sleep(POLL_INTERVAL).await;
                     count_pods(cluster, deployment).await.ok().filter(|(all, ready)| all == ready && pods.contains(all))
                 })

@@ -103,6 +103,6 @@ impl Client {
             let list = crate::lock(&self.acknowledged);
             list.iter().rev().filter(|record| record.cluster == cluster && record.written_ns > since).nth(19).map(drop)
         };
-        crate::process::until(&format!("{cluster} acknowledges writes"), super::TIMEOUT, has_written).await
+        crate::wait::until_some(&format!("{cluster} acknowledges writes"), super::TIMEOUT, has_written).await
     }
 }

@@ -51,7 +51,7 @@ pub(crate) async fn serve(disks: PathBuf) -> Result<()> {
     let driver = UnixListener::bind(DRIVER_SOCKET)?;
     let register = async {
         let has_gate = || async { Path::new(GATE_SOCKET).exists().then_some(()) };
-        crate::process::until("csi-gate listens", std::time::Duration::from_secs(120), has_gate).await?;
+        crate::wait::until_some("csi-gate listens", std::time::Duration::from_secs(120), has_gate).await?;
         std::fs::create_dir_all(REGISTRY)?;
         let listener = UnixListener::bind(format!("{REGISTRY}/{DRIVER}-reg.sock"))?;
         while let Ok((socket, _)) = listener.accept().await {

@@ -161,7 +161,7 @@ impl FakeStorage {
         let spec = &snapshot["spec"];
         let (content, handle) = if let Some(existing) = spec["source"]["volumeSnapshotContentName"].as_str() {
             let find = || self.objects.get(SNAPSHOT_CONTENT, existing);
-            let content = crate::databases::until("the content exists", POLL * 200, find).await?;
+            let content = crate::wait::until("the content exists", POLL * 200, find).await?;
             let owner = &content["spec"]["volumeSnapshotRef"];
             let is_own = ["name", "namespace"].iter().all(|key| owner[key] == snapshot["metadata"][key]);
             anyhow::ensure!(is_own, "VolumeSnapshotContent {existing} is bound to a different snapshot");

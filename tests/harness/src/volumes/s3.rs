@@ -40,7 +40,7 @@ impl S3Server {
         let this = Self { url: format!("http://{}:8333", host.ip), dir, _process: process, host };
         for name in buckets {
             let bucket = this.bucket(name)?;
-            crate::databases::until("the S3 server starts", Duration::from_secs(90), || bucket.create()).await?;
+            crate::wait::until("the S3 server starts", Duration::from_secs(90), || bucket.create()).await?;
         }
         Ok(this)
     }

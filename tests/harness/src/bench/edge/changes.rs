@@ -3,8 +3,8 @@
 use super::proxies::{Proxy, Setup, client, get, replace_certificate};
 use crate::bench::row;
 use crate::bench::testbed::{REGIONS, TIMEOUT, address};
-use crate::process::until;
 use crate::schema::BenchRow;
+use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -97,7 +97,7 @@ pub(super) async fn rotation(setup: &Setup) -> Result<Vec<BenchRow>> {
         for _ in 0..REPEATS {
             let client = client().tls_certs_only([replace_certificate(&setup.testbed)?]).build()?;
             let served = || async { get(&client, &url).await.ok() };
-            until(&format!("{name} serves the new certificate"), Duration::from_secs(30), served).await?;
+            until_some(&format!("{name} serves the new certificate"), Duration::from_secs(30), served).await?;
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         rows.push(load.finish(&format!("rotation.{name}")).await);
@@ -112,7 +112,7 @@ pub(super) async fn restart(setup: &Setup) -> Result<Vec<BenchRow>> {
     for i in 0..REPEATS {
         let admin = address()?;
         let (next, ready) = (setup.edge(&format!("edge-{i}"), proxy.address, admin)?, format!("http://{admin}/ready"));
-        until("the new edge is ready", TIMEOUT, || async { get(&http, &ready).await.ok() }).await?;
+        until_some("the new edge is ready", TIMEOUT, || async { get(&http, &ready).await.ok() }).await?;
         std::mem::replace(&mut proxy.process, next).stop(TIMEOUT).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
     }

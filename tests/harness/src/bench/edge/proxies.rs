@@ -4,7 +4,8 @@
 use crate::bench::BenchRunner;
 use crate::bench::testbed::{GROUP, TIMEOUT, Testbed, address};
 use crate::databases::output;
-use crate::process::{ChildProcess, until};
+use crate::process::ChildProcess;
+use crate::wait::until_some;
 use anyhow::{Context, Result};
 use serde_json::json;
 use std::net::SocketAddr;
@@ -71,7 +72,7 @@ impl Setup {
         let client =
             if self.protocol == Protocol::Grpc { client().http2_prior_knowledge() } else { client().http1_only() };
         let (client, url) = (client.tls_danger_accept_invalid_certs(true).build()?, self.url(address));
-        until(&format!("{name} serves"), TIMEOUT, || async { get(&client, &url).await.ok() })
+        until_some(&format!("{name} serves"), TIMEOUT, || async { get(&client, &url).await.ok() })
             .await
             .with_context(|| process.log_tail())?;
         Ok(Proxy { process, address, admin })

@@ -7,8 +7,8 @@ use crate::backend::{self, Backend};
 use crate::bench::row;
 use crate::deployment::TestDeployment;
 use crate::kubernetes::{Cluster, FakeNodes, Rates, open_backend_spec};
-use crate::process::until;
 use crate::schema::BenchRow;
+use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::core::v1::Pod;
@@ -66,8 +66,10 @@ impl EnvoyAdmin {
     }
 
     async fn wait_for_hosts(&self, enough: impl Fn(u64) -> bool) -> Result<u64> {
-        until("Envoy has the endpoints", TIMEOUT, || async { self.healthy_hosts().await.ok().filter(|n| enough(*n)) })
-            .await
+        until_some("Envoy has the endpoints", TIMEOUT, || async {
+            self.healthy_hosts().await.ok().filter(|n| enough(*n))
+        })
+        .await
     }
 
     async fn healthy_addresses(&self) -> Result<HashSet<String>> {

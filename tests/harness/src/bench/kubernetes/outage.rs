@@ -8,8 +8,8 @@ use crate::clock::{ms_between, now_ns};
 use crate::deployment::TestDeployment;
 use crate::kubernetes::{Cluster, Rates};
 use crate::pod_scenarios::{RECEIVER, SOURCE};
-use crate::process::until;
 use crate::schema::BenchRow;
+use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::apps::v1::Deployment;
@@ -41,7 +41,7 @@ impl Outage {
         let first_verdict = || async {
             [PROVIDER, SOURCE].into_iter().filter_map(|subject| tidegate.event_log.provider_down(subject, fault)).min()
         };
-        let verdict = until("the verdict", Duration::from_secs(10), first_verdict).await?;
+        let verdict = until_some("the verdict", Duration::from_secs(10), first_verdict).await?;
         tidegate.close().await;
         Ok(Self { fault, verdict, done })
     }
@@ -55,7 +55,7 @@ impl Outage {
 
 /// Waits until every class goes wholly to `region` with nothing shed, and every proxy has acknowledged that.
 async fn all_traffic_on(tidegate: &TestDeployment, region: &str) -> Result<()> {
-    until(&format!("all traffic is on {region}"), TIMEOUT, || async {
+    until_some(&format!("all traffic is on {region}"), TIMEOUT, || async {
         let (_, splits) = tidegate.server.splits().await.ok()?;
         let complete = |split: &&crate::server_api::Split| {
             split.group == "edge-de" && split.shed_bps == 0 && split.shares.keys().eq([region])

@@ -5,8 +5,8 @@ use crate::deployment::{DeploymentOptions, TestDeployment};
 use crate::fleet_dir::FleetConfig;
 use crate::kubernetes::{Cluster, ControlPlane, NodeOptions, Rates, workload_manifest};
 use crate::pod_scenarios::{RECEIVER, cluster_document, placement_document, two_regions};
-use crate::process::until;
 use crate::timeline::Timeline;
+use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use std::cell::Cell;
 use std::net::Ipv4Addr;
@@ -96,7 +96,7 @@ impl<'a> Bench<'a> {
                 tokio::time::sleep(Duration::from_millis(250)).await;
                 cluster.replicas().await.ok().filter(|(wanted, ready)| wanted == ready)
             };
-            until("the pods are ready", TIMEOUT, ready).await?;
+            until_some("the pods are ready", TIMEOUT, ready).await?;
         }
         ReadyEndpoints::watch(&cluster).await?.reach(pods).await?;
         self.note(&format!("  ready after {} s", begun.elapsed().as_secs()));
@@ -142,7 +142,7 @@ pub(super) fn fleet(classes: &[String], pods: u32, reach: &str, settings: &str) 
 
 /// Waits until the server reports at least `pods` ready pods.
 pub(super) async fn wait_for_ready_pods(deployment: &TestDeployment, pods: u32) -> Result<()> {
-    until("the server counts every pod", TIMEOUT, || async {
+    until_some("the server counts every pod", TIMEOUT, || async {
         let workloads = deployment.server.workloads().await.ok()?;
         (workloads.iter().flat_map(|w| &w.clusters).map(|pool| pool.ready).sum::<u32>() >= pods).then_some(())
     })

@@ -4,8 +4,9 @@ use super::outcome::DatabaseOutcome;
 use super::{SECOND, narrate};
 use crate::databases::mysql::{AppSession, TestGroup};
 use crate::databases::proxy::find_envoy;
-use crate::databases::{DatabaseTestbed, TIMEOUT, now_ns, until};
+use crate::databases::{DatabaseTestbed, TIMEOUT, now_ns};
 use crate::timeline::{Icon, Timeline};
+use crate::wait::until;
 use anyhow::{Result, ensure};
 
 const PROXIES: [&str; 2] = ["Envoy", "the edge"];

@@ -118,7 +118,7 @@ impl FakeVelero {
             ensure!(objects.get(CLAIM, name(&claim)).await?["status"]["phase"] == "Bound", "not bound");
             Ok(())
         };
-        crate::databases::until("error to wait restore PV bound", POLL * 1_200, is_bound).await?;
+        crate::wait::until("error to wait restore PV bound", POLL * 1_200, is_bound).await?;
         Ok(files.values().map(Vec::len).sum())
     }
 }
