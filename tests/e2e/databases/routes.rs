@@ -5,10 +5,11 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 use tidegate_api::DatabaseLine;
-use tidegate_e2e::{skip, until};
-use tidegate_harness::databases::proxy::{Routes, find_envoy, start_edge, start_envoy};
+use tidegate_e2e::process::envoy;
+use tidegate_e2e::{Process, skip, until};
+use tidegate_harness::databases::proxy::{Routes, start_edge, start_envoy};
 use tidegate_harness::databases::{
-    ALL_PROCESSES, ChildProcess, DatabaseTestbed, TIMEOUT, TestDatabase, TestDatabaseSpec, WriteLoad, app, now_ns,
+    ALL_PROCESSES, DatabaseTestbed, TIMEOUT, TestDatabase, TestDatabaseSpec, WriteLoad, app, now_ns,
 };
 use tokio::net::TcpStream;
 use tokio_postgres::error::SqlState;
@@ -18,7 +19,7 @@ const ENVOY: usize = 0;
 const EDGE: usize = 1;
 
 struct Proxied {
-    proxies: [ChildProcess; 2],
+    proxies: [Process; 2],
     routes: [Routes; 2],
     /// Writes through both proxies.
     load: WriteLoad,
@@ -43,7 +44,7 @@ impl Proxied {
 async fn run_scenario(scenario: impl AsyncFnOnce(&mut Proxied) -> Result<()>) -> Result<()> {
     let _permit = DATABASE_PERMITS.acquire().await?;
     let testbed = DatabaseTestbed::on_loopback()?;
-    if !TestDatabase::is_available() || find_envoy(&testbed).is_none() {
+    if !TestDatabase::is_available() || envoy().is_none() {
         return skip("PostgreSQL, etcd and Envoy are required: run `cargo xtask setup`");
     }
     let routes = [Routes::free(&testbed)?, Routes::free(&testbed)?];
@@ -147,13 +148,13 @@ async fn loss_of_region_and_primary_appears_in_one_report() -> Result<()> {
 async fn hung_proxy_does_not_block_switchover_and_catches_up() -> Result<()> {
     run_scenario(async |all| {
         all.db.wait_for("pg-b is promotable", |line| line.serves && line.outlook.is_empty()).await?;
-        all.proxies[ENVOY].signal(Signal::SIGSTOP);
+        all.proxies[ENVOY].signal(Signal::SIGSTOP)?;
         all.db.tidegate(&["switchover", "payroll", "--to", "pg-b", "--reason", "practice"]).await?;
         let routed = |line: &DatabaseLine| timeline_contains(line, &["is routed", "is rebuilding"]);
         let line = all.db.wait_for("the routing phase ends", routed).await?;
         // The total is two, or one once the server has dropped Envoy.
         ensure!(timeline_contains(&line, &["leads to pg-b; acknowledged by 1 of"]), "{line:?}");
-        all.proxies[ENVOY].signal(Signal::SIGCONT);
+        all.proxies[ENVOY].signal(Signal::SIGCONT)?;
         all.writes_after(now_ns()).await?;
         let acks: Vec<u64> = all.load.acks().iter().filter(|ack| ack.member == EDGE).map(|ack| ack.acked_ns).collect();
         let pause_ms = acks.windows(2).map(|two| (two[1] - two[0]) / 1_000_000).max().unwrap_or(0);

@@ -10,11 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::{Millis, Mono};
-use tidegate_e2e::{skip, until};
+use tidegate_e2e::{Process, skip, until};
 use tidegate_harness::databases::postgres::{
     connect, init, processes, run_single_user, signal_all, unprivileged_command,
 };
-use tidegate_harness::databases::{ChildProcess, DatabaseTestbed, Host, bin};
+use tidegate_harness::databases::{DatabaseTestbed, Host, bin};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -23,7 +23,7 @@ use tokio_postgres::Config;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 struct WatchdogFixture {
-    watchdog: ChildProcess,
+    watchdog: Process,
     testbed: Arc<DatabaseTestbed>,
     reader: Lines<BufReader<OwnedReadHalf>>,
     writer: OwnedWriteHalf,
@@ -129,7 +129,7 @@ async fn postgres_exits_when_watchdog_dies() -> Result<()> {
     fixture.send(WatchdogCommand::Start(None)).await?;
     let client = fixture.client().await?;
     let begun = clock::now();
-    fixture.watchdog.signal(Signal::SIGKILL);
+    fixture.watchdog.signal(Signal::SIGKILL)?;
     let gone = fixture.gone().await?;
     eprintln!("all gone {} after the watchdog", gone.since(begun));
     assert!(client.batch_execute("select 1").await.is_err());

@@ -136,7 +136,7 @@ while True:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grpcio_without_a_proxy_follows_a_failover() -> Result<()> {
-    let grpcio = std::env::current_exe()?.ancestors().nth(3).context("no target directory")?.join("tools/grpcio");
+    let grpcio = tidegate_harness::paths::tools().join("grpcio");
     if !grpcio.exists() {
         return tidegate_e2e::skip("grpcio is not in target/tools: run `cargo xtask setup`");
     }

@@ -13,7 +13,7 @@ use tidegate_proto::v1::workload_problem::Kind;
 use tidegate_proto::v1::{DesiredWorkload, Scaler, ServicePort};
 
 pub(crate) async fn pod_addresses_reach_every_server_over_mtls(cluster: &Cluster) -> Result<()> {
-    let (pki, now) = (cluster.dir.path().join("pki"), SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() as i64);
+    let (pki, now) = (cluster.paths.file("pki"), SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() as i64);
     let issuer = CertificateAuthority::init(&pki, "test.example", now, 2)?;
     let (server_pem, agent_pem, ca) = (pki.join("server.pem"), pki.join("agent.pem"), pki.join(CA));
     let server = ComponentId { role: ComponentRole::Server, name: "s".into() };

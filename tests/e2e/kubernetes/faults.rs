@@ -73,7 +73,7 @@ impl AgentInOutage {
         ensure!(server.until("manual", |_| true).await?.ready_min == Some(1000), "endpoints vanished in the relist");
         late.as_ref().context("no outage")?.1.until("api", |w| w.addresses == after.addresses).await?;
         agent.until_metric(r#"writes_total{result="ok"} 2"#).await?;
-        let log = agent.log()?;
+        let log = agent.log();
         ensure!(!log.contains("kind=Permission") && !log.contains("outage/api does not exist"), "false alarm: {log}");
         Ok(())
     }

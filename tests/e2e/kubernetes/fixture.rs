@@ -1,20 +1,18 @@
 //! A control plane with the shipped manifests, agent processes, and builders for objects.
 
 use crate::kubernetes::fake_server::{FakeServer, TIMEOUT};
-use anyhow::{Context, Result, ensure};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use anyhow::{Result, ensure};
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tempfile::TempDir;
 use tidegate_e2e::testbed::{LISTEN_IP, free};
-use tidegate_e2e::{NO_KUBERNETES, skip, until_every};
+use tidegate_e2e::{NO_KUBERNETES, Process, skip, until_every};
 use tidegate_harness::kubernetes::{self, ControlPlane, FakeNodes, NodeOptions, Rates};
+use tidegate_harness::paths::Paths;
 use tidegate_proto::v1::{DesiredWorkload, Scaler};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, Command};
 
 pub(crate) const MANIFESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/kubernetes");
 pub(crate) const NODES: u32 = 2;
@@ -31,7 +29,7 @@ pub(crate) struct Cluster {
     pub(crate) plane: ControlPlane,
     /// Kubeconfig of the agent's service account.
     pub(crate) kubeconfig: PathBuf,
-    pub(crate) dir: TempDir,
+    pub(crate) paths: Paths,
 }
 
 impl Cluster {
@@ -44,8 +42,8 @@ impl Cluster {
     }
 
     pub(crate) async fn start() -> Result<Self> {
-        let dir = tempfile::tempdir()?;
-        let plane = ControlPlane::start(dir.path(), Rates::Raised).await?;
+        let paths = Paths::temporary(tempfile::tempdir()?)?;
+        let plane = ControlPlane::start(&paths.work, Rates::Raised).await?;
         let http_port = nix::unistd::geteuid().is_root().then_some(POD_PORT);
         let options =
             NodeOptions { count: NODES as usize, pods_per_node: PODS_PER_NODE, http_port, ..NodeOptions::default() };
@@ -55,7 +53,7 @@ impl Cluster {
         }
         plane.kubectl(&["apply", "--dry-run=server", "-f", &format!("{MANIFESTS}/agent.yaml")]).await?;
         let kubeconfig = plane.service_account_kubeconfig("tidegate", "cluster-agent").await?;
-        Ok(Self { nodes, plane, kubeconfig, dir })
+        Ok(Self { nodes, plane, kubeconfig, paths })
     }
 
     /// Refers to a namespace without creating it.
@@ -87,12 +85,13 @@ impl Cluster {
     pub(crate) fn agent_with(&self, args: &[&str]) -> Result<Agent> {
         let program = tidegate_e2e::program("cluster-agent")?;
         let metrics = free(LISTEN_IP)?;
-        let log = tempfile::NamedTempFile::new_in(self.dir.path())?;
-        let mut command = Command::new(&program);
-        command.args(["--cluster", "test", "--metrics", &metrics.to_string()]).args(args);
-        command.arg("--kubeconfig").arg(&self.kubeconfig).env_clear().stderr(log.reopen()?).kill_on_drop(true);
-        let child = command.spawn()?;
-        Ok(Agent { child, metrics, log })
+        // `env -i` keeps the caller's proxy settings and Kubernetes variables from the agent.
+        let mut command = vec!["-i".to_owned(), program.display().to_string()];
+        command.extend(["--cluster", "test", "--metrics", &metrics.to_string()].map(str::to_owned));
+        command.extend(args.iter().map(|arg| (*arg).to_owned()));
+        command.extend(["--kubeconfig".to_owned(), self.kubeconfig.display().to_string()]);
+        let log = self.paths.log(&format!("agent {}", metrics.port()));
+        Ok(Agent { process: Process::start(Path::new("env"), &command, &log)?, metrics })
     }
 }
 
@@ -149,9 +148,8 @@ impl Namespace<'_> {
 }
 
 pub(crate) struct Agent {
-    child: Child,
+    process: Process,
     metrics: SocketAddr,
-    log: tempfile::NamedTempFile,
 }
 
 impl Agent {
@@ -171,20 +169,18 @@ impl Agent {
         self.until_page("/metrics", &format!("\ntidegate_cluster_agent_{sample}\n")).await
     }
 
-    pub(crate) fn log(&self) -> Result<String> {
-        Ok(std::fs::read_to_string(self.log.path())?)
+    pub(crate) fn log(&self) -> String {
+        self.process.printed()
     }
 
     pub(crate) fn peak_memory_mib(&self) -> Result<u64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id().context("exited")?))?;
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("no VmHWM")?;
-        Ok(peak.trim_end_matches("kB").trim().parse::<u64>()? / 1024)
+        Ok(self.process.memory_kib("VmHWM")? / 1024)
     }
 
     pub(crate) async fn terminate(&mut self) -> Result<()> {
-        kill(Pid::from_raw(self.child.id().context("exited")?.try_into()?), Signal::SIGTERM)?;
-        let status = tokio::time::timeout(TIMEOUT, self.child.wait()).await??;
-        ensure!(status.success(), "{status}: {}", self.log()?);
+        self.process.signal(Signal::SIGTERM)?;
+        let status = self.process.wait_for_exit(TIMEOUT).await?;
+        ensure!(status.success(), "{status}: {}", self.log());
         Ok(())
     }
 }

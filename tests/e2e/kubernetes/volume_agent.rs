@@ -234,7 +234,7 @@ async fn claims_are_marked_before_scaling_and_stale_orders_are_ignored(cluster: 
 }
 
 async fn witness_confirms_only_current_epochs(cluster: &Cluster) -> Result<()> {
-    let (pki, now) = (cluster.dir.path().join("pki"), SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() as i64);
+    let (pki, now) = (cluster.paths.file("pki"), SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() as i64);
     let issuer = CertificateAuthority::init(&pki, "test.example", now, 2)?;
     for name in ["test", "other"] {
         issuer.issue(&ComponentId::new(ComponentRole::Cluster, name)?, &[], now, 1, &pki.join(name))?;

@@ -82,9 +82,8 @@ impl Testbed {
     pub async fn edge_with(&self, node: &str, flags: &[String]) -> Result<Edge> {
         let (listener, admin) = (free(LISTEN_IP)?, free(LISTEN_IP)?);
         let home = self.file("");
-        let scheme = pki::scheme(&home);
         let mut args: Vec<String> =
-            self.all_xds().iter().flat_map(|xds| ["--server".to_owned(), format!("{scheme}://{xds}")]).collect();
+            self.all_xds().iter().flat_map(|xds| ["--server".to_owned(), self.paths.url(*xds)]).collect();
         args.extend(pki::flags(&home, "edge-de").into_iter().chain(flags.iter().cloned()));
         args.extend(flat(&[
             ("--node", node.to_owned()),

@@ -18,11 +18,6 @@ fn ca(dir: &Path) -> PathBuf {
     dir.join(PKI_DIR).join("ca.pem")
 }
 
-/// URL scheme of the API and gRPC.
-pub(crate) fn scheme(dir: &Path) -> &'static str {
-    if ca(dir).exists() { "https" } else { "http" }
-}
-
 /// TLS flags for the component `name`. Empty if the testbed uses plaintext.
 #[must_use]
 pub fn flags(dir: &Path, name: &str) -> Vec<String> {
@@ -31,11 +26,6 @@ pub fn flags(dir: &Path, name: &str) -> Vec<String> {
     }
     let own = dir.join(PKI_DIR).join(format!("{name}.pem"));
     ["--tls-cert".to_owned(), own.display().to_string(), "--tls-ca".to_owned(), ca(dir).display().to_string()].into()
-}
-
-/// The environment variable that gives `tidegate` its CA. It authenticates with a token.
-pub(crate) fn trust(dir: &Path) -> Option<(&'static str, PathBuf)> {
-    Some(("TIDEGATE_TLS_CA", ca(dir))).filter(|(_, file)| file.exists())
 }
 
 /// Runs `tidegate pki` in `dir`.
@@ -66,8 +56,8 @@ pub(crate) fn add_server(dir: &Path, name: &str) -> Result<()> {
 }
 
 /// Makes an HTTP client trust the testbed's CA, if there is one.
-pub(crate) fn trusting(client: reqwest::ClientBuilder, dir: &Path) -> Result<reqwest::ClientBuilder> {
-    let access = TlsArgs { tls_ca: trust(dir).map(|(_, file)| file), ..TlsArgs::default() };
+pub(crate) fn trusting(client: reqwest::ClientBuilder, tls_ca: Option<PathBuf>) -> Result<reqwest::ClientBuilder> {
+    let access = TlsArgs { tls_ca, ..TlsArgs::default() };
     Ok(match Identity::open_any_role(&access)? {
         Some(identity) => client.tls_backend_preconfigured(identity.http_client()?),
         None => client,

@@ -10,12 +10,12 @@ use nix::sys::signal::Signal;
 use serde::de::DeserializeOwned;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output};
 use std::time::Duration;
-use tempfile::TempDir;
 use tidegate_api::{Edges, Splits, Status};
+use tidegate_harness::log_tails;
+use tidegate_harness::paths::{Paths, write_private};
 pub use tidegate_harness::ports::reserve as free;
 use tokio::sync::{RwLock, RwLockReadGuard};
 
@@ -64,7 +64,7 @@ pub struct Testbed {
     /// Servers given to edges started from now on. Empty means all.
     pub edges_at: Vec<SocketAddr>,
     store: PathBuf,
-    dir: TempDir,
+    pub(crate) paths: Paths,
     _host_lock: RwLockReadGuard<'static, ()>,
 }
 
@@ -79,11 +79,6 @@ pub fn free_server_addresses() -> Result<[SocketAddr; 3]> {
 
 fn program_of(folder: Option<&Path>, name: &str) -> Result<PathBuf> {
     folder.map_or_else(|| program(name), |folder| Ok(folder.join(name)))
-}
-
-fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
-    fs::write(path, text).with_context(|| path.display().to_string())?;
-    Ok(fs::set_permissions(path, fs::Permissions::from_mode(mode))?)
 }
 
 impl Testbed {
@@ -139,7 +134,7 @@ impl Testbed {
         edit: impl FnOnce(&Path, &Addresses) -> Result<()>,
     ) -> Result<Self> {
         let host_lock = HOST_LOCK.read().await;
-        let dir = tempfile::tempdir()?;
+        let paths = Paths::temporary(tempfile::tempdir()?)?;
         let (one, two) = (backends("one/a", 61, 2).await?, backends("two/b", 62, 2).await?);
         let three = if wide { backends("three/c", 67, 2).await? } else { Vec::new() };
         let references = backends("reference", 63, 3).await?;
@@ -151,18 +146,18 @@ impl Testbed {
         let at = Addresses { one: one_at, two: two_at, three: three_at, gossip, references: references_at, listener };
         let [api, xds, gossip] = free_server_addresses()?;
         let prober_metrics = subnets.iter().map(|_| free(LISTEN_IP)).collect::<Result<_>>()?;
-        fs::create_dir_all(dir.path().join("fleet"))?;
+        fs::create_dir_all(paths.file("fleet"))?;
         for (name, text) in at.documents() {
-            fs::write(dir.path().join("fleet").join(name), text)?;
+            fs::write(paths.file("fleet").join(name), text)?;
         }
-        edit(&dir.path().join("fleet"), &at)?;
-        secrets(dir.path())?;
+        edit(&paths.file("fleet"), &at)?;
+        secrets(&paths.work)?;
         if tls {
-            pki::create_all(dir.path(), vantages(wide).iter().map(|(name, _)| *name))?;
+            pki::create_all(&paths.work, vantages(wide).iter().map(|(name, _)| *name))?;
         }
-        let store = store.unwrap_or_else(|| dir.path().join("store"));
+        let store = store.unwrap_or_else(|| paths.file("store"));
         let own = program_of(programs.as_deref(), "xds-server")?;
-        let server = Self::server_process(&own, [dir.path(), &store], "server-1", [api, xds, gossip], &[])?;
+        let server = Self::server_process(&own, [&paths.work, &store], "server-1", [api, xds, gossip], &[])?;
         let mut testbed = Self {
             at,
             server,
@@ -180,7 +175,7 @@ impl Testbed {
             programs,
             edges_at: Vec::new(),
             store,
-            dir,
+            paths,
             _host_lock: host_lock,
         };
         let alive = until("the server is alive", TIMEOUT, || testbed.get("/healthz"));
@@ -216,14 +211,7 @@ impl Testbed {
 
     /// The last lines of the server and of every prober.
     fn log_tails(&self) -> String {
-        let mut tails = String::new();
-        for process in [&self.server].into_iter().chain(&self.probers) {
-            let printed = process.printed();
-            let lines: Vec<&str> = printed.lines().collect();
-            let last = lines[lines.len().saturating_sub(12)..].join("\n");
-            tails += &format!("{}:\n{last}\n", process.log.display());
-        }
-        tails
+        log_tails([&self.server].into_iter().chain(&self.probers))
     }
 
     fn server_process(
@@ -251,27 +239,27 @@ impl Testbed {
 
     /// Starts prober `i` as if on a new host: with a join token, but no state or keyring.
     pub fn new_prober(&self, i: usize, home: &str, token: &str) -> Result<Process> {
-        let dir = self.dir.path().join(home);
+        let dir = self.paths.file(home);
         fs::create_dir_all(&dir)?;
-        write(&dir.join("token"), token, 0o600)?;
+        write_private(&dir.join("token"), token)?;
         let args = [
             ("--name", self.vantage(i).to_owned()),
             ("--gossip", self.at.gossip[i].to_string()),
-            ("--server", format!("{}://{}", pki::scheme(self.dir.path()), self.xds)),
+            ("--server", self.paths.url(self.xds)),
             ("--keyring", dir.join("keyring").display().to_string()),
             ("--join-token", dir.join("token").display().to_string()),
         ];
-        let args = [flat(&args), pki::flags(self.dir.path(), self.vantage(i))].concat();
+        let args = [flat(&args), pki::flags(&self.paths.work, self.vantage(i))].concat();
         Process::start(&program("health-prober")?, &args, &dir.join("log"))
     }
 
     /// Starts prober `i`. If `targets` is given, it uses that list instead of the server's.
     pub(crate) fn prober_process(&self, i: usize, targets: Option<&Path>, env: &[(String, String)]) -> Result<Process> {
-        let dir = self.dir.path();
+        let dir = &self.paths.work;
         let name = self.vantage(i);
         let source = match targets {
             Some(file) => ("--targets", file.display().to_string()),
-            None => ("--server", format!("{}://{}", pki::scheme(dir), self.xds)),
+            None => ("--server", self.paths.url(self.xds)),
         };
         let args = [
             ("--name", name.to_owned()),
@@ -311,14 +299,14 @@ impl Testbed {
     }
 
     fn start_server(&self, name: &str, addresses: [SocketAddr; 3], flags: &[String]) -> Result<Process> {
-        Self::server_process(&self.program("xds-server")?, [self.dir.path(), &self.store], name, addresses, flags)
+        Self::server_process(&self.program("xds-server")?, [&self.paths.work, &self.store], name, addresses, flags)
     }
 
     /// Starts server `number` on the shared store.
     pub fn add_server(&mut self, number: usize) -> Result<()> {
         let [api, xds, gossip] = free_server_addresses()?;
         let name = format!("server-{number}");
-        pki::add_server(self.dir.path(), &name)?;
+        pki::add_server(&self.paths.work, &name)?;
         let process = self.start_server(&name, [api, xds, gossip], &[])?;
         self.others.push(ExtraServer { process, api, xds });
         Ok(())
@@ -342,8 +330,8 @@ impl Testbed {
 
     /// Starts a server with an empty store at these addresses: API, xDS, gossip.
     pub fn other_server(&self, name: &str, addresses: [SocketAddr; 3]) -> Result<Process> {
-        let (program, store) = (self.program("xds-server")?, self.dir.path().join(name));
-        Self::server_process(&program, [self.dir.path(), &store], "server-1", addresses, &[])
+        let (program, store) = (self.program("xds-server")?, self.paths.file(name));
+        Self::server_process(&program, [&self.paths.work, &store], "server-1", addresses, &[])
     }
 
     /// Location of the server's store.
@@ -372,7 +360,7 @@ impl Testbed {
         args.extend(flags);
         let servers: Vec<String> = self.all_xds().iter().map(ToString::to_string).collect();
         args.extend(servers.iter().flat_map(|server| ["--xds", server]));
-        let certificates = pki::flags(self.dir.path(), "edge-de");
+        let certificates = pki::flags(&self.paths.work, "edge-de");
         args.extend(certificates.iter().map(String::as_str));
         let written = self.cli(&args)?;
         ensure!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
@@ -388,7 +376,7 @@ impl Testbed {
     /// A path in the testbed's directory.
     #[must_use]
     pub fn file(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
+        self.paths.file(name)
     }
 
     /// Runs `tidegate` with the admin token.
@@ -403,11 +391,8 @@ impl Testbed {
 
     /// A `tidegate` command that knows all servers and uses the token in the file `token`.
     pub fn command(&self, token: &str) -> Result<Command> {
-        let scheme = pki::scheme(self.dir.path());
-        let servers: Vec<String> = self.apis().iter().map(|api| format!("{scheme}://{api}")).collect();
-        let mut command = Command::new(program("tidegate")?);
-        command.envs(pki::trust(self.dir.path())).env("NO_COLOR", "1");
-        command.env("TIDEGATE_SERVER", servers.join(",")).env("TIDEGATE_TOKEN_FILE", self.file(token));
+        let mut command = self.paths.cli(self.apis(), &self.file(token))?;
+        command.env("NO_COLOR", "1");
         Ok(command)
     }
 
@@ -442,14 +427,13 @@ impl Testbed {
 
     /// A client that trusts the current CA and reuses connections, for tests that poll often.
     pub fn api_client(&self, timeout: Duration) -> Result<reqwest::Client> {
-        Ok(pki::trusting(client_builder().timeout(timeout).pool_max_idle_per_host(32), self.dir.path())?.build()?)
+        Ok(pki::trusting(client_builder().timeout(timeout).pool_max_idle_per_host(32), self.paths.ca())?.build()?)
     }
 
     /// Like [`Self::get_at`], with an existing client.
     pub async fn get_with(&self, client: &reqwest::Client, api: SocketAddr, path: &str) -> Result<String> {
         let token = fs::read_to_string(self.file("token-admin"))?;
-        let dir = self.dir.path();
-        let request = client.get(format!("{}://{api}{path}", pki::scheme(dir))).bearer_auth(token.trim());
+        let request = client.get(self.paths.url(api) + path).bearer_auth(token.trim());
         Ok(request.send().await?.error_for_status()?.text().await?)
     }
 
@@ -522,9 +506,9 @@ fn secrets(dir: &Path) -> Result<()> {
         lines += &String::from_utf8(out.stdout)?;
         let stderr = String::from_utf8(out.stderr)?;
         let token = stderr.split_whitespace().find(|w| w.starts_with("tg_")).context("no token was printed")?;
-        write(&dir.join(format!("token-{role}")), token, 0o600)?;
+        write_private(&dir.join(format!("token-{role}")), token)?;
     }
-    write(&dir.join("tokens"), &lines, 0o600)?;
+    write_private(&dir.join("tokens"), &lines)?;
     let key = Command::new(program("xds-server")?).arg("key").output()?;
-    write(&dir.join("keyring"), &String::from_utf8(key.stdout)?, 0o600)
+    write_private(&dir.join("keyring"), &String::from_utf8(key.stdout)?)
 }

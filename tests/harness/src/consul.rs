@@ -1,8 +1,9 @@
 //! Runs a real Consul datacenter: starts, pauses and kills its servers. It does not access the stored data.
 
 use crate::ledger::{Slot, home};
-use crate::network::{Network, on_path};
-use crate::process::{ChildProcess, ProcessSpec};
+use crate::network::Network;
+use crate::paths::on_path;
+use crate::process::{Process, ProcessSpec, log_tails};
 use crate::wait::until_some;
 use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
@@ -32,7 +33,7 @@ struct Server {
     /// Its address in Raft.
     rpc: SocketAddr,
     spec: ProcessSpec,
-    running: Option<ChildProcess>,
+    running: Option<Process>,
 }
 
 /// Servers that can be killed, paused and started individually. Dropping it stops them all.
@@ -48,7 +49,7 @@ impl Consul {
     /// The pinned `consul`, or else one on PATH.
     #[must_use]
     pub fn program() -> Option<PathBuf> {
-        let pinned = crate::kubernetes::tools().join("consul/bin/consul");
+        let pinned = crate::paths::tools().join("consul/bin/consul");
         Some(pinned).filter(|path| path.is_file()).or_else(|| on_path("consul"))
     }
 
@@ -140,19 +141,18 @@ impl Consul {
 
     /// Pauses server `i` with SIGSTOP. Its connections stay open but get no response.
     pub fn freeze(&self, i: usize) {
-        self.servers[i].running.iter().for_each(ChildProcess::freeze);
+        self.servers[i].running.iter().for_each(Process::freeze);
     }
 
     /// Resumes server `i`.
     pub fn thaw(&self, i: usize) {
-        self.servers[i].running.iter().for_each(|process| process.signal(Signal::SIGCONT));
+        self.servers[i].running.iter().for_each(|process| process.signal_if_running(Signal::SIGCONT));
     }
 
     /// The tail of every server's log, for diagnostics.
     #[must_use]
     pub fn log_tail(&self) -> String {
-        let running = self.servers.iter().filter_map(|server| server.running.as_ref());
-        running.map(|process| format!("{}:\n{}\n", process.spec.name, process.log_tail())).collect()
+        log_tails(self.servers.iter().filter_map(|server| server.running.as_ref()))
     }
 }
 

@@ -17,7 +17,6 @@ mod server;
 mod testbed;
 
 pub use crate::clock::now_ns;
-pub use crate::process::ChildProcess;
 pub use database::{TestDatabase, TestDatabaseSpec};
 pub use evidence::WriteEvidence;
 pub use faults::stall_fsync;

@@ -15,16 +15,16 @@ use crate::demo::tls::{Certificates, SIDECAR};
 use crate::envoy;
 use crate::etcd::Etcd;
 use crate::fleet_dir::{self, FleetConfig};
-use crate::ledger::{Slot, home};
 use crate::load::{LoadSpec, LoadTarget};
 use crate::network::{Interconnect, Network, Site, is_within};
-use crate::process::{ChildProcess, ProcessSpec};
-use crate::programs::{self, Paths, Secrets};
+use crate::process::{Process, ProcessSpec};
+use crate::programs::{self, Secrets};
 use crate::raw::{AttemptCounts, AttemptsLine, LineWriter};
 use crate::relay::{Delays, LatencyMatrix};
 use crate::server_api::{ApiClient, EventLog};
 use crate::subscribers::SubscriberSpec;
 use crate::summary::{RUN_FILE, RunMetadata};
+use crate::testbed::Testbed;
 use crate::timeline::{Icon, Timeline};
 use crate::topology::{ControlPlane, Groups, Layout, OUTSIDE, Proxy, Region, Sites, Topology, lay_out};
 use crate::wait::{until_some, wait_for_listener};
@@ -32,6 +32,7 @@ use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -145,11 +146,9 @@ impl LinkEmulation {
 #[derive(Debug)]
 pub(crate) struct TestDeployment {
     pub topology: Topology,
-    pub network: Arc<Network>,
     /// The fleet configuration that the server starts with. `policy` holds its policy files.
     pub fleet: Fleet,
     pub policy: Vec<(String, String)>,
-    pub paths: Paths,
     pub options: DeploymentOptions,
     pub server: ApiClient,
     /// Present when there are several servers.
@@ -158,14 +157,21 @@ pub(crate) struct TestDeployment {
     pub event_log: Arc<EventLog>,
     pub secrets: Secrets,
     pub envoy: Option<PathBuf>,
-    running: BTreeMap<String, ChildProcess>,
+    running: BTreeMap<String, Process>,
     /// Cluster agents that start after the server.
     agents: Vec<ProcessSpec>,
     tasks: tokio::task::JoinSet<()>,
     /// Attempt counts by proxy, shared by the periodic reader and the readings taken at marks.
     pub counts: BTreeMap<String, SharedHostCounts>,
     // Declared last, so that its resources are cleaned up after everything else is dropped.
-    slot: Arc<Slot>,
+    testbed: Testbed,
+}
+
+impl Deref for TestDeployment {
+    type Target = Testbed;
+    fn deref(&self) -> &Testbed {
+        &self.testbed
+    }
 }
 
 impl TestDeployment {
@@ -179,21 +185,19 @@ impl TestDeployment {
 
     /// Sets up the network without starting any process.
     pub(crate) fn prepare(options: DeploymentOptions, config: FleetConfig, timeline: &Timeline) -> Result<Self> {
-        let slot = Arc::new(Slot::take(&home())?);
-        let paths = create_directories(&slot, &options)?;
+        std::fs::create_dir_all(&options.runs)?;
         let site_per = if options.links.is_some() { Sites::Region } else { Sites::Provider };
         let has_cells = matches!(options.servers, ControlPlane::Cells { .. });
         let groups = if has_cells { None } else { Some(Groups::of(&config.fleet)?) };
         let layout = Layout { groups, site_per, control: options.servers };
         // Sites do not depend on the kind of network; only addresses do.
-        let draft = lay_out(&config.fleet, &Network::Loopback { slot: slot.number }, &layout)?;
+        let draft = lay_out(&config.fleet, &Network::Loopback { slot: 0 }, &layout)?;
         let sites: Vec<Site> = draft.sites().into_iter().collect();
         let interconnect = options.interconnect(&sites, &draft, &config.fleet)?;
-        let (network, why) = Network::open(&slot, &sites, interconnect)?;
-        let mut topology = lay_out(&config.fleet, &network, &layout)?;
-        network.assign_addresses(&topology.sites().into_iter().collect::<Vec<_>>())?;
-        timeline.log(Icon::Note, &describe_network(&options, sites.len(), why.as_deref()));
-        let envoy = envoy::find(std::env::var_os("TIDEGATE_ENVOY").map(PathBuf::from).as_deref());
+        let testbed = Testbed::open(&sites, interconnect)?;
+        let mut topology = lay_out(&config.fleet, &testbed.network, &layout)?;
+        timeline.log(Icon::Note, &describe_network(&options, sites.len(), testbed.loopback_reason.as_deref()));
+        let envoy = envoy::find();
         let enabled = |p: &&Proxy| match p.name.as_str() {
             BASELINE_PROXY => false,
             "envoy" => envoy.is_some(),
@@ -210,7 +214,7 @@ impl TestDeployment {
             fleet_dir::concentrate(&mut fleet, &topology);
         }
         if options.tls {
-            let certificates = Certificates::generate(paths.file("tls"), &[&topology.host, grpc::DOMAIN])?;
+            let certificates = Certificates::generate(testbed.paths.file("tls"), &[&topology.host, grpc::DOMAIN])?;
             for service in &mut fleet.services {
                 certificates.secure(service);
                 // The default allows for handshakes over long distances. A comparison needs the same on both sides.
@@ -218,16 +222,14 @@ impl TestDeployment {
             }
             topology.tls = Some(certificates);
         }
-        let secrets = programs::secrets(&paths)?;
+        let secrets = programs::secrets(&testbed.paths)?;
         let apis: Vec<_> = topology.servers.iter().map(|s| s.api).collect();
         let server = ApiClient::new(&apis, &secrets.token)?;
         let event_log = EventLog::create(&options.runs.join("server.jsonl"), topology.providers())?;
         Ok(Self {
             topology,
-            network: Arc::new(network),
             fleet,
             policy: config.policy,
-            paths,
             options,
             server,
             etcd: None,
@@ -239,7 +241,7 @@ impl TestDeployment {
             agents: Vec::new(),
             tasks: tokio::task::JoinSet::new(),
             counts: BTreeMap::new(),
-            slot,
+            testbed,
         })
     }
 
@@ -473,7 +475,7 @@ impl TestDeployment {
     }
 
     fn start(&mut self, process_spec: &ProcessSpec) -> Result<()> {
-        let running = process_spec.start(&self.network, &self.slot)?;
+        let running = self.spawn(process_spec)?;
         self.running.insert(process_spec.name.clone(), running);
         Ok(())
     }
@@ -495,7 +497,7 @@ impl TestDeployment {
     }
 
     fn log_tail(&self, name: &str) -> String {
-        self.running.get(name).map(ChildProcess::log_tail).unwrap_or_default()
+        self.running.get(name).map(Process::log_tail).unwrap_or_default()
     }
 
     /// Names of the processes at `location`.
@@ -503,11 +505,11 @@ impl TestDeployment {
         self.running.values().filter(|r| is_within(&r.spec.site, location)).map(|r| r.spec.name.clone()).collect()
     }
     pub(crate) fn signal(&self, names: &[String], signal: Signal) {
-        names.iter().filter_map(|name| self.running.get(name)).for_each(|process| process.signal(signal));
+        names.iter().filter_map(|name| self.running.get(name)).for_each(|process| process.signal_if_running(signal));
     }
     /// Signals every process, including the load generator, to simulate a pause of the whole host.
     pub(crate) fn signal_all(&self, signal: Signal) {
-        self.running.values().for_each(|r| r.signal(signal));
+        self.running.values().for_each(|r| r.signal_if_running(signal));
     }
     /// Sends SIGKILL to all of `names` before waiting for any of them.
     pub(crate) async fn kill(&mut self, names: &[String]) {
@@ -523,7 +525,7 @@ impl TestDeployment {
     pub(crate) fn replace(&mut self, name: &str, grace: Duration) -> Result<()> {
         let Some(mut old) = self.running.remove(name) else { return Ok(()) };
         let process_spec = old.spec.clone();
-        old.signal(Signal::SIGTERM);
+        old.signal_if_running(Signal::SIGTERM);
         self.tasks.spawn(async move { old.stop(grace).await });
         self.start(&process_spec)
     }
@@ -583,8 +585,8 @@ impl TestDeployment {
         self.tasks.abort_all();
         self.end_loads(|name| name.starts_with("load")).await;
         for running in self.running.values_mut() {
-            running.signal(Signal::SIGCONT);
-            running.signal(Signal::SIGTERM);
+            running.signal_if_running(Signal::SIGCONT);
+            running.signal_if_running(Signal::SIGTERM);
         }
         for running in self.running.values_mut() {
             running.stop(Duration::from_millis(1_500)).await;
@@ -592,7 +594,7 @@ impl TestDeployment {
     }
     /// Pid of a running process, for display.
     pub(crate) fn pid(&self, name: &str) -> Option<u32> {
-        self.running.get(name).and_then(ChildProcess::pid)
+        self.running.get(name).and_then(Process::pid)
     }
 }
 
@@ -605,16 +607,6 @@ fn describe_network(options: &DeploymentOptions, sites: usize, loopback: Option<
             format!("running in {sites} network namespaces, link delays from {file}, {loss} % UDP packet loss")
         }
     }
-}
-
-/// Creates the slot's empty work directory and the directory for run records.
-fn create_directories(slot: &Slot, options: &DeploymentOptions) -> Result<Paths> {
-    let work = home().join(format!("slot-{}.d", slot.number));
-    let _ = std::fs::remove_dir_all(&work);
-    std::fs::create_dir_all(work.join("logs"))?;
-    std::fs::create_dir_all(&options.runs)?;
-    let bin = std::env::current_exe()?.parent().map(Path::to_path_buf).unwrap_or_default();
-    Ok(Paths { work, bin })
 }
 
 /// Per-host counters of one proxy.

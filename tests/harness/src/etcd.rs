@@ -6,8 +6,9 @@ mod namespaced;
 pub use namespaced::{NamespacedEtcd, PartitionScope};
 
 use crate::ledger::{Slot, home};
-use crate::network::{Network, on_path};
-use crate::process::{ChildProcess, ProcessSpec};
+use crate::network::Network;
+use crate::paths::on_path;
+use crate::process::{Process, ProcessSpec, log_tails};
 use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
@@ -38,7 +39,7 @@ pub struct EtcdTls {
 struct Member {
     client: SocketAddr,
     spec: ProcessSpec,
-    running: Option<ChildProcess>,
+    running: Option<Process>,
 }
 
 /// A cluster whose members can be killed, paused and started individually. Dropping it stops them all.
@@ -218,18 +219,17 @@ impl Etcd {
     }
     /// Pauses member `i` with SIGSTOP. Its connections stay open but get no response.
     pub fn freeze(&self, i: usize) {
-        self.members[i].running.iter().for_each(ChildProcess::freeze);
+        self.members[i].running.iter().for_each(Process::freeze);
     }
     /// Resumes member `i`.
     pub fn thaw(&self, i: usize) {
-        self.members[i].running.iter().for_each(|process| process.signal(Signal::SIGCONT));
+        self.members[i].running.iter().for_each(|process| process.signal_if_running(Signal::SIGCONT));
     }
 
     /// The tail of every member's log, for diagnostics.
     #[must_use]
     pub fn log_tail(&self) -> String {
-        let running_members = self.members.iter().filter_map(|m| m.running.as_ref());
-        running_members.map(|r| format!("{}:\n{}\n", r.spec.name, r.log_tail())).collect()
+        log_tails(self.members.iter().filter_map(|member| member.running.as_ref()))
     }
 }
 

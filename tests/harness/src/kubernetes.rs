@@ -23,8 +23,9 @@ pub use fake_gateway::FakeGateway;
 pub(crate) use fake_gateway::{ServiceRef, open_backend_spec};
 pub use fake_nodes::{FakeNodes, NodeOptions};
 
+use crate::paths::{on_path, tools};
 use anyhow::{Context, Result};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Stand-ins for the CRDs of Velero and of VolumeSnapshots, with only the fields that Tidegate uses.
 pub const VOLUME_CRDS: &str = include_str!("kubernetes/volume_crds.yaml");
@@ -35,16 +36,10 @@ pub fn volume_crds() -> Result<String> {
     std::fs::read_to_string(&path).with_context(|| format!("TIDEGATE_VOLUME_CRDS: {path}"))
 }
 
-/// The directory that `cargo xtask setup` installs into.
-pub(crate) fn tools() -> PathBuf {
-    let harness = Path::new(env!("CARGO_MANIFEST_DIR"));
-    harness.ancestors().nth(2).unwrap_or(harness).join("target/tools")
-}
-
 /// Finds a Kubernetes program: the pinned one, or else one on PATH.
 pub(crate) fn program(name: &str) -> Result<PathBuf> {
     let pinned = Some(tools().join("kubernetes/bin").join(name)).filter(|path| path.is_file());
-    pinned.or_else(|| crate::network::on_path(name)).with_context(|| format!("no `{name}`: run `cargo xtask setup`"))
+    pinned.or_else(|| on_path(name)).with_context(|| format!("no `{name}`: run `cargo xtask setup`"))
 }
 
 /// Whether the programs of a control plane are installed.

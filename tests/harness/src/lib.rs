@@ -2,6 +2,9 @@
 //!
 //! Provides backends, load generation, fault injection, networks and raw result files. Only tests and benchmarks may
 //! depend on this crate, and it makes no routing decisions.
+//!
+//! Every set-up is built from the same parts: [`paths`] for its directory and programs, [`ports`], [`Process`],
+//! [`until`] and [`skip()`]. One that needs a network of its own builds on [`Testbed`].
 
 mod args;
 mod backend;
@@ -22,6 +25,7 @@ pub mod kubernetes;
 mod ledger;
 mod load;
 mod network;
+pub mod paths;
 mod pod_scenarios;
 pub mod ports;
 mod process;
@@ -38,13 +42,16 @@ mod skip;
 mod starvation;
 mod subscribers;
 mod summary;
+mod testbed;
 mod timeline;
 mod topology;
 pub mod volumes;
 mod wait;
 
 pub use args::main;
+pub use process::{Process, log_tails};
 pub use skip::{skip, skip_unsupported};
+pub use testbed::Testbed;
 pub use wait::{until, until_every};
 
 /// Installs the TLS crypto provider. Idempotent.

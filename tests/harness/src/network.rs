@@ -2,11 +2,11 @@
 //! addresses if namespaces are unavailable. Also installs the rules that drop packets.
 
 use crate::ledger::Slot;
+use crate::paths::on_path;
 use crate::relay::{Delays, Relay, RelayPort};
 use anyhow::{Context, Result, bail, ensure};
 use std::io::Write;
 use std::net::Ipv4Addr;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// A site's name (`aws`, or `aws/us-east-1` with emulated latency) and the last octets of its addresses.
@@ -276,14 +276,4 @@ fn run_with_input(mut command: Command, text: &str) -> Result<()> {
     let stderr = String::from_utf8_lossy(&done.stderr);
     ensure!(done.status.success(), "{}: {}", text.lines().next().unwrap_or(""), stderr.trim());
     Ok(())
-}
-
-/// The absolute path of a program on PATH.
-pub(crate) fn on_path(name: &str) -> Option<std::path::PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|dir| dir.join(name)).find(|p: &std::path::PathBuf| is_program(p))
-}
-
-fn is_program(path: &Path) -> bool {
-    path.is_file() && nix::unistd::access(path, nix::unistd::AccessFlags::X_OK).is_ok()
 }

@@ -1,55 +1,20 @@
 //! Builds the command lines of the other Tidegate programs.
 
 use crate::demo::tls::SIDECAR;
-use crate::network::on_path;
+use crate::paths::{Paths, write_private};
 use crate::process::ProcessSpec;
 use crate::raw::AttemptCounts;
 use crate::topology::{Proxy, ServerAddresses, Topology, Vantage};
-use anyhow::{Context, Result};
+use anyhow::Result;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Locations of a run's programs and files.
-#[derive(Debug, Clone)]
-pub(crate) struct Paths {
-    /// Working directory of the run. Kept short because socket paths have a length limit.
-    pub work: PathBuf,
-    /// Directory of the built programs.
-    pub bin: PathBuf,
-}
-
 impl Paths {
-    pub(crate) fn program(&self, name: &str) -> Result<PathBuf> {
-        let beside = self.bin.join(name);
-        if beside.is_file() {
-            return Ok(beside);
-        }
-        on_path(name)
-            .with_context(|| format!("`{name}` is neither in {} nor on PATH: build it first", self.bin.display()))
-    }
-    pub(crate) fn file(&self, name: &str) -> PathBuf {
-        self.work.join(name)
-    }
-    pub(crate) fn log(&self, name: &str) -> PathBuf {
-        self.work.join("logs").join(format!("{}.log", name.replace(['/', ' '], "-")))
-    }
-
-    /// The CA of the components' certificates, if the run has created one with `tidegate pki`.
-    pub(crate) fn ca(&self) -> Option<PathBuf> {
-        Some(self.file("pki/ca.pem")).filter(|path| path.exists())
-    }
-
     /// The flags for the certificate called `name`, or for plain text if the run has no CA.
     fn transport(&self, name: &str) -> Vec<String> {
         let Some(ca) = self.ca() else { return vec!["--insecure-plaintext".to_owned()] };
         let own = ca.with_file_name(format!("{name}.pem"));
         vec![format!("--tls-cert={}", own.display()), format!("--tls-ca={}", ca.display())]
-    }
-
-    /// A process at `site` that writes to the log called `name`.
-    pub(crate) fn process(&self, name: &str, site: &str, program: PathBuf, args: Vec<String>) -> ProcessSpec {
-        let log = self.log(name);
-        ProcessSpec { name: name.to_owned(), site: site.to_owned(), program, args, env: Vec::new(), log }
     }
 
     /// A Tidegate program with these flags, followed by `rest`.
@@ -140,8 +105,7 @@ pub(crate) fn cluster_agent(
 
 /// The flags with which the component `name` reaches all servers.
 pub(crate) fn servers(paths: &Paths, topology: &Topology, name: &str) -> Vec<String> {
-    let scheme = if paths.ca().is_some() { "https" } else { "http" };
-    let named = topology.servers.iter().flat_map(|s| ["--server".to_owned(), format!("{scheme}://{}", s.ads)]);
+    let named = topology.servers.iter().flat_map(|s| ["--server".to_owned(), paths.url(s.ads)]);
     named.chain(paths.transport(name)).collect()
 }
 
@@ -176,15 +140,6 @@ pub(crate) fn secrets(paths: &Paths) -> Result<Secrets> {
     write_private(&secrets.tokens, &format!("demo admin - {hash}\n"))?;
     write_private(&secrets.keyring, &format!("{}\n", crate::random_hex(32)))?;
     Ok(secrets)
-}
-
-/// Writes a file readable only by its owner.
-pub(crate) fn write_private(path: &Path, text: &str) -> Result<()> {
-    use std::io::Write;
-    use std::os::unix::fs::OpenOptionsExt;
-    let mut file = std::fs::OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(path)?;
-    file.write_all(text.as_bytes())?;
-    Ok(())
 }
 
 /// The edge increments this metric when an attempt starts, so no attempt is counted late.

@@ -27,7 +27,7 @@ use anyhow::{Context, Result, bail};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use testbed::Testbed;
+use testbed::VolumeTestbed;
 use tidegate_domain::{Jurisdiction, Millis, Permitted};
 
 /// Subdirectory of a run, with one result file per scenario.
@@ -203,7 +203,7 @@ pub(crate) async fn run(
         timeline
             .title("Tidegate", "Kubernetes, the pods, the proxy and S3 are real. Velero and the CSI driver are fakes.");
         let runs = options.runs.join(FOLDER).join(folder);
-        let mut testbed = Testbed::start(setup, DeploymentOptions { runs, ..options.clone() }, timeline).await?;
+        let mut testbed = VolumeTestbed::start(setup, DeploymentOptions { runs, ..options.clone() }, timeline).await?;
         for scenario in own {
             timeline.title(scenario.name(), scenario.headline());
             let mut row = testbed.run(scenario, untimed).await;
@@ -215,7 +215,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-impl Testbed<'_> {
+impl VolumeTestbed<'_> {
     async fn run(&mut self, scenario: VolumeScenario, untimed: bool) -> ScenarioRow {
         let result = match scenario {
             VolumeScenario::Move => self.planned_move(untimed).await,

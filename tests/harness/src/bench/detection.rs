@@ -8,14 +8,13 @@ mod plot;
 mod testbed;
 
 use super::{BenchOptions, StealTime, check_targets, host_info, load_average, read_targets, report, row};
-use crate::ledger::{Slot, home};
-use crate::network::{Interconnect, Network, Site};
+use crate::network::{Interconnect, Site};
 use crate::relay::Delays;
 use crate::schema::{BenchJson, BenchRow};
+use crate::testbed::Testbed;
 use crate::timeline::Timeline;
 use anyhow::{Context, Result, ensure};
 use cluster::{GossipCluster, GossipOverhead};
-use std::sync::Arc;
 use std::time::Duration;
 use testbed::{GossipTestbed, MemberKind, last_octet};
 
@@ -55,13 +54,10 @@ pub(super) async fn bench(options: &BenchOptions) -> Result<bool> {
     let targets = read_targets(&options.targets, "detection")?;
     let (load, kills, stolen) = (load_average(), options.runs(), StealTime::since_now());
     ensure!(kills > 0, "--runs 0 measures nothing");
-    let slot = Arc::new(Slot::take(&home())?);
     let sites: Vec<Site> = (0..MEMBERS).map(|i| (format!("n{i}"), vec![last_octet(i)])).collect();
     let interconnect = Interconnect::Relay { delays: Delays::default(), loss_bps: 0, seed: LOSS_SEED };
-    let (network, _) = Network::open(&slot, &sites, interconnect)?;
-    network.assign_addresses(&sites)?;
-    let machine = host_info(load, network.name());
-    let testbed = GossipTestbed::new(Arc::clone(&slot), network)?;
+    let testbed = GossipTestbed::new(Testbed::open(&sites, interconnect)?)?;
+    let machine = host_info(load, testbed.network.name());
     timeline.always(&format!(
         "{MEMBERS} members, kill -9, equal packet loss for both; peer: {}; load {load} on {} cores, {} build\n  \
          ours: {}\n  peer: {}",

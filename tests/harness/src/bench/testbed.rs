@@ -2,12 +2,13 @@
 //! endpoint. It must run inside the benchmark's network namespace, because the backend listens on all addresses.
 
 use super::{BenchRunner, row};
-use crate::ledger::{self, Slot};
-use crate::network::Network;
-use crate::process::ChildProcess;
-use crate::programs::{self, Paths};
+use crate::network::Interconnect;
+use crate::paths::Paths;
+use crate::process::Process;
+use crate::programs;
 use crate::schema::BenchRow;
 use crate::server_api::ApiClient;
+use crate::testbed::Testbed;
 use crate::topology::ServerAddresses;
 use crate::wait::until_some;
 use anyhow::{Context, Result};
@@ -20,6 +21,7 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -40,8 +42,7 @@ pub(super) static BODY: [u8; 1024] = {
     body
 };
 
-pub(super) struct Testbed {
-    pub paths: Paths,
+pub(super) struct BenchTestbed {
     pub at: ServerAddresses,
     pub api: ApiClient,
     /// The listener of all services.
@@ -50,17 +51,23 @@ pub(super) struct Testbed {
     pub answered: Arc<AtomicU64>,
     backend_port: u16,
     secrets: programs::Secrets,
-    probers: Vec<ChildProcess>,
-    slot: Arc<Slot>,
+    probers: Vec<Process>,
+    testbed: Testbed,
     _backend: JoinSet<()>,
 }
 
-impl Testbed {
+impl Deref for BenchTestbed {
+    type Target = Testbed;
+    fn deref(&self) -> &Testbed {
+        &self.testbed
+    }
+}
+
+impl BenchTestbed {
     /// Starts only the backend.
     pub(super) fn new(runner: &BenchRunner, name: &str) -> Result<Self> {
-        let bin = std::env::current_exe()?.parent().context("the program has no directory")?.to_owned();
-        let paths = Paths { work: runner.base.join(name), bin };
-        ["logs", "fleet"].iter().try_for_each(|dir| std::fs::create_dir_all(paths.file(dir)))?;
+        let paths = Paths::create(runner.base.join(name))?;
+        std::fs::create_dir_all(paths.file("fleet"))?;
         let (name, site) = ("server".to_owned(), String::new());
         let at = ServerAddresses { name, site, api: address()?, ads: address()?, gossip: address()? };
         let (secrets, backend_port, socket) = (programs::secrets(&paths)?, address()?.port(), TcpSocket::new_v4()?);
@@ -71,10 +78,9 @@ impl Testbed {
         Ok(Self {
             api: ApiClient::new(&[at.api], &secrets.token)?,
             listener: address()?,
-            slot: Arc::new(Slot::take(&ledger::home())?),
+            testbed: Testbed::open_in(paths, &[], Interconnect::Loopback)?,
             probers: Vec::new(),
             _backend: backend,
-            paths,
             at,
             answered,
             backend_port,
@@ -112,12 +118,12 @@ impl Testbed {
 
     /// Starts the probers and a server, by default this version's, and waits until everything is healthy. The services
     /// are named `s0`, `s1` and so on.
-    pub(super) async fn start_server(&mut self, services: &[Value], program: Option<&Path>) -> Result<ChildProcess> {
+    pub(super) async fn start_server(&mut self, services: &[Value], program: Option<&Path>) -> Result<Process> {
         let gossip = VANTAGES.iter().map(|_| address()).collect::<Result<Vec<_>>>()?;
         self.write("fleet/fleet.yaml", self.fleet(services, &gossip))?;
         let mut spec = programs::server(&self.paths, &self.secrets, &self.at, None)?;
         spec.program = program.map_or(spec.program, Path::to_owned);
-        let server = spec.start(&Network::Loopback { slot: self.slot.number }, &self.slot)?;
+        let server = self.spawn(&spec)?;
         for (i, gossip) in gossip.iter().enumerate() {
             let (name, metrics, ads) = (format!("vantage-{i}"), address()?, self.at.ads);
             let flags = format!("--name {name} --gossip {gossip} --metrics {metrics} --server http://{ads}");
@@ -165,17 +171,11 @@ impl Testbed {
     }
 
     /// Starts a program with `words`, which are separated by spaces, followed by the flags that name `files`.
-    pub(super) fn start(
-        &self,
-        name: &str,
-        program: &str,
-        words: &str,
-        files: &[(&str, &Path)],
-    ) -> Result<ChildProcess> {
+    pub(super) fn start(&self, name: &str, program: &str, words: &str, files: &[(&str, &Path)]) -> Result<Process> {
         let files = files.iter().flat_map(|(flag, path)| [(*flag).to_owned(), path.display().to_string()]);
         let args = words.split_whitespace().map(str::to_owned).chain(files.filter(|arg| !arg.is_empty())).collect();
         let spec = self.paths.process(name, "", self.paths.program(program)?, args).without_colour();
-        spec.start(&Network::Loopback { slot: self.slot.number }, &self.slot)
+        self.spawn(&spec)
     }
 
     /// Replaces a file of the run atomically.
@@ -233,16 +233,14 @@ async fn respond(
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The user and system CPU time of all threads so far, in seconds.
-pub(super) fn cpu_seconds(process: &ChildProcess) -> Result<f64> {
+pub(super) fn cpu_seconds(process: &Process) -> Result<f64> {
     let pid = Pid::from_raw(process.pid().context("the process has exited")?.try_into()?);
     Ok(Duration::from(nix::time::clock_getcpuclockid(pid)?.now()?).as_secs_f64())
 }
 
 /// A memory figure from `/proc/PID/status`, such as `VmRSS`, in MiB.
-pub(super) fn memory_mib(process: &ChildProcess, field: &str) -> Result<f64> {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", process.pid().unwrap_or(0)))?;
-    let kib = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1));
-    Ok(kib.with_context(|| process.log_tail())?.parse::<f64>()? / 1024.0)
+pub(super) fn memory_mib(process: &Process, field: &str) -> Result<f64> {
+    Ok(process.memory_kib(field)? as f64 / 1024.0)
 }
 
 /// A row whose value is the median of its samples.

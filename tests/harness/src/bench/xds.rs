@@ -1,8 +1,8 @@
 //! `bench xds`: the server's CPU and memory with many delta streams, beside an older server.
 
-use super::testbed::{GROUP, REGIONS, TIMEOUT, Testbed, cpu_seconds, median_row, memory_mib, ratio_row};
+use super::testbed::{BenchTestbed, GROUP, REGIONS, TIMEOUT, cpu_seconds, median_row, memory_mib, ratio_row};
 use super::{BenchOptions, BenchRunner};
-use crate::process::ChildProcess;
+use crate::process::Process;
 use crate::raw::{ReceivedResponse, read_lines};
 use crate::schema::BenchRow;
 use crate::subscribers::SubscriberSpec;
@@ -87,9 +87,9 @@ async fn compare(
 }
 
 struct Server {
-    _subscribers: ChildProcess,
-    process: ChildProcess,
-    testbed: Testbed,
+    _subscribers: Process,
+    process: Process,
+    testbed: BenchTestbed,
     streams: usize,
     /// The subscribers' record of responses.
     raw: PathBuf,
@@ -103,7 +103,7 @@ impl Server {
         timeouts: Option<Duration>,
     ) -> Result<Self> {
         runner.timeline.always(&format!("starting the server `{name}` with {streams} streams"));
-        let mut testbed = Testbed::new(runner, name)?;
+        let mut testbed = BenchTestbed::new(runner, name)?;
         let mut services: Vec<_> =
             (0..CLUSTERS).map(|i| testbed.service(i, &format!("s{i}.test"), ENDPOINTS)).collect();
         // Frequent probes of 2,000 endpoints would overload a small machine, and their timeouts would change clusters.

@@ -7,7 +7,7 @@ use super::proxy::Routes;
 use super::{DATABASE, DatabaseTestbed, Member, Server, TIMEOUT, output};
 use crate::consul::Consul;
 use crate::etcd::Etcd;
-use crate::network::on_path;
+use crate::paths::on_path;
 use crate::programs::{self, Secrets};
 use crate::server_api;
 use crate::timeline::{Icon, Timeline};
@@ -124,9 +124,8 @@ impl<M: Sync> TestDatabase<M> {
 
     /// Runs `tidegate` with an admin token and returns its standard output.
     pub async fn tidegate(&self, args: &[&str]) -> Result<String> {
-        let apis: Vec<String> = self.servers.iter().map(|server| format!("http://{}", server.api)).collect();
-        let mut command = Command::new(self.testbed.program("tidegate")?);
-        command.env("TIDEGATE_SERVER", apis.join(",")).env("TIDEGATE_TOKEN_FILE", &self.secrets.token_file);
+        let apis = self.servers.iter().map(|server| server.api);
+        let mut command = Command::from(self.testbed.paths.cli(apis, &self.secrets.token_file)?);
         output(command.args(args).arg("--insecure-plaintext")).await
     }
 

@@ -2,7 +2,8 @@
 //! lost store.
 
 use super::postgres::{connect, processes};
-use super::{ChildProcess, DatabaseTestbed, Host, Member, MemberProcess, TIMEOUT, TestDatabase, output};
+use super::{DatabaseTestbed, Host, Member, MemberProcess, TIMEOUT, TestDatabase, output};
+use crate::process::Process;
 use crate::wait::until;
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::{Signal, kill};
@@ -15,7 +16,7 @@ use tokio_postgres::Config;
 
 /// Blocks every fsync of the PostgreSQL in `data`, using `strace`, until the result is dropped. It still accepts
 /// connections and serves reads.
-pub async fn stall_fsync(testbed: &DatabaseTestbed, data: &Path) -> Result<ChildProcess> {
+pub async fn stall_fsync(testbed: &DatabaseTestbed, data: &Path) -> Result<Process> {
     let pids = processes(data);
     let args = ["-fqq", "--trace=fsync,fdatasync", "--inject=fsync,fdatasync:delay_enter=600s"].map(str::to_owned);
     let args = args.into_iter().chain(pids.iter().map(|pid| format!("--attach={pid}"))).collect();

@@ -4,7 +4,7 @@ use super::postgres::chown_to_postgres;
 use super::proxy::Routes;
 use super::testbed::{DatabaseTestbed, Host, flags};
 use super::{DATABASE, Server};
-use crate::process::ChildProcess;
+use crate::process::Process;
 use crate::programs::Secrets;
 use anyhow::{Result, bail};
 use std::net::SocketAddr;
@@ -33,10 +33,10 @@ const OUTSIDE: &str = "outside/lab";
 #[derive(Debug, Default)]
 pub struct Fleet {
     /// One per region of [`EUROPE`], then one for [`FORBIDDEN`]. Killing an endpoint takes its region down.
-    pub endpoints: Vec<ChildProcess>,
+    pub endpoints: Vec<Process>,
     /// The application fails everywhere.
     pub(super) is_down: bool,
-    _probers_and_references: Vec<ChildProcess>,
+    _probers_and_references: Vec<Process>,
 }
 
 impl Fleet {

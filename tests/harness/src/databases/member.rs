@@ -5,7 +5,7 @@ use super::postgres::{chown_to_postgres, connect, processes, signal_all, unprivi
 use super::testbed::{DatabaseTestbed, Host, flags};
 use super::{DATABASE, Region, certificate, output};
 use crate::clock::now_ns;
-use crate::process::ChildProcess;
+use crate::process::Process;
 use anyhow::Result;
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
@@ -57,8 +57,8 @@ pub struct Member {
     pub store: String,
     /// Times at which the agent was killed, in ns since boot. The gate closed at those times without logging it.
     pub(super) killed_ns: Vec<u64>,
-    watchdog_process: Option<ChildProcess>,
-    agent_process: Option<ChildProcess>,
+    watchdog_process: Option<Process>,
+    agent_process: Option<Process>,
     testbed: Arc<DatabaseTestbed>,
 }
 
@@ -131,8 +131,10 @@ impl Member {
     pub fn signal(&self, parts: &[MemberProcess], signal: Signal) {
         for part in parts {
             match part {
-                MemberProcess::Agent => self.agent_process.iter().for_each(|process| process.signal(signal)),
-                MemberProcess::Watchdog => self.watchdog_process.iter().for_each(|process| process.signal(signal)),
+                MemberProcess::Agent => self.agent_process.iter().for_each(|process| process.signal_if_running(signal)),
+                MemberProcess::Watchdog => {
+                    self.watchdog_process.iter().for_each(|process| process.signal_if_running(signal))
+                }
                 MemberProcess::Postgres => signal_all(&self.data(), signal),
             }
         }
@@ -186,7 +188,7 @@ impl Member {
     }
 
     /// Runs `env` with these arguments, and with [`OWN_DIRECTORY`].
-    fn spawn(&self, part: &str, args: Vec<String>) -> Result<ChildProcess> {
+    fn spawn(&self, part: &str, args: Vec<String>) -> Result<Process> {
         let shell = vec!["-c".to_owned(), "exec env \"$@\" 9<\"$0\"".to_owned(), self.file("").display().to_string()];
         self.testbed.start_unprivileged(
             &format!("{} {part}", self.name),

@@ -5,9 +5,10 @@ use super::load::Session;
 use super::proxy::{Routes, start_edge, start_envoy};
 use super::testbed::flags;
 use super::{
-    ChildProcess, DATABASE, DatabaseTestbed, EUROPE, Host, Region, TIMEOUT, TestDatabase, TestDatabaseSpec,
-    WriteEvidence, WriteLoad, certificate, output,
+    DATABASE, DatabaseTestbed, EUROPE, Host, Region, TIMEOUT, TestDatabase, TestDatabaseSpec, WriteEvidence, WriteLoad,
+    certificate, output,
 };
+use crate::process::Process;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
@@ -45,7 +46,7 @@ const FIRST_SERVER_ID: usize = 1000;
 #[must_use]
 pub fn mysqld() -> Option<PathBuf> {
     let named = std::env::var_os("TIDEGATE_MYSQLD").map(PathBuf::from);
-    named.or_else(|| Some(crate::kubernetes::tools().join("mysql/bin/mysqld"))).filter(|program| program.is_file())
+    named.or_else(|| Some(crate::paths::tools().join("mysql/bin/mysqld"))).filter(|program| program.is_file())
 }
 
 fn server_args(data: &Path) -> Vec<String> {
@@ -61,8 +62,8 @@ pub struct MysqlMember {
     pub host: Host,
     pub address: SocketAddr,
     agent: SocketAddr,
-    server_process: Option<ChildProcess>,
-    agent_process: Option<ChildProcess>,
+    server_process: Option<Process>,
+    agent_process: Option<Process>,
     testbed: Arc<DatabaseTestbed>,
 }
 
@@ -156,7 +157,7 @@ impl MysqlMember {
 
     /// Signals MySQL and the agent.
     pub fn signal(&self, signal: Signal) {
-        self.server_process.iter().chain(&self.agent_process).for_each(|process| process.signal(signal));
+        self.server_process.iter().chain(&self.agent_process).for_each(|process| process.signal_if_running(signal));
     }
 
     /// Connects as root to MySQL's socket, waiting until it has started.
@@ -216,7 +217,7 @@ pub struct TestGroup {
     pub direct: WriteLoad,
     /// Envoy's, and the edge's.
     pub routes: [Routes; 2],
-    _proxies: [ChildProcess; 2],
+    _proxies: [Process; 2],
     pub db: TestDatabase<MysqlMember>,
 }
 

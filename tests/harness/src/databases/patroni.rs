@@ -6,7 +6,7 @@ use super::load::{SCHEMA, WriteLoad};
 use super::postgres::{bin, chown_to_postgres, connect, processes, signal_all};
 use super::{DatabaseTestbed, Host, TIMEOUT, output};
 use crate::etcd::Etcd;
-use crate::process::ChildProcess;
+use crate::process::Process;
 use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
@@ -40,7 +40,7 @@ pub struct Node {
     pub api: SocketAddr,
     /// PostgreSQL address, with `trust` authentication.
     pub postgres: SocketAddr,
-    process: Option<ChildProcess>,
+    process: Option<Process>,
     testbed: Arc<DatabaseTestbed>,
 }
 
@@ -64,7 +64,7 @@ impl Node {
 
     /// Signals only the Patroni process.
     pub fn signal(&self, signal: Signal) {
-        self.process.iter().for_each(|process| process.signal(signal));
+        self.process.iter().for_each(|process| process.signal_if_running(signal));
     }
 
     /// Edits the configuration file and triggers a reload.
@@ -228,5 +228,5 @@ impl Patroni {
 }
 
 fn installed() -> PathBuf {
-    crate::kubernetes::tools().join("patroni")
+    crate::paths::tools().join("patroni")
 }

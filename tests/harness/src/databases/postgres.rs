@@ -31,7 +31,7 @@ pub fn bin() -> Option<PathBuf> {
 /// Binary directory of the newest supported PostgreSQL, which `cargo xtask setup` installs. If the PostgreSQL user cannot
 /// reach it, it is copied into `folder`.
 pub async fn newest_bin(folder: &Path) -> Result<PathBuf> {
-    let installed = crate::kubernetes::tools().join("postgresql");
+    let installed = crate::paths::tools().join("postgresql");
     ensure!(installed.exists(), "no {}: run `cargo xtask setup`", installed.display());
     if output(unprivileged_command(&installed.join("bin/postgres"), "KILL").arg("--version")).await.is_ok() {
         return Ok(installed.join("bin"));

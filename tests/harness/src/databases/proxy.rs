@@ -3,10 +3,9 @@
 use super::testbed::{DatabaseTestbed, Host, flags};
 use super::{DATABASE, Server, output};
 use crate::envoy;
-use crate::process::ChildProcess;
+use crate::process::Process;
 use anyhow::{Context, Result};
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use tokio::process::Command;
 
 /// Addresses on which a proxy listens for database clients.
@@ -25,26 +24,19 @@ impl Routes {
     }
 }
 
-/// Finds Envoy through `TIDEGATE_ENVOY`, on PATH, or where `cargo xtask setup` installs it.
-#[must_use]
-pub fn find_envoy(testbed: &DatabaseTestbed) -> Option<PathBuf> {
-    let named = std::env::var_os("TIDEGATE_ENVOY").map(PathBuf::from);
-    envoy::find(named.as_deref()).or_else(|| envoy::find(Some(&testbed.paths.bin.join("../tools/envoy"))))
-}
-
 /// Starts the Envoy `envoy-1`, subscribed to `server`, with a drain time of 1 s. It listens on the addresses in the
 /// database's configuration.
-pub async fn start_envoy(testbed: &DatabaseTestbed, server: &Server) -> Result<ChildProcess> {
+pub async fn start_envoy(testbed: &DatabaseTestbed, server: &Server) -> Result<Process> {
     let (admin, file) = (testbed.address(Host::Control)?, testbed.paths.file("envoy.json"));
     let mut bootstrap = Command::new(testbed.program("tidegate")?);
     bootstrap.args(["bootstrap", "envoy", "--node", "envoy-1", "--group", "edge-de", "--insecure-plaintext"]);
     std::fs::write(&file, output(bootstrap.args(flags(&[("--admin", &admin), ("--xds", &server.xds)]))).await?)?;
-    testbed.start("envoy-1", Host::Control, &find_envoy(testbed).context("no Envoy")?, envoy::arguments(&file, 0, 1))
+    testbed.start("envoy-1", Host::Control, &envoy::find().context("no Envoy")?, envoy::arguments(&file, 0, 1))
 }
 
 /// Starts the edge `edge-1`, subscribed to `server` and listening on `routes`. It reuses any state left on disk by an
 /// earlier run.
-pub fn start_edge(testbed: &DatabaseTestbed, server: &Server, routes: Routes) -> Result<ChildProcess> {
+pub fn start_edge(testbed: &DatabaseTestbed, server: &Server, routes: Routes) -> Result<Process> {
     let mut args = flags(&[
         ("--node", &"edge-1"),
         ("--group", &"edge-de"),

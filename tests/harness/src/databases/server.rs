@@ -2,7 +2,7 @@
 
 use super::certificate;
 use super::testbed::{DatabaseTestbed, Host, flags};
-use crate::process::{ChildProcess, ProcessSpec};
+use crate::process::{Process, ProcessSpec};
 use crate::programs::{self, Secrets};
 use crate::topology::ServerAddresses;
 use anyhow::Result;
@@ -27,7 +27,7 @@ pub struct Server {
     pub(super) store: String,
     gossip: SocketAddr,
     secrets: Secrets,
-    process: Option<ChildProcess>,
+    process: Option<Process>,
     testbed: Arc<DatabaseTestbed>,
 }
 
@@ -48,7 +48,7 @@ impl Server {
     /// Starts the server if it is not running.
     pub fn start(&mut self) -> Result<()> {
         if self.process.is_none() {
-            self.process = Some(self.testbed.run(&self.process_spec()?)?);
+            self.process = Some(self.testbed.spawn(&self.process_spec()?)?);
         }
         Ok(())
     }
@@ -62,7 +62,7 @@ impl Server {
 
     /// Signals the server if it is running.
     pub fn signal(&self, signal: Signal) {
-        self.process.iter().for_each(|process| process.signal(signal));
+        self.process.iter().for_each(|process| process.signal_if_running(signal));
     }
 
     pub(super) fn coordinator_flags(&self) -> Vec<String> {

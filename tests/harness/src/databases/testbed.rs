@@ -4,14 +4,15 @@
 use super::postgres::{chown_to_postgres, processes, signal_all, unprivileged};
 use crate::consul::{Consul, ConsulHost};
 use crate::etcd::Etcd;
-use crate::ledger::{Slot, home};
 use crate::network::{Interconnect, Network, Site};
-use crate::process::{ChildProcess, ProcessSpec};
-use crate::programs::Paths;
+use crate::paths::Paths;
+use crate::process::{Process, read_log};
 use crate::relay::Delays;
+use crate::testbed::Testbed;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::Deref;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -60,11 +61,15 @@ impl Host {
 /// A directory and an address range exclusive to one run. Dropping it stops every process started on it.
 #[derive(Debug)]
 pub struct DatabaseTestbed {
-    pub(crate) network: Network,
-    pub(crate) paths: Paths,
-    pub(super) slot: Arc<Slot>,
+    testbed: Testbed,
     next_port: AtomicU16,
-    _folder: tempfile::TempDir,
+}
+
+impl Deref for DatabaseTestbed {
+    type Target = Testbed;
+    fn deref(&self) -> &Testbed {
+        &self.testbed
+    }
 }
 
 impl DatabaseTestbed {
@@ -89,21 +94,12 @@ impl DatabaseTestbed {
     }
 
     fn open(interconnect: Interconnect) -> Result<Arc<Self>> {
-        crate::install_crypto();
-        let slot = Arc::new(Slot::take(&home())?);
         let sites: Vec<Site> = Host::all().map(Host::site).map(|(name, octet)| (name, vec![octet])).collect();
-        let (network, _) = Network::open(&slot, &sites, interconnect)?;
-        network.assign_addresses(&sites)?;
         // Avoid TMPDIR, which may be inaccessible to the PostgreSQL user or too long for a socket path.
         let folder = tempfile::Builder::new().prefix("tidegate-").tempdir_in("/tmp")?;
         chown_to_postgres(folder.path())?;
-        std::fs::create_dir(folder.path().join("logs"))?;
-        let own = std::env::current_exe()?;
-        // Test binaries are one directory below the programs.
-        let bin =
-            own.ancestors().skip(1).find(|dir| !dir.ends_with("deps")).context("the executable has no directory")?;
-        let paths = Paths { work: folder.path().canonicalize()?, bin: bin.to_owned() };
-        Ok(Arc::new(Self { network, paths, slot, next_port: AtomicU16::new(PORTS.start), _folder: folder }))
+        let testbed = Testbed::open_in(Paths::temporary(folder)?, &sites, interconnect)?;
+        Ok(Arc::new(Self { testbed, next_port: AtomicU16::new(PORTS.start) }))
     }
 
     /// The working directory, writable by the PostgreSQL user.
@@ -156,29 +152,19 @@ impl DatabaseTestbed {
     }
 
     /// Starts `program` at `host`. Its output is appended to the log called `name`.
-    pub fn start(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Result<ChildProcess> {
-        self.run(&self.paths.process(name, &host.site().0, program.to_owned(), args).without_colour())
+    pub fn start(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Result<Process> {
+        self.spawn(&self.paths.process(name, &host.site().0, program.to_owned(), args).without_colour())
     }
 
     /// Like [`Self::start`], but as the PostgreSQL user.
-    pub fn start_unprivileged(
-        &self,
-        name: &str,
-        host: Host,
-        program: &Path,
-        args: Vec<String>,
-    ) -> Result<ChildProcess> {
+    pub fn start_unprivileged(&self, name: &str, host: Host, program: &Path, args: Vec<String>) -> Result<Process> {
         self.start(name, host, Path::new("setpriv"), [unprivileged(program, "KILL"), args].concat())
-    }
-
-    pub(super) fn run(&self, spec: &ProcessSpec) -> Result<ChildProcess> {
-        spec.start(&self.network, &self.slot)
     }
 
     /// The full output of the programs called `name`.
     #[must_use]
     pub fn log(&self, name: &str) -> String {
-        String::from_utf8_lossy(&std::fs::read(self.paths.log(name)).unwrap_or_default()).into_owned()
+        read_log(&self.paths.log(name))
     }
 
     /// The tail of that log under a heading, without the write load's statements.
@@ -191,7 +177,7 @@ impl DatabaseTestbed {
     /// Starts an etcd of one to three members, and waits for its leader.
     pub async fn etcd(&self, members: usize) -> Result<Etcd> {
         let sites: Vec<_> = (0..members).map(Host::Store).map(|host| (host.site().0, self.ip(host))).collect();
-        let mut etcd = Etcd::at(&self.network, Arc::clone(&self.slot), &sites, self.folder(), None)?;
+        let mut etcd = self.configure_etcd(&sites, self.folder())?;
         for i in 0..members {
             etcd.start_on(&self.network, i)?;
         }
@@ -209,7 +195,7 @@ impl DatabaseTestbed {
     /// Whether hosts are in namespaces, so that their packets can be dropped.
     #[must_use]
     pub fn can_cut(&self) -> bool {
-        matches!(self.network, Network::Namespaces { .. })
+        matches!(*self.network, Network::Namespaces { .. })
     }
 
     /// Drops all packets from and to `host`. Fails on loopback.

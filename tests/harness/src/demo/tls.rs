@@ -1,6 +1,6 @@
 //! The certificates of a run with TLS, and their use by the fleet, the load generator and the backends.
 
-use crate::programs::write_private;
+use crate::paths::write_private;
 use anyhow::Result;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};

@@ -19,7 +19,6 @@ use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::Cells;
 use tokio::process::Command;
@@ -96,7 +95,7 @@ impl TestDeployment {
         let dir = self.paths.file(&format!("etcd-{}", servers.start));
         std::fs::create_dir(&dir)?;
         let sites = servers.clone().map(|i| (self.topology.servers[i].site.clone(), self.server_ip(i)));
-        let etcd = Etcd::at(&self.network, Arc::clone(&self.slot), &Vec::from_iter(sites), &dir, None)?;
+        let etcd = self.configure_etcd(&Vec::from_iter(sites), &dir)?;
         for (member, (i, spec)) in servers.zip(etcd.process_specs()).enumerate() {
             self.start(&ProcessSpec { name: format!("etcd {}", group(i)), ..spec })?;
             self.cells.own[i] = etcd.store_url_preferring(member, PREFIX);
@@ -237,9 +236,8 @@ impl TestDeployment {
 
     /// Runs `tidegate` against the cell of server `i`, and returns its standard output.
     pub(crate) async fn tidegate(&self, i: usize, args: &[&str]) -> Result<String> {
-        let apis: Vec<String> = self.seen_from(i).servers.iter().map(|s| format!("http://{}", s.api)).collect();
-        let mut command = Command::new(self.paths.program("tidegate")?);
-        command.env("TIDEGATE_SERVER", apis.join(",")).env("TIDEGATE_TOKEN_FILE", &self.secrets.token_file);
+        let apis = self.seen_from(i).servers.into_iter().map(|server| server.api);
+        let mut command = Command::from(self.paths.cli(apis, &self.secrets.token_file)?);
         output(command.current_dir(&self.paths.work).args(args).arg("--insecure-plaintext")).await
     }
 

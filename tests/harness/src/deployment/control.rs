@@ -49,7 +49,7 @@ impl TestDeployment {
     async fn start_etcd(&mut self) -> Result<()> {
         let ip = |at: IpAddr| if let IpAddr::V4(ip) = at { ip } else { Ipv4Addr::UNSPECIFIED };
         let sites: Vec<_> = self.topology.servers.iter().map(|s| (s.site.clone(), ip(s.api.ip()))).collect();
-        let etcd = Etcd::at(&self.network, Arc::clone(&self.slot), &sites, &self.paths.work, None)?;
+        let etcd = self.configure_etcd(&sites, &self.paths.work)?;
         for spec in etcd.process_specs() {
             self.start(&spec)?;
         }

@@ -2,7 +2,7 @@
 
 use super::TestDeployment;
 use crate::backend::BackendSpec;
-use crate::programs::write_private;
+use crate::paths::write_private;
 use crate::server_api::ApiClient;
 use crate::wait::until_some;
 use std::time::Duration;

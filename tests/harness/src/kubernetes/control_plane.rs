@@ -4,8 +4,8 @@ use super::program;
 use crate::etcd::Etcd;
 use crate::ledger::{Slot, home};
 use crate::network::Network;
-use crate::process::{ChildProcess, ProcessSpec};
-use crate::programs::write_private;
+use crate::paths::write_private;
+use crate::process::{Process, ProcessSpec};
 use crate::wait::until_every;
 use anyhow::{Context, Result, ensure};
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -44,8 +44,8 @@ pub struct ControlPlane {
     dir: PathBuf,
     address: SocketAddr,
     client: kube::Client,
-    api_server: ChildProcess,
-    others: Vec<ChildProcess>,
+    api_server: Process,
+    others: Vec<Process>,
     // Last, because dropping the slot removes the network.
     pub(super) host: Host,
 }
@@ -185,7 +185,7 @@ pub(super) async fn connect(kubeconfig: &Path) -> Result<kube::Client> {
     Ok(config.try_into()?)
 }
 
-fn spawn(host: &Host, dir: &Path, name: &str, args: Vec<String>) -> Result<ChildProcess> {
+fn spawn(host: &Host, dir: &Path, name: &str, args: Vec<String>) -> Result<Process> {
     let (program, log) = (program(name)?, dir.join(format!("{name}.log")));
     let spec = ProcessSpec { name: name.to_owned(), site: host.site.clone(), program, args, env: Vec::new(), log };
     spec.start(&host.network, &host.slot)

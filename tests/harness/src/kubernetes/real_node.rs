@@ -1,9 +1,10 @@
 //! A real kubelet with containerd, isolated from the machine by namespaces and a cgroup subtree.
 
-use super::{ControlPlane, Host, Rates, program, tools};
+use super::{ControlPlane, Host, Rates, program};
 use crate::ledger::{Slot, home};
-use crate::network::{Interconnect, Network, add_node_site, namespace, on_path};
-use crate::process::{ChildProcess, ProcessSpec};
+use crate::network::{Interconnect, Network, add_node_site, namespace};
+use crate::paths::{on_path, tools};
+use crate::process::{Process, ProcessSpec};
 use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
@@ -26,7 +27,7 @@ const UNSHARE: [&str; 9] =
 /// A running node. Dropping it kills the kubelet, containerd and every container.
 #[derive(Debug)]
 pub(crate) struct RealNode {
-    _process: ChildProcess,
+    _process: Process,
 }
 
 fn runtime() -> PathBuf {
@@ -134,7 +135,7 @@ impl RealNode {
         });
         let ready = tokio::select! {
             ready = schedulable => ready,
-            () = process.wait_for_exit(Duration::from_secs(130)) => Err(anyhow::anyhow!("the kubelet or containerd exited")),
+            _ = process.wait_for_exit(Duration::from_secs(130)) => Err(anyhow::anyhow!("the kubelet or containerd exited")),
         };
         ready.with_context(|| format!("logs are in {}:\n{}", dir.display(), process.log_tail()))?;
         Ok(Self { _process: process })

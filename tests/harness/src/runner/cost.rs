@@ -80,9 +80,9 @@ impl ScenarioRunner<'_> {
     }
 
     async fn tidegate(&self, command_line: &str) -> Result<String> {
-        let mut command = tokio::process::Command::new(self.deployment.paths.program("tidegate")?);
-        command.env("TIDEGATE_SERVER", format!("http://{}", self.deployment.topology.servers[0].api));
-        command.env("TIDEGATE_TOKEN_FILE", &self.deployment.secrets.token_file);
+        let api = self.deployment.topology.servers[0].api;
+        let mut command =
+            tokio::process::Command::from(self.deployment.paths.cli([api], &self.deployment.secrets.token_file)?);
         let printed = output(command.args(command_line.split(' '))).await;
         self.log(Icon::Act, &format!("tidegate {command_line}"));
         printed

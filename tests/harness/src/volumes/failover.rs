@@ -3,7 +3,7 @@
 use super::app::Client;
 use super::evidence::{CopyKind, History};
 use super::objects::{BACKUP, EVENT, UPLOAD, name, text};
-use super::testbed::{S3_ADDRESS, Testbed};
+use super::testbed::{S3_ADDRESS, VolumeTestbed};
 use super::{BACKUP_EVERY, FORBIDDEN_BUCKET, FORBIDDEN_REGION, LEASE, LOCATION_NAME, Setup, TIMEOUT};
 use crate::clock::{ms_between, now_ns};
 use crate::schema::{FailoverLoss, VolumeMeasures};
@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::path::Path;
 
-impl Testbed<'_> {
+impl VolumeTestbed<'_> {
     pub(super) async fn failover(&mut self) -> Result<VolumeMeasures> {
         let ((from, to), client) = (self.holder_and_other().await?, self.client("failover")?);
         let (source, target) = (self.setup.clusters[from], self.setup.clusters[to]);

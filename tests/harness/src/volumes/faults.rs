@@ -5,7 +5,7 @@ use super::cluster::STORAGE_CLASS_NAME;
 use super::evidence::CopyKind;
 use super::fake_velero::data_prefix;
 use super::objects::{DOWNLOAD, STORAGE_CLASS, text};
-use super::testbed::{ARCHIVE, Testbed};
+use super::testbed::{ARCHIVE, VolumeTestbed};
 use super::{BUCKET, Setup, TIMEOUT};
 use crate::clock::now_ns;
 use crate::schema::VolumeMeasures;
@@ -18,7 +18,7 @@ use std::time::Instant;
 
 const PHASES: [&str; 7] = ["copying", "stopping", "fencing", "final_backup", "restoring", "starting", "routing"];
 
-impl Testbed<'_> {
+impl VolumeTestbed<'_> {
     pub(super) async fn faults(&mut self) -> Result<VolumeMeasures> {
         let client = self.client("faults")?;
         client.await_writes(self.setup.clusters[0].name).await?;

@@ -1,6 +1,6 @@
 //! The scenario `volume-move`.
 
-use super::testbed::Testbed;
+use super::testbed::VolumeTestbed;
 use crate::schema::VolumeMeasures;
 use crate::timeline::Icon;
 use anyhow::{Context, Result};
@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 /// The most that Tidegate may add to the time that the backup, its sync and the restore take.
 const ADDED_MAX_MS: i64 = 5_000;
 
-impl Testbed<'_> {
+impl VolumeTestbed<'_> {
     pub(super) async fn planned_move(&self, untimed: bool) -> Result<VolumeMeasures> {
         let ((from, to), client) = (self.holder_and_other().await?, self.client("move")?);
         let (source, target) = (&self.clusters[from], &self.clusters[to]);

@@ -1,9 +1,9 @@
 //! A real S3 server, SeaweedFS, and a client for it. It runs in a network namespace with no route out of the run's
 //! network, and needs no credentials.
 
-use crate::kubernetes::{Host, tools};
-use crate::process::{ChildProcess, ProcessSpec};
-use crate::programs::Paths;
+use crate::kubernetes::Host;
+use crate::paths::{Paths, tools};
+use crate::process::{Process, ProcessSpec};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use http::Method;
@@ -23,7 +23,7 @@ pub(super) fn program() -> Result<PathBuf> {
 pub(super) struct S3Server {
     pub url: String,
     dir: PathBuf,
-    _process: ChildProcess,
+    _process: Process,
     host: Host,
 }
 

@@ -24,7 +24,7 @@ pub(super) const S3_ADDRESS: u8 = 230;
 pub(super) const ARCHIVE: &str = "archive";
 const KUBERNETES_FILE: &str = "kubernetes.yaml";
 
-pub(super) struct Testbed<'a> {
+pub(super) struct VolumeTestbed<'a> {
     pub setup: Setup,
     pub timeline: &'a Timeline,
     pub log: CopyLog,
@@ -34,7 +34,7 @@ pub(super) struct Testbed<'a> {
     pub tidegate: TestDeployment,
 }
 
-impl<'a> Testbed<'a> {
+impl<'a> VolumeTestbed<'a> {
     /// Returns once the workload runs in the first cluster, and Tidegate has taken it over and backed it up.
     pub(super) async fn start(setup: Setup, options: DeploymentOptions, timeline: &'a Timeline) -> Result<Self> {
         let options = DeploymentOptions { runs: options.runs, subscribers: 0, ..DeploymentOptions::default() };
@@ -91,11 +91,9 @@ impl<'a> Testbed<'a> {
 
     /// Runs `tidegate`. If it fails, the error has all its output.
     pub(super) async fn cli(&self, args: &[&str]) -> Result<String> {
-        let (paths, mut command) = (&self.tidegate.paths, Command::new(self.tidegate.paths.program("tidegate")?));
-        command.args(args).env("TIDEGATE_SERVER", format!("https://{}", self.tidegate.topology.servers[0].api));
-        command
-            .env("TIDEGATE_TOKEN_FILE", &self.tidegate.secrets.token_file)
-            .envs(paths.ca().map(|ca| ("TIDEGATE_TLS_CA", ca)));
+        let api = self.tidegate.topology.servers[0].api;
+        let mut command = Command::from(self.tidegate.paths.cli([api], &self.tidegate.secrets.token_file)?);
+        command.args(args);
         let done =
             tokio::time::timeout(TIMEOUT, command.kill_on_drop(true).output()).await.context("`tidegate` hangs")??;
         let printed = String::from_utf8_lossy(&[done.stderr, done.stdout].concat()).into_owned();

@@ -3,13 +3,14 @@
 
 use super::SEEDS;
 use crate::clock::now_ns;
-use crate::ledger::{Slot, home};
-use crate::network::{Network, on_path};
+use crate::network::Network;
+use crate::paths::{on_path, program, write_private};
 use crate::relay::Relay;
-use anyhow::{Context, Result, ensure};
+use crate::testbed::Testbed;
+use anyhow::{Context, Result};
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::Arc;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, mpsc};
@@ -50,9 +51,7 @@ pub(super) struct MemberEvent {
 
 #[derive(Debug)]
 pub(super) struct GossipTestbed {
-    slot: Arc<Slot>,
-    pub(super) network: Network,
-    work: PathBuf,
+    testbed: Testbed,
     prober: PathBuf,
     serf: PathBuf,
     /// Display name of the peer implementation.
@@ -61,20 +60,22 @@ pub(super) struct GossipTestbed {
     event_rx: Mutex<mpsc::UnboundedReceiver<MemberEvent>>,
 }
 
+impl Deref for GossipTestbed {
+    type Target = Testbed;
+    fn deref(&self) -> &Testbed {
+        &self.testbed
+    }
+}
+
 impl GossipTestbed {
-    pub(super) fn new(slot: Arc<Slot>, network: Network) -> Result<Self> {
-        let work = home().join(format!("slot-{}.d", slot.number));
-        let _ = std::fs::remove_dir_all(&work);
-        std::fs::create_dir_all(&work)?;
+    pub(super) fn new(testbed: Testbed) -> Result<Self> {
         let serf = on_path("serf").context("serf is not on PATH: `cargo xtask bench detection` installs it")?;
-        let bin = std::env::current_exe()?.parent().map(PathBuf::from).unwrap_or_default();
-        let prober = bin.join("health-prober");
-        ensure!(prober.is_file(), "no health-prober in {}: build it first", bin.display());
-        crate::programs::write_private(&work.join("gossip.key"), &format!("{}\n", crate::random_hex(32)))?;
-        std::fs::write(work.join("targets.json"), targets(&network))?;
+        let prober = program("health-prober")?;
+        write_private(&testbed.paths.file("gossip.key"), &format!("{}\n", crate::random_hex(32)))?;
+        std::fs::write(testbed.paths.file("targets.json"), targets(&testbed.network))?;
         let (event_tx, event_rx) = mpsc::unbounded_channel();
         let peer = peer(&serf)?;
-        Ok(Self { slot, network, work, prober, serf, peer, event_tx, event_rx: Mutex::new(event_rx) })
+        Ok(Self { testbed, prober, serf, peer, event_tx, event_rx: Mutex::new(event_rx) })
     }
 
     pub(super) fn relay(&self) -> Result<&Relay> {
@@ -91,7 +92,7 @@ impl GossipTestbed {
     /// Command line of a member.
     pub(super) fn command(&self, kind: MemberKind, member: usize) -> Vec<String> {
         let at = |i: usize, port: u16| format!("{}:{port}", self.network.address(last_octet(i)));
-        let file = |name: &str| self.work.join(name).display().to_string();
+        let file = |name: &str| self.paths.file(name).display().to_string();
         let seeds = (0..SEEDS).filter(|seed| *seed != member);
         let name = format!("n{member}");
         if kind == MemberKind::Serf {
@@ -141,7 +142,7 @@ impl GossipTestbed {
     fn listen(&self, from: Option<impl AsyncRead + Send + Unpin + 'static>, source: (MemberKind, usize, u64)) {
         let (kind, observer, incarnation) = source;
         let (Some(from), event_tx) = (from, self.event_tx.clone()) else { return };
-        let log = self.work.join(format!("{kind:?}-{observer}.log"));
+        let log = self.paths.log(&format!("{kind:?}-{observer}"));
         tokio::spawn(async move {
             let mut lines = BufReader::new(from).lines();
             let mut other_lines = String::new();

@@ -2,9 +2,9 @@
 //! headers and a request id, and balances by weight over pooled connections, with timeouts and two retries.
 
 use crate::bench::BenchRunner;
-use crate::bench::testbed::{GROUP, TIMEOUT, Testbed, address};
+use crate::bench::testbed::{BenchTestbed, GROUP, TIMEOUT, address};
 use crate::databases::output;
-use crate::process::ChildProcess;
+use crate::process::Process;
 use crate::wait::until_some;
 use anyhow::{Context, Result};
 use serde_json::json;
@@ -25,7 +25,7 @@ pub(super) enum Protocol {
 }
 
 pub(super) struct Proxy {
-    pub process: ChildProcess,
+    pub process: Process,
     pub address: SocketAddr,
     /// Unused by nginx and haproxy.
     pub admin: SocketAddr,
@@ -33,14 +33,14 @@ pub(super) struct Proxy {
 
 /// A control plane that publishes one service.
 pub(super) struct Setup {
-    _server: ChildProcess,
-    pub testbed: Testbed,
+    _server: Process,
+    pub testbed: BenchTestbed,
     pub protocol: Protocol,
 }
 
 impl Setup {
     pub(super) async fn start(runner: &BenchRunner, name: &str, protocol: Protocol) -> Result<Self> {
-        let mut testbed = Testbed::new(runner, name)?;
+        let mut testbed = BenchTestbed::new(runner, name)?;
         let mut service = testbed.service(0, "localhost", WEIGHTS.len() as u8);
         if protocol == Protocol::Grpc {
             service["upstream"] = json!({"protocol": "http2"});
@@ -78,7 +78,7 @@ impl Setup {
         Ok(Proxy { process, address, admin })
     }
 
-    pub(super) fn edge(&self, node: &str, address: SocketAddr, admin: SocketAddr) -> Result<ChildProcess> {
+    pub(super) fn edge(&self, node: &str, address: SocketAddr, admin: SocketAddr) -> Result<Process> {
         let flags = format!(
             "--node {node} --group {GROUP} --server http://{} --admin {admin} --listen-override public={address} \
              --worker-threads 1 --reuse-port",
@@ -87,13 +87,12 @@ impl Setup {
         self.testbed.start(node, "edge-proxy", &flags, &[("--state-dir", &self.testbed.paths.file(node))])
     }
 
-    async fn envoy(&self, admin: SocketAddr) -> Result<ChildProcess> {
+    async fn envoy(&self, admin: SocketAddr) -> Result<Process> {
         let (testbed, ads) = (&self.testbed, self.testbed.at.ads);
         let words = format!("bootstrap envoy --node envoy --group {GROUP} --admin {admin} --xds {ads}");
         let mut bootstrap = tokio::process::Command::new(testbed.paths.program("tidegate")?);
         let file = testbed.write("envoy.json", output(bootstrap.args(words.split(' '))).await?)?;
-        let named = std::env::var_os("TIDEGATE_ENVOY").map(std::path::PathBuf::from);
-        let envoy = crate::envoy::find(named.as_deref()).context("Envoy not found: run `cargo xtask setup`")?;
+        let envoy = crate::envoy::find().context("Envoy not found: run `cargo xtask setup`")?;
         let flags = "--concurrency 1 --disable-hot-restart --log-level warn";
         testbed.start("envoy", &envoy.to_string_lossy(), flags, &[("-c", &file)])
     }
@@ -155,10 +154,10 @@ impl Setup {
 }
 
 /// Writes a new self-signed ECDSA P-256 certificate and its key, and returns the certificate.
-pub(super) fn replace_certificate(testbed: &Testbed) -> Result<reqwest::Certificate> {
+pub(super) fn replace_certificate(testbed: &BenchTestbed) -> Result<reqwest::Certificate> {
     let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
     let part = testbed.paths.file("key.part");
-    crate::programs::write_private(&part, &issued.signing_key.serialize_pem())?;
+    crate::paths::write_private(&part, &issued.signing_key.serialize_pem())?;
     std::fs::rename(part, testbed.paths.file("cert.pem.key"))?;
     testbed.write("cert.pem", issued.cert.pem())?;
     Ok(reqwest::Certificate::from_der(issued.cert.der())?)

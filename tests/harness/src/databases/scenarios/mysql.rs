@@ -3,7 +3,6 @@
 use super::outcome::DatabaseOutcome;
 use super::{SECOND, narrate};
 use crate::databases::mysql::{AppSession, TestGroup};
-use crate::databases::proxy::find_envoy;
 use crate::databases::{DatabaseTestbed, TIMEOUT, now_ns};
 use crate::timeline::{Icon, Timeline};
 use crate::wait::until;
@@ -15,7 +14,7 @@ const PROXIES: [&str; 2] = ["Envoy", "the edge"];
 pub(super) async fn run(timeline: &Timeline) -> Result<DatabaseOutcome> {
     timeline.note("starting three MySQL servers, which takes about half a minute");
     let mut group = TestGroup::start(DatabaseTestbed::on_loopback()?, "10s").await?;
-    let envoy_version = find_envoy(&group.db.testbed).and_then(|program| crate::envoy::version(&program));
+    let envoy_version = crate::envoy::find().and_then(|program| crate::envoy::version(&program));
     let (api, mut outcome) = (group.db.api.clone(), DatabaseOutcome { envoy_version, ..DatabaseOutcome::default() });
     let result = tokio::select! {
         result = kill_primary(&mut group, timeline, &mut outcome) => result,
