@@ -247,7 +247,7 @@ impl TestDeployment {
 
     /// Adds the gRPC service and its sidecar, and starts the service's backends. Call before [`Self::start_all`].
     pub(crate) fn add_grpc_service(&mut self) -> Result<()> {
-        self.policy.push(grpc::add_service(&self.fleet, &self.network, &mut self.topology)?);
+        self.policy.push(grpc::add_service(&self.fleet, &self.testbed.network, &mut self.topology)?);
         for name in grpc::REGIONS {
             let region = self.region(name)?;
             let mut spec = self.backend_spec(&region);

@@ -4,6 +4,7 @@ use super::workload::{PODS, REACTION_TIME, Spec, requests};
 use super::{A, B, Fleet, Options};
 use crate::kubernetes::fixture::{Cluster, POD_PORT, deployment, eventually, service};
 use anyhow::{Context, Result, ensure};
+use std::cell::Cell;
 use tidegate_e2e::{NO_ENVOY, process, skip, skip_unsupported};
 
 const WITH_WORKER: Spec = Spec {
@@ -27,12 +28,12 @@ pub(super) async fn drain_and_restore_move_pods_and_a_worker(fleet: &Fleet, clus
     let (workload, objects) = (fleet.workload(WITH_WORKER), [deployment("mailer", 0), deployment("api", 0)]);
     // Waits for the worker's ready pods per cluster, and returns the lowest total seen meanwhile.
     let until_workers = async |expected: [u32; 2]| {
-        let mut fewest = u32::MAX;
+        let fewest = Cell::new(u32::MAX);
         eventually(async || {
             let pools = workload.pools("mailer").await?;
-            fewest = fewest.min(pools[A].ready + pools[B].ready);
+            fewest.set(fewest.get().min(pools[A].ready + pools[B].ready));
             ensure!(pools.iter().zip(expected).all(|(p, n)| (p.replicas, p.ready) == (n, n)), "{pools:?}");
-            Ok(fewest)
+            Ok(fewest.get())
         })
         .await
     };
