@@ -21,34 +21,21 @@ pub use load::Load;
 pub use paging::OnCall;
 pub use process::{Process, program};
 pub use testbed::Testbed;
-pub use tidegate_harness::real_dependencies_required;
+pub use tidegate_harness::{skip, skip_unsupported, until, until_every};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use std::fmt::Debug;
 use std::time::Duration;
-use tokio::time::Instant;
 
-/// Polls `condition` until it succeeds. After `limit`, fails with `what` and the last error.
-pub async fn until<T, F>(what: &str, limit: Duration, mut condition: impl FnMut() -> F) -> Result<T>
-where
-    F: Future<Output = Result<T>>,
-{
-    let end = Instant::now() + limit;
-    loop {
-        match condition().await {
-            Ok(value) => return Ok(value),
-            Err(error) if Instant::now() >= end => bail!("{what}: not within {limit:?}: {error:#}"),
-            Err(_) => tokio::time::sleep(Duration::from_millis(25)).await,
-        }
-    }
-}
+/// Short, because tests measure how long [`until_value`] takes.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Polls `fetch` until its value satisfies `holds`. After [`testbed::TIMEOUT`], fails with the last value or error.
 pub async fn until_value<T: Debug, F>(what: &str, fetch: impl Fn() -> F, holds: impl Fn(T) -> bool) -> Result<()>
 where
     F: Future<Output = Result<T>>,
 {
-    until(what, testbed::TIMEOUT, || async {
+    until_every(POLL_INTERVAL, what, testbed::TIMEOUT, || async {
         let value = fetch().await?;
         let shown = format!("{value:?}");
         holds(value).then_some(()).context(shown)
@@ -61,30 +48,7 @@ pub async fn until_true(what: &str, holds: impl Fn() -> bool) -> Result<()> {
     until_value(what, || async { Ok(holds()) }, |held| held).await
 }
 
-/// Reports that a test is skipped for the reason `missing`, or fails if real dependencies are required.
-pub fn skip(missing: &str) -> Result<()> {
-    skip_if_allowed(missing, !real_dependencies_required())
-}
-
-fn skip_if_allowed(missing: &str, allowed: bool) -> Result<()> {
-    if !allowed {
-        bail!("{missing}; tests may not be skipped when TIDEGATE_REAL_PARTS=required");
-    }
-    eprintln!("skipped: {missing}");
-    Ok(())
-}
-
 /// Skip reason when Envoy is missing.
 pub const NO_ENVOY: &str = "Envoy is not on PATH or in target/tools: run `cargo xtask setup`";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn skipping_fails_when_real_dependencies_are_required() {
-        assert!(skip_if_allowed(NO_ENVOY, true).is_ok());
-        let refused = skip_if_allowed(NO_ENVOY, false).map_err(|e| e.to_string());
-        assert!(refused.is_err_and(|text| text.starts_with(NO_ENVOY)));
-    }
-}
+/// Skip reason when a Kubernetes control plane cannot be started.
+pub const NO_KUBERNETES: &str = "kube-apiserver or etcd is missing: run `cargo xtask setup`";

@@ -6,8 +6,10 @@ mod namespaced;
 pub use namespaced::{NamespacedEtcd, PartitionScope};
 
 use crate::ledger::{Slot, home};
-use crate::network::{Network, on_path};
-use crate::process::{ChildProcess, ProcessSpec, until};
+use crate::network::Network;
+use crate::paths::on_path;
+use crate::process::{Process, ProcessSpec, log_tails};
+use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -37,7 +39,7 @@ pub struct EtcdTls {
 struct Member {
     client: SocketAddr,
     spec: ProcessSpec,
-    running: Option<ChildProcess>,
+    running: Option<Process>,
 }
 
 /// A cluster whose members can be killed, paused and started individually. Dropping it stops them all.
@@ -158,7 +160,7 @@ impl Etcd {
     /// presents no client certificate.
     pub async fn leader(&self) -> Result<usize> {
         ensure!(!self.uses_tls, "cannot query the leader when TLS is enabled");
-        until("etcd has a leader", ELECTION_TIMEOUT, || async {
+        until_some("etcd has a leader", ELECTION_TIMEOUT, || async {
             let mut statuses = Vec::new();
             for member in &self.members {
                 statuses.push(self.status(member.client).await);
@@ -195,7 +197,8 @@ impl Etcd {
         let mut etcdctl = tokio::process::Command::new(program);
         etcdctl.env("ETCDCTL_API", "3").arg(format!("--endpoints={}", self.members[leader].client));
         crate::databases::output(etcdctl.args(["move-leader", &format!("{:x}", id.parse::<u64>()?)])).await?;
-        until("the member leads", ELECTION_TIMEOUT, || async { (self.leader().await.ok()? == i).then_some(()) }).await
+        until_some("the member leads", ELECTION_TIMEOUT, || async { (self.leader().await.ok()? == i).then_some(()) })
+            .await
     }
 
     /// Kills member `i` with SIGKILL and waits for it to exit.
@@ -216,18 +219,17 @@ impl Etcd {
     }
     /// Pauses member `i` with SIGSTOP. Its connections stay open but get no response.
     pub fn freeze(&self, i: usize) {
-        self.members[i].running.iter().for_each(ChildProcess::freeze);
+        self.members[i].running.iter().for_each(Process::freeze);
     }
     /// Resumes member `i`.
     pub fn thaw(&self, i: usize) {
-        self.members[i].running.iter().for_each(|process| process.signal(Signal::SIGCONT));
+        self.members[i].running.iter().for_each(|process| process.signal_if_running(Signal::SIGCONT));
     }
 
     /// The tail of every member's log, for diagnostics.
     #[must_use]
     pub fn log_tail(&self) -> String {
-        let running_members = self.members.iter().filter_map(|m| m.running.as_ref());
-        running_members.map(|r| format!("{}:\n{}\n", r.spec.name, r.log_tail())).collect()
+        log_tails(self.members.iter().filter_map(|member| member.running.as_ref()))
     }
 }
 

@@ -35,7 +35,7 @@ use anyhow::{Context, Result, bail};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use testbed::Testbed;
+use testbed::VolumeTestbed;
 use tidegate_domain::{Jurisdiction, Millis, Permitted};
 
 /// Subdirectory of a run, with one result file per scenario.
@@ -188,6 +188,12 @@ pub fn unsupported() -> Option<String> {
     real_node::unsupported().or_else(|| s3::program().err().map(|error| error.to_string()))
 }
 
+/// Whether the programs that the volume scenarios need are installed.
+#[must_use]
+pub fn is_installed() -> bool {
+    real_node::is_installed() && s3::program().is_ok()
+}
+
 /// Runs `wanted`, and fails if this machine cannot. With `untimed`, a missed time target is only printed.
 pub(crate) async fn run(
     wanted: &[VolumeScenario],
@@ -205,7 +211,7 @@ pub(crate) async fn run(
         timeline
             .title("Tidegate", "Kubernetes, the pods, the proxy and S3 are real. Velero and the CSI driver are fakes.");
         let runs = options.runs.join(FOLDER).join(folder);
-        let mut testbed = Testbed::start(setup, DeploymentOptions { runs, ..options.clone() }, timeline).await?;
+        let mut testbed = VolumeTestbed::start(setup, DeploymentOptions { runs, ..options.clone() }, timeline).await?;
         for scenario in own {
             timeline.title(scenario.name(), scenario.headline());
             let mut row = testbed.run(scenario, untimed).await;
@@ -217,7 +223,7 @@ pub(crate) async fn run(
     Ok(())
 }
 
-impl Testbed<'_> {
+impl VolumeTestbed<'_> {
     async fn run(&mut self, scenario: VolumeScenario, untimed: bool) -> ScenarioRow {
         let result = match scenario {
             VolumeScenario::Move => self.planned_move(untimed).await,

@@ -4,7 +4,8 @@ use super::workload::{PODS, REACTION_TIME, Spec, requests};
 use super::{A, B, Fleet, Options};
 use crate::kubernetes::fixture::{Cluster, POD_PORT, deployment, eventually, service};
 use anyhow::{Context, Result, ensure};
-use tidegate_e2e::{NO_ENVOY, process, skip};
+use std::cell::Cell;
+use tidegate_e2e::{NO_ENVOY, process, skip, skip_unsupported};
 
 const WITH_WORKER: Spec = Spec {
     extra: "
@@ -27,12 +28,12 @@ pub(super) async fn drain_and_restore_move_pods_and_a_worker(fleet: &Fleet, clus
     let (workload, objects) = (fleet.workload(WITH_WORKER), [deployment("mailer", 0), deployment("api", 0)]);
     // Waits for the worker's ready pods per cluster, and returns the lowest total seen meanwhile.
     let until_workers = async |expected: [u32; 2]| {
-        let mut fewest = u32::MAX;
+        let fewest = Cell::new(u32::MAX);
         eventually(async || {
             let pools = workload.pools("mailer").await?;
-            fewest = fewest.min(pools[A].ready + pools[B].ready);
+            fewest.set(fewest.get().min(pools[A].ready + pools[B].ready));
             ensure!(pools.iter().zip(expected).all(|(p, n)| (p.replicas, p.ready) == (n, n)), "{pools:?}");
-            Ok(fewest)
+            Ok(fewest.get())
         })
         .await
     };
@@ -61,7 +62,7 @@ pub(crate) async fn envoy_follows_pods_through_churn_and_a_move(clusters: [&Clus
         return skip(NO_ENVOY);
     }
     if !nix::unistd::geteuid().is_root() {
-        return skip("fake pods answer HTTP only as root");
+        return skip_unsupported("fake pods answer HTTP only as root");
     }
     let (spec, objects) = (Spec::named("direct"), [deployment("api", 0), service("api")]);
     let fleet = Fleet::start(clusters, Options { reach_pods: true, workloads: &[spec], ..Options::default() }).await?;

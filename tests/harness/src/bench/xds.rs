@@ -1,11 +1,12 @@
 //! `bench xds`: the server's CPU and memory with many delta streams, beside an older server.
 
-use super::testbed::{GROUP, REGIONS, TIMEOUT, Testbed, cpu_seconds, median_row, memory_mib, ratio_row};
+use super::testbed::{BenchTestbed, GROUP, REGIONS, TIMEOUT, cpu_seconds, median_row, memory_mib, ratio_row};
 use super::{BenchOptions, BenchRunner};
-use crate::process::{ChildProcess, until};
+use crate::process::Process;
 use crate::raw::{ReceivedResponse, read_lines};
 use crate::schema::BenchRow;
 use crate::subscribers::SubscriberSpec;
+use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -86,9 +87,9 @@ async fn compare(
 }
 
 struct Server {
-    _subscribers: ChildProcess,
-    process: ChildProcess,
-    testbed: Testbed,
+    _subscribers: Process,
+    process: Process,
+    testbed: BenchTestbed,
     streams: usize,
     /// The subscribers' record of responses.
     raw: PathBuf,
@@ -102,7 +103,7 @@ impl Server {
         timeouts: Option<Duration>,
     ) -> Result<Self> {
         runner.timeline.always(&format!("starting the server `{name}` with {streams} streams"));
-        let mut testbed = Testbed::new(runner, name)?;
+        let mut testbed = BenchTestbed::new(runner, name)?;
         let mut services: Vec<_> =
             (0..CLUSTERS).map(|i| testbed.service(i, &format!("s{i}.test"), ENDPOINTS)).collect();
         // Frequent probes of 2,000 endpoints would overload a small machine, and their timeouts would change clusters.
@@ -141,7 +142,7 @@ impl Server {
 /// Waits until the subscribers have recorded `count` responses.
 async fn responses(raw: &Path, count: usize) -> Result<()> {
     let (mut file, mut lines, mut bytes) = (std::fs::File::open(raw)?, 0, Vec::new());
-    until("every stream has its responses", TIMEOUT * 3, || {
+    until_some("every stream has its responses", TIMEOUT * 3, || {
         bytes.clear();
         let _ = std::io::Read::read_to_end(&mut file, &mut bytes);
         lines += bytes.iter().filter(|byte| **byte == b'\n').count();

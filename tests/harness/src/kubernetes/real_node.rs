@@ -1,9 +1,11 @@
 //! A real kubelet with containerd, isolated from the machine by namespaces and a cgroup subtree.
 
-use super::{ControlPlane, Host, Rates, program, tools};
+use super::{ControlPlane, Host, Rates, program};
 use crate::ledger::{Slot, home};
-use crate::network::{Interconnect, Network, add_node_site, namespace, on_path};
-use crate::process::{ChildProcess, ProcessSpec, until};
+use crate::network::{Interconnect, Network, add_node_site, namespace};
+use crate::paths::{on_path, tools};
+use crate::process::{Process, ProcessSpec};
+use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
 use nix::sys::resource::{Resource, getrlimit};
@@ -25,11 +27,16 @@ const UNSHARE: [&str; 9] =
 /// A running node. Dropping it kills the kubelet, containerd and every container.
 #[derive(Debug)]
 pub(crate) struct RealNode {
-    _process: ChildProcess,
+    _process: Process,
 }
 
 fn runtime() -> PathBuf {
     tools().join("container-runtime")
+}
+
+/// Whether containerd and the kubelet are installed.
+pub(crate) fn is_installed() -> bool {
+    runtime().join("usr/bin/containerd").exists() && program("kubelet").is_ok()
 }
 
 /// The reason why this machine cannot run a real node, if there is one.
@@ -41,7 +48,7 @@ pub fn unsupported() -> Option<String> {
     let writable = |path: &PathBuf| nix::unistd::access(path, nix::unistd::AccessFlags::W_OK).is_ok();
     let reason = if !nix::unistd::geteuid().is_root() {
         "a kubelet needs root"
-    } else if !runtime().join("usr/bin/containerd").exists() || program("kubelet").is_err() {
+    } else if !is_installed() {
         "containerd or the kubelet is missing: run `cargo xtask setup` on Debian"
     } else if !Path::new("/sys/fs/cgroup/memory/cgroup.procs").exists() {
         "the harness can isolate a kubelet only with cgroup v1, and this machine has v2"
@@ -122,13 +129,13 @@ impl RealNode {
         let spec = ProcessSpec { name: "node".into(), site: String::new(), program: "sh".into(), args, env, log };
         let mut process = spec.start(&Network::Loopback { slot: host.slot.number }, &host.slot)?;
         let nodes = kube::Api::<Node>::all(cluster.client());
-        let schedulable = until("the node is ready", Duration::from_secs(120), || async {
+        let schedulable = until_some("the node is ready", Duration::from_secs(120), || async {
             tokio::time::sleep(Duration::from_millis(200)).await;
             nodes.get("node").await.ok()?.spec?.taints.is_none_or(|taints| taints.is_empty()).then_some(())
         });
         let ready = tokio::select! {
             ready = schedulable => ready,
-            () = process.wait_for_exit(Duration::from_secs(130)) => Err(anyhow::anyhow!("the kubelet or containerd exited")),
+            _ = process.wait_for_exit(Duration::from_secs(130)) => Err(anyhow::anyhow!("the kubelet or containerd exited")),
         };
         ready.with_context(|| format!("logs are in {}:\n{}", dir.display(), process.log_tail()))?;
         Ok(Self { _process: process })

@@ -3,17 +3,17 @@
 use super::app::Client;
 use super::evidence::{CopyKind, History};
 use super::objects::{BACKUP, EVENT, UPLOAD, name, text};
-use super::testbed::{S3_ADDRESS, Testbed};
+use super::testbed::{S3_ADDRESS, VolumeTestbed};
 use super::{BACKUP_EVERY, FORBIDDEN_BUCKET, FORBIDDEN_REGION, LEASE, LOCATION_NAME, Setup, TIMEOUT};
 use crate::clock::{ms_between, now_ns};
-use crate::databases::until;
 use crate::schema::{FailoverLoss, VolumeMeasures};
 use crate::timeline::Icon;
+use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use std::path::Path;
 
-impl Testbed<'_> {
+impl VolumeTestbed<'_> {
     pub(super) async fn failover(&mut self) -> Result<VolumeMeasures> {
         let ((from, to), client) = (self.holder_and_other().await?, self.client("failover")?);
         let (source, target) = (self.setup.clusters[from], self.setup.clusters[to]);

@@ -2,23 +2,23 @@
 
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
+use tidegate_e2e::{NO_KUBERNETES, skip, skip_unsupported, until};
 use tidegate_harness::kubernetes::{self, ControlPlane, FakeGateway, FakeNodes, NodeOptions, Rates};
 
 async fn wait_for_status(url: &str, status: u16) -> Result<()> {
     let http = reqwest::Client::builder().no_proxy().build()?;
-    let poll = async {
-        let get = || http.get(url).header("x-residency-class", "eu").send();
-        while !get().await.is_ok_and(|response| response.status() == status) {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    Ok(tokio::time::timeout(Duration::from_secs(120), poll).await?)
+    until(&format!("{url} answers {status}"), Duration::from_secs(120), || async {
+        let response = http.get(url).header("x-residency-class", "eu").send().await?;
+        ensure!(response.status() == status, "it answers {}", response.status());
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fake_gateway_follows_fake_pods_across_an_api_server_restart() -> Result<()> {
     if !kubernetes::is_installed() {
-        return Ok(());
+        return skip(NO_KUBERNETES);
     }
     let dir = tempfile::tempdir()?;
     let mut cluster = ControlPlane::start(dir.path(), Rates::Raised).await?;
@@ -36,6 +36,8 @@ async fn fake_gateway_follows_fake_pods_across_an_api_server_restart() -> Result
         let addresses = cluster.kubectl(&["-n", "shop", "get", "pods", "-o=jsonpath={.items[*].status.podIP}"]).await?;
         let address = addresses.split_whitespace().next().unwrap_or_default();
         wait_for_status(&format!("http://{address}:8080/"), 200).await.context("asking a pod")?;
+    } else {
+        skip_unsupported("fake pods answer HTTP only as root")?;
     }
 
     cluster.kubectl(&["-n", "kube-node-lease", "wait", "--for=create", "lease/fake-0", "--timeout=120s"]).await?;
