@@ -42,9 +42,9 @@ enum Verb {
     /// Runs everything that must pass before a change lands: first formatting, repository checks and lints, then the
     /// default tier of tests.
     Ci,
-    /// Runs the repository checks: crate dependencies, size limits, leftover macros, error pages and licences.
+    /// Runs the repository checks: crate dependencies, import cycles, size limits, leftover macros, error pages and licences.
     Tidy,
-    /// Runs a benchmark: `failover`, `stories`, `outlive`, `cells`, `promotion`, `mysql`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober`, `upgrade`. Arguments after the name go to it.
+    /// Runs a benchmark: `failover`, `stories`, `latency`, `outlive`, `cells`, `promotion`, `mysql`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober`, `upgrade`. Arguments after the name go to it.
     Bench {
         name: String,
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

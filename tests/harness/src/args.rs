@@ -119,6 +119,9 @@ struct DemoArgs {
     /// Number of synthetic xDS subscribers. Each records every response it receives.
     #[arg(long, default_value_t = 2)]
     subscribers: usize,
+    /// Keep only the first endpoint of each region, which halves the probes that a small machine must carry.
+    #[arg(long, requires = "links")]
+    single_endpoints: bool,
     /// Requests per second per proxy. Defaults to 200, or 60 when several servers and their store share the host.
     #[arg(long)]
     rate: Option<u64>,
@@ -209,7 +212,8 @@ fn demo_options(mut demo: DemoArgs) -> DemoOptions {
     let keep_runs = demo.runs.is_some();
     let runs = demo.runs.unwrap_or_else(|| crate::ledger::home().join(format!("run-{}", std::process::id())));
     let names = demo.link_name.into_iter().collect();
-    let links = demo.links.map(|matrix| LinkEmulation { matrix, names, loss_bps: demo.loss });
+    let single_endpoints = demo.single_endpoints;
+    let links = demo.links.map(|matrix| LinkEmulation { matrix, names, loss_bps: demo.loss, single_endpoints });
     DemoOptions {
         deployment: DeploymentOptions {
             runs,

@@ -2,6 +2,7 @@
 //!
 //! - `failover`: the four outages, repeated, alongside the baseline Envoy.
 //! - `stories`: the effect on requests of operator actions and of a server failure.
+//! - `latency`: a provider's outage when regions are continents apart.
 //! - `outlive`: an outage of the provider that hosts the leader.
 //! - `detection`: time to detect a killed gossip member.
 //! - `promotion`: database faults, compared with Patroni.
@@ -14,6 +15,7 @@ mod cells;
 mod detection;
 mod edge;
 mod kubernetes;
+mod latency;
 mod mysql;
 mod outlive;
 mod promotion;
@@ -46,12 +48,12 @@ const BENCH_SCENARIOS: [&str; 6] =
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct BenchOptions {
-    /// `failover`, `stories`, `outlive`, `promotion`, `mysql`, `detection`, `kubernetes`, `edge`, `xds` or `cells`.
+    /// `failover`, `stories`, `latency`, `outlive`, `promotion`, `mysql`, `detection`, `kubernetes`, `edge`, `xds` or `cells`.
     name: String,
     /// Number of repetitions. `failover` and `stories`: runs per scenario (default 20 and 3). `detection`: kills per
     /// loss rate (12). `outlive`: provider outages, rotating through four failure modes (20). `promotion`: instance
-    /// kills (20); other faults and Patroni get a fraction of that. `mysql` and `cells`: runs per fault (5). `kubernetes`: samples per row (3). `edge` and
-    /// `xds`: interleaved rounds (7 and 21).
+    /// kills (20); other faults and Patroni get a fraction of that. `mysql` and `cells`: runs per fault (5).
+    /// `latency`: outages (3). `kubernetes`: samples per row (3). `edge` and `xds`: interleaved rounds (7 and 21).
     #[arg(long)]
     runs: Option<u32>,
     /// Keep each run's raw files in a subdirectory of this one, for `verify-run`.
@@ -89,7 +91,7 @@ pub(crate) struct BenchOptions {
 impl BenchOptions {
     fn runs(&self) -> u32 {
         self.runs.unwrap_or(match self.name.as_str() {
-            "stories" | "kubernetes" => 3,
+            "stories" | "latency" | "kubernetes" => 3,
             "mysql" | "cells" => 5,
             "edge" => 7,
             "detection" => 12,
@@ -143,6 +145,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
                 scenarios::all(false).into_iter().filter(|s| BENCH_SCENARIOS.contains(&s.name)).collect::<Vec<_>>();
             measure_scenarios(&runner.repeat(&DeploymentOptions::default(), &selected, options.runs()).await?)
         }
+        "latency" => latency::run(&mut runner, &options).await?,
         "outlive" => outlive::run(&mut runner, &options).await?,
         "promotion" => promotion::run(&mut runner, &options).await?,
         "mysql" => mysql::run(&mut runner, &options).await?,

@@ -114,6 +114,9 @@ pub(crate) struct LinkEmulation {
     pub names: BTreeMap<String, String>,
     /// UDP packet loss, in basis points.
     pub loss_bps: u32,
+    /// Whether each region keeps only its first endpoint. Every probe opens a connection, and one thread relays all
+    /// their packets, so the number of endpoints decides how much processor time the emulation needs.
+    pub single_endpoints: bool,
 }
 
 /// Maximum jitter, as a percentage of a link's delay.
@@ -177,7 +180,11 @@ impl Deref for TestDeployment {
 impl TestDeployment {
     /// Starts the shipped example fleet and waits until it responds.
     pub(crate) async fn open(options: DeploymentOptions, timeline: &Timeline) -> Result<Self> {
-        let config = fleet_dir::example()?;
+        let mut config = fleet_dir::example()?;
+        if options.links.as_ref().is_some_and(|links| links.single_endpoints) {
+            let mut regions = std::collections::BTreeSet::new();
+            config.fleet.endpoints.retain(|endpoint| regions.insert(endpoint.region));
+        }
         let mut deployment = Self::prepare(options, config.clone(), timeline)?;
         deployment.start_all(&config, timeline).await?;
         Ok(deployment)

@@ -54,6 +54,7 @@ impl Relay {
         let (stop, stopped) = oneshot::channel();
         let shared = Arc::clone(&queue);
         let thread = std::thread::Builder::new().name("relay".to_owned()).spawn(move || {
+            raise_priority();
             runtime.block_on(async {
                 tokio::select! {
                     _ = stopped => {}
@@ -82,6 +83,16 @@ impl Drop for Relay {
             let _ = thread.join();
         }
     }
+}
+
+/// Lets this thread run before the processes whose packets it carries.
+///
+/// It stands for the wires, but competes for a processor with dozens of busy threads. Whenever it waits, every link is
+/// slow at once, and Tidegate rightly reports the service as impaired everywhere. A host that forbids the change leaves
+/// the priority as it is.
+fn raise_priority() {
+    let thread = nix::unistd::gettid().to_string();
+    let _ = std::process::Command::new("renice").args(["-n", "-15", "-p", &thread]).output();
 }
 
 fn device(name: &str) -> Result<Tun> {
@@ -125,10 +136,17 @@ async fn read(device: Arc<Tun>, queue: Arc<Mutex<DelayQueue>>, arrived: Arc<Noti
     let mut packet = [0_u8; PACKET_MAX];
     loop {
         match device.recv(&mut packet).await {
-            Ok(length) => lock(&queue).enqueue(&packet[..length], now()),
+            Ok(length) => {
+                let mut queue = lock(&queue);
+                let due_before = queue.next_due();
+                queue.enqueue(&packet[..length], now());
+                // Most packets queue behind others, and then the forwarder's timer is still right.
+                if queue.next_due() != due_before {
+                    arrived.notify_one();
+                }
+            }
             // The device is not up yet or its namespace is gone. Back off rather than spin.
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
-        arrived.notify_one();
     }
 }
