@@ -44,21 +44,34 @@ pub fn output_hash(output: &CycleOutput) -> [u8; 32] {
     sha256(&encode_cycle_output(output))
 }
 
-/// Removes the histories of flapping and slowdowns, which older planners did not keep. They matter only to later cycles.
+/// The planner version of release 0.1.0.
+const PLANNER_0_1: &str = "kernel-0.1.0+e3f27e164d136e16";
+/// The planner version of release 0.2.0. Its programs call themselves 0.1.0, so only the hash tells the two apart.
+const PLANNER_0_2: &str = "kernel-0.1.0+d61aa6d515f157c0";
+
+/// Removes the histories of flapping and slowdowns, which planners before 0.2.0 did not keep. They matter only to later
+/// cycles.
 fn clear_histories(state: &mut PlannerState) {
     state.endpoints.iter_mut().for_each(|endpoint| endpoint.recoveries = 0);
-    (state.lowered, state.reversals, state.slowdowns, state.ended_paths) = Default::default();
+    state.lowered = Default::default();
+    state.reversals = Default::default();
+    state.slowdowns = Default::default();
+    state.ended_paths = Default::default();
 }
 
-/// Marks every service's wait for a shared slowdown as over. Older planners did not wait, so their records have none.
+/// Marks every service's wait for a shared slowdown as over. The planner of 0.1.0 did not wait, so its records have none.
 fn skip_onsets(input: &mut CycleInput) {
     input.state.slowdowns = (0..input.fleet.services.len()).map(|s| SharedSlowdown::after_onset(s.into())).collect();
 }
 
-/// The release that contains this version of the planner, if it is an earlier one.
+/// The commit of the release that contains this version of the planner, if it is an earlier one.
 #[must_use]
 pub fn release_of(planner_version: &str) -> Option<&'static str> {
-    (planner_version == "kernel-0.1.0+e3f27e164d136e16").then_some("3ed9be9")
+    match planner_version {
+        PLANNER_0_1 => Some("3ed9be9"),
+        PLANNER_0_2 => Some("bef1a716"),
+        _ => None,
+    }
 }
 
 /// Replays `decision` on its recorded input with `run`, the cycle of planner version `version`.
@@ -79,13 +92,15 @@ pub fn replay(
     if input.mask.bundle != decision.policy {
         return Err(ReplayError::Mismatch { id, what: "policy" });
     }
-    if release_of(&decision.planner_version).is_some() {
+    if decision.planner_version == PLANNER_0_1 {
         skip_onsets(&mut input);
     }
     let mut output = run(&input);
     let expected_hash = decision.output_hash;
     let other_planner = (decision.planner_version != version).then(|| decision.planner_version.clone());
-    if other_planner.is_some() && output_hash(&output) != expected_hash {
+    // The planner of 0.2.0 recorded its histories, so clearing them could only hide a real difference.
+    let may_lack_histories = other_planner.is_some() && decision.planner_version != PLANNER_0_2;
+    if may_lack_histories && output_hash(&output) != expected_hash {
         clear_histories(&mut output.state);
     }
     let got_hash = output_hash(&output);
