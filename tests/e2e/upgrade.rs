@@ -3,16 +3,21 @@
 //!
 //! `cargo xtask bench upgrade` builds the older programs and passes their directory. Without it, the test runs with
 //! this version alone so that it stays working.
+//!
+//! The older programs get the testbed's flags and fleet, so those may use only what 0.1.0 accepts. The test knows a
+//! process's version by the directory that it was started from, because the programs of 0.2.0 print `0.1.0`.
 
 use anyhow::{Context, Result, ensure};
+use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use tidegate_api::Members;
+use tidegate_api::{Members, Replay};
 use tidegate_e2e::extras::Edge;
 use tidegate_e2e::testbed::{TIMEOUT, admin_page};
 use tidegate_e2e::{Backend, Load, TestEtcd, Testbed, until};
+use tidegate_store::record::release_of;
 use tidegate_store::{Op, Store, Txn};
 
 /// Environment variable with the directory of the previous version's programs.
@@ -57,6 +62,18 @@ impl RejectionCounts {
         let nonzero = self.0.iter().filter(|(_, count)| **count > 0);
         nonzero.map(|((name, phase, series), count)| format!("{name}, phase {phase}: {series} {count}")).collect()
     }
+}
+
+/// JSON output of `tidegate replay`.
+#[derive(Deserialize)]
+struct Replayed {
+    replays: Vec<Replay>,
+}
+
+/// Whether this version's planner may decide differently from the one that made the decision. It has corrections that
+/// 0.1.0 lacks, and an unreleased planner can be anything, but it must reproduce every decision of 0.2.0.
+fn may_differ(replay: &Replay) -> bool {
+    replay.other_planner.as_deref().is_some_and(|planner| release_of(planner) != Some("bef1a716"))
 }
 
 struct UpgradeFixture {
@@ -110,7 +127,8 @@ impl UpgradeFixture {
         self.await_share("two/b", |share| share == 0).await?;
         self.testbed.tidegate(&["restore", "two", "--reason", "an upgrade"])?;
         self.await_share("two/b", |share| share >= 3_000).await?;
-        let (addresses, began) = (self.testbed.at.two.clone(), Instant::now());
+        let addresses = self.testbed.at.two.clone();
+        let began = Instant::now();
         self.testbed.two.clear();
         self.await_share("two/b", |share| share == 0).await?;
         println!("phase {phase}, led by {leader}: a failed region was evacuated after {:?}", began.elapsed());
@@ -119,6 +137,21 @@ impl UpgradeFixture {
         }
         let components = self.components();
         self.refused.read(phase, &components).await
+    }
+
+    /// Checks that the journal's hash chain is intact, and replays the decisions of both versions.
+    fn verify_records(&self) -> Result<()> {
+        self.testbed.tidegate(&["audit"])?;
+        // The exit code is 1 if any decision differs, even one that may.
+        let output = self.testbed.cli(&["replay", "all", "--output", "json"])?;
+        let Replayed { replays } = serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+        ensure!(!replays.is_empty(), "no decision was replayed");
+        for replay in &replays {
+            ensure!(replay.same || may_differ(replay), "a decision replays differently: {replay:?}");
+        }
+        let identical = replays.iter().filter(|replay| replay.same).count();
+        println!("{identical} of {} decisions replay identically", replays.len());
+        Ok(())
     }
 
     fn upgrade_probers(&mut self, which: [usize; 2]) -> Result<()> {
@@ -166,24 +199,30 @@ async fn mixed_versions_run_without_failed_requests() -> Result<()> {
     fixture.testbed.restart_server()?;
     fixture.upgrade_probers([0, 2])?;
     fixture.run_phase(3, "server-2").await?;
-    let (mut all, mut bad) = (0, 0);
+    let mut all = 0;
+    let mut bad = 0;
     for (load, proxy) in loads.into_iter().zip(["Envoy", "the old edge", "the new edge"]) {
         let (sent, failed) = load.end().await?;
         println!("{proxy}: {failed} of {sent} GETs failed");
-        (all, bad) = (all + sent, bad + failed);
+        all += sent;
+        bad += failed;
     }
     let refused = fixture.refused.nonzero();
     println!("failed requests: {bad} of {all}; refused messages: {}", refused.len());
     ensure!(refused.is_empty(), "refused: {refused:#?}");
     ensure!(all > 1_000 && bad == 0, "{bad} of {all} GETs failed");
-    fixture.testbed.verify_records()
+    fixture.verify_records()?;
+    // `cargo xtask bench upgrade` fails without this line, so that a skipped test does not pass.
+    println!("the upgrade completed");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_migrates_after_backup_and_only_without_older_servers() -> Result<()> {
     let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
     let mut testbed = Testbed::on_store(Path::new(&cluster.etcd.store_url("/layout"))).await?;
-    let (store, backups) = (cluster.open("/layout")?, testbed.file("backups"));
+    let store = cluster.open("/layout")?;
+    let backups = testbed.file("backups");
     testbed.server_flags = vec!["--store-backups".to_owned(), backups.display().to_string()];
     let write = |op: Op| tokio::task::block_in_place(|| store.txn(Txn::of(vec![op])));
     let mut restart = async || {

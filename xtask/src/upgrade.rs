@@ -1,53 +1,96 @@
-//! `cargo xtask bench upgrade`: runs an older Tidegate next to this one in one control plane.
+//! `cargo xtask bench upgrade`: runs each earlier release next to this version in one control plane.
 //!
 //! This file builds the older version in its own worktree. The checks are in `tests/e2e/upgrade.rs`.
 
 use crate::run::ALL;
-use crate::shell::{command, output, root, run, run_with};
-use anyhow::{Context, Result, bail};
+use crate::shell::{command, output, root, run, run_with, succeeds};
+use anyhow::{Context, Result, bail, ensure};
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
-/// The baseline commit until there is a release. It has peering between servers on one etcd, but no TLS between
-/// components.
-const FIRST: &str = "d57a9303dcbcd97daf1c7f5c280af09b3e59322c";
-const PROGRAMS: [&str; 4] = ["xds-server", "health-prober", "edge-proxy", "tidegate"];
-
-pub(crate) fn bench(args: &[String]) -> Result<()> {
-    let from = match args {
-        [] => None,
-        [flag, rev] if flag == "--from" => Some(rev.as_str()),
-        _ => bail!("`cargo xtask bench upgrade` takes --from REV and nothing else"),
-    };
-    let describe = |args: &[&str]| output("git", &[&["describe", "--tags"], args].concat()).ok();
-    let (rev, why) = match (from, last_tag(describe)) {
-        (Some(rev), _) => (rev.to_owned(), "as requested"),
-        (None, Some(tag)) => (tag, "the last tag before this version"),
-        (None, None) => (FIRST.to_owned(), "there is no tag before this version; use `--from REV` to choose another"),
-    };
-    let commit = output("git", &["rev-parse", "--verify", "--quiet", &format!("{rev}^{{commit}}")])
-        .with_context(|| format!("`{rev}` is not a commit of this repository: name one with --from"))?;
-    let commit = commit.trim();
-    if from.is_none() {
-        output("git", &["merge-base", "--is-ancestor", commit, "HEAD"])
-            .with_context(|| format!("`{rev}` does not come before this version: name a commit with --from"))?;
-    }
-    println!(
-        "the version before: {} ({why})",
-        output("git", &["log", "-1", "--format=%h %ad %s", "--date=short", commit])?.trim()
-    );
-    let programs = older(commit, "debug", &PROGRAMS)?.display().to_string();
-    run("cargo", &[&["build"], ALL, &["--bins"]].concat())?;
-    let test_args = ["--test", "e2e", "two_versions", "--", "--nocapture"];
-    let env = [("TIDEGATE_REAL_PARTS", "required"), ("TIDEGATE_BEFORE", programs.as_str())];
-    run_with("cargo", &[&["test"], ALL, &test_args].concat(), &env)
+struct Release {
+    version: &'static str,
+    commit: &'static str,
 }
 
-/// The last tag before this version, according to `git describe --tags`.
-fn last_tag(describe: impl Fn(&[&str]) -> Option<String>) -> Option<String> {
-    // A tag on this commit names this version, which must not be compared with itself.
-    let since = if describe(&["--exact-match", "HEAD"]).is_some() { "HEAD^" } else { "HEAD" };
-    describe(&["--abbrev=0", since]).map(|tag| tag.trim().to_owned())
+/// A release is identified by its commit. A clone may have no tags, and the programs of 0.2.0 print `0.1.0`.
+const RELEASES: [Release; 2] = [
+    Release { version: "0.1.0", commit: "3ed9be9f818d31b0e032eebdeb02c2acebe928bb" },
+    Release { version: "0.2.0", commit: "bef1a7164be25126d90afdfe5c414bfa77d859bf" },
+];
+/// The programs that the test runs in both versions. It uses only this version's CLI.
+const PROGRAMS: [&str; 3] = ["xds-server", "health-prober", "edge-proxy"];
+const TEST: &str = "upgrade::mixed_versions_run_without_failed_requests";
+/// The test prints this after its last check.
+const COMPLETED: &str = "the upgrade completed";
+
+pub(crate) fn bench(args: &[String]) -> Result<()> {
+    let commits = revisions(args)?.into_iter().map(resolve).collect::<Result<Vec<_>>>()?;
+    for commit in &commits {
+        let summary = output("git", &["log", "-1", "--format=%h %ad %s", "--date=short", commit])?;
+        println!("upgrading from {}", summary.trim());
+        let programs = older(commit, "debug", &PROGRAMS)?;
+        run("cargo", &[&["build"], ALL, &["--bins"]].concat())?;
+        run_test(&programs).with_context(|| format!("the upgrade from {commit} failed"))?;
+    }
+    Ok(())
+}
+
+/// The Git revisions to upgrade from: the one that `--from` names, or else every release.
+fn revisions(args: &[String]) -> Result<Vec<&str>> {
+    match args {
+        [] => Ok(RELEASES.iter().map(|release| release.commit).collect()),
+        [flag, from] if flag == "--from" => match RELEASES.iter().find(|release| release.version == from) {
+            Some(release) => Ok(vec![release.commit]),
+            None => Ok(vec![from]),
+        },
+        _ => bail!("`cargo xtask bench upgrade` takes --from VERSION or --from REV, and nothing else"),
+    }
+}
+
+/// The full ID of the commit that `revision` names.
+fn resolve(revision: &str) -> Result<String> {
+    let Ok(commit) = output("git", &["rev-parse", "--verify", "--quiet", &format!("{revision}^{{commit}}")]) else {
+        let versions = RELEASES.map(|release| release.version).join(", ");
+        bail!(
+            "`{revision}` is neither a release ({versions}) nor a commit of this clone: name one with --from, or fetch \
+             the history with `git fetch --unshallow`"
+        );
+    };
+    Ok(commit.trim().to_owned())
+}
+
+/// Runs the test against the older programs in the directory `before`.
+fn run_test(before: &Path) -> Result<()> {
+    let selection = ["--test", "e2e", "--", TEST, "--exact", "--include-ignored", "--nocapture"];
+    let args = [&["test"], ALL, &selection].concat();
+    eprintln!("$ cargo {}", args.join(" "));
+    let mut cargo = command("cargo", &args)
+        .env("TIDEGATE_REAL_PARTS", "required")
+        .env("TIDEGATE_BEFORE", before)
+        .stdout(Stdio::piped())
+        .spawn()
+        .context("`cargo` could not be started")?;
+    let stdout = cargo.stdout.take().context("`cargo` has no output")?;
+    let completed = echo_and_check(BufReader::new(stdout));
+    let status = cargo.wait()?;
+    ensure!(status.success(), "`{TEST}` failed: {status}");
+    completed
+}
+
+/// Prints the test's output as it arrives, and fails unless the test ran to its end. The exit code cannot show that,
+/// because `cargo test` also succeeds when its filter matches nothing, or when the test skips itself.
+fn echo_and_check(test_output: impl BufRead) -> Result<()> {
+    let mut completed = false;
+    for line in test_output.lines() {
+        let line = line?;
+        println!("{line}");
+        completed |= line.ends_with(COMPLETED);
+    }
+    ensure!(completed, "`{TEST}` did not run: it was skipped, or no test has that name");
+    Ok(())
 }
 
 /// The directory with that commit's programs, in the `debug` or `release` profile. Builds them if needed.
@@ -68,14 +111,27 @@ pub(crate) fn older(commit: &str, profile: &str, programs: &[&str]) -> Result<Pa
 
 /// Builds in a separate target directory, because cargo uses file times and would confuse the two versions' crates.
 fn build(source: &Path, home: &Path, profile: &str, programs: &[&str]) -> Result<()> {
+    // Without `proto/codegen`, as in 0.1.0, the etcd client's build script runs `protoc`.
+    ensure!(
+        source.join("proto/codegen").is_dir() || succeeds("protoc", &["--version"]),
+        "the older version needs `protoc` to build: install the Debian package protobuf-compiler"
+    );
     let manifest = source.join("Cargo.toml").display().to_string();
     let target = root().join("target/upgrade/target");
     // Use only features that every version has.
-    let mut all =
+    let mut args =
         vec!["build", "--locked", "--manifest-path", &manifest, "--workspace", "--features", "xds-server/etcd"];
-    all.extend((profile == "release").then_some("--release"));
-    all.extend(programs.iter().flat_map(|name| ["--bin", name]));
-    run_with("cargo", &all, &[("CARGO_TARGET_DIR", &target.display().to_string())])?;
+    if profile == "release" {
+        args.push("--release");
+    }
+    args.extend(programs.iter().flat_map(|name| ["--bin", name]));
+    // The programs are built once and only run, so debug information and incremental state would be wasted.
+    let env = [
+        ("CARGO_TARGET_DIR", &*target.to_string_lossy()),
+        ("CARGO_PROFILE_DEV_DEBUG", "0"),
+        ("CARGO_INCREMENTAL", "0"),
+    ];
+    run_with("cargo", &args, &env)?;
     fs::create_dir_all(home)?;
     for name in programs {
         let part = home.join(format!("{name}.part"));
@@ -87,20 +143,37 @@ fn build(source: &Path, home: &Path, profile: &str, programs: &[&str]) -> Result
 
 #[cfg(test)]
 mod tests {
-    use super::last_tag;
+    use super::*;
+
+    fn from(revision: &str) -> [String; 2] {
+        ["--from".to_owned(), revision.to_owned()]
+    }
 
     #[test]
-    fn a_release_is_not_compared_with_itself() {
-        let tag = |name: &str| Some(format!("{name}\n"));
-        let released = |args: &[&str]| match args {
-            ["--exact-match" | "--abbrev=0", "HEAD"] => tag("0.3.0"),
-            ["--abbrev=0", "HEAD^"] => tag("0.2.0"),
-            _ => None,
-        };
-        assert_eq!(last_tag(released).as_deref(), Some("0.2.0"));
-        let later = |args: &[&str]| if args == ["--abbrev=0", "HEAD"] { tag("0.3.0") } else { None };
-        assert_eq!(last_tag(later).as_deref(), Some("0.3.0"));
-        let first = |args: &[&str]| if args.contains(&"HEAD") { tag("0.1.0") } else { None };
-        assert_eq!(last_tag(first), None, "nothing was released before it");
+    fn every_release_is_selected_unless_from_names_a_version_or_revision() {
+        assert_eq!(revisions(&[]).unwrap(), [RELEASES[0].commit, RELEASES[1].commit]);
+        assert!(revisions(&from("0.1.0")).unwrap()[0].starts_with("3ed9be9"));
+        assert!(revisions(&from("0.2.0")).unwrap()[0].starts_with("bef1a716"));
+        assert_eq!(revisions(&from("HEAD^")).unwrap(), ["HEAD^"]);
+        assert!(revisions(&["0.2.0".to_owned()]).is_err());
+    }
+
+    #[test]
+    fn run_fails_if_the_test_is_skipped_or_not_selected() {
+        let no_match = "running 0 tests\n\ntest result: ok. 0 passed; 0 failed; 0 ignored; 214 filtered out\n";
+        assert!(echo_and_check(no_match.as_bytes()).is_err());
+        let skipped = format!("running 1 test\ntest {TEST} ... ok\n\ntest result: ok. 1 passed; 0 failed\n");
+        assert!(echo_and_check(skipped.as_bytes()).is_err());
+        let ran = format!("running 1 test\n{COMPLETED}\ntest {TEST} ... ok\n");
+        assert!(echo_and_check(ran.as_bytes()).is_ok());
+    }
+
+    /// The benchmark runs rarely, so a renamed test would otherwise be noticed late.
+    #[test]
+    fn selected_test_exists_and_reports_its_completion() {
+        let (module, function) = TEST.split_once("::").unwrap();
+        let source = fs::read_to_string(root().join(format!("tests/e2e/{module}.rs"))).unwrap();
+        assert!(source.contains(&format!("async fn {function}(")));
+        assert!(source.contains(&format!("println!(\"{COMPLETED}\")")));
     }
 }
