@@ -29,6 +29,7 @@ mod partitions;
 mod progress;
 mod references;
 mod refusals;
+mod released;
 mod reloads;
 mod restart;
 mod rollout;

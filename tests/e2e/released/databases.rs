@@ -1,0 +1,75 @@
+//! The records of a PostgreSQL database and a MySQL group, and the state directory of an agent.
+
+use super::backup::Backup;
+use super::{Workspace, free_address};
+use anyhow::{Context, Result};
+use tidegate_domain::{DataLoss, DatabaseRecord, Epoch, FailoverPhase, FenceProof, MemberId, MemberSet};
+use tidegate_e2e::testbed::{TIMEOUT, admin_page};
+use tidegate_e2e::until;
+use tidegate_global::GlobalStore;
+use tidegate_store::record::{database_key, decode_database};
+
+const FIRST: MemberId = MemberId(0);
+const SECOND: MemberId = MemberId(1);
+
+fn record(backup: &str) -> Result<DatabaseRecord> {
+    let row = Backup::read(backup)?.get(&database_key("payroll"))?.context("no record")?;
+    let record = decode_database(&row.value)?;
+    assert_eq!(record.membership.members, (0..3).map(MemberId).collect::<MemberSet>());
+    Ok(record)
+}
+
+/// Checks that the second member has replaced the first as primary in `epoch`, without loss.
+fn assert_failed_over(record: &DatabaseRecord, epoch: Epoch, proof: FenceProof) -> Result<()> {
+    assert_eq!(record.phase, FailoverPhase::Steady);
+    assert_eq!((record.stamp.epoch, record.primary), (epoch, Some(SECOND)));
+    let promotion = record.last_promotion.as_ref().context("no promotion")?;
+    assert_eq!((promotion.from, promotion.to, promotion.epoch), (Some(FIRST), SECOND, epoch));
+    assert_eq!((promotion.planned, promotion.proof, promotion.loss), (false, proof, DataLoss::Nothing));
+    Ok(())
+}
+
+#[test]
+fn postgresql_record_keeps_a_failover_in_progress() -> Result<()> {
+    let record = record("databases/postgresql-fencing.backup")?;
+    assert_eq!(record.phase, FailoverPhase::Fencing);
+    assert_eq!((record.stamp.epoch, record.primary), (Epoch(2), Some(FIRST)));
+    assert_eq!((record.sync.quorum, record.sync.standbys), (1, MemberSet::from_iter([SECOND, MemberId(2)])));
+    assert_eq!(record.sample.context("no sample of the old primary")?.position.timeline, 1);
+    Ok(())
+}
+
+#[test]
+fn postgresql_record_keeps_its_primary_and_last_promotion() -> Result<()> {
+    assert_failed_over(&record("databases/postgresql.backup")?, Epoch(2), FenceProof::LeaseWaitedOut)
+}
+
+#[test]
+fn mysql_record_keeps_its_primary_and_last_promotion() -> Result<()> {
+    assert_failed_over(&record("databases/mysql.backup")?, Epoch(3), FenceProof::GroupMajority)
+}
+
+/// Both engines keep their epoch in the same file. A MySQL agent shows it without a database server or a store.
+#[tokio::test]
+async fn agent_remembers_the_newest_epoch() -> Result<()> {
+    let workspace = Workspace::new()?;
+    workspace.copy("databases/seen", "state/seen")?;
+    let mut database = "apiVersion: tidegate/v1\nkind: Database\nname: payroll\n".to_owned();
+    database += "spec:\n  engine: mysql\n  class: payroll/eu\n  members:\n";
+    for (number, provider) in ["aws", "azure", "gcp"].into_iter().enumerate() {
+        let addresses = format!("agent: 'http://{}', writer: '{}'", free_address()?, free_address()?);
+        database += &format!("    - {{ name: my-{provider}, number: {number}, region: {provider}/a, {addresses} }}\n");
+    }
+    workspace.write("database.yaml", database)?;
+    let metrics = free_address()?;
+    let args = format!(
+        "run --config ./database.yaml --member my-azure --state-dir ./state --mysql-socket ./mysql.sock \
+         --listen {} --metrics {metrics}",
+        free_address()?
+    );
+    let agent = workspace.start("replica-agent", &args)?;
+    let page = until("the agent starts", TIMEOUT, || admin_page(metrics, "/metrics"));
+    let page = page.await.with_context(|| agent.printed())?;
+    assert!(page.lines().any(|line| line == "tidegate_database_epoch 3"), "{page}");
+    Ok(())
+}
