@@ -233,6 +233,14 @@ pub(crate) fn seaweedfs() -> Result<()> {
     conda::SEAWEEDFS.ensure(false)
 }
 
+pub(crate) fn protoc() -> Result<()> {
+    if succeeds("protoc", &["--version"]) {
+        return Ok(());
+    }
+    eprintln!("missing: protoc (Debian package protobuf-compiler): release 0.1.0 needs it to build");
+    apt(&["protobuf-compiler"])
+}
+
 pub(crate) fn cargo_deny() -> Result<()> {
     conda::DENY.ensure(false)
 }

@@ -3,7 +3,7 @@
 //! This file builds the older version in its own worktree. The checks are in `tests/e2e/upgrade.rs`.
 
 use crate::run::ALL;
-use crate::shell::{command, output, root, run, run_with, succeeds};
+use crate::shell::{command, output, root, run, run_with};
 use anyhow::{Context, Result, bail, ensure};
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -112,10 +112,9 @@ pub(crate) fn older(commit: &str, profile: &str, programs: &[&str]) -> Result<Pa
 /// Builds in a separate target directory, because cargo uses file times and would confuse the two versions' crates.
 fn build(source: &Path, home: &Path, profile: &str, programs: &[&str]) -> Result<()> {
     // Without `proto/codegen`, as in 0.1.0, the etcd client's build script runs `protoc`.
-    ensure!(
-        source.join("proto/codegen").is_dir() || succeeds("protoc", &["--version"]),
-        "the older version needs `protoc` to build: install the Debian package protobuf-compiler"
-    );
+    if !source.join("proto/codegen").is_dir() {
+        crate::setup::protoc()?;
+    }
     let manifest = source.join("Cargo.toml").display().to_string();
     let target = root().join("target/upgrade/target");
     // Use only features that every version has.
