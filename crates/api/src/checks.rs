@@ -132,10 +132,12 @@ fn leader(leader: Option<&LeaderStatus>) -> CheckLine {
 /// Checks that the servers can reach each other.
 fn servers(all: &[ServerLine]) -> CheckLine {
     let unreachable: Vec<&str> = all.iter().filter(|s| s.state == "unheard").map(|s| s.name.as_str()).collect();
-    let found = match (all.is_empty(), unreachable.is_empty()) {
-        (true, _) => "single server".to_owned(),
-        (false, true) => "yes".to_owned(),
-        (false, false) => format!("cannot reach {}", unreachable.join(" and ")),
+    let found = if all.is_empty() {
+        "single server".to_owned()
+    } else if unreachable.is_empty() {
+        "yes".to_owned()
+    } else {
+        format!("cannot reach {}", unreachable.join(" and "))
     };
     let hint = "run `tidegate members` for the cause, then open the gRPC port between the servers";
     line("the servers hear each other", graded(!unreachable.is_empty(), "warning"), found, hint)
@@ -159,14 +161,15 @@ fn skew_checks(all: &[ComponentInfo]) -> [CheckLine; 2] {
     ]
 }
 
-fn graded(bad: bool, worst: &'static str) -> &'static str {
-    if bad { worst } else { "ok" }
+/// The grade of a check: `ok`, unless it has found a problem.
+fn graded(has_problem: bool, problem_grade: &'static str) -> &'static str {
+    if has_problem { problem_grade } else { "ok" }
 }
 
 /// Checks the plan, the vantages and the edges.
 fn edges(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
     let nacked = inputs.edges_rejecting;
-    let few = status.vantages_eligible * 2 < status.vantages_configured;
+    let most_cannot_vote = status.vantages_eligible * 2 < status.vantages_configured;
     vec![
         line(
             "a plan is committed",
@@ -176,7 +179,7 @@ fn edges(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
         ),
         line(
             "vantages vote",
-            if few { "failed" } else { graded(!inputs.unwatched_losses.is_empty(), "warning") },
+            if most_cannot_vote { "failed" } else { graded(!inputs.unwatched_losses.is_empty(), "warning") },
             format!("{} of {}", status.vantages_eligible, status.vantages_configured),
             "run `tidegate members` to see why each vantage is ineligible",
         ),

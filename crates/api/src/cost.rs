@@ -324,17 +324,24 @@ pub struct LaterMove {
 #[error("{0}")]
 pub struct PriceChangeError(String);
 
+/// Splits `LOCATION=FACTORx`. The factor has up to three digits before the point and two after it.
+fn location_and_percent(text: &str) -> Option<(String, u32)> {
+    let without_suffix = text.strip_suffix('x')?;
+    let (location, factor) = without_suffix.split_once('=')?;
+    let (whole, fraction) = factor.split_once('.').unwrap_or((factor, "0"));
+    let is_number = |digits: &str, max_len: usize| {
+        (1..=max_len).contains(&digits.len()) && digits.bytes().all(|b| b.is_ascii_digit())
+    };
+    let is_factor = is_number(whole, 3) && is_number(fraction, 2);
+    let is_location = location.splitn(2, '/').all(|name| tidegate_domain::Name::new(name).is_ok());
+    // With two decimals and no point, the factor is its percentage: `1.5` becomes `150`.
+    let percent: u32 = format!("{whole}{fraction:0<2}").parse().ok()?;
+    (is_location && is_factor).then(|| (location.to_owned(), percent))
+}
+
 /// Parses `azure/westeurope=3x` into a location and a percentage of its current price.
 pub fn parse_price_change(text: &str) -> Result<(String, u32), PriceChangeError> {
-    let read = || {
-        let (location, factor) = text.strip_suffix('x')?.split_once('=')?;
-        let (whole, fraction) = factor.split_once('.').unwrap_or((factor, "0"));
-        let digits = |t: &str, most| (1..=most).contains(&t.len()) && t.bytes().all(|b| b.is_ascii_digit());
-        let named = location.splitn(2, '/').all(|name| tidegate_domain::Name::new(name).is_ok());
-        let percent = format!("{whole}{fraction:0<2}").parse().ok()?;
-        (named && digits(whole, 3) && digits(fraction, 2)).then(|| (location.to_owned(), percent))
-    };
-    read().ok_or_else(|| {
+    location_and_percent(text).ok_or_else(|| {
         PriceChangeError(format!("invalid price `{text}`: expected a provider or region and a factor from 0x to 999.99x, such as azure/westeurope=3x or aws=0.5x"))
     })
 }

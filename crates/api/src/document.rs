@@ -21,9 +21,15 @@ impl Modify for AuthAndErrors {
         components.add_security_scheme(TOKEN, scheme);
         components.schemas.insert(ApiError::name().into_owned(), ApiError::schema());
         for (path, item) in &mut document.paths.paths {
-            item.get.iter_mut().for_each(|get| annotate(path, get, false));
-            // Replay uses POST because it is expensive, but it changes nothing.
-            item.post.iter_mut().for_each(|post| annotate(path, post, !path.ends_with("/replay")));
+            if let Some(get) = &mut item.get {
+                let writes = false;
+                annotate(path, get, writes);
+            }
+            if let Some(post) = &mut item.post {
+                // Replay uses POST because it is expensive, but it changes nothing.
+                let writes = !path.ends_with("/replay");
+                annotate(path, post, writes);
+            }
         }
     }
 }

@@ -91,7 +91,7 @@ pub fn find_subject(fleet: &Fleet, kind: &str, name: &str) -> Result<Subject, Ve
 /// Whether `verdict` is relevant to `about`: it is the same location, contains it, or lies within it.
 #[must_use]
 pub fn concerns(fleet: &Fleet, about: Subject, verdict: Subject) -> bool {
-    let at = |a: Subject| match a {
+    let location_of = |subject: Subject| match subject {
         Subject::Provider(p) => (p, None),
         Subject::Region(r) => (fleet.provider_of(r), Some(r)),
         Subject::Endpoint(e) => {
@@ -99,10 +99,12 @@ pub fn concerns(fleet: &Fleet, about: Subject, verdict: Subject) -> bool {
             (fleet.provider_of(region), Some(region))
         }
     };
-    let siblings = matches!((about, verdict), (Subject::Endpoint(a), Subject::Endpoint(b)) if a != b);
-    let (provider, region) = at(about);
-    let (its_provider, its_region) = at(verdict);
-    provider == its_provider && !siblings && (region.is_none() || its_region.is_none() || region == its_region)
+    let are_different_endpoints = matches!((about, verdict), (Subject::Endpoint(a), Subject::Endpoint(b)) if a != b);
+    let (provider, region) = location_of(about);
+    let (verdict_provider, verdict_region) = location_of(verdict);
+    // A subject without a region is a provider, which contains all of its regions.
+    let regions_overlap = region.is_none() || verdict_region.is_none() || region == verdict_region;
+    provider == verdict_provider && regions_overlap && !are_different_endpoints
 }
 
 /// Maximum number of recent events shown for a location.
@@ -203,13 +205,15 @@ fn cause(fleet: &Fleet, subject: Subject, report: &VantageReport) -> Option<Prob
     if let Subject::Endpoint(e) = subject {
         return report.cause(e.at());
     }
-    let mut all: BTreeMap<ProbeFailure, u32> = BTreeMap::new();
-    for (at, cause) in &report.causes {
-        let here =
-            (*at as usize) < fleet.endpoints.len() && concerns(fleet, subject, Subject::Endpoint(EndpointIx(*at)));
-        *all.entry(*cause).or_default() += u32::from(here);
+    let mut counts: BTreeMap<ProbeFailure, u32> = BTreeMap::new();
+    for (target, cause) in &report.causes {
+        // Targets after the endpoints are provider APIs.
+        let is_endpoint = (*target as usize) < fleet.endpoints.len();
+        if is_endpoint && concerns(fleet, subject, Subject::Endpoint(EndpointIx(*target))) {
+            *counts.entry(*cause).or_default() += 1;
+        }
     }
-    all.into_iter().filter(|(_, times)| *times > 0).max_by_key(|(_, times)| *times).map(|(cause, _)| cause)
+    counts.into_iter().max_by_key(|(_, count)| *count).map(|(cause, _)| cause)
 }
 
 #[must_use]
@@ -243,14 +247,14 @@ pub fn splits(fleet: &Fleet, plan: &Plan) -> Vec<crate::SplitLine> {
 /// The splits that `after` changes.
 #[must_use]
 pub fn changes(fleet: &Fleet, before: &Plan, after: &Plan) -> Vec<crate::SplitChange> {
-    let was = |s: &ClassSplit| before.split(s.class, s.group).map_or_else(Vec::new, |s| s.weights.clone());
+    let old_weights = |s: &ClassSplit| before.split(s.class, s.group).map_or_else(Vec::new, |s| s.weights.clone());
     let change = |s: &ClassSplit| crate::SplitChange {
         class: fleet.class_name(s.class),
         group: fleet.groups[s.group.at()].name.to_string(),
-        before: shares(fleet, &was(s)),
+        before: shares(fleet, &old_weights(s)),
         after: shares(fleet, &s.weights),
     };
-    after.splits.iter().filter(|s| was(s) != s.weights).map(change).collect()
+    after.splits.iter().filter(|s| old_weights(s) != s.weights).map(change).collect()
 }
 
 /// Formats a count with a singular or plural noun.
@@ -352,14 +356,14 @@ pub fn overrides(fleet: &Fleet, intents: &Intents, wall: Wall) -> Vec<String> {
 /// last.
 #[must_use]
 pub fn unhealthy(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -> Vec<crate::UnhealthySubject> {
-    let down = verdicts.iter().filter(|v| v.health == Health::Down && matches!(v.subject, Subject::Provider(_)));
-    let down: Vec<Subject> = down.map(|v| v.subject).collect();
-    let hidden = |a: Subject| match a {
+    let is_down_provider = |v: &&Verdict| v.health == Health::Down && matches!(v.subject, Subject::Provider(_));
+    let down_providers: Vec<Subject> = verdicts.iter().filter(is_down_provider).map(|v| v.subject).collect();
+    let is_hidden = |subject: Subject| match subject {
         Subject::Provider(_) => false,
-        Subject::Region(r) => down.contains(&Subject::Provider(fleet.provider_of(r))),
+        Subject::Region(r) => down_providers.contains(&Subject::Provider(fleet.provider_of(r))),
         Subject::Endpoint(_) => true,
     };
-    let shown = || verdicts.iter().filter(|v| !hidden(v.subject));
+    let shown = || verdicts.iter().filter(|v| !is_hidden(v.subject));
     let mut bad: Vec<&Verdict> = shown().filter(|v| matches!(v.health, Health::Down | Health::Degraded)).collect();
     bad.sort_by_key(|v| matches!(v.subject, Subject::Region(_)));
     let line = |v: &&Verdict| crate::UnhealthySubject {
@@ -438,6 +442,7 @@ fn lost_services<'a>(fleet: &Fleet, verdicts: &'a [Verdict]) -> BTreeMap<(Region
             *last = verdict;
         }
     }
+    // One endpoint that is not down keeps its service in that region off the list.
     for verdict in verdicts.iter().filter(|verdict| verdict.health != Health::Down) {
         if lost.is_empty() {
             break;

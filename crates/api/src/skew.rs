@@ -32,20 +32,34 @@ pub struct ClockSkewPair {
     pub ms: u64,
 }
 
+/// The clock offsets that a component may have, given the error of the measurement.
+struct OffsetRange<'a> {
+    name: &'a str,
+    min_ms: i64,
+    max_ms: i64,
+}
+
+impl<'a> OffsetRange<'a> {
+    fn of(component: &'a ComponentInfo) -> Option<Self> {
+        let (ahead, error) = component.ahead?;
+        let error = i64::try_from(error).unwrap_or(i64::MAX);
+        Some(Self { name: &component.name, min_ms: ahead.saturating_sub(error), max_ms: ahead.saturating_add(error) })
+    }
+}
+
 /// Finds the largest clock skew between any two components.
 #[must_use]
 pub fn max_clock_skew(all: &[ComponentInfo]) -> ClockSkewPair {
-    let least = |p: &ComponentInfo, sign: i64| {
-        let (ahead, error) = p.ahead?;
-        Some(ahead.saturating_sub(sign * i64::try_from(error).unwrap_or(i64::MAX)))
-    };
-    let fast = all.iter().filter_map(|p| Some((least(p, 1)?, p))).max_by_key(|(ahead, _)| *ahead);
-    let slow = all.iter().filter_map(|p| Some((least(p, -1)?, p))).min_by_key(|(ahead, _)| *ahead);
-    let Some(((ahead, fast), (behind, slow))) = fast.zip(slow).filter(|(fast, slow)| fast.0 > slow.0) else {
+    // Each offset is a range. To claim only a skew that is certain, compare the highest lower end of any range with
+    // the lowest upper end.
+    let ranges = || all.iter().filter_map(OffsetRange::of);
+    let Some(fast) = ranges().max_by_key(|range| range.min_ms) else { return ClockSkewPair::default() };
+    let Some(slow) = ranges().min_by_key(|range| range.max_ms) else { return ClockSkewPair::default() };
+    if fast.min_ms <= slow.max_ms {
         return ClockSkewPair::default();
-    };
-    let ms = u64::try_from(ahead.saturating_sub(behind)).unwrap_or(0);
-    ClockSkewPair { fast: fast.name.clone(), slow: slow.name.clone(), ms }
+    }
+    let ms = u64::try_from(fast.min_ms.saturating_sub(slow.max_ms)).unwrap_or(0);
+    ClockSkewPair { fast: fast.name.to_owned(), slow: slow.name.to_owned(), ms }
 }
 
 /// Groups component names by version.

@@ -56,10 +56,11 @@ impl FromStr for Role {
 /// them out.
 pub const RESERVED_SUBJECTS: [&str; 6] = ["electorate", "kernel", "server", "edges", "edge", "expiry"];
 
+/// Validates the name of a token's holder.
 fn subject(text: &str) -> Result<String, TokenError> {
-    let good =
+    let is_valid =
         !text.is_empty() && text.len() <= 63 && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.@".contains(&b));
-    if !good {
+    if !is_valid {
         return Err(TokenError(format!("invalid subject `{text}`: use 1 to 63 letters, digits, `-`, `_`, `.` or `@`")));
     }
     if RESERVED_SUBJECTS.contains(&text) {
@@ -116,7 +117,8 @@ fn unhex(text: &str) -> Option<[u8; 32]> {
     Some(out)
 }
 
-fn holder(line: &str) -> Result<(Credential, Holder), TokenError> {
+/// Parses one line of the token file.
+fn parse_line(line: &str) -> Result<(Credential, Holder), TokenError> {
     let parts: Vec<&str> = line.split_whitespace().collect();
     let [name, role, end, digest] = parts[..] else {
         return Err(TokenError("expected `subject role end hash`; `xds-server token` generates such lines".to_owned()));
@@ -150,11 +152,14 @@ impl Tokens {
     /// the hash. `#` starts a comment.
     pub fn parse(text: &str) -> Result<Self, TokenError> {
         let mut all = BTreeMap::new();
-        for (number, line) in text.lines().enumerate().map(|(i, l)| (i + 1, l.trim())) {
+        for (index, line) in text.lines().enumerate() {
+            let number = index + 1;
+            let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let (credential, holder) = holder(line).map_err(|error| TokenError(format!("line {number}: {error}")))?;
+            let (credential, holder) =
+                parse_line(line).map_err(|error| TokenError(format!("line {number}: {error}")))?;
             if all.insert(credential, holder).is_some() {
                 return Err(TokenError(format!(
                     "line {number}: duplicate token or certificate; remove one of the two lines"
@@ -187,7 +192,7 @@ impl Tokens {
     }
 
     fn lookup(&self, credential: &Credential, now: Wall) -> Option<&Holder> {
-        self.0.get(credential).filter(|h| h.until.is_none_or(|u| u > now))
+        self.0.get(credential).filter(|holder| holder.until.is_none_or(|until| until > now))
     }
 
     /// Number of credentials.
