@@ -29,7 +29,7 @@ pub struct TlsArgs {
 /// The files' contents at one moment.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct TlsFiles {
-    /// Certificates and key, as text.
+    /// The program's own certificate chain and its key, as PEM text.
     pub(crate) own: Option<(String, String)>,
     pub(crate) ca: String,
 }
@@ -71,16 +71,17 @@ impl TlsArgs {
         let ca = self.tls_ca.as_deref().unwrap_or(Path::new(""));
         let own = match (&self.tls_cert, self.key()) {
             (Some(cert), Some(key)) => {
-                let secret = secret::read(key)?;
-                Some((if key == cert { secret.clone() } else { open(cert)? }, secret))
+                let key_text = secret::read(key)?;
+                let chain_text = if key == cert { key_text.clone() } else { read_text(cert)? };
+                Some((chain_text, key_text))
             }
             _ => None,
         };
-        Ok(TlsFiles { own, ca: open(ca)? })
+        Ok(TlsFiles { own, ca: read_text(ca)? })
     }
 }
 
-fn open(path: &Path) -> Result<String, IdentityError> {
+fn read_text(path: &Path) -> Result<String, IdentityError> {
     tidegate_process::text::read_lossy(path)
         .map_err(|e| IdentityError(format!("{} cannot be read: {e}", path.display())))
 }

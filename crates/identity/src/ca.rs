@@ -156,11 +156,15 @@ impl CertificateAuthority {
             signing.ok_or_else(|| broken(&format!("has no certificate for the key in {}", key_file.display())))?;
         trusted.swap(0, signing);
         let issuer = Issuer::from_ca_cert_der(&trusted[0].1, key).map_err(rcgen_error("the CA cannot be used"))?;
-        let trusted: Option<Vec<_>> =
-            trusted.into_iter().map(|(lines, der)| Some((lines, Certificate::read(&der)?))).collect();
-        let trusted = trusted.ok_or_else(|| broken("cannot be read"))?;
-        let domain = trusted[0].1.id().and_then(domain_of).ok_or_else(|| broken("names no trust domain"))?.to_owned();
-        Ok(Self { dir: dir.to_owned(), domain, issuer, trusted })
+        let mut parsed = Vec::new();
+        for (pem, der) in trusted {
+            let certificate = Certificate::read(&der).ok_or_else(|| broken("cannot be read"))?;
+            parsed.push((pem, certificate));
+        }
+        let (_, signing_certificate) = &parsed[0];
+        let domain = signing_certificate.id().and_then(domain_of);
+        let domain = domain.ok_or_else(|| broken("names no trust domain"))?.to_owned();
+        Ok(Self { dir: dir.to_owned(), domain, issuer, trusted: parsed })
     }
 
     /// The trust domain of its ids.
@@ -250,7 +254,7 @@ impl CertificateAuthority {
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        // Only servers and agents accept connections.
+        // Only servers, database agents and the witnesses of clusters accept connections.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let role = Roles::default().of(id).map(|component| component.role);
         if role.is_some_and(|role| role.accepts_connections() || role == ComponentRole::Cluster) {
@@ -283,10 +287,14 @@ impl CertificateAuthority {
     /// nothing changes.
     pub fn rotate(&self, step: CaRotationStep, now: i64) -> Result<Self, IdentityError> {
         let next = self.dir.join(NEXT_KEY);
-        let due = match (next.exists(), self.trusted.len()) {
-            (true, _) => CaRotationStep::Use,
-            (false, 2..) => CaRotationStep::Drop,
-            (false, _) => CaRotationStep::Add,
+        // The files show how far a rotation has come: `Add` leaves the next key and a second trusted CA, `Use` renames
+        // that key, and `Drop` removes the old CA.
+        let due = if next.exists() {
+            CaRotationStep::Use
+        } else if self.trusted.len() > 1 {
+            CaRotationStep::Drop
+        } else {
+            CaRotationStep::Add
         };
         if step != due {
             return Err(IdentityError::new(match due {

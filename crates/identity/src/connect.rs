@@ -133,7 +133,11 @@ pub fn is_local_address(address: &str) -> bool {
     if let Ok(at) = authority.parse::<SocketAddr>() {
         return local(at.ip());
     }
-    let host = authority.split_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(authority, |(h, _)| h);
+    let host = match authority.split_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() => host,
+        // There is no port. Any colon belongs to an IPv6 address.
+        _ => authority,
+    };
     host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(local)
 }
 
@@ -144,9 +148,12 @@ pub fn refuse_plain_text(exposed: &[String], allowed: bool) -> Result<(), Identi
     }
     let list = exposed.join(" and ");
     if allowed {
-        // Each reconnection checks its address again.
+        // Each reconnection checks its address again, so remember the addresses to warn only once.
         static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-        if WARNED.lock().unwrap_or_else(PoisonError::into_inner).insert(list.clone()) {
+        let mut warned = WARNED.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_first_warning = warned.insert(list.clone());
+        drop(warned);
+        if is_first_warning {
             tracing::warn!(addresses = list, "INSECURE: plain text beyond loopback, allowed by --insecure-plaintext");
         }
         return Ok(());

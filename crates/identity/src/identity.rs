@@ -73,7 +73,7 @@ impl Identity {
         if !args.is_given() {
             return Ok(None);
         }
-        args.check(wanted.as_ref().map(|wanted| wanted.0))?;
+        args.check(wanted.as_ref().map(|(role, _)| *role))?;
         let loaded = ArcSwapOption::empty();
         Ok(Some(Self {
             args: args.clone(),
@@ -132,17 +132,17 @@ impl Identity {
 
     /// Returns the certificates in use, or the reason that there are none.
     pub(crate) fn loaded(&self) -> Result<Arc<LoadedTls>, IdentityError> {
-        let none = || {
+        let load_error = || {
             self.reload_status().error.clone().unwrap_or_else(|| IdentityError::new("no certificate has been read yet"))
         };
-        self.loaded.load_full().ok_or_else(none)
+        self.loaded.load_full().ok_or_else(load_error)
     }
 
     /// Reloads the files once if they changed and are valid. Blocks on the disk.
     pub fn reload(&self) {
         let found = self.args.read().and_then(|files| {
-            let known = self.loaded.load().as_ref().is_some_and(|loaded| loaded.files == files);
-            if known { Ok(()) } else { self.install(files) }
+            let is_unchanged = self.loaded.load().as_ref().is_some_and(|loaded| loaded.files == files);
+            if is_unchanged { Ok(()) } else { self.install(files) }
         });
         let error = self.reload_status().record(found);
         if let Some(error) = error {
@@ -165,11 +165,9 @@ impl Identity {
     /// Whole days until the first certificate expires, negative if it has. `None` without one.
     #[must_use]
     pub fn days_left(&self) -> Option<i64> {
-        self.expiry()
-            .into_iter()
-            .chain(self.other_expiries().into_values())
-            .min()
-            .map(|expiry| (expiry - now()).div_euclid(86_400))
+        let own = self.expiry();
+        let earliest = self.other_expiries().into_values().chain(own).min()?;
+        Some((earliest - now()).div_euclid(86_400))
     }
 
     /// Includes the certificate in `file` in [`Self::days_left`] and the metrics, with `label` as the value of
@@ -180,7 +178,13 @@ impl Identity {
 
     fn other_expiries(&self) -> BTreeMap<&'static str, i64> {
         let others = self.others.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        others.into_iter().filter_map(|(label, file)| Some((label, crate::ca::issued(&file).ok()?.not_after))).collect()
+        let mut expiries = BTreeMap::new();
+        for (label, file) in others {
+            if let Ok(certificate) = crate::ca::issued(&file) {
+                expiries.insert(label, certificate.not_after);
+            }
+        }
+        expiries
     }
 
     /// The certificate's role and name.

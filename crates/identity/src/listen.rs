@@ -36,7 +36,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum entries tracked for that rate limit.
 const LOGGED_MAX: usize = 1_024;
 /// First byte of a TLS handshake: RFC 8446, section 5.1.
-const TLS: u8 = 22;
+const TLS_HANDSHAKE: u8 = 22;
+/// First bytes of an HTTP/2 client's preface: RFC 9113, section 3.4.
+const HTTP2_PREFACE_START: [u8; 3] = *b"PRI";
 
 /// The other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -210,17 +212,17 @@ impl PortAcceptor {
         let plain = |tcp| Stream { io: Either::Left(tcp), info: Peer { address, component: None } };
         let Some(identity) = &self.identity else { return Some(plain(tcp)) };
         let mut first = [0; 3];
-        let peeked = timeout(HANDSHAKE_TIMEOUT, tcp.peek(&mut first)).await.ok()?.ok()?;
+        let Ok(Ok(peeked)) = timeout(HANDSHAKE_TIMEOUT, tcp.peek(&mut first)).await else { return None };
         if peeked == 0 {
             // A port check that sent no data.
             return None;
         }
-        if first[0] != TLS {
+        if first[0] != TLS_HANDSHAKE {
             if self.plain_too {
                 return Some(plain(tcp));
             }
             self.refuse(identity, address, "plain_text", "it speaks plain text, and this port speaks TLS");
-            answer_in_plain(tcp, first == *b"PRI").await;
+            answer_in_plain(tcp, first == HTTP2_PREFACE_START).await;
             return None;
         }
         let config = match identity.server_config(self.protocol) {
@@ -278,11 +280,14 @@ impl PortAcceptor {
 }
 
 fn peer_component(identity: &Identity, connection: &ServerConnection) -> Option<ComponentId> {
-    let certificate = crate::Certificate::read(connection.peer_certificates()?.first()?)?;
-    identity.loaded().ok()?.roles.of(certificate.id()?)
+    let chain = connection.peer_certificates()?;
+    let leaf = chain.first()?;
+    let certificate = crate::Certificate::read(leaf)?;
+    let loaded = identity.loaded().ok()?;
+    loaded.roles.of(certificate.id()?)
 }
 
-/// Classifies a handshake failure that is not a certificate rejection.
+/// Classifies a handshake failure that is not a certificate rejection. Returns the metric's label and a message.
 fn reason(error: &io::Error) -> (&'static str, String) {
     let text = error.to_string();
     if text.contains("no certificates") {
@@ -299,10 +304,17 @@ fn reason(error: &io::Error) -> (&'static str, String) {
 async fn answer_in_plain(mut tcp: TcpStream, http2: bool) {
     let message = TLS_REQUIRED.as_bytes();
     let answer = if http2 {
-        let length = u8::try_from(8 + message.len()).unwrap_or(u8::MAX);
-        let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
-        let goaway = [0, 0, length, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 12];
-        [&settings[..], &goaway, message].concat()
+        const SETTINGS: u8 = 4;
+        const GOAWAY: u8 = 7;
+        const INADEQUATE_SECURITY: u8 = 12;
+        // A frame starts with its length (3 bytes), type, flags and stream (4 bytes).
+        let frame_header = |length: u8, kind: u8| [0, 0, length, kind, 0, 0, 0, 0, 0];
+        // The last stream and the error code, of 4 bytes each, precede the message.
+        let goaway_fields = [0, 0, 0, 0, 0, 0, 0, INADEQUATE_SECURITY];
+        let length = u8::try_from(goaway_fields.len() + message.len()).unwrap_or(u8::MAX);
+        let settings = frame_header(0, SETTINGS);
+        let goaway = frame_header(length, GOAWAY);
+        [&settings[..], &goaway[..], &goaway_fields[..], message].concat()
     } else {
         let head =
             format!("HTTP/1.1 400 Bad Request\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", message.len() + 1);

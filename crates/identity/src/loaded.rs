@@ -108,8 +108,9 @@ impl LoadedTls {
             })?;
         }
         let roots = Arc::new(roots);
-        let found = files.own.as_ref().map(|own| pair(args, own)).transpose()?;
-        let domain = found.as_ref().and_then(|(_, certificate)| Some(domain_of(certificate.id()?)?.to_owned()));
+        let own_pair = files.own.as_ref().map(|own| pair(args, own)).transpose()?;
+        let own_id = own_pair.as_ref().and_then(|(_, certificate)| certificate.id());
+        let domain = own_id.and_then(domain_of).map(str::to_owned);
         let roles = Arc::new(Roles { domain, mapped: args.tls_role.clone() });
         let ca = ca.display().to_string();
         let servers = ServerRoleVerifier {
@@ -122,10 +123,12 @@ impl LoadedTls {
         };
         let servers = Arc::new(servers);
         let mut loaded = Self { own: None, issuer: None, grpc: None, http: None, servers, roles, files };
-        if let Some((certified, certificate)) = found {
+        if let Some((certified, certificate)) = own_pair {
+            // The chain may have intermediates, so the trusted CA is the one that issued its last certificate.
             let last = certified.cert.last().and_then(|der| Certificate::read(der));
-            let signed = |candidate: &Certificate| last.as_ref().is_some_and(|last| last.issuer == candidate.subject);
-            loaded.issuer = trusted.iter().filter_map(|der| Certificate::read(der)).find(signed);
+            let is_issuer =
+                |candidate: &Certificate| last.as_ref().is_some_and(|last| last.issuer == candidate.subject);
+            loaded.issuer = trusted.iter().filter_map(|der| Certificate::read(der)).find(is_issuer);
             let key = Arc::new(certified);
             loaded.grpc = Some(Arc::new(loaded.server_config(&key, &roots, PortProtocol::Grpc, &ca)?));
             loaded.http = Some(Arc::new(loaded.server_config(&key, &roots, PortProtocol::Http, &ca)?));

@@ -118,8 +118,8 @@ impl ComponentId {
 
 /// Whether `text` is a valid path segment of an id.
 fn is_path_segment(text: &str) -> bool {
-    let dots = text.bytes().all(|b| b == b'.');
-    !dots && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
+    let is_only_dots = text.bytes().all(|b| b == b'.');
+    !is_only_dots && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
 }
 
 /// Whether `text` can be the trust domain of ids.
@@ -171,10 +171,15 @@ impl RoleMapping {
     /// Returns the identity for `id` if this mapping matches. Without an explicit name, the name is the text matched by
     /// `*`, or else the last path segment.
     fn of(&self, id: &str) -> Option<ComponentId> {
-        let rest = id.strip_prefix(self.id.as_str()).filter(|rest| rest.is_empty() != self.is_prefix)?;
-        let last = id.rsplit('/').next().unwrap_or_default();
-        let found = if self.is_prefix { rest } else { last };
-        let name = self.name.clone().unwrap_or_else(|| found.to_owned());
+        let rest = id.strip_prefix(self.id.as_str())?;
+        // A `*` must match some text, and without one the whole id must be equal.
+        let is_match = if self.is_prefix { !rest.is_empty() } else { rest.is_empty() };
+        if !is_match {
+            return None;
+        }
+        let last_segment = id.rsplit('/').next().unwrap_or_default();
+        let default_name = if self.is_prefix { rest } else { last_segment };
+        let name = self.name.clone().unwrap_or_else(|| default_name.to_owned());
         Some(ComponentId { role: self.role, name })
     }
 }
@@ -193,10 +198,17 @@ impl Roles {
         if let Some(component) = self.mapped.iter().find_map(|mapped| mapped.of(id)) {
             return Some(component);
         }
-        let domain = domain_of(id).filter(|found| self.domain.as_deref().is_none_or(|ours| ours == *found))?;
-        let path =
-            id[SCHEME.len() + domain.len()..].strip_prefix('/')?.strip_prefix(PRODUCT_SEGMENT)?.strip_prefix('/')?;
-        let (role, name) = path.split_once('/')?;
+        let domain = domain_of(id)?;
+        if self.domain.as_deref().is_some_and(|ours| ours != domain) {
+            return None;
+        }
+        // The path is `tidegate/ROLE/NAME`.
+        let path = id[SCHEME.len() + domain.len()..].strip_prefix('/')?;
+        let (product, component) = path.split_once('/')?;
+        if product != PRODUCT_SEGMENT {
+            return None;
+        }
+        let (role, name) = component.split_once('/')?;
         ComponentId::new(role.parse().ok()?, name).ok()
     }
 

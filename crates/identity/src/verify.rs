@@ -178,8 +178,9 @@ impl ClientCertVerifier for ClientRoleVerifier {
         let verified = self.inner.verify_client_cert(end_entity, intermediates, now).inspect_err(|error| {
             set_rejection_reason(certificate.rejection_message(error, &self.ca));
         })?;
-        let known = |roles: &Arc<Roles>| certificate.id().is_some_and(|id| roles.of(id).is_some());
-        if self.roles.as_ref().is_none_or(known) {
+        let Some(roles) = &self.roles else { return Ok(verified) };
+        let component = certificate.id().and_then(|id| roles.of(id));
+        if component.is_some() {
             return Ok(verified);
         }
         let hint = "--tls-role maps the ids of another PKI to roles";

@@ -74,6 +74,7 @@ impl BackendTls {
     /// Performs the handshake. `host` is the endpoint's host name, or empty.
     pub async fn connect(&self, socket: TcpStream, host: &str) -> io::Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(self.verifier.settings.sni.as_deref().unwrap_or(host).to_owned());
+        // Without a valid host name, use the peer's IP address, for which no SNI is sent.
         let name = name.or_else(|_| socket.peer_addr().map(|address| address.ip().into()))?;
         TlsConnector::from(Arc::clone(&self.config)).connect(name, socket).await
     }
@@ -81,7 +82,8 @@ impl BackendTls {
     /// If [`BackendTls::connect`] failed because of the backend's certificate, explains why and how to fix it.
     #[must_use]
     pub fn rejection(error: &io::Error) -> Option<String> {
-        match error.get_ref()?.downcast_ref()? {
+        let cause = error.get_ref()?;
+        match cause.downcast_ref::<rustls::Error>()? {
             rustls::Error::InvalidCertificate(CertificateError::Other(why)) => Some(why.to_string()),
             _ => None,
         }
@@ -102,7 +104,8 @@ impl Verifier {
         let (Ok(parsed), Some(readable)) = (ParsedCertificate::try_from(leaf), Certificate::read(leaf)) else {
             return Err("its certificate is malformed or older than X.509 v3; issue a new one".to_owned());
         };
-        // A self-signed certificate is usually marked as a CA, which chain building refuses for a server.
+        // A self-signed certificate is usually marked as a CA, which chain building refuses for a server. So one that
+        // is itself in the CA file is trusted without a chain, and only its dates are checked.
         if authorities.certificates.contains(leaf) {
             files::check_dates(ca_file, leaf).map_err(|error| error.to_string())?;
         } else {

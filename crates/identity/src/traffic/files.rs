@@ -79,7 +79,8 @@ impl Source for CaPath {
     fn read(&self) -> Result<Self::Value, IdentityError> {
         let certificates = certificates(&self.0)?;
         let mut roots = RootCertStore::empty();
-        if roots.add_parsable_certificates(certificates.iter().cloned()).0 == 0 {
+        let (added, _ignored) = roots.add_parsable_certificates(certificates.iter().cloned());
+        if added == 0 {
             return Err(IdentityError(format!("{} holds no usable CA certificate; replace the file", self.0)));
         }
         Ok(Arc::new(Authorities { roots: Arc::new(roots), certificates }))
@@ -100,8 +101,10 @@ fn read(path: &str) -> Result<Vec<u8>, IdentityError> {
 
 fn certificates(path: &str) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
     let all = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>();
-    let none = || IdentityError(format!("{path} holds no certificate; write it as PEM"));
-    all.ok().filter(|all| !all.is_empty()).ok_or_else(none)
+    match all {
+        Ok(all) if !all.is_empty() => Ok(all),
+        _ => Err(IdentityError(format!("{path} holds no certificate; write it as PEM"))),
+    }
 }
 
 pub(super) fn check_dates(path: &str, der: &[u8]) -> Result<(), IdentityError> {
@@ -145,6 +148,7 @@ struct WatchState<V> {
     checked: Option<Instant>,
     /// The stamp of each file when the value was read.
     stamps: Vec<Option<FileStamp>>,
+    /// The last error that was logged, so that it is not logged again at every check.
     logged: Option<IdentityError>,
 }
 
@@ -187,7 +191,8 @@ impl<S: Source<Value: Clone>> Watched<S> {
         let read = if state.value.is_some() { read_valid(&self.source) } else { self.source.read() };
         match read {
             Ok(value) => {
-                if state.value.replace(value).is_some() {
+                let previous = state.value.replace(value);
+                if previous.is_some() {
                     tracing::info!(files = ?self.source.paths(), "reloaded TLS files");
                 }
                 state.stamps = stamps;

@@ -84,7 +84,7 @@ impl ResolvesServerCert for Certificates {
         }
         let sni = hello.server_name().unwrap_or_default();
         let Ok(name) = ServerName::try_from(sni) else { return loaded().next() };
-        let is_valid = |pair: &Arc<CertifiedKey>| {
+        let covers_name = |pair: &Arc<CertifiedKey>| {
             let leaf = pair.cert.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
             leaf.is_some_and(|leaf| verify_server_name(&leaf, &name).is_ok())
         };
@@ -92,7 +92,8 @@ impl ResolvesServerCert for Certificates {
             let leaf = pair.cert.first().and_then(|leaf| crate::Certificate::read(leaf));
             !leaf.is_some_and(|leaf| leaf.hosts.iter().any(|host| host.eq_ignore_ascii_case(sni)))
         };
-        loaded().filter(is_valid).min_by_key(is_wildcard).or_else(|| loaded().next())
+        // `false` sorts first, so the minimum is an exact match if there is one.
+        loaded().filter(covers_name).min_by_key(is_wildcard).or_else(|| loaded().next())
     }
 }
 
