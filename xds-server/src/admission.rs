@@ -32,7 +32,9 @@ impl Admission for Groups {
             .map_err(|error| AdmissionError::Permission(error.to_string()))?;
         let known: Vec<&str> = groups.iter().map(String::as_str).filter(|name| !name.contains('/')).collect();
         if known.contains(&node.region.as_str()) {
-            let (profile, if_missing) = match node.cluster.strip_prefix(&names::sidecar("")) {
+            // Sidecars and gRPC clients get the variant `GROUP/PROFILE`, and edges get the group's own.
+            let sidecar_prefix = names::sidecar("");
+            let (profile, if_missing) = match node.cluster.strip_prefix(&sidecar_prefix) {
                 Some(name) => (
                     node.cluster.as_str(),
                     format!("the fleet has no Sidecar `{name}`; declare it, or correct --sidecar"),

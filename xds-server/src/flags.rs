@@ -156,9 +156,12 @@ impl Serve {
 
     /// Non-loopback addresses that would accept plaintext.
     pub(crate) fn exposed(&self) -> Vec<String> {
-        let plain = !self.tls.is_given() || self.tls_optional;
-        let exposed = [self.api, self.xds].into_iter().filter(|a| plain && !a.ip().is_loopback());
-        exposed.map(|a| a.to_string()).collect()
+        let accepts_plaintext = !self.tls.is_given() || self.tls_optional;
+        if !accepts_plaintext {
+            return Vec::new();
+        }
+        let exposed = [self.api, self.xds].into_iter().filter(|address| !address.ip().is_loopback());
+        exposed.map(|address| address.to_string()).collect()
     }
 }
 

@@ -28,6 +28,7 @@ const HEALTHS: [Health; 4] = [Health::Healthy, Health::Degraded, Health::Down, H
 
 /// Metrics updated as events happen.
 pub(crate) struct Metrics {
+    /// Holds the metrics below, which last from one scrape to the next.
     counted: Registry,
     pub(crate) step_seconds: Histogram,
     pub(crate) nacks: IntCounter,
@@ -247,7 +248,8 @@ fn counts(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     count("decisions_superseded_total", help, model.superseded)?;
     count("journal_entries_dropped_total", "Events that could not be written to the journal.", model.journal_dropped)?;
     let rollouts = make.counters("rollouts_total", "Configuration rollouts by outcome.", &["outcome"])?;
-    for (outcome, count) in [("taken", model.rollouts.0), ("rolled_back", model.rollouts.1)] {
+    let (applied, rolled_back) = model.rollouts;
+    for (outcome, count) in [("taken", applied), ("rolled_back", rolled_back)] {
         rollouts.with_label_values(&[outcome]).inc_by(count);
     }
     let unused = make.counters("reports_unused_total", "Vantage reports discarded, by reason.", &["reason"])?;
@@ -333,7 +335,8 @@ fn endpoints(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     for (_, (endpoint, verdict)) in verdicts.filter(|(i, _)| !idle.contains(i)) {
         // Export zero counts too, so that alert rules find the series while everything is healthy.
         let counts_here = counts.entry((endpoint.service, endpoint.region)).or_default();
-        counts_here[HEALTHS.iter().position(|h| *h == verdict.health).unwrap_or(0)] += 1;
+        let column = HEALTHS.iter().position(|health| *health == verdict.health).unwrap_or(0);
+        counts_here[column] += 1;
     }
     for ((service, region), counts) in counts.into_iter().take(SERIES_MAX / HEALTHS.len()) {
         let service = &fleet.services[service.at()].name;
@@ -351,25 +354,25 @@ fn splits(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let help = "Share of a class per region and client group.";
     let shares = make.vec("split_share_basis_points", help, &["class", "group", "region"])?;
     let sheds = make.vec("shed_basis_points", "Share of a class that is shed.", &["class", "group"])?;
-    let mut made = 0;
+    let mut exported = 0;
     let mut dropped = 0;
     for split in model.plan.iter().flat_map(|p| &p.splits) {
         let class = fleet.class_name(split.class);
         let group = fleet.groups[split.group.at()].name.as_str();
-        if made >= SERIES_MAX {
+        if exported >= SERIES_MAX {
             dropped += 1 + int(split.weights.len());
             continue;
         }
         if let Serving::Routed { shed } = split.serving {
-            made += 1;
+            exported += 1;
             sheds.with_label_values(&[class.as_str(), group]).set(i64::from(shed.get()));
         }
         for weight in &split.weights {
-            if made >= SERIES_MAX {
+            if exported >= SERIES_MAX {
                 dropped += 1;
                 continue;
             }
-            made += 1;
+            exported += 1;
             let region = fleet.regions[weight.region.at()].name.to_string();
             shares.with_label_values(&[class.as_str(), group, region.as_str()]).set(i64::from(weight.share.get()));
         }

@@ -223,8 +223,8 @@ pub(crate) async fn subscribers(
     }
 }
 
-/// An input for the controller once all servers' edges have acknowledged the published generation. It acts on nothing
-/// less.
+/// An input for the controller once all servers' edges have acknowledged the published generation. The controller
+/// does not act on partial progress, so none is sent.
 pub(crate) fn progress(peers: &Peers) -> Option<Input> {
     let generation = peers.engine.tag()?;
     let progress = peers.progress(generation);

@@ -22,6 +22,7 @@ pub(crate) fn unreachable_services(model: &Model) -> BTreeSet<(RegionIx, Service
     let mut unknown = BTreeSet::new();
     let mut alive = BTreeSet::new();
     for (e, verdict) in model.fleet.endpoints.iter().zip(&model.state.endpoints) {
+        // A path without a service fails for all services in the region.
         if paths.contains(&(e.region, None)) || paths.contains(&(e.region, Some(e.service))) {
             match verdict.health {
                 Health::Healthy | Health::Degraded => _ = alive.insert((e.region, e.service)),
@@ -63,8 +64,9 @@ pub(crate) fn failing_endpoints(model: &Model, now: Mono) -> Vec<UnhealthySubjec
     let verdicts = model.verdicts.iter().filter(|v| matches!(v.subject, Subject::Endpoint(e) if failing.contains(&e)));
     let named = verdicts.clone().take(NAMED_MAX);
     let named = named.map(|v| entry(format!("endpoint {}", fleet.subject_name(v.subject)), v.since));
-    let others = verdicts.skip(NAMED_MAX).map(|v| v.since).min();
-    named.chain(others.map(|since| entry(counted(failing.len() - NAMED_MAX, "more endpoint"), since))).collect()
+    let others_since = verdicts.skip(NAMED_MAX).map(|v| v.since).min();
+    let others = others_since.map(|since| entry(counted(failing.len() - NAMED_MAX, "more endpoint"), since));
+    named.chain(others).collect()
 }
 
 /// Describes the losses that the configured probers would detect, but those that can vote now would not.
@@ -89,6 +91,6 @@ pub(crate) fn unwatched_losses(model: &Model, now: Mono) -> Vec<String> {
     };
     let configured: Vec<String> = unhandled_losses(fleet).collect();
     let new = unhandled_losses(&remaining).filter(|loss| !configured.contains(loss));
-    // The remedy for the configuration, to add a vantage, does not apply.
+    // Each message ends with a remedy after `; `, which is to add a vantage. Here the vantages exist, so it is cut off.
     new.map(|loss| format!("{}, because {who} cannot vote", loss.split("; ").next().unwrap_or(&loss))).collect()
 }

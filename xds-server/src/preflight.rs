@@ -88,7 +88,8 @@ impl Preflight {
         if changed.is_empty() {
             return Findings::default();
         }
-        // After a restart, probers report over gossip before they have reconnected.
+        // After a restart, probers report over gossip before they have reconnected. A change would then go unprobed, so
+        // wait for a connection if any prober has reported.
         let deadline = Instant::now() + RECONNECT_WITHIN;
         let is_connected = || lock(&self.0).probers.values().any(|prober| !prober.is_closed());
         while model.reports.iter().any(Option::is_some) && !is_connected() && Instant::now() < deadline {
@@ -103,13 +104,18 @@ impl Preflight {
             return Findings { failures: Vec::new(), warnings: vec![warning] };
         }
         let mut findings = Findings::default();
-        let mut controls = changed.len()..;
+        // In each report, the results of the controls follow those of the changed targets, in the same order.
+        let mut next_control = changed.len();
         for (i, ChangedTarget { target, control }) in changed.iter().enumerate() {
             let votes = Votes::of(&reports, i);
             let subject = describe(target);
-            let control = control.as_ref().and_then(|_| controls.next()).map(|at| Votes::of(&reports, at));
+            let mut control_fails = false;
+            if control.is_some() {
+                control_fails = Votes::of(&reports, next_control).fails();
+                next_control += 1;
+            }
             let causes = votes.causes();
-            if votes.fails() && control.is_some_and(|control| control.fails()) {
+            if votes.fails() && control_fails {
                 findings.warnings.push(format!("{subject} fails the active health check too: {causes}"));
             } else if votes.fails() {
                 findings.failures.push(format!("{subject}: {causes}"));
@@ -120,8 +126,11 @@ impl Preflight {
             }
         }
         for lines in [&mut findings.failures, &mut findings.warnings] {
-            let omitted = lines.drain(lines.len().min(LISTED_MAX)..).count();
-            lines.extend((omitted > 0).then(|| format!("and {omitted} more")));
+            if lines.len() > LISTED_MAX {
+                let omitted = lines.len() - LISTED_MAX;
+                lines.truncate(LISTED_MAX);
+                lines.push(format!("and {omitted} more"));
+            }
         }
         findings
     }
@@ -139,14 +148,20 @@ impl Preflight {
             connections.waiting.retain(|_, waiting| !waiting.is_closed());
             connections.waiting.insert(id, sender);
             let request = PreflightRequest { id, targets, within_ms: PROBE_WITHIN.as_millis() as u32 };
-            let probers = connections.probers.iter().filter(|(_, prober)| prober.try_send(Ok(request.clone())).is_ok());
-            probers.map(|(vantage, _)| vantage.clone()).collect()
+            let mut requested = BTreeSet::new();
+            for (vantage, prober) in &connections.probers {
+                if prober.try_send(Ok(request.clone())).is_ok() {
+                    requested.insert(vantage.clone());
+                }
+            }
+            requested
         };
         let mut reports = Vec::new();
         while !awaited.is_empty()
             && let Ok(Some(report)) = timeout_at(deadline, receiver.recv()).await
         {
-            if awaited.remove(&report.vantage) && report.results.len() == count {
+            let was_awaited = awaited.remove(&report.vantage);
+            if was_awaited && report.results.len() == count {
                 reports.push(report);
             }
         }

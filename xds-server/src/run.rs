@@ -353,14 +353,15 @@ impl Loop {
         }
     }
 
+    /// When the loop must wake even without an input. That is in one second at the latest.
     fn deadline(&self) -> Instant {
-        let far = Instant::now() + Duration::from_secs(1);
-        let instant = |at: Mono| Instant::now() + Duration::from_nanos(at.0.saturating_sub(clock::mono().0));
-        let wanted = self.controller.next_deadline().map_or(far, instant);
-        let polling = self.canary.is_some() || (self.unacked && self.app.peers.edges() > 0);
-        let poll = if polling { Instant::now() + ACK_POLL_INTERVAL } else { far };
-        let rediscover = if self.app.discovery.is_dirty() { self.rediscover_at } else { far };
-        wanted.min(self.resolve_at).min(far).min(poll).min(rediscover)
+        let latest = Instant::now() + Duration::from_secs(1);
+        let to_instant = |at: Mono| Instant::now() + Duration::from_nanos(at.0.saturating_sub(clock::mono().0));
+        let controller = self.controller.next_deadline().map_or(latest, to_instant);
+        let awaits_acks = self.canary.is_some() || (self.unacked && self.app.peers.edges() > 0);
+        let ack_poll = if awaits_acks { Instant::now() + ACK_POLL_INTERVAL } else { latest };
+        let rediscover = if self.app.discovery.is_dirty() { self.rediscover_at } else { latest };
+        controller.min(self.resolve_at).min(latest).min(ack_poll).min(rediscover)
     }
 
     fn process(&mut self, batch: Vec<Input>) {
@@ -375,9 +376,15 @@ impl Loop {
         let (replies, effects): (Vec<_>, Vec<_>) = effects.into_iter().partition(|e| matches!(e, Effect::Reply { .. }));
         // Do this before the effects, so that the first publication includes database routes.
         let model = self.controller.model();
-        let rerouted = model.as_ref().is_some_and(|m| self.publisher.route(self.app.databases.routes.offer(m)));
+        let rerouted = match &model {
+            Some(model) => self.publisher.route(self.app.databases.routes.offer(model)),
+            None => false,
+        };
         let publishes = effects.iter().any(|e| matches!(e, Effect::Publish { .. }));
-        let rediscovered = model.as_ref().is_some_and(|m| self.rediscover(m, publishes));
+        let rediscovered = match &model {
+            Some(model) => self.rediscover(model, publishes),
+            None => false,
+        };
         for effect in effects {
             self.run_effect(effect);
         }
@@ -385,7 +392,8 @@ impl Loop {
             self.publish();
         }
         if rediscovered {
-            // However large the pools are, the loop spends at most a third of its time on them.
+            // Waiting twice as long as this step took leaves the pools at most a third of the loop's time, however
+            // large they are.
             self.rediscover_at = Instant::now() + REDISCOVER.max(2 * started.elapsed());
         }
         if Instant::now() >= self.resolve_at {
@@ -406,7 +414,7 @@ impl Loop {
 
     /// Passes discovered pod addresses to the publisher if they may have changed. Returns whether they did.
     fn rediscover(&mut self, model: &Model, publishes: bool) -> bool {
-        // A cycle may have found a pool idle.
+        // A cycle may have found a pool idle, which withdraws its addresses although no agent reported a change.
         let cycled = self.app.model.latest().is_none_or(|last| last.cycles != model.cycles);
         let due = self.app.discovery.is_dirty() && Instant::now() >= self.rediscover_at;
         (publishes || cycled || due) && self.publisher.discover(&self.app.discovery.addresses(model))
@@ -524,7 +532,8 @@ impl Loop {
                 );
             }
             Ok(canary_error) => {
-                // Pod churn alone is too frequent to log.
+                // With pools, every change of pods causes a publication, which is too frequent to log. Only a new
+                // generation or variant is logged then.
                 let current = Some((*generation, variant.clone()));
                 if self.logged != current || fleet.kubernetes.pools.is_empty() {
                     tracing::info!(decision, generation, alone = variant, "published");

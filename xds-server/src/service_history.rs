@@ -31,7 +31,9 @@ impl ServiceHistory {
         let mut previous = std::mem::take(&mut *all);
         for (name, sample) in samples {
             let mut history = previous.remove(&name).unwrap_or_default();
-            if history.back().is_none_or(|last| (&last.shares, &last.pods) != (&sample.shares, &sample.pods)) {
+            let is_unchanged =
+                history.back().is_some_and(|last| last.shares == sample.shares && last.pods == sample.pods);
+            if !is_unchanged {
                 // Charts need ordered times, even if the clock is set back.
                 let at_ms = history.back().map_or(sample.at_ms, |last| sample.at_ms.max(last.at_ms + 1));
                 history.push_back(ServiceSample { at_ms, ..sample });
@@ -63,15 +65,17 @@ fn samples(model: &Model) -> Vec<(String, ServiceSample)> {
     let fleet = &model.fleet;
     let shares = Shares::new(model);
     let at_ms = clock::wall().0;
+    // For each service, the ready and the wanted pods by region.
     let mut pods = vec![BTreeMap::<_, (u32, u32)>::new(); fleet.services.len()];
-    // Several pools may watch one Deployment.
+    // Several pools may watch one Deployment, whose ready pods must count only once.
     let mut counted = BTreeSet::new();
     for (ix, pool) in fleet.pools() {
         let placement = fleet.placement_of(ix);
         let Some(class) = placement.classes.first() else { continue };
         let service = fleet.classes[class.at()].service;
         let (ready, wanted) = pods[service.at()].entry(fleet.cluster_of(ix).region).or_default();
-        if counted.insert((service, pool.cluster, &placement.deployment)) {
+        let is_first_pool = counted.insert((service, pool.cluster, &placement.deployment));
+        if is_first_pool {
             *ready = ready.saturating_add(model.pods.pools.get(ix.at()).map_or(0, |observed| observed.ready));
         }
         *wanted = wanted.saturating_add(model.plan.as_ref().and_then(|plan| plan.replicas_of(ix)).unwrap_or(0));

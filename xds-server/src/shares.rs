@@ -21,9 +21,14 @@ impl<'a> Shares<'a> {
     pub(crate) fn of(&self, classes: &[ClassIx], only: Option<GroupIx>) -> Vec<RegionShare> {
         let fleet = &self.model.fleet;
         let Some(plan) = &self.model.plan else { return Vec::new() };
-        let groups = only.map_or(0..fleet.groups.len(), |group| group.at()..group.at() + 1);
+        let groups = match only {
+            Some(group) => group.at()..group.at() + 1,
+            None => 0..fleet.groups.len(),
+        };
         let mut loads: BTreeMap<RegionIx, u128> = BTreeMap::new();
-        for split in classes.iter().flat_map(|c| groups.clone().filter_map(move |g| plan.split(*c, g.into()))) {
+        let splits =
+            classes.iter().flat_map(|class| groups.clone().filter_map(move |group| plan.split(*class, group.into())));
+        for split in splits {
             let Serving::Routed { shed } = split.serving else { continue };
             let declared = || fleet.demand(split.class, split.group).0;
             let demand = self.measured.get(&(split.class, split.group)).copied().unwrap_or_else(declared);
@@ -36,6 +41,7 @@ impl<'a> Shares<'a> {
         let total = loads.values().sum::<u128>().max(1);
         let share = |(region, load): (RegionIx, u128)| RegionShare {
             region: fleet.regions[region.at()].name.to_string(),
+            // Adding half of the divisor rounds to the nearest basis point.
             share_bps: u16::try_from((load * 10_000 + total / 2) / total).unwrap_or(10_000),
         };
         loads.into_iter().map(share).filter(|share| share.share_bps > 0).collect()

@@ -151,24 +151,24 @@ pub(crate) fn initial_candidate(
     named: Option<&str>,
     widenings_refused: &IntCounter,
 ) -> Result<Candidate> {
-    let fresh = tidegate_config::load_dir(dir).map_err(|errors| anyhow::anyhow!("{errors}"));
-    for warning in fresh.iter().flat_map(|loaded| &loaded.warnings) {
+    let from_dir = tidegate_config::load_dir(dir).map_err(|errors| anyhow::anyhow!("{errors}"));
+    for warning in from_dir.iter().flat_map(|loaded| &loaded.warnings) {
         tracing::warn!("{warning}");
     }
-    let ready = |loaded| {
+    let to_candidate = |loaded| {
         candidate(loaded, widenings_refused).map_err(|errors| anyhow::anyhow!("the policy: {}", errors.join("; ")))
     };
     let Some(documents) = committed else {
         let unusable = || format!("the configuration in {} cannot be used", dir.display());
-        return fresh.and_then(ready).with_context(unusable);
+        return from_dir.and_then(to_candidate).with_context(unusable);
     };
     let texts = documents.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned())).collect();
     let loaded = tidegate_config::load_documents(texts).map_err(|errors| anyhow::anyhow!("{errors}"));
-    let active = match loaded.and_then(ready) {
+    let active = match loaded.and_then(to_candidate) {
         Ok(active) => active,
-        Err(why) => return fallback_candidate(dir, fresh.and_then(ready), named, &why),
+        Err(why) => return fallback_candidate(dir, from_dir.and_then(to_candidate), named, &why),
     };
-    if let Some(differs) = differs(dir, fresh, active.fleet.revision, &active.bundle) {
+    if let Some(differs) = differs(dir, from_dir, active.fleet.revision, &active.bundle) {
         let remedy = "the committed configuration stays active until you run `tidegate config reload --reason ...`";
         tracing::error!("{differs}; {remedy}");
     }
@@ -255,15 +255,15 @@ mod tests {
             let took = initial_candidate(dir.path(), Some(committed), named, &refused);
             took.map(|took| took.fleet.revision.to_string()).map_err(|error| format!("{error:#}"))
         };
-        let from_dir = initial_candidate(dir.path(), None, None, &refused)?.fleet.revision.to_string();
+        let dir_revision = initial_candidate(dir.path(), None, None, &refused)?.fleet.revision.to_string();
         let of_another_version = "apiVersion: tidegate/v1\nkind: NotKnownHere";
         for named in [None, Some("000000000000")] {
             let why = start(of_another_version, named).expect_err("the directory is not used automatically");
-            for expected in ["NotKnownHere", "start the previous version", &format!("--take-revision {from_dir}")] {
+            for expected in ["NotKnownHere", "start the previous version", &format!("--take-revision {dir_revision}")] {
                 assert!(why.contains(expected), "{expected}: {why}");
             }
         }
-        assert_eq!(start(of_another_version, Some(&from_dir)), Ok(from_dir));
+        assert_eq!(start(of_another_version, Some(&dir_revision)), Ok(dir_revision));
         Ok(())
     }
 

@@ -91,27 +91,27 @@ impl ProberFeed for TargetFeed {
 
     async fn watch(&self, request: Request<WatchTargets>) -> Result<Response<Self::WatchStream>, Status> {
         authenticate(&request, &request.get_ref().vantage)?;
-        let WatchTargets { vantage, have_revision, only } = request.into_inner();
+        let WatchTargets { vantage, have_revision, only: is_only_server } = request.into_inner();
         self.configured(&vantage)?;
         // A stale list is better than none. A prober that has a list keeps it while it looks for another server.
-        if *self.behind.borrow() && !only && !have_revision.is_empty() {
+        if *self.behind.borrow() && !is_only_server && !have_revision.is_empty() {
             return Err(stale_server_error());
         }
         let servers = self.servers.clone();
-        let mut revision_held = have_revision;
+        let mut prober_revision = have_revision;
         let fleet = self.fleet.clone();
         let discovered = self.discovered.clone();
         let resampled = WatchStream::from_changes(discovered.clone()).throttle(RESAMPLE).map(drop);
         let lists = WatchStream::new(fleet.clone()).map(drop).merge(resampled).filter_map(move |()| {
             let fleet = fleet.borrow().clone()?;
             // Compare with the prober's current list, not the one it connected with, so that a rollback is sent too.
-            // The revision does not cover the addresses of discovered pods.
-            let changed = revision_held != fleet.revision.0 || !fleet.kubernetes.pools.is_empty();
-            revision_held = fleet.revision.0.to_vec();
+            // The revision does not cover the addresses of discovered pods, so with pools every wake-up sends a list.
+            let changed = prober_revision != fleet.revision.0 || !fleet.kubernetes.pools.is_empty();
+            prober_revision = fleet.revision.0.to_vec();
             let discovered = Arc::clone(&discovered.borrow());
             changed.then(|| Ok(list(&fleet, &vantage, &servers, &discovered)))
         });
-        let ends = move |behind: bool| (behind && !only).then(|| Err(stale_server_error()));
+        let ends = move |behind: bool| (behind && !is_only_server).then(|| Err(stale_server_error()));
         let end = WatchStream::new(self.behind.clone()).filter_map(ends);
         // Send the list first, even if the stream is about to end.
         Ok(Response::new(Box::pin(lists.merge(end))))
@@ -173,24 +173,24 @@ mod tests {
     async fn stale_server_redirects_probers_that_know_another_server() {
         let (behind, is_behind) = watch::channel(false);
         let (feed, fleet_out, first) = feed(is_behind);
-        let revision_held = first.revision.0;
+        let prober_revision = first.revision.0;
         let mut several =
-            feed.watch(watch_request(&first, &revision_held, false)).await.expect("admitted").into_inner();
-        let mut only = feed.watch(watch_request(&first, &revision_held, true)).await.expect("admitted").into_inner();
+            feed.watch(watch_request(&first, &prober_revision, false)).await.expect("admitted").into_inner();
+        let mut only = feed.watch(watch_request(&first, &prober_revision, true)).await.expect("admitted").into_inner();
         behind.send_replace(true);
         let end = several.next().await.expect("message").expect_err("no list");
         assert!(end.code() == tonic::Code::Unavailable && end.message().contains("try another server"), "{end}");
-        let refused = feed.watch(watch_request(&first, &revision_held, false)).await.err().expect("refused");
+        let refused = feed.watch(watch_request(&first, &prober_revision, false)).await.err().expect("refused");
         assert_eq!(refused.code(), tonic::Code::Unavailable);
         // A prober without a list gets the stale one and is then redirected.
         let mut new = feed.watch(watch_request(&first, &[], false)).await.expect("admitted").into_inner();
-        assert_eq!(new.next().await.expect("message").expect("a list").revision, revision_held);
+        assert_eq!(new.next().await.expect("message").expect("a list").revision, prober_revision);
         assert_eq!(new.next().await.expect("message").expect_err("no list").code(), tonic::Code::Unavailable);
         // A prober that knows no other server keeps being served.
         fleet_out.send_replace(Some(Arc::new(Fleet { revision: Revision([7; 32]), ..first.clone() })));
         assert_eq!(only.next().await.expect("message").expect("a list").revision, [7; 32]);
         behind.send_replace(false);
-        assert!(feed.watch(watch_request(&first, &revision_held, false)).await.is_ok(), "it has caught up");
+        assert!(feed.watch(watch_request(&first, &prober_revision, false)).await.is_ok(), "it has caught up");
     }
 
     #[tokio::test]

@@ -75,14 +75,14 @@ fn down_locations(model: &Model) -> Vec<Line> {
     let fleet = &model.fleet;
     let findings = model.findings();
     let down = || model.verdicts.iter().filter(|v| v.health == Health::Down);
-    let gone = |provider| down().any(|v| v.subject == Subject::Provider(provider));
+    let is_provider_down = |provider| down().any(|v| v.subject == Subject::Provider(provider));
     let lines = down().filter_map(|verdict| {
         let name = fleet.subject_name(verdict.subject);
         let evidence = verdict.evidence(fleet, &findings);
         let message = format!("{name} is down: {evidence}");
         match verdict.subject {
             Subject::Provider(_) => Some((Key::new("TidegateProviderDown", vec![("provider", name)]), message)),
-            Subject::Region(region) if !gone(fleet.provider_of(region)) => {
+            Subject::Region(region) if !is_provider_down(fleet.provider_of(region)) => {
                 let provider = fleet.providers[fleet.provider_of(region).at()].name.to_string();
                 Some((Key::new("TidegateRegionDown", vec![("provider", provider), ("region", name)]), message))
             }
@@ -97,18 +97,20 @@ fn failing_paths(model: &Model) -> Vec<Line> {
     let fleet = &model.fleet;
     let lost = unreachable_regions(model);
     let mut lines = Vec::new();
-    for same in model.state.paths.chunk_by(|a, b| (a.from, a.to) == (b.from, b.to)) {
-        let from = match same[0].from {
+    // A path may be listed once for each service, and gets one alert.
+    for same_path in model.state.paths.chunk_by(|a, b| (a.from, a.to) == (b.from, b.to)) {
+        let path = &same_path[0];
+        let from = match path.from {
             PathFrom::Group(g) => &fleet.groups[g.at()].name,
             PathFrom::Provider(p) => &fleet.providers[p.at()].name,
         };
-        let region = ("region", fleet.regions[same[0].to.at()].name.to_string());
-        let message = format!("{} is unreachable from {from}", region.1);
-        if lost.contains(&same[0].to) {
-            let message = format!("{} is unreachable, and no prober sees it healthy", region.1);
-            lines.push((Key::new("TidegateRegionUnreachable", vec![region.clone()]), message));
+        let region = fleet.regions[path.to.at()].name.to_string();
+        let message = format!("{region} is unreachable from {from}");
+        if lost.contains(&path.to) {
+            let message = format!("{region} is unreachable, and no prober sees it healthy");
+            lines.push((Key::new("TidegateRegionUnreachable", vec![("region", region.clone())]), message));
         }
-        lines.push((Key::new("TidegatePathFailing", vec![("from", from.to_string()), region]), message));
+        lines.push((Key::new("TidegatePathFailing", vec![("from", from.to_string()), ("region", region)]), message));
     }
     lines
 }

@@ -177,11 +177,12 @@ impl Paging {
                 tracker.update(active_alerts(&model, &problems(&model), now), now);
             }
             let next = tracker.alerts(now.mono);
-            out.send_if_modified(|held| {
-                // Messages change with every vote, so they wait for the next resend.
-                let same = held.iter().map(Alert::state).eq(next.iter().map(Alert::state));
-                *held = next;
-                !same
+            out.send_if_modified(|current| {
+                // Messages change with every vote. To avoid a request for each, only an alert that starts or ends wakes
+                // the deliveries, and a new message waits for the next resend.
+                let is_same_state = current.iter().map(Alert::state).eq(next.iter().map(Alert::state));
+                *current = next;
+                !is_same_state
             });
         }
     }
@@ -199,7 +200,7 @@ impl Paging {
             self.record_result(target, result);
             if delivered {
                 delays = backoff.build();
-                // Wait for a change or the resend interval.
+                // Wait for a change or the resend interval. The inner error means that `run` has ended.
                 if let Ok(Err(_)) = timeout(RESEND_INTERVAL, alerts.changed()).await {
                     return;
                 }

@@ -51,7 +51,10 @@ pub(crate) fn shipped() -> Result<BTreeMap<String, Rule>> {
 }
 
 fn rule(raw: Raw) -> Result<(String, Rule)> {
-    let delay = raw.delay.as_deref().map_or(Ok(0), parse_millis).map(Millis).with_context(|| raw.alert.clone())?;
+    let delay = match raw.delay.as_deref() {
+        Some(text) => Millis(parse_millis(text).with_context(|| raw.alert.clone())?),
+        None => Millis(0),
+    };
     let Annotations { description, runbook } = raw.annotations;
     Ok((raw.alert, Rule { severity: raw.labels.severity, delay, description, runbook }))
 }

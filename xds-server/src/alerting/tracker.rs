@@ -66,14 +66,15 @@ impl AlertTracker {
                 true
             }
             (Some(message), Some(_)) => {
+                // A resolved alert is active again, so its delay starts over.
                 *alert = TrackedAlert { message, since: now.mono, ended: None };
                 true
             }
             (None, None) => {
-                // An alert that ended before its delay elapsed was never sent.
-                let sent = now.mono.since(alert.since) >= self.delay(key);
+                // The alert has just ended. If its delay had not elapsed, it was never sent and needs no resolution.
+                let was_sent = now.mono.since(alert.since) >= self.delay(key);
                 alert.ended = Some(now);
-                sent
+                was_sent
             }
             (None, Some(ended)) => now.mono.since(ended.mono) < RESOLVED_RETENTION,
         });
@@ -89,12 +90,13 @@ impl AlertTracker {
         let mut all: Vec<(&Key, &TrackedAlert)> = self.tracked.iter().filter(due).collect();
         all.sort_by_key(|(key, alert)| (key.rule, alert.ended.is_some(), alert.since));
         let mut alerts = Vec::new();
-        for same_rule in all.chunk_by(|a, b| a.0.rule == b.0.rule) {
+        for same_rule in all.chunk_by(|(a, _), (b, _)| a.rule == b.rule) {
             let (sent, rest) = same_rule.split_at(same_rule.len().min(MAX_PER_RULE));
             alerts.extend(sent.iter().map(|(key, alert)| self.alert(key, alert)));
             let more = rest.iter().filter(|(_, alert)| alert.ended.is_none()).count();
             if more > 0 {
-                let key = Key { rule: sent[0].0.rule, labels: [("more", "yes".to_owned())].into() };
+                let (first_key, _) = sent[0];
+                let key = Key { rule: first_key.rule, labels: [("more", "yes".to_owned())].into() };
                 let message = format!("{more} more like this; see `tidegate status` and `tidegate verdicts`");
                 alerts.push(self.alert(&key, &TrackedAlert { message, since: now, ended: None }));
             }

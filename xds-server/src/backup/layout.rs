@@ -39,6 +39,7 @@ pub fn layout(store: &dyn Store) -> Result<Option<u32>, BackupOperationError> {
         return Ok(Some(row.value.try_into().map_or(u32::MAX, u32::from_be_bytes)));
     }
     let has_journal = store.get(keys::END)?.is_some();
+    // A store that has data but no version is layout 0.
     Ok(has_journal.then_some(0))
 }
 
@@ -84,8 +85,9 @@ fn run_steps(
             if done {
                 ops.push(Op::put(keys::LAYOUT, step.to.to_be_bytes()));
             }
+            let outcome = store.txn(Txn::of(ops).when(keys::LAYOUT, starting_layout()))?;
             // If the condition fails, another server has already completed this step.
-            if !store.txn(Txn::of(ops).when(keys::LAYOUT, starting_layout()))?.succeeded || done {
+            if done || !outcome.succeeded {
                 break;
             }
         }

@@ -88,8 +88,9 @@ impl fmt::Display for RestoreSummary {
 
 /// Whether a key is durable state, and not tied to a running server or restore.
 fn is_durable(key: &str) -> bool {
-    ![keys::LEADER, keys::RESTORING].contains(&key)
-        && ![keys::SERVERS, keys::ARCHIVED].iter().any(|p| key.starts_with(p))
+    let is_transient = [keys::LEADER, keys::RESTORING].contains(&key)
+        || [keys::SERVERS, keys::ARCHIVED].iter().any(|prefix| key.starts_with(prefix));
+    !is_transient
 }
 
 /// Writes `snapshot` to `out`, omitting keys tied to running servers. A failed backup lacks its trailer, so readers
@@ -249,6 +250,7 @@ fn begin(store: &dyn Store) -> Result<(), BackupOperationError> {
     }
 }
 
+/// The value at which a term or a generation resumes after a restore of a backup from `made`. See [`TICK`].
 fn advanced(counter: u64, made: Wall, now: Wall) -> u64 {
     // A clock that was set back must not lower the counters.
     let ticks = u64::try_from(made.max(now).0).unwrap_or(0) / TICK.0;
@@ -260,7 +262,7 @@ fn advanced(counter: u64, made: Wall, now: Wall) -> u64 {
 fn advance_starts(store: &dyn Store, age: Millis, now: Wall) -> Result<(), BackupOperationError> {
     for (key, row) in store.range(keys::START)?.1 {
         let Ok(start) = row.value.try_into().map(u64::from_be_bytes) else { continue };
-        // A directory copy has no age.
+        // The copy of a directory is dated now, so its age is zero. The wall clock is therefore a lower bound too.
         let start = start.saturating_add(age.0).max(u64::try_from(now.0).unwrap_or(0));
         store.txn(Txn::of(vec![Op::put(key, start.to_be_bytes())]))?;
     }
@@ -272,9 +274,8 @@ fn finish_restore(store: &dyn Store, head: BackupHeader, now: Wall) -> Result<Re
     let old_term = persist::term(store)?;
     let new_term = advanced(old_term, head.at, now);
     let mut puts = BTreeMap::from([(keys::TERM.to_owned(), new_term.to_be_bytes().to_vec())]);
-    let has_global_records = !store.range(DATABASES)?.1.is_empty()
-        || !store.range(LOCKS)?.1.is_empty()
-        || store.get(keys::CELL[0])?.is_some();
+    let has_rows = |prefix: &str| store.range(prefix).map(|(_, rows)| !rows.is_empty());
+    let has_global_records = has_rows(DATABASES)? || has_rows(LOCKS)? || store.get(keys::CELL[0])?.is_some();
     if has_global_records {
         // The records may name former primaries, so invalidate everything that this store issued to database members,
         // lock owners and other cells.
@@ -316,8 +317,10 @@ fn confirm_finished(store: &dyn Store, term: u64, error: StoreError) -> Result<(
     let Ok(rows) = store.get_all(&[keys::TERM, keys::RESTORING]) else {
         return Err(BackupOperationError::OutcomeUnknown(error));
     };
-    let is_finished =
-        rows.into_iter().map(|row| row.map(|row| row.value)).eq([Some(term.to_be_bytes().to_vec()), None]);
+    // The last write stores the new term and deletes the marker.
+    let expected = [Some(term.to_be_bytes().to_vec()), None];
+    let values = rows.into_iter().map(|row| row.map(|row| row.value));
+    let is_finished = values.eq(expected);
     if is_finished { Ok(()) } else { Err(error.into()) }
 }
 

@@ -21,9 +21,9 @@ const CONNECT_TIME: Millis = Millis(3_000);
 /// confirmation for this long.
 const RECONNECT_TIME: Millis = Millis(15_000);
 /// After that, the cell confirms without the edge, but lists it as missing until this long after it was last seen.
-const NAMED_FOR: Millis = Millis(600_000);
+const LISTED_FOR: Millis = Millis(600_000);
 /// Maximum missing edges that are listed.
-const NAMED_MAX: usize = 20;
+const LISTED_MAX: usize = 20;
 
 /// The edges of all reachable servers of this cell.
 pub(crate) trait CellEdges: Send + Sync {
@@ -42,7 +42,7 @@ struct LastSeen {
     at: Mono,
 }
 
-/// The edges that have been connected within [`NAMED_FOR`], by name.
+/// The edges that have been connected within [`LISTED_FOR`], by name.
 #[derive(Debug, Default)]
 struct Edges(BTreeMap<String, LastSeen>);
 
@@ -51,12 +51,12 @@ impl Edges {
     /// vanished without acknowledging `generation`, or `None` while any edge is awaited.
     fn missing(&mut self, connected: Vec<(String, u64)>, generation: u64, now: Mono) -> Option<Vec<String>> {
         self.0.extend(connected.into_iter().map(|(edge, acked)| (edge, LastSeen { acked, at: now })));
-        self.0.retain(|_, seen| now.since(seen.at) < NAMED_FOR);
+        self.0.retain(|_, seen| now.since(seen.at) < LISTED_FOR);
         let behind = self.0.iter().filter(|(_, seen)| seen.acked < generation);
         if behind.clone().any(|(_, seen)| now.since(seen.at) < RECONNECT_TIME) {
             return None;
         }
-        Some(behind.map(|(edge, _)| edge.clone()).take(NAMED_MAX).collect())
+        Some(behind.map(|(edge, _)| edge.clone()).take(LISTED_MAX).collect())
     }
 }
 

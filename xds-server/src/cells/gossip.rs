@@ -71,7 +71,7 @@ impl Outgoing {
     }
 }
 
-/// This server's half of an exchange with one that has the state `known`.
+/// This server's half of an exchange. `known` is the digest of the state that the other server has already.
 fn outgoing(cells: &Cells, known: &str) -> CellExchange {
     let encoded = cells.outgoing.0.borrow().clone();
     let state = encoded.map(|encoded| encoded.unless_known(known)).unwrap_or_default();
@@ -89,9 +89,10 @@ fn outgoing(cells: &Cells, known: &str) -> CellExchange {
 /// own cell out while that cell cannot decide, and the others see it fall silent.
 fn ages(model: &Model) -> HashMap<String, u64> {
     let Some(cell) = model.cell.as_ref() else { return HashMap::new() };
-    let can_decide = (model.is_leader || model.leader.is_some())
-        && matches!(model.store, StoreState::Healthy | StoreState::Full { .. })
-        && cell.state.own.version.incarnation > 0;
+    let has_leader = model.is_leader || model.leader.is_some();
+    let is_store_usable = matches!(model.store, StoreState::Healthy | StoreState::Full { .. });
+    let has_incarnation = cell.state.own.version.incarnation > 0;
+    let can_decide = has_leader && is_store_usable && has_incarnation;
     let others = cell.heard.iter().filter(|(name, _)| **name != cell.state.name);
     let others = others.map(|(name, at)| (name.clone(), clock::mono().since(*at).0));
     others.chain(can_decide.then(|| (cell.state.name.clone(), 0))).collect()
@@ -126,6 +127,7 @@ pub(super) async fn run(cells: Arc<Cells>) {
         for url in urls {
             links.entry(url).or_insert_with_key(|url| tasks.spawn(link(Arc::clone(&cells), url.clone())));
         }
+        // Free the entries of aborted links.
         while tasks.try_join_next().is_some() {}
         sleep(INTERVAL / 2).await;
     }
@@ -155,12 +157,14 @@ async fn link(cells: Arc<Cells>, url: String) {
         match result.unwrap_or_else(|_| Err(anyhow!("no answer within {TIMEOUT:?}"))) {
             Ok(open) => {
                 connection = Some(open);
-                if lock(&cells.link_errors).remove(&url).is_some() {
+                let was_failing = lock(&cells.link_errors).remove(&url).is_some();
+                if was_failing {
                     tracing::info!(url, "another cell's server is reachable");
                 }
             }
             Err(error) => {
-                if lock(&cells.link_errors).insert(url.clone(), error.to_string()).is_none() {
+                let is_first_failure = lock(&cells.link_errors).insert(url.clone(), error.to_string()).is_none();
+                if is_first_failure {
                     tracing::warn!(url, "another cell's server is unreachable: {error}");
                 }
             }

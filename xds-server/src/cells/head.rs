@@ -49,7 +49,8 @@ pub(super) async fn follow(cells: Arc<Cells>, loader: Arc<dyn ConfigurationLoade
         let polled = tokio::task::spawn_blocking(move || poll(&shared, &model, &polling)).await?;
         let answers =
             !matches!(polled, Err(GlobalError::Store(_) | GlobalError::UnknownOutcome(_) | GlobalError::Empty));
-        if answered.replace(answers) != Some(answers) {
+        if answered != Some(answers) {
+            answered = Some(answers);
             cells.send(CellInput::GlobalStore { answers }).await;
             cells.head_unreadable.store(!answers, Ordering::Relaxed);
         }
@@ -99,7 +100,7 @@ fn poll(cells: &Cells, model: &Model, cell: &CellSnapshot) -> Result<Head, Globa
     if !model.is_leader {
         return global::head(&*cells.deps.global);
     }
-    let running = || {
+    let running_configuration = || {
         // The documents are stored with the cell's first state. If they cannot be read now, the next poll tries again.
         let documents = persist::documents(&*cells.deps.store).ok().flatten().ok_or(GlobalError::Raced)?;
         let documents = keys::encode_documents(&documents);
@@ -109,7 +110,7 @@ fn poll(cells: &Cells, model: &Model, cell: &CellSnapshot) -> Result<Head, Globa
     global::poll(
         &*cells.deps.global,
         Proposer { state: &cell.state, agreeing: &cell.agreeing, wall: clock::wall() },
-        running,
+        running_configuration,
     )
 }
 

@@ -54,14 +54,17 @@ impl<'a> Snapshot<'a> {
         let done = confirmed.len();
         let all = confirmed.len() + waiting_for.len();
         let waits: Vec<String> = waiting_for.iter().map(|name| self.waiting_for(name)).collect();
-        let summary = match (enforced, all) {
-            (true, 1) => "enforced in the only running cell".to_owned(),
-            (true, _) => format!("enforced in all {all} cells"),
-            (false, _) => format!("committed; confirmed by {done} of {all} cells; {}", waits.join("; ")),
+        let summary = if !enforced {
+            format!("committed; confirmed by {done} of {all} cells; {}", waits.join("; "))
+        } else if all == 1 {
+            "enforced in the only running cell".to_owned()
+        } else {
+            format!("enforced in all {all} cells")
         };
         api::Enforcement { enforced, missing_edges, confirmed, waiting_for, summary }
     }
 
+    /// How far the cells have confirmed the active revision of the configuration.
     pub(super) fn revision(&self) -> api::Enforcement {
         self.enforcement(|confirmed| confirmed.revised == self.state.head.revised.max(1))
     }
@@ -119,13 +122,17 @@ impl<'a> Snapshot<'a> {
         let report = state.report_of(name);
         let is_here = name == state.name;
         let is_member = is_here || state.others().any(|(other, _)| other == name);
-        let status = match report {
-            _ if is_here && state.phase == Phase::Undeclared => "removed",
-            _ if !is_member && state.head.members.contains_key(name) => "evicted",
-            _ if !is_member => "not started",
-            _ if self.silence(name) >= CELL_REACHABLE_WITHIN => "silent",
-            Some(report) if report.active && (!is_here || state.may_publish()) => "active",
-            _ => "joining",
+        let reports_active = report.is_some_and(|report| report.active);
+        let status = if is_here && state.phase == Phase::Undeclared {
+            "removed"
+        } else if !is_member {
+            if state.head.members.contains_key(name) { "evicted" } else { "not started" }
+        } else if self.silence(name) >= CELL_REACHABLE_WITHIN {
+            "silent"
+        } else if reports_active && (!is_here || state.may_publish()) {
+            "active"
+        } else {
+            "joining"
         };
         api::CellLine {
             name: name.to_owned(),

@@ -24,7 +24,10 @@ impl DuplicateNameDetector {
     /// this one, whose incarnation is `own`, so this one must exit. If the incarnations are equal, both exit and
     /// restart with different ones.
     pub(crate) fn must_exit(&mut self, own: u64, row: Option<(u64, &ServerRow)>) -> bool {
-        let overwritten = self.last_write.take().zip(row).is_some_and(|(own_write, (written, _))| written != own_write);
+        let overwritten = match (self.last_write.take(), row) {
+            (Some(own_revision), Some((stored_revision, _))) => stored_revision != own_revision,
+            _ => false,
+        };
         self.conflicts = if overwritten { self.conflicts.saturating_add(1) } else { 0 };
         self.conflicts >= CONFLICT_THRESHOLD && row.is_some_and(|(_, row)| row.start <= own)
     }

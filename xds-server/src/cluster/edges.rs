@@ -6,7 +6,8 @@ use tidegate_xds::server::{NodeStatus, TypeStatus};
 /// Describes a stream at `server` relative to the committed generation.
 pub(crate) fn line(server: String, node: &NodeStatus, generation: u64) -> EdgeLine {
     let types: Vec<EdgeType> = node.types.iter().map(|t| of_type(t, generation)).collect();
-    let worst = ["nacked", "stale", "not sent", "synced"].into_iter().find(|w| types.iter().any(|t| t.state == *w));
+    let worst_first = ["nacked", "stale", "not sent", "synced"];
+    let worst = worst_first.into_iter().find(|state| types.iter().any(|edge_type| edge_type.state == *state));
     EdgeLine {
         node: node.node.id.clone(),
         group: node.node.region.clone(),
@@ -18,22 +19,27 @@ pub(crate) fn line(server: String, node: &NodeStatus, generation: u64) -> EdgeLi
     }
 }
 
-fn of_type(t: &TypeStatus, generation: u64) -> EdgeType {
-    let synced = t.synced_tag.unwrap_or(0);
-    let state = match (&t.nacked, t.sent, synced >= generation) {
-        (Some(_), _, _) => "nacked",
-        (None, _, true) => "synced",
-        (None, None, false) => "not sent",
-        (None, Some(_), false) => "stale",
+/// Describes one resource type of a stream. The engine's tags are generations.
+fn of_type(status: &TypeStatus, generation: u64) -> EdgeType {
+    let synced = status.synced_tag.unwrap_or(0);
+    let nack = status.nacked.as_ref();
+    let state = if nack.is_some() {
+        "nacked"
+    } else if synced >= generation {
+        "synced"
+    } else if status.sent.is_none() {
+        "not sent"
+    } else {
+        "stale"
     };
-    let age = t.nacked.as_ref().map(|n| n.generation.age_ms).or(t.acked.map(|a| a.age_ms));
+    let last_answer = nack.map(|nack| nack.generation).or(status.acked);
     EdgeType {
-        kind: t.type_url.short().to_owned(),
+        kind: status.type_url.short().to_owned(),
         state: state.to_owned(),
-        sent: t.sent.map_or(0, |m| m.tag),
-        acked: synced.max(t.acked.map_or(0, |m| m.tag)),
-        nacked: t.nacked.as_ref().map(|n| n.generation.tag),
-        error: t.nacked.as_ref().map(|n| n.message.clone()),
-        age_ms: age,
+        sent: status.sent.map_or(0, |sent| sent.tag),
+        acked: synced.max(status.acked.map_or(0, |ack| ack.tag)),
+        nacked: nack.map(|nack| nack.generation.tag),
+        error: nack.map(|nack| nack.message.clone()),
+        age_ms: last_answer.map(|answer| answer.age_ms),
     }
 }

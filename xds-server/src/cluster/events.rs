@@ -35,7 +35,8 @@ impl Events {
         let decision = line.decision.unwrap_or(0);
         let by = line.by.as_deref().unwrap_or("");
         tracing::info!(target: "tidegate::event", kind = line.kind, decision, by, about = line.about, "{}", line.text);
-        if line.sequence > 0 || is_leader {
+        let is_journaled = line.sequence > 0;
+        if is_journaled || is_leader {
             self.push(&mut lock(&self.recent), line);
         }
     }
@@ -54,9 +55,10 @@ impl Events {
     pub fn fill(&self, entries: &[Entry]) {
         let mut recent = lock(&self.recent);
         for line in entries.iter().map(event_line) {
-            let cached = recent.iter().rfind(|k| k.sequence == line.sequence);
-            if cached.is_none_or(|cached| (cached.at_ms, &cached.text) != (line.at_ms, &line.text)) {
-                recent.retain(|k| k.sequence < line.sequence);
+            let cached = recent.iter().rfind(|event| event.sequence == line.sequence);
+            let is_emitted = cached.is_some_and(|cached| cached.at_ms == line.at_ms && cached.text == line.text);
+            if !is_emitted {
+                recent.retain(|event| event.sequence < line.sequence);
                 self.push(&mut recent, line);
             }
         }

@@ -83,7 +83,10 @@ fn candidate(server: &impl ServerContext, head: &HeadSnapshot) -> Result<Candida
     {
         return Ok(candidate);
     }
-    let documents = root.map(|root| persist::documents_of(&*peers.store, root)).transpose()?.unwrap_or_default();
+    let documents = match root {
+        Some(root) => persist::documents_of(&*peers.store, root)?,
+        None => Vec::new(),
+    };
     let texts = documents.into_iter().map(|(name, text)| (name, String::from_utf8_lossy(&text).into_owned()));
     let candidate = server.candidate(texts.collect())?;
     peers.cache_candidate(root, candidate.clone());
@@ -158,7 +161,8 @@ pub fn lead(server: &impl ServerContext, claim: LeaderClaim, me: &ServerIdentity
     let result = persist::take_over(&**store, claim, me, || read(server, &HeadSnapshot::read(&**store)?, known));
     let why = if let CampaignResult::Unavailable { message } = &result { message.clone() } else { String::new() };
     // This is retried twice a second, so log each error only once.
-    let logged = replace(&mut *lock(&followed.takeover_error), why.clone()) == why;
+    let previous_error = replace(&mut *lock(&followed.takeover_error), why.clone());
+    let is_new_error = previous_error != why;
     match &result {
         CampaignResult::Won { term, loaded } => {
             tracing::info!(term, "this server is now the leader");
@@ -167,7 +171,7 @@ pub fn lead(server: &impl ServerContext, claim: LeaderClaim, me: &ServerIdentity
                 tracing::warn!("events from earlier terms are missing on this server: {error:#}");
             }
         }
-        CampaignResult::Unavailable { message } if !logged => tracing::warn!("cannot become leader: {message}"),
+        CampaignResult::Unavailable { message } if is_new_error => tracing::warn!("cannot become leader: {message}"),
         CampaignResult::Lost | CampaignResult::Unavailable { .. } => {}
     }
     result
@@ -176,22 +180,25 @@ pub fn lead(server: &impl ServerContext, claim: LeaderClaim, me: &ServerIdentity
 /// Lists live servers that could not read this build's store layout. A live server renews its row once a second, so
 /// this waits to see which old rows are renewed.
 pub async fn outdated_servers(store: &Arc<dyn Store>) -> Result<Vec<String>, StoreError> {
-    let rows = || {
+    // The revision of each outdated server's row, by name.
+    let outdated_rows = || {
         off_runtime(Arc::clone(store), |store| {
             let old = |(_, row): (String, Row)| {
                 let entry = ServerRow::decode(row.value.as_slice()).ok()?;
                 (entry.layout < keys::CURRENT_LAYOUT).then_some((entry.name, row.modified))
             };
-            Ok(store.range(keys::SERVERS)?.1.into_iter().filter_map(old).collect::<BTreeMap<_, _>>())
+            let (_, rows) = store.range(keys::SERVERS)?;
+            Ok(rows.into_iter().filter_map(old).collect::<BTreeMap<_, _>>())
         })
     };
-    let before = rows().await?;
+    let before = outdated_rows().await?;
     if before.is_empty() {
         return Ok(Vec::new());
     }
     tokio::time::sleep(RENEWAL_WINDOW).await;
-    let after = rows().await?;
-    Ok(after.into_iter().filter(|(name, entry)| before.get(name) != Some(entry)).map(|(name, _)| name).collect())
+    let after = outdated_rows().await?;
+    let renewed = after.into_iter().filter(|(name, revision)| before.get(name) != Some(revision));
+    Ok(renewed.map(|(name, _)| name).collect())
 }
 
 /// Leaves the member list at shutdown. A leader also removes its row, so that another server takes over at once.

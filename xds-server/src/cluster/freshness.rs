@@ -13,9 +13,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Never returns. One check serves all waiting streams.
 pub async fn confirm_freshness(server: Arc<impl ServerContext>) {
     let engine = &server.peers().engine;
-    let mut settled = true;
+    // After a failed check, streams are still waiting, so the next check does not wait for a request.
+    let mut is_confirmed = true;
     loop {
-        if settled {
+        if is_confirmed {
             engine.freshness_requested().await;
         }
         // Capture the streams before the read, which proves nothing about streams that open later.
@@ -25,7 +26,7 @@ pub async fn confirm_freshness(server: Arc<impl ServerContext>) {
         if let Some(tag) = tag {
             engine.confirm_freshness(FreshnessBound { streams, tag });
         }
-        settled = tag.is_some();
+        is_confirmed = tag.is_some();
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -36,6 +37,7 @@ pub async fn confirm_freshness(server: Arc<impl ServerContext>) {
 /// are not: the only one that published a plan may have died.
 fn newest(server: &impl ServerContext) -> Option<u64> {
     let published = server.peers().latest_published();
-    let stored = persist::committed(&*server.peers().store).ok()??.generation;
+    let Ok(Some(plan)) = persist::committed(&*server.peers().store) else { return None };
+    let stored = plan.generation;
     (stored >= published && server.routes_are_current()).then_some(stored)
 }

@@ -48,8 +48,14 @@ impl HostCache {
             self.names.entry(host.clone()).or_default().wanted = now;
         }
         self.forget(now);
-        let due = hosts.iter().filter(|(host, _)| self.in_flight.insert((*host).clone()));
-        due.map(|(host, port)| (host.clone(), *port)).collect()
+        let mut due = Vec::new();
+        for (host, port) in hosts {
+            let is_new = self.in_flight.insert(host.clone());
+            if is_new {
+                due.push((host.clone(), *port));
+            }
+        }
+        due
     }
 
     /// Records a lookup result.
@@ -74,6 +80,7 @@ impl HostCache {
         self.forget(now);
     }
 
+    /// Drops the names that have not been requested for [`UNUSED_TTL`].
     fn forget(&mut self, now: Mono) {
         self.names.retain(|_, name| now.since(name.wanted) < UNUSED_TTL);
     }
@@ -181,7 +188,8 @@ impl HostResolver {
         let written = tokio::task::spawn_blocking(move || persist::save_resolved(&*store, &found, checked_term)).await;
         match written {
             Ok(Ok(())) => *stored = StoredAddresses { term, addresses: known, error_logged: false },
-            Ok(Err(error)) if !std::mem::replace(&mut stored.error_logged, true) => {
+            Ok(Err(error)) if !stored.error_logged => {
+                stored.error_logged = true;
                 tracing::warn!("cannot store resolved addresses for other servers or the next start: {error}");
             }
             Ok(Err(_)) | Err(_) => {}

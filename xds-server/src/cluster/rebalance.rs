@@ -39,7 +39,10 @@ struct Disconnects {
 fn above(own: usize, others: &[usize]) -> (usize, bool) {
     let all = own + others.iter().sum::<usize>();
     let servers = others.len() + 1;
-    (own.saturating_sub(all.div_ceil(servers)), own * servers * 5 > all * 6)
+    let mean = all.div_ceil(servers);
+    // This is `own > 6/5 * all / servers`, without division.
+    let is_large = own * servers * 5 > all * 6;
+    (own.saturating_sub(mean), is_large)
 }
 
 impl EdgeRebalancer {
@@ -72,6 +75,7 @@ impl EdgeRebalancer {
         self.closing.clone().unwrap_or_default()
     }
 
+    /// Picks the `count` newest streams whose edges may still be disconnected, and counts a disconnection for each.
     fn choose(&mut self, mut streams: Vec<(u64, String)>, count: usize, now: Mono) -> BTreeSet<u64> {
         self.disconnects.retain(|_, recent| now.since(recent.since) < DISCONNECT_WINDOW);
         streams.retain(|(_, edge)| self.disconnects.get(edge).is_none_or(|recent| recent.count < MAX_DISCONNECTS));

@@ -112,6 +112,7 @@ impl Peers {
                 }
             }
         }
+        // The start time identifies this process, so that other servers notice a restart.
         let process = u64::try_from(clock().wall.0).unwrap_or(0);
         Self {
             updates: Mutex::new(OwnUpdates { log: UpdateLog::new(me.name.clone(), process), refreshed_at: None }),
@@ -209,6 +210,7 @@ impl Peers {
         let Some((_, edge)) = nodes.iter().find(|(_, n)| n.node.id == canary.edge) else {
             return Some(CanaryEdgeState::Disconnected);
         };
+        // The edge's variant must be the canary's, or one below it. The slashes make it a match of whole segments.
         let is_served = format!("{}/", edge.variant.as_str()).starts_with(&format!("{}/", canary.variant()));
         let has_all = is_served && edge.types.iter().all(|t| t.synced_tag.is_some());
         has_all.then_some(CanaryEdgeState::Acked)
@@ -228,7 +230,10 @@ impl Peers {
         let reading = self.followed.reading.load(Ordering::Relaxed);
         let served = behind.update(own, lock(&self.others).generations(now), reading, Duration::from_nanos(now.0));
         self.engine.set_peer_generation(served);
-        let changed = self.is_behind.send_if_modified(|was| replace(was, served.lag_persists) != served.lag_persists);
+        let changed = self.is_behind.send_if_modified(|is_behind| {
+            let was_behind = replace(is_behind, served.lag_persists);
+            was_behind != served.lag_persists
+        });
         if !changed {
             return;
         }
@@ -254,14 +259,15 @@ impl Peers {
         let now = (self.clock)().mono;
         let own = self.engine.connected();
         let others = lock(&self.others).shares(generation, now);
-        let mut chosen = false;
+        // The rebalancer lists the streams only when it starts a round, so this logs each round once.
+        let mut starts_round = false;
         let streams = || {
-            chosen = true;
+            starts_round = true;
             let open = self.engine.nodes().into_iter().filter(|n| n.connected);
             open.map(|n| (n.stream, n.node.id.clone())).collect()
         };
         let closing = lock(&self.rebalance).update(own, others.as_deref(), now, streams);
-        if chosen && !closing.is_empty() {
+        if starts_round && !closing.is_empty() {
             tracing::info!(own, ?others, closing = closing.len(), "rebalancing edges to servers that have fewer");
         }
         self.engine.rebalance(closing, Duration::from_millis(REBALANCE_PERIOD.0));
@@ -349,7 +355,8 @@ impl Peers {
 
     /// Removes this server's row at shutdown, so that others need not wait for it to time out.
     pub(crate) fn leave(&self) -> Result<(), StoreError> {
-        if replace(&mut *lock(&self.left), true) {
+        let has_already_left = replace(&mut *lock(&self.left), true);
+        if has_already_left {
             return Ok(());
         }
         self.store.txn(Txn::of(vec![Op::delete(key(&self.me.name))])).map(|_| ())

@@ -74,20 +74,26 @@ impl PeerState {
     /// Applies its edge updates and returns any new NACKs.
     fn edges(&mut self, response: &mut UpdatesReply, now: Mono) -> Vec<Input> {
         let is_snapshot = response.whole || response.process != self.process;
+        // A snapshot replaces all edges. The old ones are still needed to recognise NACKs that were reported before,
+        // unless the server has restarted, which gives their stream numbers to other edges.
         let mut before = if is_snapshot { std::mem::take(&mut self.edges) } else { BTreeMap::new() };
         if response.process != self.process {
             before.clear();
         }
         let mut nacks = Vec::new();
         for edge in std::mem::take(&mut response.edges) {
-            let held = self.edges.get(&edge.stream).or_else(|| before.get(&edge.stream));
-            for t in &edge.types {
-                let known = held.and_then(|(_, h)| h.types.iter().find(|h| h.kind == t.kind)).and_then(|h| h.nacked);
-                let new = t.nacked.filter(|generation| known != Some(*generation));
-                let Some((generation, kind)) = new.zip(TypeUrl::ALL.get(t.kind as usize)) else { continue };
+            let previous = self.edges.get(&edge.stream).or_else(|| before.get(&edge.stream));
+            let previous_types = previous.map_or(&[][..], |(_, previous)| previous.types.as_slice());
+            for status in &edge.types {
+                let Some(generation) = status.nacked else { continue };
+                let Some(kind) = TypeUrl::ALL.get(status.kind as usize) else { continue };
+                let previous_status = previous_types.iter().find(|previous| previous.kind == status.kind);
+                if previous_status.is_some_and(|previous| previous.nacked == Some(generation)) {
+                    continue;
+                }
                 let node = edge.node.clone();
                 let resource_type = kind.short().to_owned();
-                nacks.push(Input::Nacked { node, resource_type, generation, message: t.message.clone() });
+                nacks.push(Input::Nacked { node, resource_type, generation, message: status.message.clone() });
             }
             self.edges.insert(edge.stream, (now, edge));
         }
@@ -113,18 +119,22 @@ impl PeerTable {
             other.written = written;
             other.row = row;
         }
-        let long_dead = self.0.iter().filter(|(_, o)| o.missed >= MISSED_POLLS_DELETE && !o.is_reachable(now));
-        long_dead.map(|(name, o)| (name.clone(), o.written)).collect()
+        let long_dead = self.0.iter().filter(|(_, peer)| peer.missed >= MISSED_POLLS_DELETE && !peer.is_reachable(now));
+        long_dead.map(|(name, peer)| (name.clone(), peer.written)).collect()
     }
 
     /// Names and gRPC addresses of live servers.
     pub(crate) fn live(&self, now: Mono) -> BTreeSet<(String, String)> {
-        self.0.iter().filter(|(_, o)| o.is_live(now)).map(|(name, o)| (name.clone(), o.row.grpc.clone())).collect()
+        self.0
+            .iter()
+            .filter(|(_, peer)| peer.is_live(now))
+            .map(|(name, peer)| (name.clone(), peer.row.grpc.clone()))
+            .collect()
     }
 
     /// The next request to send to a server.
     pub(crate) fn next_request(&self, name: &str) -> UpdatesRequest {
-        let (after, process) = self.0.get(name).map_or((0, 0), |o| (o.last, o.process));
+        let (after, process) = self.0.get(name).map_or((0, 0), |peer| (peer.last, peer.process));
         UpdatesRequest { format: wire::FORMAT, after, process }
     }
 
@@ -177,49 +187,56 @@ impl PeerTable {
     }
 
     fn reachable(&self, now: Mono) -> impl Iterator<Item = (&String, &PeerState)> {
-        self.0.iter().filter(move |(_, o)| o.is_reachable(now))
+        self.0.iter().filter(move |(_, peer)| peer.is_reachable(now))
     }
 
     /// The generations served by reachable servers.
     pub(crate) fn generations(&self, now: Mono) -> impl Iterator<Item = u64> {
-        self.reachable(now).map(|(_, o)| o.generation)
+        self.reachable(now).map(|(_, peer)| peer.generation)
     }
 
     /// The database routes of reachable servers, with each server's name.
     pub(crate) fn routes(&self, now: Mono) -> Vec<(String, PeerRoute)> {
-        self.reachable(now).flat_map(|(name, o)| o.routes.iter().map(|route| (name.clone(), route.clone()))).collect()
+        self.reachable(now)
+            .flat_map(|(name, peer)| peer.routes.iter().map(|route| (name.clone(), route.clone())))
+            .collect()
     }
 
     /// The edge count of each live server; `None` if any is unreachable or serves a generation other than `generation`.
     pub(crate) fn shares(&self, generation: u64, now: Mono) -> Option<Vec<usize>> {
-        let share = |o: &PeerState| (o.is_reachable(now) && o.generation == generation).then_some(o.edges.len());
-        self.0.values().filter(|o| o.is_live(now)).map(share).collect()
+        let share =
+            |peer: &PeerState| (peer.is_reachable(now) && peer.generation == generation).then_some(peer.edges.len());
+        self.0.values().filter(|peer| peer.is_live(now)).map(share).collect()
     }
 
     /// Live servers that are unreachable.
     pub(crate) fn unreachable(&self, now: Mono) -> Vec<String> {
-        self.0.iter().filter(|(_, o)| o.is_live(now) && !o.is_reachable(now)).map(|(name, _)| name.clone()).collect()
+        self.0
+            .iter()
+            .filter(|(_, peer)| peer.is_live(now) && !peer.is_reachable(now))
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     /// Total number of edges at reachable servers.
     pub(crate) fn count(&self, now: Mono) -> usize {
-        self.reachable(now).map(|(_, o)| o.edges.len()).sum()
+        self.reachable(now).map(|(_, peer)| peer.edges.len()).sum()
     }
 
     /// The edges of reachable servers, with each server's name.
     pub(crate) fn nodes(&self, now: Mono) -> Vec<(String, NodeStatus)> {
-        let edges = self.reachable(now).flat_map(|(name, o)| o.edges.values().map(move |edge| (name, edge)));
+        let edges = self.reachable(now).flat_map(|(name, peer)| peer.edges.values().map(move |edge| (name, edge)));
         edges.map(|(name, (at, edge))| (name.clone(), wire::node(&wire::aged(edge, now.since(*at))))).collect()
     }
 
     /// Adds other servers' edges to this server's acknowledgement progress.
     pub(crate) fn progress(&self, mut own: Progress, generation: u64, now: Mono) -> Progress {
         let mut acked = BTreeSet::new();
-        for (_, edge) in self.reachable(now).flat_map(|(_, o)| o.edges.values()) {
+        for (_, edge) in self.reachable(now).flat_map(|(_, peer)| peer.edges.values()) {
             if edge.types.is_empty() {
                 continue;
             }
-            if edge.types.iter().all(|t| t.synced.is_some_and(|held| held >= generation)) {
+            if edge.types.iter().all(|t| t.synced.is_some_and(|synced| synced >= generation)) {
                 acked.insert(edge.node.as_str());
                 own.acked += 1;
             } else {
@@ -236,26 +253,29 @@ impl PeerTable {
 
     /// One API line per server.
     pub(crate) fn lines(&self, now: Mono) -> Vec<ServerLine> {
-        let line = |(name, o): (&String, &PeerState)| {
-            let (state, why_not) = match (o.is_reachable(now), o.is_live(now)) {
-                (true, _) => ("alive", ""),
-                (false, false) => ("silent", "it has not renewed its member list entry in the store for 5 s"),
-                (false, true) if o.why_not.is_empty() => ("unheard", "not contacted yet"),
-                (false, true) => ("unheard", o.why_not.as_str()),
+        let line = |(name, peer): (&String, &PeerState)| {
+            let reachable = peer.is_reachable(now);
+            let (state, why_not) = if reachable {
+                ("alive", "")
+            } else if !peer.is_live(now) {
+                ("silent", "it has not renewed its member list entry in the store for 5 s")
+            } else if peer.why_not.is_empty() {
+                ("unheard", "not contacted yet")
+            } else {
+                ("unheard", peer.why_not.as_str())
             };
-            let reachable = state == "alive";
             ServerLine {
                 name: name.clone(),
-                api: o.row.api.clone(),
-                version: o.row.version.clone(),
+                api: peer.row.api.clone(),
+                version: peer.row.version.clone(),
                 is_leader: false,
                 state: state.to_owned(),
                 why_not: why_not.to_owned(),
-                edges: if reachable { u32::try_from(o.edges.len()).unwrap_or(u32::MAX) } else { 0 },
-                generation: o.generation,
-                diverged_ms: if reachable { now.since(o.in_sync_at).0 } else { 0 },
-                ahead_ms: if reachable { o.clock_offset.map(|offset| offset.ahead_ms) } else { None },
-                ahead_error_ms: o.clock_offset.map_or(0, |offset| offset.error_ms),
+                edges: if reachable { u32::try_from(peer.edges.len()).unwrap_or(u32::MAX) } else { 0 },
+                generation: peer.generation,
+                diverged_ms: if reachable { now.since(peer.in_sync_at).0 } else { 0 },
+                ahead_ms: if reachable { peer.clock_offset.map(|offset| offset.ahead_ms) } else { None },
+                ahead_error_ms: peer.clock_offset.map_or(0, |offset| offset.error_ms),
             }
         };
         self.0.iter().map(line).collect()

@@ -36,6 +36,7 @@ struct NumberedEntry {
 pub(crate) struct UpdateLog {
     name: String,
     process: u64,
+    /// The highest number given out. Entries and changes of streams share one sequence.
     last: u64,
     /// Stream states and their change times, keyed by the number of the last change.
     edges: BTreeMap<u64, (Mono, PeerEdge)>,
@@ -54,13 +55,13 @@ impl UpdateLog {
         Self { name, process, ..Self::default() }
     }
 
-    fn number(&mut self) -> u64 {
+    fn next_number(&mut self) -> u64 {
         self.last += 1;
         self.last
     }
 
     fn append(&mut self, entry: LogEntry, now: Mono) {
-        let number = self.number();
+        let number = self.next_number();
         self.entries.push_back(NumberedEntry { number, at: now, entry });
         self.forget(now);
     }
@@ -85,11 +86,11 @@ impl UpdateLog {
             gone.remove(&node.stream);
             let edge = wire::edge(node);
             let before = self.numbers.get(&node.stream).copied().unwrap_or(0);
-            if self.edges.get(&before).is_some_and(|(_, held)| wire::same(held, &edge)) {
+            if self.edges.get(&before).is_some_and(|(_, logged)| wire::same(logged, &edge)) {
                 continue;
             }
             self.edges.remove(&before);
-            let number = self.number();
+            let number = self.next_number();
             self.numbers.insert(node.stream, number);
             self.edges.insert(number, (now, edge));
         }
@@ -102,7 +103,9 @@ impl UpdateLog {
     /// Returns the updates after the requester's position. `generation` is the one served to edges.
     pub(crate) fn respond(&mut self, request: &UpdatesRequest, generation: u64, now: Now) -> UpdatesReply {
         self.forget(now.mono);
-        let whole = request.process != self.process || request.after < self.forgotten || request.after > self.last;
+        // The requester starts over from a snapshot if its position belongs to another process, or is not in the log.
+        let is_position_in_log = (self.forgotten..=self.last).contains(&request.after);
+        let whole = request.process != self.process || !is_position_in_log;
         let after = if whole { 0 } else { request.after };
         let edges = self.edges.range(after + 1..).map(|(_, (at, edge))| wire::aged(edge, now.mono.since(*at)));
         let mut response = UpdatesReply {

@@ -27,6 +27,7 @@ pub(crate) fn edge(source: &NodeStatus) -> PeerEdge {
             answered_ms: answered.map_or(0, |m| m.age_ms),
         }
     };
+    let variant = source.variant.as_str();
     PeerEdge {
         stream: source.stream,
         node: source.node.id.clone(),
@@ -35,7 +36,8 @@ pub(crate) fn edge(source: &NodeStatus) -> PeerEdge {
         peer: source.node.peer.address.map_or_else(String::new, |a| a.to_string()),
         connected_ms: source.age_ms,
         types: source.types.iter().map(convert).collect(),
-        variant: Some(source.variant.as_str()).filter(|v| *v != source.node.region).unwrap_or_default().to_owned(),
+        // Most variants are named as their group is, and are sent as empty.
+        variant: if variant == source.node.region { String::new() } else { variant.to_owned() },
     }
 }
 
@@ -112,12 +114,12 @@ impl NameTable {
 /// Encodes a load event, omitting endpoint rows whose indexes are not for `revision`.
 pub(crate) fn load(names: &mut NameTable, source: &LoadEvent, age: Millis, revision: Revision) -> PeerLoad {
     let base = PeerLoad { age_ms: age.0, ..PeerLoad::default() };
-    let bare = |kind: LoadEventKind, edge, stream| PeerLoad { kind: kind.into(), edge, stream, ..base };
+    let event = |kind: LoadEventKind, edge, stream| PeerLoad { kind: kind.into(), edge, stream, ..base };
     match source {
-        LoadEvent::Opened { edge, stream } => bare(LoadEventKind::Opened, names.intern(edge), *stream),
-        LoadEvent::Gone { edge, stream } => bare(LoadEventKind::Gone, names.intern(edge), *stream),
+        LoadEvent::Opened { edge, stream } => event(LoadEventKind::Opened, names.intern(edge), *stream),
+        LoadEvent::Gone { edge, stream } => event(LoadEventKind::Gone, names.intern(edge), *stream),
         LoadEvent::Reported { edge, group, stream, classes, endpoints } => {
-            let mut message = bare(LoadEventKind::Reported, names.intern(edge), *stream);
+            let mut message = event(LoadEventKind::Reported, names.intern(edge), *stream);
             message.group = names.intern(group);
             message.classes = classes.iter().map(|c| class(names, c)).collect();
             if endpoints.revision == revision {

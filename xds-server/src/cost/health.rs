@@ -11,6 +11,7 @@ use tidegate_feeds::{FeedStatus, History};
 use tidegate_planner::cost::{InstancePrice, accept_reading};
 
 impl Market {
+    /// The status of each feed that this server polls.
     pub(crate) fn polled(&self) -> Vec<FeedStatus> {
         self.opened.get().map(|opened| opened.feeds.status()).unwrap_or_default()
     }
@@ -36,9 +37,10 @@ impl Market {
         let suspect = newest.iter().filter_map(|((subject, figure), reading)| {
             Some(format!("{figure} of {subject}: {}", rejection_reason(&model.fleet, reading)?))
         });
-        let history = self.history.get().map(History::status).filter(|s| s.failing).and_then(|s| s.last_error);
-        let persistence_errors =
-            lock(&self.write_error).clone().into_iter().chain(history.map(|(_, why)| why.to_string())).collect();
+        let failing_history = self.history.get().map(History::status).filter(|status| status.failing);
+        let history_error = failing_history.and_then(|status| status.last_error).map(|(_, why)| why.to_string());
+        let state_error = lock(&self.write_error).clone();
+        let persistence_errors = state_error.into_iter().chain(history_error).collect();
         CostFeeds {
             api_version: VERSION.to_owned(),
             feeds: self.polled().into_iter().map(feed).chain(self.failing_watchers(model)).collect(),
@@ -132,7 +134,9 @@ fn pools(model: &Model, now: Wall) -> Vec<PoolLine> {
 /// which would not tell an operator which figure is wrong, so the reading is validated again here.
 fn rejection_reason(fleet: &Fleet, reading: &FeedReading) -> Option<String> {
     let FeedFact::Region(_, signal) = reading.fact else { return None };
-    let why = accept_reading(fleet, &mut Vec::new(), &reading.clone().arrive(reading.available_at).ok()?).err()?;
+    let arrived = reading.clone().arrive(reading.available_at).ok()?;
+    // The quotes are thrown away, because only the rejection matters.
+    let why = accept_reading(fleet, &mut Vec::new(), &arrived).err()?;
     Some(match (why, signal) {
         (ReadingRejection::Unknown, _) => "the fleet has no such pool".to_owned(),
         (ReadingRejection::Implausible, FeedValue::Spot(price) | FeedValue::OnDemand(price)) => {

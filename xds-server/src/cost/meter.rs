@@ -12,6 +12,7 @@ use tidegate_store::record::SavedCostState;
 /// hour, so everything here is keyed by name.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
+    /// The number of the last evaluation that was recorded. There is one for each tick.
     evaluations: u64,
     start: Option<Wall>,
     /// The costs since `start`.
@@ -68,7 +69,8 @@ impl Meter {
         breakdowns: &[CostBreakdown],
         now: Wall,
     ) -> Vec<CostRecord> {
-        let ticks = evaluations.saturating_sub(std::mem::replace(&mut self.evaluations, evaluations));
+        let ticks = evaluations.saturating_sub(self.evaluations);
+        self.evaluations = evaluations;
         let Some(economics) = &fleet.economics else { return self.end(now) };
         let hour_of = |at: Wall| Wall(at.0 - at.0.rem_euclid(economics.hour.0 as i64));
         let mut ended = Vec::new();
@@ -100,17 +102,17 @@ impl Meter {
                 add(name(line), term, line.hourly[term].share(line.share).over(span));
             }
         }
-        let seen = self.accounts.entry(account(fleet, breakdown.class, breakdown.group)).or_default();
+        let previous = self.accounts.entry(account(fleet, breakdown.class, breakdown.group)).or_default();
         let gain =
-            |line: &&CostLine| line.share.saturating_sub(seen.shares.get(name(line)).copied().unwrap_or_default());
+            |line: &&CostLine| line.share.saturating_sub(previous.shares.get(name(line)).copied().unwrap_or_default());
         if let Some(line) = carrying().max_by_key(gain).filter(|line| gain(line) > Bps::ZERO) {
-            seen.receiver = Some(name(line).clone());
-            seen.shares = carrying().map(|line| (name(line).clone(), line.share)).collect();
+            previous.receiver = Some(name(line).clone());
+            previous.shares = carrying().map(|line| (name(line).clone(), line.share)).collect();
         }
-        if let Some(receiver) = &seen.receiver {
-            add(receiver, CostTerm::Migration, breakdown.totals.moving - seen.moving);
+        if let Some(receiver) = &previous.receiver {
+            add(receiver, CostTerm::Migration, breakdown.totals.moving - previous.moving);
         }
-        seen.moving = breakdown.totals.moving;
+        previous.moving = breakdown.totals.moving;
     }
 
     /// Returns the records of the current partial hour, up to `end`.

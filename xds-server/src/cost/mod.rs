@@ -138,8 +138,7 @@ impl Market {
         store: Option<&Path>,
     ) -> Result<(Option<Input>, mpsc::Receiver<ReadingBatch>)> {
         let settings = flags.signals.as_deref().map(Settings::load).transpose()?.unwrap_or_default();
-        let beside = |store: &Path| Some(store.with_file_name(format!("{}-cost", store.file_name()?.display())));
-        let dir = flags.cost_dir.clone().or_else(|| store.and_then(beside));
+        let dir = flags.cost_dir.clone().or_else(|| store.and_then(default_dir));
         ensure!(
             dir.is_some() || flags.signals.is_none(),
             "--signals requires --cost-dir DIR with this store, for cost state and history"
@@ -192,6 +191,7 @@ impl Market {
     /// Records the cost of each new evaluation, and sends the readings again when the configuration changes.
     async fn follow_model(self: &Arc<Self>, models: &ModelWatch) {
         let mut revision = None;
+        // The numbers of the last evaluation that was metered, and of the last whose cost state was saved.
         let mut metered = 0;
         let mut saved = 0;
         loop {
@@ -289,6 +289,12 @@ impl Market {
         let opened = self.opened.get().context("cost tracking has not started")?;
         Ok(self.history.get_or_init(|| History::open(&opened.history, &dir, &opened.server)))
     }
+}
+
+/// The default of `--cost-dir`: `STORE-cost`, beside the store's directory.
+fn default_dir(store: &Path) -> Option<PathBuf> {
+    let name = store.file_name()?;
+    Some(store.with_file_name(format!("{}-cost", name.display())))
 }
 
 /// The subject and figure of a fact; `None` for an eviction notice.

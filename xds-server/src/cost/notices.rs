@@ -130,8 +130,10 @@ impl Market {
     pub(super) async fn end_withdrawn_notice(&self, model: &Model, by: &str, endpoint: &str) -> bool {
         let endpoint = endpoint.to_owned();
         let now = (self.now)();
-        let ends = model.economy.notices.contains_key(&endpoint)
-            && lock(&self.notice_history).entry(endpoint.clone()).or_default().try_withdraw(now.mono);
+        if !model.economy.notices.contains_key(&endpoint) {
+            return false;
+        }
+        let ends = lock(&self.notice_history).entry(endpoint.clone()).or_default().try_withdraw(now.mono);
         if ends {
             let by = by.to_owned();
             let reason = "its metadata service no longer has a notice".to_owned();

@@ -9,7 +9,9 @@ use tidegate_domain::{
 
 /// Converts to millionths of a dollar, rounding to nearest.
 pub(crate) fn micros(amount: PicoDollars) -> i64 {
-    amount.0.saturating_add(500_000).div_euclid(1_000_000).clamp(i64::MIN.into(), i64::MAX.into()) as i64
+    const PICOS_PER_MICRO: i128 = 1_000_000;
+    let rounded = amount.0.saturating_add(PICOS_PER_MICRO / 2).div_euclid(PICOS_PER_MICRO);
+    rounded.clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 
 fn accounting(fleet: &Fleet) -> Result<api::Accounting, Box<ApiError>> {
@@ -83,6 +85,7 @@ pub(crate) fn outcome(decision: &CostDecision) -> &'static str {
     }
 }
 
+/// Whether a rule holds a split where it is, although it is not the best one.
 pub(crate) fn is_blocked(decision: &CostDecision) -> bool {
     !matches!(decision.stay, None | Some(StayReason::Best))
 }
@@ -124,6 +127,7 @@ pub(crate) fn report(model: &Model) -> Result<api::CostReport, Box<ApiError>> {
     Ok(api::CostReport { api_version: api::VERSION.to_owned(), accounting, accounts, month: month(model) })
 }
 
+/// This month's spending and budgets of each service that is evaluated for cost.
 pub(crate) fn month(model: &Model) -> Vec<api::SpentLine> {
     let fleet = &model.fleet;
     let all = fleet.services.iter().zip(&model.economy.cost_state.spent).enumerate();

@@ -43,10 +43,10 @@ pub(super) type Watchers = BTreeMap<String, Watcher>;
 fn is_serving(model: &Model, name: &str) -> bool {
     let is_named = |endpoint: &tidegate_domain::Endpoint| endpoint.name.as_str() == name || endpoint.host == name;
     model.verdicts.iter().any(|verdict| {
-        matches!(verdict.subject, Subject::Endpoint(at)
-            if matches!(verdict.health, Health::Healthy | Health::Degraded)
-                && model.fleet.endpoints.get(at.at()).is_some_and(is_named)
-                && !model.economy.evaluation.evicted.contains(&at))
+        let Subject::Endpoint(endpoint) = verdict.subject else { return false };
+        matches!(verdict.health, Health::Healthy | Health::Degraded)
+            && model.fleet.endpoints.get(endpoint.at()).is_some_and(is_named)
+            && !model.economy.evaluation.evicted.contains(&endpoint)
     })
 }
 
@@ -63,6 +63,7 @@ impl Market {
         if matching_endpoints(model, endpoint).is_empty() {
             return Err(unknown_endpoint(endpoint));
         }
+        // The texts come from the instance, so they are truncated and escaped before an operator sees them.
         let error = report.error.as_ref().map(|error| escape(&format!("{error:.400}")));
         self.record_report(endpoint, escape(&format!("{:.32}", report.kind)), error, now);
         let changed = report.clear && self.end_withdrawn_notice(model, by, endpoint).await;

@@ -41,6 +41,7 @@ impl DatabaseHandle {
         audit: impl Future<Output = Result<T, BoxedApiError>>,
     ) -> Result<api::DatabaseAnswer, BoxedApiError> {
         let intent = to_intent(&self.database, &request.command)?;
+        // A dry run comes first, to validate the command and to learn its target.
         let mut record = self.submit(intent, true).await?;
         let target = record.as_ref().and_then(|preview| preview.switchover_target);
         let lost_slots = target.and_then(|target| unready_slots(&self.database, &self.snapshot.borrow(), target));
@@ -72,7 +73,10 @@ impl DatabaseHandle {
             Some(Ok(record)) => return Ok(Some(record)),
             Some(Err(FailoverRequestError::Declined(why))) => {
                 let ignores_bound = ignores_loss_bound(intent, &self.snapshot.borrow());
-                return refusal(&self.database, &why, ignores_bound).map_or(Ok(None), Err);
+                return match refusal(&self.database, &why, ignores_bound) {
+                    Some(error) => Err(error),
+                    None => Ok(None),
+                };
             }
             Some(Err(FailoverRequestError::Store(error))) => error.to_string(),
             None => "the failover coordinator did not respond".to_owned(),
@@ -127,8 +131,12 @@ fn members_at(database: &Database, target: &str) -> Result<MemberSet, BoxedApiEr
     if let Some(member) = database.named(target) {
         return Ok(MemberSet::only(member.id));
     }
-    let there = |member: &&DatabaseMember| region(member) == target || region(member).split('/').next() == Some(target);
-    let found: MemberSet = database.members.iter().filter(there).map(|member| member.id).collect();
+    let is_at_target = |member: &&DatabaseMember| {
+        let region = region(member);
+        let provider = region.split('/').next();
+        region == target || provider == Some(target)
+    };
+    let found: MemberSet = database.members.iter().filter(is_at_target).map(|member| member.id).collect();
     if found.is_empty() { Err(no_such_member(database, target)) } else { Ok(found) }
 }
 

@@ -29,16 +29,20 @@ struct Site<'a> {
 /// The site of the database's class, if it is a single-site class and is not between two regions.
 fn site<'a>(database: &Database, model: &'a Model) -> Option<Site<'a>> {
     let fleet = &model.fleet;
-    let mut single_site = fleet.economics.as_ref()?.workloads.iter().filter(|w| w.single_site).map(|w| w.class);
+    let economics = fleet.economics.as_ref()?;
+    let mut single_site = economics.workloads.iter().filter(|w| w.single_site).map(|w| w.class);
     let class: ClassIx = single_site.find(|class| Some(fleet.class_name(*class)) == database.class)?;
     let plan = model.plan.as_ref()?;
-    let mut weights = (0..fleet.groups.len()).filter_map(|g| plan.split(class, g.into())).flat_map(|s| &s.weights);
+    let splits = (0..fleet.groups.len()).filter_map(|group| plan.split(class, group.into()));
+    let mut weights = splits.flat_map(|split| &split.weights);
     let region = weights.next()?.region;
     if weights.any(|weight| weight.region != region) {
         return None;
     }
     let moved_at = model.state.moved.get(class.at()).copied().flatten();
     let forced_at = model.state.forced.get(class.at()).copied().flatten();
+    // `moved` is the last move of any kind, and `forced` the last that was not for cost. So the last move was for cost
+    // if it is the later one. `None` is earlier than any time.
     let cost_move_at = if moved_at > forced_at { moved_at } else { None };
     Some(Site { region: &fleet.regions[region.at()].name, cost_move_at })
 }
@@ -47,7 +51,10 @@ fn site<'a>(database: &Database, model: &'a Model) -> Option<Site<'a>> {
 pub(crate) fn colocation_alarm(database: &Database, snapshot: &DatabaseSnapshot, model: &Model) -> Option<String> {
     let site = site(database, model)?.region;
     let name = &database.name;
-    let primary = database.member(snapshot.record.as_ref()?.primary?)?.region.as_ref()?;
+    let record = snapshot.record.as_ref()?;
+    let primary_id = record.primary?;
+    let member = database.member(primary_id)?;
+    let primary = member.region.as_ref()?;
     let remedy = "run `tidegate switchover DB --to LOCATION --reason WHY` to colocate them";
     (primary != site)
         .then(|| format!("database {name}: its primary is in {primary}, and its class in {site}; {remedy}"))

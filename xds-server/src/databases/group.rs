@@ -52,7 +52,8 @@ pub(super) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
     if snapshot.group.values().any(is_alone) {
         all.push("only the primary is left in the group, so no other member has its newest writes".to_owned());
     }
-    if database.engine == DatabaseEngine::Mysql && voting <= size / 2 + 1 {
+    let majority = size / 2 + 1;
+    if database.engine == DatabaseEngine::Mysql && voting <= majority {
         all.push(format!(
             "only {voting} of {size} members are online with their agents: losing the primary would stop writes"
         ));
@@ -74,6 +75,8 @@ pub(super) fn errant(database: &Database, snapshot: &DatabaseSnapshot) -> impl I
     })
 }
 
+/// Describes what would happen if the members in `lost` were lost now. The description is an `Err` if writes would
+/// stop.
 pub(super) fn what_if(
     database: &Database,
     snapshot: &DatabaseSnapshot,
@@ -81,7 +84,7 @@ pub(super) fn what_if(
     lost: MemberSet,
 ) -> anyhow::Result<String> {
     let who = name(database, primary);
-    let left = voting(snapshot).difference(lost);
+    let surviving_voters = voting(snapshot).difference(lost);
     if !lost.contains(primary) {
         // MySQL itself needs only a majority of the members that are in the group now.
         let online: MemberSet = snapshot.record.iter().flat_map(|r| r.membership.acknowledged.iter()).collect();
@@ -91,10 +94,13 @@ pub(super) fn what_if(
         }
         return Ok(format!("keeps its primary {who}"));
     }
-    if left.len() as usize * 2 <= database.members.len() {
+    if surviving_voters.len() as usize * 2 <= database.members.len() {
         bail!("loses its primary {who}, and no majority would be left to confirm another");
     }
-    let eligible = snapshot.outlook.iter().filter(|(id, all)| left.contains(*id) && all.iter().all(is_lag));
+    let eligible = snapshot
+        .outlook
+        .iter()
+        .filter(|(id, rejections)| surviving_voters.contains(*id) && rejections.iter().all(is_lag));
     let successors: Vec<String> = eligible.map(|(id, _)| name(database, *id)).collect();
     if successors.is_empty() {
         bail!("loses its primary {who}, and no other member may be primary");

@@ -41,12 +41,16 @@ pub(crate) fn coordinator_input(
     let members = database.members.iter().filter_map(|member| {
         let region = member.region.as_ref().and_then(|name| fleet.region(name));
         let country = region.map(|region| fleet.regions[region.at()].jurisdiction);
-        let may =
-            |class, region, country| fleet.permits(class, region) && mask.allows(class, country, MoveKind::Safety);
+        let permitted = match (class, region, country) {
+            (Some(class), Some(region), Some(country)) => {
+                fleet.permits(class, region) && mask.allows(class, country, MoveKind::Safety)
+            }
+            _ => false,
+        };
         Some(MemberInfo {
             id: member.id,
             jurisdiction: country.or_else(|| Jurisdiction::new(NOWHERE).ok())?,
-            permitted: class.zip(region).zip(country).is_some_and(|((class, region), at)| may(class, region, at)),
+            permitted,
             promotable: member.promote,
             health: region.map_or(Health::Unknown, |region| region_health(fleet, verdicts, region)),
             // Without a configured load, every member has enough capacity.
@@ -60,6 +64,8 @@ pub(crate) fn coordinator_input(
 /// The verdict on a region, or `Down` if its provider is down.
 fn region_health(fleet: &Fleet, verdicts: &[Verdict], region: RegionIx) -> Health {
     let health = |subject| verdicts.iter().find(|verdict| verdict.subject == subject).map(|verdict| verdict.health);
-    let provider_down = health(Subject::Provider(fleet.provider_of(region))).filter(|health| *health == Health::Down);
-    provider_down.or_else(|| health(Subject::Region(region))).unwrap_or_default()
+    if health(Subject::Provider(fleet.provider_of(region))) == Some(Health::Down) {
+        return Health::Down;
+    }
+    health(Subject::Region(region)).unwrap_or_default()
 }

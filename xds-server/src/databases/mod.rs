@@ -312,7 +312,11 @@ impl ManagedDatabase {
         input: CoordinatorInput,
     ) -> DatabaseHandle {
         if let Some(running) = self.running.as_ref().filter(|running| running.guard == guard) {
-            running.input.send_if_modified(|before| std::mem::replace(before, input.clone()) != input);
+            running.input.send_if_modified(|current| {
+                let changed = *current != input;
+                *current = input;
+                changed
+            });
             return running.handle.clone();
         }
         let database = Arc::clone(&self.database);
@@ -428,7 +432,8 @@ impl Supervisor {
                 None => None,
                 Some(Ok(guard)) => Some(guard.clone()),
                 Some(Err(why)) => {
-                    if managed.running.take().is_some() {
+                    let was_running = managed.running.take().is_some();
+                    if was_running {
                         tracing::warn!("stopping the coordinator: database {name} {why}");
                     }
                     continue;
@@ -465,6 +470,8 @@ fn load(dir: &Path, deps: &DatabaseDependencies) -> Result<Vec<ManagedDatabase>>
         deps.store.is_shared() || deps.is_global_separate,
         "--databases requires a store that the agents can also reach: --store etcd://HOST:2379/PREFIX, or --global-store"
     );
+    // The key `MOVED` records that these servers have used a global store. A server that started without the flag
+    // would otherwise act on outdated records in its own store.
     let has_moved = deps.store.get(MOVED)?.is_some();
     ensure!(
         deps.is_global_separate || !has_moved,

@@ -49,7 +49,8 @@ pub(super) async fn watch(
 /// Fails while a file drops the primary, which nothing would watch then.
 fn read(dir: &Path, store: &Arc<dyn GlobalStore>, before: &[Database]) -> Files {
     let (all, _) = load_databases(dir).map_err(|errors| errors.to_string())?;
-    for (old, new) in before.iter().filter_map(|old| Some((old, all.iter().find(|new| new.name == old.name)?))) {
+    for old in before {
+        let Some(new) = all.iter().find(|new| new.name == old.name) else { continue };
         for dropped in old.members.iter().filter(|member| new.member(member.id).is_none()) {
             let record = match DatabaseRecordStore::new(Arc::clone(store), old.name.as_str()).read() {
                 Err(DatabaseRecordError::Unknown(_)) => continue,
@@ -94,7 +95,9 @@ pub(super) fn apply(
                     .push(format!("database {}: the server ignores its changed file: {why}", managed.database.name)),
             }
         }
-        if !routes.reconfigure(&managed.database) && managed.database.routes.ports().next().is_some() {
+        let is_served = routes.reconfigure(&managed.database);
+        let declares_routes = managed.database.routes.ports().next().is_some();
+        if declares_routes && !is_served {
             ignored.push(restart(&managed.database, "serve its first route"));
         }
     }

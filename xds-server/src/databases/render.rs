@@ -18,7 +18,11 @@ pub(crate) fn name(database: &Database, id: MemberId) -> String {
 /// Replaces member numbers in a planner message with member names.
 pub(crate) fn with_names(database: &Database, message: &impl ToString) -> String {
     // Highest first, because `member 1` is a prefix of `member 12`.
-    (0..64).rev().map(MemberId).fold(message.to_string(), |text, id| text.replace(&id.to_string(), &name(database, id)))
+    let mut text = message.to_string();
+    for id in (0..64).rev().map(MemberId) {
+        text = text.replace(&id.to_string(), &name(database, id));
+    }
+    text
 }
 
 /// Extra detail for a step's journal entry.
@@ -89,12 +93,14 @@ pub(crate) fn remedies(database: &Database, why: &FailoverBlocker) -> Vec<String
     let FailoverBlocker::NoCandidate(all) = why else {
         return why.remedies().iter().map(|fact| with_names(database, fact)).collect();
     };
-    let nearest = all.iter().min_by_key(|(_, all)| (all.contains(&CandidateRejection::NeverPromoted), all.len()));
+    // Name the remedies of the member that is nearest to a promotion: one that may be promoted at all, with the fewest
+    // rejections.
+    let nearest = all
+        .iter()
+        .min_by_key(|(_, rejections)| (rejections.contains(&CandidateRejection::NeverPromoted), rejections.len()));
+    let Some(nearest) = nearest else { return why.remedies() };
     let remedy = |line: api::BlockerLine| format!("{}: {}", line.member.unwrap_or_default(), line.remedy);
-    nearest.map_or_else(
-        || why.remedies(),
-        |one| refusals(database, std::slice::from_ref(one)).into_iter().map(remedy).collect(),
-    )
+    refusals(database, std::slice::from_ref(nearest)).into_iter().map(remedy).collect()
 }
 
 /// One line per blocker, each with its remedy.

@@ -38,9 +38,9 @@ pub(crate) fn replicating(snapshot: &DatabaseSnapshot) -> MemberSet {
 
 /// Whether writes are being acknowledged, as far as the coordinator knows.
 pub(crate) fn serves(snapshot: &DatabaseSnapshot) -> bool {
-    let enough =
+    let has_quorum =
         snapshot.record.as_ref().is_some_and(|record| replicating(snapshot).len() >= u32::from(record.sync.quorum));
-    enough && primary(snapshot).is_some_and(|id| !is_down(snapshot, id))
+    has_quorum && primary(snapshot).is_some_and(|id| !is_down(snapshot, id))
 }
 
 /// The record, if the database [`serves`] writes.
@@ -82,11 +82,13 @@ pub(crate) fn risks(database: &Database, snapshot: &DatabaseSnapshot) -> Vec<Str
     }
     let Some(record) = serving_record(snapshot) else { return Vec::new() };
     let mut all = Vec::new();
-    let applies = |why: &CandidateRejection| database.engine == DatabaseEngine::Postgresql || !group::is_lag(why);
+    // In MySQL, lag refuses only a switchover.
+    let blocks_failover =
+        |why: &CandidateRejection| database.engine == DatabaseEngine::Postgresql || !group::is_lag(why);
     if record.primary.is_some_and(|id| database.member(id).is_none()) {
         all.push("its primary is not in the database's file, so its loss would go unnoticed: add it again".to_owned());
     }
-    if snapshot.outlook.iter().all(|(_, rejections)| rejections.iter().any(applies)) {
+    if snapshot.outlook.iter().all(|(_, rejections)| rejections.iter().any(blocks_failover)) {
         all.push("no standby could be promoted".to_owned());
     }
     all.extend(group::risks(database, snapshot));
@@ -119,9 +121,14 @@ pub(crate) const SLOTS_REMEDY: &str = "let the consumer advance the slot, or dro
 
 /// Names the primary's logical slots that would be lost if `standby` replaced it.
 pub(crate) fn unready_slots(database: &Database, snapshot: &DatabaseSnapshot, standby: MemberId) -> Option<String> {
-    let slots = |id| Some(snapshot.audits.get(&id)?.settings.get(MemberAudit::FAILOVER_SLOTS)?.split_whitespace());
+    let slots = |id: MemberId| {
+        let audit = snapshot.audits.get(&id)?;
+        let names = audit.settings.get(MemberAudit::FAILOVER_SLOTS)?;
+        Some(names.split_whitespace())
+    };
     let usable: Vec<&str> = slots(standby)?.collect();
-    let missing: Vec<&str> = slots(primary(snapshot)?)?.filter(|slot| !usable.contains(slot)).collect();
+    let primary = primary(snapshot)?;
+    let missing: Vec<&str> = slots(primary)?.filter(|slot| !usable.contains(slot)).collect();
     let who = name(database, standby);
     (!missing.is_empty()).then(|| format!("{who} has no usable copy of replication slot {} yet", missing.join(", ")))
 }

@@ -50,12 +50,15 @@ fn steps<'a>(database: &Database, events: &'a [EventLine]) -> Vec<&'a EventLine>
         |e: &EventLine, phases: &[&str]| phases.iter().any(|phase| e.text.starts_with(&format!("{about} is {phase} ")));
     let all: Vec<&EventLine> = events.iter().filter(|e| e.about == about || is_command(e)).collect();
     let Some(fenced) = all.iter().rposition(|e| is_in(e, &["fencing"])) else { return Vec::new() };
-    let unserved = |e: &EventLine| {
+    // Around the last fence, the failover reaches back as far as writes were stopped, and on to the next STEADY.
+    let stops_writes = |e: &EventLine| {
         let requested = is_command(e) && e.at_ms.abs_diff(all[fenced].at_ms) <= NEAR_MS;
         requested || is_in(e, &["fencing", "unrouted", "promoting", "blocked"])
     };
-    let begin = all[..fenced].iter().rposition(|e| !unserved(e)).map_or(0, |served| served + 1);
-    let end = all[fenced..].iter().position(|e| is_in(e, &["steady"])).map_or(all.len(), |steady| fenced + steady + 1);
+    let last_serving = all[..fenced].iter().rposition(|e| !stops_writes(e));
+    let begin = last_serving.map_or(0, |index| index + 1);
+    let steps_to_steady = all[fenced..].iter().position(|e| is_in(e, &["steady"]));
+    let end = steps_to_steady.map_or(all.len(), |steps| fenced + steps + 1);
     all[begin..end].to_vec()
 }
 

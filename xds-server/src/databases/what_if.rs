@@ -18,8 +18,8 @@ pub(crate) fn what_if(
     locations: &[String],
 ) -> anyhow::Result<String> {
     let is_lost = |region: String| locations.iter().any(|p| *p == region || region.split('/').next() == Some(p));
-    let there = database.members.iter().filter(|m| m.region.as_ref().is_some_and(|r| is_lost(r.to_string())));
-    let lost: MemberSet = there.map(|member| member.id).collect();
+    let lost_members = database.members.iter().filter(|m| m.region.as_ref().is_some_and(|r| is_lost(r.to_string())));
+    let lost: MemberSet = lost_members.map(|member| member.id).collect();
     let serving = serving_record(snapshot);
     let Some((record, primary)) = serving.and_then(|record| Some((record, record.primary?))) else {
         bail!("is already not accepting writes");
@@ -29,12 +29,12 @@ pub(crate) fn what_if(
     }
     let who = name(database, primary);
     let quorum = u32::from(record.sync.quorum);
-    let left = replicating(snapshot).difference(lost).len();
+    let surviving_standbys = replicating(snapshot).difference(lost).len();
     let waits =
         format!("writes would wait: fewer than the required {quorum} synchronous standbys would be replicating");
     if !lost.contains(primary) {
         let keeps = format!("keeps its primary {who}");
-        return if left < quorum { Err(anyhow!("{keeps}, but {waits}")) } else { Ok(keeps) };
+        return if surviving_standbys < quorum { Err(anyhow!("{keeps}, but {waits}")) } else { Ok(keeps) };
     }
     let loses = format!("loses its primary {who}");
     let standbys = || snapshot.outlook.iter().filter(|(id, _)| !lost.contains(*id));
@@ -54,7 +54,8 @@ pub(crate) fn what_if(
     let follows = format!("{loses}; {} would be promoted", successors.join(" or "));
     match quorum {
         0 => Ok(format!("{follows}; the newest writes may be lost")),
-        _ if left <= quorum => Err(anyhow!("{follows}, but {waits}")),
+        // One of the survivors becomes the primary, so one standby fewer is left to acknowledge writes.
+        _ if surviving_standbys <= quorum => Err(anyhow!("{follows}, but {waits}")),
         _ => Ok(format!("{follows}; no acknowledged write is lost")),
     }
 }

@@ -11,6 +11,7 @@ pub(super) fn desired_state(model: &Model, records: &VolumeRecords, cluster: &Na
     let fleet = &model.fleet;
     let index = fleet.kubernetes.clusters.iter().position(|c| c.name == *cluster)?;
     let term = if model.is_leader { scaling_term(model, fleet.kubernetes.clusters[index].region) } else { None };
+    // Without a term to scale in and a plan for this revision, the state has no replicas, and its term is 0.
     let plan = model.plan.as_deref().filter(|plan| term.is_some() && plan.fleet == fleet.revision);
     let mut workloads: Vec<(u8, DesiredWorkload)> = (fleet.pools().filter(|(_, pool)| pool.cluster.at() == index))
         .map(|(pool, _)| {
@@ -23,7 +24,7 @@ pub(super) fn desired_state(model: &Model, records: &VolumeRecords, cluster: &Na
     workloads.dedup_by(|(_, a), (_, b)| (&a.namespace, &a.deployment) == (&b.namespace, &b.deployment));
     workloads.sort_by_key(|(priority, _)| *priority);
     Some(DesiredState {
-        term: plan.and(term).unwrap_or(0),
+        term: if plan.is_some() { term.unwrap_or(0) } else { 0 },
         generation: model.generation,
         workloads: workloads.into_iter().map(|(_, workload)| workload).collect(),
     })
@@ -52,6 +53,9 @@ fn workload(model: &Model, records: &VolumeRecords, pool: PoolIx, replicas: Opti
         snapshot_class: cluster.storage.snapshot_class.clone(),
         ..tidegate_volumes::order(record.map(|record| &**record), settings, cluster.name.as_str(), forbidden)
     });
+    // While a forbidden pool drains, nothing is written: not even its old count, which could start pods.
+    let is_draining = forbidden && replicas.is_some_and(|count| count > 0);
+    let replicas = if volumes.is_some() || is_draining { None } else { replicas };
     DesiredWorkload {
         namespace: placement.deployment.namespace.clone(),
         deployment: placement.deployment.name.clone(),
@@ -59,8 +63,7 @@ fn workload(model: &Model, records: &VolumeRecords, pool: PoolIx, replicas: Opti
         port: service.map(|service| service.port.clone()).unwrap_or_default(),
         gateway: gateway.cloned().map(|g| v1::ServicePort { namespace: g.namespace, name: g.name, port: g.port }),
         scaler: scaler.into(),
-        // While a forbidden pool drains, nothing is written: not even its old count, which could start pods.
-        replicas: replicas.filter(|count| volumes.is_none() && (!forbidden || *count == 0)),
+        replicas,
         forbidden,
         stateful_set: placement.stateful_set,
         volumes,

@@ -101,23 +101,27 @@ impl Discovery {
     /// The addresses to publish under `model`. Also hands their samples to the probers.
     pub(crate) fn addresses(&self, model: &Model) -> Discovered {
         self.dirty.store(false, Ordering::Release);
-        let active = model.fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()).filter_map(|(index, spec)| {
+        let mut discovered = Discovered::new();
+        for (index, spec) in model.fleet.pools().filter(|(_, pool)| pool.endpoint.is_some()) {
+            // A workload with managed volumes is served only by the pool that holds them.
             if model.pods.volume_site(spec.placement).is_some_and(|site| site.holder != index) {
-                return None;
+                continue;
             }
             let key = model.fleet.pool_key(index);
-            let pool = self.pools.get(&key)?;
-            let idle = pool.report.ready == 0 && model.state.pools.get(index.at()).is_some_and(|state| state.idle);
-            (!idle).then(|| (key, Arc::clone(pool.addresses.published())))
-        });
-        let discovered: Discovered = active.collect();
+            let Some(pool) = self.pools.get(&key) else { continue };
+            let is_idle = pool.report.ready == 0 && model.state.pools.get(index.at()).is_some_and(|state| state.idle);
+            if !is_idle {
+                discovered.insert(key, Arc::clone(pool.addresses.published()));
+            }
+        }
         self.samples.send_if_modified(|sent| {
-            let same =
-                sent.iter().map(|(key, a)| (key, &a.sample)).eq(discovered.iter().map(|(key, a)| (key, &a.sample)));
-            if !same {
+            let old_samples = sent.iter().map(|(key, addresses)| (key, &addresses.sample));
+            let new_samples = discovered.iter().map(|(key, addresses)| (key, &addresses.sample));
+            let changed = !old_samples.eq(new_samples);
+            if changed {
                 *sent = Arc::new(discovered.clone());
             }
-            !same
+            changed
         });
         discovered
     }
@@ -144,6 +148,7 @@ impl Discovery {
         }
         let mut ids = lock(&self.ids);
         ids.retain(|name, _| self.agent(name).closed.is_none_or(|at| now.since(at) < ID_RETENTION));
+        // A binding conflicts if it has this name but another ID, or this ID but another name.
         let cause = match ids.iter().find(|(name, bound)| (*name == cluster) != (*bound == id)) {
             Some((name, _)) if name == cluster => format!("`{name}` is the name of another Kubernetes cluster"),
             Some((name, _)) => format!("this Kubernetes cluster is already known as `{name}`"),
@@ -185,17 +190,18 @@ impl Discovery {
         // Held throughout, so that a replaced stream cannot write after its successor.
         let mut agent = self.agents.get_mut(cluster).filter(|a| a.stream == stream).ok_or(ReportError::Replaced)?;
         let workloads: Vec<_> = report.workloads.into_iter().map(wire::workload).collect::<Result<_, _>>()?;
-        let mut known = agent.workloads;
+        // Check the limits for the whole report before anything is changed.
+        let mut workload_count = agent.workloads;
         for wire::Workload { deployment, change, .. } in &workloads {
             let pool = self.pools.get(&(cluster.clone(), deployment.clone()));
-            known += usize::from(pool.is_none());
+            workload_count += usize::from(pool.is_none());
             let retained = if change.reset { 0 } else { pool.map_or(0, |pool| pool.addresses.reported()) };
             let addresses = (retained + change.added.len()).saturating_sub(change.removed.len());
-            if known > WORKLOADS_MAX || addresses > ADDRESSES_MAX {
+            if workload_count > WORKLOADS_MAX || addresses > ADDRESSES_MAX {
                 return Err(ReportError::TooLarge { workloads: WORKLOADS_MAX, addresses: ADDRESSES_MAX });
             }
         }
-        agent.workloads = known;
+        agent.workloads = workload_count;
         agent.version = wire::printable(&report.agent_version);
         agent.free = report.free;
         Ok(ClusterUpdate {
@@ -214,8 +220,10 @@ impl Discovery {
         if pool.live && !live {
             return None;
         }
-        let woke = pool.report.ready == 0 && report.ready > 0;
-        if pool.addresses.apply(change, clock::mono()) || woke {
+        // An idle pool's addresses are not published, so its first ready pod is a change even if they stay the same.
+        let became_ready = pool.report.ready == 0 && report.ready > 0;
+        let addresses_changed = pool.addresses.apply(change, clock::mono());
+        if addresses_changed || became_ready {
             self.dirty.store(true, Ordering::Release);
         }
         let observed = wire::observation(&report, live, !pool.addresses.published().all.is_empty());

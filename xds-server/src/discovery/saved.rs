@@ -20,16 +20,21 @@ const ADDRESSES_MAX: usize = 3_000;
 
 /// Reads the saved pools whose agents do not report to this process.
 pub(crate) fn restore(discovery: &Discovery, store: &dyn Store) -> Result<Vec<Input>, StoreError> {
-    let updates = store.range(keys::POOLS)?.1.into_iter().filter_map(|(key, row)| {
-        let cluster = Name::new(key.strip_prefix(keys::POOLS)?.split('/').next()?).ok()?;
-        let workload = wire::workload(WorkloadReport::decode(row.value.as_slice()).ok()?).ok()?;
+    let (_, rows) = store.range(keys::POOLS)?;
+    let updates = rows.into_iter().filter_map(|(key, row)| {
+        let path = key.strip_prefix(keys::POOLS)?;
+        let cluster_name = path.split('/').next()?;
+        let cluster = Name::new(cluster_name).ok()?;
+        let report = WorkloadReport::decode(row.value.as_slice()).ok()?;
+        let workload = wire::workload(report).ok()?;
         // An agent that has left this server may still report to the leader. Once it has been away for two save
         // intervals, a stored row that differs from this server's copy is newer.
         let key = (cluster.clone(), workload.deployment.clone());
         if encode(discovery, &key).as_ref() != Some(&row.value) {
             discovery.expire(&key, Millis(2_000 * SAVE_EVERY_SECONDS), clock::mono());
         }
-        let pools = vec![discovery.set(&cluster, workload, false)?];
+        let is_live = false;
+        let pools = vec![discovery.set(&cluster, workload, is_live)?];
         Some(Input::Cluster(ClusterUpdate { cluster, first: false, api_age: None, api_error: String::new(), pools }))
     });
     Ok(updates.collect())
@@ -59,11 +64,13 @@ pub(crate) async fn sync_saved(
         let known = saved.take();
         let due = tick.is_multiple_of(SAVE_EVERY_SECONDS);
         let updates = if model.is_leader {
-            let rows = spawn_blocking(move || save(&discovery, &*store, &model, known, due)).await?;
-            rows.map(|rows| {
-                saved = Some(rows);
-                Vec::new()
-            })
+            match spawn_blocking(move || save(&discovery, &*store, &model, known, due)).await? {
+                Ok(rows) => {
+                    saved = Some(rows);
+                    Ok(Vec::new())
+                }
+                Err(error) => Err(error),
+            }
         } else if due {
             spawn_blocking(move || restore(&discovery, &*store)).await?
         } else {
@@ -119,6 +126,8 @@ fn save(
 fn encode(discovery: &Discovery, key: &PoolKey) -> Option<Vec<u8>> {
     let pool = discovery.pools.get(key)?;
     let all = &pool.addresses.published().all;
+    // Of a larger pool, an evenly spaced selection is saved.
+    let stride = all.len().div_ceil(ADDRESSES_MAX).max(1);
     let report = WorkloadReport {
         namespace: key.1.namespace.clone(),
         deployment: key.1.name.clone(),
@@ -127,7 +136,7 @@ fn encode(discovery: &Discovery, key: &PoolKey) -> Option<Vec<u8>> {
         running: pool.report.running,
         has_volume_claims: pool.report.has_volume_claims,
         addresses_reset: true,
-        added: all.iter().step_by(all.len().div_ceil(ADDRESSES_MAX).max(1)).map(wire::encode_address).collect(),
+        added: all.iter().step_by(stride).map(wire::encode_address).collect(),
         ..WorkloadReport::default()
     };
     (!all.is_empty()).then(|| report.encode_to_vec())

@@ -52,7 +52,9 @@ impl ClusterAgents for Agents {
 
         let mut model = self.discovery.model.subscribe();
         let current = model.borrow().clone().ok_or_else(|| Status::unavailable("the server is starting"))?;
+        // Refuse a cluster that the fleet does not have.
         desired_state(&current, &VolumeRecords::new(), &cluster).ok_or_else(|| unknown(&current, &cluster))?;
+        // This makes the session send the current desired state at once.
         model.mark_changed();
         self.discovery
             .identify(&cluster, &id.unwrap_or_default(), clock::mono())
@@ -95,7 +97,8 @@ impl Session {
                 },
                 Ok(()) = self.agents.volumes.changed() => self.model.mark_changed(),
                 changed = self.model.changed() => {
-                    let Some(model) = changed.ok().and(self.model.borrow_and_update().clone()) else { return Ok(None) };
+                    let latest = self.model.borrow_and_update().clone();
+                                        let (Ok(()), Some(model)) = (changed, latest) else { return Ok(None) };
                     let state = desired_state(&model, &self.agents.volumes.borrow(), &self.cluster);
                     let state = state.ok_or_else(|| unknown(&model, &self.cluster))?;
                     if self.sent.as_ref() != Some(&state) {

@@ -37,13 +37,14 @@ pub(super) fn workload(mut report: WorkloadReport) -> Result<Workload, ReportErr
     let decode = |all: Vec<Vec<u8>>| -> Result<Vec<SocketAddr>, ReportError> {
         all.iter().map(|bytes| decode_address(bytes).ok_or_else(|| ReportError::Address(deployment.clone()))).collect()
     };
+    let has_no_pods = report.replicas == 0 && report.running == 0 && report.terminating == 0;
+    let lacks_permission = report.problems.iter().any(|problem| problem.kind() == Kind::Permission);
     let change = AddressChange {
         reset: report.addresses_reset,
         added: decode(std::mem::take(&mut report.added))?,
         removed: decode(std::mem::take(&mut report.removed))?,
         ready: report.ready,
-        vacated: [report.replicas, report.running, report.terminating] == [0; 3]
-            && report.problems.iter().all(|problem| problem.kind() != Kind::Permission),
+        vacated: has_no_pods && !lacks_permission,
     };
     report.problems.truncate(PROBLEMS_MAX);
     report.problems.iter_mut().for_each(|problem| problem.message = printable(&problem.message));
@@ -51,6 +52,7 @@ pub(super) fn workload(mut report: WorkloadReport) -> Result<Workload, ReportErr
     Ok(Workload { deployment, report, change })
 }
 
+/// Applies [`printable`] to every text about claims and volumes.
 fn clean_volumes(WorkloadReport { claims, volumes, .. }: &mut WorkloadReport) {
     let mut texts = Vec::new();
     let mut copied = None;
@@ -101,6 +103,7 @@ pub(super) fn printable(text: &str) -> String {
     text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
+/// Parses the 4 or 16 bytes of an IP address, followed by a big-endian port that is not 0.
 fn decode_address(bytes: &[u8]) -> Option<SocketAddr> {
     let (ip, port) = bytes.split_last_chunk()?;
     let ip = <[u8; 4]>::try_from(ip).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(ip).map(IpAddr::from)).ok()?;

@@ -15,10 +15,12 @@ use tidegate_planner::health::unhandled_losses;
 pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     let model = app.model()?;
     let unwatched_losses = outages::unwatched_losses(&model, clock::mono());
-    let status = render::status(&app, &model, true).await;
+    let plan_losses = true;
+    let status = render::status(&app, &model, plan_losses).await;
     let is_location = |a: Subject| !matches!(a, Subject::Endpoint(_));
     let down = model.verdicts.iter().filter(|v| v.health == Health::Down && is_location(v.subject)).count();
     let regions = outages::unreachable_regions(&model);
+    // A service in an unreachable region is already counted with that region.
     let services = outages::unreachable_services(&model).into_iter().filter(|(r, _)| !regions.contains(r)).count();
     let directory = directory(&app, &model).await;
     let nodes = app.peers.nodes();

@@ -58,12 +58,14 @@ fn region_lines(model: &Model, classes: &[ClassIx], shares: &[api::RegionShare])
     let fleet = &model.fleet;
     let loads = model.loads.by_region(clock::mono());
     let unreachable = outages::unreachable_regions(model);
-    // A region is healthy while any service works there, which says too little about one selected service.
+    // A region is healthy while any service works there, which says too little about one selected service. So with one
+    // service selected, a region also counts as down if all of that service's endpoints there are.
     let services: BTreeSet<_> = classes.iter().map(|class| fleet.classes[class.at()].service).collect();
     let mut is_down: BTreeMap<RegionIx, bool> = BTreeMap::new();
     for (endpoint, state) in fleet.endpoints.iter().zip(&model.state.endpoints) {
         if services.len() == 1 && services.contains(&endpoint.service) {
-            *is_down.entry(endpoint.region).or_insert(true) &= state.health == Health::Down;
+            let all_down = is_down.entry(endpoint.region).or_insert(true);
+            *all_down &= state.health == Health::Down;
         }
     }
     let serving = fleet.regions.iter().enumerate().filter(|(_, region)| !region.vantage_only);
@@ -75,11 +77,14 @@ fn region_lines(model: &Model, classes: &[ClassIx], shares: &[api::RegionShare])
             model.mask.answers.get(&(class, region.jurisdiction, kind)).is_some_and(|answer| !answer.allow)
         };
         let forbids = |class: ClassIx| !fleet.permits(class, ix) || MoveKind::ALL.iter().all(|k| denies(class, *k));
-        let health = match outages::region_health(model, ix) {
-            _ if is_down.get(&ix) == Some(&true) => Health::Down.as_str(),
-            _ if unreachable.contains(&ix) => "unreachable",
-            _ if !fleet.has_endpoints(ix) => "empty",
-            health => health.as_str(),
+        let health = if is_down.get(&ix) == Some(&true) {
+            Health::Down.as_str()
+        } else if unreachable.contains(&ix) {
+            "unreachable"
+        } else if !fleet.has_endpoints(ix) {
+            "empty"
+        } else {
+            outages::region_health(model, ix).as_str()
         };
         api::RegionLine {
             jurisdiction: region.jurisdiction.to_string(),
@@ -170,7 +175,8 @@ pub(super) async fn services(_: Caller, app: Shared, query: QueryParams<ServiceQ
     let mut found: Vec<_> = found.map(|(i, s)| (s, endpoints.get(&i).copied().unwrap_or_default())).collect();
     // An exact name comes first, and then the services that have a failing endpoint.
     found.sort_by_key(|(service, counts)| (service.name.as_str() != search, !counts.has_failing()));
-    let page = found.iter().skip(offset.unwrap_or(0)).take(limit.map_or(PAGE_MAX, |limit| limit.min(PAGE_MAX)));
+    let page_size = limit.unwrap_or(PAGE_MAX).min(PAGE_MAX);
+    let page = found.iter().skip(offset.unwrap_or(0)).take(page_size);
     let class = |c: &ClassIx| api::ClassLine { name: fleet.class_name(*c), permitted: permitted(fleet, &[*c]) };
     let lines = page.map(|(service, counts)| api::ServiceLine {
         name: service.name.to_string(),
@@ -191,6 +197,7 @@ pub(super) async fn service_history(
     app: Shared,
     PathParams(name): PathParams<String>,
 ) -> JsonResult<api::ServiceHistory> {
+    // Fail for a service that the fleet does not have.
     service(&app.model()?.fleet, &name)?;
     let samples = app.service_history.of(&name);
     Ok(Json(api::ServiceHistory { api_version: api::VERSION.to_owned(), now_ms: clock::wall().0, samples }))

@@ -72,6 +72,7 @@ pub(super) async fn events(_: Caller, app: Shared, query: QueryParams<EventQuery
     // Subscribe first, so that no event is lost between the history and the live stream.
     let (cached, follow) = app.events.all();
     let end = read(&app, |store| Ok(history::end(store)?.sequence)).await;
+    // Events that are not journaled have the sequence 0. If memory has no others, this lies beyond every sequence.
     let first_cached = cached.iter().map(|e| e.sequence).find(|s| *s > 0).unwrap_or(u64::MAX);
     let newest = cached.iter().map(|e| e.sequence).chain(end.iter().copied()).max().unwrap_or(0);
     let from = match (query.from, &end) {
@@ -81,16 +82,17 @@ pub(super) async fn events(_: Caller, app: Shared, query: QueryParams<EventQuery
         (None, Err(_)) => newest.saturating_sub(query.last).max(first_cached - 1),
     };
     // Prefer events in memory, which have their monotonic timestamps. Older ones come from the journal.
-    let until = if from.saturating_add(1) < first_cached { end?.min(first_cached - 1) } else { 0 };
+    let needs_journal = from.saturating_add(1) < first_cached;
+    let until = if needs_journal { end?.min(first_cached - 1) } else { 0 };
     let cached: Vec<EventLine> = cached.into_iter().filter(|e| e.sequence > from).collect();
     let past = past(app.0, from, until).chain(stream::iter(cached).map(Ok));
     let past = past.try_filter(move |e| ready(query.wants(e)));
     let past = past.take(query.limit.map_or(usize::MAX, |l| usize::try_from(l).unwrap_or(usize::MAX)));
     let body = if query.follow {
         // A client that lags too far is disconnected and can resume with `from`.
-        let coming = BroadcastStream::new(follow).take_while(|e| ready(e.is_ok()));
-        let coming = coming.filter_map(|e| ready(e.ok())).filter(move |e| ready(query.wants(e)));
-        Body::from_stream(past.chain(coming.map(Ok)).map_ok(|e| bytes(&e)))
+        let live = BroadcastStream::new(follow).take_while(|e| ready(e.is_ok()));
+        let live = live.filter_map(|e| ready(e.ok())).filter(move |e| ready(query.wants(e)));
+        Body::from_stream(past.chain(live.map(Ok)).map_ok(|e| bytes(&e)))
     } else {
         Body::from_stream(past.map_ok(|e| bytes(&e)))
     };
@@ -99,7 +101,8 @@ pub(super) async fn events(_: Caller, app: Shared, query: QueryParams<EventQuery
 
 /// The first slice of the entries after `from` up to `until` that are not pruned.
 fn retained(store: &dyn Store, from: u64, until: u64) -> Result<Vec<Entry>> {
-    Ok(history::entries(store, from.max(retention::cut(store)?.link.sequence), until, history::SLICE_MAX)?)
+    let last_pruned = retention::cut(store)?.link.sequence;
+    Ok(history::entries(store, from.max(last_pruned), until, history::SLICE_MAX)?)
 }
 
 /// Streams journal entries after `from` up to `until`. A read error aborts the stream, so that a gap cannot be mistaken
@@ -125,7 +128,10 @@ pub(super) async fn newest(app: &Arc<App>) -> Vec<EventLine> {
     }
     let first = cached.iter().map(|e| e.sequence).find(|s| *s > 0);
     let before = read(app, move |store| {
-        let until = first.map_or_else(|| Ok(history::end(store)?.sequence), |first| anyhow::Ok(first - 1))?;
+        let until = match first {
+            Some(first) => first - 1,
+            None => history::end(store)?.sequence,
+        };
         retained(store, until.saturating_sub(history::SLICE_MAX as u64), until)
     });
     before.await.unwrap_or_default().iter().map(event_line).chain(cached).collect()
@@ -208,7 +214,7 @@ pub(super) async fn decisions(
     let model = app.model()?;
     let retention = Arc::clone(&app.retention);
     let current = model.decision.as_ref().map_or(0, |d| d.id);
-    // A canary has its own decision.
+    // A canary has its own decision, which may be newer than the one that all edges run.
     let newest = current.max(model.rollout.as_ref().map_or(0, |r| r.decision));
     let limit = page.limit.unwrap_or(DECISIONS_PAGE_SIZE);
     let found = read(&app, move |store| {
@@ -248,8 +254,13 @@ pub(super) async fn decision(
     let verdict = |v| render::verdict(&input.fleet, v, &input.view.reports, input.now);
     detail.verdicts = output.verdicts.iter().map(verdict).collect();
     let model = app.model()?;
+    // The time to acknowledgement is known only for the latest decision.
     let last = model.decision.as_ref().filter(|l| l.id == id);
-    detail.acked_after_ms = last.and_then(|l| Some(l.acked?.since(l.mono?).0));
+    detail.acked_after_ms = last.and_then(|last| {
+        let decided_at = last.mono?;
+        let acked_at = last.acked?;
+        Some(acked_at.since(decided_at).0)
+    });
     Ok(Json(detail))
 }
 

@@ -16,13 +16,16 @@ pub(super) async fn clusters(_: Caller, app: Shared) -> JsonResult<api::Clusters
         let agent = app.discovery.agent(&cluster.name);
         let observed = model.pods.clusters.get(i).cloned().unwrap_or_default();
         let pools = || fleet.pools().filter(|(_, pool)| pool.cluster.at() == i).map(|(pool, _)| pool);
+        // Several pools may watch one Deployment, whose pods must count only once.
         let ready: std::collections::BTreeMap<_, u32> = pools()
             .filter_map(|p| Some((&fleet.placement_of(p).deployment, model.pods.pools.get(p.at())?.ready)))
             .collect();
-        let state = match (agent.connected, observed.is_current()) {
-            (true, true) => "ok",
-            (true, false) if !observed.api_error.is_empty() => "api_unreachable",
-            _ => "agent_unreachable",
+        let state = if agent.connected && observed.is_current() {
+            "ok"
+        } else if agent.connected && !observed.api_error.is_empty() {
+            "api_unreachable"
+        } else {
+            "agent_unreachable"
         };
         let region = &fleet.regions[cluster.region.at()];
         api::ClusterLine {

@@ -47,9 +47,10 @@ async fn apply(
     let own = stored.ok_or_else(not_ready)?.into_iter().filter(|(name, _)| !name.starts_with(BUNDLE_PREFIX));
     let own = own.map(|(name, text)| api::Document { name, text: String::from_utf8_lossy(&text).into() });
     let all = own.chain(documents(&bundle.documents)).collect();
-    // A policy changes no endpoint.
+    // A policy changes no endpoint, so there is nothing to probe.
     let options = ApplyOptions { skip_probes: true, drop_bundle: false };
-    Ok(rollouts::apply(app, write, model, all, command, options).await?.0)
+    let (reply, _) = rollouts::apply(app, write, model, all, command, options).await?;
+    Ok(reply)
 }
 
 /// Applies the poller's bundles with the checks and the audit of an operator's change.
@@ -74,7 +75,8 @@ async fn apply_bundle_unattended(
     let reason = format!("{label}revision `{:.150}`", bundle.revision);
     let attempt = async {
         let write = AuditedWrite::new(app, &caller, Role::Admin, "a policy bundle".to_owned(), &reason).await?;
-        // Otherwise the next poll would undo a rollback, and an old signed bundle could be replayed.
+        // A bundle that was active before needs an admin, and gets only a dry run here. Otherwise the next poll would
+        // undo a rollback, and an old signed bundle could be replayed.
         let history = read(app, |store| Ok(persist::rollouts(store)?)).await?;
         let earlier = history.iter().rfind(|r| r.stage == RolloutStage::Complete && r.reason.starts_with(&label));
         let accept_gap = !model.gaps.is_empty();
@@ -110,10 +112,15 @@ pub(super) async fn bundle_status(_: Caller, app: Shared) -> JsonResult<api::Bun
     let state = lock(&app.opa.bundle);
     let refusal = state.refusal(&model);
     let offered = state.offered.as_ref().filter(|offered| offered.hash != model.mask.bundle);
+    let offer_state = match refusal {
+        None => "pending",
+        Some(why) if needs_approval(why) => "waiting",
+        Some(_) => "refused",
+    };
     let offered = offered.map(|bundle| api::OfferedBundle {
         id: bundle.id(),
         revision: bundle.revision.clone(),
-        state: refusal.map_or("pending", |why| if needs_approval(why) { "waiting" } else { "refused" }).to_owned(),
+        state: offer_state.to_owned(),
         reasons: refusal.iter().flat_map(|why| [&why.message].into_iter().chain(&why.details)).cloned().collect(),
         files: documents(&bundle.documents).collect(),
     });
@@ -136,6 +143,7 @@ pub(super) async fn approve_bundle(
     let api::BundleApproval { id, at_once, accept_gap, dry_run, reason } = request;
     let model = app.model()?;
     require_leader(&model)?;
+    // An empty reason gets no label, so that it is still refused as empty.
     let reason = if reason.trim().is_empty() { reason } else { label(&id) + reason.trim() };
     let write = AuditedWrite::new(&app, &caller, Role::Admin, "the approval of a bundle".to_owned(), &reason).await?;
     let remedy = "`tidegate bundle status` shows the bundle that is offered now";

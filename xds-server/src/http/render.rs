@@ -36,8 +36,9 @@ pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> 
     unhealthy.extend(outages::failing_endpoints(model, now));
     let progress = app.peers.progress(model.generation);
     let edges = u32::try_from(progress.acked + progress.outstanding.len()).unwrap_or(u32::MAX);
-    let down = model.verdicts.iter().any(|v| !matches!(v.subject, Subject::Endpoint(_)) && v.health == Health::Down);
-    let down = down || !outages::unreachable_regions(model).is_empty();
+    let is_location_down =
+        model.verdicts.iter().any(|v| !matches!(v.subject, Subject::Endpoint(_)) && v.health == Health::Down);
+    let has_outage = is_location_down || !outages::unreachable_regions(model).is_empty();
     let unresolved = app.unresolved.load();
     let mut alarms: Vec<String> = model.alarms.iter().map(|a| a.text.clone()).collect();
     alarms.extend(unresolved.iter().cloned());
@@ -47,13 +48,16 @@ pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> 
     let problems = [app.opa.problems(model), app.volumes.problems(model), app.cells.problems(model)];
     alarms.extend(problems.into_iter().flatten().map(|problem| problem.message));
     let leader_status = leader(app, model);
-    let can_decide =
-        model.store == StoreState::Healthy && !leader_status.as_ref().is_some_and(api::LeaderStatus::is_vacant);
-    let summary = match (alarms.is_empty() && can_decide, down, unhealthy.is_empty() && is_watched) {
-        (false, _, _) => "alarm",
-        (true, true, _) => "outage",
-        (true, false, false) => "degraded",
-        (true, false, true) => "ok",
+    let is_leaderless = leader_status.as_ref().is_some_and(api::LeaderStatus::is_vacant);
+    let can_decide = model.store == StoreState::Healthy && !is_leaderless;
+    let summary = if !alarms.is_empty() || !can_decide {
+        "alarm"
+    } else if has_outage {
+        "outage"
+    } else if unhealthy.is_empty() && is_watched {
+        "ok"
+    } else {
+        "degraded"
     };
     let eligible = (0..fleet.vantages.len()).filter(|i| model.ineligible_reason(*i, now).is_none()).count();
     api::Status {
@@ -111,6 +115,7 @@ pub(super) fn drain(app: &App, model: &Model, drain: &Drain) -> api::DrainState 
     let fleet = &model.fleet;
     let DrainProgress { phase, left, milli_rps, open, mut waits } =
         model.drain_progress(drain, &app.peers.connected(), clock::mono());
+    // A drain that is done here is not reported as done while another cell is still working on it.
     let elsewhere = Snapshot::of(model).map(|cells| cells.drain_waits(drain.id)).unwrap_or_default();
     let phase = if phase == DrainPhase::Done && !elsewhere.is_empty() { DrainPhase::Emptying } else { phase };
     waits.extend(elsewhere);

@@ -68,7 +68,8 @@ fn rollout_not_found(id: u64) -> HttpError {
 #[utoipa::path(get, path = "/v1/config", responses((status = 200, body = api::Configuration)))]
 pub(super) async fn standing(_: Caller, app: Shared) -> JsonResult<api::Configuration> {
     let revision = app.model()?.fleet.revision;
-    Ok(configuration(revision, read(&app, |store| Ok(persist::documents(store)?)).await?.unwrap_or_default()))
+    let documents = read(&app, |store| Ok(persist::documents(store)?)).await?;
+    Ok(configuration(revision, documents.unwrap_or_default()))
 }
 
 #[utoipa::path(get, path = "/v1/config/rollouts/{id}/documents", params(("id" = u64, Path)), responses((status = 200, body = api::Configuration)))]
@@ -182,6 +183,7 @@ pub(super) async fn apply(
     if skip_probes || !model.is_leader {
         changed.clear();
     }
+    // A change that goes to all edges at once, without probes, cannot delay a narrowing and need not be split.
     let has_steps = model.is_leader && (command.mode != RolloutMode::All || !changed.is_empty());
     let step = if has_steps { narrowing_step(app, model, &command).await? } else { NarrowingStep::None };
     let at_once = |command: &ReloadCommand, dry_run| {
@@ -196,7 +198,7 @@ pub(super) async fn apply(
     let mut answer = match step {
         NarrowingStep::None => probe_and_submit(app, write, command, &changed).await?,
         NarrowingStep::First(first) if !command.dry_run => {
-            // A configuration that would be refused as a whole changes nothing.
+            // A configuration that would be refused as a whole must change nothing, so a dry run of it comes first.
             write.submit(at_once(&command, true)).await?;
             write.submit(at_once(&first, false)).await?;
             let narrowed = &first.candidate.fleet;
@@ -241,6 +243,7 @@ async fn narrowing_step(
     let is_same_policy = new.bundle.hash() == old.mask.bundle;
     let found = tokio::task::spawn_blocking(move || {
         let denies_more = !is_same_policy && {
+            // A denial that a change from the new policy to the old would lift is one that the new policy adds.
             let mask = new.bundle.mask(&new.fleet, None).mask;
             !lifted_denials((&new.fleet, &mask), (&old.whole_fleet, &old.mask)).is_empty()
         };
@@ -252,11 +255,12 @@ async fn narrowing_step(
         Ok(narrowing.apply((&old.whole_fleet, &sources), (&new.fleet, &new.sources)))
     });
     let Some(narrowed) = narrowed.await? else { return Ok(NarrowingStep::Inseparable) };
-    let documents = configuration(narrowed.fleet.revision, narrowed.sources).0.documents;
+    let Json(api::Configuration { documents, .. }) = configuration(narrowed.fleet.revision, narrowed.sources);
     // The whole change is checked for gaps. One that exists only until the rest is applied must not stop a narrowing.
     let options = ReloadCommand { yes_remove: command.yes_remove, accept_gap: true, ..ReloadCommand::default() };
-    // These documents already have the right policy.
-    let Ok((first, _)) = prepare(app, documents, model, options, true).await else {
+    // These documents already have the right policy, so the active bundle must not be added to them.
+    let drop_bundle = true;
+    let Ok((first, _)) = prepare(app, documents, model, options, drop_bundle).await else {
         return Ok(NarrowingStep::Inseparable);
     };
     let is_whole = first.candidate.fleet.revision == command.candidate.fleet.revision

@@ -34,6 +34,7 @@ pub(super) async fn migrate(
         }
         MigrateAction::Abort => Request::Abort { cause },
     };
+    // A dry run comes first, so that only a request that passes it is journaled as a command, and then carried out.
     let mut result = app.volumes.request(&workload, &wanted, true).await;
     if !body.dry_run {
         write.check(result).await?;

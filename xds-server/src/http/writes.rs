@@ -143,6 +143,7 @@ pub(super) async fn database(
 ) -> JsonResult<api::DatabaseAnswer> {
     let write = AuditedWrite::new(&app, &caller, request.role(), request.description(&name), &request.reason).await?;
     let command = OperatorCommand::Database { database: name.clone(), command: request.description(&name) };
+    // This future is not awaited here. `execute` does that once the command has passed validation.
     let audit = app.submit(&caller.subject, write.reason, command);
     let database = app.databases.named(&*app.model()?, &name)?;
     Ok(Json(write.check(database.execute(&request, audit).await).await?))
@@ -269,7 +270,8 @@ pub(super) async fn reload(
     let write = AuditedWrite::new(&app, &caller, Role::Admin, description.to_owned(), &reason).await?;
     let options = ReloadCommand { yes_remove, accept_gap, dry_run, ..ReloadCommand::default() };
     let steps = super::rollouts::ApplyOptions { skip_probes, drop_bundle: false };
-    done(super::rollouts::apply(&app, &write, &app.model()?, documents, options, steps).await?.0)
+    let (reply, _) = super::rollouts::apply(&app, &write, &app.model()?, documents, options, steps).await?;
+    done(reply)
 }
 
 /// Completes `options` into a reload command from the submitted documents, or from the server's directory if there are
@@ -286,8 +288,8 @@ pub(super) async fn prepare(
     let widenings_refused = app.metrics.widenings_refused.clone();
     let policy = Arc::clone(&model.bundle);
     let read = tokio::task::spawn_blocking(move || {
-        let loaded = match (documents.is_empty(), dir) {
-            (true, Some(dir)) => tidegate_config::load_dir(&dir),
+        let loaded = match dir {
+            Some(dir) if documents.is_empty() => tidegate_config::load_dir(&dir),
             _ => tidegate_config::load_documents(documents.into_iter().map(|d| (d.name, d.text)).collect()),
         };
         let loaded = loaded.map_err(|errors| {

@@ -4,6 +4,9 @@ use super::{MetricBuilder, SERIES_MAX, int};
 use tidegate_controller::Model;
 use tidegate_domain::Alarm;
 
+/// Series of `workload_pods` for each pool, one for each state.
+const SERIES_PER_POOL: usize = 6;
+
 pub(super) fn export(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     let fleet = &model.fleet;
     let help = "Time since the cluster's API last answered its agent.";
@@ -14,7 +17,7 @@ pub(super) fn export(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<
     let help = "Pods of a workload in a cluster: wanted, ready, running, and needed as serving, incoming or standby.";
     let pods = make.vec("workload_pods", help, &["workload", "cluster", "state"])?;
     let pools = fleet.pools().zip(&model.pods.pools).zip(&model.report.pools);
-    for (((pool, _), observed), report) in pools.take(SERIES_MAX / 6) {
+    for (((pool, _), observed), report) in pools.take(SERIES_MAX / SERIES_PER_POOL) {
         let counts = [
             ("wanted", model.plan.as_ref().and_then(|plan| plan.replicas_of(pool))),
             ("ready", Some(observed.ready)),
@@ -25,7 +28,8 @@ pub(super) fn export(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<
         ];
         let workload = fleet.placement_of(pool).name.as_str();
         let cluster = fleet.cluster_of(pool).name.as_str();
-        for (state, count) in counts.into_iter().filter_map(|(state, count)| Some((state, count?))) {
+        for (state, count) in counts {
+            let Some(count) = count else { continue };
             pods.with_label_values(&[workload, cluster, state]).set(count.into());
         }
     }

@@ -110,18 +110,24 @@ fn segments(path: &str) -> Vec<&str> {
 /// Checks that the manifest's roots are disjoint, and contain all packages and data.
 fn check_roots(roots: &[String], modules: &[(String, String)], data: &Json) -> Result<()> {
     let paths: Vec<Vec<&str>> = roots.iter().map(|root| segments(root)).collect();
-    let containing = |path: &[&str]| paths.iter().filter(|root| path.starts_with(root)).count();
-    ensure!(paths.iter().all(|root| containing(root) == 1), "the manifest's roots {roots:?} overlap");
+    let roots_containing = |path: &[&str]| paths.iter().filter(|root| path.starts_with(root)).count();
+    // Every root contains itself, so a second one is an overlap.
+    ensure!(paths.iter().all(|root| roots_containing(root) == 1), "the manifest's roots {roots:?} overlap");
     for (name, text) in modules {
         let words = text.lines().flat_map(|line| line.split('#').next().unwrap_or_default().split_whitespace());
+        // Outside comments, a module starts with the two words `package NAME`.
         let package = words.take(2).last().unwrap_or_default();
         let path: Vec<&str> = package.split(['.', '[', ']', '"']).filter(|segment| !segment.is_empty()).collect();
-        ensure!(containing(&path) == 1, "{name}: the package {package} is outside the manifest's roots {roots:?}");
+        ensure!(
+            roots_containing(&path) == 1,
+            "{name}: the package {package} is outside the manifest's roots {roots:?}"
+        );
     }
+    // Descend through the objects on the way to a root. Any other value that is not inside a root is an error.
     let mut unchecked = vec![(Vec::new(), data)];
     while let Some((path, value)) = unchecked.pop() {
         match value {
-            _ if containing(&path) == 1 => {}
+            _ if roots_containing(&path) == 1 => {}
             Json::Object(members) if path.is_empty() || paths.iter().any(|root| root.starts_with(&path)) => {
                 unchecked.extend(members.iter().map(|(key, value)| ([&path[..], &[key.as_str()]].concat(), value)));
             }

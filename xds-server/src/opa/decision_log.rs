@@ -57,7 +57,8 @@ impl ActivePolicy {
         let missing = "the active configuration is not stored yet";
         let newest = model.rollout.clone().context(missing)?;
         let is_complete = |row: &Rollout| row.stage == RolloutStage::Complete;
-        // The store may be ahead of the snapshot.
+        // If the newest rollout is not complete, an earlier one is active. The store may be ahead of the snapshot, so
+        // later rows in it are ignored.
         let earlier = if is_complete(&newest) { Vec::new() } else { persist::rollouts(&*opa.deps.store)? };
         let earlier = earlier.into_iter().filter(|row| row.id < newest.id);
         let active = earlier.chain([newest.clone()]).rfind(is_complete).context(missing)?;
@@ -72,9 +73,11 @@ impl ActivePolicy {
         })
     }
 
-    /// A canary has a decision of its own.
+    /// The ID of the latest decision, which may be that of a canary.
     pub(crate) fn newest_decision(model: &Model) -> u64 {
-        model.decision.as_ref().map_or(0, |d| d.id).max(model.rollout.as_ref().map_or(0, |r| r.decision))
+        let committed = model.decision.as_ref().map_or(0, |decision| decision.id);
+        let canary = model.rollout.as_ref().map_or(0, |rollout| rollout.decision);
+        committed.max(canary)
     }
 
     /// The answers in force, after the configuration has overruled those that would widen it.

@@ -48,7 +48,7 @@ impl Json {
         })
     }
 
-    /// Go escapes the two Unicode line separators.
+    /// A string in canonical form. OPA is written in Go, whose encoder also escapes the two Unicode line separators.
     pub(super) fn string(text: &str) -> Self {
         Self::Other(Value::from(text).to_string().replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029"))
     }
@@ -56,7 +56,12 @@ impl Json {
     /// Merges `value` in under `path`. Only objects may overlap.
     pub(super) fn insert(&mut self, path: &[&str], value: Self) -> Result<()> {
         ensure!(path.len() <= DEPTH_MAX, "it is nested deeper than {DEPTH_MAX} levels");
-        self.merge(path.iter().rfold(value, |value, key| Self::Object([((*key).to_owned(), value)].into())), "data")
+        // Wrap the value in one object for each key, innermost first.
+        let mut nested = value;
+        for key in path.iter().rev() {
+            nested = Self::Object(BTreeMap::from([((*key).to_owned(), nested)]));
+        }
+        self.merge(nested, "data")
     }
 
     fn merge(&mut self, other: Self, at: &str) -> Result<()> {

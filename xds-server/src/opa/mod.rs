@@ -70,8 +70,10 @@ pub(crate) struct BundleState {
 impl BundleState {
     /// Why the offered bundle was refused under the active configuration.
     pub(crate) fn refusal(&self, model: &Model) -> Option<&ApiError> {
-        let current = (self.offered.as_ref()?.hash, Basis::of(model));
-        self.refusal.as_ref().filter(|r| model.is_leader && (r.bundle, r.basis) == current).map(|r| &r.error)
+        let offered = self.offered.as_ref()?;
+        let refusal = self.refusal.as_ref()?;
+        let is_current = model.is_leader && refusal.bundle == offered.hash && refusal.basis == Basis::of(model);
+        is_current.then_some(&refusal.error)
     }
 }
 
@@ -139,8 +141,11 @@ impl Opa {
     fn alarms(&self, model: &Model) -> Alarms {
         let decision_log_failing = lock(&self.log).error.clone();
         let state = lock(&self.bundle);
-        let refused = |waits: bool, outcome: &str| {
-            let refusal = state.refusal(model).filter(|refusal| needs_approval(refusal) == waits)?;
+        let (waiting, refused) = match state.refusal(model) {
+            Some(refusal) if needs_approval(refusal) => (Some(refusal), None),
+            other => (None, other),
+        };
+        let describe = |refusal: &ApiError, outcome: &str| {
             let id = state.offered.as_ref()?.id();
             let why = &refusal.message;
             Some(format!("policy bundle {id:.12} {outcome}: {why}; see `tidegate bundle status`"))
@@ -148,8 +153,8 @@ impl Opa {
         let failure = model.economy.policy_answers.iter().find_map(|answer| answer.result.as_ref().err());
         Alarms {
             economics_failing: failure.map(|why| format!("the economics policy fails, which vetoes moves: {why}")),
-            bundle_failing: state.error.clone().or_else(|| refused(false, "was refused")),
-            bundle_waiting: refused(true, "waits for an admin"),
+            bundle_failing: state.error.clone().or_else(|| describe(refused?, "was refused")),
+            bundle_waiting: waiting.and_then(|refusal| describe(refusal, "waits for an admin")),
             decision_log_failing,
         }
     }

@@ -73,6 +73,7 @@ impl Poller {
             } else {
                 delays.next().unwrap_or(interval)
             };
+            // A new leader or configuration may let the bundle be applied, so it ends the delay.
             let changed = async {
                 while situation() == before {
                     sleep(WATCH_INTERVAL).await;
@@ -137,7 +138,7 @@ impl Poller {
             lock(&self.opa.bundle).refusal = None;
             return Ok(());
         }
-        // Any change would end an operator's canary.
+        // Any change would end an operator's canary, so the bundle waits until that is over.
         let is_canary = model.rollout.as_ref().is_some_and(|rollout| rollout.stage.is_canary());
         let is_refused = lock(&self.opa.bundle).refusal(&model).is_some();
         if !model.is_leader || model.plan.is_none() || is_canary || is_refused {

@@ -42,7 +42,7 @@ impl KeyFile {
             // As in OPA, a final newline is part of the secret.
             let secret = secret::read(&self.file)?;
             ensure!(!secret.trim().is_empty(), "it is empty");
-            // Anyone who has the public key could sign with it.
+            // If a public key were used as an HMAC secret by mistake, anyone who has that key could sign a bundle.
             ensure!(!secret.contains("-----BEGIN"), "it is a PEM file, not a secret: correct --bundle-algorithm");
             return Ok(DecodingKey::from_secret(secret.as_bytes()));
         }
@@ -165,6 +165,9 @@ fn hash(name: &str, bytes: &[u8], algorithm: &str) -> Result<String> {
         other => bail!("the hash `{other}` is not supported; use SHA-256"),
     };
     let is_structured = matches!(name.rsplit('/').next(), Some("data.json" | "data.yaml" | ".manifest"));
-    let canonical = is_structured.then(|| Json::parse(bytes)).transpose()?.map(|json| json.to_string());
-    Ok(hex(digest::digest(algorithm, canonical.as_ref().map_or(bytes, String::as_bytes)).as_ref()))
+    if is_structured {
+        let canonical = Json::parse(bytes)?.to_string();
+        return Ok(hex(digest::digest(algorithm, canonical.as_bytes()).as_ref()));
+    }
+    Ok(hex(digest::digest(algorithm, bytes).as_ref()))
 }

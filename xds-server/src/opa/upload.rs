@@ -40,19 +40,27 @@ impl Queue {
     pub(super) fn push(&mut self, event: String) {
         self.bytes += event.len();
         self.events.push_back(event);
-        while self.bytes > QUEUE_MAX && self.pop().is_some() {
+        while self.bytes > QUEUE_MAX && !self.events.is_empty() {
+            self.pop();
             self.dropped += 1;
         }
     }
 
     fn pop(&mut self) -> Option<String> {
-        self.events.pop_front().inspect(|event| self.bytes -= event.len())
+        let event = self.events.pop_front()?;
+        self.bytes -= event.len();
+        Some(event)
     }
 
-    /// Removes the oldest events.
+    /// Removes the oldest events, up to the one that reaches [`BATCH_BYTES`].
     pub(super) fn batch(&mut self) -> Vec<String> {
-        let end = self.bytes.saturating_sub(BATCH_BYTES);
-        std::iter::from_fn(|| if self.bytes > end { self.pop() } else { None }).collect()
+        let bytes_to_leave = self.bytes.saturating_sub(BATCH_BYTES);
+        let mut batch = Vec::new();
+        while self.bytes > bytes_to_leave {
+            let Some(event) = self.pop() else { break };
+            batch.push(event);
+        }
+        batch
     }
 }
 
@@ -89,9 +97,10 @@ async fn collect(opa: &Arc<Opa>) {
 /// Queues the events after `cursor`, or none if it fails. Blocks.
 fn enqueue(opa: &Opa, model: &Model, cursor: Cursor) -> Result<Cursor> {
     let basis = Basis::of(model);
-    let known = cursor.policy.filter(|(before, _)| *before == basis).map(|(_, policy)| policy);
-    let is_new = known.is_none();
-    let policy = known.map_or_else(|| ActivePolicy::read(opa, model), Ok)?;
+    let (policy, is_new) = match cursor.policy {
+        Some((before, policy)) if before == basis => (policy, false),
+        _ => (ActivePolicy::read(opa, model)?, true),
+    };
     let newest = ActivePolicy::newest_decision(model);
     let after = cursor.decision.unwrap_or(newest.saturating_sub(RESENT));
     let plans = history::decisions(&*opa.deps.store, Some(after), newest, history::SLICE_MAX)?;
@@ -145,7 +154,8 @@ async fn post_until_answered(opa: &Opa, service: &Service, array: String) -> boo
         let is_too_large =
             error.downcast_ref().is_some_and(|e: &StatusError| e.status == StatusCode::PAYLOAD_TOO_LARGE);
         let error = format!("cannot upload decisions to {}: {error:#}", outbound::shown(&service.url));
-        if lock(&opa.log).error.replace(error.clone()).as_ref() != Some(&error) {
+        let previous_error = lock(&opa.log).error.replace(error.clone());
+        if previous_error.as_ref() != Some(&error) {
             tracing::warn!("{error}");
         }
         if is_too_large {

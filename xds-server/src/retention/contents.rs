@@ -71,7 +71,8 @@ impl References {
         Ok(())
     }
 
-    /// Adds the blobs of a chunked value, unless it was added before. Their contents go to `blobs`.
+    /// Adds the blobs of a chunked value, unless it was added before. Their contents go to `blobs`. Such a value is
+    /// stored as a `root` blob that lists its parts.
     pub(super) fn add_value(&mut self, store: &dyn Store, root: BlobHash, blobs: &mut Blobs) -> Result<()> {
         if self.hashes.contains(&root) {
             return Ok(());
@@ -86,6 +87,7 @@ impl References {
         Ok(())
     }
 
+    /// Like [`Self::add_value`], for a decision's input and the values that it refers to.
     pub(super) fn add_input(&mut self, store: &dyn Store, root: BlobHash, blobs: &mut Blobs) -> Result<()> {
         if self.hashes.contains(&root) {
             return Ok(());

@@ -1,5 +1,7 @@
 //! Finds and deletes the rows before the cut, and the blobs that nothing in the store refers to any more.
 //!
+//! The cut is the position in the journal up to which history is pruned.
+//!
 //! Everything is derived from the store's contents, so the next collection completes one that a crash interrupted.
 
 use super::contents::References;
@@ -39,6 +41,7 @@ impl Garbage {
         let (kept, expired) = partition_rollouts(persist::rollouts(store)?, cut);
         let needed = live_state(store, &kept, &mut live)?;
         let snapshot = store.snapshot()?;
+        // An index whose value is unreadable counts as after the cut, and is kept.
         let sequence_in = |value: &[u8]| value.try_into().map_or(u64::MAX, u64::from_be_bytes);
         let indexes = leading_keys(&*snapshot, keys::DECISION, |_, value| sequence_in(value) <= cut)?;
         let last_entry = keys::journal(cut);
@@ -80,6 +83,7 @@ impl Garbage {
     }
 }
 
+/// Takes as many items from the back as fit one transaction.
 fn batch<T>(all: &mut Vec<T>) -> Vec<T> {
     all.split_off(all.len().saturating_sub(OPS_MAX))
 }
@@ -90,8 +94,8 @@ fn partition_rollouts(all: Vec<Rollout>, cut: u64) -> (Vec<Rollout>, Vec<Rollout
     let mut applied = all.iter().rev().filter(|rollout| rollout.stage == RolloutStage::Complete);
     let active = applied.next();
     let previous = applied.find(|rollout| active.is_some_and(|active| active.documents != rollout.documents));
-    let needed = [all.last(), active, previous].map(|rollout| rollout.map(|rollout| rollout.id));
-    all.into_iter().partition(|rollout| rollout.id > cut || needed.contains(&Some(rollout.id)))
+    let needed_ids: Vec<u64> = [all.last(), active, previous].into_iter().flatten().map(|rollout| rollout.id).collect();
+    all.into_iter().partition(|rollout| rollout.id > cut || needed_ids.contains(&rollout.id))
 }
 
 /// Adds the blobs that a server needs to start or to roll back to `live`. Returns the keys of the decisions that it
@@ -100,7 +104,9 @@ fn live_state(store: &dyn Store, rollouts: &[Rollout], live: &mut References) ->
     let mut roots = Vec::new();
     let mut decisions = Vec::new();
     let plan = persist::root_at(store, keys::PLAN)?;
-    for root in plan.into_iter().chain(rollouts.last().filter(|r| r.stage.is_canary()).and_then(|r| r.plan)) {
+    let running_canary = rollouts.last().filter(|rollout| rollout.stage.is_canary());
+    let canary_plan = running_canary.and_then(|rollout| rollout.plan);
+    for root in plan.into_iter().chain(canary_plan) {
         let plan = decode_committed_plan(&persist::body(store, root)?)?;
         roots.extend([root, plan.fleet_blob]);
         decisions.push(plan.decision);
@@ -131,7 +137,8 @@ fn leading_keys(snapshot: &dyn Snapshot, prefix: &str, wanted: impl Fn(&str, &[u
         let before = found.len();
         let leading = page.into_iter().take_while(|(key, row)| key.starts_with(prefix) && wanted(key, &row.value));
         found.extend(leading.map(|(key, _)| key));
-        if found.len() < before + PAGE || found.len() >= FOUND_MAX {
+        let is_last_page = found.len() < before + PAGE;
+        if is_last_page || found.len() >= FOUND_MAX {
             return Ok(found);
         }
     }

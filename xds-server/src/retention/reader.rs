@@ -1,8 +1,10 @@
-//! Reads history across the cut: older entries from this server's archive, and newer ones from the store.
+//! Reads history across the cut, the position up to which the journal is pruned: older entries from this server's
+//! archive, and newer ones from the store.
 
 use super::{Retention, state};
 use crate::runtime::lock;
 use anyhow::Result;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 use tidegate_controller::history::{self, SLICE_MAX, VerifiedPage};
@@ -22,9 +24,16 @@ pub(super) struct CachedFile {
 /// Where the blobs of a decision's input are.
 pub(crate) type BlobSource<'a> = Box<dyn Fn(BlobHash) -> Option<Vec<u8>> + 'a>;
 
+/// A file's size and modification time, which show whether it has changed since it was cached.
+fn file_stamp(path: &Path) -> Option<(u64, SystemTime)> {
+    let metadata = path.metadata().ok()?;
+    let modified = metadata.modified().ok()?;
+    Some((metadata.len(), modified))
+}
+
 impl Retention {
     fn read(&self, span: Span) -> Result<Arc<Segment>, ArchiveError> {
-        let stamp = self.archive.path(span).metadata().ok().and_then(|file| Some((file.len(), file.modified().ok()?)));
+        let stamp = file_stamp(&self.archive.path(span));
         if let Some(cached) = lock(&self.cached).as_ref().filter(|c| c.span == span && Some(c.stamp) == stamp) {
             return Ok(Arc::clone(&cached.segment));
         }
@@ -60,7 +69,8 @@ impl Retention {
     fn segment_after(&self, store: &dyn Store, after: u64) -> Result<Option<Arc<Segment>>> {
         let cut = state::cut(store)?;
         let chain = if after < cut.decision { self.archive.chain(cut)? } else { Vec::new() };
-        Ok(chain.into_iter().find(|span| after < span.last.decision).map(|span| self.read(span)).transpose()?)
+        let Some(span) = chain.into_iter().find(|span| after < span.last.decision) else { return Ok(None) };
+        Ok(Some(self.read(span)?))
     }
 
     /// Returns up to `limit` decisions after the ID `after`, or `None` if the next one is not pruned.
@@ -78,15 +88,18 @@ impl Retention {
     /// Finds a decision in the store, or else in the archive.
     pub(crate) fn decision<'a>(&self, store: &'a dyn Store, id: u64) -> Result<Option<(Decision, BlobSource<'a>)>> {
         let stored = history::decision(store, id)?;
-        // The store has a pruned decision while live state refers to it, and until it is collected.
+        // The store has a pruned decision while live state refers to it, and until it is collected. That copy is used
+        // if the archive cannot be read.
         let archived = match self.segment_after(store, id.saturating_sub(1)) {
             Err(_) if stored.is_some() => None,
             archived => archived?,
         };
         let Some(segment) = archived else {
-            return Ok(stored.map(|decision| (decision, Box::new(|hash| store.get_blob(hash).ok().flatten()) as _)));
+            let blobs: BlobSource<'a> = Box::new(move |hash| store.get_blob(hash).ok().flatten());
+            return Ok(stored.map(|decision| (decision, blobs)));
         };
         let decision = segment.decisions().find(|decision| decision.id == id).cloned();
-        Ok(decision.map(|decision| (decision, Box::new(move |hash| segment.blob(hash)) as _)))
+        let blobs: BlobSource<'a> = Box::new(move |hash| segment.blob(hash));
+        Ok(decision.map(|decision| (decision, blobs)))
     }
 }

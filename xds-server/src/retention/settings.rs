@@ -37,7 +37,8 @@ fn age(text: &str) -> Result<Millis> {
 }
 
 fn size(text: &str) -> Result<u64> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
     let unit = match unit.trim() {
         "" | "B" => Some(1),
         "M" | "MB" => Some(1_000_000),
@@ -56,7 +57,11 @@ impl Flags {
     /// The setting that results from applying these flags to the stored one.
     pub(super) fn applied_to(&self, stored: Option<Setting>) -> Option<Setting> {
         let has_limit = self.retention_age.is_some() || self.retention_size.is_some();
-        let Some(enabled) = self.retention.or(has_limit.then_some(true)) else { return stored };
+        let enabled = match self.retention {
+            Some(enabled) => enabled,
+            None if has_limit => true,
+            None => return stored,
+        };
         let Setting { max_age, max_bytes, .. } = stored.unwrap_or(Setting::DEFAULT);
         let max_age = self.retention_age.unwrap_or(max_age);
         let max_bytes = self.retention_size.unwrap_or(max_bytes);

@@ -31,7 +31,8 @@ pub(super) struct Step {
 }
 
 impl Step {
-    /// Records the outcome of one stage, and returns whether that stage has nothing left to do.
+    /// Records the outcome of one stage, which is `Ok(true)` if it made progress. Returns whether that stage has
+    /// nothing left to do.
     fn record(&mut self, outcome: Result<bool>) -> bool {
         match outcome {
             Ok(progressed) => {
@@ -137,7 +138,8 @@ impl Worker {
         if term.is_some() {
             let pruned = self.prune(setting, &sealed, now.wall, &mut step.waiting_for);
             step.record(pruned);
-            if step.record(self.seal(setting, now.wall)) {
+            let is_sealing_done = step.record(self.seal(setting, now.wall));
+            if is_sealing_done {
                 step.record(self.find_garbage(now));
             }
             step.record(self.delete_garbage(now));
@@ -183,6 +185,7 @@ impl Worker {
             let report = Op::put(state::archived_key(&self.name), state::encode_position(reached));
             state::commit(&*self.store, Vec::new(), vec![report])?;
         }
+        // A failed write is returned only now, so that the leader still learns how far the archive reaches.
         written?;
         if let Some(newest) = sealed.last().filter(|newest| newest.span.last == reached) {
             self.shared.archive.set_newest(newest.span)?;
@@ -226,9 +229,15 @@ impl Worker {
     /// Takes the open segment, which is read again from its start if it does not follow the sealed ones. The caller
     /// puts it back unless it fails.
     fn take_open(&mut self, sealed: &[Sealed]) -> Result<OpenSegment> {
-        let after: Position = sealed.last().map_or_else(|| state::cut(&*self.store), |last| Ok(last.span.last))?;
-        let open = Some(std::mem::take(&mut self.leadership.open)).filter(|open| open.span.after == after);
-        Ok(open.unwrap_or(OpenSegment { span: Span { after, last: after }, ..OpenSegment::default() }))
+        let after: Position = match sealed.last() {
+            Some(newest) => newest.span.last,
+            None => state::cut(&*self.store)?,
+        };
+        let open = std::mem::take(&mut self.leadership.open);
+        if open.span.after == after {
+            return Ok(open);
+        }
+        Ok(OpenSegment { span: Span { after, last: after }, ..OpenSegment::default() })
     }
 
     /// Seals the open segment if it is large or old enough.
@@ -264,6 +273,7 @@ impl Worker {
         // Every commit from here on pins its blobs, and every earlier one is in the journal.
         let pins = self.shared.pins.pin(&[]);
         let mut open = self.take_open(&sealed)?;
+        // Read to the journal's end, however large the segment becomes.
         open.extend(&*self.store, |_, _| false)?;
         retained.extend(&open.references.hashes);
         self.leadership.open = open;
@@ -273,10 +283,14 @@ impl Worker {
         Ok(false)
     }
 
+    /// Deletes part of the garbage once its grace period is over. After a failure, it is searched for again.
     fn delete_garbage(&mut self, now: Now) -> Result<bool> {
         let Leadership { term, garbage, collected, .. } = &mut self.leadership;
         let Some(mut due) = garbage.take_if(|garbage| garbage.due <= now.mono) else { return Ok(false) };
-        due.delete_some(&*self.store, *term).inspect_err(|_| *collected = false)?;
+        if let Err(error) = due.delete_some(&*self.store, *term) {
+            *collected = false;
+            return Err(error);
+        }
         *garbage = Some(due).filter(|left| !left.is_empty());
         Ok(true)
     }

@@ -26,7 +26,8 @@ pub(crate) fn now() -> Now {
 /// `CLOCK_BOOTTIME`, which like a lease keeps running during suspend. Returns zero on failure, so that no wait ever
 /// ends.
 pub(crate) fn boot_time() -> Mono {
-    let read = clock_gettime(ClockId::CLOCK_BOOTTIME).ok();
-    let nanos = read.and_then(|at| Some((u64::try_from(at.tv_sec()).ok()?, u64::try_from(at.tv_nsec()).ok()?)));
-    Mono(nanos.map_or(0, |(seconds, nanos)| seconds.saturating_mul(1_000_000_000).saturating_add(nanos)))
+    let Ok(now) = clock_gettime(ClockId::CLOCK_BOOTTIME) else { return Mono(0) };
+    let Ok(seconds) = u64::try_from(now.tv_sec()) else { return Mono(0) };
+    let Ok(nanos) = u64::try_from(now.tv_nsec()) else { return Mono(0) };
+    Mono(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }

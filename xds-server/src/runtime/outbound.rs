@@ -41,8 +41,9 @@ pub(crate) fn certificates(flag: &str, file: &Path) -> Result<Vec<Certificate>> 
 /// Reads the token in the file that `flag` names, as the value of an `Authorization` header.
 pub(crate) fn bearer(flag: &str, file: &Path) -> Result<HeaderValue> {
     let text = secret::read(file).with_context(|| flag.to_owned())?;
-    let token = Some(text.trim()).filter(|token| !token.is_empty() && token.bytes().all(|b| b.is_ascii_graphic()));
-    let token = token.with_context(|| format!("{flag} {} must contain one token, on one line", file.display()))?;
+    let token = text.trim();
+    let is_one_token = !token.is_empty() && token.bytes().all(|b| b.is_ascii_graphic());
+    ensure!(is_one_token, "{flag} {} must contain one token, on one line", file.display());
     let mut value = HeaderValue::from_str(&format!("Bearer {token}"))?;
     value.set_sensitive(true);
     Ok(value)
@@ -65,7 +66,7 @@ impl ProxySettings {
 /// Starts a client for `url` that trusts `cas`, or else the system's roots, and follows no redirects. The proxy is not
 /// used for this host, or for plaintext, which would show it the credentials.
 pub(crate) fn client(url: &str, cas: Option<Vec<Certificate>>, proxy: &ProxySettings) -> Result<ClientBuilder> {
-    // A login page must not count as a successful delivery.
+    // A redirect may lead to a login page, whose status 200 would count as a successful delivery.
     let mut builder = reqwest::Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
     let is_plaintext = url.starts_with("http://");
     if let Some(cas) = cas {
@@ -106,7 +107,9 @@ impl StatusError {
     fn new(status: StatusCode, body: &str) -> Self {
         let is_about_token = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         let end = if is_about_token { 0 } else { body.to_ascii_lowercase().find("bearer").unwrap_or(body.len()) };
-        Self { status, message: format!("HTTP {status} {:.QUOTED_MAX$}", body[..end].trim()).trim_end().to_owned() }
+        let quoted = body[..end].trim();
+        let message = format!("HTTP {status} {quoted:.QUOTED_MAX$}");
+        Self { status, message: message.trim_end().to_owned() }
     }
 }
 

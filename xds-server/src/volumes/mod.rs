@@ -126,7 +126,8 @@ impl Volumes {
     /// Describes each move that would be left half done if `new` replaced `old`.
     pub(crate) fn interrupted_moves(&self, old: &Fleet, new: &Fleet) -> Vec<String> {
         let describe = |workload| {
-            let to = self.observed.records.borrow().get(workload)?.migration.as_ref()?.to.clone();
+            let record = self.observed.records.borrow().get(workload).cloned()?;
+            let to = &record.migration.as_ref()?.to;
             Some(format!(
                 "the volumes of {workload} are moving to {to}; without `volumes` the move stops, which can leave it \
                  without pods. Wait for the move, or end it with `tidegate migrate {workload} --abort --reason WHY`"

@@ -75,8 +75,8 @@ impl Volumes {
             let reports =
                 fleet.pools_of(index.into()).filter_map(|pool| self.deps.reports.last_known(&fleet.pool_key(pool)));
             let reports: Vec<_> = reports.filter(|report| report.has_volume_claims).collect();
-            let local = reports.iter().flat_map(|report| &report.claims).find(|claim| !claim.pinned.is_empty());
-            let why = match local {
+            let immovable = reports.iter().flat_map(|report| &report.claims).find(|claim| !claim.pinned.is_empty());
+            let why = match immovable {
                 Some(claim) => format!("claim {} {}, so it needs a standby instead", claim.name, claim.pinned),
                 None => "it mounts volume claims; add `volumes` to its Placement to move them".to_owned(),
             };
@@ -137,8 +137,9 @@ impl Volumes {
                 plan.lost.iter().any(|lost| *lost == own.to_string() || lost == provider.name.as_str())
             };
             let lost = fleet.kubernetes.clusters.iter().filter(|cluster| is_lost(cluster.region));
-            facts.clusters.retain(|name, _| !lost.clone().any(|cluster| cluster.name.as_str() == name));
-            if !lost.clone().any(|cluster| cluster.name.as_str() == record.holder) {
+            let is_cluster_lost = |name: &str| lost.clone().any(|cluster| cluster.name.as_str() == name);
+            facts.clusters.retain(|name, _| !is_cluster_lost(name));
+            if !is_cluster_lost(&record.holder) {
                 continue;
             }
             let settings = &facts.settings;

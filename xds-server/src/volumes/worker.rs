@@ -76,7 +76,8 @@ impl Worker {
                 return Ok(AFTER_WRITE);
             }
         } else if is_moving {
-            // If the leader dies during the move, this server may have to finish it.
+            // If the leader dies during the move, this server may have to finish it. Watching the lock from now on lets
+            // it take that lock sooner.
             contender.stand_by()?;
         } else {
             contender.release()?;

@@ -19,9 +19,12 @@ pub(crate) const LATE_NAMES_MAX: usize = 8;
 pub(crate) struct Acks {
     pub(crate) writer: WriterTarget,
     since: Mono,
+    /// Number of connected proxies, and of those that have acknowledged `writer`.
     all: u32,
     acked: u32,
+    /// Names of the proxies that have not.
     late: BTreeSet<String>,
+    /// Whether the wait has ended, because all have acknowledged or it has timed out.
     over: bool,
 }
 

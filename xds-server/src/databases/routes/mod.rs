@@ -48,7 +48,7 @@ pub(crate) trait RouteExchange: Debug + Send + Sync {
 
 /// The routes of one database at this server.
 #[derive(Debug)]
-struct Routed {
+struct RoutedDatabase {
     database: Arc<Database>,
     /// The latest known target. `read` is the time of the last successful store read.
     target: Target,
@@ -63,17 +63,17 @@ struct Routed {
 
 /// The routes of all databases whose files declare any.
 #[derive(Debug, Default)]
-pub(crate) struct Routes(Mutex<Vec<Routed>>);
+pub(crate) struct Routes(Mutex<Vec<RoutedDatabase>>);
 
 impl Routes {
-    fn all(&self) -> MutexGuard<'_, Vec<Routed>> {
+    fn all(&self) -> MutexGuard<'_, Vec<RoutedDatabase>> {
         lock(&self.0)
     }
 
     /// Returns the routes to publish. Call [`Self::published`] after publishing them.
     #[must_use]
     pub(crate) fn offer(&self, model: &Model) -> Vec<DatabaseRoute> {
-        let offer = |routed: &mut Routed| {
+        let offer = |routed: &mut RoutedDatabase| {
             routed.offered = routed.target;
             routed.routes(model)
         };
@@ -92,8 +92,12 @@ impl Routes {
     pub(crate) fn published(&self, engine: &Engine) {
         let Some(newest) = engine.published() else { return };
         for routed in self.all().iter_mut() {
-            let same = routed.published.filter(|(target, _)| target.writer == routed.offered.writer);
-            routed.published = Some((routed.offered, same.map_or(newest.seq, |(_, seq)| seq)));
+            // Proxies that have acknowledged this writer route in an earlier publication still count.
+            let first_seq = match routed.published {
+                Some((target, seq)) if target.writer == routed.offered.writer => seq,
+                _ => newest.seq,
+            };
+            routed.published = Some((routed.offered, first_seq));
         }
     }
 
@@ -104,7 +108,8 @@ impl Routes {
         let all: Vec<_> = self.all().iter().map(|routed| (routed.database.name.clone(), routed.published)).collect();
         all.into_iter().all(|(name, published)| {
             let stored = local_target(store, name.as_str(), is_global_separate).ok();
-            stored.zip(published).is_some_and(|(stored, (here, _))| here.writer >= stored.writer)
+            let (Some(stored), Some((published, _))) = (stored, published) else { return false };
+            published.writer >= stored.writer
         })
     }
 
@@ -136,7 +141,8 @@ impl Routes {
 
     /// The proxies that the coordinator waits for in ROUTING; none if `database` has no writer route.
     pub(crate) fn proxies(&self, database: &Database) -> ProxyConfirmations {
-        let has_writer = |routed: &&Routed| routed.database.name == database.name && database.routes.writer.is_some();
+        let has_writer =
+            |routed: &&RoutedDatabase| routed.database.name == database.name && database.routes.writer.is_some();
         self.all().iter().find(has_writer).map(|routed| routed.acks.proxies()).unwrap_or_default()
     }
 
@@ -154,7 +160,7 @@ impl Routes {
         let routes = Arc::clone(self);
         let at = all.len();
         let inputs = deps.inputs.clone();
-        all.push(Routed::new(Arc::clone(database), target, boot_time()));
+        all.push(RoutedDatabase::new(Arc::clone(database), target, boot_time()));
         let save = deps.is_global_separate.then(|| Arc::clone(self).save(at, records.clone(), deps.clone()));
         let follow = async move {
             loop {
@@ -166,7 +172,8 @@ impl Routes {
                     let routed = &mut routes.all()[at];
                     routed.read = started;
                     routed.failing_over = failing_over;
-                    if std::mem::replace(&mut routed.target, target) != target {
+                    if routed.target != target {
+                        routed.target = target;
                         // Wakes the main loop. If its queue is full, it is already awake.
                         let _ = inputs.try_send(Input::Tick);
                     }
@@ -258,7 +265,7 @@ fn stored_target(records: &DatabaseRecordStore) -> Result<Target, DatabaseRecord
     }
 }
 
-impl Routed {
+impl RoutedDatabase {
     fn new(database: Arc<Database>, target: Target, now: Mono) -> Self {
         let acks = Acks::new(target.writer, now);
         Self { database, target, read: now, failing_over: false, offered: target, published: None, acks }
@@ -266,7 +273,7 @@ impl Routed {
 
     fn routes(&self, model: &Model) -> Vec<DatabaseRoute> {
         let members = coordinator_input(&self.database, &model.fleet, &model.mask, &[]).members;
-        let permitted = members.iter().filter(|seen| seen.permitted).map(|seen| seen.id).collect();
+        let permitted = members.iter().filter(|member| member.permitted).map(|member| member.id).collect();
         self.target.routes(&self.database, permitted)
     }
 
@@ -296,6 +303,7 @@ impl Routed {
         Some(PeerRoute { proxies, acked, late, ..target.to_report(&self.database) })
     }
 
+    /// The journal entry for the end of the wait for acknowledgements.
     fn finding(&self) -> Input {
         let writer = self.acks.writer;
         let (finding, route) = match writer.primary.and_then(|id| self.database.member(id)) {

@@ -12,7 +12,9 @@ fn key(database: &str) -> String {
 }
 
 fn decode(row: Option<&Row>) -> Option<Target> {
-    Some(Target::from_report(&PeerRoute::decode(row?.value.as_slice()).ok()?))
+    let row = row?;
+    let report = PeerRoute::decode(row.value.as_slice()).ok()?;
+    Some(Target::from_report(&report))
 }
 
 /// The saved target. Blocks.
@@ -33,8 +35,10 @@ pub(super) fn update(
     if saved == here {
         return Ok(saved);
     }
-    // This read is later than whatever was saved, so it wins even if the global store has gone back.
-    let next = global().unwrap_or(if here.writer > saved.writer { here } else { saved });
+    // A read of the global store is later than whatever was saved, so it wins even if that store has gone back. Without
+    // one, the newer of the two known targets is kept.
+    let newest_known = if here.writer > saved.writer { here } else { saved };
+    let next = global().unwrap_or(newest_known);
     if next != saved {
         let unchanged = row.map_or(Condition::Absent, |row| Condition::Modified(row.modified));
         let put = Op::put(key.clone(), next.to_report(database).encode_to_vec());

@@ -2,7 +2,7 @@
 
 use super::acks::{ACK_TIMEOUT, Acks};
 use super::target::Target;
-use super::{Routed, STALE};
+use super::{RoutedDatabase, STALE};
 use std::sync::Arc;
 use tidegate_config::{Database, load_database};
 use tidegate_domain::*;
@@ -106,7 +106,7 @@ fn routing_ends_when_all_proxies_ack_or_time_out() {
 fn server_without_store_adopts_only_newer_routes() {
     let (closed, open) = (target(FailoverPhase::Fencing), target(FailoverPhase::Routing));
     let reported = |target: Target| [Target::from_report(&target.to_report(&database()))].into_iter();
-    let mut routed = Routed::new(Arc::new(database()), closed, Mono(0));
+    let mut routed = RoutedDatabase::new(Arc::new(database()), closed, Mono(0));
     assert!(!routed.catch_up(reported(open), Mono(0)), "the store has just answered");
     assert!(routed.catch_up(reported(open), Mono(0) + STALE));
     assert!(!routed.catch_up(reported(closed), Mono(0) + STALE));
@@ -123,7 +123,10 @@ fn routes_are_current_once_the_writer_of_the_store_is_published() {
     let mut closed = stored;
     closed.writer.primary = None;
     let current = |published: Target| {
-        let routed = Routed { published: Some((published, 1)), ..Routed::new(Arc::new(database()), stored, Mono(0)) };
+        let routed = RoutedDatabase {
+            published: Some((published, 1)),
+            ..RoutedDatabase::new(Arc::new(database()), stored, Mono(0))
+        };
         super::Routes(vec![routed].into()).are_current(&store, false)
     };
     assert_eq!([closed, stored].map(current), [false, true]);
@@ -138,7 +141,10 @@ fn saved_target_follows_the_global_store_and_only_advances_without_it() {
         super::saved::read(&*store, "payroll").unwrap().unwrap()
     };
     let is_current = |published: Target| {
-        let routed = Routed { published: Some((published, 1)), ..Routed::new(Arc::new(database()), open, Mono(0)) };
+        let routed = RoutedDatabase {
+            published: Some((published, 1)),
+            ..RoutedDatabase::new(Arc::new(database()), open, Mono(0))
+        };
         super::Routes(vec![routed].into()).are_current(&store, true)
     };
     assert_eq!([update(closed, Some(closed)), update(open, None), update(closed, None)], [closed, open, open]);
