@@ -88,7 +88,8 @@ impl Engine for Postgres {
              pg_ident.conf, and remove the lines that set file and directory paths",
             data.display()
         );
-        Ok((Epoch(timeline.with_context(|| format!("{}: no timeline", program.display()))?), FailoverPhase::Steady))
+        let timeline = timeline.with_context(|| format!("{}: no timeline", program.display()))?;
+        Ok((Epoch(timeline), FailoverPhase::Steady))
     }
 
     async fn start(

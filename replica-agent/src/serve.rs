@@ -106,8 +106,10 @@ async fn follow_file<E: Engine>(
             Ok(()) if me.database().quorum != me.quorum => Some("restart the agent to apply writesWaitFor".to_owned()),
             Ok(()) => None,
         };
-        let is_new = errors.send_replace(error.clone()) != error;
-        if is_new && let Some(error) = error {
+        let previous_error = errors.send_replace(error.clone());
+        if error != previous_error
+            && let Some(error) = error
+        {
             tracing::error!("{error}");
         }
     }

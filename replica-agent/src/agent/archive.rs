@@ -2,6 +2,9 @@
 //!
 //! A restore finds the latest timeline by asking the archive for one history file after another. At a gap it stops, and
 //! succeeds without the later timelines' writes. PostgreSQL archives only the history files that it writes itself.
+//!
+//! A promotion skips timeline numbers so that its timeline equals its epoch, and writes a placeholder history file for
+//! each number that it skips ([`DataDir::reserve_timelines`]).
 
 use super::data_dir::{DataDir, remove};
 use super::sql::{Sql, SqlConnection};
@@ -19,18 +22,30 @@ const ATTEMPTS: usize = 3;
 const ARCHIVER: &str = "select current_setting('archive_mode') <> 'off' and not pg_is_in_recovery(), \
     archived_count, failed_count, last_failed_wal from pg_stat_archiver";
 
+/// One reading of `pg_stat_archiver`.
 struct Archiver {
     is_on: bool,
-    archived: String,
-    failed: String,
-    last_failed: String,
+    /// The counters stay as text, because they are only compared for equality.
+    archived_count: String,
+    failed_count: String,
+    last_failed_file: String,
 }
 
 impl Archiver {
     async fn read(connection: &SqlConnection) -> Result<Self> {
         let row = connection.query(ARCHIVER).await.map_err(|why| anyhow!(why))?.context("no archiver statistics")?;
         let column = |index: usize| row.get(index).unwrap_or_default().to_owned();
-        Ok(Self { is_on: column(0) == "t", archived: column(1), failed: column(2), last_failed: column(3) })
+        Ok(Self {
+            is_on: column(0) == "t",
+            archived_count: column(1),
+            failed_count: column(2),
+            last_failed_file: column(3),
+        })
+    }
+
+    /// Whether archiving this timeline's history file has failed since the reading `before`.
+    fn has_refused(&self, timeline: u32, before: &Self) -> bool {
+        self.failed_count != before.failed_count && self.last_failed_file == format!("{timeline:08X}.history")
     }
 }
 
@@ -45,17 +60,19 @@ pub(super) async fn fill_gaps(sql: Sql, data_dir: DataDir) {
     }
 }
 
-/// Archives one history file that has no archive status, and returns the time until the next scan.
+/// Archives one history file that is not marked `done`, and returns the time until the next scan.
 async fn fill_one(sql: &Sql, data_dir: &DataDir) -> Result<Duration> {
     if !data_dir.exists() || data_dir.is_standby() {
         return Ok(SCAN_INTERVAL);
     }
-    let has = |timeline: u32, status: &str| data_dir.archive_status(timeline, status).exists();
-    // The highest goes first, so that the last timeline that a restore finds is always a real one.
+    let is_archived = |timeline: u32| data_dir.archive_status(timeline, "done").exists();
+    // Filling a gap from below would let a restore end at a placeholder, which has no WAL. So the highest goes first,
+    // and the gap closes only when every later file is in the archive.
     let timelines = data_dir.timelines()?;
-    let Some(timeline) = timelines.iter().rev().copied().find(|timeline| !has(*timeline, "done")) else {
+    let Some(timeline) = timelines.iter().rev().copied().find(|timeline| !is_archived(*timeline)) else {
         return Ok(SCAN_INTERVAL);
     };
+    // The newest timeline is this primary's own. PostgreSQL archives its file, and the others wait for that.
     if timelines.last() == Some(&timeline) {
         return Ok(SCAN_INTERVAL);
     }
@@ -81,18 +98,19 @@ async fn submit(connection: &SqlConnection, data_dir: &DataDir, timeline: u32) -
     File::create(&ready)?;
     let wake_archiver = async || connection.query("select pg_reload_conf()").await.map_err(|why| anyhow!(why));
     wake_archiver().await?;
-    let mut archived_at_failure = None;
+    // Set once the archive has refused this file. From then on, the loop waits for the count to change.
+    let mut count_at_refusal = None;
     while !data_dir.archive_status(timeline, "done").exists() {
         sleep(POLL_INTERVAL).await;
-        let now = Archiver::read(connection).await?;
-        match &archived_at_failure {
-            None if now.failed != before.failed && now.last_failed == format!("{timeline:08X}.history") => {
+        let current = Archiver::read(connection).await?;
+        match &count_at_refusal {
+            None if current.has_refused(timeline, &before) => {
                 // The archiver would retry it for ever, and archive no WAL meanwhile.
                 remove(&ready)?;
                 wake_archiver().await?;
-                archived_at_failure = Some(now.archived);
+                count_at_refusal = Some(current.archived_count);
             }
-            Some(archived) if *archived != now.archived => return Ok(false),
+            Some(count) if *count != current.archived_count => return Ok(false),
             None | Some(_) => {}
         }
     }

@@ -68,6 +68,8 @@ const WARNINGS: &[&str] = &[
             or auth_method not in ('reject', 'trust', 'md5', 'scram-sha-256') and address not in ('127.0.0.1', '::1') \
                 and auth_method not in (select auth_method from pg_hba_file_rules where type = 'local'))",
 ];
+/// Lists the settings that should be equal on all members, for the coordinator to compare.
+///
 /// With another collation version, a promoted standby would find the indexes on text out of order.
 const SHOULD_BE_EQUAL: &str = "select name, setting from pg_settings where name in ('max_connections', \
         'max_worker_processes', 'max_wal_senders', 'max_prepared_transactions', 'max_locks_per_transaction', 'wal_level', \
@@ -91,9 +93,9 @@ pub(super) async fn run(deps: AgentDeps, findings: watch::Sender<MemberAudit>) {
                     warnings: vec![format!("the agent cannot check the settings: {why}")],
                     ..MemberAudit::default()
                 });
-                audit
-                    .warnings
-                    .extend(slots.err().map(|why| format!("the agent cannot maintain replication slots: {why}")));
+                if let Err(why) = slots {
+                    audit.warnings.push(format!("the agent cannot maintain replication slots: {why}"));
+                }
                 if slow_checks_due <= Instant::now() {
                     let error = login_error(&deps).await;
                     slow_checks_due = Instant::now() + if error.is_some() { INTERVAL } else { SLOW_INTERVAL };
@@ -115,9 +117,10 @@ async fn audit(deps: &AgentDeps, connection: &SqlConnection) -> Result<MemberAud
     let database = deps.me.database();
     let version = deps.data_dir.major_version();
     let may_be_promoted = database.member(deps.me.id).is_some_and(|member| member.promote);
-    let facts = [deps.me.quorum.to_string(), (database.members.len() - 1).to_string(), may_be_promoted.to_string()];
+    let parameters =
+        [deps.me.quorum.to_string(), (database.members.len() - 1).to_string(), may_be_promoted.to_string()];
     let query = format!("({})", WARNINGS.join(" limit 5) union all ("));
-    let rows = connection.rows(&query, &facts.each_ref().map(String::as_str)).await?;
+    let rows = connection.rows(&query, &parameters.each_ref().map(String::as_str)).await?;
     let mut warnings: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
     for raised in raised_limits(&deps.data_dir.data) {
         let fix = "configure that, or to lower it restart the primary and then the standbys";
@@ -136,7 +139,8 @@ async fn audit(deps: &AgentDeps, connection: &SqlConnection) -> Result<MemberAud
     let marker = deps.data_dir.data.join(LOGICAL);
     let is_logical = audit.settings.get("wal_level").is_some_and(|l| l == "logical");
     if marker.exists() != is_logical {
-        if is_logical { File::create(marker).map(drop) } else { remove(&marker) }.map_err(|error| error.to_string())?;
+        let updated = if is_logical { File::create(marker).map(drop) } else { remove(&marker) };
+        updated.map_err(|error| error.to_string())?;
     }
     Ok(audit)
 }
@@ -157,7 +161,8 @@ async fn unlogged_tables(connection: &SqlConnection) -> Option<String> {
 async fn login_error(deps: &AgentDeps) -> Option<String> {
     let own = Upstream::of(deps.me.database().member(deps.me.id)?);
     let error = deps.data_dir.query_primary(&own, &["select"]).await.err()?.to_string();
-    ["certificate", "password", "SSL", "does not exist"].iter().any(|sign| error.contains(sign)).then(|| {
+    let is_login_error = ["certificate", "password", "SSL", "does not exist"].iter().any(|sign| error.contains(sign));
+    is_login_error.then(|| {
         format!("members cannot connect to it, or it to them, with its --gate-cert and --standby-passfile: {error}")
     })
 }

@@ -16,7 +16,8 @@ pub(super) const WAS_PRIMARY: &str = "tidegate.led";
 pub(super) const STANDBY: &str = "standby.signal";
 /// Marker that `wal_level` is `logical`, so that slots for logical replication may exist.
 pub(super) const LOGICAL: &str = "tidegate.logical";
-/// Settings that `pg_basebackup -R` and other failover managers leave in `postgresql.auto.conf`, where they would win.
+/// Settings that `pg_basebackup -R` and other failover managers leave in `postgresql.auto.conf`, where they would
+/// override `tidegate.conf`.
 const UPSTREAM_SETTINGS: [&str; 2] = ["primary_conninfo", "primary_slot_name"];
 /// WAL that every member retains, for standbys that have not used their slot there yet.
 const WAL_KEEP_SIZE: &str = "1GB";
@@ -147,7 +148,7 @@ impl DataDir {
         let host = host.trim_matches(['[', ']']);
         let ReplicationLogin { user, passfile, sslmode, sslrootcert } = &self.login;
         // Detect a silently failed host within seconds.
-        let mut all = format!(
+        let mut conninfo = format!(
             "host={} port={port} user={} application_name={} sslmode={sslmode} connect_timeout=3 keepalives_idle=2 \
              keepalives_interval=1 keepalives_count=3 tcp_user_timeout=5000",
             quoted(host),
@@ -155,10 +156,14 @@ impl DataDir {
             quoted(name)
         );
         for (key, file) in [("passfile", passfile), ("sslrootcert", sslrootcert)] {
-            all.extend(file.iter().map(|file| format!(" {key}={}", quoted(&file.display().to_string()))));
+            if let Some(file) = file {
+                conninfo += &format!(" {key}={}", quoted(&file.display().to_string()));
+            }
         }
-        database.iter().for_each(|database| all = format!("{all} dbname={database}"));
-        all
+        if let Some(database) = database {
+            conninfo += &format!(" dbname={database}");
+        }
+        conninfo
     }
 
     /// PostgreSQL's major version, or 0 if there is no database.
@@ -198,18 +203,11 @@ impl DataDir {
         if !self.exists() {
             return Ok(false);
         }
-        // An empty file may be one that an editor is writing.
-        let include = |before: &str| {
-            let is_due = !before.is_empty() && !before.lines().any(|line| line.trim() == INCLUDE);
-            is_due.then(|| format!("{}\n{INCLUDE}\n", before.trim_end()))
-        };
-        let sets_upstream = |line: &str| UPSTREAM_SETTINGS.iter().any(|name| line.starts_with(name));
-        let strip = |before: &str| before.lines().any(sets_upstream).then(|| without_lines(before, sets_upstream));
         let text = self.config_text(config);
         let changes = [
             edit(&self.data.join(MANAGED_CONFIG), |before| (before != text).then_some(text.clone()))?,
-            edit(&self.data.join("postgresql.conf"), include)?,
-            edit(&self.data.join("postgresql.auto.conf"), strip)?,
+            edit(&self.data.join("postgresql.conf"), with_include)?,
+            edit(&self.data.join("postgresql.auto.conf"), without_upstream_settings)?,
         ];
         Ok(changes.contains(&true))
     }
@@ -219,7 +217,9 @@ impl DataDir {
         let mut all = Vec::new();
         for file in fs::read_dir(self.data.join("pg_wal"))? {
             let name = file?.file_name();
-            all.extend(name.to_str().and_then(|name| u32::from_str_radix(name.strip_suffix(".history")?, 16).ok()));
+            if let Some(digits) = name.to_str().and_then(|name| name.strip_suffix(".history")) {
+                all.extend(u32::from_str_radix(digits, 16).ok());
+            }
         }
         all.sort_unstable();
         Ok(all)
@@ -268,6 +268,22 @@ impl DataDir {
     }
 }
 
+/// `postgresql.conf` with the line that includes the managed file, or `None` if it is to be left alone.
+fn with_include(config: &str) -> Option<String> {
+    let has_include = config.lines().any(|line| line.trim() == INCLUDE);
+    // An empty file may be one that an editor is writing.
+    if config.is_empty() || has_include {
+        return None;
+    }
+    Some(format!("{}\n{INCLUDE}\n", config.trim_end()))
+}
+
+/// `postgresql.auto.conf` without [`UPSTREAM_SETTINGS`], or `None` if it has none of them.
+fn without_upstream_settings(config: &str) -> Option<String> {
+    let sets_upstream = |line: &str| UPSTREAM_SETTINGS.iter().any(|name| line.starts_with(name));
+    config.lines().any(sets_upstream).then(|| without_lines(config, sets_upstream))
+}
+
 fn without_lines(text: &str, is_unwanted: impl Fn(&str) -> bool) -> String {
     text.lines().filter(|line| !is_unwanted(line.trim())).flat_map(|line| [line, "\n"]).collect()
 }
@@ -278,7 +294,9 @@ fn edit(path: &Path, change: impl FnOnce(&str) -> Option<String>) -> io::Result<
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         text => text?,
     };
-    change(&before).map_or(Ok(false), |text| write_atomic(path, &text).map(|()| true))
+    let Some(text) = change(&before) else { return Ok(false) };
+    write_atomic(path, &text)?;
+    Ok(true)
 }
 
 pub(super) fn remove(path: &Path) -> io::Result<()> {

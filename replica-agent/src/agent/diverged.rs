@@ -12,6 +12,9 @@ use std::process::Stdio;
 use tidegate_domain::{Lsn, WalPosition};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
+/// Length of a WAL segment's file name: 8 hexadecimal digits for the timeline, and 16 for the position.
+const SEGMENT_NAME_LEN: usize = 24;
+
 /// A segment's name without its timeline, for segments of `size` bytes.
 pub(super) fn segment(at: Lsn, size: u64) -> Option<String> {
     Some(format!("{:08X}{:08X}", at.0 >> 32, (at.0 & 0xffff_ffff).checked_div(size)?))
@@ -22,54 +25,94 @@ fn after<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     text.split_once(key)?.1.split([' ', ',', '\n', ')']).find(|word| !word.is_empty())
 }
 
+/// The length of the record on a line of `pg_waldump`: 64 in `len (rec/tot): 34/ 64`.
+fn record_length(line: &str) -> Option<u64> {
+    let (_, lengths) = line.split_once("tot):")?;
+    after(lengths, "/")?.parse().ok()
+}
+
+/// The number of rows in a `MULTI_INSERT`. PostgreSQL 16 and later print `ntuples: 40`, and 15 prints `40 tuples`.
+fn multi_insert_rows(line: &str) -> Option<u64> {
+    let count = match after(line, "ntuples:") {
+        Some(count) => count,
+        None => {
+            let (up_to_count, _) = line.split_once(" tuples")?;
+            up_to_count.rsplit(' ').next()?
+        }
+    };
+    count.parse().ok()
+}
+
+/// Numbers of changed rows.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct RowCounts {
+    inserted: u64,
+    updated: u64,
+    deleted: u64,
+}
+
 /// Contents of the WAL after the divergence point.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct DivergenceTally {
     end: Lsn,
-    /// Rows inserted, updated and deleted, by `tablespace/database/file`.
-    rows: BTreeMap<String, [u64; 3]>,
+    /// Changed rows by table, which is given as `tablespace/database/file`.
+    rows: BTreeMap<String, RowCounts>,
     /// The agent's own heartbeat transactions, which do not count as lost data.
     heartbeats: BTreeSet<String>,
     commits: u64,
 }
 
 impl DivergenceTally {
-    /// Counts one line of `pg_waldump`. `heartbeat` is `/database/file` of the agent's own table.
-    fn count_line(&mut self, line: &str, heartbeat: &str) -> Option<()> {
-        let length: u64 = after(line.split_once("tot):")?.1, "/")?.parse().ok()?;
-        self.end = Lsn(lsn(after(line, " lsn:")?)?.0.saturating_add(length));
+    /// Counts one line of `pg_waldump`, or returns `None` if it cannot be parsed. `heartbeat_table` is `/database/file`
+    /// of the agent's own table. A line looks like this:
+    ///
+    /// ```text
+    /// rmgr: Heap len (rec/tot): 34/ 64, tx: 7, lsn: 0/03000100, prev 0/030000C0, desc: INSERT off 1, blkref #0: rel 1663/5/16386 blk 0
+    /// ```
+    fn count_line(&mut self, line: &str, heartbeat_table: &str) -> Option<()> {
+        let length = record_length(line)?;
+        let start = after(line, " lsn:").and_then(lsn)?;
+        self.end = Lsn(start.0.saturating_add(length));
         let transaction = after(line, " tx:")?;
-        let (kind, rows) = match (after(line, "rmgr:")?, after(line, "desc:")?.trim_end_matches("+INIT")) {
+        let resource_manager = after(line, "rmgr:")?;
+        let operation = after(line, "desc:")?.trim_end_matches("+INIT");
+        let changed = match (resource_manager, operation) {
             ("Transaction", "COMMIT" | "COMMIT_PREPARED") => {
-                self.commits += u64::from(!self.heartbeats.remove(transaction));
+                let is_heartbeat = self.heartbeats.remove(transaction);
+                if !is_heartbeat {
+                    self.commits += 1;
+                }
                 return Some(());
             }
+            // While its table is locked, the agent writes a heartbeat as a message.
             ("LogicalMessage", _) if line.contains("prefix \"tidegate\"") => {
                 self.heartbeats.insert(transaction.to_owned());
                 return Some(());
             }
-            ("Heap", "INSERT") => (0, 1),
-            ("Heap2", "MULTI_INSERT") => {
-                let before_16 = || line.split_once(" tuples")?.0.rsplit(' ').next();
-                (0, after(line, "ntuples:").or_else(before_16)?.parse().ok()?)
-            }
-            ("Heap", "UPDATE" | "HOT_UPDATE") => (1, 1),
-            ("Heap", "DELETE") => (2, 1),
+            ("Heap", "INSERT") => RowCounts { inserted: 1, ..RowCounts::default() },
+            ("Heap2", "MULTI_INSERT") => RowCounts { inserted: multi_insert_rows(line)?, ..RowCounts::default() },
+            ("Heap", "UPDATE" | "HOT_UPDATE") => RowCounts { updated: 1, ..RowCounts::default() },
+            ("Heap", "DELETE") => RowCounts { deleted: 1, ..RowCounts::default() },
             _ => return Some(()),
         };
-        match after(line, ": rel")? {
-            table if table.ends_with(heartbeat) => drop(self.heartbeats.insert(transaction.to_owned())),
-            table => self.rows.entry(table.to_owned()).or_default()[kind] += rows,
+        let table = after(line, ": rel")?;
+        if table.ends_with(heartbeat_table) {
+            self.heartbeats.insert(transaction.to_owned());
+        } else {
+            let total = self.rows.entry(table.to_owned()).or_default();
+            total.inserted += changed.inserted;
+            total.updated += changed.updated;
+            total.deleted += changed.deleted;
         }
         Some(())
     }
 
     fn all_rows(&self) -> u64 {
-        self.rows.values().flatten().sum()
+        self.rows.values().map(|rows| rows.inserted + rows.updated + rows.deleted).sum()
     }
 
     fn text(&self, member: &str, fork: WalPosition) -> String {
-        let line = |(table, [inserted, updated, deleted]): (&String, &[u64; 3])| {
+        let line = |(table, RowCounts { inserted, updated, deleted }): (&String, &RowCounts)| {
             format!("table {table}: {inserted} inserted, {updated} updated, {deleted} deleted\n")
         };
         format!(
@@ -87,30 +130,33 @@ impl DivergenceTally {
     }
 }
 
+/// The last position that this member shares with the primary, from the output of `pg_rewind`.
+fn divergence_point(rewind_output: &str) -> Option<WalPosition> {
+    let location = after(rewind_output, "diverged at WAL location").and_then(lsn)?;
+    let timeline = after(rewind_output, "on timeline")?;
+    Some(WalPosition { lsn: location, timeline: timeline.parse().ok()? })
+}
+
 /// Writes the report and the affected WAL segments into the agent's state directory. `rewind` is the output of a
-/// `pg_rewind` dry run, and `heartbeat` is the file of the agent's own table.
+/// `pg_rewind` dry run, and `heartbeat_path` is `base/database/file` of the agent's own table.
 ///
 /// Returns false without writing if the report would be incomplete: the WAL is unreadable, or continues on a timeline
 /// that only this member has.
-pub(super) async fn report(data_dir: &DataDir, rewind: &str, heartbeat: &str) -> io::Result<bool> {
-    let fork = || {
-        Some(WalPosition {
-            lsn: lsn(after(rewind, "diverged at WAL location")?)?,
-            timeline: after(rewind, "on timeline")?.parse().ok()?,
-        })
-    };
-    let fork =
-        fork().ok_or_else(|| Error::other(format!("pg_rewind did not report the divergence point: {rewind}")))?;
+pub(super) async fn report(data_dir: &DataDir, rewind: &str, heartbeat_path: &str) -> io::Result<bool> {
+    let fork = divergence_point(rewind)
+        .ok_or_else(|| Error::other(format!("pg_rewind did not report the divergence point: {rewind}")))?;
     let wal = data_dir.data.join("pg_wal");
     let mut dump = data_dir.program("pg_waldump");
     let mut tally = DivergenceTally::default();
     dump.arg("-p").arg(&wal).args(["-t", &fork.timeline.to_string(), "-s", &fork.lsn.to_string()]);
     // Ignore the exit status: `pg_waldump` always fails at the end of the WAL.
     let mut dump = dump.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-    let mut lines =
-        BufReader::new(dump.stdout.take().ok_or_else(|| Error::other("pg_waldump has no output"))?).split(b'\n');
+    let output = dump.stdout.take().ok_or_else(|| Error::other("pg_waldump has no output"))?;
+    let mut lines = BufReader::new(output).split(b'\n');
+    // Where the path has `base`, `pg_waldump` prints the tablespace's number.
+    let heartbeat_table = heartbeat_path.trim_start_matches("base");
     while let Some(line) = lines.next_segment().await? {
-        tally.count_line(&String::from_utf8_lossy(&line), heartbeat.trim_start_matches("base"));
+        tally.count_line(&String::from_utf8_lossy(&line), heartbeat_table);
     }
     if tally.end <= fork.lsn || has_later_timeline(&wal, fork.timeline)? {
         return Ok(false);
@@ -135,19 +181,22 @@ pub(super) async fn report(data_dir: &DataDir, rewind: &str, heartbeat: &str) ->
 /// Whether any segment belongs to a later timeline.
 fn has_later_timeline(wal: &Path, timeline: u32) -> io::Result<bool> {
     let files = std::fs::read_dir(wal)?.collect::<io::Result<Vec<_>>>()?;
-    let next = format!("{:08X}", timeline + 1);
-    Ok(files.iter().map(std::fs::DirEntry::file_name).any(|name| name.len() == 24 && name > *next))
+    // A segment's name starts with its timeline, so every segment of the next or a later one sorts after this prefix.
+    let next_prefix = format!("{:08X}", timeline + 1);
+    Ok(files.iter().map(std::fs::DirEntry::file_name).any(|name| name.len() == SEGMENT_NAME_LEN && name > *next_prefix))
 }
 
+/// Copies the segments of `fork`'s timeline that hold the WAL from `fork` to `end`.
 fn save_segments(wal: &Path, to: &Path, fork: WalPosition, end: Lsn) -> io::Result<()> {
     std::fs::create_dir_all(to)?;
     for file in std::fs::read_dir(wal)? {
         let file = file?;
         let name = file.file_name().to_string_lossy().into_owned();
         let size = file.metadata()?.len();
-        let suffix =
-            name.strip_prefix(&format!("{:08X}", fork.timeline)).filter(|suffix| suffix.len() == 16).map(str::to_owned);
-        if suffix.is_some() && (segment(fork.lsn, size)..=segment(end, size)).contains(&suffix) {
+        let Some(position) = name.strip_prefix(&format!("{:08X}", fork.timeline)) else { continue };
+        let Some(first) = segment(fork.lsn, size) else { continue };
+        let Some(last) = segment(end, size) else { continue };
+        if name.len() == SEGMENT_NAME_LEN && (first.as_str()..=last.as_str()).contains(&position) {
             std::fs::copy(file.path(), to.join(&name))?;
             std::fs::File::open(to.join(&name))?.sync_all()?;
         }

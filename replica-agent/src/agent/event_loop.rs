@@ -58,11 +58,12 @@ pub(super) struct EventLoop {
     pending: VecDeque<AgentEffect>,
     /// Coordinators waiting for all pending effects to finish.
     waiters: Vec<oneshot::Sender<AgentReport>>,
+    /// Primaries waiting for this member's promise not to become primary.
     hold_requests: Vec<(ConfirmationRequest, oneshot::Sender<()>)>,
     /// The most recently seen record.
     last_record: Option<StoredDatabaseRecord>,
     claims: ClaimThrottle<LeaseClaim>,
-    read_at: Instant,
+    last_read_at: Instant,
     /// While a read is in flight, the newest stamp seen before it started.
     reading: Option<EpochStamp>,
     /// The last record read was older than the stamp in `reading`, and this has been logged.
@@ -82,7 +83,7 @@ pub(super) struct EventLoop {
     /// Writing that setting or the upstream failed. It is retried, because commits may depend on it.
     config_write_failed: bool,
     /// The stamp under which the primary has no usable slot for this standby.
-    slotless: Option<EpochStamp>,
+    no_slot_under: Option<EpochStamp>,
     /// Base backups that have failed in a row.
     failed_copies: u32,
     promotion: Option<AbortHandle>,
@@ -109,7 +110,7 @@ impl EventLoop {
             hold_requests: Vec::new(),
             last_record: None,
             claims: ClaimThrottle::NONE,
-            read_at: Instant::now(),
+            last_read_at: Instant::now(),
             reading: None,
             record_is_stale: false,
             is_stopping: false,
@@ -118,7 +119,7 @@ impl EventLoop {
             compare_at: Some(Instant::now()),
             watchdog_deadline: Mono(0),
             config_write_failed: false,
-            slotless: None,
+            no_slot_under: None,
             failed_copies: 0,
             promotion: None,
             jobs: JoinSet::new(),
@@ -137,12 +138,13 @@ impl EventLoop {
         let mut last_tick = Instant::now();
         loop {
             let now = clock::now();
-            let left = self
-                .machine
-                .deadline(now)
-                .map_or(CLOCK_CHECK_INTERVAL, |at| Duration::from_nanos(at.0.saturating_sub(now.0)));
+            let until_deadline = match self.machine.deadline(now) {
+                Some(deadline) => Duration::from_nanos(deadline.0.saturating_sub(now.0)),
+                None => CLOCK_CHECK_INTERVAL,
+            };
             // Measured from the last tick, so that frequent requests cannot postpone it.
-            let due = (Instant::now() + left).min(last_tick + CLOCK_CHECK_INTERVAL.min(self.read_interval()));
+            let next_tick = last_tick + CLOCK_CHECK_INTERVAL.min(self.read_interval());
+            let due = next_tick.min(Instant::now() + until_deadline);
             tokio::select! {
                 event = link_events.recv() => match event {
                     Some(event) => self.on_link_event(event).await,
@@ -176,12 +178,16 @@ impl EventLoop {
         }
         let lacks_standbys = self.machine.lease.is_some() && self.sync.standbys.len() < u32::from(self.sync.quorum);
         let urgent = if is_starting { Some(Duration::ZERO) } else { lacks_standbys.then_some(self.renewal_time) };
-        let replace = |before: &mut Option<Duration>| std::mem::replace(before, urgent).is_some() != urgent.is_some();
-        self.signals.heartbeat_urgent.send_if_modified(replace);
+        // A notification starts a heartbeat at once, so one is sent only when urgency begins or ends.
+        self.signals.heartbeat_urgent.send_if_modified(|current| {
+            let was_urgent = current.is_some();
+            *current = urgent;
+            was_urgent != urgent.is_some()
+        });
         if self.config_write_failed && !self.is_preparing {
             self.write_config();
         }
-        if self.read_at.elapsed() >= self.read_interval() {
+        if self.last_read_at.elapsed() >= self.read_interval() {
             self.read();
         }
     }
@@ -217,7 +223,9 @@ impl EventLoop {
             LinkEvent::Changed(WatchdogStatus::Running) => {}
             LinkEvent::Connected(WatchdogStatus::Stopped) | LinkEvent::Changed(WatchdogStatus::Stopped) => {
                 self.is_stopping = false;
-                self.promotion.take().iter().for_each(AbortHandle::abort);
+                if let Some(promotion) = self.promotion.take() {
+                    promotion.abort();
+                }
                 // PostgreSQL is expected to be stopped while the data directory is being prepared.
                 if !self.is_preparing {
                     self.handle(AgentEvent::Stopped).await;
@@ -319,8 +327,14 @@ impl EventLoop {
             Err(error) => return tracing::warn!("cannot read the record: {error}"),
         };
         let summary = stored.summary();
-        if let Some((summary, seen)) = summary.zip(seen).filter(|(summary, seen)| !summary.stamp.follows(*seen)) {
-            if !std::mem::replace(&mut self.record_is_stale, true) {
+        // The stamp was known before the read began, so a record with an older one means that the store went back in
+        // time.
+        if let Some(summary) = summary
+            && let Some(seen) = seen
+            && !summary.stamp.follows(seen)
+        {
+            if !self.record_is_stale {
+                self.record_is_stale = true;
                 let why = LeaseDeniedError::StoreRolledBack(summary.stamp);
                 tracing::error!("this member has seen epoch {} and ignores the older record: {why}", seen.epoch);
             }
@@ -344,21 +358,22 @@ impl EventLoop {
         self.machine.postgres == PostgresRole::Standby && !self.is_preparing && !self.is_stopping
     }
 
+    /// Checks in the background whether this standby can follow the primary, if a comparison is due.
     fn compare(&mut self, stamp: EpochStamp) {
         let upstream = self.upstream();
-        let has_slot = self.slotless != Some(stamp);
-        if self.compare_at.take_if(|at| *at <= Instant::now()).is_some() {
+        let has_slot = self.no_slot_under != Some(stamp);
+        if self.compare_at.is_some_and(|at| at <= Instant::now()) {
+            self.compare_at = None;
             let data_dir = self.deps.data_dir.clone();
             let sql = self.deps.sql.clone();
             let inputs = self.signals.inputs.clone();
             self.jobs.spawn(async move {
                 // It may have just been pointed at this primary, and usually follows on its own.
                 sleep(COMPARE_INTERVAL / 2).await;
-                let action =
-                    tokio::time::timeout(COMPARE_INTERVAL * 10, data_dir.compare(&sql, upstream.as_ref(), has_slot))
-                        .await;
-                let _ =
-                    inputs.send(AgentInput::Compared(stamp, action.ok().flatten().unwrap_or(RejoinAction::Wait))).await;
+                let comparison = data_dir.compare(&sql, upstream.as_ref(), has_slot);
+                let outcome = tokio::time::timeout(COMPARE_INTERVAL * 10, comparison).await;
+                let action = outcome.ok().flatten().unwrap_or(RejoinAction::Wait);
+                let _ = inputs.send(AgentInput::Compared(stamp, action)).await;
             });
         }
     }
@@ -368,21 +383,22 @@ impl EventLoop {
         if stamp != self.machine.seen || !self.is_standby() {
             return;
         }
-        match (self.deps.data_dir.mark(action), action) {
-            (Err(error), _) => {
-                tracing::error!(?action, "cannot persist this standby's rejoin action: {error}")
-            }
-            (Ok(()), RejoinAction::Streaming | RejoinAction::Wait) => {}
-            (Ok(()), RejoinAction::UseSlot(usable)) => {
+        if let Err(error) = self.deps.data_dir.mark(action) {
+            tracing::error!(?action, "cannot persist this standby's rejoin action: {error}");
+            return;
+        }
+        match action {
+            RejoinAction::Streaming | RejoinAction::Wait => {}
+            RejoinAction::UseSlot(usable) => {
                 tracing::info!("replicating {} a slot", if usable { "with" } else { "without" });
-                self.slotless = (!usable).then_some(stamp);
+                self.no_slot_under = (!usable).then_some(stamp);
                 self.write_config();
             }
-            (Ok(()), RejoinAction::Restart) => {
+            RejoinAction::Restart => {
                 tracing::warn!("restarting this standby: it cannot replay WAL with limits below the primary's");
                 self.shut_down();
             }
-            (Ok(()), RejoinAction::Rewind | RejoinAction::Copy) => {
+            RejoinAction::Rewind | RejoinAction::Copy => {
                 tracing::warn!(
                     ?action,
                     "stopping this standby: it cannot follow the primary without a rewind or a new copy"
@@ -394,7 +410,8 @@ impl EventLoop {
 
     /// The primary to follow, according to the record.
     fn upstream(&self) -> Option<Upstream> {
-        let primary = self.last_record.as_ref()?.summary()?.primary.filter(|id| *id != self.deps.me.id)?;
+        let summary = self.last_record.as_ref()?.summary()?;
+        let primary = summary.primary.filter(|id| *id != self.deps.me.id)?;
         self.deps.me.database().member(primary).map(Upstream::of)
     }
 
@@ -403,7 +420,7 @@ impl EventLoop {
         let standbys = || database.members.iter().filter(|member| standbys.contains(member.id));
         ReplicationConfig {
             upstream: self.upstream(),
-            has_slot: self.slotless != Some(self.machine.seen),
+            has_slot: self.no_slot_under != Some(self.machine.seen),
             standbys: standby_names(self.sync.quorum, &standbys().map(|m| m.name.as_str()).collect::<Vec<_>>()),
             standby_slots: standbys().map(|member| slot_name(member.id)).collect(),
         }
@@ -425,7 +442,7 @@ impl EventLoop {
     fn read(&mut self) {
         if self.reading.is_none() {
             self.reading = Some(self.machine.seen);
-            self.read_at = Instant::now();
+            self.last_read_at = Instant::now();
             let records = self.deps.records.clone();
             let inputs = self.signals.inputs.clone();
             self.jobs.spawn(async move {
@@ -437,7 +454,8 @@ impl EventLoop {
     }
 
     fn stop(&mut self) {
-        if !std::mem::replace(&mut self.is_stopping, true) {
+        if !self.is_stopping {
+            self.is_stopping = true;
             self.watchdog.send(WatchdogCommand::Stop);
         }
     }
@@ -519,7 +537,8 @@ impl EventLoop {
             }
             AgentEffect::Confirm(request) => {
                 if let Some(at) = self.hold_requests.iter().position(|(pending_call, _)| *pending_call == request) {
-                    let _ = self.hold_requests.swap_remove(at).1.send(());
+                    let (_, reply) = self.hold_requests.swap_remove(at);
+                    let _ = reply.send(());
                 }
             }
         }
@@ -541,15 +560,16 @@ impl EventLoop {
     }
 
     fn start_standby(&mut self) {
-        if std::mem::replace(&mut self.is_preparing, true) {
+        if self.is_preparing {
             return;
         }
+        self.is_preparing = true;
         let data_dir = self.deps.data_dir.clone();
         let config = self.config(MemberSet::NONE);
         let inputs = self.signals.inputs.clone();
         let start_error = self.signals.start_error.clone();
-        let copies = config.upstream.is_some() && data_dir.ensure_complete().is_err();
-        self.failed_copies = if copies && start_error.borrow().is_some() { self.failed_copies + 1 } else { 0 };
+        let needs_copy = config.upstream.is_some() && data_dir.ensure_complete().is_err();
+        self.failed_copies = if needs_copy && start_error.borrow().is_some() { self.failed_copies + 1 } else { 0 };
         let delay = RETRY_DELAY * (1 << self.failed_copies.min(DOUBLINGS_MAX));
         self.jobs.spawn(async move {
             let done = data_dir.to_standby(config.upstream.as_ref()).await;

@@ -78,10 +78,14 @@ pub(super) async fn run_heartbeat(
         let result = if is_hung { Err("the postmaster hangs".to_owned()) } else { state.tick(&sql, &me).await };
         let pause = urgent.borrow_and_update().map_or(HEARTBEAT_INTERVAL, urgent_interval);
         match result {
-            Ok(Some(status)) if inputs.send(AgentInput::Event(AgentEvent::Heartbeat(status))).await.is_err() => {
-                return;
+            Ok(Some(status)) => {
+                let sent = inputs.send(AgentInput::Event(AgentEvent::Heartbeat(status))).await;
+                if sent.is_err() {
+                    return;
+                }
+                last_error = None;
             }
-            Ok(_) => last_error = None,
+            Ok(None) => last_error = None,
             Err(why) => {
                 state = HeartbeatState { clock: state.clock, ..HeartbeatState::default() };
                 if last_error.as_ref() != Some(&why) {
@@ -108,7 +112,8 @@ impl HeartbeatState {
             self.clock = HeartbeatClock::default();
             return Ok(None);
         }
-        let Some(reading) = connection.heartbeat(me, self.clock.read(clock::wall(), clock::now())).await? else {
+        let timestamp = self.clock.read(clock::wall(), clock::now());
+        let Some(reading) = connection.heartbeat(me, timestamp).await? else {
             return Ok(None);
         };
         let status = self.previous.as_ref().map_or_else(|| reading.first(), |previous| reading.since(previous));

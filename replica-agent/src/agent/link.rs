@@ -41,8 +41,12 @@ impl WatchdogLink {
                     tokio::time::sleep(RECONNECT_DELAY).await;
                     continue;
                 };
+                // Discard the commands that were issued while disconnected.
                 while command_rx.try_recv().is_ok() {}
-                if !relay(stream, &mut command_rx, &event_tx).await || event_tx.send(LinkEvent::Lost).await.is_err() {
+                if relay(stream, &mut command_rx, &event_tx).await == RelayEnd::AgentStopping {
+                    return;
+                }
+                if event_tx.send(LinkEvent::Lost).await.is_err() {
                     return;
                 }
             }
@@ -57,33 +61,39 @@ impl WatchdogLink {
     }
 }
 
-/// Relays messages until the connection ends. Returns false if the agent is shutting down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RelayEnd {
+    WatchdogLost,
+    AgentStopping,
+}
+
+/// Relays messages until the connection ends or the agent shuts down.
 async fn relay(
     stream: UnixStream,
     command_rx: &mut mpsc::Receiver<WatchdogCommand>,
     event_tx: &mpsc::Sender<LinkEvent>,
-) -> bool {
+) -> RelayEnd {
     let (reader, mut writer) = stream.into_split();
     let mut lines = BufReader::new(reader).lines();
-    let mut is_new = true;
+    let mut is_first = true;
     loop {
         tokio::select! {
             line = lines.next_line() => {
-                let Ok(Some(line)) = line else { return true };
+                let Ok(Some(line)) = line else { return RelayEnd::WatchdogLost };
                 let Ok(status) = line.parse() else {
                     tracing::error!(line, "cannot parse the watchdog's message: it is probably another version");
-                    return true;
+                    return RelayEnd::WatchdogLost;
                 };
-                let is_first = std::mem::take(&mut is_new);
                 let event = if is_first { LinkEvent::Connected(status) } else { LinkEvent::Changed(status) };
+                is_first = false;
                 if event_tx.send(event).await.is_err() {
-                    return false;
+                    return RelayEnd::AgentStopping;
                 }
             }
             command = command_rx.recv() => {
-                let Some(command) = command else { return false };
+                let Some(command) = command else { return RelayEnd::AgentStopping };
                 if writer.write_all(format!("{command}\n").as_bytes()).await.is_err() {
-                    return true;
+                    return RelayEnd::WatchdogLost;
                 }
             }
         }

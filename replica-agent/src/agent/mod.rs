@@ -2,6 +2,8 @@
 //!
 //! It holds the connections to the watchdog, the store, other agents and PostgreSQL. Apart from keeping a standby
 //! following its primary, it does only what the state machine requests.
+//!
+//! A *stamp* is the store's incarnation and the database's epoch. [`tidegate_failover::core`] has the protocol's rules.
 
 mod archive;
 mod audit;
@@ -115,8 +117,9 @@ impl RunningAgent {
         let event = match command {
             AgentCommand::Status => None,
             AgentCommand::Checkpoint => {
-                let written = async { self.sql.connect().await?.execute("checkpoint").await };
-                written.await.map(|()| None).map_err(Status::unavailable)?
+                let connection = self.sql.connect().await.map_err(Status::unavailable)?;
+                connection.execute("checkpoint").await.map_err(Status::unavailable)?;
+                None
             }
             AgentCommand::Seal(stamp) => Some(AgentEvent::Seal(stamp)),
             AgentCommand::HandOver(stamp) => Some(AgentEvent::HandOver(stamp)),
@@ -165,7 +168,8 @@ pub(crate) async fn start(deps: AgentDeps, tasks: &mut JoinSet<()>) -> io::Resul
         WatchdogStatus::Running => PostgresRole::Primary(seen),
     };
     tracing::info!(epoch = %seen.epoch, ?postgres, "agent started; waiting {} for earlier promises to expire", TIMES.promise());
-    // The record decides which members count, so that a change to the file never drops one before that is safe.
+    // Any member may be a synchronous standby here, and the record narrows that down. With the members from the file, a
+    // change to it could drop one before that is safe.
     let sync = SyncMode { quorum: deps.me.quorum, standbys: MemberSet::from_bits(u64::MAX) };
     let settings = AgentSettings { me: deps.me.id, times: TIMES, sync };
     let (machine, effects) = Agent::start(settings, seen, postgres, clock::now());

@@ -17,12 +17,12 @@ const UNBLOCK: &str = "select count(pg_terminate_backend(pid)) from pg_stat_acti
 
 /// Retries until PostgreSQL accepts writes. All received WAL is replayed first.
 pub(super) async fn promote(sql: Sql, data_dir: DataDir, epoch: Epoch) {
-    let mut last = None;
+    let mut last_error = None;
     while let Err(why) = try_promote(&sql, &data_dir, epoch).await {
-        if last.as_ref() != Some(&why) {
+        if last_error.as_ref() != Some(&why) {
             tracing::error!(why, "promotion failed; retrying");
         }
-        last = Some(why);
+        last_error = Some(why);
         sleep(RETRY_DELAY).await;
     }
 }

@@ -52,16 +52,22 @@ fn choose_action(response: &str, system: u64, position: WalPosition) -> Option<R
         // The wrong volume was mounted, which an operator must fix.
         return Some(RejoinAction::Wait);
     }
-    let ended = history.lines().find_map(|line| {
+    let timeline_end = history.lines().find_map(|line| {
         let mut fields = line.split_whitespace();
-        if fields.next()?.parse() == Ok(position.timeline) { lsn(fields.next()?) } else { None }
+        let timeline = fields.next()?;
+        let end = fields.next()?;
+        if timeline.parse() == Ok(position.timeline) { lsn(end) } else { None }
     });
-    let current = u32::from_str_radix(newest.get(..8)?, 16).ok()? == position.timeline;
-    Some(match ended {
-        _ if !current && ended.is_none_or(|ended| ended < position.lsn) => RejoinAction::Rewind,
-        _ if diverged::segment(position.lsn, size.parse().ok()?)?.as_str() < oldest => RejoinAction::Copy,
-        _ => RejoinAction::Wait,
-    })
+    // The first eight digits of a segment's name are its timeline.
+    let primary_timeline = u32::from_str_radix(newest.get(..8)?, 16).ok()?;
+    let is_in_primary_history =
+        primary_timeline == position.timeline || timeline_end.is_some_and(|end| position.lsn <= end);
+    if !is_in_primary_history {
+        return Some(RejoinAction::Rewind);
+    }
+    let segment_size = size.parse().ok()?;
+    let needed_segment = diverged::segment(position.lsn, segment_size)?;
+    Some(if needed_segment.as_str() < oldest { RejoinAction::Copy } else { RejoinAction::Wait })
 }
 
 impl DataDir {
@@ -80,7 +86,8 @@ impl DataDir {
             Recovery::Starved | Recovery::Restoring => {
                 let replica = conn.replica().await.ok()??;
                 let position = WalPosition { timeline: replica.timeline, lsn: replica.replayed? };
-                choose_action(&self.query_primary(upstream, &[HISTORY]).await.ok()?, replica.system_id, position)?
+                let history = self.query_primary(upstream, &[HISTORY]).await.ok()?;
+                choose_action(&history, replica.system_id, position)?
             }
         };
         match action {
@@ -94,10 +101,12 @@ impl DataDir {
         }
     }
 
-    /// A slot must never be the reason why a standby cannot replicate.
+    /// A standby that is configured with a missing or occupied slot cannot replicate at all. So this asks the primary
+    /// whether the slot is usable, and returns an action if that differs from `has_slot`.
     async fn check_slot(&self, upstream: &Upstream, has_slot: bool, is_starved: bool) -> Option<RejoinAction> {
-        let is_usable =
-            self.query_primary(upstream, &[&slots::is_usable(&self.slot, is_starved)]).await.ok()?.trim() == "t";
+        let query = slots::is_usable(&self.slot, is_starved);
+        let response = self.query_primary(upstream, &[&query]).await.ok()?;
+        let is_usable = response.trim() == "t";
         (is_usable != has_slot).then_some(RejoinAction::UseSlot(is_usable))
     }
 
@@ -144,14 +153,14 @@ impl DataDir {
         command.arg("-D").arg(&self.data).args(volumes.wal.iter().map(|wal| format!("--waldir={}", wal.display())));
         command.args(slot).args(["--wal-method=stream", "--checkpoint=fast", "--no-password", "-d"]);
         run(command.arg(self.conninfo(&upstream.replication, None))).await?;
-        Volumes::keep(&self.state)?;
+        Volumes::mark_complete(&self.state)?;
         self.clear_markers()
     }
 
     async fn rewind(&self, upstream: &Upstream) -> io::Result<()> {
         // Until a new primary's first checkpoint, `pg_rewind` believes it is still on the old timeline.
         let statements = ["checkpoint", "select pg_relation_filepath('tidegate.heartbeat')"];
-        let (address, heartbeat) = self.query_where(upstream, &statements).await?;
+        let (address, heartbeat) = self.query_with_address(upstream, &statements).await?;
         let rewind = || {
             let mut command = self.program("pg_rewind");
             command.arg("-D").arg(&self.data).arg("--source-server").arg(self.conninfo(address, Some("postgres")));
@@ -175,6 +184,7 @@ impl DataDir {
                 tracing::warn!("cannot determine this member's divergent writes from its WAL: keeping all its data");
                 return self.copy(upstream).await;
             }
+            // An interrupted rewind leaves the data unusable, and the next start must then take a new copy.
             self.mark(RejoinAction::Copy)?;
             run(&mut rewind()).await?;
         }
@@ -209,11 +219,16 @@ impl DataDir {
     /// Runs statements on the primary through `psql`, so that the password file and `sslmode` behave as they do for the
     /// standby.
     pub(super) async fn query_primary(&self, upstream: &Upstream, statements: &[&str]) -> io::Result<String> {
-        Ok(self.query_where(upstream, statements).await?.1)
+        let (_, output) = self.query_with_address(upstream, statements).await?;
+        Ok(output)
     }
 
     /// Also returns the address that served them. An older agent accepts SQL only at its writer port.
-    async fn query_where<'a>(&self, upstream: &'a Upstream, statements: &[&str]) -> io::Result<(&'a str, String)> {
+    async fn query_with_address<'a>(
+        &self,
+        upstream: &'a Upstream,
+        statements: &[&str],
+    ) -> io::Result<(&'a str, String)> {
         let query = async |address: &'a str| {
             let mut command = self.program("psql");
             command.args(["-XAqtw", "-v", "ON_ERROR_STOP=1", "-d"]).arg(self.conninfo(address, Some("postgres")));

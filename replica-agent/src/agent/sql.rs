@@ -111,7 +111,7 @@ pub(super) struct PrimaryReading {
     sample: PrimarySample,
     /// Standbys that writes may wait for, under the current configuration or one that some backends still have.
     waits_for: MemberSet,
-    /// Flush positions of the streaming standbys.
+    /// Flush positions of the streaming standbys, indexed by member id.
     standbys: [Option<Lsn>; 64],
     /// The synchronous settings are not in effect: `ALTER SYSTEM` overrides the agent's file, or an operator has
     /// lowered `synchronous_commit`.
@@ -128,12 +128,12 @@ impl PrimaryReading {
     /// `before`, and so every write acknowledged under the settings of that time.
     pub(super) fn since(&self, before: &Self) -> PrimaryStatus {
         let written = before.sample.position.lsn;
-        let has = |m: &u8| self.standbys[usize::from(*m)].is_some_and(|lsn| lsn >= written);
+        let has_caught_up = |member: &u8| self.standbys[usize::from(*member)].is_some_and(|lsn| lsn >= written);
         PrimaryStatus {
             sample: Some(self.sample),
             overridden: before.overridden || self.overridden,
             waits_for: before.waits_for.union(self.waits_for),
-            caught_up: (0..64).filter(has).map(MemberId).collect(),
+            caught_up: (0..64).filter(has_caught_up).map(MemberId).collect(),
         }
     }
 }
@@ -191,7 +191,7 @@ impl Sql {
     pub(super) async fn settled(&self) -> Result<Option<ReplicaStatus>, SqlError> {
         let conn = self.connection().await?;
         let mut last = None;
-        let mut equal = 0;
+        let mut equal_readings = 0;
         for _ in 0..READINGS_MAX {
             let recovery = conn.recovery().await?;
             let next = conn.replica().await?;
@@ -199,9 +199,9 @@ impl Sql {
                 self.cached.swap(Some(conn));
                 return Ok(next);
             }
-            equal = if next == last { equal + 1 } else { 0 };
+            equal_readings = if next == last { equal_readings + 1 } else { 0 };
             last = next;
-            if equal == SETTLED_READINGS {
+            if equal_readings == SETTLED_READINGS {
                 break;
             }
             sleep(READING_INTERVAL).await;
@@ -215,6 +215,7 @@ impl Sql {
 
 /// The members that a value of `synchronous_standby_names` lists.
 fn members(database: &Database, standby_names: &str) -> MemberSet {
+    // The names are quoted, so they are every second piece between quotes.
     let names = standby_names.split('"').skip(1).step_by(2);
     names.filter_map(|name| database.named(name)).map(|member| member.id).collect()
 }
@@ -239,7 +240,8 @@ impl SqlConnection {
 
     /// Runs a statement and returns its first row.
     pub(super) async fn query(&self, statement: &str) -> Result<Option<SimpleQueryRow>, SqlError> {
-        Ok(self.timed(self.client.simple_query(statement)).await?.into_iter().find_map(|message| match message {
+        let messages = self.timed(self.client.simple_query(statement)).await?;
+        Ok(messages.into_iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
         }))
@@ -283,16 +285,23 @@ impl SqlConnection {
         }
         let text = |column: usize| row.get(column).ok_or_else(|| format!("column {column} is empty"));
         let lsn = lsn(text(1)?).ok_or("no position")?;
+        let segment_name = text(2)?;
         let timeline =
-            text(2)?.get(..8).and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("no timeline")?;
+            segment_name.get(..8).and_then(|digits| u32::from_str_radix(digits, 16).ok()).ok_or("no timeline")?;
         let system_id = text(3)?.parse::<u64>().map_err(|_| "no system identifier")?;
         let database = me.database();
+        let standby_names = text(4)?;
+        // `synchronous_commit` is `on` or `remote_apply`.
+        let commits_wait = || text(6).map(|value| value == "t");
+        let overridden =
+            me.quorum > 0 && (!standby_names.starts_with(&format!("ANY {} (", me.quorum)) || !commits_wait()?);
         let mut reading = PrimaryReading {
             sample: PrimarySample { position: WalPosition { timeline, lsn }, system_id, taken_at: now },
-            waits_for: members(&database, text(4)?),
+            waits_for: members(&database, standby_names),
             standbys: [None; 64],
-            overridden: me.quorum > 0 && !(text(4)?.starts_with(&format!("ANY {} (", me.quorum)) && text(6)? == "t"),
+            overridden,
         };
+        // Each entry is `NAME FLUSH_LSN SYNC_PRIORITY`. Priority 0 means that no commit waits for that standby.
         for standby in row.get(5).unwrap_or_default().split(',') {
             let mut parts = standby.split(' ');
             let Some(member) = parts.next().and_then(|name| Some(database.named(name)?.id)) else { continue };
@@ -319,11 +328,15 @@ impl SqlConnection {
 
     pub(super) async fn recovery(&self) -> Result<Recovery, SqlError> {
         let row = self.query(RECOVERY).await?.ok_or("the query returned no row")?;
-        Ok(match (row.get(0), row.get(1)) {
-            (Some("t"), _) => Recovery::Streaming,
-            (_, Some("t")) => Recovery::Starved,
-            _ if row.get(2) == Some("t") => Recovery::Restoring,
-            _ => Recovery::Replaying,
+        let is_true = |column: usize| row.get(column) == Some("t");
+        Ok(if is_true(0) {
+            Recovery::Streaming
+        } else if is_true(1) {
+            Recovery::Starved
+        } else if is_true(2) {
+            Recovery::Restoring
+        } else {
+            Recovery::Replaying
         })
     }
 

@@ -17,6 +17,7 @@ pub(super) struct Volumes {
     pub(super) wal: Option<PathBuf>,
 }
 
+/// A directory that is missing or unreadable counts as empty.
 fn is_empty(dir: &Path) -> bool {
     !fs::read_dir(dir).is_ok_and(|mut files| files.next().is_some())
 }
@@ -30,7 +31,7 @@ fn move_aside(dir: &Path, suffix: &str) -> io::Result<PathBuf> {
     Ok(aside)
 }
 
-/// Moves aside the directory that `link` points to, and points it there.
+/// Moves aside the directory that `link` points to, and updates the link to follow it.
 fn move_target(link: &Path, suffix: &str) -> io::Result<()> {
     let Some(target) = fs::read_link(link).ok().filter(|to| to.is_absolute() && !is_empty(to)) else { return Ok(()) };
     // An earlier attempt may have come this far.
@@ -54,7 +55,8 @@ impl Volumes {
         let wal_link = data.join("pg_wal");
         if !is_empty(data) {
             if !state.join(WAL_DIR).exists() && wal_link.is_symlink() {
-                write_atomic(&state.join(WAL_DIR), &data.join(fs::read_link(&wal_link)?).to_string_lossy())?;
+                let wal_dir = data.join(fs::read_link(&wal_link)?);
+                write_atomic(&state.join(WAL_DIR), &wal_dir.to_string_lossy())?;
             }
             for link in fs::read_dir(data.join("pg_tblspc")).into_iter().flatten() {
                 move_target(&link?.path(), &suffix)?;
@@ -64,20 +66,19 @@ impl Volumes {
             }
             move_aside(data, &suffix)?;
         }
-        for partial in
-            fs::read_to_string(state.join(FILLING)).unwrap_or_default().lines().flat_map(fs::read_dir).flatten()
-        {
+        // Remove what an unfinished copy left in the tablespaces.
+        let partly_filled = fs::read_to_string(state.join(FILLING)).unwrap_or_default();
+        for partial in partly_filled.lines().flat_map(fs::read_dir).flatten() {
             fs::remove_dir_all(partial?.path())?;
         }
-        write_atomic(
-            &state.join(FILLING),
-            &tablespaces.filter(|dir| is_empty(dir.as_ref())).collect::<Vec<_>>().join("\n"),
-        )?;
-        Ok(Self { wal: fs::read_to_string(state.join(WAL_DIR)).ok().map(PathBuf::from).filter(|wal| is_empty(wal)) })
+        let empty_tablespaces: Vec<&str> = tablespaces.filter(|dir| is_empty(Path::new(dir))).collect();
+        write_atomic(&state.join(FILLING), &empty_tablespaces.join("\n"))?;
+        let wal_dir = fs::read_to_string(state.join(WAL_DIR)).ok().map(PathBuf::from);
+        Ok(Self { wal: wal_dir.filter(|wal| is_empty(wal)) })
     }
 
     /// Records that the copy is complete.
-    pub(super) fn keep(state: &Path) -> io::Result<()> {
+    pub(super) fn mark_complete(state: &Path) -> io::Result<()> {
         write_atomic(&state.join(FILLING), "")
     }
 }

@@ -7,7 +7,12 @@ use super::wire::{self, FatalError};
 use ring::digest::Digest;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+/// The types of PostgreSQL's `Authentication` and `ErrorResponse` messages.
+const AUTHENTICATION: u8 = b'R';
+const ERROR_RESPONSE: u8 = b'E';
+
 /// The codes that start an `Authentication` message's body.
+const AUTHENTICATION_OK: &[u8] = b"\0\0\0\0";
 const SASL: &[u8] = b"\0\0\0\x0a";
 const SASL_CONTINUE: &[u8] = b"\0\0\0\x0b";
 const SASL_FINAL: &[u8] = b"\0\0\0\x0c";
@@ -22,14 +27,17 @@ pub(super) struct Login {
 /// Reads a message's type and body.
 async fn read(from: &mut (impl AsyncRead + Unpin)) -> Result<(u8, Vec<u8>), SessionError> {
     let kind = from.read_u8().await?;
-    let mut body = vec![0; wire::body_len(from.read_u32().await?.to_be_bytes())?];
+    let length = from.read_u32().await?;
+    let mut body = vec![0; wire::body_len(length.to_be_bytes())?];
     from.read_exact(&mut body).await?;
     Ok((kind, body))
 }
 
 async fn write(to: &mut (impl AsyncWrite + Unpin), kind: u8, parts: &[&[u8]]) -> Result<(), SessionError> {
     let body = parts.concat();
-    to.write_all(&[&[kind][..], &(body.len() as u32 + 4).to_be_bytes(), &body].concat()).await?;
+    // The length includes its own four bytes.
+    let length = body.len() as u32 + 4;
+    to.write_all(&[&[kind][..], &length.to_be_bytes(), &body].concat()).await?;
     Ok(to.flush().await?)
 }
 
@@ -43,15 +51,15 @@ where
     loop {
         let (kind, body) = read(server).await?;
         match (kind, &login.binding) {
-            (b'R', _) if login.needs_password && body == [0; 4] => {
+            (AUTHENTICATION, _) if login.needs_password && body == AUTHENTICATION_OK => {
                 let refused = FatalError::new("28000", "PostgreSQL would admit a remote client without a password");
                 return Err(refused.hint("Use scram-sha-256 for `local` in pg_hba.conf.").into());
             }
-            (b'R', Some((end_point, secret))) if body == [SASL, scram::PLAIN, b"\0"].concat() => {
+            (AUTHENTICATION, Some((end_point, secret))) if body == [SASL, scram::PLAIN, b"\0"].concat() => {
                 write(client, kind, &[SASL, scram::BOUND, scram::PLAIN, b"\0"]).await?;
                 return bind(end_point.as_ref(), secret, server, client).await;
             }
-            (b'R' | b'E', _) => return write(client, kind, &[&body]).await,
+            (AUTHENTICATION | ERROR_RESPONSE, _) => return write(client, kind, &[&body]).await,
             // A protocol version negotiation may come first.
             _ => write(client, kind, &[&body]).await?,
         }
@@ -69,7 +77,7 @@ where
     write(server, kind, &[scram::PLAIN, &(first.len() as u32).to_be_bytes(), first.as_bytes()]).await?;
     let (kind, challenge) = read(server).await?;
     write(client, kind, &[&challenge]).await?;
-    if kind != b'R' {
+    if kind != AUTHENTICATION {
         return Ok(());
     }
     let Some(challenge) = challenge.strip_prefix(SASL_CONTINUE) else { return Ok(()) };
@@ -77,7 +85,9 @@ where
     let (response, signature) = exchange.finish(challenge, &response, end_point, secret)?;
     write(server, kind, &[response.as_bytes()]).await?;
     match read(server).await? {
-        (b'R', body) if body.starts_with(SASL_FINAL) => write(client, b'R', &[SASL_FINAL, signature.as_bytes()]).await,
+        (AUTHENTICATION, body) if body.starts_with(SASL_FINAL) => {
+            write(client, AUTHENTICATION, &[SASL_FINAL, signature.as_bytes()]).await
+        }
         (kind, body) => write(client, kind, &[&body]).await,
     }
 }

@@ -99,15 +99,17 @@ impl MemberAccess {
         let (secret, rules) = self.read(&connection, user).await.map_err(unavailable)?;
         let (kind, encryption) = if is_encrypted { ("hostssl", "SSL") } else { ("hostnossl", "no") };
         let mut is_admitted = true;
-        let mut is_named = false;
+        let mut rule_names_role = false;
         if let Some(rules) = rules {
-            let here = if from.is_loopback() || from == to { "samehost" } else { "" };
-            let parameters = [&rules, user, database, &from.to_string(), &is_physical.to_string(), kind, here];
+            let same_host = if from.is_loopback() || from == to { "samehost" } else { "" };
+            let parameters = [&rules, user, database, &from.to_string(), &is_physical.to_string(), kind, same_host];
             let decision = connection.rows(ADMITS, &parameters).await.map_err(unavailable)?.pop();
             is_admitted = decision.as_ref().is_some_and(|row| row.get(0));
-            is_named = decision.as_ref().is_some_and(|row| row.get(1));
+            rule_names_role = decision.as_ref().is_some_and(|row| row.get(1));
         }
-        if self.is_standby_role(user) && !is_named {
+        // Members may always use the standby role, and others only at the replication port. A rule that names the role
+        // replaces this default.
+        if self.is_standby_role(user) && !rule_names_role {
             if self.is_member(from).await {
                 return Ok(secret);
             }
@@ -143,20 +145,24 @@ impl MemberAccess {
         let mut catalog = self.catalog.lock().await;
         if catalog.loaded != loaded {
             let rules = connection.rows(RULES, &[]).await?.pop().ok_or("no row")?;
-            if rules.get(0) || catalog.loaded.is_empty() {
+            let is_valid: bool = rules.get(0);
+            if is_valid || catalog.loaded.is_empty() {
                 catalog.rules = rules.get::<_, Option<&str>>(1).map(Arc::from);
             }
             catalog.loaded = loaded;
         }
-        Ok((ScramSecret::parse(row.get::<_, Option<&str>>(1).unwrap_or_default()), catalog.rules.clone()))
+        let stored_password: Option<&str> = row.get(1);
+        Ok((ScramSecret::parse(stored_password.unwrap_or_default()), catalog.rules.clone()))
     }
 
+    /// Whether some member's replication address resolves to `from`.
     async fn is_member(&self, from: IpAddr) -> bool {
         let mut lookups = JoinSet::new();
         for member in &self.me.database().members {
             let found = timeout(LOOKUP_TIMEOUT, lookup_host(member.replication.clone()));
             lookups.spawn(async move {
-                found.await.is_ok_and(|all| all.is_ok_and(|mut all| all.any(|at| at.ip() == from)))
+                let Ok(Ok(mut addresses)) = found.await else { return false };
+                addresses.any(|address| address.ip() == from)
             });
         }
         while let Some(found) = lookups.join_next().await {

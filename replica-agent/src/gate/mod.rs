@@ -179,8 +179,8 @@ impl Gate {
     }
 
     async fn handle_connection(&self, port: GateAccess, client: TcpStream, from: SocketAddr) {
-        let permit =
-            if port == GateAccess::Replication { &self.standby_permits } else { &self.client_permits }.try_acquire();
+        let permits = if port == GateAccess::Replication { &self.standby_permits } else { &self.client_permits };
+        let permit = permits.try_acquire();
         let connection = ClientConnection { gate: self, port, from, is_full: permit.is_err() };
         match connection.run(client).await {
             Ok(()) => {}

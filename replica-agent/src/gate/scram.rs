@@ -25,9 +25,10 @@ impl ScramSecret {
     /// Parses `SCRAM-SHA-256$ITERATIONS:SALT$STORED_KEY:SERVER_KEY`. Anything else gives keys with which the exchange fails
     /// as late as with a wrong password, so that it does not reveal which roles exist.
     pub(super) fn parse(entry: &str) -> Self {
-        let keys = entry.rsplit_once('$').and_then(|(_, keys)| keys.split_once(':')).unwrap_or_default();
+        let (stored_key, server_key) =
+            entry.rsplit_once('$').and_then(|(_, keys)| keys.split_once(':')).unwrap_or_default();
         let key = |text| Key::new(HMAC_SHA256, &BASE64_STANDARD.decode(text).unwrap_or_default());
-        Self { stored: key(keys.0), server: key(keys.1) }
+        Self { stored: key(stored_key), server: key(server_key) }
     }
 }
 
@@ -48,6 +49,8 @@ impl BoundExchange {
     pub(super) fn start(body: &[u8]) -> Result<Option<(Self, String)>, FatalError> {
         // The message's length follows the mechanism.
         let message = |mechanism| body.strip_prefix(mechanism).and_then(|rest| rest.get(4..));
+        // The flag `y` means that the client could bind but saw no offer. The gate made an offer, so someone in between
+        // has stripped it.
         if message(PLAIN).is_some_and(|first| first.starts_with(b"y")) {
             let why = "the client supports channel binding, but did not receive the gate's offer of it";
             return Err(FatalError::new("28000", why));
@@ -77,6 +80,8 @@ impl BoundExchange {
             sign(key, &[self.first.as_bytes(), challenge, last.as_bytes()].join(&b","[..]))
         };
         let mut proof = BASE64_STANDARD.decode(proof).map_err(|_| malformed())?;
+        // A proof is the client's key XOR a signature. The first mask recovers the key, and the second makes the new
+        // proof.
         for mask in [signature(&secret.stored, signed), signature(&secret.stored, &unbound)] {
             proof.iter_mut().zip(mask.as_ref()).for_each(|(byte, mask)| *byte ^= mask);
         }

@@ -32,6 +32,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// The log target of logins, so that they can be filtered.
 const ACCESS_LOG: &str = "gate_access";
 
+/// A client's connection: plaintext on the left, TLS on the right.
 pub(super) type Client = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// A newly accepted client.
@@ -39,6 +40,7 @@ pub(super) struct ClientConnection<'a> {
     pub(super) gate: &'a Gate,
     pub(super) port: GateAccess,
     pub(super) from: SocketAddr,
+    /// The port's session limit has been reached.
     pub(super) is_full: bool,
 }
 
@@ -150,7 +152,8 @@ impl ClientConnection<'_> {
                 "this role is reserved for the agent and cannot connect through the gate",
             ));
         }
-        // Standbys also run SQL, to rewind and to copy logical slots. Such a session could write.
+        // Standbys also run SQL at the replication port, to rewind and to copy logical slots. Such a session could
+        // write, so it is admitted under the rules for writers.
         let is_standby = self.gate.settings.member.as_ref().is_some_and(|member| member.is_standby_role(attempt.user));
         let runs_sql = self.port == GateAccess::Replication && is_standby && !attempt.is_physical;
         let access = if runs_sql { GateAccess::Writer } else { self.port };
@@ -287,10 +290,10 @@ async fn handshake(plain: TcpStream, tls: Option<&GateTls>) -> Result<Negotiated
         Some(tls) if first == [TLS_HANDSHAKE] => Either::Right(accept(tls, plain).await?),
         Some(_) | None => Either::Left(plain),
     };
-    if matches!(&client, Either::Right(direct) if direct.get_ref().1.alpn_protocol() != Some(ALPN)) {
-        return Err(
-            refuse(&mut client, FatalError::new("08P01", "direct TLS needs the ALPN protocol `postgresql`")).await
-        );
+    let lacks_alpn = matches!(&client, Either::Right(direct) if direct.get_ref().1.alpn_protocol() != Some(ALPN));
+    if lacks_alpn {
+        let refused = FatalError::new("08P01", "direct TLS needs the ALPN protocol `postgresql`");
+        return Err(refuse(&mut client, refused).await);
     }
     // At most one request for each kind of encryption precedes the startup packet.
     for _ in 0..3 {

@@ -26,6 +26,7 @@ impl GateState {
 
     /// Publishes the agent's new state. Sessions that it no longer permits are closed.
     pub fn publish(&self, agent: &Agent) {
+        // The fields that decide which sessions may continue. A renewal changes none of them, and so wakes no session.
         let admission_key = |agent: &Agent| {
             (
                 agent.postgres,

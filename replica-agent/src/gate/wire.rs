@@ -149,10 +149,10 @@ pub fn opening(packet: &[u8]) -> Result<Opening, FatalError> {
 
 /// Parses NUL-terminated names and values, followed by a final NUL.
 fn parse_startup(mut rest: &[u8]) -> Result<StartupParams, FatalError> {
-    let mut kind = None;
-    let mut user = None;
-    let mut database = None;
-    // PostgreSQL would use the last value, or mix them.
+    let mut kind: Option<SessionKind> = None;
+    let mut user: Option<Vec<u8>> = None;
+    let mut database: Option<Vec<u8>> = None;
+    // Given a parameter twice, PostgreSQL would use the last value, or mix them, and so might differ from the gate.
     let twice = |name| malformed(format!("the parameter `{name}` appears twice in the startup packet"));
     loop {
         let (name, after) = text(rest)?;
@@ -173,18 +173,22 @@ fn parse_startup(mut rest: &[u8]) -> Result<StartupParams, FatalError> {
                     _ if is_true(value)? => SessionKind::PhysicalReplication,
                     _ => SessionKind::Statements,
                 };
-                if kind.replace(found).is_some() {
+                if kind.is_some() {
                     return Err(twice("replication"));
                 }
+                kind = Some(found);
             }
-            b"user" if user.replace(value.to_vec()).is_some() => return Err(twice("user")),
-            b"database" if database.replace(value.to_vec()).is_some() => return Err(twice("database")),
+            b"user" if user.is_some() => return Err(twice("user")),
+            b"user" => user = Some(value.to_vec()),
+            b"database" if database.is_some() => return Err(twice("database")),
+            b"database" => database = Some(value.to_vec()),
             _ => {}
         }
         rest = after;
     }
 }
 
+/// Splits off a NUL-terminated string, and returns it and the bytes after the NUL.
 fn text(bytes: &[u8]) -> Result<(&[u8], &[u8]), FatalError> {
     let end = bytes.iter().position(|byte| *byte == 0).ok_or_else(layout)?;
     Ok((&bytes[..end], &bytes[end + 1..]))
@@ -233,9 +237,14 @@ pub fn with_warnings(packet: &[u8]) -> Vec<u8> {
     [&u32::try_from(body.len() + 4).unwrap_or(u32::MAX).to_be_bytes()[..], &body].concat()
 }
 
+/// The types of the two messages whose bodies the gate reads.
+const NOTICE_RESPONSE: u8 = b'N';
+const BACKEND_KEY_DATA: u8 = b'K';
+
 /// Tracks message boundaries in the server's stream. A message is a type, a length that includes itself, and a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Frames {
+    /// The current message's header: its type and its length.
     head: [u8; 5],
     /// Header bytes received.
     have: usize,
@@ -254,10 +263,11 @@ impl Frames {
     /// was cancelled, which PostgreSQL would then report as a success. Nothing more may be relayed after an error.
     pub fn feed(&mut self, mut bytes: &[u8]) -> Result<(), FatalError> {
         while !bytes.is_empty() {
+            // First the rest of the current body, then as much of the next header as has arrived.
             let body = self.left.min(bytes.len());
-            if self.head[0] == b'N' {
+            if self.head[0] == NOTICE_RESPONSE {
                 self.notice(&bytes[..body])?;
-            } else if self.head[0] == b'K' {
+            } else if self.head[0] == BACKEND_KEY_DATA {
                 for byte in bytes[..body].iter().take(usize::from(4 - self.pid_bytes)) {
                     self.pid = self.pid << 8 | u32::from(*byte);
                     self.pid_bytes += 1;
@@ -281,11 +291,13 @@ impl Frames {
         Ok(())
     }
 
+    /// Searches a notice's body for [`SYNC_WAIT_CANCELLED`], which may be split across calls.
     fn notice(&mut self, bytes: &[u8]) -> Result<(), FatalError> {
         for byte in bytes {
             self.matched = if SYNC_WAIT_CANCELLED.get(self.matched) == Some(byte) {
                 self.matched + 1
             } else {
+                // The pattern starts with its only NUL, so only a NUL can begin a new match.
                 usize::from(*byte == 0)
             };
             if self.matched == SYNC_WAIT_CANCELLED.len() {

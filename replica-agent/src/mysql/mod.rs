@@ -34,6 +34,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(1200);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// A primary whose last heartbeat is older than this reports none, so that the lag is unknown.
 const HEARTBEAT_TTL: Duration = Duration::from_secs(2);
+/// How long a failed election is reported as a warning.
+const ELECTION_WARNING_TTL: Duration = Duration::from_secs(60);
 /// MySQL's limit for a replication password, in bytes.
 const PASSWORD_MAX: usize = 32;
 
@@ -137,11 +139,19 @@ impl Mysql {
             _ => {}
         }
         let mut state = self.state();
-        if std::mem::replace(&mut state.was_primary, status.is_primary()) && !status.is_primary() {
+        let has_stepped_down = state.was_primary && !status.is_primary();
+        state.was_primary = status.is_primary();
+        if has_stepped_down {
             tokio::spawn(operations::end_sessions(self.server.clone()));
         }
-        state.failure.take_if(|failure| failure.operation == Operation::TakeOver && status.is_primary());
-        if was_running.or(state.running).is_some_and(|operation| operation != Operation::TakeOver) {
+        // An election that was reported as failed has succeeded after all.
+        if status.is_primary() && state.failure.as_ref().is_some_and(|failure| failure.operation == Operation::TakeOver)
+        {
+            state.failure = None;
+        }
+        let is_joining_or_leaving =
+            was_running.or(state.running).is_some_and(|operation| operation != Operation::TakeOver);
+        if is_joining_or_leaving {
             status.state = GroupState::Joining;
             status.primary = None;
         }
@@ -151,6 +161,7 @@ impl Mysql {
         Ok(GroupStatus { election_failed: state.election_failed(), ..status })
     }
 
+    /// Runs a command on the idle session, or on a new one if there is none or it fails.
     async fn query(self: &Arc<Self>, session: &mut Option<Conn>, command: AgentCommand) -> Result<GroupStatus> {
         if let Some(mut conn) = session.take()
             && let Ok(status) = self.apply(&mut conn, command).await
@@ -204,17 +215,19 @@ impl Engine for Mysql {
         let status = timeout(QUERY_TIMEOUT, self.query(&mut session, command)).await.unwrap_or_else(|_| late());
         let state = self.state();
         let mut audit = state.audit.clone();
-        let failure =
-            state.failure.as_ref().filter(|f| f.operation != Operation::TakeOver || f.at.elapsed().as_secs() < 60);
-        audit.warnings.extend(failure.map(|failure| failure.why.clone()));
-        let group = status.map_or_else(
-            |error| {
+        if let Some(failure) = &state.failure
+            && (failure.operation != Operation::TakeOver || failure.at.elapsed() < ELECTION_WARNING_TTL)
+        {
+            audit.warnings.push(failure.why.clone());
+        }
+        let group = match status {
+            Ok(group) => Some(group),
+            Err(error) => {
                 let socket = self.server.socket().display();
                 audit.warnings = vec![format!("the agent cannot query MySQL at {socket}: {}", describe(&error))];
                 server::is_stopped(&error).then(GroupStatus::default)
-            },
-            Some,
-        );
+            }
+        };
         let primary = group.as_ref().is_some_and(|group| group.is_primary() && group.writable);
         let status = AgentReport { seen: state.seen, promised: false, leased: false, primary, alive: None };
         Ok(AgentResponse { status, replica: None, group, audit })

@@ -77,7 +77,7 @@ impl Operation {
             None => String::new(),
         };
         if self == Self::Bootstrap {
-            // `read_only` keeps out all but administrators meanwhile.
+            // `disable_auto_open` needs `super_read_only` off. `read_only` keeps out all but administrators meanwhile.
             conn.query_drop("set global read_only = ON, global super_read_only = OFF").await?;
             let disabled = disable_auto_open(&mut conn).await;
             conn.query_drop("set global super_read_only = ON").await?;
@@ -133,7 +133,7 @@ async fn take_over(server: &Server, mut conn: Conn) -> Result<()> {
     Ok(elected?)
 }
 
-/// Needs a writable server.
+/// Disables the member action [`AUTO_OPEN`], if it is enabled. Needs a writable server.
 pub(super) async fn disable_auto_open(conn: &mut Conn) -> Result<()> {
     let enabled =
         format!("select enabled from performance_schema.replication_group_member_actions where name = {AUTO_OPEN}");
@@ -177,7 +177,8 @@ pub(super) async fn end_sessions(server: Server) {
     }
 }
 
-/// A write on any other server would be errant, or a second writer. Returns whether this is the open primary.
+/// Makes the server read-only unless it is the group's primary: a write on any other would be errant (missing from the
+/// group), or come from a second writer. Returns whether this is the primary and accepts writes.
 pub(super) async fn close_unless_primary(conn: &mut Conn) -> Result<bool> {
     let role = "select @@global.super_read_only, @@global.read_only, exists (select 1 from \
         performance_schema.replication_group_members where member_id = @@server_uuid and member_role = 'PRIMARY')";

@@ -95,7 +95,8 @@ pub(super) async fn status(conn: &mut Conn) -> Result<GroupStatus> {
     let primary = members.iter().find(|(.., role)| has_quorum && role == "PRIMARY").map(|(id, ..)| id.clone());
     // The table is missing until the first heartbeat, and may be locked.
     let heartbeat = conn.query_first(HEARTBEAT).await.ok().flatten().map(Wall);
-    // It applies nothing until that lock ends, so its lag is about to grow by an unknown amount.
+    // While a session holds the global read lock, the server applies nothing, so its lag is about to grow by an
+    // unknown amount. Reporting no heartbeat makes the lag unknown.
     let heartbeat = if read_lock_holder(conn).await?.is_some() { None } else { heartbeat };
     let view = members.into_iter().map(|(id, state, _)| (id, state == "ONLINE")).collect();
     let transactions = transactions.parse()?;

@@ -30,8 +30,14 @@ const UNREPLICATED: &str = "select concat(t.table_schema, '.', t.table_name) fro
     and (t.engine <> 'InnoDB' or (t.table_schema, t.table_name) not in \
         (select table_schema, table_name from information_schema.columns where column_key = 'PRI')) limit 3";
 
-/// Global variables, each with whether no option file sets it.
-pub(super) struct Variables(BTreeMap<String, (String, bool)>);
+/// Global variables by name.
+pub(super) struct Variables(BTreeMap<String, Variable>);
+
+struct Variable {
+    value: String,
+    /// No option file sets it, so the agent may.
+    is_free: bool,
+}
 
 fn host(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
@@ -45,7 +51,10 @@ impl Variables {
     /// Fails if the server cannot be part of a group.
     pub(super) async fn read(conn: &mut Conn) -> Result<Self> {
         let rows: Vec<(String, Option<String>, bool)> = conn.query(VARIABLES).await?;
-        let all = Self(rows.into_iter().map(|(name, value, free)| (name, (value.unwrap_or_default(), free))).collect());
+        let variables = rows
+            .into_iter()
+            .map(|(name, value, is_free)| (name, Variable { value: value.unwrap_or_default(), is_free }));
+        let all = Self(variables.collect());
         for (is_met, fix) in [
             (all.0.contains_key("group_replication_group_name"), "plugin_load_add = group_replication.so"),
             (all.get("gtid_mode") == "ON", "gtid_mode = ON and enforce_gtid_consistency = ON"),
@@ -58,11 +67,11 @@ impl Variables {
     }
 
     fn get(&self, name: &str) -> &str {
-        self.0.get(name).map_or("", |(value, _)| value)
+        self.0.get(name).map_or("", |variable| variable.value.as_str())
     }
 
     fn is_free(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(|(_, is_free)| *is_free)
+        self.0.get(name).is_some_and(|variable| variable.is_free)
     }
 
     async fn set(&self, conn: &mut Conn, wanted: Vec<(&str, String)>) -> Result<()> {
@@ -85,7 +94,9 @@ impl Variables {
         }
         let mut wanted: Vec<_> = PINNED.map(|(name, value)| (name, value.to_owned())).into();
         let rank = database.members.iter().position(|member| member.id == me.id).unwrap_or_default();
-        wanted.push(("group_replication_member_weight", if me.promote { 90 - 10 * rank } else { 0 }.to_string()));
+        // The group prefers the member with the highest weight, so weights fall in the order of the database's file.
+        let weight = if me.promote { 90 - 10 * rank } else { 0 };
+        wanted.push(("group_replication_member_weight", weight.to_string()));
         let addresses = || database.members.iter().map(|member| member.replication.as_str());
         wanted.push(("group_replication_group_seeds", addresses().collect::<Vec<_>>().join(",")));
         if self.get("group_replication_consistency") == "EVENTUAL" {
@@ -109,6 +120,7 @@ impl Variables {
         database: &Database,
         me: &DatabaseMember,
     ) -> Result<()> {
+        // With the `MYSQL` stack, members talk over the client port. `XCOM` has a port of its own.
         let stack = if me.replication == me.writer { "MYSQL" } else { "XCOM" };
         let mut wanted = vec![
             ("group_replication_communication_stack", stack.to_owned()),
@@ -118,6 +130,7 @@ impl Variables {
             ("group_replication_recovery_get_public_key", "ON".to_owned()),
         ];
         if self.get("group_replication_group_name").is_empty() {
+            // A group's name must be a UUID. Every member derives the same one from the database's name.
             let digest = ring::digest::digest(&ring::digest::SHA256, database.name.as_str().as_bytes());
             let hex: String = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
             let uuid = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-");

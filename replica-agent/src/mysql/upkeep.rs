@@ -43,6 +43,7 @@ pub(super) async fn write_heartbeats(mysql: Arc<Mysql>) {
 async fn heartbeats(mysql: &Mysql, clock: &mut HeartbeatClock) -> Result<Infallible> {
     let mut conn = mysql.server.connect().await?;
     loop {
+        // Starting a group turns `super_read_only` off for a moment, which this must not undo.
         let is_starting = mysql.state().running == Some(Operation::Bootstrap);
         let is_open = !is_starting && close_unless_primary(&mut conn).await?;
         mysql.state().role = if is_open { Role::Primary } else { Role::Standby };
@@ -72,7 +73,8 @@ pub(super) async fn maintain_settings(mysql: Arc<Mysql>) {
 
 async fn maintain(mysql: &Arc<Mysql>) -> Result<Infallible> {
     let mut conn = mysql.server.connect().await?;
-    let mut tables = None::<(Instant, Option<String>)>;
+    // When the tables were last audited, and the warning from that audit.
+    let mut table_audit = None::<(Instant, Option<String>)>;
     loop {
         if mysql.state().running.is_none() {
             let database = mysql.me.database();
@@ -92,12 +94,13 @@ async fn maintain(mysql: &Arc<Mysql>) -> Result<Infallible> {
                 variables.admit_clients(&mut conn).await?;
             }
             if status.is_primary() && status.writable {
-                // A group that was started by hand still has the action.
+                // A group that was started by hand still makes an elected primary writable without waiting for the
+                // agent.
                 disable_auto_open(&mut conn).await?;
-                if tables.as_ref().is_none_or(|(at, _)| at.elapsed() >= TABLES_INTERVAL) {
-                    tables = Some((Instant::now(), audit_tables(&mut conn).await?));
+                if table_audit.as_ref().is_none_or(|(at, _)| at.elapsed() >= TABLES_INTERVAL) {
+                    table_audit = Some((Instant::now(), audit_tables(&mut conn).await?));
                 }
-                audit.warnings.extend(tables.as_ref().and_then(|(_, found)| found.clone()));
+                audit.warnings.extend(table_audit.as_ref().and_then(|(_, found)| found.clone()));
             }
             mysql.state().audit = audit;
         }

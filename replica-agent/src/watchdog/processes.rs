@@ -108,7 +108,9 @@ fn processes(data: &Path) -> Vec<Pid> {
 
 /// The pid in a PostgreSQL lock file.
 fn holder(lock: &Path) -> Option<Pid> {
-    std::fs::read_to_string(lock).ok()?.lines().next()?.trim().parse().ok().map(Pid::from_raw)
+    let text = std::fs::read_to_string(lock).ok()?;
+    let first_line = text.lines().next()?;
+    first_line.trim().parse().ok().map(Pid::from_raw)
 }
 
 /// Removes a lock file whose pid is no longer a PostgreSQL process. PostgreSQL checks only whether its user has a
