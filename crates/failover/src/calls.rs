@@ -75,8 +75,8 @@ impl Agents {
             let answer = self.client(member).await?.ask(request).await;
             answer.map_err(|status| CallError(describe_status(&status)))
         };
-        decode_response(self.with_timeout(member, answer).await?.into_inner())
-            .map_err(|error| CallError(error.to_string()))
+        let reply = self.with_timeout(member, answer).await?;
+        decode_response(reply.into_inner()).map_err(|error| CallError(error.to_string()))
     }
 
     /// Asks a member to promise not to be promoted during this primary's lease. On error, it may still have promised.

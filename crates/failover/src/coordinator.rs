@@ -104,6 +104,7 @@ pub struct CoordinatorTask {
     pub clock: fn() -> Mono,
 }
 
+/// Each call yields the member, the time at which it was sent, and its result.
 type PendingResponses = JoinSet<(MemberId, Mono, Result<AgentResponse, CallError>)>;
 
 /// Calls in flight, and the polling schedule.
@@ -130,9 +131,9 @@ impl CoordinatorTask {
                 }
             };
             let now = (self.clock)();
-            let left = wake
-                .map_or(POLL_INTERVAL, |at| Duration::from_nanos(at.0.saturating_sub(now.0) + 1).min(POLL_INTERVAL));
-            let left = left.min(polls.schedule.next(Instant::now()).unwrap_or(POLL_INTERVAL));
+            let until_wake = wake.map_or(POLL_INTERVAL, |at| Duration::from_nanos(at.0.saturating_sub(now.0) + 1));
+            let until_next_call = polls.schedule.next(Instant::now()).unwrap_or(POLL_INTERVAL);
+            let pause = POLL_INTERVAL.min(until_wake).min(until_next_call);
             tokio::select! {
                 Some(request) = self.requests.recv() => self.serve(request).await,
                 Some(answer) = polls.responses.join_next() => {
@@ -146,7 +147,7 @@ impl CoordinatorTask {
                     }
                 }
                 changed = self.input.changed() => if changed.is_err() { return },
-                () = sleep(left) => {}
+                () = sleep(pause) => {}
             }
         }
     }
@@ -161,12 +162,14 @@ impl CoordinatorTask {
     async fn serve(&mut self, request: FailoverRequest) {
         let mut outcome = Err(FailoverRequestError::Store(DatabaseRecordError::Conflict));
         for _ in 0..MAX_ATTEMPTS {
-            if request.reply.is_closed()
-                || !matches!(outcome, Err(FailoverRequestError::Store(DatabaseRecordError::Conflict)))
-            {
+            if request.reply.is_closed() {
                 break;
             }
             outcome = self.grant(&request).await;
+            let is_conflict = matches!(outcome, Err(FailoverRequestError::Store(DatabaseRecordError::Conflict)));
+            if !is_conflict {
+                break;
+            }
         }
         // The change is persisted even if the caller has gone.
         let _ = request.reply.send(outcome);
@@ -204,7 +207,9 @@ impl CoordinatorTask {
             let input = self.input.borrow().clone();
             let moment = Moment { record: &stored.record, store: stored.store, input: &input, now: (self.clock)() };
             let step = self.protocol.step(moment);
-            if let Some(why) = step.held.as_ref().filter(|why| self.snapshot.borrow().held.as_ref() != Some(*why)) {
+            if let Some(why) = &step.held
+                && self.snapshot.borrow().held != step.held
+            {
                 tracing::error!("the primary is down and is left alone, since no standby could replace it: {why}");
             }
             self.snapshot.send_replace(DatabaseSnapshot {
@@ -243,7 +248,9 @@ impl CoordinatorTask {
     ) {
         for info in &input.members {
             let command = commands.get(&info.id).copied().unwrap_or(AgentCommand::Status);
-            if polls.schedule.take(info.id, command, self.protocol.poll_interval(record, info.id), Instant::now()) {
+            let interval = self.protocol.poll_interval(record, info.id);
+            let is_due = polls.schedule.take(info.id, command, interval, Instant::now());
+            if is_due {
                 let agents = Arc::clone(&self.agents);
                 let member = info.id;
                 let sent = (self.clock)();

@@ -42,7 +42,7 @@ pub trait FailoverProtocol: std::fmt::Debug + Send + Sync {
     fn grant(&self, moment: Moment, request: OperatorRequest) -> Result<Option<Transition>, RequestDeclinedError>;
     /// The parts of a snapshot that describe the members.
     fn describe(&self, moment: Moment) -> DatabaseSnapshot;
-    /// The more depends on a member's answer, the shorter this is.
+    /// The pause before a member's command is repeated. It is shortest while writers are waiting for that answer.
     fn poll_interval(&self, record: &DatabaseRecord, member: MemberId) -> Duration;
 }
 
@@ -140,7 +140,7 @@ impl FailoverProtocol for GroupCoordinator {
 
     fn responded(&mut self, member: MemberId, sent_at: Mono, _now: Mono, response: Option<AgentResponse>) {
         let Some(AgentResponse { status: agent, group: Some(mut status), .. }) = response else { return };
-        // The others may still name a server that has stopped.
+        // A stopped server reports no UUID, but the others may still name it by that. So its last one is kept.
         if status.uuid.is_empty()
             && let Some(before) = self.reports.get(&member)
         {
@@ -175,8 +175,8 @@ impl FailoverProtocol for GroupCoordinator {
         let query = self.query(moment);
         let ids = moment.input.members.iter().map(|info| info.id);
         let view = query.view;
-        let held = if query.held().is_some() { moment.record.primary } else { None };
-        let health = |id| if held == Some(id) { Health::Down } else { view.health(id) };
+        let unseen_primary = if query.held().is_some() { moment.record.primary } else { None };
+        let health = |id| if unseen_primary == Some(id) { Health::Down } else { view.health(id) };
         let member = |id| {
             let report = self.reports.get(&id)?.clone();
             let is_current = view.status(id).is_some();

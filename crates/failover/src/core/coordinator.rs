@@ -120,17 +120,21 @@ impl Coordinator {
 
     /// Records an agent's response. Responses may arrive out of order; the one to the latest request counts.
     pub fn responded(&mut self, member: MemberId, status: AgentStatus, alive: Option<Wall>) {
-        let newer = self.responded.get(&member).is_none_or(|response| response.status.sent_at <= status.sent_at);
-        if newer {
-            let before = self.responded.get(&member).filter(|response| response.status.seen == status.seen);
-            let stopped = status
-                .reports_stop()
-                .then(|| before.and_then(|response| response.stopped).unwrap_or(status.received_at));
-            let last_running =
-                (status.postgres != PostgresState::Stopped).then_some(status.received_at).or(self.last_running(member));
-            self.responded.insert(member, AgentResponse { status, alive, stopped, last_running });
-            self.unanswered.remove(&member);
+        let previous = self.responded.get(&member);
+        if previous.is_some_and(|response| response.status.sent_at > status.sent_at) {
+            return;
         }
+        // A stop counts from the first response in a row that reported it under this stamp.
+        let under_same_stamp = previous.filter(|response| response.status.seen == status.seen);
+        let first_stop = under_same_stamp.and_then(|response| response.stopped).unwrap_or(status.received_at);
+        let stopped = status.reports_stop().then_some(first_stop);
+        let last_running = if status.postgres == PostgresState::Stopped {
+            self.last_running(member)
+        } else {
+            Some(status.received_at)
+        };
+        self.responded.insert(member, AgentResponse { status, alive, stopped, last_running });
+        self.unanswered.remove(&member);
     }
 
     /// Records that an agent did not answer a status request.
@@ -158,18 +162,20 @@ impl Coordinator {
         let renewed =
             self.renewal.filter(|renewal| serves && renewal.primary == Some(member)).map(|renewal| renewal.read);
         let response = self.last_status(member).map(|status| status.received_at);
-        let silent = now.since(self.reading_since.max(response.max(renewed).unwrap_or_default()));
+        let last_sign_of_life = response.max(renewed).unwrap_or_default();
+        // Renewals may have been missed before `reading_since`, so no silence is counted from earlier than that.
+        let silent = now.since(self.reading_since.max(last_sign_of_life));
         let unanswered = self.unanswered.get(&member).copied().unwrap_or_default();
         let unleased_status = self.last_status(member).filter(|status| !status.leased);
-        let unleased = unleased_status
-            .map_or(Millis(0), |status| status.sent_at.since(self.reading_since.max(renewed.unwrap_or_default())));
+        let unrenewed_since = self.reading_since.max(renewed.unwrap_or_default());
+        let unleased = unleased_status.map_or(Millis(0), |status| status.sent_at.since(unrenewed_since));
         // The old primary has every write, so an unhealthy region makes it only Degraded: it stays a candidate, but
         // ranks behind others that lose no writes. It is also Degraded if it was declared lost under synchronous
         // replication, because whatever made its commits hang may recur.
         let lost_while_synchronous = record.switchover_target.is_none() && record.sync.quorum > 0;
         let is_old_primary = record.primary == Some(member);
-        // The same holds for any member whose agent answers: the application that probers check may be failing only
-        // because it has no database.
+        // An unhealthy region also makes any member whose agent answers only Degraded: the application that probers
+        // check may be failing only because it has no database.
         let is_degraded = (is_old_primary && lost_while_synchronous)
             || (region_health != Health::Healthy && (is_old_primary || response.is_some()));
         let region_health = if is_degraded { Health::Degraded } else { region_health };

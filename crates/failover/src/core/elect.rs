@@ -104,12 +104,9 @@ fn decision(
     let position = replica(query, member).ok()?.position()?;
     let branched = query.record.sample.is_some_and(|sample| position.timeline > sample.position.timeline);
     // A timeline started by an earlier candidate looks ahead of all others, but lacks whatever that candidate lacked.
-    let loss = match query
-        .record
-        .last_promotion
-        .as_ref()
-        .filter(|earlier| branched && query.record.tried.contains(earlier.to))
-    {
+    let last_promotion = query.record.last_promotion.as_ref();
+    let failed_promotion = last_promotion.filter(|earlier| branched && query.record.tried.contains(earlier.to));
+    let loss = match failed_promotion {
         _ if is_intact_old_primary(query, member.id, position) => DataLoss::Nothing,
         Some(earlier) if earlier.to == member.id || (lossless && earlier.loss == DataLoss::Nothing) => earlier.loss,
         Some(_) => DataLoss::Unknown,
@@ -133,10 +130,11 @@ fn loss_bound(query: &FailoverQuery, member: &MemberFacts) -> Option<DataLoss> {
     let sample = query.record.primary.and(query.record.sample)?;
     let replica = replica(query, member).ok()?;
     let safe_until = replicated_until(&sample, &replica)?;
-    let last = last_alive(query, &sample).max(safe_until) + query.times.lease;
-    let unrecorded = query.record.peak_rate.saturating_mul((last - sample.taken_at).0).div_ceil(1000);
+    let last_possible_write = last_alive(query, &sample).max(safe_until) + query.times.lease;
+    // WAL written after the last sample is estimated from the peak rate, in bytes per second.
+    let unrecorded = query.record.peak_rate.saturating_mul((last_possible_write - sample.taken_at).0).div_ceil(1000);
     let bytes = sample.position.lsn.bytes_since(replica.position()?.lsn).saturating_add(unrecorded);
-    Some(DataLoss::Bounded { safe_until, span: last - safe_until, bytes })
+    Some(DataLoss::Bounded { safe_until, span: last_possible_write - safe_until, bytes })
 }
 
 /// The rejections that each standby would get if the primary stopped now, based on their last responses. Advisory only.
@@ -176,6 +174,7 @@ pub(crate) fn primary_outruns_standbys(query: &FailoverQuery) -> Option<Failover
     let mut evaluated = outlook(query);
     evaluated.retain(|(id, _)| query.record.membership.acknowledged.contains(*id));
     let is_alive = |id: MemberId| query.facts.member(id).is_some_and(|member| member.health != Health::Down);
+    // `Promised` shows that the primary still asks it for confirmations. Any further rejection makes it unfit.
     let is_promised_and_unfit = |(id, found): &(MemberId, Vec<CandidateRejection>)| {
         is_alive(*id) && found.contains(&CandidateRejection::Promised) && found.len() > 1
     };
@@ -194,40 +193,38 @@ fn furthest(query: &FailoverQuery) -> Result<Option<(MemberId, WalPosition)>, Fa
         }
         Some((id, replica.position()?))
     };
-    let read: Vec<(MemberId, WalPosition)> = sync.standbys.iter().filter_map(position).collect();
+    let positions: Vec<(MemberId, WalPosition)> = sync.standbys.iter().filter_map(position).collect();
     if query.record.switchover_target.is_some()
         && let Some(old) = query.record.primary
     {
         // Only the old primary knows where its WAL ends. Wait for it while it is alive, unless the end is otherwise
         // known.
         if let Some(end) = position(old) {
-            return Ok(read.into_iter().chain([end]).max_by_key(|(_, position)| *position));
+            return Ok(positions.into_iter().chain([end]).max_by_key(|(_, position)| *position));
         }
         let is_alive = query.facts.member(old).is_some_and(|member| member.health != Health::Down);
-        let needed = (sync.quorum == 0 || query.now < response_deadline(query))
+        let must_wait = (sync.quorum == 0 || query.now < response_deadline(query))
             && query.facts.loss_accepted(query.record.stamp).is_none();
-        if is_alive && needed {
+        if is_alive && must_wait {
             return Err(FailoverBlocker::TooFewPositions { read: 0, needed: 1, silent: MemberSet::only(old) });
         }
     }
     if may_lose(query) {
         return Ok(None);
     }
-    let known = u32::try_from(read.len()).unwrap_or(u32::MAX);
+    let known = u32::try_from(positions.len()).unwrap_or(u32::MAX);
     let needed = sync.read_quorum();
     if known < needed {
-        if let Some(end) = query
-            .record
-            .primary
-            .and_then(position)
-            .filter(|(old, position)| is_intact_old_primary(query, *old, *position))
-        {
-            return Ok(read.into_iter().chain([end]).max_by_key(|(_, position)| *position));
+        // Too few standbys have answered, but an old primary that is back with its own WAL has every acknowledged
+        // write.
+        let old_primary = query.record.primary.and_then(position);
+        if let Some(end) = old_primary.filter(|(old, position)| is_intact_old_primary(query, *old, *position)) {
+            return Ok(positions.into_iter().chain([end]).max_by_key(|(_, position)| *position));
         }
-        let silent = sync.standbys.difference(read.iter().map(|(id, _)| *id).collect::<MemberSet>());
+        let silent = sync.standbys.difference(positions.iter().map(|(id, _)| *id).collect::<MemberSet>());
         return Err(FailoverBlocker::TooFewPositions { read: known, needed, silent });
     }
-    Ok(read.into_iter().max_by_key(|(_, position)| *position))
+    Ok(positions.into_iter().max_by_key(|(_, position)| *position))
 }
 
 /// Whether the member is the old primary, back with its own WAL, and so has every acknowledged write.
@@ -317,8 +314,9 @@ fn diverged(query: &FailoverQuery, member: MemberId, replica: &ReplicaStatus) ->
     let actual = replica.timeline;
     let expected = sample.position.timeline;
     let may_be_behind = actual < expected && query.record.sync.quorum > 0;
-    (actual != expected && !may_be_behind && !(actual > expected && is_explained(query, member, actual)))
-        .then_some(CandidateRejection::OtherTimeline { actual, expected })
+    let is_acceptable =
+        actual == expected || may_be_behind || (actual > expected && is_explained(query, member, actual));
+    if is_acceptable { None } else { Some(CandidateRejection::OtherTimeline { actual, expected }) }
 }
 
 /// Whether one of Tidegate's promotions, and not a manual one, started this timeline beyond the recorded one.
@@ -356,9 +354,11 @@ fn last_alive(query: &FailoverQuery, sample: &PrimarySample) -> Wall {
 fn replicated_until(sample: &PrimarySample, replica: &ReplicaStatus) -> Option<Wall> {
     // Received WAL counts even if it is not replayed yet, so the recorded position can be more informative than the
     // heartbeat row.
-    let recorded = replica.position().filter(|position| *position >= sample.position).map(|_| sample.taken_at);
+    let has_reached_sample = replica.position().is_some_and(|position| position >= sample.position);
+    let recorded = has_reached_sample.then_some(sample.taken_at);
     // A heartbeat from before that position with a later timestamp means that the clock was set back, so ignore it.
-    replica.heartbeat.filter(|heartbeat| recorded.is_some() || *heartbeat <= sample.taken_at).max(recorded)
+    let heartbeat = replica.heartbeat.filter(|heartbeat| has_reached_sample || *heartbeat <= sample.taken_at);
+    heartbeat.max(recorded)
 }
 
 /// Checks whether it is missing too much of what the primary wrote before it was last seen alive.

@@ -26,7 +26,9 @@ fn stopped(query: &FailoverQuery) -> Option<Mono> {
         let status = member.status?;
         (is_sealed(query, &status) && status.reports_stop()).then_some(member.stopped.unwrap_or(status.received_at))
     };
-    suspects.iter().map(confirmed).collect::<Option<Vec<Mono>>>()?.into_iter().max()
+    // One suspect that has not confirmed leaves the stop unproven.
+    let stop_times = suspects.iter().map(confirmed).collect::<Option<Vec<Mono>>>()?;
+    stop_times.into_iter().max()
 }
 
 /// Whether the lease has expired on every clock. The old primary can also keep serving on confirmations from all of its
@@ -63,6 +65,7 @@ pub(crate) fn awaits_proxies(query: &FailoverQuery) -> bool {
     query.record.fenced_by == FencedBy::Routes && unconfirmed_proxies(query) > 0 && stopped(query).is_none()
 }
 
+/// Whether the agent has persisted the record's stamp or a newer one, and so confirms no older primary (rule 15).
 fn is_sealed(query: &FailoverQuery, status: &AgentStatus) -> bool {
     status.seen.follows(query.record.stamp)
 }

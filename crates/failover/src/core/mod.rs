@@ -180,15 +180,15 @@ impl<'a> FailoverQuery<'a> {
     /// The step that follows from the facts alone, without an operator request.
     #[must_use]
     pub fn step(&self) -> FailoverStep {
-        observe(self).and_then(|event| self.transition(event).ok_or_else(NoEvent::default)).unwrap_or_else(
-            |NoEvent { wake, held }| FailoverStep {
-                transition: None,
-                record: None,
-                effects: effects(self.record, self.facts),
-                wake,
-                held,
-            },
-        )
+        match observe(self) {
+            Ok(event) => self.transition(event).unwrap_or_else(|| self.unchanged(NoEvent::default())),
+            Err(no_event) => self.unchanged(no_event),
+        }
+    }
+
+    /// The step that leaves the record as it is, and repeats its effects.
+    fn unchanged(&self, NoEvent { wake, held }: NoEvent) -> FailoverStep {
+        FailoverStep { transition: None, record: None, effects: effects(self.record, self.facts), wake, held }
     }
 
     /// Every standby, with the rejections that it would get if the primary stopped now.
@@ -241,8 +241,8 @@ fn observe(query: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
 
 /// Whether the candidate started this epoch's timeline, stopped before its first lease, and is a standby again.
 /// Promoting it then requires a new epoch.
-fn has_used_epoch(query: &FailoverQuery, m: &MemberFacts) -> bool {
-    let Some(PostgresState::Standby(replica)) = m.status.map(|status| status.postgres) else { return false };
+fn has_used_epoch(query: &FailoverQuery, member: &MemberFacts) -> bool {
+    let Some(PostgresState::Standby(replica)) = member.status.map(|status| status.postgres) else { return false };
     Epoch(replica.timeline.into()) == query.record.stamp.epoch
 }
 
@@ -258,8 +258,9 @@ fn after_restore(query: &FailoverQuery) -> Result<FailoverEvent, NoEvent> {
         let unchanged = query.record.phase == FailoverPhase::Blocked(FailoverBlocker::MembersUnreachable(silent));
         return if unchanged { Err(NoEvent::default()) } else { Ok(FailoverEvent::MembersUnreachable(silent)) };
     }
-    let seen = living().filter_map(fresh_status).map(|status| status.seen.epoch).max();
-    Ok(FailoverEvent::Restored(seen.max(Some(query.record.stamp.epoch)).unwrap_or_default().next()))
+    let reported_epochs = living().filter_map(fresh_status).map(|status| status.seen.epoch);
+    let highest = reported_epochs.fold(query.record.stamp.epoch, Ord::max);
+    Ok(FailoverEvent::Restored(highest.next()))
 }
 
 /// Fences a primary that is down, if some member could succeed it. Otherwise handles routes and membership.
@@ -307,12 +308,12 @@ fn membership(query: &FailoverQuery) -> DatabaseMembership {
 /// Whether its agent responds and its PostgreSQL is running. A coordinator that has just taken over has observed no
 /// silence yet, and trusts the record until it learns otherwise. A member that is never promoted is never present, so
 /// that no write depends on it.
-fn is_present(query: &FailoverQuery, m: &MemberFacts) -> bool {
-    let runs = m.status.is_some_and(|answer| answer.postgres != PostgresState::Stopped);
-    m.promotable
-        && m.silent < query.limits.silence
-        && !m.destroyed
-        && (runs || !query.record.membership.leaving.contains(m.id))
+fn is_present(query: &FailoverQuery, member: &MemberFacts) -> bool {
+    let runs = member.status.is_some_and(|answer| answer.postgres != PostgresState::Stopped);
+    member.promotable
+        && member.silent < query.limits.silence
+        && !member.destroyed
+        && (runs || !query.record.membership.leaving.contains(member.id))
 }
 
 /// The record after `event`.

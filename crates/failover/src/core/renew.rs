@@ -143,8 +143,10 @@ pub fn renew(
     let mut next = record.clone();
     next.membership.acknowledged = claim.acknowledged.intersection(membership.members).union(required);
     next.membership.leaving = membership.leaving.difference(MemberSet::only(claim.member));
-    let stored = record.sync.standbys.intersection(required.difference(claim.acknowledged));
-    next.sync = SyncMode { standbys: claim.sync.standbys.intersection(membership.members).union(stored), ..claim.sync };
+    let required_but_unclaimed = required.difference(claim.acknowledged);
+    let retained_standbys = record.sync.standbys.intersection(required_but_unclaimed);
+    let claimed_standbys = claim.sync.standbys.intersection(membership.members);
+    next.sync = SyncMode { standbys: claimed_standbys.union(retained_standbys), ..claim.sync };
     next.sample = claim.sample.or(record.sample);
     next.peak_rate = peak_rate(record, claim.sample);
     if is_first_lease {
@@ -162,8 +164,9 @@ pub fn renew(
 fn peak_rate(record: &DatabaseRecord, now: Option<PrimarySample>) -> u64 {
     let rate = record.sample.zip(now).map_or(0, |(before, now)| {
         // Without a minimum interval, one page written between two close renewals would look like a peak.
-        let time = (now.taken_at - before.taken_at).0.max(250);
-        now.position.lsn.bytes_since(before.position.lsn).saturating_mul(1000) / time
+        let elapsed_ms = (now.taken_at - before.taken_at).0.max(250);
+        now.position.lsn.bytes_since(before.position.lsn).saturating_mul(1000) / elapsed_ms
     });
-    rate.max(record.peak_rate - record.peak_rate / 128)
+    let decayed_peak = record.peak_rate - record.peak_rate / 128;
+    rate.max(decayed_peak)
 }

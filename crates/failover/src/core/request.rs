@@ -56,6 +56,7 @@ impl FailoverQuery<'_> {
     /// Returns the step that fulfils `request`. It must be stored like any other step.
     pub fn grant(&self, request: OperatorRequest) -> Result<FailoverStep, RequestDeclinedError> {
         let in_progress = || RequestDeclinedError::InProgress(FailoverStage::of(&self.record.phase));
+        // `None` means that a failover or a restore is in progress.
         let step = match (request, &self.record.phase) {
             (OperatorRequest::AttestDestroyed(destroyed), _) => self.attest_destroyed(destroyed)?,
             (_, FailoverPhase::Blocked(blocker @ FailoverBlocker::MembersUnreachable(_))) => {
@@ -108,7 +109,8 @@ impl FailoverQuery<'_> {
 
     /// A standby's replay lag by the primary's clock, if it is too large for a switchover.
     fn backlog(&self, member: MemberId) -> Option<Millis> {
-        let (sample, answer) = self.record.sample.zip(self.facts.member(member)?.status)?;
+        let sample = self.record.sample?;
+        let answer = self.facts.member(member)?.status?;
         let PostgresState::Standby(replica) = answer.postgres else { return None };
         let behind = sample.taken_at - replica.heartbeat?;
         (replica.replayed < Some(sample.position.lsn) && behind > BACKLOG_MAX).then_some(behind)
@@ -127,9 +129,8 @@ impl FailoverQuery<'_> {
         if candidates.is_some() && self.record.sync.quorum == 0 && unleased {
             return Err(RequestDeclinedError::WalEndUnknown);
         }
-        Ok(self.transition(FailoverEvent::Requested(
-            candidates.map(|candidates| self.switchover_target(candidates)).transpose()?,
-        )))
+        let target = candidates.map(|candidates| self.switchover_target(candidates)).transpose()?;
+        Ok(self.transition(FailoverEvent::Requested(target)))
     }
 
     fn unblock(

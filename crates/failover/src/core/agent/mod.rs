@@ -4,6 +4,12 @@
 //! follows the store's record and the latest epoch. [`Agent::handle`] takes an event and a `CLOCK_BOOTTIME` reading,
 //! which advances during suspend, and returns effects for the I/O task. Rule numbers refer to
 //! [`crate::core`].
+//!
+//! - A *stamp* is the store's incarnation and the database's epoch. `a.follows(b)` means that `a` equals `b` or is newer.
+//! - A *seal* is a coordinator's announcement of a new stamp. The agent persists it and obeys no older one.
+//! - A *claim* is a primary's request to the store for a lease. It lists the *acknowledged* members: those that have
+//!   caught up with this primary, and may therefore succeed it.
+//! - [`AgentEffect::Cut`] closes the writers' sessions, and [`AgentEffect::Read`] reads the store's record.
 
 mod gate;
 mod heartbeat;
@@ -18,7 +24,7 @@ pub use protocol::{AgentEffect, AgentEvent, AgentReport, ConfirmationRequest, Pr
 pub use watchdog::Watchdog;
 
 use crate::core::{LeaseClaim, LeaseTimes, RecordSummary};
-use tidegate_domain::{DatabaseMembership, EpochStamp, MemberId, MemberSet, Mono, SyncMode, Wall};
+use tidegate_domain::{DatabaseMembership, EpochStamp, MemberId, MemberSet, Millis, Mono, SyncMode, Wall};
 
 /// The state of the agent's PostgreSQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -65,8 +71,9 @@ pub struct Agent {
     /// It has promised not to become primary before this time.
     pub promised: Mono,
     pub postgres: PostgresRole,
-    /// The latest stamp under which this member was primary since the agent started. A reader admitted before then
-    /// could since have written.
+    /// The latest stamp under which this member was primary since the agent started. A reader's session is
+    /// tied to this stamp. A promotion changes it and so ends the sessions admitted on the standby, which could
+    /// otherwise write without a lease.
     pub last_primary_stamp: EpochStamp,
     /// Its permission to serve writers.
     pub lease: Option<Lease>,
@@ -157,8 +164,11 @@ impl Agent {
     /// When [`AgentEvent::Tick`] is next due, if no other event occurs.
     #[must_use]
     pub fn deadline(&self, now: Mono) -> Option<Mono> {
-        let waits = self.postgres == PostgresRole::Stopped && self.promised > now;
-        self.lease.map(|lease| lease.until).or(waits.then_some(self.promised))
+        if let Some(lease) = self.lease {
+            return Some(lease.until);
+        }
+        let start_awaits_promise = self.postgres == PostgresRole::Stopped && self.promised > now;
+        start_awaits_promise.then_some(self.promised)
     }
 
     /// Its status, as reported to a coordinator.
@@ -198,8 +208,15 @@ impl Agent {
             // No writer is admitted yet, so just show the watchdog that the agent is alive.
             effects.push(AgentEffect::ExtendWatchdog(now + times.lease));
         }
-        let replicated = status.caught_up.intersection(self.waits_for()).len() >= u32::from(self.settings.sync.quorum);
-        self.unsynced = status.overridden || (self.unsynced && !replicated);
+        let quorum_caught_up =
+            status.caught_up.intersection(self.waits_for()).len() >= u32::from(self.settings.sync.quorum);
+        if status.overridden {
+            // PostgreSQL's own settings let commits wait for fewer standbys than the quorum.
+            self.unsynced = true;
+        } else if quorum_caught_up {
+            // Enough standbys have everything, including the writes that did not wait for them.
+            self.unsynced = false;
+        }
         // The responses to two claims with the same timestamp could not be told apart.
         if self.claimed < now {
             let claim = self.claim(stamp, status);
@@ -208,25 +225,28 @@ impl Agent {
             self.claimed = now;
             effects.push(AgentEffect::Claim { claim, sent: now });
         }
-        // A reachable store answers a renewal long before a quarter of the lease has passed.
-        let late = |lease: &Lease| lease.until.since(now).0 * 4 <= times.lease.0 * 3;
-        if self.lease.as_ref().is_some_and(late) {
+        // A reachable store answers a renewal long before a quarter of the lease has passed. If no more than three
+        // quarters are left, the store is taken to be unreachable.
+        let three_quarters = Millis(times.lease.0 * 3 / 4);
+        if self.lease.is_some_and(|lease| lease.until.since(now) <= three_quarters) {
             self.request_confirmations(stamp, status, now, effects);
         }
     }
 
-    /// Builds a claim that acknowledges previous and caught-up members, except those that have left (rule 22).
+    /// Builds a claim. Its acknowledged members are this one, those acknowledged before, and those that have caught up
+    /// since. Members marked as leaving are dropped once that is safe (rule 22).
     fn claim(&self, stamp: EpochStamp, status: &PrimaryStatus) -> LeaseClaim {
         let DatabaseMembership { members, acknowledged, leaving } = self.membership;
-        let staying = self.waits_for();
+        let sync_standbys = self.waits_for();
         // Leaving members may go once PostgreSQL has stopped waiting for them, and the remaining ones have everything
         // written until then.
-        let may_drop_leaving = status.waits_for == staying
-            && staying.intersection(leaving).is_empty()
-            && staying.is_subset(status.caught_up);
-        let before = if may_drop_leaving { acknowledged.difference(leaving) } else { acknowledged };
+        let is_applied = status.waits_for == sync_standbys;
+        let excludes_leaving = sync_standbys.intersection(leaving).is_empty();
+        let all_caught_up = sync_standbys.is_subset(status.caught_up);
+        let may_drop_leaving = is_applied && excludes_leaving && all_caught_up;
+        let retained = if may_drop_leaving { acknowledged.difference(leaving) } else { acknowledged };
         let joined = status.caught_up.intersection(members).difference(leaving);
-        let claimed_members = before.union(joined).union(MemberSet::only(self.settings.me));
+        let claimed_members = retained.union(joined).union(MemberSet::only(self.settings.me));
         let quorum = if self.unsynced { 0 } else { self.settings.sync.quorum };
         let sync = SyncMode { quorum, standbys: self.standbys(claimed_members) };
         LeaseClaim { stamp, member: self.settings.me, acknowledged: claimed_members, sync, sample: status.sample }
@@ -241,9 +261,9 @@ impl Agent {
         now: Mono,
         effects: &mut Vec<AgentEffect>,
     ) {
-        let half = tidegate_domain::Millis(self.settings.times.lease.0 / 2);
-        let fresh = ConfirmationRound { sent: now, confirmed: MemberSet::only(self.settings.me) };
-        let round = self.round.filter(|r| r.sent + half > now).unwrap_or(fresh);
+        let half_lease = Millis(self.settings.times.lease.0 / 2);
+        let new_round = ConfirmationRound { sent: now, confirmed: MemberSet::only(self.settings.me) };
+        let round = self.round.filter(|round| round.sent + half_lease > now).unwrap_or(new_round);
         self.round = Some(round);
         let request = ConfirmationRequest {
             from: self.settings.me,
@@ -310,13 +330,16 @@ impl Agent {
 
     /// Handles a confirmation request from another primary (rules 9 and 10).
     fn confirmation_requested(&mut self, request: ConfirmationRequest, now: Mono, effects: &mut Vec<AgentEffect>) {
-        let newer = matches!(self.postgres, PostgresRole::Primary(mine) if mine.follows(request.stamp));
-        if newer || !request.stamp.follows(self.seen) {
+        let is_rival_primary = matches!(self.postgres, PostgresRole::Primary(mine) if mine.follows(request.stamp));
+        if is_rival_primary || !request.stamp.follows(self.seen) {
             return;
         }
         self.adopt_stamp(request.stamp, effects);
         self.promised = self.promised.max(now + self.settings.times.promise());
-        self.alive = self.alive.max(request.alive.map(|at| (request.stamp, at)));
+        // Times under different stamps may be from different clocks. So the newer stamp wins, and the later time only
+        // within one stamp.
+        let sign_of_life = request.alive.map(|at| (request.stamp, at));
+        self.alive = self.alive.max(sign_of_life);
         effects.push(AgentEffect::Confirm(request));
     }
 
@@ -344,7 +367,11 @@ impl Agent {
         if !stamp.follows(self.seen) {
             return;
         }
-        self.alive.take_if(|(seen_under, _)| primary.is_some() && *seen_under != stamp);
+        // The old primary's last sign of life is needed until the failover ends, to judge the candidates' lag. It is
+        // obsolete once a primary serves under another stamp.
+        if primary.is_some() && self.alive.is_some_and(|(seen_under, _)| seen_under != stamp) {
+            self.alive = None;
+        }
         if handover {
             self.hand_over(stamp, effects);
         } else {
@@ -372,13 +399,18 @@ impl Agent {
 
     /// A seal that lets a serving primary shut down cleanly. Writers are cut just as early as with any other seal.
     fn hand_over(&mut self, stamp: EpochStamp, effects: &mut Vec<AgentEffect>) {
-        if stamp != self.seen && self.lease.is_some() {
+        let is_new_stamp = stamp != self.seen;
+        if self.handing_over && !is_new_stamp {
+            // The command is a repeat. Adopting the stamp would stop PostgreSQL before it has sent all of its WAL.
+            return;
+        }
+        if is_new_stamp && self.lease.is_some() {
             self.seen = stamp;
             self.handing_over = true;
             effects.push(AgentEffect::Persist(stamp));
             self.drop_lease(effects);
             effects.push(AgentEffect::ShutDown);
-        } else if stamp != self.seen || !self.handing_over {
+        } else {
             self.adopt_stamp(stamp, effects);
         }
     }

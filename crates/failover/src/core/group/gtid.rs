@@ -38,6 +38,7 @@ impl GtidSet {
         let mut rest = self.clone();
         for (source, ranges) in &mut rest.0 {
             for &(from, to) in other.0.get(source).into_iter().flatten() {
+                // Each range keeps its parts below `from` and above `to`, either of which may be empty.
                 let parts = |&(first, last): &(u64, u64)| [(first, last.min(from - 1)), (first.max(to + 1), last)];
                 *ranges = ranges.iter().flat_map(parts).filter(|(first, last)| first <= last).collect();
             }
@@ -70,6 +71,7 @@ impl FromStr for GtidSet {
         }
         for ranges in all.values_mut() {
             ranges.sort_unstable();
+            // Merges each range into the one before it, if they overlap or are adjacent.
             ranges.dedup_by(|(next_first, next_last), (_, last)| {
                 let touches = *next_first <= *last + 1;
                 if touches {

@@ -150,6 +150,7 @@ impl GroupQuery<'_> {
         }
     }
 
+    /// Time in the current stage of the current epoch.
     fn age(&self) -> Millis {
         self.view.now.since(self.since)
     }
@@ -194,6 +195,7 @@ impl GroupQuery<'_> {
         is_routed.then_some((DatabaseRecord { phase: FailoverPhase::Steady, ..next }, message))
     }
 
+    /// The step while no primary is open: accept the elected member, ask for another, restart the group, or block.
     fn electing(&self) -> Option<Transition> {
         let view = &self.view;
         let record = self.view.record;
@@ -207,17 +209,19 @@ impl GroupQuery<'_> {
         if let Some(winner) = winner {
             return Some((self.chosen(winner, evaluated), "a majority names this primary, and it is permitted"));
         }
-        let own = elected.and_then(|id| view.status(id));
-        let is_due = self.age() >= REPORT_TIMEOUT;
+        let elected_status = elected.and_then(|id| view.status(id));
+        let report_is_overdue = self.age() >= REPORT_TIMEOUT;
         let is_joining = view.ids().any(|id| view.state(id) == Some(GroupState::Joining));
         let blocker = match (view.elected(), restart::founder(view)) {
-            // It has died or stepped down, and the others have yet to notice.
-            (Some(_), _) if own.is_some_and(|own| !own.is_primary()) && self.age() < ELECTION_TIMEOUT => return None,
+            // The elected member has died or stepped down, and the others have yet to notice.
+            (Some(_), _) if elected_status.is_some_and(|own| !own.is_primary()) && self.age() < ELECTION_TIMEOUT => {
+                return None;
+            }
             (Some(_), _) => {
                 let may_retry = self.age() >= SWITCHOVER_TIMEOUT;
                 let target = eligible.iter().find(|id| !record.tried.contains(**id) || may_retry);
                 if let Some(target) = target
-                    && (own.is_some() || is_due)
+                    && (elected_status.is_some() || report_is_overdue)
                     && !view.is_changing()
                 {
                     let message = "the elected member may not be primary: the group is asked to elect another";
@@ -226,8 +230,8 @@ impl GroupQuery<'_> {
                 let unelected = |(id, reasons): (MemberId, Vec<_>)| {
                     (id, if reasons.is_empty() { vec![CandidateRejection::NotElected] } else { reasons })
                 };
-                let is_due = is_due && (target.is_none() || self.age() >= ELECTION_TIMEOUT);
-                if !is_due {
+                let is_blocked = report_is_overdue && (target.is_none() || self.age() >= ELECTION_TIMEOUT);
+                if !is_blocked {
                     return None;
                 }
                 FailoverBlocker::NoCandidate(evaluated.into_iter().map(unelected).collect())
@@ -237,9 +241,12 @@ impl GroupQuery<'_> {
                 let next = DatabaseRecord { tried: record.tried.union(MemberSet::only(founder)), ..self.fenced(None) };
                 return Some((next, "no group is running: it is started from a member that has every transaction"));
             }
-            (None, Some(founder)) => founder.err()?,
+            // The founder is already recorded, and is starting the group.
+            (None, Some(Ok(_))) => return None,
+            (None, Some(Err(blocker))) => blocker,
             (None, None) if is_joining && self.age() < SWITCHOVER_TIMEOUT => return None,
-            (None, None) => (self.age() >= ELECTION_TIMEOUT).then(|| FailoverBlocker::NoMajority(view.absent()))?,
+            (None, None) if self.age() < ELECTION_TIMEOUT => return None,
+            (None, None) => FailoverBlocker::NoMajority(view.absent()),
         };
         let phase = FailoverPhase::Blocked(blocker);
         (phase != record.phase).then(|| (DatabaseRecord { phase, ..record.clone() }, "no primary can be opened"))
@@ -302,6 +309,8 @@ impl GroupQuery<'_> {
         self.view.elected().is_none() && self.view.record.primary.is_some_and(|id| self.view.errant(id).is_some())
     }
 
+    /// Whether an offline member should join now.
+    ///
     /// A group refuses a server until it has expelled that server's previous process. While automation is paused, an
     /// operator may have taken it out.
     fn may_join(&self, id: MemberId) -> bool {

@@ -18,11 +18,13 @@ pub(super) fn fingerprint(own: &GroupStatus) -> PrimarySample {
 /// The last primary's status, if its data directory is still the one that was opened.
 fn last_primary<'a>(view: &GroupView<'a>) -> Option<&'a GroupStatus> {
     let own = view.status(view.record.primary?)?;
-    let then = view.record.sample?;
-    let now = fingerprint(own);
-    (now.system_id == then.system_id && now.position >= then.position).then_some(own)
+    let recorded = view.record.sample?;
+    let current = fingerprint(own);
+    (current.system_id == recorded.system_id && current.position >= recorded.position).then_some(own)
 }
 
+/// The *founder*: the member from which to start the group again, or the reason why none qualifies.
+///
 /// `None` while a group may exist, or while a silent member may hold acknowledged writes that no other has.
 ///
 /// Only members that were opened have acknowledged writes. If the last primary still has everything that the others have,
@@ -42,8 +44,9 @@ pub(super) fn founder(view: &GroupView) -> Option<Result<MemberId, FailoverBlock
             .is_none_or(|primary| own.transactions.written_by(&own.uuid).difference(&primary.transactions).is_empty())
     };
     let clean = || offline.iter().filter(|(_, own)| is_clean(own)).map(|(id, own)| (*id, &own.transactions));
-    let is_within = |set: &GtidSet| clean().all(|(_, own)| own.difference(set).is_empty());
-    let needed = if primary.is_some_and(|primary| is_within(&primary.transactions)) {
+    // Whether `set` has every transaction of every clean member.
+    let covers_all = |set: &GtidSet| clean().all(|(_, own)| own.difference(set).is_empty());
+    let needed = if primary.is_some_and(|primary| covers_all(&primary.transactions)) {
         view.record.tried.union(view.record.primary.into_iter().collect())
     } else {
         view.voters()
@@ -63,12 +66,13 @@ pub(super) fn founder(view: &GroupView) -> Option<Result<MemberId, FailoverBlock
         let errant = own.difference(largest).len();
         if errant > 0 {
             reasons.push(CandidateRejection::Errant(errant));
-        } else if !is_within(own) {
+        } else if !covers_all(own) {
             reasons.push(CandidateRejection::NotInGroup);
         }
         evaluated.push((id, reasons));
     }
     let complete = evaluated.iter().filter(|(_, reasons)| reasons.is_empty()).map(|(id, _)| *id);
+    // `false` sorts first, so the last primary is preferred.
     let founder = complete.min_by_key(|id| Some(*id) != view.record.primary);
     Some(founder.ok_or(FailoverBlocker::NoCandidate(evaluated)))
 }

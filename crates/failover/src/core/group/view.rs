@@ -115,6 +115,7 @@ impl<'a> GroupView<'a> {
         status.primary.is_some() && self.elected().is_none_or(|elected| status.view.contains_key(elected))
     }
 
+    /// The statuses of the members for which [`Self::works`] holds.
     pub(super) fn working(self) -> impl Iterator<Item = &'a GroupStatus> {
         self.ids().filter_map(move |id| self.status(id)).filter(move |status| self.works(status))
     }
@@ -160,6 +161,7 @@ impl<'a> GroupView<'a> {
         self.working().any(|peer| peer.view.values().any(|is_online| !is_online))
     }
 
+    /// Whether the member's agent has persisted the record's stamp, and so ignores older commands.
     pub(super) fn is_sealed(&self, id: MemberId) -> bool {
         self.reports.get(&id).is_some_and(|report| report.seen == self.record.stamp)
     }
@@ -177,13 +179,16 @@ impl<'a> GroupView<'a> {
     #[must_use]
     pub fn lag(&self, id: MemberId) -> Option<Millis> {
         let primary = self.status(self.record.primary?).filter(|primary| primary.is_primary())?;
-        Some(primary.heartbeat? - self.status(id)?.heartbeat?)
+        let written = primary.heartbeat?;
+        let applied = self.status(id)?.heartbeat?;
+        Some(written - applied)
     }
 
     /// The transactions of an offline member that the group lacks.
     #[must_use]
     pub fn errant(&self, id: MemberId) -> Option<GtidSet> {
         let own = self.status(id).filter(|own| own.state == GroupState::Offline)?;
+        // Without a working member, there is nothing to compare with.
         self.working().next()?;
         let rest = self.working().fold(own.transactions.clone(), |rest, peer| rest.difference(&peer.transactions));
         (!rest.is_empty()).then_some(rest)
