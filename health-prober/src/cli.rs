@@ -213,12 +213,14 @@ async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
         services.spawn(metrics::serve(listener, shared, list_out.subscribe()));
     }
     services.spawn(infallible(Identity::watch(identity)));
-    let to = Arc::clone(&handle);
-    let sinks = EngineSinks { report: Box::new(move |report| to.publish_report(report)), lateness: Box::new(|_| {}) };
+    let publisher = Arc::clone(&handle);
+    let sinks =
+        EngineSinks { report: Box::new(move |report| publisher.publish_report(report)), lateness: Box::new(|_| {}) };
     let tuning = Tuning { margin: Millis(run.timeout_margin_ms), ..Tuning::default() };
     let engine = Engine::new(clock, tuning, metrics, connectors()?, sinks);
     services.spawn(infallible(engine.run(list_out.subscribe())));
     services.spawn(follow_peers(run.seed.clone(), list_out.subscribe(), Arc::clone(&handle)));
+    // Without servers, no feed holds the sender. Its receivers must still not see the channel close.
     let keep_open = list_out.clone();
     follow_servers(run, servers, list_out, &mut services);
     let ended = loop {
@@ -227,7 +229,8 @@ async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
             Some(output) = outputs.recv() => log_output(&output),
             _ = gossip.join_next() => break Err(anyhow::anyhow!("the gossip task exited unexpectedly")),
             Some(ended) = services.join_next() => {
-                break ended.map_err(anyhow::Error::from).flatten().and_then(|()| bail!("a background task exited unexpectedly"));
+                let result = ended.map_err(anyhow::Error::from).flatten();
+                break result.and_then(|()| bail!("a background task exited unexpectedly"));
             }
         }
     };

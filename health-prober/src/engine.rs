@@ -22,6 +22,13 @@ const STEP: Millis = Millis(4);
 /// Long enough for a resolver to try each of its servers twice.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The time from `now` to the first multiple of [`STEP`] at or after `deadline`.
+fn time_until_step(deadline: Mono, now: Mono) -> Duration {
+    let step_ns = STEP.0 * 1_000_000;
+    let wake_ns = deadline.0.div_ceil(step_ns) * step_ns;
+    Duration::from_nanos(wake_ns.saturating_sub(now.0))
+}
+
 /// Callbacks for reports and start lateness.
 pub(crate) struct EngineSinks {
     pub(crate) report: Box<dyn FnMut(OwnReport) + Send>,
@@ -34,15 +41,16 @@ pub(crate) struct Engine {
     metrics: Arc<Metrics>,
     sinks: EngineSinks,
     tls: Connectors,
-    /// Created on first use, and shared by the targets of the current list.
-    verified: BTreeMap<BackendSettings, Option<BackendTls>>,
+    /// TLS clients that verify a target's certificate, shared by the targets with equal settings. Each is created on
+    /// first use. `None` records that the settings are unusable.
+    verifying_clients: BTreeMap<BackendSettings, Option<BackendTls>>,
     prober: Prober,
     /// Health check requests by target index. `None` if the target's name cannot be used in a request.
     requests: Vec<Option<ProbeRequest>>,
     /// The same for user paths. Also `None` if the target has none.
     user_paths: Vec<Option<ProbeRequest>>,
-    /// Time of the last report, and whether it marked this vantage as unreliable.
-    last_report: Option<(Mono, bool)>,
+    /// Time of the last report, if that marked this vantage as unreliable.
+    unreliable_since: Option<Mono>,
     /// Operations in flight, each producing one event. The state machine bounds their number.
     running: JoinSet<Event>,
 }
@@ -60,11 +68,11 @@ impl Engine {
             metrics,
             sinks,
             tls,
-            verified: BTreeMap::new(),
+            verifying_clients: BTreeMap::new(),
             prober: Prober::new(tuning),
             requests: Vec::new(),
             user_paths: Vec::new(),
-            last_report: None,
+            unreliable_since: None,
             running: JoinSet::new(),
         }
     }
@@ -76,14 +84,15 @@ impl Engine {
 
     /// Probes the current list until dropped.
     pub(crate) async fn run(mut self, mut lists: watch::Receiver<Option<Arc<ProbeList>>>) {
-        // Wait for the first list before sending any event, so the wait is not mistaken for a pause.
+        // The state machine takes a long gap between two events for a stall of this process. So it gets no event until
+        // the first list has arrived, however long that takes.
         drop(lists.wait_for(Option::is_some).await);
+        // Waiting marked that list as seen, but the loop has yet to pick it up.
         lists.mark_changed();
         loop {
             let now = self.clock.now();
             let next = self.prober.next_deadline().unwrap_or(now);
-            let step = STEP.0 * 1_000_000;
-            let wait = Duration::from_nanos((next.0.div_ceil(step) * step).saturating_sub(now.0));
+            let wait = time_until_step(next, now);
             tokio::select! {
                 Some(done) = self.running.join_next(), if !self.running.is_empty() => {
                     if let Ok(event) = done {
@@ -112,8 +121,10 @@ impl Engine {
         self.requests = request.collect();
         let request = |t: &Target| ProbeRequest::of_user_path(t.check.user_path.as_ref()?, &t.host, t.port);
         self.user_paths = list.targets.iter().map(request).collect();
+        // A list that differs only in the addresses sampled for its targets has the same TLS settings, so the clients
+        // stay.
         if !self.prober.list().is_resampled(&list) {
-            self.verified.clear();
+            self.verifying_clients.clear();
             tracing::info!(revision = %list.revision, targets = list.targets.len(), "probing a new list");
         }
         self.feed(Event::List(list));
@@ -126,6 +137,12 @@ impl Engine {
         }
     }
 
+    /// The cached TLS client for `settings`, or `None` if none can be created from them.
+    fn verifying_client(&mut self, settings: BackendSettings) -> Option<BackendTls> {
+        let create = |settings: &BackendSettings| BackendTls::new(settings.clone()).ok();
+        self.verifying_clients.entry(settings).or_insert_with_key(create).clone()
+    }
+
     fn effect(&mut self, effect: Effect, now: Mono) {
         match effect {
             Effect::Probe { list, target, kind, to, timeout, planned } => {
@@ -136,22 +153,24 @@ impl Engine {
                     return;
                 };
                 let settings = backend_settings(&self.prober.list().targets[target], &request);
-                let create = |settings: &BackendSettings| BackendTls::new(settings.clone()).ok();
-                let verified =
-                    settings.and_then(|settings| self.verified.entry(settings).or_insert_with_key(create).clone());
+                let verifying_client = settings.and_then(|settings| self.verifying_client(settings));
                 let late_ns = now.0.saturating_sub(planned.0);
                 self.metrics.lateness.observe(Duration::from_nanos(late_ns).as_secs_f64());
                 (self.sinks.lateness)(late_ns / 1_000);
                 let limit = Duration::from_millis(timeout.0);
-                let tls = self.tls.with(verified);
+                let tls = self.tls.with(verifying_client);
                 let clock = self.clock;
                 self.running.spawn(async move {
                     let started = clock.now();
-                    let Some(TimedResult { ended, at, opened }) = probe(request, to, tls, limit, clock).await else {
+                    let Some(TimedResult { ended: outcome, at: finished_at, opened }) =
+                        probe(request, to, tls, limit, clock).await
+                    else {
                         return not_sent(SkipReason::LocalError);
                     };
-                    let since = |at: Mono| Duration::from_nanos(at.0.saturating_sub(started.0));
-                    Event::Probed { list, target, kind, started, ended, took: since(at), opened: opened.map(since) }
+                    let since_start = |at: Mono| Duration::from_nanos(at.0.saturating_sub(started.0));
+                    let took = since_start(finished_at);
+                    let opened = opened.map(since_start);
+                    Event::Probed { list, target, kind, started, ended: outcome, took, opened }
                 });
             }
             Effect::Reference { list, index, to, timeout: limit } => {
@@ -163,17 +182,18 @@ impl Engine {
             Effect::Resolve { host } => {
                 self.running.spawn(async move {
                     let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host.as_str(), 0))).await;
-                    let addresses = found.ok().and_then(Result::ok);
-                    let addresses = addresses.map(|all| AddressFamilies::now().pick(all.map(|a| a.ip()).collect()));
-                    Event::Resolved { addresses: addresses.unwrap_or_default(), host }
+                    let found = found.ok().and_then(Result::ok);
+                    let usable =
+                        found.map(|all| AddressFamilies::now().pick(all.map(|address| address.ip()).collect()));
+                    Event::Resolved { addresses: usable.unwrap_or_default(), host }
                 });
             }
             Effect::Report(report) => self.report(report),
-            Effect::Counted { target, kind, ended, changed } => {
-                self.metrics.of(kind).with_label_values(&[ended.as_str()]).inc();
+            Effect::Counted { target, kind, ended: outcome, changed } => {
+                self.metrics.of(kind).with_label_values(&[outcome.as_str()]).inc();
                 if let Some(state) = changed {
                     let endpoint = &self.prober.list().targets[target].endpoint;
-                    tracing::info!(%endpoint, ?state, by = kind.as_str(), why = ended.as_str(), "target");
+                    tracing::info!(%endpoint, ?state, by = kind.as_str(), why = outcome.as_str(), "target");
                 }
             }
             Effect::Skipped(kind, why) => self.metrics.of(kind).with_label_values(&[why.as_str()]).inc(),
@@ -197,9 +217,10 @@ impl Engine {
             self.metrics.targets.with_label_values(&[label]).set(i64::try_from(count).unwrap_or(i64::MAX));
         }
         let now = self.clock.now();
-        if let Some((since, true)) = self.last_report.replace((now, report.own.unreliable)) {
+        if let Some(since) = self.unreliable_since {
             self.metrics.self_doubt_seconds.inc_by(now.since(since).0 as f64 / 1_000.0);
         }
+        self.unreliable_since = report.own.unreliable.then_some(now);
         self.metrics.self_doubt.set(i64::from(report.own.unreliable));
         self.metrics.references.set(i64::from(report.own.references_reached));
         (self.sinks.report)(report);

@@ -65,25 +65,25 @@ impl TargetFeed {
     /// Follows the feed forever, moving to the next server when a stream ends.
     pub(crate) async fn run(self) {
         let mut delays = backoff();
-        let mut at = 0;
+        let mut attempt = 0;
         loop {
-            let server = &self.servers[at % self.servers.len()];
+            let server = &self.servers[attempt % self.servers.len()];
             let (was_open, error) = self.follow(server).await;
             if was_open {
                 delays = backoff();
             }
             let error = explain_tls_error(&format!("{error:#}"));
             tracing::warn!(server = %server.uri(), error, "target feed ended; keeping the current list");
-            at += 1;
+            attempt += 1;
             tokio::time::sleep(delays.next().unwrap_or(CONNECT_TIMEOUT)).await;
         }
     }
 
     /// Follows one server's stream. Returns whether it opened and why it ended.
     async fn follow(&self, server: &Server) -> (bool, anyhow::Error) {
-        let have = self.lists.borrow().as_ref().map(|list| list.revision.0.to_vec()).unwrap_or_default();
+        let have_revision = self.lists.borrow().as_ref().map(|list| list.revision.0.to_vec()).unwrap_or_default();
         let only = self.servers.len() == 1;
-        let watch = WatchTargets { vantage: self.vantage.to_string(), have_revision: have, only };
+        let watch = WatchTargets { vantage: self.vantage.to_string(), have_revision, only };
         let opened = async {
             let mut client = ProberFeedClient::new(server.connect().await?).max_decoding_message_size(16 << 20);
             anyhow::Ok(client.watch(watch).await?.into_inner())

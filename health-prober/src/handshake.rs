@@ -8,7 +8,7 @@ use tidegate_proto::v1::prober_feed_client::ProberFeedClient;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 
-const EVERY: Duration = Duration::from_secs(30);
+const INTERVAL: Duration = Duration::from_secs(30);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Repeats the handshake with one server for as long as the program runs.
@@ -21,7 +21,7 @@ pub(crate) async fn run_handshakes(vantage: Name, server: Server) {
             tracing::debug!(server = %server.uri(), ?result, "handshake failed");
             client = None;
         }
-        sleep(EVERY).await;
+        sleep(INTERVAL).await;
     }
 }
 
@@ -37,10 +37,11 @@ async fn report_clock_offset(
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let mut handshake = HandshakeRequest { vantage: vantage.to_string(), version, ahead_ms: None, error_ms: 0 };
     let sent = Instant::now();
-    let wall = wall_ms();
-    let there = client.greet(handshake.clone()).await?.into_inner().wall_ms;
-    let half = i64::try_from(sent.elapsed().as_millis() / 2).unwrap_or(i64::MAX);
-    (handshake.ahead_ms, handshake.error_ms) = clock_offset(wall, there, half);
+    let local_ms = wall_ms();
+    // The first call measures the offset, and the second reports it.
+    let server_ms = client.greet(handshake.clone()).await?.into_inner().wall_ms;
+    let half_round_trip = i64::try_from(sent.elapsed().as_millis() / 2).unwrap_or(i64::MAX);
+    (handshake.ahead_ms, handshake.error_ms) = clock_offset(local_ms, server_ms, half_round_trip);
     client.greet(handshake).await?;
     Ok(())
 }

@@ -116,6 +116,7 @@ pub(crate) async fn run(count: usize, seconds: u64, by: Protocol) -> anyhow::Res
     let sinks = EngineSinks { report: Box::new(|_| {}), lateness };
     let engine = Engine::new(Clock::start(), Tuning::default(), Arc::clone(&metrics), connectors()?, sinks);
     let measured = async {
+        // Warm up, and discard the samples from that time.
         tokio::time::sleep(Duration::from_secs(2)).await;
         while lateness_rx.try_recv().is_ok() {}
         let before = cpu()?;
@@ -129,11 +130,19 @@ pub(crate) async fn run(count: usize, seconds: u64, by: Protocol) -> anyhow::Res
         () = engine.run(lists) => unreachable!("the probe loop has no end"),
         result = measured => result?,
     };
-    let at = |part: usize| late.get((late.len() * part / 100).min(late.len().saturating_sub(1))).copied().unwrap_or(0);
+    let percentile = |percent: usize| {
+        let index = (late.len() * percent / 100).min(late.len().saturating_sub(1));
+        late.get(index).copied().unwrap_or(0)
+    };
     let ms = |micros: u64| Duration::from_micros(micros).as_secs_f64() * 1e3;
     let share = spent.as_secs_f64() / Duration::from_secs(seconds).as_secs_f64() * 100.0;
     println!("targets {count} · by {} · interval 500 ms · {seconds} s · {} probes started", by.as_str(), late.len());
-    println!("start lateness  p50 {:.1} ms  p99 {:.1} ms  max {:.1} ms", ms(at(50)), ms(at(99)), ms(at(100)));
+    println!(
+        "start lateness  p50 {:.1} ms  p99 {:.1} ms  max {:.1} ms",
+        ms(percentile(50)),
+        ms(percentile(99)),
+        ms(percentile(100))
+    );
     println!("cpu  {share:.1} % of one core");
     for result_label in ["ok", "connect", "timeout", "status", "protocol", "still_running", "voided", "too_far"] {
         println!("  {result_label:14} {}", metrics.probes.with_label_values(&[result_label]).get());

@@ -23,7 +23,7 @@ const RUNNING_MAX: usize = 128;
 const ATTEMPTS: usize = 2;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Added to a check's timeout, because the round-trip time to a new target is not known yet.
-const DISTANCE: Duration = Duration::from_millis(500);
+const ROUND_TRIP_ALLOWANCE: Duration = Duration::from_millis(500);
 /// Longest attempt. All attempts must fit in the time that the server waits.
 const ATTEMPT_MAX: Duration = Duration::from_millis(2_500);
 
@@ -63,8 +63,9 @@ async fn probe_all(request: PreflightRequest, tls: &Connectors) -> Vec<Preflight
     let mut results = vec![unknown("no result in time"); request.targets.len()];
     let slots = Arc::new(Semaphore::new(RUNNING_MAX));
     let mut running = JoinSet::new();
-    let mut verified = BTreeMap::<BackendSettings, Option<BackendTls>>::new();
+    let mut verifying_clients = BTreeMap::<BackendSettings, Option<BackendTls>>::new();
     for (i, target) in request.targets.into_iter().enumerate() {
+        // Each target is validated as a list of its own, so that an invalid one does not fail the others.
         let list = v1::TargetList { format: 1, revision: vec![0; 32], targets: vec![target], ..Default::default() };
         let target = match ProbeList::try_from(&list) {
             Ok(mut list) => list.targets.remove(0),
@@ -77,8 +78,8 @@ async fn probe_all(request: PreflightRequest, tls: &Connectors) -> Vec<Preflight
             let request = request?;
             let settings = backend_settings(&target, &request);
             let create = |settings: &BackendSettings| BackendTls::new(settings.clone()).ok();
-            let tls = tls.with(settings.and_then(|key| verified.entry(key).or_insert_with_key(create).clone()));
-            Some(Check { request, tls, timeout })
+            let client = settings.and_then(|key| verifying_clients.entry(key).or_insert_with_key(create).clone());
+            Some(Check { request, tls: tls.with(client), timeout })
         };
         let host = &target.host;
         let port = target.port;
@@ -137,7 +138,7 @@ impl Check {
     }
 
     async fn attempt(&self, to: SocketAddr) -> PreflightResult {
-        let allowed = Duration::from_millis(self.timeout.0) + DISTANCE;
+        let allowed = Duration::from_millis(self.timeout.0) + ROUND_TRIP_ALLOWANCE;
         let sent = probe(self.request.clone(), to, self.tls.clone(), allowed.min(ATTEMPT_MAX), Clock::start());
         let Some(result) = sent.await else {
             return unknown("the prober cannot read its TLS files or open a socket");

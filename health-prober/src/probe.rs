@@ -74,9 +74,9 @@ impl ProbeRequest {
         port: u16,
     ) -> Option<Self> {
         let authority = authority(named, host, port, tls);
-        let more = header.map_or_else(String::new, |(name, value)| format!("{name}: {value}\r\n"));
+        let extra_header = header.map_or_else(String::new, |(name, value)| format!("{name}: {value}\r\n"));
         let request = format!(
-            "GET {path} HTTP/1.1\r\nhost: {authority}\r\nuser-agent: {USER_AGENT}\r\naccept: */*\r\n{more}connection: close\r\n\r\n"
+            "GET {path} HTTP/1.1\r\nhost: {authority}\r\nuser-agent: {USER_AGENT}\r\naccept: */*\r\n{extra_header}connection: close\r\n\r\n"
         );
         let tls = server_name(tls, named.unwrap_or(host)).ok()?;
         Some(Self::Http { request: Arc::from(request.into_bytes()), tls })
@@ -232,10 +232,10 @@ pub(crate) fn status(head: &mut Vec<u8>) -> Option<ProbeResult> {
 fn code(line: &[u8]) -> Option<u16> {
     let [minor, b' ', code @ ..] = line.strip_prefix(b"HTTP/1.")? else { return None };
     let (code, reason) = code.split_at_checked(3)?;
-    let digits = minor.is_ascii_digit() && code.iter().all(u8::is_ascii_digit);
-    let ends = reason.first().is_none_or(|b| *b == b' ');
+    let has_digits = minor.is_ascii_digit() && code.iter().all(u8::is_ascii_digit);
+    let code_ends = reason.first().is_none_or(|b| *b == b' ');
     let code = code.iter().fold(0, |code, digit| 10 * code + u16::from(digit.wrapping_sub(b'0')));
-    (digits && ends && code >= 100).then_some(code)
+    (has_digits && code_ends && code >= 100).then_some(code)
 }
 
 /// TLS connectors. Unless `verified` is set, they accept any certificate with a valid handshake signature.
@@ -267,8 +267,10 @@ impl Connectors {
 /// Logs why an endpoint's certificate was rejected, at most once a minute across all endpoints.
 fn log_rejection(endpoint: SocketAddr, error: &std::io::Error) {
     static LAST_MINUTE: AtomicU64 = AtomicU64::new(0);
-    let (Some(why), minute) = (BackendTls::rejection(error), UnixTime::now().as_secs() / 60) else { return };
-    if LAST_MINUTE.swap(minute, Ordering::Relaxed) != minute {
+    let Some(why) = BackendTls::rejection(error) else { return };
+    let minute = UnixTime::now().as_secs() / 60;
+    let last_logged_minute = LAST_MINUTE.swap(minute, Ordering::Relaxed);
+    if last_logged_minute != minute {
         tracing::warn!(%endpoint, "the probe failed: {why}");
     }
 }

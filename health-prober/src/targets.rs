@@ -106,6 +106,7 @@ pub(crate) fn read(path: &Path) -> Result<ProbeList, TargetFileError> {
     from_cache_bytes(path, &std::fs::read(path).map_err(io(path))?)
 }
 
+/// Decodes a revision: exactly 64 hexadecimal digits.
 fn unhex(text: &str) -> Option<Vec<u8>> {
     let digit = |b: u8| char::from(b).to_digit(16).and_then(|d| u8::try_from(d).ok());
     let byte = |pair: &[u8]| Some(digit(pair[0])? << 4 | digit(pair[1])?);
