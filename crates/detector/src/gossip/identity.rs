@@ -108,7 +108,9 @@ pub(crate) fn get_varint(buf: &mut impl Buf) -> Result<u64, CodecError> {
         let byte = buf.try_get_u8()?;
         let bits = u64::from(byte & 0x7f);
         // Reject non-canonical encodings: overflow or a trailing zero byte.
-        if (bits << shift) >> shift != bits || (byte == 0 && shift > 0) {
+        let overflows = (bits << shift) >> shift != bits;
+        let is_trailing_zero = byte == 0 && shift > 0;
+        if overflows || is_trailing_zero {
             return Err(CodecError::Tag);
         }
         number |= bits << shift;
@@ -123,7 +125,8 @@ pub(crate) fn put_id(out: &mut Vec<u8>, id: &Id) {
     // Names are limited to 63 bytes on input.
     let length = u8::try_from(id.name.len()).unwrap_or(NAME_MAX).min(NAME_MAX);
     let role = if id.role == Role::Observer { OBSERVER } else { 0 };
-    out.push(length | role | if id.addr.is_ipv6() { V6 } else { 0 });
+    let family = if id.addr.is_ipv6() { V6 } else { 0 };
+    out.push(length | role | family);
     out.extend_from_slice(&id.name.as_bytes()[..usize::from(length)]);
     match id.addr.ip() {
         IpAddr::V4(ip) => out.extend_from_slice(&ip.octets()),
@@ -149,12 +152,12 @@ pub(crate) fn get_id(buf: &mut impl Buf) -> Result<Id, CodecError> {
         IpAddr::V6(Ipv6Addr::from_bits(buf.try_get_u128()?))
     };
     let addr = SocketAddr::new(ip, buf.try_get_u16()?);
-    if first & !V6 == 0 {
+    let role = if first & OBSERVER == 0 { Role::Prober } else { Role::Observer };
+    if name.is_empty() && role == Role::Prober {
         // Only a placeholder has no name, and it is always an observer.
         return Err(CodecError::Tag);
     }
     let generation = get_varint(buf)?;
-    let role = if first & OBSERVER == 0 { Role::Prober } else { Role::Observer };
     Ok(Id { name: Arc::from(name), addr, generation, role, salt: buf.try_get_u32()? })
 }
 
@@ -187,10 +190,21 @@ pub(crate) fn tag_of(message: &Message<Id>) -> u8 {
         Message::TurnUndead => LAST_TAG,
     }
 }
+/// The first tag of the messages of an indirect probe, which end before [`FIRST_PLAIN`].
+const FIRST_INDIRECT: u8 = 2;
 /// Messages with this tag or higher have no fields.
 pub(crate) const FIRST_PLAIN: u8 = 6;
 pub(crate) const BROADCAST: u8 = 9;
 pub(crate) const LAST_TAG: u8 = 10;
+
+pub(crate) fn has_probe_number(tag: u8) -> bool {
+    tag < FIRST_PLAIN
+}
+
+/// Whether a message with this tag names a member besides its sender and receiver.
+pub(crate) fn has_third_member(tag: u8) -> bool {
+    (FIRST_INDIRECT..FIRST_PLAIN).contains(&tag)
+}
 
 /// A message's probe number and the member it refers to, if any.
 pub(crate) fn parts_of(message: &Message<Id>) -> (Option<u8>, Option<&Id>) {
@@ -263,8 +277,8 @@ impl Codec<Id> for WireCodec {
         let src = get_id(&mut buf)?;
         let src_incarnation = buf.try_get_u16()?;
         let tag = buf.try_get_u8()?;
-        let number = if tag < FIRST_PLAIN { buf.try_get_u8()? } else { 0 };
-        let member = if (2..FIRST_PLAIN).contains(&tag) { Some(get_id(&mut buf)?) } else { None };
+        let number = if has_probe_number(tag) { buf.try_get_u8()? } else { 0 };
+        let member = if has_third_member(tag) { Some(get_id(&mut buf)?) } else { None };
         let message = message_of(tag, number, member)?;
         Ok(Header { src, src_incarnation, dst, message })
     }

@@ -13,6 +13,7 @@ const LEARN_TIME_PER_MEMBER: Millis = Millis(600);
 /// Capacity of the cache. When full it is cleared and refilled on demand.
 const CAPACITY: usize = 8_192;
 
+/// Each identity by its hash, with the time at which this node first saw it.
 #[derive(Debug, Default)]
 pub(crate) struct IdentityCache(BTreeMap<u64, (Id, Mono)>);
 
@@ -55,8 +56,8 @@ impl IdentityCache {
     /// Whether this member has been up long enough to know all others. It receives sixty on joining, and the rest ping
     /// it in turn.
     pub(crate) fn knows_all(&self, hash: u64, now: Mono) -> bool {
-        let all = u64::try_from(self.0.len()).unwrap_or(u64::MAX);
-        let learn_time = Millis(LEARN_TIME_PER_MEMBER.0.saturating_mul(all)).max(PROPAGATION_TIME);
+        let member_count = u64::try_from(self.0.len()).unwrap_or(u64::MAX);
+        let learn_time = Millis(LEARN_TIME_PER_MEMBER.0.saturating_mul(member_count)).max(PROPAGATION_TIME);
         self.0.get(&hash).is_some_and(|(_, since)| now.since(*since) >= learn_time)
     }
 

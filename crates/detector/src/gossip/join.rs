@@ -148,9 +148,9 @@ impl JoinTokens {
     ) -> Result<(Name, JoinReply), RedeemTokenError> {
         let JoinRequest { token, vantage, nonce, proof } = request;
         let issued = self.0.get_mut(token).filter(|issued| issued.until > now).ok_or(RedeemTokenError::Unknown)?;
-        let proven = Secret::proof_input(token, vantage, nonce);
-        let good = hmac::verify(&issued.secret.prove, &proven, proof).is_ok();
-        if !good || nonce.len() != NONCE_BYTES || issued.vantage.as_str() != vantage {
+        let signed_input = Secret::proof_input(token, vantage, nonce);
+        let is_proven = hmac::verify(&issued.secret.prove, &signed_input, proof).is_ok();
+        if !is_proven || nonce.len() != NONCE_BYTES || issued.vantage.as_str() != vantage {
             return Err(RedeemTokenError::Proof { vantage: vantage.chars().take(64).collect() });
         }
         match &issued.used {

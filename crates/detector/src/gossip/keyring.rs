@@ -102,6 +102,7 @@ impl Keyring {
     }
 }
 
+/// The key and its id, which is the first four bytes of a hash of the key.
 fn key_of(bytes: &[u8; 32]) -> Option<(u32, LessSafeKey)> {
     let hash = digest(&SHA256, &[b"tidegate gossip key".as_slice(), bytes].concat());
     let id = hash.as_ref().iter().take(4).fold(0_u32, |id, b| id << 8 | u32::from(*b));
@@ -139,7 +140,9 @@ impl KeyFile {
     pub fn open(path: &Path) -> Result<(Self, Keyring), KeyringError> {
         // The stamp is taken first, so a write during the read shows at the next poll.
         let stamp = FileStamp::of(path);
-        Ok((Self { path: path.to_owned(), stamp }, Keyring::parse(&read_text(path)?)?))
+        let text = read_text(path)?;
+        let keyring = Keyring::parse(&text)?;
+        Ok((Self { path: path.to_owned(), stamp }, keyring))
     }
 
     /// Returns the file's validated text, to send to a joining prober.
@@ -156,8 +159,11 @@ impl KeyFile {
     /// Rereads the file if it has changed. Each version is reported once, valid or not. Blocks on disk I/O.
     pub fn reload_if_changed(&mut self) -> Option<Result<Keyring, KeyringError>> {
         let stamp = FileStamp::of(&self.path);
-        let changed = std::mem::replace(&mut self.stamp, stamp) != stamp;
-        changed.then(|| Keyring::parse(&read_text(&self.path)?))
+        if stamp == self.stamp {
+            return None;
+        }
+        self.stamp = stamp;
+        Some(read_text(&self.path).and_then(|text| Keyring::parse(&text)))
     }
 }
 

@@ -32,7 +32,7 @@ const STALL_PENALTY: Millis = Millis(1_000);
 const PROBES: usize = 3;
 const PROBES_FAILED: usize = 2;
 /// How long a probe counts towards local health: 3.5 probe periods, or 3.5 times its own duration if longer.
-const PROBE_FRESH: Millis = Millis(1_750);
+const PROBE_COUNTS_FOR: Millis = Millis(1_750);
 
 /// Health of this node's own event loop and network path.
 #[derive(Debug, Default)]
@@ -58,9 +58,9 @@ impl LocalHealth {
 
     /// Records a finished probe. `failed` is the member that answered neither directly nor indirectly.
     pub(crate) fn probed(&mut self, failed: Option<SocketAddr>, took: Millis, now: Mono) {
-        let fresh = PROBE_FRESH.max(Millis(took.0 * 7 / 2));
+        let counts_for = PROBE_COUNTS_FOR.max(Millis(took.0 * 7 / 2));
         self.probes.rotate_right(1);
-        self.probes[0] = Some(RecentProbe { until: now + fresh, failed });
+        self.probes[0] = Some(RecentProbe { until: now + counts_for, failed });
     }
 
     /// Whether the problem is probably local. The failed probes must have gone to different members, so one dead member
@@ -69,8 +69,8 @@ impl LocalHealth {
         if self.late_until.is_some_and(|until| now < until) {
             return true;
         }
-        let fresh = self.probes.iter().flatten().filter(|probe| now <= probe.until);
-        let mut failed: Vec<SocketAddr> = fresh.filter_map(|probe| probe.failed).collect();
+        let recent = self.probes.iter().flatten().filter(|probe| now <= probe.until);
+        let mut failed: Vec<SocketAddr> = recent.filter_map(|probe| probe.failed).collect();
         failed.sort_unstable();
         failed.dedup();
         failed.len() >= PROBES_FAILED

@@ -32,6 +32,8 @@ const SEEDS_MAX: usize = 256;
 /// Interval between announcements to seeds that are not members. It is shorter while there are no members.
 const SEEDS_EVERY: Millis = Millis(5_000);
 const SEEDS_EVERY_ALONE: Millis = Millis(1_000);
+/// Interval at which an unchanged report is repeated, usually as a digest: a short message that refers to the last full
+/// report by its hash.
 const STEADY_EVERY: Millis = Millis(1_000);
 /// A digest is only sent if the prober confirmed its report within this time.
 const CONFIRMED_WITHIN: Millis = Millis(2_000);
@@ -104,11 +106,13 @@ struct FullReport {
 #[derive(Debug, Default)]
 struct ReportState {
     current: Option<OwnReport>,
+    /// When the prober last published `current`, changed or not.
     confirmed: Mono,
     sequence: u64,
     last_full: Option<FullReport>,
     /// The causes in the last full report.
     sent_causes: Vec<(u32, ProbeFailure)>,
+    /// The vantage's own health in the last report that was sent.
     sent_own: Option<tidegate_domain::VantageHealth>,
     sent_at: Option<Mono>,
     flush_pending: bool,
@@ -137,10 +141,13 @@ pub struct Node {
     transport: Transport,
     rng: StdRng,
     received: Receiver<ReportEvent>,
+    /// By due time, and then by the order in which they were set.
     timers: BTreeMap<(Mono, u64), NodeTimer>,
+    /// Number of timers set so far.
     submitted: u64,
     /// foca's gossip timer and its due time, parked while there are no updates.
     parked_gossip: Option<(Mono, Timer<Id>)>,
+    /// The node has left the cluster, and ignores every event.
     left: bool,
     own: ReportState,
     flood: FloodLimiter,
@@ -193,7 +200,7 @@ impl Node {
             counters: Counters::default(),
         };
         node.set_seeds(seeds);
-        node.after(Millis(0), NodeTimer::Seeds, now);
+        node.set_timer_after(Millis(0), NodeTimer::Seeds, now);
         node
     }
 
@@ -206,7 +213,7 @@ impl Node {
         self.compensate_stall(now);
         while let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now) {
             let due = entry.remove();
-            self.due(due, now, &mut effects);
+            self.on_timer(due, now, &mut effects);
         }
         match event {
             Event::Tick => {}
@@ -287,14 +294,16 @@ impl Node {
         }
         let hash = hash_of(&report);
         let changed = self.own.last_full.is_none_or(|full| full.hash != hash) || self.own.sent_own != Some(report.own);
-        if self.own.current.replace(report).is_none() {
-            self.after(STEADY_EVERY, NodeTimer::Steady, now);
+        let is_first_report = self.own.current.is_none();
+        self.own.current = Some(report);
+        if is_first_report {
+            self.set_timer_after(STEADY_EVERY, NodeTimer::Steady, now);
         }
         self.own.confirmed = now;
         if changed && !self.own.flush_pending {
             self.own.flush_pending = true;
             let earliest = self.own.sent_at.map_or(now, |sent| sent + PACE).max(now);
-            self.at(earliest, NodeTimer::Flush);
+            self.set_timer_at(earliest, NodeTimer::Flush);
         }
         Ok(())
     }
@@ -304,12 +313,12 @@ impl Node {
         ClockReading { now, wall_ms: wall_ms.saturating_add(now.since(at).0) }
     }
 
-    fn at(&mut self, at: Mono, due: NodeTimer) {
+    fn set_timer_at(&mut self, at: Mono, due: NodeTimer) {
         self.submitted += 1;
         self.timers.insert((at, self.submitted), due);
     }
-    fn after(&mut self, after: Millis, due: NodeTimer, now: Mono) {
-        self.at(now + after, due);
+    fn set_timer_after(&mut self, after: Millis, due: NodeTimer, now: Mono) {
+        self.set_timer_at(now + after, due);
     }
 
     fn set_seeds(&mut self, seeds: Vec<SocketAddr>) {
@@ -333,9 +342,9 @@ impl Node {
     }
 
     /// Fires one timer.
-    fn due(&mut self, due: NodeTimer, now: Mono, effects: &mut Vec<Effect>) {
+    fn on_timer(&mut self, due: NodeTimer, now: Mono, effects: &mut Vec<Effect>) {
         match due {
-            NodeTimer::Foca(timer) => self.fire(timer, now, effects),
+            NodeTimer::Foca(timer) => self.fire_foca_timer(timer, now, effects),
             NodeTimer::IndirectProbe(serial) => self.probe_indirectly(serial, now, effects),
             NodeTimer::ProbeOver(serial) => self.probe_over(serial, now, effects),
             NodeTimer::Confirm(suspect_id) => self.confirm_suspect(suspect_id, now, effects),
@@ -344,9 +353,9 @@ impl Node {
                 self.renew_if_exhausted(now, effects);
                 self.announce(now, effects);
                 let alone = self.foca.num_members() == 0;
-                self.after(if alone { SEEDS_EVERY_ALONE } else { SEEDS_EVERY }, NodeTimer::Seeds, now);
+                self.set_timer_after(if alone { SEEDS_EVERY_ALONE } else { SEEDS_EVERY }, NodeTimer::Seeds, now);
             }
-            NodeTimer::Steady => self.steady(now, effects),
+            NodeTimer::Steady => self.repeat_report(now, effects),
             NodeTimer::Flush => {
                 self.own.flush_pending = false;
                 self.send_report(now, effects);
@@ -354,7 +363,7 @@ impl Node {
         }
     }
 
-    fn fire(&mut self, timer: Timer<Id>, now: Mono, effects: &mut Vec<Effect>) {
+    fn fire_foca_timer(&mut self, timer: Timer<Id>, now: Mono, effects: &mut Vec<Effect>) {
         let output = FocaOutput::of("timer", |output| self.foca.handle_timer(timer, output));
         self.process_output(output, now, effects);
     }
@@ -372,10 +381,10 @@ impl Node {
     fn probe_over(&mut self, serial: u64, now: Mono, effects: &mut Vec<Effect>) {
         match self.probing.over(serial, now) {
             ProbeEnd::Nothing => {}
-            ProbeEnd::At(at) => self.at(at, NodeTimer::ProbeOver(serial)),
+            ProbeEnd::At(at) => self.set_timer_at(at, NodeTimer::ProbeOver(serial)),
             ProbeEnd::Fire(took, timers) => {
                 self.probe_took = took;
-                timers.into_iter().for_each(|timer| self.fire(timer, now, effects));
+                timers.into_iter().for_each(|timer| self.fire_foca_timer(timer, now, effects));
             }
         }
     }
@@ -400,6 +409,7 @@ impl Node {
         let header = Header { src, src_incarnation: 0, dst, message: Message::Ping(self.probing.unused_number()) };
         let mut payload = Vec::with_capacity(256);
         let mut encoded = WireCodec.encode_header(&header, &mut payload);
+        // foca's list of updates starts with their count. The only one is the suspicion.
         payload.extend(1_u16.to_be_bytes());
         encoded = encoded.and_then(|()| WireCodec.encode_member(suspect, &mut payload));
         if let Some(number) = self.suspicions.start_confirm(&suspect_id) {
@@ -425,14 +435,16 @@ impl Node {
             SuspicionOutcome::LocallyDegraded(wait) => (wait, &mut self.counters.held_for_local_health),
             SuspicionOutcome::Reached(wait) => (wait, &mut self.counters.held_reached),
             SuspicionOutcome::Expired { timer, reached } => {
-                self.counters.confirmed += u64::from(!reached);
-                return self.fire(timer, now, effects);
+                if !reached {
+                    self.counters.confirmed += 1;
+                }
+                return self.fire_foca_timer(timer, now, effects);
             }
             SuspicionOutcome::Unknown => return,
         };
         *counter += 1;
         self.confirm_suspect(suspect_id, now, effects);
-        self.after(wait, NodeTimer::SuspicionEnds(suspect_id), now);
+        self.set_timer_after(wait, NodeTimer::SuspicionEnds(suspect_id), now);
     }
 
     /// Queues foca's timers, adding the direct check for a suspicion and the deadlines for a probe.
@@ -451,8 +463,8 @@ impl Node {
                     if self.suspicions.raise(suspect_id, timer) {
                         self.counters.suspicions += 1;
                         let confirm_at = at.0.saturating_sub(CONFIRM_WITHIN.0 * 1_000_000);
-                        self.at(Mono(confirm_at.max(now.0)), NodeTimer::Confirm(suspect_id));
-                        self.at(at, NodeTimer::SuspicionEnds(suspect_id));
+                        self.set_timer_at(Mono(confirm_at.max(now.0)), NodeTimer::Confirm(suspect_id));
+                        self.set_timer_at(at, NodeTimer::SuspicionEnds(suspect_id));
                     }
                     continue;
                 }
@@ -472,14 +484,14 @@ impl Node {
                     self.probing.abandon();
                     if let Some((indirect, probed)) = indirect.take() {
                         let begun = self.probing.begin(probed, indirect, timer, PROBE_PERIOD, sends, now);
-                        self.at(begun.indirect, NodeTimer::IndirectProbe(begun.serial));
-                        self.at(begun.over, NodeTimer::ProbeOver(begun.serial));
+                        self.set_timer_at(begun.indirect, NodeTimer::IndirectProbe(begun.serial));
+                        self.set_timer_at(begun.over, NodeTimer::ProbeOver(begun.serial));
                         continue;
                     }
                 }
                 _ => {}
             }
-            self.at(at, NodeTimer::Foca(timer));
+            self.set_timer_at(at, NodeTimer::Foca(timer));
         }
     }
 
@@ -491,7 +503,7 @@ impl Node {
         if let Some((at, timer)) = self.parked_gossip.take() {
             let every = u64::try_from(GOSSIP_EVERY.as_nanos()).unwrap_or(u64::MAX);
             let missed = now.0.saturating_sub(at.0).div_ceil(every);
-            self.at(Mono(at.0.saturating_add(missed.saturating_mul(every))), NodeTimer::Foca(timer));
+            self.set_timer_at(Mono(at.0.saturating_add(missed.saturating_mul(every))), NodeTimer::Foca(timer));
         }
     }
 
@@ -582,7 +594,7 @@ impl Node {
             self.timers.retain(|_, due| !matches!(due, NodeTimer::IndirectProbe(pending) if *pending == serial));
             // A probe past its period ends as soon as it is answered.
             if self.probing.elapsed(now) > PROBE_PERIOD {
-                self.at(now, NodeTimer::ProbeOver(serial));
+                self.set_timer_at(now, NodeTimer::ProbeOver(serial));
             }
         }
         let mut output = FocaOutput::default();
@@ -619,15 +631,15 @@ impl Node {
         }
     }
 
-    fn steady(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        self.after(STEADY_EVERY, NodeTimer::Steady, now);
-        let fresh = self.own.current.is_some() && now.since(self.own.confirmed) < CONFIRMED_WITHIN;
+    fn repeat_report(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        self.set_timer_after(STEADY_EVERY, NodeTimer::Steady, now);
+        let is_confirmed = self.own.current.is_some() && now.since(self.own.confirmed) < CONFIRMED_WITHIN;
         let sent_recently = self.own.sent_at.is_some_and(|sent| now.since(sent).0 < STEADY_EVERY.0 / 2);
-        if fresh && self.own.retransmissions > 0 {
+        if is_confirmed && self.own.retransmissions > 0 {
             self.own.retransmissions -= 1;
             self.own.full_wanted = true;
         }
-        if fresh && (self.own.full_wanted || !sent_recently) {
+        if is_confirmed && (self.own.full_wanted || !sent_recently) {
             self.send_report(now, effects);
         }
     }
@@ -638,9 +650,10 @@ impl Node {
         let hash = hash_of(report);
         let vantage = self.name.as_str();
         let sequence = self.own.sequence + 1;
-        let same_as = self.own.last_full.filter(|full| full.hash == hash && self.own.sent_causes == report.causes);
-        let changed = self.own.sent_own != Some(report.own) || same_as.is_none();
-        let data = match same_as {
+        let identical_full =
+            self.own.last_full.filter(|full| full.hash == hash && self.own.sent_causes == report.causes);
+        let changed = self.own.sent_own != Some(report.own) || identical_full.is_none();
+        let data = match identical_full {
             Some(full) if now.since(full.sent_at) < FULL_EVERY && !self.own.full_wanted => {
                 encode_digest(vantage, self.incarnation, sequence, report, full.sequence)
             }
@@ -675,8 +688,10 @@ impl Node {
     fn leave(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         let output = FocaOutput::of("leave", |output| {
             let left = self.foca.leave_cluster(&mut *output);
-            // Three rounds of three, so one lost datagram does not cost peers the full detection time.
-            left.and(self.foca.gossip(&mut *output).and_then(|()| self.foca.gossip(output)))
+            // Leaving notifies three members. Two more rounds follow, so that one lost datagram does not cost peers the
+            // full detection time.
+            let repeated = self.foca.gossip(&mut *output).and_then(|()| self.foca.gossip(output));
+            left.and(repeated)
         });
         self.process_output(output, now, effects);
         self.left = true;

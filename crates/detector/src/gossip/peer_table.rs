@@ -47,12 +47,13 @@ impl ReplayWindow {
         if self.highest - counter >= WINDOW {
             return false;
         }
-        let fresh = self.bits[word] & bit == 0;
+        let is_new = self.bits[word] & bit == 0;
         self.bits[word] |= bit;
-        fresh
+        is_new
     }
 }
 
+/// The index of the word that holds `counter`'s bit in the circular window, and the mask of that bit.
 fn slot(counter: u32) -> (usize, u64) {
     let at = counter % WINDOW;
     ((at / 64) as usize, 1 << (at % 64))
@@ -64,6 +65,7 @@ struct PeerEntry {
     window: ReplayWindow,
     /// When the sender last addressed us by our full identity.
     addressed_us_at: Option<Mono>,
+    /// [`PeerTable::admitted`] as of its last datagram, which orders senders for eviction.
     last_seen: u64,
 }
 
@@ -84,6 +86,7 @@ pub(crate) struct PeerTable {
     senders: BTreeMap<u64, PeerEntry>,
     /// Hash of the newest generation for each address and name.
     newest: BTreeMap<(SocketAddr, Arc<str>), u64>,
+    /// Number of datagrams admitted so far.
     admitted: u64,
     /// Whether any sender was ever evicted.
     evicted: bool,
@@ -147,6 +150,7 @@ impl PeerTable {
         Ok(sender.id.clone())
     }
 
+    /// Rejects an identity if a sender with the same address and name is known in the same or a later generation.
     fn check_generation(&self, id: &Id) -> Result<(), DropReason> {
         let before = self.newest.get(&(id.addr, Arc::clone(&id.name))).and_then(|hash| self.senders.get(hash));
         let superseded = before.is_some_and(|before| before.id.generation >= id.generation);

@@ -24,7 +24,7 @@ pub(crate) const LONGEST: Millis = Millis(2_000);
 /// Number of recent pings whose acks still yield a round-trip sample.
 const RECENT_PINGS: usize = 8;
 
-const NANOS: u64 = 1_000_000;
+const NANOS_PER_MS: u64 = 1_000_000;
 
 /// Round-trip estimate for one member, in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,16 +40,18 @@ impl RoundTrip {
 
     /// RFC 6298, section 2.3: weight 1/8 for the sample and 1/4 for its deviation.
     fn update(&mut self, sample: u64) {
-        let off = self.smoothed.abs_diff(sample);
-        self.variation = self.variation - self.variation / 4 + off / 4;
+        let deviation = self.smoothed.abs_diff(sample);
+        self.variation = self.variation - self.variation / 4 + deviation / 4;
         self.smoothed = self.smoothed - self.smoothed / 8 + sample / 8;
     }
 
     /// Delay before indirect probes: the smoothed round trip plus half of it, or plus four variations if that is
     /// longer.
     fn indirect_delay(self) -> u64 {
-        let more = (self.smoothed / 2 + INDIRECT_MARGIN.0 * NANOS).max(self.variation.saturating_mul(4));
-        self.smoothed.saturating_add(more).clamp(INDIRECT_DELAY_MIN.0 * NANOS, INDIRECT_DELAY_MAX.0 * NANOS)
+        let allowance = (self.smoothed / 2 + INDIRECT_MARGIN.0 * NANOS_PER_MS).max(self.variation.saturating_mul(4));
+        self.smoothed
+            .saturating_add(allowance)
+            .clamp(INDIRECT_DELAY_MIN.0 * NANOS_PER_MS, INDIRECT_DELAY_MAX.0 * NANOS_PER_MS)
     }
 }
 
@@ -62,7 +64,9 @@ struct Probe {
     began: Mono,
     ends: Mono,
     answered: bool,
+    /// foca's timer that starts indirect probes, until it is handed back.
     indirect: Option<Timer<Id>>,
+    /// foca's timer that ends this probe and starts the next.
     next: Option<Timer<Id>>,
 }
 
@@ -127,11 +131,11 @@ impl Probing {
             self.pings.truncate(RECENT_PINGS - 1);
             self.pings.push_front(Ping { addr: id.addr, number, at: now });
         }
-        let unknown = RoundTrip { smoothed: DEFAULT_RTT.0 * NANOS, variation: 0 };
+        let unknown = RoundTrip { smoothed: DEFAULT_RTT.0 * NANOS_PER_MS, variation: 0 };
         let wait = self.known.get(&id.addr).copied().unwrap_or(unknown).indirect_delay();
         let indirect_at = later(now, wait);
         let serial = self.serial;
-        let ends = later(indirect_at, INDIRECT_MARGIN.0 * NANOS).max(now + period);
+        let ends = later(indirect_at, INDIRECT_MARGIN.0 * NANOS_PER_MS).max(now + period);
         self.current = Some(Probe {
             serial,
             id,
@@ -168,7 +172,7 @@ impl Probing {
         let Some(probe) = &self.current else { return };
         let farthest = others.iter().map(|other| self.round_trip(*other)).max().unwrap_or_default();
         let detour = farthest.saturating_mul(2).saturating_add(self.round_trip(probe.id.addr));
-        let ends = later(now, detour.saturating_add(INDIRECT_MARGIN.0 * NANOS)).min(probe.began + LONGEST);
+        let ends = later(now, detour.saturating_add(INDIRECT_MARGIN.0 * NANOS_PER_MS)).min(probe.began + LONGEST);
         if let Some(probe) = &mut self.current {
             probe.ends = probe.ends.max(ends);
         }
@@ -207,7 +211,11 @@ impl Probing {
 
     fn answer(&mut self, member: &Id, number: ProbeNumber) -> Option<u64> {
         let probe = self.current.as_mut().filter(|probe| probe.number == Some(number) && probe.id == *member)?;
-        (!std::mem::replace(&mut probe.answered, true)).then_some(probe.serial)
+        if probe.answered {
+            return None;
+        }
+        probe.answered = true;
+        Some(probe.serial)
     }
 
     /// Elapsed time of the current probe.

@@ -20,6 +20,9 @@ const TRUSTED_FOR: Millis = Millis(60_000);
 /// Minimum interval between sweeps of idle addresses.
 const SWEEP: Millis = Millis(1_000);
 
+/// One token, in the unit of [`Bucket::tokens`]. A failed decryption costs one.
+const TOKEN: u64 = 1_000;
+
 /// A token bucket.
 #[derive(Debug, Clone, Copy)]
 struct Bucket {
@@ -28,7 +31,7 @@ struct Bucket {
     filled: Mono,
 }
 impl Bucket {
-    const FULL: u64 = BURST as u64 * 1_000;
+    const FULL: u64 = BURST as u64 * TOKEN;
     fn new(now: Mono) -> Self {
         Self { tokens: Self::FULL, filled: now }
     }
@@ -69,7 +72,7 @@ impl FloodLimiter {
             None => &mut self.others,
         };
         bucket.fill(now);
-        bucket.tokens >= 1_000
+        bucket.tokens >= TOKEN
     }
 
     /// Records a failed decryption.
@@ -81,11 +84,14 @@ impl FloodLimiter {
                 bucket.tokens < Bucket::FULL
             });
         }
-        let known = self.failing.contains_key(&from) || self.failing.len() < FAILING_MAX;
-        let bucket =
-            if known { self.failing.entry(from).or_insert_with(|| Bucket::new(now)) } else { &mut self.others };
+        let has_own_bucket = self.failing.contains_key(&from) || self.failing.len() < FAILING_MAX;
+        let bucket = if has_own_bucket {
+            self.failing.entry(from).or_insert_with(|| Bucket::new(now))
+        } else {
+            &mut self.others
+        };
         bucket.fill(now);
-        bucket.tokens = bucket.tokens.saturating_sub(1_000);
+        bucket.tokens = bucket.tokens.saturating_sub(TOKEN);
     }
 
     /// Exempts an address because it sent a valid datagram, belongs to a member, or was announced to. The last case
@@ -93,7 +99,9 @@ impl FloodLimiter {
     pub(crate) fn trust(&mut self, from: IpAddr, now: Mono) {
         if self.trusted.len() >= TRUSTED_MAX && !self.trusted.contains_key(&from) {
             let oldest = self.trusted.iter().min_by_key(|(_, at)| **at).map(|(ip, _)| *ip);
-            oldest.and_then(|ip| self.trusted.remove(&ip));
+            if let Some(oldest) = oldest {
+                self.trusted.remove(&oldest);
+            }
         }
         self.trusted.insert(from, now);
     }

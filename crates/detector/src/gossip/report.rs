@@ -121,11 +121,13 @@ fn is_unhealthy(state: &TargetState) -> bool {
     matches!(state, TargetState::Slow | TargetState::UserPath | TargetState::Failing)
 }
 
-/// Run-length encodes the causes of all slow or failing targets. Empty if none is known.
+/// Run-length encodes the causes of all slow or failing targets, as pairs of a cause's code and a count. Code 0 means
+/// that the cause is unknown. Empty if none is known.
 fn pack_causes(states: &[TargetState], causes: &[(u32, ProbeFailure)]) -> Vec<u32> {
     let mut known = causes.iter().peekable();
     let mut runs: Vec<u32> = Vec::new();
     for (at, _) in states.iter().enumerate().filter(|(_, state)| is_unhealthy(state)) {
+        // Skip the causes of earlier targets that are not unhealthy.
         while known.next_if(|(target, _)| (*target as usize) < at).is_some() {}
         let code = known.next_if(|(target, _)| *target as usize == at).map_or(0, |(_, cause)| cause.code());
         match &mut runs[..] {
@@ -254,28 +256,8 @@ fn parse(wire: &Wire) -> Option<DecodedReport> {
         unreliable: wire.unreliable,
     };
     let count = usize::try_from(wire.target_count).ok()?;
-    let body = if wire.unchanged_since == 0 {
-        if count > TARGETS_MAX {
-            return None;
-        }
-        let states = rle_decode(&wire.states, count.div_ceil(4))?;
-        if states_hash(wire.revision, wire.target_count, &states) != wire.states_hash {
-            return None;
-        }
-        let rtt = if wire.rtt.is_empty() {
-            Vec::new()
-        } else {
-            unpack_rtt(&rle_decode(&wire.rtt, count.div_ceil(2))?, count)
-        };
-        let mut states = unpack_states(&states, count);
-        if !wire.user_paths.is_empty() {
-            mark_user_paths(&mut states, &rle_decode(&wire.user_paths, count.div_ceil(8))?);
-        }
-        let causes = unpack_causes(&states, &wire.causes)?;
-        Some(ReportBody { states, rtt, causes })
-    } else {
-        None
-    };
+    let is_digest = wire.unchanged_since != 0;
+    let body = if is_digest { None } else { Some(parse_body(wire, count)?) };
     Some(DecodedReport {
         vantage: Name::new(&wire.vantage).ok()?,
         incarnation: wire.incarnation,
@@ -285,4 +267,23 @@ fn parse(wire: &Wire) -> Option<DecodedReport> {
         hash: wire.states_hash,
         body,
     })
+}
+
+/// Decodes the lists of a full report on `count` targets.
+fn parse_body(wire: &Wire, count: usize) -> Option<ReportBody> {
+    if count > TARGETS_MAX {
+        return None;
+    }
+    let packed_states = rle_decode(&wire.states, count.div_ceil(4))?;
+    if states_hash(wire.revision, wire.target_count, &packed_states) != wire.states_hash {
+        return None;
+    }
+    let rtt =
+        if wire.rtt.is_empty() { Vec::new() } else { unpack_rtt(&rle_decode(&wire.rtt, count.div_ceil(2))?, count) };
+    let mut states = unpack_states(&packed_states, count);
+    if !wire.user_paths.is_empty() {
+        mark_user_paths(&mut states, &rle_decode(&wire.user_paths, count.div_ceil(8))?);
+    }
+    let causes = unpack_causes(&states, &wire.causes)?;
+    Some(ReportBody { states, rtt, causes })
 }

@@ -71,14 +71,14 @@ impl ReportCache {
         if !self.known.contains_key(&parsed.vantage) && self.known.len() >= VANTAGES_MAX {
             return false;
         }
-        let fresh = CachedReports {
+        let empty = CachedReports {
             incarnation: parsed.incarnation,
             earlier_sequence: 0,
             earlier_count: 0,
             full: None,
             digest: None,
         };
-        let known = self.known.entry(parsed.vantage.clone()).or_insert_with(|| fresh.clone());
+        let known = self.known.entry(parsed.vantage.clone()).or_insert_with(|| empty.clone());
         if parsed.incarnation < known.incarnation {
             if parsed.sequence <= known.earlier_sequence {
                 return false;
@@ -88,29 +88,29 @@ impl ReportCache {
             if known.earlier_count < REPLACED_AFTER {
                 return false;
             }
-            *known = fresh;
+            *known = empty;
         } else if parsed.incarnation > known.incarnation {
-            *known = fresh;
+            *known = empty;
         } else {
             known.earlier_sequence = 0;
             known.earlier_count = 0;
         }
         let slot = if parsed.body.is_some() { &mut known.full } else { &mut known.digest };
-        if slot.as_ref().is_some_and(|held| held.sequence >= parsed.sequence) {
+        if slot.as_ref().is_some_and(|cached| cached.sequence >= parsed.sequence) {
             return false;
         }
         let overtaken = known.full.as_ref().is_some_and(|full| full.sequence >= parsed.sequence);
         if parsed.body.is_none() && overtaken {
             return false;
         }
-        let before = known.full.as_ref().map(|full| full.hash);
-        let last = known.newest().map_or(0, |held| held.sequence);
+        let previous_hash = known.full.as_ref().map(|full| full.hash);
+        let previous_sequence = known.newest().map_or(0, |cached| cached.sequence);
         let slot = if parsed.body.is_some() { &mut known.full } else { &mut known.digest };
         *slot = Some(parsed.clone());
         let outcome = match (&known.full, known.newest()) {
             (Some(full), Some(newest)) if full.hash == newest.hash && full.revision == newest.revision => {
                 // A full report that arrives after its digest is new even though its sequence is lower.
-                let is_new = newest.sequence > last || before != Some(full.hash);
+                let is_new = newest.sequence > previous_sequence || previous_hash != Some(full.hash);
                 is_new.then(|| ReportEvent::Report(report_of(full, newest)))
             }
             _ => Some(ReportEvent::Unresolved),
@@ -161,7 +161,8 @@ impl BroadcastHandler<Id> for ReportCache {
             return Ok(None);
         }
         let first_hand = *sender.name == *parsed.vantage.as_str();
-        if self.learn(&parsed) && first_hand && self.relays {
+        let is_new = self.learn(&parsed);
+        if is_new && first_hand && self.relays {
             // The receiver is owned by the same node, so this cannot fail.
             let _ = self.events.send(ReportEvent::Relay(data.to_vec()));
         }

@@ -6,24 +6,27 @@
 const LITERAL_MAX: usize = 128;
 const RUN_MIN: usize = 2;
 const RUN_MAX: usize = 129;
+/// A run's control byte is its length plus this, so that the shortest run gets the first value above the literals'.
+const RUN_OFFSET: usize = LITERAL_MAX - RUN_MIN;
 
 pub(crate) fn rle_encode(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len() / 4 + 8);
-    let mut plain = 0..0;
+    // The bytes since the last run, which have not been written yet.
+    let mut literals = 0..0;
     let mut at = 0;
     while at < bytes.len() {
         let run = bytes[at..].iter().take(RUN_MAX).take_while(|b| **b == bytes[at]).count();
         // A run of two between literals saves nothing.
-        if run > RUN_MIN || (run == RUN_MIN && plain.is_empty()) {
-            put_literals(&mut out, &bytes[plain]);
-            out.extend([(run + 126) as u8, bytes[at]]);
-            plain = at + run..at + run;
+        if run > RUN_MIN || (run == RUN_MIN && literals.is_empty()) {
+            put_literals(&mut out, &bytes[literals]);
+            out.extend([(run + RUN_OFFSET) as u8, bytes[at]]);
+            literals = at + run..at + run;
         } else {
-            plain.end = at + run;
+            literals.end = at + run;
         }
         at += run;
     }
-    put_literals(&mut out, &bytes[plain]);
+    put_literals(&mut out, &bytes[literals]);
     out
 }
 
@@ -37,15 +40,15 @@ fn put_literals(out: &mut Vec<u8>, bytes: &[u8]) {
 /// Returns `None` unless `text` decodes to exactly `length` bytes.
 pub(crate) fn rle_decode(mut text: &[u8], length: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(length);
-    while let Some((first, rest)) = text.split_first() {
-        let first = usize::from(*first);
-        if first < LITERAL_MAX {
-            let (part, rest) = rest.split_at_checked(first + 1)?;
+    while let Some((control, rest)) = text.split_first() {
+        let control = usize::from(*control);
+        if control < LITERAL_MAX {
+            let (part, rest) = rest.split_at_checked(control + 1)?;
             out.extend_from_slice(part);
             text = rest;
         } else {
             let (byte, rest) = rest.split_first()?;
-            out.resize(out.len() + first - 126, *byte);
+            out.resize(out.len() + control - RUN_OFFSET, *byte);
             text = rest;
         }
         if out.len() > length {

@@ -20,6 +20,7 @@ const VERSION: u8 = 2;
 const OLD_VERSION: u8 = 1;
 /// Length of the authenticated header before the nonce.
 const HEAD: usize = 1 + 2 + 2;
+/// Length of everything before the encrypted content.
 const OUTER: usize = HEAD + NONCE_LEN;
 const TAG: usize = 16;
 /// Bytes added by sealing.
@@ -191,15 +192,20 @@ impl Sealer {
             OLD_VERSION => return Err(DropReason::OldFormat),
             _ => return Err(DropReason::Version),
         }
-        let hinted = u16::from_be_bytes([datagram[1], datagram[2]]);
-        let keys = || self.keyring.keys().filter(|(id, _)| hint(*id) == hinted).map(|(_, key)| key);
-        keys().next().ok_or(DropReason::UnknownKey)?;
-        let to = |own: &&u64| own.to_be_bytes()[..2] == datagram[3..HEAD];
-        ours.iter().find(to).ok_or(DropReason::Misaddressed)?;
+        let key_hint = u16::from_be_bytes([datagram[1], datagram[2]]);
+        let keys = || self.keyring.keys().filter(|(id, _)| hint(*id) == key_hint).map(|(_, key)| key);
+        if keys().next().is_none() {
+            return Err(DropReason::UnknownKey);
+        }
+        let receiver_hint = &datagram[3..HEAD];
+        let receivers = || ours.iter().copied().filter(|own| own.to_be_bytes().starts_with(receiver_hint));
+        if receivers().next().is_none() {
+            return Err(DropReason::Misaddressed);
+        }
         let from = first_eight(&datagram[HEAD..]);
         let counter = datagram[HEAD + 8..OUTER].iter().fold(0, |word, b| word << 8 | u32::from(*b));
         // Hints are short: two keys or two of our hashes may share one.
-        for (key, to) in keys().flat_map(|key| ours.iter().filter(to).map(move |to| (key, *to))) {
+        for (key, to) in keys().flat_map(|key| receivers().map(move |to| (key, to))) {
             let mut content = datagram[OUTER..].to_vec();
             let nonce = Nonce::try_assume_unique_for_key(&datagram[HEAD..OUTER]).map_err(|_| DropReason::Truncated)?;
             let opened = key.open_in_place(nonce, associated_data(datagram, to), &mut content).map(|plain| plain.len());

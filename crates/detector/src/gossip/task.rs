@@ -186,14 +186,14 @@ pub(crate) struct Ports {
 impl Ports {
     /// Binds both to `address`. Port 0 picks one that is free for both. With an explicit port, UDP alone is enough.
     pub(crate) async fn bind(address: SocketAddr) -> std::io::Result<Self> {
-        let mut left = if address.port() == 0 { BIND_ATTEMPTS } else { 1 };
+        let mut attempts_left = if address.port() == 0 { BIND_ATTEMPTS } else { 1 };
         loop {
-            left -= 1;
+            attempts_left -= 1;
             let socket = UdpSocket::bind(address).await?;
             // The port is free for UDP but may be in use for TCP.
             match listen(&socket) {
                 Ok(listener) => return Ok(Self { socket, listener: Some(listener) }),
-                Err(error) if left == 0 => {
+                Err(error) if attempts_left == 0 => {
                     tracing::warn!(%error, "cannot listen on TCP on the gossip port: peers that suspect this node cannot check it directly");
                     return Ok(Self { socket, listener: None });
                 }
@@ -248,12 +248,14 @@ async fn watch_keyring(file: KeyFile, to: mpsc::Sender<Result<Keyring, KeyringEr
         tracing::error!(%error, "cannot start the keyring watcher thread: keyring changes need a restart");
         return;
     }
-    let mut hangup = signal(SignalKind::hangup()).ok();
-    while let Some(()) = async { hangup.as_mut()?.recv().await }.await {
-        if wake.send(()).is_err() {
-            return;
+    if let Ok(mut hangups) = signal(SignalKind::hangup()) {
+        while hangups.recv().await.is_some() {
+            if wake.send(()).is_err() {
+                return;
+            }
         }
     }
+    // The thread stops when `wake` is dropped, so hold on to it even without signals.
     std::future::pending().await
 }
 
@@ -312,6 +314,7 @@ struct Task {
     members_changed: bool,
     listener: Option<TcpListener>,
     accepts_left: usize,
+    /// TCP checks in flight. Each yields its number, and whether the member was reached.
     confirms: JoinSet<(u64, bool)>,
     keyrings: mpsc::Receiver<Result<Keyring, KeyringError>>,
     /// Ends with the task.

@@ -51,6 +51,9 @@ pub(crate) struct Transport {
     identities: IdentityCache,
 }
 
+/// The index of the identity's hash in [`Transport::ours`].
+const IDENTITY_HASH: usize = 0;
+
 fn hashes(own: &Id) -> [u64; 2] {
     [own.hash(), Id::at(own.addr).hash()]
 }
@@ -58,7 +61,7 @@ fn hashes(own: &Id) -> [u64; 2] {
 impl Transport {
     pub(crate) fn new(keyring: Keyring, own: Id) -> Self {
         let ours = hashes(&own);
-        let sealer = Sealer::new(keyring, ours[0]);
+        let sealer = Sealer::new(keyring, ours[IDENTITY_HASH]);
         Self { sealer, own, ours, peers: PeerTable::default(), identities: IdentityCache::default() }
     }
 
@@ -72,7 +75,7 @@ impl Transport {
         if self.own != *own {
             self.own = own.clone();
             self.ours = hashes(own);
-            self.sealer.become_sender(self.ours[0]);
+            self.sealer.become_sender(self.ours[IDENTITY_HASH]);
             self.peers.identity_changed();
         }
     }
@@ -110,12 +113,13 @@ impl Transport {
         let announces = message == Message::Announce;
         // The node at that address may have a different identity than the one we know.
         let to = if announces { Id::at(dst.addr).hash() } else { dst.hash() };
-        let known = !announces && self.peers.knows_us(to, at.now);
+        let must_send_identity = announces || !self.peers.knows_us(to, at.now);
         let (number, about) = parts_of(&message);
         let about = about.map(|id| match message {
             // Both ends of an indirect probe already know the member it is about.
             Message::IndirectAck { .. } | Message::ForwardedAck { .. } => MemberRef::Hash(id.hash()),
-            // A new member that could not resolve the hash would be suspected or unable to help.
+            // A new receiver may not know that member yet. It would drop a message with the hash, and so be suspected
+            // or unable to help.
             _ if !self.identities.knows_all(to, at.now) => MemberRef::Full(id.clone()),
             _ => self.member_ref(id, at.now),
         });
@@ -124,7 +128,7 @@ impl Transport {
         } else {
             ContentBody::Updates(self.updates(&message, payload, at.now).ok()?)
         };
-        let sender = (!known).then_some((src, at.wall_ms));
+        let sender = must_send_identity.then_some((src, at.wall_ms));
         let tag = tag_of(&message);
         let number = number.unwrap_or(0);
         let content = write(&Content { sender, incarnation, tag, number, about, rest });
@@ -160,7 +164,7 @@ impl Transport {
         }
         let Content { sender, incarnation, tag, number, about, rest } =
             read(&opened.content).map_err(|_| DropReason::Malformed)?;
-        let addressed_by_identity = opened.to == self.ours[0];
+        let addressed_by_identity = opened.to == self.ours[IDENTITY_HASH];
         if !addressed_by_identity && tag != tag_of(&Message::Announce) {
             return Err(DropReason::Misaddressed);
         }
@@ -221,7 +225,7 @@ impl Transport {
     fn resolve(&mut self, named: MemberRef, find: Find<'_>, now: Mono) -> Option<Id> {
         match named {
             MemberRef::Full(id) => Some(id),
-            MemberRef::Hash(hash) if hash == self.ours[0] => Some(self.own.clone()),
+            MemberRef::Hash(hash) if hash == self.ours[IDENTITY_HASH] => Some(self.own.clone()),
             MemberRef::Hash(hash) => {
                 let peer = self.peers.get(hash).cloned();
                 peer.or_else(|| self.identities.find(hash, find, now))

@@ -18,17 +18,17 @@ const FANOUT: usize = 3;
 const REMEMBER_DOWN: Duration = Duration::from_secs(3600);
 
 pub(crate) fn foca_config() -> foca::Config {
-    let some = |n: usize| NonZeroUsize::new(n).unwrap_or(NonZeroUsize::MIN);
-    let every = |frequency, n| Some(PeriodicParams { frequency, num_members: some(n) });
+    let non_zero = |n: usize| NonZeroUsize::new(n).unwrap_or(NonZeroUsize::MIN);
+    let every = |frequency, n| Some(PeriodicParams { frequency, num_members: non_zero(n) });
     foca::Config {
         probe_period: Duration::from_millis(PROBE_PERIOD.0),
         // foca has one timeout for all members; `probing` adjusts it per member.
         probe_rtt: Duration::from_millis(INDIRECT_DELAY_MIN.0),
-        num_indirect_probes: some(FANOUT),
+        num_indirect_probes: non_zero(FANOUT),
         max_transmissions: NonZeroU8::new(MAX_TRANSMISSIONS).unwrap_or(NonZeroU8::MIN),
         suspect_to_down_after: SUSPECT_TO_DOWN,
         remove_down_after: Some(REMEMBER_DOWN),
-        max_packet_size: some(MAX_DATAGRAM - OVERHEAD),
+        max_packet_size: non_zero(MAX_DATAGRAM - OVERHEAD),
         notify_down_members: true,
         periodic_announce: every(Duration::from_secs(30), 1),
         periodic_announce_to_down_members: every(ANNOUNCE_DOWN_EVERY, 2),

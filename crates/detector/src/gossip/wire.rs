@@ -8,7 +8,8 @@
 //! unused. Updates run to the end of the content, with no count.
 
 use crate::gossip::identity::{
-    BROADCAST, CodecError, FIRST_PLAIN, Id, LAST_TAG, get_id, get_varint, put_id, put_varint, state_of, state_tag,
+    BROADCAST, CodecError, Id, LAST_TAG, get_id, get_varint, has_probe_number, has_third_member, put_id, put_varint,
+    state_of, state_tag,
 };
 use bytes::{Buf, BufMut};
 use foca::State;
@@ -78,11 +79,6 @@ fn get_member_ref(bytes: &mut &[u8]) -> Result<MemberRef, CodecError> {
     get_id(bytes).map(MemberRef::Full)
 }
 
-/// Whether a message with this tag has a probe number, and whether it refers to a third member.
-fn optional_fields(tag: u8) -> (bool, bool) {
-    (tag < FIRST_PLAIN, (2..FIRST_PLAIN).contains(&tag))
-}
-
 pub(crate) fn write(content: &Content<'_>) -> Vec<u8> {
     let Content { sender, incarnation, tag, number, about, rest } = content;
     let mut out = Vec::with_capacity(256);
@@ -96,13 +92,13 @@ pub(crate) fn write(content: &Content<'_>) -> Vec<u8> {
         out[0] |= INCARNATION;
         put_varint(&mut out, u64::from(*incarnation));
     }
-    if optional_fields(*tag).0 {
+    if has_probe_number(*tag) {
         out.push(*number);
     }
     if let Some(about) = about {
         put_member_ref(&mut out, about);
     }
-    let begins = out.len();
+    let header_len = out.len();
     match rest {
         ContentBody::Broadcast(bytes) => out.extend_from_slice(bytes),
         ContentBody::Updates(updates) => {
@@ -112,7 +108,7 @@ pub(crate) fn write(content: &Content<'_>) -> Vec<u8> {
             }
         }
     }
-    if out.len() > begins {
+    if out.len() > header_len {
         out[0] |= REST;
     }
     out
@@ -128,14 +124,20 @@ pub(crate) fn read(mut bytes: &[u8]) -> Result<Content<'_>, CodecError> {
         0 => None,
         _ => Some((get_id(&mut bytes)?, get_varint(&mut bytes)?)),
     };
-    let incarnation = match first & INCARNATION {
-        0 => 0,
-        _ => u16::try_from(get_varint(&mut bytes)?).ok().filter(|n| *n != 0).ok_or(CodecError::Tag)?,
-    };
-    let (numbered, has_about) = optional_fields(tag);
-    let number = if numbered { bytes.try_get_u8()? } else { 0 };
-    let about = if has_about { Some(get_member_ref(&mut bytes)?) } else { None };
-    if (first & REST == 0) != bytes.is_empty() {
+    let mut incarnation = 0;
+    if first & INCARNATION != 0 {
+        let number = get_varint(&mut bytes)?;
+        incarnation = u16::try_from(number).map_err(|_| CodecError::Tag)?;
+        // The canonical encoding omits a zero.
+        if incarnation == 0 {
+            return Err(CodecError::Tag);
+        }
+    }
+    let number = if has_probe_number(tag) { bytes.try_get_u8()? } else { 0 };
+    let about = if has_third_member(tag) { Some(get_member_ref(&mut bytes)?) } else { None };
+    let announces_rest = first & REST != 0;
+    let has_rest = !bytes.is_empty();
+    if announces_rest != has_rest {
         return Err(CodecError::Tag);
     }
     let rest = if tag == BROADCAST { ContentBody::Broadcast(bytes) } else { ContentBody::Updates(get_updates(bytes)?) };

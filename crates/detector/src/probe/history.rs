@@ -85,7 +85,9 @@ impl History {
     fn window(&self, bits: u64, skip: u32, length: u32) -> WindowCounts {
         let known = self.known.saturating_sub(skip).min(length);
         let bits = bits.checked_shr(skip).unwrap_or(0) & ((1 << known) - 1);
-        WindowCounts { known, failed: bits.count_ones(), runs: (bits & !(bits >> 1)).count_ones() }
+        // A run starts at each failure whose preceding result, one bit higher, is not a failure.
+        let run_starts = bits & !(bits >> 1);
+        WindowCounts { known, failed: bits.count_ones(), runs: run_starts.count_ones() }
     }
 }
 
@@ -100,6 +102,7 @@ impl WindowCounts {
     fn unlikely_after(&self) -> u32 {
         let failed = u64::from(self.failed) + 1;
         let known = u64::from(self.known) + 1;
+        // In integers: (failed / known)^n < 1 / CHANCE.
         (1..STREAK_MAX).find(|n| CHANCE * failed.pow(*n) < known.pow(*n)).unwrap_or(STREAK_MAX)
     }
 }

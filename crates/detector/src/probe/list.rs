@@ -22,14 +22,14 @@ pub struct ProbeList {
 }
 
 impl ProbeList {
-    /// Whether `other` differs at most in its sampled addresses.
+    /// Whether this list has sampled addresses ([`Target::sample`]), and `other` differs at most in those.
     #[must_use]
     pub fn is_resampled(&self, other: &Self) -> bool {
-        let bare = |list: &Self| {
+        let without_samples = |list: &Self| {
             let targets = list.targets.iter().map(|target| Target { sample: Vec::new(), ..target.clone() });
             Self { targets: targets.collect(), ..list.clone() }
         };
-        self.targets.iter().any(|target| !target.sample.is_empty()) && bare(self) == bare(other)
+        self.targets.iter().any(|target| !target.sample.is_empty()) && without_samples(self) == without_samples(other)
     }
 }
 
@@ -178,16 +178,21 @@ fn times(interval_ms: u32, timeout_ms: u32) -> Result<(Millis, Millis), &'static
 }
 
 fn user_path(wire: &v1::UserPath) -> Result<UserPath, &'static str> {
-    let HttpRequest { path, tls, host } = http(wire.http.as_ref().ok_or("a user path without a path")?)?;
+    let check = wire.http.as_ref().ok_or("a user path without a path")?;
+    let HttpRequest { path, tls, host } = http(check)?;
     let name = &wire.header_name;
     let value = &wire.header_value;
-    let none = name.is_empty() && value.is_empty();
-    let sendable = UserPath::is_header_name(name) && UserPath::is_header_value(value);
-    if !(none || sendable) {
+    let is_absent = name.is_empty() && value.is_empty();
+    let is_sendable = UserPath::is_header_name(name) && UserPath::is_header_value(value);
+    let header = if is_absent {
+        None
+    } else if is_sendable {
+        Some((name.clone(), value.clone()))
+    } else {
         return Err("the user path's header is not allowed in probes");
-    }
+    };
     let (interval, timeout) = times(wire.interval_ms, wire.timeout_ms)?;
-    Ok(UserPath { path, tls, host, header: (!none).then(|| (name.clone(), value.clone())), interval, timeout })
+    Ok(UserPath { path, tls, host, header, interval, timeout })
 }
 
 fn reference(wire: &v1::ReferenceHost) -> Result<Reference, ListError> {

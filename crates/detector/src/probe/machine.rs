@@ -212,9 +212,13 @@ pub struct Prober {
     user_path: ProbeSet,
     dns: DnsCache,
     self_check: SelfCheck,
+    /// Operations in flight, at most [`RUNNING_MAX`].
     running: usize,
+    /// When the references are next checked.
     references_at: Mono,
+    /// When the report is next repeated, if it does not change.
     confirm_at: Mono,
+    /// The report has changed since it was last emitted.
     changed: bool,
     /// Nearly all targets became late together.
     stalled: bool,
@@ -290,7 +294,7 @@ impl Prober {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         let last_event = self.self_check.last_event()?;
-        if self.list_number == 0 {
+        if !self.has_list() {
             return Some(last_event + IDLE_TICK_INTERVAL);
         }
         let next_tick = last_event + TICK_INTERVAL;
@@ -298,7 +302,12 @@ impl Prober {
             return Some(last_event);
         }
         let next = next_tick.min(self.references_at).min(self.confirm_at);
-        Some([&self.health, &self.user_path].into_iter().filter_map(|set| set.schedule.next()).fold(next, Mono::min))
+        let next_starts = [&self.health, &self.user_path].into_iter().filter_map(|set| set.schedule.next());
+        Some(next_starts.fold(next, Mono::min))
+    }
+
+    fn has_list(&self) -> bool {
+        self.list_number > 0
     }
 
     fn probe_set(&mut self, kind: ProbeKind) -> &mut ProbeSet {
@@ -346,7 +355,7 @@ impl Prober {
                 effects.push(self.start(start, kind, now));
             }
         }
-        if self.list_number > 0 && self.references_at <= now {
+        if self.has_list() && self.references_at <= now {
             self.references_at = now + REFERENCES_EVERY;
             self.check_references(now, effects);
         }
@@ -360,8 +369,9 @@ impl Prober {
         if change == ConnectivityChange::Unchanged {
             return;
         }
-        // Non-short-circuiting `|`: both sets must be cleared.
-        if self.health.forget() | self.user_path.forget() {
+        let cleared_health = self.health.forget();
+        let cleared_user_path = self.user_path.forget();
+        if cleared_health || cleared_user_path {
             self.self_check.distrust(now, self.round);
             self.changed = true;
         } else if change == ConnectivityChange::Restored {
@@ -390,9 +400,10 @@ impl Prober {
         let running = self.running;
         let target = &list.targets[start.target];
         let probes = self.probe_set(kind).slots[start.target].probes;
+        // Successive probes rotate over the target's addresses.
         let sampled = target.sample.get(probes % target.sample.len().max(1)).copied();
-        let Some(to) = sampled.or_else(|| Some(SocketAddr::new(self.dns.address(&target.host, probes)?, target.port)))
-        else {
+        let resolved = || self.dns.address(&target.host, probes).map(|ip| SocketAddr::new(ip, target.port));
+        let Some(to) = sampled.or_else(resolved) else {
             return Effect::Skipped(kind, SkipReason::Unresolved);
         };
         let slot = &mut self.probe_set(kind).slots[start.target];
@@ -475,16 +486,19 @@ impl Prober {
         if self.stalled || self.health.slots[target].is_late() == Some(true) {
             self.health.record_waits(started + Millis(rtt_us / 1_000), &tuning);
             let stalled = self.health.is_stalled();
-            self.changed |= std::mem::replace(&mut self.stalled, stalled) != stalled;
+            self.changed |= self.stalled != stalled;
+            self.stalled = stalled;
         }
-        let changed = Some(self.state(target)).filter(|now| *now != before);
+        let after = self.state(target);
+        let changed = (after != before).then_some(after);
         self.changed |= changed.is_some();
         Effect::Counted { target, kind, ended, changed }
     }
 
     /// Reports changes at once, and confirms an unchanged report four times a second.
     fn emit_report(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        if self.list_number == 0 || (!self.changed && now < self.confirm_at) {
+        let is_due = self.changed || now >= self.confirm_at;
+        if !self.has_list() || !is_due {
             return;
         }
         self.changed = false;

@@ -35,6 +35,7 @@ pub(crate) struct ProbeSlot {
     pub(crate) tracker: TargetTracker,
     /// When the probe in flight started.
     pub(crate) running: Option<Mono>,
+    /// Number of probes started under the current list.
     pub(crate) probes: usize,
     /// Cause of the latest failure.
     pub(crate) cause: Option<ProbeFailure>,
@@ -111,18 +112,26 @@ impl ProbeSet {
 
     /// Whether three quarters of the targets that were answering, and more than one, are late at the same time.
     pub(crate) fn is_stalled(&self) -> bool {
-        let answering = self.slots.iter().filter_map(ProbeSlot::is_late);
-        let (late, all) = answering.fold((0, 0), |(late, all), is_late| (late + usize::from(is_late), all + 1));
-        late > 1 && late * 4 >= all * 3
+        let mut answering = 0_usize;
+        let mut late = 0_usize;
+        for is_late in self.slots.iter().filter_map(ProbeSlot::is_late) {
+            answering += 1;
+            late += usize::from(is_late);
+        }
+        late > 1 && late * 4 >= answering * 3
     }
 
     /// Clears slow and failing states. Returns whether there were any.
     pub(crate) fn forget(&mut self) -> bool {
-        self.slots.iter_mut().filter_map(|slot| slot.tracker.forget().then_some(())).count() > 0
+        let mut any_cleared = false;
+        for slot in &mut self.slots {
+            any_cleared |= slot.tracker.forget();
+        }
+        any_cleared
     }
 }
 
-/// Whether both have the same address and agree on what [`ProbeSlot::check`] omits.
+/// Whether both have the same address and, for a user path, the same header, which [`ProbeSlot::check`] does not hold.
 fn is_same(kind: ProbeKind, a: &Target, b: &Target) -> bool {
     let header = |t: &Target| t.check.user_path.as_ref().and_then(|user| user.header.clone());
     (&a.host, a.port) == (&b.host, b.port) && (kind == ProbeKind::Health || header(a) == header(b))

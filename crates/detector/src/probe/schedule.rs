@@ -25,12 +25,13 @@ impl Schedule {
         let assigned = intervals.iter().filter(|i| i.is_some()).count().max(1) as u64;
         let probed = intervals.iter().enumerate().filter_map(|(target, interval)| Some((target, (*interval)?)));
         let first_start = |(rank, (target, interval)): (u64, (usize, Millis))| {
-            (Mono(now.0 + interval.0.saturating_mul(1_000_000) / assigned * rank), target)
+            let spacing_ns = interval.0.saturating_mul(1_000_000) / assigned;
+            (Mono(now.0 + spacing_ns * rank), target)
         };
         let queue = (0..).zip(probed).map(first_start).collect();
         // An interval of 0 would never let `due` end.
-        let at_least = |i: &Option<Millis>| Millis(i.map_or(1, |i| i.0.max(1)));
-        Self { queue, intervals: intervals.iter().map(at_least).collect() }
+        let non_zero = |interval: &Option<Millis>| interval.unwrap_or_default().max(Millis(1));
+        Self { queue, intervals: intervals.iter().map(non_zero).collect() }
     }
 
     /// The earliest planned start.

@@ -13,7 +13,7 @@ const DISTRUST_MAX: Millis = Millis(3_000);
 /// Consecutive failures after which a reference is unreachable. One lost packet is not enough.
 const REFERENCE_FAILS: u8 = 2;
 
-/// The state of one reference.
+/// The state of one reference: a host outside the fleet, which shows whether the vantage's own network works.
 #[derive(Debug)]
 struct Reference {
     network: String,
@@ -54,11 +54,11 @@ struct ReferenceCounts {
 impl ReferenceCounts {
     fn of(references: &[Reference]) -> Self {
         let reached = || references.iter().filter(|r| r.is_reached());
-        let all: BTreeSet<&str> = references.iter().map(|r| r.network.as_str()).collect();
-        let here: BTreeSet<&str> = reached().map(|r| r.network.as_str()).collect();
+        let all_networks: BTreeSet<&str> = references.iter().map(|r| r.network.as_str()).collect();
+        let reached_networks: BTreeSet<&str> = reached().map(|r| r.network.as_str()).collect();
         let reached = reached().count();
-        let networks = here.len();
-        let enough = reached >= references.len().min(2) && networks >= all.len().min(2);
+        let networks = reached_networks.len();
+        let enough = reached >= references.len().min(2) && networks >= all_networks.len().min(2);
         Self { reached, networks, enough, unknown: references.iter().any(|r| !r.known) }
     }
 }
@@ -123,21 +123,29 @@ impl SelfCheck {
 
     /// Records the result of a connection to a reference.
     pub(crate) fn reference(&mut self, index: usize, reached: bool) -> ConnectivityChange {
-        let before = self.reaches_enough();
+        let had_enough = self.reaches_enough();
         self.was_connected &= reached;
         if let Some(reference) = self.references.get_mut(index) {
             reference.fails = if reached { 0 } else { reference.fails.saturating_add(1) };
             reference.known |= reached || reference.fails >= REFERENCE_FAILS;
         }
         self.count = ReferenceCounts::of(&self.references);
-        match (before, self.reaches_enough()) {
-            (false, true) if std::mem::take(&mut self.lost) => ConnectivityChange::Restored,
-            (false, true) if !std::mem::take(&mut self.was_connected) => ConnectivityChange::Established,
-            (true, false) => {
-                self.lost = true;
-                ConnectivityChange::Unchanged
-            }
-            _ => ConnectivityChange::Unchanged,
+        let has_enough = self.reaches_enough();
+        if has_enough == had_enough {
+            return ConnectivityChange::Unchanged;
+        }
+        if !has_enough {
+            self.lost = true;
+            ConnectivityChange::Unchanged
+        } else if self.lost {
+            self.lost = false;
+            ConnectivityChange::Restored
+        } else if self.was_connected {
+            // Only the references were replaced. The vantage was connected throughout.
+            self.was_connected = false;
+            ConnectivityChange::Unchanged
+        } else {
+            ConnectivityChange::Established
         }
     }
 

@@ -34,12 +34,12 @@ pub fn build_target_list(
     });
     let peers = fleet.vantages.iter().map(|v| v.gossip.clone()).chain(servers.iter().cloned());
     let is_set = |flags: &[bool], at: usize| flags.get(at).copied().unwrap_or(false);
-    let verified: Vec<_> = (0..fleet.classes.len()).map(|class| verified_tls(fleet, class.into())).collect();
+    let tls_by_class: Vec<_> = (0..fleet.classes.len()).map(|class| verified_tls(fleet, class.into())).collect();
     let endpoints = fleet.endpoints.iter().map(|e| {
         let service = &fleet.services[e.service.at()];
         let assigned = is_set(&assignment.regions, e.region.at());
         let class = service.classes.iter().find(|class| fleet.permits(**class, e.region)).or(service.classes.first());
-        let tls = class.and_then(|class| verified[class.at()].clone());
+        let tls = class.and_then(|class| tls_by_class[class.at()].clone());
         if !e.is_discovered() {
             return target(e.name.to_string(), &e.host, e.port, &service.check, tls, assigned);
         }
@@ -73,7 +73,9 @@ pub fn build_target_list(
 
 /// Probes use the proxies' TLS settings if the service states them. They then fail exactly when requests would.
 fn verified_tls(fleet: &Fleet, class: ClassIx) -> Option<VerifiedTls> {
-    fleet.services[fleet.classes[class.at()].service.at()].upstream.tls.as_ref()?;
+    let service = &fleet.services[fleet.classes[class.at()].service.at()];
+    // Without TLS settings of its own, the service gets no verification.
+    service.upstream.tls.as_ref()?;
     let tidegate_domain::VerifiedTls { ca_file, sni, names, client_certificate } = fleet.upstream_tls(class)?;
     let (certificate_file, key_file) = client_certificate.map(|pair| (pair.certificate_file, pair.key_file)).unzip();
     Some(VerifiedTls { ca_file, sni, names, certificate_file, key_file: key_file.unwrap_or_default() })

@@ -48,17 +48,22 @@ const OUTAGE_STREAK: u8 = 6;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct TargetTracker {
     state: TargetState,
+    /// Consecutive probes that failed or timed out.
     failed: u8,
     /// Consecutive probes that were slow or timed out.
     slow: u8,
+    /// Consecutive probes that were answered and not slow.
     healthy: u8,
     /// The latest probe timed out or is delayed.
     late: bool,
     /// Consecutive probes that could not be sent.
     skipped: u8,
     history: History,
+    /// Number of answers measured.
     samples: u32,
+    /// The target's normal response time.
     baseline_us: u64,
+    /// Its recent response time, including slow answers.
     smooth_us: u64,
     /// Network round trip, measured from connection setup. 0 before the first sample.
     network_rtt_us: u64,
@@ -97,16 +102,18 @@ impl TargetTracker {
     /// Timeout for the next probe: three times the baseline plus the margin, capped at the check's timeout. It is
     /// raised above that cap if needed to cover the network round trips and the margin.
     pub(crate) fn timeout(&self, check: &HealthCheck, tuning: &Tuning) -> Millis {
-        let own = if self.samples < BASELINE_AFTER {
+        let by_baseline = if self.samples < BASELINE_AFTER {
             check.timeout.0
         } else {
             check.timeout.0.min(3 * self.baseline_us / 1000 + tuning.margin.0)
         };
-        Millis(own.max(self.network_time(check) + tuning.margin.0.min(check.timeout.0)))
+        let by_distance = self.network_time(check) + tuning.margin.0.min(check.timeout.0);
+        Millis(by_baseline.max(by_distance))
     }
 
     /// Network time of one probe's round trips, in milliseconds.
     fn network_time(&self, check: &HealthCheck) -> u64 {
+        // One round trip to connect, one for the request, and one more for TLS.
         let trips = match &check.kind {
             CheckKind::Tcp => 1,
             CheckKind::Http { tls, .. } | CheckKind::Grpc { tls, .. } => 2 + u64::from(*tls),
@@ -117,13 +124,14 @@ impl TargetTracker {
     /// Records how long a connection took to open. Returns true if the previous timeout was too short for this
     /// distance, so the probe says nothing about the target.
     pub(crate) fn reached(&mut self, opened_us: u64, check: &HealthCheck, tuning: &Tuning) -> bool {
-        let had = self.timeout(check, tuning);
+        let previous_timeout = self.timeout(check, tuning);
         let first = self.network_rtt_us == 0;
         self.network_rtt_us = if first { opened_us.max(1) } else { towards(self.network_rtt_us, opened_us, 4, 32) };
-        first && self.timeout(check, tuning) > had
+        first && self.timeout(check, tuning) > previous_timeout
     }
 
-    /// The smoothed round-trip time as a class; 15 before the first answer.
+    /// The smoothed round-trip time as a class: the bit length of its milliseconds, at most 14. It is 15 before the
+    /// first answer.
     pub(crate) fn rtt_class(&self) -> RttClass {
         if self.samples == 0 {
             return RttClass(15);
