@@ -36,6 +36,7 @@ pub(crate) fn iso(at: Wall) -> String {
 /// Distinguishes a provider clock that is behind from a stale cache: only the clock keeps advancing.
 #[derive(Debug, Default)]
 pub(crate) struct ProviderClock {
+    /// Estimated milliseconds by which the provider's clock is ahead of ours.
     ahead: i64,
     /// The last `Date`, and by how much it was ahead.
     last: Option<(Wall, i64)>,
@@ -47,14 +48,17 @@ impl ProviderClock {
         let by_age = Wall(now.0.saturating_sub_unsigned(age.0));
         let Some(date) = date else { return by_age };
         let ahead = date.0 - now.0;
-        let advancing =
-            age.0 == 0 && self.last.is_some_and(|(was, then)| date > was && (ahead - then).abs() <= DATE_TOLERANCE_MS);
+        let kept_pace = self
+            .last
+            .is_some_and(|(last_date, last_ahead)| date > last_date && (ahead - last_ahead).abs() <= DATE_TOLERANCE_MS);
+        let advancing = age.0 == 0 && kept_pace;
         // A cache cannot make a date later, so a larger offset is real skew.
         if advancing || ahead > self.ahead {
             self.ahead = ahead;
         }
         self.last = Some((date, ahead));
-        by_age.min(Wall(date.0 - self.ahead + DATE_TOLERANCE_MS))
+        let by_date = Wall(date.0 - self.ahead + DATE_TOLERANCE_MS);
+        by_age.min(by_date)
     }
 
     /// Milliseconds by which the provider's clock is ahead of ours. 0 if that is within the resolution of `Date`.

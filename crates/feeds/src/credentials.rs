@@ -49,7 +49,7 @@ impl SdkThread {
             let work = move || {
                 let _permit = permit;
                 let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
-                // The AWS SDK logs whole responses of token services.
+                // The AWS SDK logs whole responses of token services, which hold secrets, so this thread logs nothing.
                 let _silence = tracing::dispatcher::set_default(&tracing::Dispatch::none());
                 let _ = sender.send(runtime.block_on(async { tokio::time::timeout(timeout, load()).await }));
             };
@@ -70,14 +70,23 @@ fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn
 
 /// Describes an SDK's error without its own text, which quotes responses and files that may hold a secret.
 fn describe(error: &(dyn Error + 'static)) -> Option<String> {
-    causes(error).find_map(|cause| {
-        let text = cause.to_string();
-        let rejection = REJECTIONS.iter().find(|code| text.contains(**code));
-        (rejection.map(|code| format!("the token service responded with {code}")))
-            .or_else(|| cause.downcast_ref::<FeedError>().map(|error| error.what.clone()))
-            .or_else(|| cause.downcast_ref::<reqwest::Error>().map(|error| request_error(error).what))
-            .or_else(|| Some(format!("a file cannot be read: {}", cause.downcast_ref::<std::io::Error>()?.kind())))
-    })
+    causes(error).find_map(describe_cause)
+}
+
+/// `None` if the cause is of no known kind.
+fn describe_cause(cause: &(dyn Error + 'static)) -> Option<String> {
+    let text = cause.to_string();
+    if let Some(code) = REJECTIONS.iter().find(|code| text.contains(**code)) {
+        return Some(format!("the token service responded with {code}"));
+    }
+    if let Some(error) = cause.downcast_ref::<FeedError>() {
+        return Some(error.what.clone());
+    }
+    if let Some(error) = cause.downcast_ref::<reqwest::Error>() {
+        return Some(request_error(error).what);
+    }
+    let error = cause.downcast_ref::<std::io::Error>()?;
+    Some(format!("a file cannot be read: {}", error.kind()))
 }
 
 fn not_loaded(provider: &str, why: &str, fix: &str) -> FeedError {

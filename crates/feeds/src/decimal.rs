@@ -14,12 +14,17 @@ pub(crate) fn parse(text: &str) -> Option<i128> {
     if whole.is_empty() {
         return None;
     }
-    let Some(digit_count) = (whole.len() + 12).checked_add_signed(exponent.parse::<i16>().ok()?.into()) else {
+    let exponent: i16 = exponent.parse().ok()?;
+    // The fixed-point value consists of the digits up to the twelfth decimal place, which the exponent moves. If it
+    // moves that place before the first digit, the value is too small to represent.
+    let Some(digit_count) = (whole.len() + 12).checked_add_signed(isize::from(exponent)) else {
         return Some(0);
     };
     let digit = |at| i128::from(digits.get(at).copied().unwrap_or(0u32));
     let value = (0..digit_count).try_fold(0i128, |sum, at: usize| sum.checked_mul(10)?.checked_add(digit(at)))?;
-    Some(sign * value.checked_add(i128::from(digit(digit_count) >= 5))?)
+    let rounds_up = digit(digit_count) >= 5;
+    let magnitude = value.checked_add(i128::from(rounds_up))?;
+    Some(sign * magnitude)
 }
 
 /// Formats the shortest text that [`parse`] reads back as the same value.

@@ -68,8 +68,10 @@ struct FakeState {
     notices: BTreeMap<String, Wall>,
     /// Each failure, when it began, and the values at that time.
     failures: BTreeMap<FeedKind, (Failure, Wall, FakeValues)>,
+    /// When each kind last responded without a failure.
     last_good: BTreeMap<FeedKind, Wall>,
     requests: BTreeMap<FeedKind, u64>,
+    /// How often the keys have been rotated.
     rotations: u32,
 }
 
@@ -238,7 +240,7 @@ struct RequestSnapshot {
     /// The response's `Date`.
     date: Wall,
     /// Timestamp of the values in the response.
-    dated: Wall,
+    values_at: Wall,
 }
 
 impl FakeState {
@@ -253,29 +255,29 @@ impl FakeState {
         let mut notices = self.notices.clone();
         let mut clock = now;
         let mut date = now;
-        let mut dated = now;
+        let mut values_at = now;
         match self.failures.get(&kind) {
             None => drop(self.last_good.insert(kind, now)),
             Some((Failure::Skew(ahead), ..)) => {
                 clock = Wall(now.0 + ahead);
                 date = clock;
-                dated = clock;
+                values_at = clock;
             }
             Some((Failure::Zero, ..)) => values.values_mut().for_each(|value| *value = 0),
             Some((Failure::Revised, since, _)) => {
                 values.values_mut().for_each(|value| *value += *value / 10);
-                dated = *self.last_good.get(&kind).unwrap_or(since);
+                values_at = *self.last_good.get(&kind).unwrap_or(since);
             }
-            Some((failure @ (Failure::Frozen(age) | Failure::Stuck(age)), since, then)) => {
-                values.clone_from(then);
-                dated = Wall(since.0.saturating_sub_unsigned(age.0));
-                date = if matches!(failure, Failure::Frozen(_)) { dated } else { now };
+            Some((failure @ (Failure::Frozen(age) | Failure::Stuck(age)), since, frozen_values)) => {
+                values.clone_from(frozen_values);
+                values_at = Wall(since.0.saturating_sub_unsigned(age.0));
+                date = if matches!(failure, Failure::Frozen(_)) { values_at } else { now };
             }
             Some(_) => {}
         }
         notices.values_mut().for_each(|deadline| deadline.0 += date.0 - now.0);
         let failure = self.failures.get(&kind).map(|(failure, ..)| failure.clone());
-        RequestSnapshot { failure, values, notices, key: self.key(), clock, date, dated }
+        RequestSnapshot { failure, values, notices, key: self.key(), clock, date, values_at }
     }
 }
 

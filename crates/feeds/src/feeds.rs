@@ -84,8 +84,10 @@ impl Feeds {
             }));
             let mut shared = None;
             // Google's catalog has no filter: it is read once for all regions.
-            for subjects in feed.subjects.chunks(if feed.kind == FeedKind::GcpPrices { usize::MAX } else { 1 }) {
-                // Each instance has its own metadata service, with its own rate limits.
+            let subjects_per_poller = if feed.kind == FeedKind::GcpPrices { usize::MAX } else { 1 };
+            for subjects in feed.subjects.chunks(subjects_per_poller) {
+                // A feed's pollers share one provider and its rate limit. Notices are the exception, because each
+                // instance has its own metadata service.
                 let provider = match shared.take() {
                     Some(provider) if !feed.kind.is_notices() => provider,
                     Some(_) | None => Arc::new(Provider::new(&feed)),
@@ -118,13 +120,14 @@ impl Poller {
         let mut failures = 0u32;
         while !self.out.is_closed() {
             let key = client.key().await;
-            let found = client.poll(&self.feed, &subjects).await;
-            let needs_key = found.iter().any(|found| found.as_ref().is_err_and(|e| e.cause == FeedErrorKind::Key));
+            let results = client.poll(&self.feed, &subjects).await;
+            let needs_key = results.iter().any(|result| result.as_ref().is_err_and(|e| e.cause == FeedErrorKind::Key));
             self.record_warning(&subjects[0].name, client.take_warning());
             let times = client.times(clock::now(), Millis(self.feed.fresh_for.as_millis() as u64));
+            // The poll counts as failed unless some subject yields a reading.
             failures = failures.saturating_add(1);
-            for ((subject, validator), found) in subjects.iter().zip(&mut validators).zip(found) {
-                let readings = self.record_poll(&subject.name, validator, found, &times);
+            for ((subject, validator), result) in subjects.iter().zip(&mut validators).zip(results) {
+                let readings = self.record_poll(&subject.name, validator, result, &times);
                 if !readings.is_empty() {
                     failures = 0;
                     let _ = self.out.send(ReadingBatch { feed: self.feed.name.clone(), readings }).await;
@@ -136,6 +139,7 @@ impl Poller {
             let every = self.feed.every;
             // A notice lasts 30 s: backing off would miss it.
             let wait = if failures == 0 || self.feed.kind.is_notices() {
+                // Up to 10% of jitter.
                 every * fastrand::u32(900..=1000) / 1000
             } else {
                 let longest = (every * 4).min(self.feed.fresh_for / 2).max(every);
@@ -170,13 +174,17 @@ impl Poller {
         &self,
         subject: &str,
         validator: &mut ReadingValidator,
-        found: PollResult,
+        result: PollResult,
         times: &PollTimes,
     ) -> Vec<FeedReading> {
         let mut status = lock(&self.status);
-        let mut error = found.as_ref().err().cloned().or_else(|| times.fresh(times.generated_at).err());
+        let mut error = match &result {
+            Err(error) => Some(error.clone()),
+            // A response from a stale cache is an error even if it has no values.
+            Ok(_) => times.fresh_until(times.generated_at).err(),
+        };
         let mut readings = Vec::new();
-        for value in found.unwrap_or_default() {
+        for value in result.unwrap_or_default() {
             match validator.reading(subject, value, times) {
                 Ok((reading, revised)) => {
                     readings.push(reading);

@@ -56,6 +56,7 @@ impl CostRecord {
 
     fn focus(&self) -> String {
         let begun = clock::civil(self.start);
+        // The billing period is the calendar month in which the record starts. Months are counted from year 0.
         let month = begun.year() * 12 + i32::from(u8::from(begun.month())) - 1;
         let start_of = |month: i32| format!("{:04}-{:02}-01T00:00:00Z", month / 12, month % 12 + 1);
         let first = start_of(month);

@@ -173,11 +173,13 @@ async fn write(backend: HistoryBackend, mut queue: mpsc::Receiver<Entry>, status
         };
         match result.as_ref().map_err(|error| error.cause) {
             Err(FeedErrorKind::TooLarge) if count > 1 => batch_max = count / 2,
-            Err(cause) if !matches!(cause, FeedErrorKind::Refused | FeedErrorKind::TooLarge) && !queue.is_closed() => {
+            // Keep the batch and try again, unless every handle on the history is gone.
+            Err(cause) if is_retryable(cause) && !queue.is_closed() => {
                 status.send_modify(|status| status.record_write(result, 0));
                 failures = failures.saturating_add(1);
                 tokio::time::sleep(back_off(failures, Duration::from_millis(200), Duration::from_secs(30))).await;
             }
+            // The batch is written, or dropped.
             _ => {
                 status.send_modify(|status| status.record_write(result, count as u64));
                 pending.drain(..count);
@@ -185,6 +187,11 @@ async fn write(backend: HistoryBackend, mut queue: mpsc::Receiver<Entry>, status
             }
         }
     }
+}
+
+/// Whether the same write may succeed later.
+fn is_retryable(cause: FeedErrorKind) -> bool {
+    !matches!(cause, FeedErrorKind::Refused | FeedErrorKind::TooLarge)
 }
 
 impl HistoryStatus {

@@ -32,6 +32,7 @@ pub(crate) struct RateLimitedClient {
     pause_max: Duration,
     /// Earliest time for the next request.
     next: Mutex<Instant>,
+    /// Held while waiting for `next`, so that requests go out in the order of their arrival.
     queue: tokio::sync::Mutex<()>,
 }
 
@@ -62,7 +63,9 @@ pub(crate) fn join_url(base: &Url, path: &str, query: &[(&str, &str)]) -> Url {
 
 /// Delay after `failures` consecutive failures: doubles from `first` up to `most`, minus up to half in jitter.
 pub(crate) fn back_off(failures: u32, first: Duration, most: Duration) -> Duration {
-    first.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(most) * fastrand::u32(500..=1000) / 1000
+    let doublings = failures.saturating_sub(1).min(20);
+    let delay = first.saturating_mul(1 << doublings).min(most);
+    delay * fastrand::u32(500..=1000) / 1000
 }
 
 /// The longest delay in `Retry-After` or in Azure's `x-ms-ratelimit-…-retry-after`, as seconds or as a date.
@@ -157,18 +160,18 @@ impl ProviderResponse {
     pub(crate) fn ensure_success(self) -> Result<Self, FeedError> {
         if self.status.is_success() {
             let start = format!("{:.14}", self.text()).to_ascii_lowercase();
-            let page = start.starts_with("<!doctype html") || start.starts_with("<html");
-            return if page { Err(malformed("the response is an HTML page")) } else { Ok(self) };
+            let is_html = start.starts_with("<!doctype html") || start.starts_with("<html");
+            return if is_html { Err(malformed("the response is an HTML page")) } else { Ok(self) };
         }
         // AWS and Google report in the body what other providers report by status.
-        let names = |codes: &[&str]| codes.iter().any(|code| self.text().contains(code));
-        let keys =
+        let body_mentions = |codes: &[&str]| codes.iter().any(|code| self.text().contains(code));
+        let key_errors =
             ["UnrecognizedClient", "InvalidSignature", "AccessDenied", "ExpiredToken", "RequestExpired", "API_KEY_"];
         let (cause, fix) = match self.status.as_u16() {
-            code if code == 429 || names(&["RequestLimitExceeded", "ThrottlingException"]) => {
+            code if code == 429 || body_mentions(&["RequestLimitExceeded", "ThrottlingException"]) => {
                 (FeedErrorKind::Throttled, "if it persists, lower `requestsPerMinute` or raise `every`")
             }
-            code if code == 401 || code == 403 || names(&keys) => {
+            code if code == 401 || code == 403 || body_mentions(&key_errors) => {
                 (FeedErrorKind::Key, "check the key in `keyFile` and its permissions")
             }
             408 => (FeedErrorKind::Slow, "it will be retried; if it persists, check the network path"),

@@ -97,6 +97,7 @@ impl FeedKind {
     }
 
     pub(crate) fn defaults(self) -> FeedDefaults {
+        // `seconds` holds `every`, `fresh_for` and `timeout`, in that order.
         let (url, seconds, per_minute) = match self {
             Self::AwsSpot => (Some("https://ec2.{region}.amazonaws.com"), [300, 1800, 20], 120),
             Self::AwsOnDemand => (Some("https://api.pricing.us-east-1.amazonaws.com"), [3600, 86_400, 20], 60),

@@ -27,6 +27,9 @@ use tokio::time::Instant;
 /// Maximum pages per poll. A longer list is discarded rather than used in part.
 const PAGES_MAX: usize = 50;
 
+/// How long a login token is reused. WattTime's tokens last 30 minutes.
+const TOKEN_TTL: Duration = Duration::from_secs(25 * 60);
+
 /// Result of polling one subject.
 pub(crate) type PollResult = Result<Vec<ProviderValue>, FeedError>;
 
@@ -47,12 +50,16 @@ impl Provider {
         Self { http, session: Default::default(), sdk: Default::default(), aws_credentials: Default::default() }
     }
 
-    /// Returns the cached token, or a new one from `login`. WattTime's tokens last 30 minutes.
+    /// Returns the cached token, or a new one from `login`.
     async fn token(&self, login: impl Future<Output = Result<String, FeedError>>) -> Result<String, FeedError> {
         let mut session = self.session.lock().await;
         match &*session {
             Some((token, until)) if Instant::now() < *until => Ok(token.clone()),
-            _ => Ok(session.insert((login.await?, Instant::now() + Duration::from_secs(1500))).0.clone()),
+            _ => {
+                let token = login.await?;
+                *session = Some((token.clone(), Instant::now() + TOKEN_TTL));
+                Ok(token)
+            }
         }
     }
 }
@@ -61,7 +68,7 @@ impl Provider {
 pub(crate) struct ProviderClient {
     provider: Arc<Provider>,
     clock: ProviderClock,
-    /// When the oldest response of this poll was generated.
+    /// When the oldest response of this poll was generated. The latest possible time until one has arrived.
     generated_at: Wall,
     /// Clock skew seen in the last 4xx response, in milliseconds. AWS rejects requests signed with a wrong time.
     rejection_skew_ms: i64,
@@ -130,8 +137,8 @@ impl ProviderClient {
 
     async fn send(&mut self, request: RequestBuilder) -> Result<ProviderResponse, FeedError> {
         let response = self.http().send(request).await?;
-        self.generated_at =
-            self.generated_at.min(self.clock.generated_at(response.date, response.age, response.received_at));
+        let generated_at = self.clock.generated_at(response.date, response.age, response.received_at);
+        self.generated_at = self.generated_at.min(generated_at);
         if response.status.is_client_error()
             && let Some(date) = response.date
         {

@@ -28,6 +28,7 @@ pub struct Feed {
     pub(crate) access: ProviderAccess,
     pub(crate) every: Duration,
     pub(crate) fresh_for: Duration,
+    /// For Electricity Maps: count direct emissions only, and not those of the whole lifecycle.
     pub(crate) direct: bool,
     pub(crate) subjects: Vec<FeedSubject>,
 }
@@ -250,6 +251,7 @@ impl SettingsValidator<'_> {
         self.errors.push(format!("{}:{}: {}{field}: {what}", self.file.display(), at.referenced.line(), self.key_path));
     }
 
+    /// Parses a value if it is given. An invalid one is reported, and gives `None` too.
     fn take<'t, T>(
         &mut self,
         text: impl Into<Option<&'t Text>>,
@@ -273,15 +275,16 @@ impl SettingsValidator<'_> {
         self.take(&raw.name, "name", name);
         let mut feeds = Vec::new();
         let mut names = BTreeSet::new();
-        let mut first_method = None;
+        let mut first_method: Option<CarbonMethod> = None;
         for (at, raw) in raw.spec.feeds.iter().enumerate() {
             self.key_path = format!("spec.feeds[{at}].");
             let Some(mut feed) = self.feed(raw) else { continue };
             if !names.insert(feed.name.clone()) {
                 self.report(&raw.kind, "name", &format!("two feeds are called `{}`: give each a name", feed.name));
             }
+            first_method = first_method.or(feed.carbon_method());
             if let Some(method) = feed.carbon_method()
-                && let first = *first_method.get_or_insert(method)
+                && let Some(first) = first_method
                 && first != method
             {
                 let what =
@@ -325,7 +328,7 @@ impl SettingsValidator<'_> {
             FeedKind::named(t).ok_or_else(|| ValueError(format!("`{t}` is not a feed kind: use one of {kinds}")))
         })?;
         let defaults = kind.defaults();
-        for (text, field, may, must) in [
+        for (text, field, is_allowed, is_required) in [
             (
                 &raw.key_file,
                 "keyFile",
@@ -337,10 +340,12 @@ impl SettingsValidator<'_> {
             (&raw.method, "method", kind == FeedKind::ElectricityMaps, false),
         ] {
             match text {
-                Some(text) if !may => {
+                Some(text) if !is_allowed => {
                     self.report(text, field, &format!("{} does not use this key: remove it", kind.as_str()))
                 }
-                None if must => self.report(&raw.kind, field, &format!("{} requires this key: add it", kind.as_str())),
+                None if is_required => {
+                    self.report(&raw.kind, field, &format!("{} requires this key: add it", kind.as_str()))
+                }
                 _ => {}
             }
         }
@@ -374,13 +379,15 @@ impl SettingsValidator<'_> {
         Some(Feed { name, kind, access, every, fresh_for, direct: direct == Some(true), subjects: Vec::new() })
     }
 
-    fn subject(&mut self, kind: FeedKind, url: Option<&str>, at: &Spanned<RawSubject>) -> Option<FeedSubject> {
+    fn subject(&mut self, kind: FeedKind, feed_url: Option<&str>, at: &Spanned<RawSubject>) -> Option<FeedSubject> {
         let raw = &at.value;
-        let (must, may) = kind.keys();
+        let (required, optional) = kind.keys();
         for (key, given) in raw.keys() {
-            if given != must.contains(&key) && !may.contains(&key) {
+            let is_missing = !given && required.contains(&key);
+            let is_unexpected = given && !required.contains(&key);
+            if (is_missing || is_unexpected) && !optional.contains(&key) {
                 let fix = if given { "remove" } else { "add" };
-                self.report(at, key, &format!("a subject of {} has {}: {fix} it", kind.as_str(), must.join(", ")));
+                self.report(at, key, &format!("a subject of {} has {}: {fix} it", kind.as_str(), required.join(", ")));
             }
         }
         let region =
@@ -390,27 +397,29 @@ impl SettingsValidator<'_> {
             None => Err(ValueError(format!("`{text}` names no service: write it as payroll/eu"))),
         });
         let demand = class.zip(self.take(&raw.group, "group", name)).map(|(class, group)| format!("{class}@{group}"));
-        let provider_key = (self.take(&raw.provider_region, "providerRegion", name))
-            .or(self.take(&raw.grid, "grid", plain_token))
-            .or(raw.query.as_ref().map(|query| query.value.clone()))
-            .or(region.as_ref().map(|name| name.region.to_string()))
-            .unwrap_or_default();
+        let provider_region = self.take(&raw.provider_region, "providerRegion", name);
+        let grid = self.take(&raw.grid, "grid", plain_token);
+        let query = raw.query.as_ref().map(|query| query.value.clone());
+        let default_key = region.as_ref().map(|name| name.region.to_string());
+        let provider_key = provider_region.or(grid).or(query).or(default_key).unwrap_or_default();
         let machine = self.take(&raw.machine, "machine", plain_token).or(raw.sku.as_ref().map(|sku| sku.value.clone()));
         let cores = self.take(&raw.cores, "cores", amount).unwrap_or(0);
         let gib = self.take(&raw.gib, "gib", amount).unwrap_or(0);
-        let own = self.take(&raw.url, "url", |text| address(text, false));
-        let name =
-            self.take(&raw.endpoint, "endpoint", plain_token).or(demand).or(region.map(|name| name.to_string()))?;
+        let subject_url = self.take(&raw.url, "url", |text| address(text, false));
+        let endpoint = self.take(&raw.endpoint, "endpoint", plain_token);
+        let name = endpoint.or(demand).or(region.map(|name| name.to_string()))?;
         for what in kind.provides() {
             if let Some(line) = self.declared.insert((name.clone(), what), at.referenced.line()) {
-                self.report(at, must[0], &format!("line {line} already provides {what} of {name}: keep one"));
+                self.report(at, required[0], &format!("line {line} already provides {what} of {name}: keep one"));
             }
         }
-        let url = match own {
+        let url = match subject_url {
             Some(url) => url,
-            None => address(&url.or(kind.defaults().url)?.replace("{region}", &provider_key), false)
-                .map_err(|what| self.report(at, "url", &what.0))
-                .ok()?,
+            None => {
+                let template = feed_url.or(kind.defaults().url)?;
+                let parsed = address(&template.replace("{region}", &provider_key), false);
+                parsed.map_err(|what| self.report(at, "url", &what.0)).ok()?
+            }
         };
         let zones = raw.zones.clone().unwrap_or_default();
         Some(FeedSubject { name, url, provider_key, machine: machine.unwrap_or_default(), zones, size: [cores, gib] })

@@ -67,6 +67,7 @@ pub(crate) fn cell(text: &str) -> String {
     text.replace([',', '"', '\n', '\r'], "_")
 }
 
+/// A fact's subject, and its measure and value as from [`Measure::of`].
 pub(crate) fn parts(fact: &FeedFact) -> (String, (Measure, i128)) {
     match fact {
         FeedFact::Region(region, signal) => (region.to_string(), Measure::of(*signal)),
@@ -88,7 +89,9 @@ pub(crate) fn from_row(row: &str) -> Option<FeedReading> {
         return None;
     };
     let time = |text: &str| text.parse().ok().map(Wall);
-    let fact = Measure::named(signal)?.fact(subject, decimal::parse(value)?)?;
+    let measure = Measure::named(signal)?;
+    let value = decimal::parse(value)?;
+    let fact = measure.fact(subject, value)?;
     Some(FeedReading { fact, at: time(at)?, available_at: time(available_at)?, fresh_until: time(fresh_until)? })
 }
 

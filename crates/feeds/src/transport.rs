@@ -33,7 +33,9 @@ fn is_metadata(url: &Url) -> bool {
     match host.parse() {
         Ok(IpAddr::V4(ip)) => ip.is_link_local(),
         Ok(IpAddr::V6(ip)) => {
-            ip.is_unicast_link_local() || matches!(ip.segments(), [0xfd00, 0xec2, ..] | [0xfd20, 0xce, ..])
+            // AWS uses fd00:ec2::254, and Google fd20:ce::254.
+            let is_metadata_prefix = matches!(ip.segments(), [0xfd00, 0xec2, ..] | [0xfd20, 0xce, ..]);
+            ip.is_unicast_link_local() || is_metadata_prefix
         }
         Err(_) => matches!(host, "metadata" | "metadata.google.internal"),
     }
@@ -91,26 +93,26 @@ impl Transport {
         if request.url().scheme() == "http" {
             return self.plain.execute(request).await.map_err(|error| request_error(&error));
         }
-        let direct = is_metadata(request.url());
-        let result = self.tls_client(direct).await?.execute(request).await.map_err(|error| request_error(&error));
+        let bypass_proxy = is_metadata(request.url());
+        let result = self.tls_client(bypass_proxy).await?.execute(request).await.map_err(|error| request_error(&error));
         if result.as_ref().is_err_and(|error| error.fix == CA_HINT) {
             // Read the CA certificates again next time, since they may be in the middle of a rotation.
-            *self.tls_slot(direct).lock().await = None;
+            *self.tls_slot(bypass_proxy).lock().await = None;
         }
         result
     }
 
-    fn tls_slot(&self, direct: bool) -> &Mutex<Option<Client>> {
-        if direct { &self.tls_without_proxy } else { &self.tls }
+    fn tls_slot(&self, bypass_proxy: bool) -> &Mutex<Option<Client>> {
+        if bypass_proxy { &self.tls_without_proxy } else { &self.tls }
     }
 
     /// Loads the CA certificates unless they are cached.
-    pub(crate) async fn tls_client(&self, direct: bool) -> Result<Client, FeedError> {
-        let mut slot = self.tls_slot(direct).lock().await;
+    pub(crate) async fn tls_client(&self, bypass_proxy: bool) -> Result<Client, FeedError> {
+        let mut slot = self.tls_slot(bypass_proxy).lock().await;
         if let Some(client) = &*slot {
             return Ok(client.clone());
         }
-        let builder = if direct { client_builder(self.timeout).no_proxy() } else { client_builder(self.timeout) };
+        let builder = if bypass_proxy { client_builder(self.timeout).no_proxy() } else { client_builder(self.timeout) };
         let client = self.run_blocking("the CA certificates", || builder.build()).await?.map_err(|error| {
             FeedErrorKind::Unreachable.error(format!("TLS cannot be set up ({})", root_cause(&error)), CA_HINT)
         })?;

@@ -44,12 +44,15 @@ pub(crate) struct PollTimes {
 }
 
 impl PollTimes {
-    pub(crate) fn fresh(&self, at: Wall) -> Result<Wall, FeedError> {
+    /// When a value from the time `at` goes stale. Fails if it already has.
+    pub(crate) fn fresh_until(&self, at: Wall) -> Result<Wall, FeedError> {
         let fix =
             "check for a cache in between and the provider's status; if values are always this late, raise `freshFor`";
-        Some(at + self.fresh_for)
-            .filter(|until| *until > self.now)
-            .ok_or_else(|| FeedErrorKind::Frozen.error(format!("the newest value is {} old", self.now - at), fix))
+        let until = at + self.fresh_for;
+        if until <= self.now {
+            return Err(FeedErrorKind::Frozen.error(format!("the newest value is {} old", self.now - at), fix));
+        }
+        Ok(until)
     }
 }
 
@@ -90,23 +93,24 @@ impl ReadingValidator {
             Some(fact) if range.contains(&reported.value) => fact,
             Some(_) | None => return Err(refuse("is implausible")),
         };
-        let same = self.last.filter(|(last, _)| last.when == reported.when);
+        // The previous value, if the provider gave it the same timestamp.
+        let earlier_version = self.last.filter(|(last, _)| last.when == reported.when);
         let (at, fresh_until) = match reported.when {
-            ValueTime::UntilChanged => (times.generated_at, times.fresh(times.generated_at)?),
+            ValueTime::UntilChanged => (times.generated_at, times.fresh_until(times.generated_at)?),
             ValueTime::DueIn(left) => (times.now, times.now + left.min(NOTICE_MAX) + times.fresh_for),
             ValueTime::Withdrawn => (times.now, times.now),
             ValueTime::MeasuredAt(provider_time) => {
-                let ours = Wall(provider_time.0.saturating_sub(times.skew));
-                if ours - times.now > FUTURE_TOLERANCE {
-                    return Err(refuse(&format!("is dated {} ahead", ours - times.now)));
+                let local_time = Wall(provider_time.0.saturating_sub(times.skew));
+                if local_time - times.now > FUTURE_TOLERANCE {
+                    return Err(refuse(&format!("is dated {} ahead", local_time - times.now)));
                 }
-                let at = same.map_or(ours, |(_, at)| at).min(times.now);
-                let until = times.fresh(at)?;
+                let at = earlier_version.map_or(local_time, |(_, at)| at).min(times.now);
+                let until = times.fresh_until(at)?;
                 self.last = Some((reported, at));
                 (at, until)
             }
         };
-        let revised = same.is_some_and(|(last, _)| last.value != reported.value);
+        let revised = earlier_version.is_some_and(|(last, _)| last.value != reported.value);
         Ok((FeedReading { fact, at, available_at: times.now, fresh_until }, revised))
     }
 }

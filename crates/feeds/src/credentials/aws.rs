@@ -121,7 +121,8 @@ fn as_config_file(key: &str) -> (String, &str) {
     let mut profiles = Vec::new();
     for line in key.lines() {
         let trimmed = line.trim();
-        match trimmed.strip_prefix('[').and_then(|rest| rest.split(']').next()).map(str::trim) {
+        let section_name = trimmed.strip_prefix('[').and_then(|rest| rest.split(']').next());
+        match section_name.map(str::trim) {
             Some(section) if section.starts_with("sso-session ") || section.starts_with("services ") => {
                 lines.push(trimmed.to_owned());
             }
@@ -136,7 +137,8 @@ fn as_config_file(key: &str) -> (String, &str) {
             None => {}
         }
     }
-    (lines.join("\n"), if let [only] = profiles[..] { only } else { "default" })
+    let profile = if let [only] = profiles[..] { only } else { "default" };
+    (lines.join("\n"), profile)
 }
 
 /// Sends the SDK's requests with the feed's rules for proxies, CA certificates and redirects.

@@ -22,13 +22,15 @@ pub(crate) async fn headers(http: &RateLimitedClient, sdk: &SdkThread) -> Result
     } else if key.starts_with('{') {
         "put an API key or a valid credentials file from Google in `keyFile`"
     } else {
+        // Anything but a JSON file is an API key, which needs no SDK.
         return Ok(HeaderMap::from_iter([(HeaderName::from_static("x-goog-api-key"), secret::header(&key)?)]));
     };
-    sdk.run(timeout, async move || load(&key, timeout).await).await.map_err(|why| not_loaded("Google", &why, fix))
+    let loading = sdk.run(timeout, async move || load(&key, timeout).await);
+    loading.await.map_err(|why| not_loaded("Google", &why, fix))
 }
 
 async fn load(key: &str, timeout: Duration) -> Result<HeaderMap, String> {
-    // The SDK panics if there are no CA certificates.
+    // The SDK panics if there are no CA certificates. Building a client first turns that case into an error.
     Transport::new(timeout).tls_client(false).await.map_err(|error| error.to_string())?;
     match build(key)?.headers(hyper::http::Extensions::new()).await {
         Ok(CacheableResource::New { data, .. }) => Ok(data),

@@ -89,11 +89,11 @@ impl RequestSnapshot {
     }
 
     fn datetime(&self) -> String {
-        iso(self.dated).replace('Z', &format!(".{:03}Z", self.dated.0 % 1000))
+        iso(self.values_at).replace('Z', &format!(".{:03}Z", self.values_at.0 % 1000))
     }
 
     fn days_later(&self, days: i64) -> String {
-        iso(Wall(self.dated.0 + days * 86_400_000))
+        iso(Wall(self.values_at.0 + days * 86_400_000))
     }
 }
 
@@ -101,7 +101,7 @@ pub(super) fn answer(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply
     let key = snapshot.key.as_str();
     let token = format!("session-{key}");
     let notice = snapshot.notices.get(&request.endpoint).copied();
-    let with = |header, value: &str, reply| {
+    let if_header_is = |header, value: &str, reply| {
         if request.header(header) == value { reply } else { (401, "Unauthorized".into()) }
     };
     let absent = || (404, "Not Found".into());
@@ -114,17 +114,17 @@ pub(super) fn answer(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply
         }
         (FeedKind::AzurePrices, "GET", "api/retail/prices") => azure_prices(request, snapshot),
         (FeedKind::GcpPrices, "GET", "v1/services/6F81-5844-456A/skus") => {
-            with("x-goog-api-key", key, gcp_skus(request, snapshot))
+            if_header_is("x-goog-api-key", key, gcp_skus(request, snapshot))
         }
         (FeedKind::ElectricityMaps, "GET", "v3/carbon-intensity/latest") => {
-            with("auth-token", key, electricity_maps(request, snapshot))
+            if_header_is("auth-token", key, electricity_maps(request, snapshot))
         }
         (FeedKind::WattTime, "GET", "login") => {
             let basic = format!("Basic {}", BASE64_STANDARD.encode(format!("fake:{key}")));
-            with("authorization", &basic, ok(&json!({"token": token})))
+            if_header_is("authorization", &basic, ok(&json!({"token": token})))
         }
         (FeedKind::WattTime, "GET", "v3/forecast") => {
-            with("authorization", &format!("Bearer {token}"), watttime(request, snapshot))
+            if_header_is("authorization", &format!("Bearer {token}"), watttime(request, snapshot))
         }
         (FeedKind::AwsNotices, "PUT", "latest/api/token")
             if !request.header("x-aws-ec2-metadata-token-ttl-seconds").is_empty() =>
@@ -133,19 +133,19 @@ pub(super) fn answer(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply
         }
         (FeedKind::AwsNotices, "GET", "latest/meta-data/spot/instance-action") => {
             let action = notice.map_or_else(absent, |end| ok(&json!({"action": "terminate", "time": iso(end)})));
-            with("x-aws-ec2-metadata-token", &token, action)
+            if_header_is("x-aws-ec2-metadata-token", &token, action)
         }
         (FeedKind::AzureNotices, "GET", "metadata/instance/compute/name") => {
-            with("metadata", "true", (200, format!("vm_{}", request.endpoint)))
+            if_header_is("metadata", "true", (200, format!("vm_{}", request.endpoint)))
         }
         (FeedKind::AzureNotices, "GET", "metadata/scheduledevents") => {
-            with("metadata", "true", azure_events(request, snapshot))
+            if_header_is("metadata", "true", azure_events(request, snapshot))
         }
         (FeedKind::GcpNotices, "GET", "computeMetadata/v1/instance/preempted") => {
-            with("metadata-flavor", "Google", (200, notice.map_or("FALSE", |_| "TRUE").into()))
+            if_header_is("metadata-flavor", "Google", (200, notice.map_or("FALSE", |_| "TRUE").into()))
         }
         (kind, "GET", "api/v1/query") if kind.is_prometheus() => {
-            with("authorization", &format!("Bearer {key}"), prometheus(request, snapshot))
+            if_header_is("authorization", &format!("Bearer {key}"), prometheus(request, snapshot))
         }
         _ => absent(),
     }
@@ -156,6 +156,7 @@ fn aws_spot(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     let Some(region) = request.signed(snapshot, "ec2") else {
         return (401, "<Response><Errors><Error><Code>AuthFailure</Code></Error></Errors></Response>".into());
     };
+    // Each point is a zone, a price, and the days from now at which it was set.
     let points =
         |p: i128| [('b', p * 7, -9), ('a', p - p / 10, -2), ('b', p, -2), ('c', p + p / 10, -3), ('a', p * 5, -8)];
     let item = |(zone, price, days)| {
@@ -302,7 +303,8 @@ fn azure_events(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
 
 fn prometheus(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply {
     let measure = if request.kind == FeedKind::PrometheusDemand { Measure::Demand } else { Measure::Available };
-    let series = |value| json!({"metric": {}, "value": [number(i128::from(snapshot.dated.0) * MILLI), show(value)]});
+    let series =
+        |value| json!({"metric": {}, "value": [number(i128::from(snapshot.values_at.0) * MILLI), show(value)]});
     let result = snapshot.value(measure, between(request.pair("query"), "of=\"", "\"")).map(series);
     ok(&json!({"status": "success", "data": {"resultType": "vector", "result": result.as_slice()}}))
 }

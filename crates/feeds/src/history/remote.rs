@@ -106,6 +106,7 @@ impl PrometheusHistory {
     /// Sorts labels by name and samples by time, as the protocol requires.
     fn encode(&self, entries: &[Entry]) -> Vec<u8> {
         let mut series = BTreeMap::<Labels, BTreeMap<i64, f64>>::new();
+        // Adds one record: a sample at `at` in each series of `names`, with the labels `own`.
         let mut put = |names: &[&str], own: &[(&str, &str)], at: Wall, values: &[f64]| {
             for (name, value) in names.iter().zip(values) {
                 let common = [("__name__", *name), ("history", &self.settings.name), ("server", &self.server)];
@@ -209,6 +210,7 @@ impl PrometheusHistory {
                 }
                 other => other?,
             };
+            // A record's samples share their time and labels, and are put together in the order of `names`.
             let mut joined = BTreeMap::<(i64, &Labels), [String; N]>::new();
             for Range { metric, values } in &mut ranges {
                 let name = metric.remove("__name__").unwrap_or_default();

@@ -16,6 +16,9 @@ use tidegate_domain::{FeedReading, Wall};
 
 const READINGS: &str = "readings";
 const COSTS: &str = "costs";
+/// Indexes in [`Ring::halves`].
+const READINGS_HALF: usize = 0;
+const COSTS_HALF: usize = 1;
 
 fn hour(at: Wall) -> i64 {
     at.0.div_euclid(3_600_000)
@@ -29,9 +32,12 @@ fn line(row: &str) -> String {
     format!("{:08x} {row}\n", crc32fast::hash(row.as_bytes()))
 }
 
+/// The line's row, if its checksum is right.
 fn checked(line: &[u8]) -> Option<&str> {
-    let (sum, row) = std::str::from_utf8(line).ok()?.split_once(' ')?;
-    (u32::from_str_radix(sum, 16).ok()? == crc32fast::hash(row.as_bytes())).then_some(row)
+    let text = std::str::from_utf8(line).ok()?;
+    let (digits, row) = text.split_once(' ')?;
+    let checksum = u32::from_str_radix(digits, 16).ok()?;
+    (checksum == crc32fast::hash(row.as_bytes())).then_some(row)
 }
 
 fn failed(path: &Path) -> impl Fn(io::Error) -> FeedError {
@@ -115,8 +121,8 @@ impl Ring {
         let mut texts = BTreeMap::<(usize, i64), String>::new();
         for entry in entries {
             let (half, at, row) = match entry {
-                Entry::Reading(reading) => (0, reading.available_at, trace::row(reading)),
-                Entry::Cost(record) => (1, record.end, record.row()),
+                Entry::Reading(reading) => (READINGS_HALF, reading.available_at, trace::row(reading)),
+                Entry::Cost(record) => (COSTS_HALF, record.end, record.row()),
             };
             texts.entry((half, hour(at))).or_default().push_str(&line(&row));
         }
@@ -152,9 +158,11 @@ impl RingHalf {
         let mut file = File::options().read(true).append(true).create(true).open(path)?;
         let mut last = *b"\n";
         match file.metadata()?.len() {
+            // The file is new, so make its directory entry durable.
             0 => File::open(&self.directory)?.sync_all()?,
             length => file.read_exact_at(&mut last, length - 1)?,
         }
+        // An earlier write was torn. End its line, or it would also damage the first new one.
         if last != *b"\n" {
             file.write_all(b"\n")?;
         }

@@ -64,7 +64,7 @@ async fn post(
 /// The mean of each zone's newest price: a pool is spread over its zones.
 pub(super) async fn spot(client: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
     if subject.provider_key.starts_with("cn-") {
-        // The response does not name its currency.
+        // These prices are in yuan, but the response names no currency, so they would be taken for dollars.
         return Err(FeedErrorKind::Implausible.error("AWS China quotes prices in yuan", "use a fixed `listPrice`"));
     }
     // Starting from now returns the current price in each zone, however long ago it was set.
@@ -113,8 +113,9 @@ fn mean_price(client: &mut ProviderClient, subject: &FeedSubject, zones: &ZonePr
         client.warn(error.to_string());
     }
     let mean = prices.iter().copied().fold(0, i128::saturating_add).checked_div(prices.len() as i128);
-    // One zone at $0 must not hide in a mean that looks like a bargain.
-    listed(subject, None, prices.into_iter().find(|price| *price <= 0).or(mean))
+    // A zone at $0 would make the mean look like a bargain. Report that price itself, so that validation rejects it.
+    let implausible = prices.into_iter().find(|price| *price <= 0);
+    listed(subject, None, implausible.or(mean))
 }
 
 fn child<'a>(node: Node<'a, '_>, name: &str) -> &'a str {
@@ -133,8 +134,9 @@ fn spot_page(xml: &str, subject: &FeedSubject, zones: &mut ZonePrices) -> Result
             && child(item, "instanceType") == subject.machine
             && matches!(child(item, "productDescription"), "Linux/UNIX" | "Linux/UNIX (Amazon VPC)")
         {
-            let point =
-                (timestamp(child(item, "timestamp"), "timestamp")?, number(child(item, "spotPrice"), "spotPrice")?);
+            let set_at = timestamp(child(item, "timestamp"), "timestamp")?;
+            let price = number(child(item, "spotPrice"), "spotPrice")?;
+            let point = (set_at, price);
             let newest = zones.entry(names.map(str::to_owned)).or_insert(point);
             *newest = point.max(*newest);
         }
@@ -157,10 +159,13 @@ pub(super) async fn on_demand(client: &mut ProviderClient, subject: &FeedSubject
     let mut body = json!({"ServiceCode": "AmazonEC2", "FormatVersion": "aws_v1", "Filters": filters});
     let headers = [("content-type", "application/x-amz-json-1.1"), ("x-amz-target", "AWSPriceListService.GetProducts")];
     // Sign for the region that serves the price list, not the region being queried.
-    let served = subject.url.authority().split('.').skip_while(|part| *part != "pricing").nth(1).unwrap_or("us-east-1");
+    // It follows `pricing` in a host such as `api.pricing.us-east-1.amazonaws.com`.
+    let host_labels = subject.url.authority().split('.');
+    let signing_region = host_labels.skip_while(|label| *label != "pricing").nth(1).unwrap_or("us-east-1");
     let mut prices = Vec::new();
     for _ in 0..PAGES_MAX {
-        let page: Products = post(client, &subject.url, served, "pricing", &headers, body.to_string()).await?.json()?;
+        let response = post(client, &subject.url, signing_region, "pricing", &headers, body.to_string()).await?;
+        let page: Products = response.json()?;
         for product in &page.price_list {
             let product: Value =
                 serde_json::from_str(product).map_err(|_| malformed("a product in PriceList is not valid JSON"))?;

@@ -72,7 +72,8 @@ struct Offer(BTreeMap<String, BTreeMap<(bool, Wall), Vec<i128>>>);
 
 impl Offer {
     fn price(self) -> Result<Option<i128>, FeedError> {
-        single_price(self.0.into_values().filter_map(|prices| prices.into_values().next_back()).flatten())
+        let billed = self.0.into_values().filter_map(|prices| prices.into_values().next_back());
+        single_price(billed.flatten())
     }
 }
 
@@ -89,8 +90,9 @@ pub(super) async fn prices(client: &mut ProviderClient, subject: &FeedSubject) -
         let request = client.get(url.clone()).await;
         let response = client.send(request).await?.ensure_success()?;
         let page: Page = response.json()?;
+        let now = response.date.unwrap_or(response.received_at);
         for item in page.items.into_iter().filter(|item| item.matches(subject)) {
-            let Some(start) = item.effective_since(response.date.unwrap_or(response.received_at))? else { continue };
+            let Some(start) = item.effective_since(now)? else { continue };
             expect("currencyCode", &item.currency_code, "USD")?;
             expect("unitOfMeasure", &item.unit_of_measure, "1 Hour")?;
             let offer = if item.is_named(" Spot") { &mut spot } else { &mut on_demand };

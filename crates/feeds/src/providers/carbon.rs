@@ -47,6 +47,7 @@ impl Latest {
         expect("emissionFactorType", &self.emission_factor_type, factor)?;
         expect("flowTraced", &self.flow_traced.unwrap_or(true).to_string(), "true")?;
         expect("unit", self.unit.as_deref().unwrap_or("gCO2eq/kWh"), "gCO2eq/kWh")?;
+        // Periods of minutes are accepted too, but none longer than an hour.
         let period = self.temporal_granularity.as_deref().filter(|period| !period.ends_with("_minutes"));
         expect("temporalGranularity", period.unwrap_or("hourly"), "hourly")
     }
@@ -58,10 +59,11 @@ pub(super) async fn electricity_maps(client: &mut ProviderClient, subject: &Feed
     let query = [("zone", subject.provider_key.as_str()), ("emissionFactorType", factor)];
     let url = join_url(&subject.url, "v3/carbon-intensity/latest", &query);
     let request = client.get(url).await.header("auth-token", secret::header(&client.key().await?)?);
-    let latest: Latest =
-        client.send(request).await?.ensure_success().map_err(|e| with_key_hint(e, KEY_HINT))?.json()?;
+    let response = client.send(request).await?.ensure_success().map_err(|error| with_key_hint(error, KEY_HINT))?;
+    let latest: Latest = response.json()?;
     latest.check(subject, factor)?;
-    let value = number(latest.carbon_intensity.ok_or_else(|| no_value(subject))?.get(), "carbonIntensity")?;
+    let intensity = latest.carbon_intensity.ok_or_else(|| no_value(subject))?;
+    let value = number(intensity.get(), "carbonIntensity")?;
     let when = ValueTime::MeasuredAt(timestamp(&latest.datetime, "datetime")?);
     Ok(vec![ProviderValue { measure: Measure::Carbon(method), value, when }])
 }
@@ -96,12 +98,15 @@ async fn login(client: &ProviderClient, subject: &FeedSubject) -> Result<String,
         .split_once(':')
         .ok_or_else(|| FeedErrorKind::Key.error("`keyFile` has no colon", "write it as user:password"))?;
     let request = client.get(join_url(&subject.url, "login", &[])).await.basic_auth(user, Some(password));
-    Ok(client.http().send(request).await?.ensure_success()?.json::<Login>()?.token)
+    let response = client.http().send(request).await?.ensure_success()?;
+    let Login { token } = response.json()?;
+    Ok(token)
 }
 
 /// The earliest point of a forecast is the present.
 pub(super) async fn watttime(client: &mut ProviderClient, subject: &FeedSubject) -> PollResult {
-    let bearer = secret::header(&format!("Bearer {}", client.provider.token(login(client, subject)).await?))?;
+    let token = client.provider.token(login(client, subject)).await?;
+    let bearer = secret::header(&format!("Bearer {token}"))?;
     let query = [("region", subject.provider_key.as_str()), ("signal_type", "co2_moer"), ("horizon_hours", "0")];
     let request = client.get(join_url(&subject.url, "v3/forecast", &query)).await.header("authorization", bearer);
     let response = client.send(request).await?.ensure_success().map_err(|error| with_key_hint(error, KEY_HINT))?;
@@ -112,7 +117,7 @@ pub(super) async fn watttime(client: &mut ProviderClient, subject: &FeedSubject)
     let dated = data.iter().map(|point| Ok((timestamp(&point.point_time, "point_time")?, point)));
     let earliest = dated.collect::<Result<Vec<_>, FeedError>>()?.into_iter().min_by_key(|(at, _)| *at);
     let (at, point) = earliest.ok_or_else(|| no_value(subject))?;
-    // A pound is 453.59237 g by definition.
+    // Converts pounds per MWh to grams per kWh. A pound is 453.59237 g by definition.
     let value = number(point.value.get(), "value")?.saturating_mul(45_359_237) / 100_000_000;
     let when = ValueTime::MeasuredAt(at);
     Ok(vec![ProviderValue { measure: Measure::Carbon(CarbonMethod::Marginal), value, when }])

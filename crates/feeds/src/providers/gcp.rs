@@ -83,20 +83,23 @@ impl Sku {
 
     /// The price at `now` of the first tier that is not free. Later tiers are volume discounts.
     fn price(&self, units: &[&str], now: Wall) -> Result<i128, FeedError> {
-        let none = || malformed("a SKU has no current rate");
+        let no_rate = || malformed("a SKU has no current rate");
         let has_begun = |pricing: &&Pricing| clock::from_iso(&pricing.effective_time).is_none_or(|time| time <= now);
         // The list is in chronological order.
-        let expression = &self.pricing_info.iter().rfind(has_begun).ok_or_else(none)?.pricing_expression;
+        let expression = &self.pricing_info.iter().rfind(has_begun).ok_or_else(no_rate)?.pricing_expression;
         if !units.contains(&expression.usage_unit.as_str()) {
             expect("usageUnit", &expression.usage_unit, units[0])?;
         }
-        let mut price = None;
+        let mut price: Option<i128> = None;
         for Rate { unit_price: money } in &expression.tiered_rates {
             expect("currencyCode", &money.currency_code, "USD")?;
             let whole = number(money.units.as_deref().unwrap_or("0"), "units")?;
-            price = price.filter(|paid| *paid != 0).or(Some(whole.saturating_add(i128::from(money.nanos) * 1000)));
+            let tier_price = whole.saturating_add(i128::from(money.nanos) * 1000);
+            if matches!(price, None | Some(0)) {
+                price = Some(tier_price);
+            }
         }
-        price.ok_or_else(none)
+        price.ok_or_else(no_rate)
     }
 }
 
@@ -113,7 +116,8 @@ pub(super) async fn prices(
         let request = client.get(url).await.headers(authentication.clone());
         let fix = "check the credentials, and that the Cloud Billing API is enabled in their project";
         let response = client.send(request).await?.ensure_success().map_err(|error| with_key_hint(error, fix))?;
-        // `Date` has whole seconds, and `effectiveTime` may be the time of the request.
+        // `Date` has whole seconds, and `effectiveTime` may be the time of the request. Without a margin, such a price
+        // would seem to begin in the future.
         let now = response.date.unwrap_or(response.received_at) + Millis(60_000);
         // Parse off the async threads, which also serve edges: a page is megabytes.
         let page = tokio::task::spawn_blocking(move || response.json::<Page>());
@@ -141,11 +145,12 @@ fn instance_price(skus: &[Sku], subject: &FeedSubject, usage: &str, now: Wall) -
             matching().filter(|sku| Some(sku.service_regions.len()) == narrowest).map(|sku| sku.price(units, now));
         single_price(prices.collect::<Result<Vec<_>, _>>()?)
     };
+    // Both are in thousandths.
     let [cores, gib] = subject.size.map(i128::from);
     // Some series label the same memory unit as GB.
     match (rate(" core running in ", &["h"])?, rate(" ram running in ", &["GiBy.h", "GBy.h"])?) {
         (None, None) => Ok(None),
-        // One part at $0 must not hide in a sum that looks like a bargain.
+        // A part at $0 would make the sum look like a bargain. Report $0, so that validation rejects it.
         (Some(core), Some(ram)) if core <= 0 || ram <= 0 => Ok(Some(0)),
         (Some(core), Some(ram)) => Ok(Some(core.saturating_mul(cores).saturating_add(ram.saturating_mul(gib)) / 1000)),
         _ => Err(FeedErrorKind::Missing.error(format!("only one of Core and Ram is listed as {usage}"), "check `sku`")),

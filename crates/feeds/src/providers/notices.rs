@@ -29,7 +29,7 @@ const LONG_POLL: Duration = Duration::from_secs(10);
 pub(super) struct NoticeState {
     /// Whether the last successful poll had a notice; `None` before the first.
     had_notice: Option<bool>,
-    /// Google's version of `FALSE`, while that is the latest answer.
+    /// The ETag of Google's `FALSE` (not preempted), while that is the latest answer.
     etag: Option<String>,
 }
 
@@ -50,9 +50,14 @@ pub(super) async fn poll(client: &mut ProviderClient, feed: &Feed, base: &Url) -
         FeedKind::AzureNotices => azure(client, feed, base).await?,
         _ => gcp(client, feed, base).await?,
     };
-    let withdrawn = (client.notices.had_notice.replace(left.is_some()) == Some(true)).then_some(ValueTime::Withdrawn);
-    let when = left.map(ValueTime::DueIn).or(withdrawn);
-    Ok(when.map(|when| ProviderValue { measure: Measure::Eviction, value: ONE, when }).into_iter().collect())
+    let had_notice = client.notices.had_notice == Some(true);
+    client.notices.had_notice = Some(left.is_some());
+    let when = match left {
+        Some(left) => ValueTime::DueIn(left),
+        None if had_notice => ValueTime::Withdrawn,
+        None => return Ok(Vec::new()),
+    };
+    Ok(vec![ProviderValue { measure: Measure::Eviction, value: ONE, when }])
 }
 
 /// Replaces hints about keys and settings: a metadata service has no key, and a watcher has no settings file.
@@ -84,7 +89,8 @@ pub(crate) fn with_metadata_hint(kind: FeedKind, error: FeedError) -> FeedError 
 
 /// The time until `deadline`. Fails if it passed more than `overdue_max` ago, since the instance is still running.
 fn left(deadline: Option<Wall>, response: &ProviderResponse, overdue_max: Millis) -> Result<Millis, FeedError> {
-    let (Some(deadline), now) = (deadline, response.date.unwrap_or(response.received_at)) else { return Ok(Millis(0)) };
+    let Some(deadline) = deadline else { return Ok(Millis(0)) };
+    let now = response.date.unwrap_or(response.received_at);
     if now - deadline > overdue_max {
         let what = format!("the notice is stale: it was due at {}", clock::iso(deadline));
         return Err(FeedErrorKind::Implausible
@@ -147,7 +153,8 @@ struct Event {
 /// them. Events are never approved, since that would bring them forward.
 async fn azure(client: &mut ProviderClient, feed: &Feed, base: &Url) -> NoticeResult {
     let timeout = feed.access.timeout;
-    let events_timeout = client.notices.had_notice.map_or(timeout.max(AZURE_FIRST_TIMEOUT), |_| timeout);
+    let is_first_poll = client.notices.had_notice.is_none();
+    let events_timeout = if is_first_poll { timeout.max(AZURE_FIRST_TIMEOUT) } else { timeout };
     let name_timeout = if timeout == feed.kind.defaults().timeout { events_timeout } else { timeout };
     let http = client.http();
     let fetch_name = async {
@@ -160,12 +167,14 @@ async fn azure(client: &mut ProviderClient, feed: &Feed, base: &Url) -> NoticeRe
     let request = client.get(join_url(base, "metadata/scheduledevents", &[("api-version", "2020-07-01")])).await;
     let response = client.send(request.header("metadata", "true").timeout(events_timeout)).await;
     let response = response.inspect_err(|_| clear_cached_name(client))?.ensure_success()?;
-    let due: Vec<_> = (response.json::<Scheduled>()?.events.iter())
+    let Scheduled { events } = response.json()?;
+    let due: Vec<_> = events
+        .iter()
         .filter(|event| ["Preempt", "Terminate", "Reboot", "Redeploy"].contains(&event.event_type.as_str()))
         .filter(|event| event.resources.iter().any(|resource| resource.eq_ignore_ascii_case(&name)))
         .map(|event| left(event.not_before.as_deref().and_then(clock::from_http), &response, AZURE_OVERDUE_MAX))
         .collect();
-    // Failing hardware is announced days ahead.
+    // Failing hardware is announced days ahead. Such an event counts only once it is as close as an eviction notice.
     let last = due.iter().flatten().copied().filter(|left| *left <= NOTICE_MAX).max();
     // A stale event must not hide a current one.
     if last.is_none()

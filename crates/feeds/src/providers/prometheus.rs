@@ -64,8 +64,9 @@ pub(crate) fn ensure_accepted(response: ProviderResponse, key: &str) -> Result<P
     let text = response.text();
     // Remote write and the tenant checks of Cortex and Mimir respond in plain text.
     let is_plain = status.is_client_error() && !text.is_empty() && !text.starts_with(['<', '{']);
-    let message =
-        response.json::<Outcome>().ok().and_then(|outcome| outcome.error).or(is_plain.then(|| text.to_owned()));
+    let json_message = response.json::<Outcome>().ok().and_then(|outcome| outcome.error);
+    let plain_message = is_plain.then(|| text.to_owned());
+    let message = json_message.or(plain_message);
     response.ensure_success().map_err(|error| {
         let Some(message) = message else { return error };
         let what = format!("{} ({})", error.what, secret::redact(&message, key));
