@@ -30,8 +30,12 @@ pub(crate) async fn accept(mut socket: TcpStream, listener: &ServiceListener) ->
     let mut address = socket.peer_addr().ok()?.ip().to_canonical();
     let _ = socket.set_nodelay(true);
     if !listener.load_balancers.is_empty() {
-        listener.load_balancers.iter().find(|range| range.contains(&address))?;
-        address = read_proxy_header(&mut socket).await?.unwrap_or(address).to_canonical();
+        let is_load_balancer = listener.load_balancers.iter().any(|range| range.contains(&address));
+        if !is_load_balancer {
+            return None;
+        }
+        let client = read_proxy_header(&mut socket).await?;
+        address = client.unwrap_or(address).to_canonical();
     }
     let address_text = HeaderValue::try_from(address.to_string()).ok()?;
     let peer = Peer { address, address_text, uses_tls: listener.tls.is_some(), names: String::new() };
@@ -42,40 +46,40 @@ pub(crate) async fn accept(mut socket: TcpStream, listener: &ServiceListener) ->
         .await
         .inspect_err(|error| tracing::debug!(%address, %error, "TLS handshake failed"))
         .ok()?;
-    let names = match stream.get_ref().1.peer_certificates().and_then(<[_]>::first) {
+    let (_, session) = stream.get_ref();
+    let names = match session.peer_certificates().and_then(<[_]>::first) {
         Some(leaf) => {
-            Certificate::read(leaf).map(|leaf| format!(",{},{},", leaf.ids.join(","), leaf.hosts.join(",")))?
+            let leaf = Certificate::read(leaf)?;
+            format!(",{},{},", leaf.ids.join(","), leaf.hosts.join(","))
         }
         None => String::new(),
     };
     Some((Transport::tls(stream), Peer { names, ..peer }))
 }
 
-/// Consumes exactly the header. Returns the client's address, which a load balancer's own health check does not have.
+/// Consumes exactly the header, and returns the client's address. Returns `None` if there is no valid header, and
+/// `Some(None)` for a header without an address, as in a load balancer's own health check.
 async fn read_proxy_header(socket: &mut TcpStream) -> Option<Option<IpAddr>> {
     let mut start = vec![0; PROXY_HEADER_MAX];
     let (length, source) = loop {
         let count = socket.peek(&mut start).await.ok().filter(|count| *count > 0)?;
         match HeaderResult::parse(&start[..count]) {
             HeaderResult::V1(Ok(header)) => {
-                break (
-                    header.header.len(),
-                    match header.addresses {
-                        v1::Addresses::Tcp4(both) => Some(both.source_address.into()),
-                        v1::Addresses::Tcp6(both) => Some(both.source_address.into()),
-                        v1::Addresses::Unknown => None,
-                    },
-                );
+                let source = match header.addresses {
+                    v1::Addresses::Tcp4(both) => Some(IpAddr::from(both.source_address)),
+                    v1::Addresses::Tcp6(both) => Some(IpAddr::from(both.source_address)),
+                    v1::Addresses::Unknown => None,
+                };
+                break (header.header.len(), source);
             }
             HeaderResult::V2(Ok(header)) => {
-                break (
-                    header.len(),
-                    match (header.command, header.addresses) {
-                        (v2::Command::Proxy, v2::Addresses::IPv4(both)) => Some(both.source_address.into()),
-                        (v2::Command::Proxy, v2::Addresses::IPv6(both)) => Some(both.source_address.into()),
-                        _ => None,
-                    },
-                );
+                let length = header.len();
+                let source = match (header.command, header.addresses) {
+                    (v2::Command::Proxy, v2::Addresses::IPv4(both)) => Some(IpAddr::from(both.source_address)),
+                    (v2::Command::Proxy, v2::Addresses::IPv6(both)) => Some(IpAddr::from(both.source_address)),
+                    _ => None,
+                };
+                break (length, source);
             }
             // A peek cannot wait for more bytes than have already arrived.
             partial if partial.is_incomplete() && count < PROXY_HEADER_MAX => {

@@ -97,11 +97,11 @@ fn write_all(queue: &Receiver<Message>, dropped: &IntCounter) {
     let mut is_failing = false;
     while let Ok(first) = queue.recv() {
         let mut by_path = BTreeMap::<_, String>::new();
-        let mut waiting = Vec::new();
+        let mut flush_waiters = Vec::new();
         for message in [first].into_iter().chain(queue.try_iter().take(QUEUE_MAX)) {
             match message {
                 Message::Line(path, line) => by_path.entry(path).or_default().push_str(&line),
-                Message::Flush(done) => waiting.push(done),
+                Message::Flush(done) => flush_waiters.push(done),
             }
         }
         for (path, lines) in by_path {
@@ -115,7 +115,8 @@ fn write_all(queue: &Receiver<Message>, dropped: &IntCounter) {
             }
             is_failing = written.is_err();
         }
-        drop(waiting);
+        // Closing their channels wakes the callers of `flush`.
+        drop(flush_waiters);
         #[allow(clippy::disallowed_methods, reason = "this thread runs no tasks")]
         std::thread::sleep(BATCH_INTERVAL);
     }

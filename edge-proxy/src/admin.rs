@@ -82,6 +82,7 @@ async fn config_dump(State(admin): State<Admin>) -> Json<Value> {
 }
 
 fn cluster(cluster: &Cluster) -> Value {
+    // The counters run since the start. Subtracting the baseline leaves the picks under the current assignment.
     let with_baseline = cluster.localities.iter().zip(&cluster.baseline);
     let picked: Vec<u64> = with_baseline.map(|(l, baseline)| l.meters.picked.get().saturating_sub(*baseline)).collect();
     let total: u64 = picked.iter().sum();

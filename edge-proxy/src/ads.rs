@@ -53,7 +53,8 @@ pub(crate) fn client_config(servers: Vec<String>, node: &str, group: &str, state
     let mut config = ClientConfig::new(servers, identity);
     config.backoff_max = Duration::from_secs(2);
     let names = |type_url| state.wanted(type_url).into_iter().collect::<Vec<String>>();
-    config.subscriptions = TypeUrl::ALL.map(|t| (t, names(t))).into_iter().filter(|(_, n)| !n.is_empty()).collect();
+    let subscriptions = TypeUrl::ALL.map(|type_url| (type_url, names(type_url)));
+    config.subscriptions = subscriptions.into_iter().filter(|(_, names)| !names.is_empty()).collect();
     config.known = state.known();
     config
 }
@@ -100,8 +101,8 @@ impl Subscriber {
         self.shared.update_origin(|origin| origin.server = None);
     }
 
-    /// Whether this connection's server has sent its initial responses, even empty ones. A server always answers
-    /// a new wildcard, and only routes are sent after listeners.
+    /// Whether this connection's server has sent its initial responses. Clusters and listeners are the types to wait
+    /// for: they are subscribed to by wildcard, which a server always answers, even if it has nothing to send.
     fn is_confirmed(&self) -> bool {
         [TypeUrl::Cds, TypeUrl::Lds].iter().all(|t| self.answered.contains(t))
     }
@@ -140,8 +141,8 @@ impl Subscriber {
         let state = &self.state;
         let waiting = std::mem::take(&mut self.waiting);
         // A later binding of the same listener replaces the one that waits.
-        let stays =
-            |b: &BoundSocket| state.listeners.contains_key(b.name()) && !bound.iter().any(|n| n.name() == b.name());
+        let is_replaced = |socket: &BoundSocket| bound.iter().any(|newer| newer.name() == socket.name());
+        let stays = |socket: &BoundSocket| state.listeners.contains_key(socket.name()) && !is_replaced(socket);
         let mut all: Vec<BoundSocket> = waiting.into_iter().filter(stays).collect();
         all.extend(bound);
         let (warm, cold) = all.into_iter().partition(|b| state.is_warm(b.name()));
@@ -154,7 +155,7 @@ impl Subscriber {
         let type_url = update.token.type_url;
         let updates = self.shared.metrics.updates.clone();
         let count = |answer: &str| updates.with_label_values(&[type_url.short(), answer]).inc();
-        if let Some(why) = self.is_older(&update) {
+        if let Some(why) = self.reason_to_refuse_older(&update) {
             count("nack");
             self.shared.metrics.older_refused.inc();
             tracing::error!(server = self.server, why, "disconnecting from a server whose state is older than ours");
@@ -165,6 +166,7 @@ impl Subscriber {
         let before = [TypeUrl::Eds, TypeUrl::Rds].map(|t| (t, self.state.wanted(t)));
         let refused = self.preflight(&update).await;
         let refused = self.apply(&update, refused);
+        // A failover takes the ACK as proof that no session to the old primary is left, so close them first.
         self.shared.relays.cuts_done().await;
         if refused.is_empty() {
             count("ack");
@@ -193,7 +195,7 @@ impl Subscriber {
 
     /// Returns the reason to reject a response from an older generation. A server whose store lags or was restored
     /// would undo later decisions, including drains.
-    fn is_older(&mut self, update: &Update) -> Option<String> {
+    fn reason_to_refuse_older(&mut self, update: &Update) -> Option<String> {
         let accept_older = std::mem::replace(&mut self.accept_older, false);
         let offered = update.tag?;
         let held = self.shared.origin().generation?;
@@ -213,6 +215,7 @@ impl Subscriber {
 
     async fn preflight(&self, update: &Update) -> Rejections {
         match update.token.type_url {
+            // Rejecting a server's first response could leave the edge with nothing to serve.
             type_url if !self.answered.contains(&type_url) => Rejections::new(),
             TypeUrl::Lds => preflight::listeners(&update.added, &self.state, &self.listeners),
             TypeUrl::Cds => preflight::clusters(&update.added, &self.shared).await,
@@ -226,7 +229,8 @@ impl Subscriber {
         let others: Vec<_> = added.iter().filter(|resource| !refused.contains_key(&resource.name)).cloned().collect();
         let mut change = self.state.validate(update.token.type_url, &others, &update.removed);
         refused.append(&mut change.refused);
-        if !added.is_empty() && refused.len() == added.len() && update.removed.is_empty() {
+        let all_refused = !added.is_empty() && refused.len() == added.len();
+        if all_refused && update.removed.is_empty() {
             return refused;
         }
         self.state.commit(change, &self.shared);

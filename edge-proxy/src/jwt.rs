@@ -27,8 +27,13 @@ impl TokenVerifier {
         validation.aud = validation.validate_aud.then(|| self.audiences.iter().cloned().collect());
         validation.set_required_spec_claims(if validation.validate_aud { &["iss", "aud"] } else { &["iss"] });
         let may_have_signed = |key: &&Jwk| {
-            let has_id = key.common.key_id.as_ref().zip(header.kid.as_ref()).is_none_or(|(own, named)| own == named);
-            has_id && key.common.key_algorithm.is_none_or(|own| own.to_string().parse() == Ok(header.alg))
+            // A key's id and algorithm are optional, and rule it out only if they differ from the token's.
+            let id_matches = match (&key.common.key_id, &header.kid) {
+                (Some(key_id), Some(token_key_id)) => key_id == token_key_id,
+                _ => true,
+            };
+            id_matches
+                && key.common.key_algorithm.is_none_or(|algorithm| algorithm.to_string().parse() == Ok(header.alg))
         };
         // The library refuses an algorithm of another family than the key's, such as HMAC with a public key.
         let verify = |key: &Jwk| jsonwebtoken::decode(token, &DecodingKey::from_jwk(key).ok()?, &validation).ok();

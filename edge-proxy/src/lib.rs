@@ -101,7 +101,8 @@ impl Edge {
         let mut background_tasks =
             vec![tokio::spawn(tick(Arc::clone(&shared))), tokio::spawn(Identity::watch(identity.clone()))];
         // The subscriber logs and retries any address that cannot be bound yet.
-        listeners.reconcile(&state.listeners, listeners.bind(&state.listeners, &[]).0);
+        let (bound, _bind_errors) = listeners.bind(&state.listeners, &[]);
+        listeners.reconcile(&state.listeners, bound);
         let pages = admin::Admin {
             shared: Arc::clone(&shared),
             listeners: Arc::clone(&listeners),

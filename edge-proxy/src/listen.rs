@@ -24,6 +24,7 @@ const CONNECTIONS_MAX: usize = 20_000;
 const BACKLOG: u32 = 4_096;
 
 struct RunningListener {
+    /// The configured address. It differs from `bound` if its port is 0.
     wanted: SocketAddr,
     bound: SocketAddr,
     /// `true` stops the listener. `false` ends its current connections after their requests, but keeps it listening.
@@ -42,11 +43,15 @@ pub(crate) struct Listeners {
 }
 
 /// A socket that is bound but not yet served. Connections wait in its accept queue.
-pub(crate) struct BoundSocket(ListenerSpec, SocketAddr, TcpListener);
+pub(crate) struct BoundSocket {
+    spec: ListenerSpec,
+    address: SocketAddr,
+    listener: TcpListener,
+}
 
 impl BoundSocket {
     pub(crate) fn name(&self) -> &str {
-        &self.0.name
+        &self.spec.name
     }
 }
 
@@ -78,12 +83,12 @@ impl Listeners {
         let mut unbound = Vec::new();
         for spec in wanted.values() {
             let address = self.wanted(spec);
-            let waits = waiting.iter().any(|b| b.name() == spec.name && b.1 == address);
+            let waits = waiting.iter().any(|socket| socket.name() == spec.name && socket.address == address);
             if waits || running.get(&spec.name).is_some_and(|r| r.wanted == address) {
                 continue;
             }
             match bind(address, self.reuse_port).and_then(|socket| socket.listen(BACKLOG)) {
-                Ok(listener) => bound.push(BoundSocket(spec.clone(), address, listener)),
+                Ok(listener) => bound.push(BoundSocket { spec: spec.clone(), address, listener }),
                 Err(error) => unbound.push(bind_error(spec, address, &error)),
             }
         }
@@ -97,13 +102,14 @@ impl Listeners {
         let error = bind(address, self.reuse_port).err()?;
         let is_ours =
             |own: SocketAddr| own == address || (own.port() == address.port() && error.kind() == ErrorKind::AddrInUse);
-        (!current.values().any(|own| is_ours(self.wanted(own)))).then(|| bind_error(spec, address, &error))
+        let will_be_freed = current.values().any(|own| is_ours(self.wanted(own)));
+        if will_be_freed { None } else { Some(bind_error(spec, address, &error)) }
     }
 
     /// Starts and stops listeners to match `wanted`.
     pub(crate) fn reconcile(&self, wanted: &BTreeMap<String, ListenerSpec>, bound: Vec<BoundSocket>) {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
-        for BoundSocket(spec, address, listener) in bound {
+        for BoundSocket { spec, address, listener } in bound {
             match self.start(&spec, address, listener) {
                 Ok(new) => {
                     tracing::info!(listener = spec.name, address = %new.bound, "listening");
@@ -127,10 +133,13 @@ impl Listeners {
     /// Applies changed settings to the running listeners among `specs`.
     pub(crate) fn update_settings<'a>(&self, specs: impl Iterator<Item = &'a ListenerSpec>) {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
-        for (spec, listener) in specs.filter_map(|spec| Some((spec.service()?, running.get(&spec.name)?))) {
-            if let Proxy::Service(settings) = &listener.proxy
-                && !settings.swap(Arc::clone(spec)).accepts_like(spec)
-            {
+        for spec in specs {
+            let Some(new) = spec.service() else { continue };
+            let Some(listener) = running.get(&spec.name) else { continue };
+            let Proxy::Service(settings) = &listener.proxy else { continue };
+            let old = settings.swap(Arc::clone(new));
+            if !old.accepts_like(new) {
+                // Keep listening, but end the connections that were accepted under the old settings.
                 listener.stop.send_replace(false);
             }
         }
@@ -214,6 +223,7 @@ impl AcceptLoop {
                     if changed.is_err() || *self.stopping.borrow() {
                         break;
                     }
+                    // The settings changed. Drain the current connections; later ones belong to a new `Drain`.
                     self.tasks.spawn(std::mem::take(&mut self.drain).start());
                     continue;
                 }
@@ -258,15 +268,15 @@ impl AcceptLoop {
             return;
         }
         metrics.connections.inc();
-        let counted = ConnectionGuard(Arc::clone(&self.shared), Arc::clone(&self.connections));
+        let guard = ConnectionGuard { shared: Arc::clone(&self.shared), connections: Arc::clone(&self.connections) };
         let proxy = self.proxy.clone();
         let drain = self.drain.signals();
         self.tasks.spawn(async move {
             match proxy {
-                Proxy::Service(listener) => serve_client(&counted.0, listener, socket, drain).await,
-                Proxy::Database(route) => Box::pin(counted.0.relays.serve(&route, socket)).await,
+                Proxy::Service(listener) => serve_client(&guard.shared, listener, socket, drain).await,
+                Proxy::Database(route) => Box::pin(guard.shared.relays.serve(&route, socket)).await,
             }
-            drop(counted);
+            drop(guard);
         });
     }
 }
@@ -291,11 +301,14 @@ async fn serve_client(
 }
 
 /// Keeps a connection counted until it is dropped.
-struct ConnectionGuard(Arc<Shared>, Arc<AtomicUsize>);
+struct ConnectionGuard {
+    shared: Arc<Shared>,
+    connections: Arc<AtomicUsize>,
+}
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.1.fetch_sub(1, Ordering::Relaxed);
-        self.0.metrics.connections.dec();
+        self.connections.fetch_sub(1, Ordering::Relaxed);
+        self.shared.metrics.connections.dec();
     }
 }

@@ -18,6 +18,8 @@ use crate::metrics::Metrics;
 
 const MAGIC: &[u8] = b"tidegate-edge-state/1\n";
 const FILE: &str = "last-known-good";
+/// Length of a SHA-256 in hex.
+const HASH_LENGTH: usize = 64;
 
 /// One resource as it was sent.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -79,12 +81,12 @@ pub(crate) fn encode(state: &SavedState) -> Vec<u8> {
 
 pub(crate) fn decode(bytes: &[u8], group: &str) -> Result<SavedState, LoadError> {
     let rest = bytes.strip_prefix(MAGIC).ok_or(LoadError::Format)?;
-    if rest.len() < 65 || rest[64] != b'\n' {
+    if rest.len() <= HASH_LENGTH || rest[HASH_LENGTH] != b'\n' {
         return Err(LoadError::Format);
     }
-    let stated = &rest[..64];
-    let body = &rest[65..];
-    if hash(body).as_bytes() != stated {
+    let stored_hash = &rest[..HASH_LENGTH];
+    let body = &rest[HASH_LENGTH + 1..];
+    if hash(body).as_bytes() != stored_hash {
         return Err(LoadError::Hash);
     }
     let saved = SavedState::decode(body)?;

@@ -27,6 +27,7 @@ pub(crate) struct RequestCounts {
     issued: AtomicU64,
     successful: AtomicU64,
     errors: AtomicU64,
+    /// Number of responses whose latency is summed in `took_ms`.
     timed: AtomicU64,
     took_ms: AtomicU64,
 }
@@ -75,7 +76,7 @@ impl LocalityCounters {
     /// An endpoint's counters. The same instance is returned while it is referenced.
     pub(crate) fn host(&self, address: SocketAddr) -> Arc<RequestCounts> {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
-        hosts.entry(address).or_default().used()
+        hosts.entry(address).or_default().acquire()
     }
 
     pub(crate) fn begin(&self, host: &RequestCounts) {
@@ -124,12 +125,13 @@ struct Entry<T> {
 }
 
 impl<T> Entry<T> {
-    fn used(&mut self) -> Arc<T> {
+    fn acquire(&mut self) -> Arc<T> {
         self.is_final = false;
         Arc::clone(&self.load)
     }
 
-    /// New references come only from [`Self::used`], under the same lock.
+    /// Returns the counters, and marks them as final if only this entry references them. No new reference can appear
+    /// meanwhile, because [`Self::acquire`] is called under the same lock.
     fn read(&mut self) -> &T {
         self.is_final = Arc::strong_count(&self.load) == 1;
         &self.load
@@ -146,7 +148,7 @@ impl Loads {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let key = LocalityKey { cluster: cluster.to_owned(), region: region.to_owned(), zone: zone.to_owned() };
         if let Some(entry) = all.get_mut(&key) {
-            return entry.used();
+            return entry.acquire();
         }
         let load = Arc::new(LocalityCounters::default());
         if all.len() < LOCALITIES_MAX {

@@ -10,6 +10,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 const LABEL_PAIRS_MAX: usize = 4_000;
 const CODES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 
+/// The position of a status's class in `CODES`. It is out of range for a status of 600 or more.
+fn code_index(status: u16) -> Option<usize> {
+    usize::from(status / 100).checked_sub(1)
+}
+
 /// Metrics for one class in one region. Looked up when a cluster is built, never per request.
 #[derive(Debug)]
 pub(crate) struct RegionMeters {
@@ -26,7 +31,7 @@ pub(crate) struct RegionMeters {
 
 impl RegionMeters {
     pub(crate) fn answered(&self, status: u16) {
-        if let Some(counter) = usize::from(status / 100).checked_sub(1).and_then(|at| self.codes.get(at)) {
+        if let Some(counter) = code_index(status).and_then(|at| self.codes.get(at)) {
             counter.inc();
         }
     }
@@ -184,7 +189,7 @@ impl Metrics {
     }
 
     pub(crate) fn answered(&self, class: &str, status: u16) {
-        let code = usize::from(status / 100).checked_sub(1).and_then(|at| CODES.get(at)).unwrap_or(&"none");
+        let code = code_index(status).and_then(|at| CODES.get(at)).unwrap_or(&"none");
         self.requests.with_label_values(&[class, code]).inc();
     }
 

@@ -108,7 +108,8 @@ impl Pool {
     }
 
     pub(crate) fn put_http1(&self, cluster: &Arc<ClusterSpec>, stream: Stream, now_ms: u64) {
-        // A request that outlived its settings must not close the connections that were opened with the new ones.
+        // The settings may have changed during this request. `Self::lock` would then close the connections that were
+        // opened with the new ones, so take the mutex directly and drop only this stream.
         let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
         if connections.are_for(cluster) && connections.http1.len() < IDLE_MAX {
             connections.http1.push_back((stream, now_ms));

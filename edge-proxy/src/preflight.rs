@@ -35,15 +35,23 @@ pub(crate) fn listeners(added: &[AddedResource], state: &State, sockets: &Listen
         let tls = if tls_changed { new.tls.as_ref() } else { None };
         let log = if log_changed { new.access_log.as_ref() } else { None };
         let unwritable = log.and_then(|path| {
-            Some(format!("the access log {path} cannot be written: {}", access_log::open(path).err()?))
+            let error = access_log::open(path).err()?;
+            Some(format!("the access log {path} cannot be written: {error}"))
         });
-        let bad_file = tls.and_then(|tls| Some(tls.check_files().err()?.to_string())).or(unwritable);
-        bad_file
-            .map(|why| format!("listener `{}`: {why}", spec.name))
-            .or_else(|| sockets.unavailable(spec, &state.listeners))
+        let tls_error = tls.and_then(|tls| tls.check_files().err());
+        match tls_error.map(|error| error.to_string()).or(unwritable) {
+            Some(why) => Some(format!("listener `{}`: {why}", spec.name)),
+            None => sockets.unavailable(spec, &state.listeners),
+        }
     };
     let specs = added.iter().filter_map(|resource| model::listener(&resource.name, &resource.value).ok());
-    specs.filter_map(|spec| Some((spec.name.clone(), InvalidResourceError(problem(&spec)?)))).collect()
+    let mut rejections = Rejections::new();
+    for spec in specs {
+        if let Some(why) = problem(&spec) {
+            rejections.insert(spec.name.clone(), InvalidResourceError(why));
+        }
+    }
+    rejections
 }
 
 /// Rejects a cluster whose new TLS settings have unusable files, or accept none of the endpoints that answer.
@@ -60,6 +68,7 @@ pub(crate) async fn clusters(added: &[AddedResource], shared: &Shared) -> Reject
             problems.insert(spec.name.clone(), error.to_string());
             continue;
         }
+        // Try the new settings on the cluster's current endpoints, except those in countries that it may not use.
         let permitted = old.iter().flat_map(|old| old.localities.iter().map(move |locality| (old, locality)));
         let permitted = permitted.filter(|(_, locality)| spec.permits(&locality.jurisdiction));
         let hosts = permitted.flat_map(|(old, locality)| {
@@ -74,7 +83,9 @@ pub(crate) async fn clusters(added: &[AddedResource], shared: &Shared) -> Reject
             let spec = Arc::clone(&spec);
             handshakes.spawn(async move {
                 let connected = timeout(HANDSHAKE_TIMEOUT, pool::connect(address, &hostname, &spec)).await;
-                (spec.name.clone(), address, connected.ok().map(|connected| connected.map(drop)))
+                // `None` if the endpoint did not answer in time.
+                let result = connected.ok().map(|connected| connected.map(drop));
+                (spec.name.clone(), address, result)
             });
         }
     }

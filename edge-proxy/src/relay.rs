@@ -55,9 +55,13 @@ impl Relays {
         let mut table = self.table();
         let mut before = std::mem::take(&mut table.routes);
         for (listener, epoch, cluster) in wanted {
-            let mut same = before.get_mut(listener).filter(|route| route.epoch == epoch);
+            // A link whose member and epoch are unchanged moves from `before` to the new table, with its sessions.
+            // The links that remain in `before` are cut below.
+            let mut same_epoch_route = before.get_mut(listener).filter(|route| route.epoch == epoch);
             let link = |to: &HostPort| {
-                let existing = same.as_mut().and_then(|route| route.links.extract_if(.., |link| link.to == *to).next());
+                let existing = same_epoch_route
+                    .as_mut()
+                    .and_then(|route| route.links.extract_if(.., |link| link.to == *to).next());
                 existing.unwrap_or_else(|| Link { to: to.clone(), ..Link::default() })
             };
             let links = cluster.members.iter().map(link).collect();
@@ -105,7 +109,10 @@ impl Relays {
 
     /// Each route's epoch and open sessions per member, for `/config_dump`.
     pub(crate) fn dump(&self) -> Value {
-        let sessions = |link: &Link| (format!("{}:{}", link.to.0, link.to.1), link.sessions.len());
+        let sessions = |link: &Link| {
+            let (host, port) = &link.to;
+            (format!("{host}:{port}"), link.sessions.len())
+        };
         let describe = |route: &Route| {
             let sessions: Value = route.links.iter().map(sessions).collect();
             json!({ "epoch": route.epoch, "sessions": sessions })

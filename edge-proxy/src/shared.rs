@@ -133,10 +133,12 @@ impl Janitor {
     }
 }
 
+/// Keeps each retired value until no request references it, so that this thread is the one that frees it.
 fn sweep(retired: &Receiver<Arc<dyn Any + Send + Sync>>) {
     let mut waiting: Vec<Arc<dyn Any + Send + Sync>> = Vec::new();
     loop {
-        match retired.recv_timeout(Duration::from_millis(if waiting.is_empty() { 60_000 } else { 50 })) {
+        let pause_ms = if waiting.is_empty() { 60_000 } else { 50 };
+        match retired.recv_timeout(Duration::from_millis(pause_ms)) {
             Ok(old) => waiting.push(old),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
@@ -150,6 +152,7 @@ fn sweep(retired: &Receiver<Arc<dyn Any + Send + Sync>>) {
 #[derive(Debug, Default)]
 pub(crate) struct StallDetector {
     last_tick_ms: AtomicU64,
+    /// When the last stall ended, or 0 if there has been none.
     until_ms: AtomicU64,
 }
 

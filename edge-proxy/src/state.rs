@@ -20,7 +20,8 @@ use tidegate_xds::client::AddedResource;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct State {
-    held: BTreeMap<TypeUrl, BTreeMap<String, AddedResource>>,
+    /// The resources as the server encoded them, for saving and resuming. The other fields are their parsed forms.
+    raw_resources: BTreeMap<TypeUrl, BTreeMap<String, AddedResource>>,
     clusters: BTreeMap<String, Arc<ClusterSpec>>,
     tcp_clusters: BTreeMap<String, Arc<TcpCluster>>,
     assignments: BTreeMap<String, Arc<Assignment>>,
@@ -33,7 +34,8 @@ pub(crate) struct State {
 pub(crate) struct Change {
     type_url: TypeUrl,
     pub(crate) next: State,
-    names: BTreeSet<String>,
+    /// The resources that the response added, changed or removed.
+    changed_names: BTreeSet<String>,
     /// By name.
     pub(crate) refused: BTreeMap<String, InvalidResourceError>,
 }
@@ -42,15 +44,15 @@ impl State {
     /// Validates a response. The state does not change until [`State::commit`].
     pub(crate) fn validate(&self, type_url: TypeUrl, added: &[AddedResource], removed: &[String]) -> Change {
         let mut next = self.clone();
-        let mut names = BTreeSet::new();
+        let mut changed_names = BTreeSet::new();
         let mut refused = BTreeMap::new();
         for resource in added {
             if let Err(why) = next.add_resource(type_url, &resource.name, &resource.value) {
                 refused.insert(resource.name.clone(), why);
                 continue;
             }
-            next.held.entry(type_url).or_default().insert(resource.name.clone(), resource.clone());
-            names.insert(resource.name.clone());
+            next.raw_resources.entry(type_url).or_default().insert(resource.name.clone(), resource.clone());
+            changed_names.insert(resource.name.clone());
         }
         for name in removed {
             // Ignore the removal of an assignment or route configuration that a cluster or listener still references.
@@ -62,12 +64,12 @@ impl State {
                 TypeUrl::Sds => false,
             };
             if was_removed {
-                next.held.entry(type_url).or_default().remove(name);
-                names.insert(name.clone());
+                next.raw_resources.entry(type_url).or_default().remove(name);
+                changed_names.insert(name.clone());
             }
         }
         next.forget_unwanted();
-        Change { type_url, next, names, refused }
+        Change { type_url, next, changed_names, refused }
     }
 
     fn add_resource(&mut self, type_url: TypeUrl, name: &str, value: &Bytes) -> Result<(), InvalidResourceError> {
@@ -118,7 +120,8 @@ impl State {
     fn tcp_routes(&self) -> impl Iterator<Item = (&str, Option<u64>, &TcpCluster)> {
         self.listeners.iter().filter_map(|(name, listener)| {
             let ListenerKind::Database { cluster, epoch } = &listener.kind else { return None };
-            Some((name.as_str(), *epoch, &**self.tcp_clusters.get(cluster)?))
+            let cluster: &TcpCluster = self.tcp_clusters.get(cluster)?;
+            Some((name.as_str(), *epoch, cluster))
         })
     }
 
@@ -158,21 +161,30 @@ impl State {
         self.assignments.retain(|name, _| assignments.contains(name));
         self.routes.retain(|name, _| routes.contains(name));
         for (type_url, wanted) in [(TypeUrl::Eds, assignments), (TypeUrl::Rds, routes)] {
-            self.held.entry(type_url).or_default().retain(|name, _| wanted.contains(name));
+            self.raw_resources.entry(type_url).or_default().retain(|name, _| wanted.contains(name));
         }
     }
 
     /// Whether the listener has its routes, and every cluster that they lead to has its endpoints.
     pub(crate) fn is_warm(&self, listener: &str) -> bool {
-        let routed = |name: &str| self.clusters.get(name).is_some_and(|c| self.assignments.contains_key(&c.assignment));
-        let has_routes = |name: &String| self.routes.get(name).is_some_and(|routes| routes.clusters().all(routed));
-        // Without its cluster, a TCP listener closes incoming connections. A database never delays readiness or saving
-        // the state.
-        let has_endpoints = |listener: &ListenerSpec| match listener.service().map(|service| &service.protocol) {
-            Some(Protocol::Tcp(tcp)) => !self.clusters.contains_key(&tcp.cluster) || routed(&tcp.cluster),
-            Some(Protocol::Http(_)) | None => true,
-        };
-        self.listeners.get(listener).is_some_and(|own| own.routes().into_iter().all(has_routes) && has_endpoints(own))
+        let Some(listener) = self.listeners.get(listener) else { return false };
+        match listener.service().map(|service| &service.protocol) {
+            Some(Protocol::Http(_)) => listener.routes().into_iter().all(|name| self.routes_are_warm(name)),
+            // If its cluster does not exist, a TCP listener closes incoming connections, so it has nothing to wait for.
+            Some(Protocol::Tcp(tcp)) => !self.clusters.contains_key(&tcp.cluster) || self.has_assignment(&tcp.cluster),
+            // A database's listener never delays readiness or saving the state.
+            None => true,
+        }
+    }
+
+    /// Whether the route configuration has arrived, and so has the assignment of every cluster that it leads to.
+    fn routes_are_warm(&self, name: &str) -> bool {
+        let Some(routes) = self.routes.get(name) else { return false };
+        routes.clusters().all(|cluster| self.has_assignment(cluster))
+    }
+
+    fn has_assignment(&self, cluster: &str) -> bool {
+        self.clusters.get(cluster).is_some_and(|spec| self.assignments.contains_key(&spec.assignment))
     }
 
     /// Whether the listener's route configurations have arrived.
@@ -187,36 +199,44 @@ impl State {
 
     /// Versions by name, for resuming.
     pub(crate) fn known(&self) -> BTreeMap<TypeUrl, BTreeMap<String, String>> {
-        let versions =
-            |held: &BTreeMap<String, AddedResource>| held.iter().map(|(n, h)| (n.clone(), h.version.clone())).collect();
-        self.held.iter().map(|(type_url, held)| (*type_url, versions(held))).collect()
+        let versions = |by_name: &BTreeMap<String, AddedResource>| {
+            by_name.iter().map(|(name, resource)| (name.clone(), resource.version.clone())).collect()
+        };
+        self.raw_resources.iter().map(|(type_url, by_name)| (*type_url, versions(by_name))).collect()
     }
 
     pub(crate) fn save(&self, group: &str, server: &str, generation: Option<u64>) -> SavedState {
         let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let resource = |type_url: TypeUrl, name: &str, held: &AddedResource| SavedResource {
-            type_url: type_url.as_str().to_owned(),
-            name: name.to_owned(),
-            version: held.version.clone(),
-            value: held.value.clone(),
-        };
-        let all = self.held.iter().flat_map(|(t, held)| held.iter().map(|(n, h)| resource(*t, n, h)));
-        // Writer routes are never saved, because the primary may have changed by the next start.
-        let is_writer_route = |r: &SavedResource| {
-            r.type_url == TypeUrl::Lds.as_str() && self.listeners.get(&r.name).is_some_and(|l| l.epoch().is_some())
-        };
+        let mut resources = Vec::new();
+        for (type_url, by_name) in &self.raw_resources {
+            for (name, resource) in by_name {
+                // Writer routes are never saved, because the primary may have changed by the next start.
+                let is_writer_route = *type_url == TypeUrl::Lds
+                    && self.listeners.get(name).is_some_and(|listener| listener.epoch().is_some());
+                if is_writer_route {
+                    continue;
+                }
+                resources.push(SavedResource {
+                    type_url: type_url.as_str().to_owned(),
+                    name: name.clone(),
+                    version: resource.version.clone(),
+                    value: resource.value.clone(),
+                });
+            }
+        }
         SavedState {
             group: group.to_owned(),
             wall_ms: u64::try_from(wall.as_millis()).unwrap_or(u64::MAX),
             generation,
             server: server.to_owned(),
-            resources: all.filter(|r| !is_writer_route(r)).collect(),
+            resources,
         }
     }
 
     /// Validates a saved state by the same rules as a server's response, but all or nothing: a partial state was never
     /// known to be good.
     pub(crate) fn restore(saved: &SavedState) -> Result<Change, InvalidResourceError> {
+        // Start from the change that an empty response makes to an empty state.
         let mut change = State::default().validate(TypeUrl::Cds, &[], &[]);
         // Clusters and listeners first, because they determine which other resources are kept.
         for type_url in [TypeUrl::Cds, TypeUrl::Lds, TypeUrl::Eds, TypeUrl::Rds] {
@@ -241,8 +261,8 @@ impl State {
             shared.relays.apply_routes(self.tcp_routes());
         }
         let touched = |spec: &ClusterSpec| match change.type_url {
-            TypeUrl::Cds => change.names.contains(&spec.name),
-            TypeUrl::Eds => change.names.contains(&spec.assignment),
+            TypeUrl::Cds => change.changed_names.contains(&spec.name),
+            TypeUrl::Eds => change.changed_names.contains(&spec.assignment),
             TypeUrl::Lds | TypeUrl::Rds | TypeUrl::Sds => false,
         };
         let mut clusters: BTreeMap<String, Slot> = BTreeMap::new();
@@ -257,8 +277,10 @@ impl State {
             let create = || Arc::new(ArcSwap::from_pointee(self.build(spec, assignment, None, shared)));
             clusters.insert(name.clone(), existing.unwrap_or_else(create));
         }
-        // A reweight alone leaves the table as it is.
-        if change.type_url != TypeUrl::Eds || !clusters.keys().eq(table.clusters.keys()) {
+        // New assignments for clusters that are already in the table were swapped into their slots above. The table
+        // shares those slots, so it needs replacing only after any other change.
+        let only_slots_changed = change.type_url == TypeUrl::Eds && clusters.keys().eq(table.clusters.keys());
+        if !only_slots_changed {
             // A listener keeps its previous settings, and so its previous routes, until the new ones have arrived.
             let mut routes = if self.is_complete() { BTreeMap::new() } else { table.routes.clone() };
             routes.extend(self.routes.clone());
@@ -273,6 +295,7 @@ impl State {
         self.commit(change, shared);
     }
 
+    /// Builds the balancer's view of a cluster, and updates the cluster's gauges.
     fn build(
         &self,
         spec: &Arc<ClusterSpec>,
@@ -281,16 +304,20 @@ impl State {
         shared: &Shared,
     ) -> Cluster {
         let version = |type_url: TypeUrl, name: &str| {
-            self.held.get(&type_url).and_then(|h| h.get(name)).map(|h| h.version.clone()).unwrap_or_default()
+            let resource = self.raw_resources.get(&type_url).and_then(|by_name| by_name.get(name));
+            resource.map(|resource| resource.version.clone()).unwrap_or_default()
         };
         let versions = (version(TypeUrl::Cds, &spec.name), version(TypeUrl::Eds, &spec.assignment));
         let cluster = Cluster::build(Arc::clone(spec), assignment, old, &shared.health, &shared.metrics, versions);
+        // A region that has left the split would otherwise keep showing its last target share.
         for locality in old.iter().flat_map(|c| &c.localities) {
             locality.meters.wanted.set(0);
         }
-        let wanted = cluster.wanted_bps();
-        for locality in cluster.localities.iter().filter(|p| p.priority == 0) {
-            locality.meters.wanted.set(wanted.get(&*locality.region).copied().unwrap_or(0).into());
+        // Only priority 0 has target shares. The later priorities take what spills over.
+        let target_shares = cluster.wanted_bps();
+        for locality in cluster.localities.iter().filter(|locality| locality.priority == 0) {
+            let share_bps = target_shares.get(&*locality.region).copied().unwrap_or(0);
+            locality.meters.wanted.set(share_bps.into());
         }
         let forbidden = i64::try_from(cluster.forbidden).unwrap_or(i64::MAX);
         shared.metrics.forbidden_endpoints.with_label_values(&[spec.class.as_str()]).set(forbidden);

@@ -23,6 +23,7 @@ pub(crate) async fn serve(
 ) {
     let began = SystemTime::now();
     let mut destination = None;
+    // The connection counts against the cluster's request limit until `admission` is dropped.
     let admission = shared.cluster(&tcp.cluster).and_then(|cluster| Admission::take(shared, cluster, false).ok());
     if admission.is_some()
         && let Some((attempt, backend)) = connect(shared, tcp, &mut destination).await
@@ -72,6 +73,7 @@ async fn relay(
     backend: Transport,
 ) {
     let active_ms = AtomicU64::new(shared.now_ms());
+    // Wraps a connection so that each read from it updates `active_ms`.
     let watched = |transport: Transport| {
         let (reader, writer) = split(transport);
         join(InspectReader::new(reader, |_: &[u8]| active_ms.store(shared.now_ms(), Ordering::Relaxed)), writer)

@@ -48,7 +48,8 @@ pub(crate) struct Transport {
     collected: BytesMut,
     /// Something was written since the last flush. TLS has a buffer of its own.
     needs_flush: bool,
-    /// The start of an HTTP/2 connection, which was read to detect the protocol.
+    /// `Some` exactly on an HTTP/2 connection. It holds the bytes that were read to detect the protocol, until they
+    /// have been read again.
     http2_start: Option<Bytes>,
     /// On HTTP/2: whether other tasks have had their turn since the last flush.
     has_yielded: bool,
@@ -111,7 +112,9 @@ pub(crate) async fn flush_both(first: &mut (impl AsyncWrite + Unpin), second: &m
 
 /// Whether the peer has neither closed an unused connection nor sent anything on it.
 pub(crate) fn is_quiet(stream: &mut (impl AsyncRead + Unpin)) -> bool {
-    Pin::new(stream).poll_read(&mut Context::from_waker(Waker::noop()), &mut ReadBuf::new(&mut [0])).is_pending()
+    let mut cx = Context::from_waker(Waker::noop());
+    let mut one_byte = [0];
+    Pin::new(stream).poll_read(&mut cx, &mut ReadBuf::new(&mut one_byte)).is_pending()
 }
 
 impl AsyncRead for Transport {

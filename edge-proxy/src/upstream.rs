@@ -56,7 +56,8 @@ impl Upstream {
             if !spec.http2 {
                 return Some(http1(Box::new(attempt.connect().await?), false));
             }
-            let _alone = pool.opening.lock().await;
+            // One request at a time opens a connection. Those that waited for it then find it in the pool.
+            let _opening = pool.opening.lock().await;
             if let Some(upstream) = pooled() {
                 return Some(upstream);
             }
@@ -169,6 +170,7 @@ pub(crate) async fn buffered(read: impl Future<Output = Result<Option<Bytes>>>) 
 pub(crate) const REFUSED: ErrorType = ErrorType::ConnectRefused;
 
 fn http2_error(error: h2::Error) -> Box<Error> {
+    // A backend has not processed a stream that it refuses, or that its graceful GOAWAY leaves out.
     let refusal = if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
     let is_refused = error.is_remote() && error.reason() == Some(refusal);
     Error::because(if is_refused { REFUSED } else { ErrorType::H2Error }, "cannot read the response", error)

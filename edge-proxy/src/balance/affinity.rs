@@ -1,17 +1,22 @@
 //! Session affinity by weighted rendezvous hashing. Every edge picks the same endpoint for a key, the shares follow the
 //! weights, and a change moves only the keys that it has to.
 
-/// The index of the candidate that `key` prefers. A candidate is a stable name and a weight.
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+
+/// The index of the candidate that `key` prefers. A candidate is an index, a stable name and a weight.
 pub(super) fn preferred<N: AsRef<[u8]>>(
     key: &[u8],
     candidates: impl Iterator<Item = (usize, N, u64)>,
 ) -> Option<usize> {
-    let seed = hash(0xcbf2_9ce4_8422_2325, key);
+    let seed = hash(FNV_OFFSET_BASIS, key);
     let score = |(index, name, weight): (usize, N, u64)| {
-        let uniform = ((hash(seed, name.as_ref()) >> 12) as f64 + 0.5) / (1_u64 << 52) as f64;
+        // Map the hash to a number strictly between 0 and 1, using the 52 bits that an `f64` holds exactly. With the
+        // score below, a candidate's chance of scoring highest is proportional to its weight.
+        let top_bits = hash(seed, name.as_ref()) >> 12;
+        let uniform = (top_bits as f64 + 0.5) / (1_u64 << 52) as f64;
         (index, weight as f64 / -uniform.ln())
     };
-    candidates.map(score).max_by(|a, b| a.1.total_cmp(&b.1)).map(|(index, _)| index)
+    candidates.map(score).max_by(|(_, a), (_, b)| a.total_cmp(b)).map(|(index, _)| index)
 }
 
 /// FNV-1a with the finaliser of SplitMix64. The standard library's hash may differ between two releases of the edge.

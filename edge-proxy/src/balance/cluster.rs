@@ -150,9 +150,11 @@ impl Cluster {
                 continue;
             }
             let load = metrics.loads.locality(&spec.name, &locality.region, &locality.zone);
-            let make = |a: &SocketAddr| Arc::new(Host::new(*a, health.address(*a), load.host(*a)));
-            let host =
-                |a: &SocketAddr| Arc::clone(known.entry((locality.region.clone(), *a)).or_insert_with(|| make(a)));
+            let host = |address: &SocketAddr| {
+                let create = || Arc::new(Host::new(*address, health.address(*address), load.host(*address)));
+                let entry = known.entry((locality.region.clone(), *address));
+                Arc::clone(entry.or_insert_with(create))
+            };
             localities.push(BalancedLocality {
                 silence: health.site(spec.service(), &locality.region),
                 region: locality.region.as_str().into(),
@@ -193,10 +195,14 @@ impl Cluster {
         self.shares.store(Arc::new(self.compute()));
     }
 
+    /// Divides the traffic as Envoy does. Each priority in turn takes as much as its health allows, and the rest spills
+    /// to the next. Within a priority, a locality's weight is scaled by its health. Health is the fraction of hosts
+    /// that are not ejected, times the overprovisioning factor, and at most 100%.
     fn compute(&self) -> EffectiveShares {
         let usable = |l: &BalancedLocality| l.hosts.iter().filter(|h| !h.is_ejected()).count() as u64;
         let health_ppm = |usable_hosts: u64, all: u64| {
-            (usable_hosts * self.overprovisioning * (FULL_PPM / 100)).checked_div(all).unwrap_or(0).min(FULL_PPM)
+            let overprovisioning_ppm = self.overprovisioning * (FULL_PPM / 100);
+            (usable_hosts * overprovisioning_ppm).checked_div(all).unwrap_or(0).min(FULL_PPM)
         };
         let last = self.localities.iter().map(|l| l.priority).max().unwrap_or(0);
         let mut loads = Vec::new();
@@ -204,7 +210,8 @@ impl Cluster {
         for priority in 0..=last {
             let members = || self.localities.iter().filter(|l| l.priority == priority);
             let usable_hosts = members().map(usable).sum();
-            let load = health_ppm(usable_hosts, members().map(|l| l.hosts.len() as u64).sum()).min(remaining);
+            let all_hosts = members().map(|l| l.hosts.len() as u64).sum();
+            let load = health_ppm(usable_hosts, all_hosts).min(remaining);
             remaining -= load;
             loads.push(load);
         }
@@ -212,8 +219,8 @@ impl Cluster {
         if fail_open {
             // Use the first priority with any host. Earlier ones may have no permitted host.
             let first = self.localities.iter().filter(|l| !l.hosts.is_empty()).map(|l| l.priority).min();
-            if let Some(load) =
-                first.and_then(|priority| loads.get_mut(usize::try_from(priority).unwrap_or(usize::MAX)))
+            if let Some(priority) = first
+                && let Some(load) = loads.get_mut(usize::try_from(priority).unwrap_or(usize::MAX))
             {
                 *load = FULL_PPM;
             }
@@ -234,8 +241,10 @@ impl Cluster {
                 let share = match weight(locality) {
                     0 => continue,
                     share if single_priority => share,
-                    share => u64::try_from(u128::from(share) * u128::from(load * SCALE / FULL_PPM) / u128::from(total))
-                        .unwrap_or(0),
+                    share => {
+                        let scaled_load = u128::from(load * SCALE / FULL_PPM);
+                        u64::try_from(u128::from(share) * scaled_load / u128::from(total)).unwrap_or(0)
+                    }
                 };
                 shares.total += share;
                 shares.ranges.push((shares.total, at));
@@ -256,9 +265,9 @@ impl Cluster {
             return Err(PickError::Empty);
         }
         if tried.hosts.is_empty() {
-            let at = self.runtime.picks.next_below(shares.total);
-            let locality =
-                shares.ranges[shares.ranges.partition_point(|(end, _)| *end <= at).min(shares.ranges.len() - 1)].1;
+            let position = self.runtime.picks.next_below(shares.total);
+            let range = shares.ranges.partition_point(|(end, _)| *end <= position);
+            let (_, locality) = shares.ranges[range.min(shares.ranges.len() - 1)];
             let silent = self.localities[locality].silence.is_silent(now_ms);
             if !silent && let Some(host) = self.pick_host(locality, &|h| shares.fail_open || !h.is_ejected()) {
                 return Ok((locality, host));
@@ -270,6 +279,7 @@ impl Cluster {
     /// The locality and endpoint for the first attempt of a session with this affinity `key`, if they can take it.
     pub(crate) fn pick_for_session(&self, key: &[u8], now_ms: u64) -> Option<(usize, Arc<Host>)> {
         let shares = self.shares.load();
+        // A locality's share is the width of its range, which starts where the previous one ends.
         let starts = [0].into_iter().chain(shares.ranges.iter().map(|(end, _)| *end));
         let regions = shares
             .ranges
@@ -277,11 +287,14 @@ impl Cluster {
             .zip(starts)
             .map(|((end, at), start)| (*at, &*self.localities[*at].region, end - start));
         let at = affinity::preferred(key, regions)?;
-        let locality = Some(&self.localities[at]).filter(|locality| !locality.silence.is_silent(now_ms))?;
+        let locality = &self.localities[at];
+        if locality.silence.is_silent(now_ms) {
+            return None;
+        }
         let usable = locality.hosts.iter().enumerate().filter(|(_, host)| !host.is_ejected());
         let weight = |index: usize| locality.host_weights.get(index).map_or(1, |weight| u64::from(*weight));
-        let host = &locality.hosts
-            [affinity::preferred(key, usable.map(|(i, host)| (i, host.address.to_string(), weight(i))))?];
+        let candidates = usable.map(|(index, host)| (index, host.address.to_string(), weight(index)));
+        let host = &locality.hosts[affinity::preferred(key, candidates)?];
         self.has_capacity(host).then(|| (at, Arc::clone(host)))
     }
 
@@ -306,6 +319,7 @@ impl Cluster {
             (&other_provider, &untried),
             (&responsive, &untried),
             (&|_| true, &untried),
+            // The last two steps also accept ejected hosts, and then hosts that were already tried.
             (&|_| true, &|h| !tried.hosts.contains(&h.address)),
             (&|_| true, &|_| true),
         ];
@@ -321,6 +335,7 @@ impl Cluster {
                 if total == 0 {
                     continue;
                 }
+                // Draw a locality by weight. If its hosts have filled up meanwhile, the next one is taken.
                 let mut at = random_below(total);
                 for (locality, candidate) in self.localities.iter().enumerate().filter(|(_, l)| fits(l)) {
                     let weight = u64::from(candidate.weight);
@@ -363,6 +378,7 @@ impl Cluster {
             many => {
                 let many = many as u64;
                 let first = random_below(many);
+                // Any host but the first, with equal chances.
                 let second = (first + 1 + random_below(many - 1)) % many;
                 // A host may have reached its limit since the count.
                 let a = nth(first)?;

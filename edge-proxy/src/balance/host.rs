@@ -23,7 +23,9 @@ pub(crate) enum Outcome {
 
 #[derive(Debug, Default)]
 struct Failures {
+    /// Consecutive failures of either kind.
     server: u32,
+    /// Consecutive [`Outcome::Gateway`] failures.
     gateway: u32,
     /// Number of consecutive ejections.
     ejections: u32,
@@ -121,10 +123,10 @@ impl Health {
             }
         }
         self.has_failures.store(true, Ordering::Relaxed);
-        let over = |count: u32, limit: Option<u32>| limit.is_some_and(|l| count >= l || failures.probation);
-        if self.is_ejected()
-            || !(over(failures.server, rules.consecutive_5xx) || over(failures.gateway, rules.consecutive_gateway))
-        {
+        let trips = |count: u32, limit: Option<u32>| limit.is_some_and(|limit| count >= limit || failures.probation);
+        let should_eject =
+            trips(failures.server, rules.consecutive_5xx) || trips(failures.gateway, rules.consecutive_gateway);
+        if self.is_ejected() || !should_eject {
             return false;
         }
         // Each full interval since readmission reduces the ejection count by one.

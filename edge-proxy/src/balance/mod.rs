@@ -18,7 +18,7 @@ pub(crate) use shared_health::SharedHealth;
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
 
-/// A fast non-cryptographic random number. Each thread has its own seed.
+/// A fast non-cryptographic random number (xorshift). Each thread has its own seed.
 pub(crate) fn random() -> u64 {
     thread_local! {
         static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(std::thread::current().id()) | 1);
@@ -35,5 +35,6 @@ pub(crate) fn random() -> u64 {
 
 /// A random number below `bound`, which must not be 0.
 pub(crate) fn random_below(bound: u64) -> u64 {
+    // Read the random number as a fraction of 2^64, and take that fraction of `bound`.
     u64::try_from((u128::from(random()) * u128::from(bound)) >> 64).unwrap_or(0)
 }

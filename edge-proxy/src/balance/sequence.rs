@@ -24,6 +24,7 @@ impl Sequence {
     /// The next position in `0..total`; 0 when `total` is 0.
     pub(crate) fn next_below(&self, total: u64) -> u64 {
         let at = self.0.fetch_add(STEP, Ordering::Relaxed);
+        // Read `at` as a fraction of 2^64, and take that fraction of `total`.
         u64::try_from((u128::from(at) * u128::from(total)) >> 64).unwrap_or(0)
     }
 }

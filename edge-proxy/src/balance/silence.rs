@@ -17,6 +17,7 @@ const SILENCE_MS_MAX: u64 = 1_000;
 #[derive(Debug, Default)]
 pub(crate) struct SilenceDetector {
     waiting: AtomicU32,
+    /// When the silence began: at the last response, or when a request found no other one waiting.
     progress_ms: AtomicU64,
     /// Moving average of the response time.
     baseline_us: AtomicU64,
@@ -34,7 +35,7 @@ impl SilenceDetector {
         self.progress_ms.store(now_ms, Ordering::Relaxed);
         let took = now_ms.saturating_sub(began_ms).saturating_mul(1_000);
         let baseline = self.baseline_us.load(Ordering::Relaxed);
-        // A lost update among threads loses one sample of many.
+        // Each sample has a weight of 1/16. Two threads may overwrite each other's update, which loses only a sample.
         self.baseline_us.store(baseline - baseline / 16 + took / 16, Ordering::Relaxed);
     }
 

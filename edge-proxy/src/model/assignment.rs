@@ -58,14 +58,18 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Invalid
     let mut localities =
         message.endpoints.iter().filter(is_used).map(|l| locality(name, l)).collect::<Result<Vec<_>, _>>()?;
     localities.sort_by_key(|l| l.priority);
-    let mut next = 0;
+    let mut next_priority = 0;
     for locality in &localities {
-        if locality.priority > next {
-            return refused(format!("assignment `{name}`: priority {next} is missing below {}", locality.priority));
+        if locality.priority > next_priority {
+            return refused(format!(
+                "assignment `{name}`: priority {next_priority} is missing below {}",
+                locality.priority
+            ));
         }
-        next = next.max(locality.priority + 1);
+        next_priority = next_priority.max(locality.priority + 1);
     }
     let policy = message.policy.unwrap_or_default();
+    // 140 is Envoy's default.
     let overprovisioning = policy.overprovisioning_factor.map_or(140, |v| v.value).clamp(100, 10_000);
     let mut shed_ppm = 0_u32;
     for drop in &policy.drop_overloads {
@@ -81,13 +85,14 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Invalid
         let share = u64::from(share.numerator).saturating_mul(ppm_per_unit).min(1_000_000);
         shed_ppm += u32::try_from(u64::from(remaining) * share / 1_000_000).unwrap_or(remaining);
     }
-    let named = |listed: &LbEndpoint| match &listed.host_identifier {
+    let address_and_hostname = |listed: &LbEndpoint| match &listed.host_identifier {
         Some(HostIdentifier::Endpoint(own)) if !own.hostname.is_empty() => {
             Some((socket_address(own.address.as_ref())?, own.hostname.clone()))
         }
         _ => None,
     };
-    let hostnames = message.endpoints.iter().flat_map(|locality| &locality.lb_endpoints).filter_map(named).collect();
+    let hostnames =
+        message.endpoints.iter().flat_map(|locality| &locality.lb_endpoints).filter_map(address_and_hostname).collect();
     Ok(Assignment { localities, shed_ppm, overprovisioning, hostnames })
 }
 

@@ -98,6 +98,7 @@ pub(crate) fn cluster(name: &str, value: &[u8]) -> Result<ClusterSpec, InvalidRe
     let tls = cluster.transport_socket.as_ref().map(super::tls::upstream).transpose();
     let permitted = permitted(name, &cluster)?;
     let (http2, idle_timeout) = protocol(name, &cluster)?;
+    // Routes for streams have the high priority, so that streams have a limit of their own.
     let mut thresholds = cluster.circuit_breakers.iter().flat_map(|breakers| &breakers.thresholds);
     let streams = thresholds.find(|thresholds| thresholds.priority == RoutingPriority::High as i32);
     let assignment = cluster.eds_cluster_config.as_ref().map(|e| e.service_name.clone()).filter(|s| !s.is_empty());
@@ -190,7 +191,10 @@ fn value_or(wrapper: Option<UInt32Value>, default: u32) -> u32 {
 
 fn ejection(config: &OutlierDetection) -> Ejection {
     // A rule is off if its enforcement percentage or its threshold is 0. Envoy's default threshold is 5.
-    let rule = |enforcing: u32, threshold| Some(value_or(threshold, 5)).filter(|count| enforcing > 0 && *count > 0);
+    let rule = |enforcing: u32, threshold: Option<UInt32Value>| {
+        let count = value_or(threshold, 5);
+        if enforcing > 0 && count > 0 { Some(count) } else { None }
+    };
     let enforcing_gateway = value_or(config.enforcing_consecutive_gateway_failure, 0);
     let base = duration(config.base_ejection_time.as_ref()).unwrap_or(Duration::from_secs(30));
     Ejection {

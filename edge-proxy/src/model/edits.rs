@@ -30,7 +30,12 @@ impl PathEdit {
     /// Applies the edit to a path and its query.
     pub(crate) fn apply(&self, target: &[u8]) -> Vec<u8> {
         let path_length = target.iter().position(|byte| *byte == b'?').unwrap_or(target.len());
-        [self.new.as_bytes(), &target[self.replaced.unwrap_or(path_length).min(path_length)..]].concat()
+        let replaced = match self.replaced {
+            Some(length) => length.min(path_length),
+            None => path_length,
+        };
+        let rest = &target[replaced..];
+        [self.new.as_bytes(), rest].concat()
     }
 }
 
@@ -58,7 +63,7 @@ pub(super) fn headers(add: &[HeaderValueOption], remove: &[String]) -> Result<He
     let mut edits = HeaderEdits { remove: remove.iter().map(name).collect::<Result<_, _>>()?, add: Vec::new() };
     for option in add {
         let header = option.header.clone().unwrap_or_default();
-        // A single `%` starts one of Envoy's variables.
+        // `%%` is a literal percent sign. A single `%` starts one of Envoy's variables, which the edge does not have.
         let is_literal = !header.value.replace("%%", "").contains('%');
         let value = if is_literal { HeaderValue::try_from(header.value.replace("%%", "%")).ok() } else { None };
         let (Some(value), Ok(key)) = (value, name(&header.key)) else {
@@ -74,10 +79,10 @@ pub(super) fn headers(add: &[HeaderValueOption], remove: &[String]) -> Result<He
     Ok(edits)
 }
 
-/// The new host and path of a forwarded request. `matched` is the length of the route's path or prefix.
+/// The new host and path of a forwarded request. `matched_length` is the length of the route's path or prefix.
 pub(super) fn rewrite(
     action: &RouteAction,
-    matched: usize,
+    matched_length: usize,
 ) -> Result<(Option<String>, Option<PathEdit>), InvalidResourceError> {
     let host = match &action.host_rewrite_specifier {
         None => None,
@@ -85,8 +90,8 @@ pub(super) fn rewrite(
         Some(_) => return refused("only a literal host rewrite is supported"),
     };
     let path = match &action.regex_rewrite {
-        None => Some(PathEdit { replaced: Some(matched), new: action.prefix_rewrite.clone() })
-            .filter(|edit| !edit.new.is_empty()),
+        None if action.prefix_rewrite.is_empty() => None,
+        None => Some(PathEdit { replaced: Some(matched_length), new: action.prefix_rewrite.clone() }),
         Some(rewrite) if rewrite.pattern.as_ref().is_some_and(|pattern| pattern.regex == WHOLE_PATH) => {
             Some(PathEdit { replaced: None, new: rewrite.substitution.clone() })
         }
@@ -97,11 +102,11 @@ pub(super) fn rewrite(
 
 pub(super) fn redirect(
     action: &RedirectAction,
-    matched: usize,
+    matched_length: usize,
     class: Option<String>,
     headers: HeaderEdits,
 ) -> Result<Redirect, InvalidResourceError> {
-    only_fields!("", action; scheme_rewrite_specifier, host_redirect, port_redirect, path_rewrite_specifier, response_code)?;
+    only_fields!(action; scheme_rewrite_specifier, host_redirect, port_redirect, path_rewrite_specifier, response_code)?;
     let scheme = match action.scheme_rewrite_specifier.clone() {
         Some(SchemeRewriteSpecifier::SchemeRedirect(scheme)) => Some(scheme),
         Some(SchemeRewriteSpecifier::HttpsRedirect(true)) => Some("https".to_owned()),
@@ -110,7 +115,7 @@ pub(super) fn redirect(
     let path = match action.path_rewrite_specifier.clone() {
         None => None,
         Some(PathRewriteSpecifier::PathRedirect(new)) => Some(PathEdit { replaced: None, new }),
-        Some(PathRewriteSpecifier::PrefixRewrite(new)) => Some(PathEdit { replaced: Some(matched), new }),
+        Some(PathRewriteSpecifier::PrefixRewrite(new)) => Some(PathEdit { replaced: Some(matched_length), new }),
         Some(_) => return refused("a redirect can replace only the prefix or the whole path"),
     };
     let status = match action.response_code() {
@@ -133,7 +138,8 @@ pub(super) fn redirect(
 }
 
 pub(super) fn affinity(policies: &[HashPolicy]) -> Result<Option<Affinity>, InvalidResourceError> {
-    match policies.iter().map(|policy| policy.policy_specifier.as_ref()).collect::<Vec<_>>()[..] {
+    let specifiers: Vec<_> = policies.iter().map(|policy| policy.policy_specifier.as_ref()).collect();
+    match specifiers[..] {
         [] => Ok(None),
         [Some(PolicySpecifier::Header(header))] if header.regex_rewrite.is_none() => {
             Ok(Some(Affinity::Header(header.header_name.clone())))

@@ -153,17 +153,19 @@ fn kind(listener: &Listener) -> Result<ListenerKind, InvalidResourceError> {
         [others, trusted] if others.transport_socket == trusted.transport_socket => (others, Some(trusted)),
         _ => return refused("exactly one filter chain is required, and at most one more for trusted hops"),
     };
-    only_fields!("", listener; name, address, filter_chains, listener_filters, per_connection_buffer_limit_bytes, tcp_keepalive)?;
+    only_fields!(listener; name, address, filter_chains, listener_filters, per_connection_buffer_limit_bytes, tcp_keepalive)?;
     let config = network_filter(chain)?;
-    let (load_balancers, sources) = sources(chain)?;
+    let SourceRanges { load_balancers, clients } = sources(chain)?;
     let filters: Vec<&str> = listener.listener_filters.iter().map(|filter| filter.name.as_str()).collect();
-    if !sources.is_empty() || filters != Vec::from_iter(load_balancers.first().map(|_| extensions::PROXY_PROTOCOL)) {
+    // Load balancers send a PROXY protocol header, so its filter must be present exactly if there are any.
+    let expected_filters: &[&str] = if load_balancers.is_empty() { &[] } else { &[extensions::PROXY_PROTOCOL] };
+    if !clients.is_empty() || filters != expected_filters {
         return refused("the setting `Listener.listener_filters` is not supported, except for the PROXY protocol");
     }
     let (protocol, logs) = if config.type_url == TcpProxy::type_url() && trusted.is_none() {
         let proxy: TcpProxy = decode("filter", "tcp_proxy", &config.value)?;
         let settings = tcp(&proxy)?;
-        // Only a service's listener has residency rules of its own.
+        // Services and databases both use the TCP proxy filter. Only a service's listener carries residency rules.
         if field(chain.metadata.as_ref(), metadata::RESIDENCY).is_none() {
             return database(chain, settings.cluster);
         }
@@ -172,7 +174,7 @@ fn kind(listener: &Listener) -> Result<ListenerKind, InvalidResourceError> {
         let (manager, routes) = connection_manager(chain)?;
         let trusted = match trusted {
             Some(chain) => {
-                let (_, ranges) = self::sources(chain)?;
+                let ranges = sources(chain)?.clients;
                 let (_, routes) = connection_manager(chain)?;
                 Some(TrustedHops { ranges, routes })
             }
@@ -191,7 +193,7 @@ fn kind(listener: &Listener) -> Result<ListenerKind, InvalidResourceError> {
 }
 
 fn network_filter(chain: &FilterChain) -> Result<&Any, InvalidResourceError> {
-    only_fields!("", chain; name, filters, metadata, filter_chain_match, transport_socket, transport_socket_connect_timeout)?;
+    only_fields!(chain; name, filters, metadata, filter_chain_match, transport_socket, transport_socket_connect_timeout)?;
     let [filter] = chain.filters.as_slice() else { return refused("exactly one network filter is required") };
     match &filter.config_type {
         Some(filter::ConfigType::TypedConfig(config))
@@ -205,15 +207,22 @@ fn network_filter(chain: &FilterChain) -> Result<&Any, InvalidResourceError> {
 }
 
 /// The load balancers and the clients that a chain is limited to.
-fn sources(chain: &FilterChain) -> Result<(Vec<IpNet>, Vec<IpNet>), InvalidResourceError> {
+struct SourceRanges {
+    load_balancers: Vec<IpNet>,
+    clients: Vec<IpNet>,
+}
+
+fn sources(chain: &FilterChain) -> Result<SourceRanges, InvalidResourceError> {
     let matched = chain.filter_chain_match.clone().unwrap_or_default();
-    only_fields!("", &matched; direct_source_prefix_ranges, source_prefix_ranges)?;
+    only_fields!(&matched; direct_source_prefix_ranges, source_prefix_ranges)?;
     let parse = |range: &CidrRange| {
         let text = format!("{}/{}", range.address_prefix, range.prefix_len.map_or(0, |length| length.value));
         text.parse().or_else(|_| refused(format!("`{text}` is not an address range")))
     };
     let all = |ranges: &[CidrRange]| ranges.iter().map(parse).collect::<Result<Vec<_>, _>>();
-    Ok((all(&matched.direct_source_prefix_ranges)?, all(&matched.source_prefix_ranges)?))
+    let load_balancers = all(&matched.direct_source_prefix_ranges)?;
+    let clients = all(&matched.source_prefix_ranges)?;
+    Ok(SourceRanges { load_balancers, clients })
 }
 
 fn tcp(proxy: &TcpProxy) -> Result<TcpSettings, InvalidResourceError> {
@@ -221,9 +230,9 @@ fn tcp(proxy: &TcpProxy) -> Result<TcpSettings, InvalidResourceError> {
     else {
         return refused("only plain TCP to one cluster is supported");
     };
-    only_fields!("", proxy; stat_prefix, cluster_specifier, idle_timeout, max_connect_attempts, access_log)?;
-    let idle_timeout =
-        Some(duration(proxy.idle_timeout.as_ref()).unwrap_or(IDLE_DEFAULT)).filter(|limit| !limit.is_zero());
+    only_fields!(proxy; stat_prefix, cluster_specifier, idle_timeout, max_connect_attempts, access_log)?;
+    let idle_timeout = duration(proxy.idle_timeout.as_ref()).unwrap_or(IDLE_DEFAULT);
+    let idle_timeout = if idle_timeout.is_zero() { None } else { Some(idle_timeout) };
     Ok(TcpSettings {
         cluster,
         idle_timeout,
@@ -232,7 +241,7 @@ fn tcp(proxy: &TcpProxy) -> Result<TcpSettings, InvalidResourceError> {
 }
 
 fn database(chain: &FilterChain, cluster: String) -> Result<ListenerKind, InvalidResourceError> {
-    only_fields!("", chain; name, filters, metadata)?;
+    only_fields!(chain; name, filters, metadata)?;
     let epoch = text(chain.metadata.as_ref(), metadata::EPOCH).map(|digits| digits.parse()).transpose();
     Ok(ListenerKind::Database { cluster, epoch: epoch.or_else(|_| refused("its epoch is not a number"))? })
 }
@@ -249,8 +258,9 @@ fn connection_manager(chain: &FilterChain) -> Result<(HttpConnectionManager, Str
     if let Some(other) = added.find(|name| !known.contains(&name.as_str())) {
         return refused(format!("HTTP filter `{other}` is not supported"));
     }
-    // The edge always behaves as Tidegate's values of the fields from `stat_prefix` on specify.
-    only_fields!("", &manager; route_specifier, request_headers_timeout, http_filters, common_http_protocol_options,
+    // The fields from `stat_prefix` on are allowed but not read. Tidegate always sends the same values for them, and
+    // the edge has that behaviour built in.
+    only_fields!(&manager; route_specifier, request_headers_timeout, http_filters, common_http_protocol_options,
         max_request_headers_kb, access_log, early_header_mutation_extensions, stat_prefix, server_name,
         http_protocol_options, use_remote_address, xff_num_trusted_hops, internal_address_config, generate_request_id,
         preserve_external_request_id, normalize_path, strip_trailing_host_dot, local_reply_config)?;
@@ -263,7 +273,7 @@ fn http(
     trusted: Option<TrustedHops>,
 ) -> Result<HttpSettings, InvalidResourceError> {
     let common = manager.common_http_protocol_options.unwrap_or_default();
-    only_fields!("", &common; idle_timeout)?;
+    only_fields!(&common; idle_timeout)?;
     let limit = |time| duration(time).filter(|limit| !limit.is_zero()).unwrap_or(IDLE_DEFAULT);
     let jwt = manager.http_filters.iter().find(|filter| filter.name == extensions::JWT);
     Ok(HttpSettings {
@@ -304,5 +314,8 @@ fn access_log_path(logs: &[AccessLog]) -> Result<Option<Arc<str>>, InvalidResour
         _ => None,
     };
     let path = config.as_ref().and_then(|config| config["path"].as_str());
-    path.map_or_else(|| refused("the setting `access_log` is not supported in this form"), |path| Ok(Some(path.into())))
+    match path {
+        Some(path) => Ok(Some(path.into())),
+        None => refused("the setting `access_log` is not supported in this form"),
+    }
 }

@@ -41,9 +41,13 @@ fn decode<M: Name + Default>(kind: &str, name: &str, value: &[u8]) -> Result<M, 
     M::decode(value).map_err(|e| InvalidResourceError(format!("{kind} `{name}`: not a {}: {e}", M::NAME)))
 }
 
-/// Rejects a message in which a field other than the listed ones is set. The error starts with the given prefix. A
-/// setting that is silently ignored would make the edge behave differently from Envoy under the same configuration.
+/// Rejects a message in which a field other than the listed ones is set. The error starts with the prefix, if one is
+/// given. A setting that is silently ignored would make the edge behave differently from Envoy under the same
+/// configuration.
 macro_rules! only_fields {
+    ($message:expr; $($field:ident),+ $(,)?) => {
+        $crate::model::only_fields!("", $message; $($field),+)
+    };
     ($prefix:expr, $message:expr; $($field:ident),+ $(,)?) => {{
         let mut rest = Clone::clone($message);
         $(rest.$field = Default::default();)+
@@ -59,8 +63,10 @@ fn reject_set_field<M: Name + Default + PartialEq + Debug>(message: &M) -> Resul
     // The generated types have no reflection, but their debug output starts each field on its own line.
     let set = format!("{message:#?}");
     let unset = format!("{:#?}", M::default());
-    let line = set.lines().zip(unset.lines()).find(|(set, unset)| set != unset).map_or("", |(set, _)| set);
-    Err(format!("the setting `{}.{}` is not supported", M::NAME, line.trim().split(':').next().unwrap_or_default()))
+    let first_difference = set.lines().zip(unset.lines()).find(|(set, unset)| set != unset);
+    let line = first_difference.map_or("", |(set, _)| set);
+    let field_name = line.trim().split(':').next().unwrap_or_default();
+    Err(format!("the setting `{}.{field_name}` is not supported", M::NAME))
 }
 
 /// Converts a protobuf duration. Negative or out-of-range values count as absent.

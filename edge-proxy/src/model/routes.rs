@@ -147,6 +147,7 @@ impl VirtualHost {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RouteTable {
     hosts: Vec<VirtualHost>,
+    /// This and the next two fields map domains to indexes into `hosts`.
     exact: BTreeMap<String, usize>,
     /// Longest first, with the dot: `.example.org`.
     suffixes: Vec<(String, usize)>,
@@ -161,14 +162,14 @@ impl RouteTable {
     }
 
     pub(crate) fn host(&self, host: &str) -> Option<&VirtualHost> {
-        let port =
-            host.rsplit_once(':').filter(|(name, _)| self.ignore_port && (!name.contains(':') || name.ends_with(']')));
-        let host = port.map_or(host, |(name, _)| name).to_ascii_lowercase();
+        let host = if self.ignore_port { without_port(host) } else { host };
+        let host = host.to_ascii_lowercase();
         let by_suffix = || {
-            let fits = |s: &&(String, usize)| host.len() > s.0.len() && host.ends_with(&s.0);
-            self.suffixes.iter().find(fits).map(|(_, at)| *at)
+            let fits = |suffix: &str| host.len() > suffix.len() && host.ends_with(suffix);
+            self.suffixes.iter().find(|(suffix, _)| fits(suffix)).map(|(_, index)| *index)
         };
-        self.hosts.get(self.exact.get(&host).copied().or_else(by_suffix).or(self.any)?)
+        let index = self.exact.get(&host).copied().or_else(by_suffix).or(self.any)?;
+        self.hosts.get(index)
     }
 
     /// The names of all clusters that a route leads to.
@@ -177,6 +178,14 @@ impl RouteTable {
             Action::Forward(forward) => Some(forward.cluster.as_str()),
             Action::Direct(_) | Action::Redirect(_) => None,
         })
+    }
+}
+
+/// Removes the port, if there is one. The colons inside an IPv6 address, as in `[::1]`, do not start a port.
+fn without_port(host: &str) -> &str {
+    match host.rsplit_once(':') {
+        Some((name, _)) if !name.contains(':') || name.ends_with(']') => name,
+        Some(_) | None => host,
     }
 }
 
@@ -293,7 +302,7 @@ fn filter_config<M: prost::Name + Default>(
 struct RouteParser<'a> {
     /// Removed from every forwarded request.
     removed_headers: &'a [String],
-    /// Many routes repeat the same few, and a compiled one is large.
+    /// Compiled regexes by their text. They are shared, because many routes repeat the same few and each is large.
     regexes: BTreeMap<String, Arc<Regex>>,
 }
 
@@ -305,7 +314,7 @@ impl RouteParser<'_> {
             Some(PathSpecifier::Path(path)) => (Path::Exact(path.clone()), path.len()),
             _ => return refused("this kind of path match is not supported"),
         };
-        if only_fields!("", matching; path_specifier, case_sensitive, headers, dynamic_metadata).is_err() {
+        if only_fields!(matching; path_specifier, case_sensitive, headers, dynamic_metadata).is_err() {
             return refused("only path and header matching is supported");
         }
         let class = text(route.metadata.as_ref(), metadata::CLASS);
@@ -320,7 +329,7 @@ impl RouteParser<'_> {
             }
             _ => return refused("this kind of action is not supported"),
         };
-        only_fields!("", route; name, r#match, metadata, stat_prefix, action, typed_per_filter_config,
+        only_fields!(route; name, r#match, metadata, stat_prefix, action, typed_per_filter_config,
             request_headers_to_add, request_headers_to_remove, response_headers_to_add, response_headers_to_remove)?;
         let headers = matching.headers.iter().map(|header| matcher(header, &mut self.regexes));
         let matchers = headers.chain(matching.dynamic_metadata.iter().map(claim_matcher)).collect::<Result<_, _>>()?;
@@ -332,6 +341,7 @@ fn claim_matcher(matcher: &MetadataMatcher) -> Result<Matcher, InvalidResourceEr
     let keys: Vec<&str> =
         matcher.path.iter().filter_map(|part| part.segment.as_ref()).map(|Segment::Key(key)| key.as_str()).collect();
     let value = matcher.value.as_ref().and_then(|value| value.match_pattern.as_ref());
+    // Accept only a string match, not inverted, on one claim that the JWT filter has stored.
     let (extensions::JWT, [extensions::CLAIMS, claim], Some(value_matcher::MatchPattern::StringMatch(text)), false) =
         (matcher.filter.as_str(), &keys[..], value, matcher.invert)
     else {
@@ -357,12 +367,11 @@ fn forward(
     let Some(ClusterSpecifier::Cluster(cluster)) = &action.cluster_specifier else {
         return refused("only a single named cluster is supported");
     };
-    only_fields!("", action; cluster_specifier, timeout, idle_timeout, priority, retry_policy, upgrade_configs,
+    only_fields!(action; cluster_specifier, timeout, idle_timeout, priority, retry_policy, upgrade_configs,
         prefix_rewrite, regex_rewrite, host_rewrite_specifier, hash_policy)?;
     let (new_host, new_path) = edits::rewrite(action, matched)?;
-    let body_max = match filter_config::<BufferPerRoute>(&route.typed_per_filter_config, extensions::BUFFER)?
-        .and_then(|own| own.r#override)
-    {
+    let buffer_config = filter_config::<BufferPerRoute>(&route.typed_per_filter_config, extensions::BUFFER)?;
+    let body_max = match buffer_config.and_then(|config| config.r#override) {
         Some(Override::Buffer(buffer)) => buffer.max_request_bytes.map(|bytes| bytes.value as usize),
         Some(Override::Disabled(_)) | None => None,
     };
@@ -391,7 +400,7 @@ fn forward(
 
 fn retry_on(policy: &RetryPolicy) -> Result<RetryOn, InvalidResourceError> {
     // A retry always goes to another provider or host at once, which is the purpose of the last four fields.
-    only_fields!("", policy; retry_on, num_retries, per_try_timeout,
+    only_fields!(policy; retry_on, num_retries, per_try_timeout,
         retry_host_predicate, retry_priority, host_selection_retry_max_attempts, retry_back_off)?;
     let mut on = RetryOn::default();
     for condition in policy.retry_on.split(',').map(str::trim).filter(|w| !w.is_empty()) {
@@ -432,6 +441,7 @@ fn matcher(
     let pattern = match &header.header_match_specifier {
         None => Pattern::Present,
         Some(HeaderMatchSpecifier::PresentMatch(present)) => {
+            // `present_match: false` asks for the header to be absent, which is the inverted test.
             invert ^= !present;
             Pattern::Present
         }

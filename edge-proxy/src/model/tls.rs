@@ -21,8 +21,9 @@ struct Common {
 
 pub(super) fn downstream(socket: &TransportSocket) -> Result<ListenerTls, InvalidResourceError> {
     let context: DownstreamTlsContext = context(socket)?;
-    // The edge never resumes a session that had a client certificate, which is what the last two fields say.
-    only_fields!("", &context; common_tls_context, require_client_certificate, session_ticket_keys_type,
+    // The last two fields stop Envoy from resuming a session that had a client certificate. They are allowed but not
+    // read, because the edge never resumes one.
+    only_fields!(&context; common_tls_context, require_client_certificate, session_ticket_keys_type,
         disable_stateful_session_resumption)?;
     let Common { certificates, ca_file: client_ca_file, names, alpn } = common(context.common_tls_context)?;
     if certificates.is_empty() || !names.is_empty() {
@@ -35,7 +36,7 @@ pub(super) fn downstream(socket: &TransportSocket) -> Result<ListenerTls, Invali
 
 pub(super) fn upstream(socket: &TransportSocket) -> Result<BackendTls, InvalidResourceError> {
     let context: UpstreamTlsContext = context(socket)?;
-    only_fields!("", &context; common_tls_context, sni, auto_host_sni)?;
+    only_fields!(&context; common_tls_context, sni, auto_host_sni)?;
     let Common { mut certificates, ca_file, names, alpn } = common(context.common_tls_context)?;
     let ca_file = match ca_file {
         Some(ca_file) if !names.is_empty() => ca_file,
@@ -58,7 +59,7 @@ fn context<M: Name + Default>(socket: &TransportSocket) -> Result<M, InvalidReso
 fn common(context: Option<CommonTlsContext>) -> Result<Common, InvalidResourceError> {
     let context = context.unwrap_or_default();
     // The edge always offers TLS 1.2 and 1.3, which is what `tls_params` makes Envoy do.
-    only_fields!("", &context; tls_certificate_sds_secret_configs, validation_context_type, alpn_protocols, tls_params)?;
+    only_fields!(&context; tls_certificate_sds_secret_configs, validation_context_type, alpn_protocols, tls_params)?;
     let unknown = |name: &str| InvalidResourceError(format!("the secret `{name}` does not name local files"));
     let key_pair = |name: &str| {
         let (certificate, key) = secrets::key_pair_paths(name).ok_or_else(|| unknown(name))?;
@@ -74,7 +75,7 @@ fn common(context: Option<CommonTlsContext>) -> Result<Common, InvalidResourceEr
         Some(ValidationContextType::CombinedValidationContext(combined)) => {
             let rules = combined.default_validation_context.unwrap_or_default();
             let secret = combined.validation_context_sds_secret_config;
-            only_fields!("", &rules; match_typed_subject_alt_names)?;
+            only_fields!(&rules; match_typed_subject_alt_names)?;
             let secret = secret.unwrap_or_default().name;
             let path = secrets::ca_path(&secret).ok_or_else(|| unknown(&secret))?;
             (

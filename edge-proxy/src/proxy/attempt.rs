@@ -64,6 +64,8 @@ impl Drop for RetryPermit {
     }
 }
 
+// The values of `Attempt::result`.
+const UNSET: u8 = 0;
 const GOOD: u8 = 1;
 const FAILED: u8 = 2;
 
@@ -82,7 +84,7 @@ pub(crate) struct Attempt {
     took_ms: Option<u64>,
     /// Still waiting for the response headers.
     waiting: bool,
-    /// Unset, `GOOD` or `FAILED`. The last write wins.
+    /// `UNSET`, `GOOD` or `FAILED`. The last write wins.
     result: AtomicU8,
 }
 
@@ -110,7 +112,7 @@ impl Attempt {
             sent_ms: None,
             took_ms: None,
             waiting: true,
-            result: AtomicU8::new(0),
+            result: AtomicU8::new(UNSET),
         }
     }
 
@@ -149,7 +151,8 @@ impl Attempt {
     }
 
     pub(crate) fn headers_received(&mut self, shared: &Shared) {
-        if std::mem::replace(&mut self.waiting, false) {
+        if self.waiting {
+            self.waiting = false;
             let detector = &self.cluster.localities[self.locality].silence;
             let now_ms = shared.now_ms();
             self.took_ms = match self.sent_ms {
@@ -187,7 +190,11 @@ impl Attempt {
         }
         let Some(rules) = &self.cluster.spec.ejection else { return };
         let now_ms = shared.now_ms();
-        if !shared.stall.counts(self.began_ms, now_ms) || !self.host.record(outcome, rules, now_ms) {
+        if !shared.stall.counts(self.began_ms, now_ms) {
+            return;
+        }
+        let caused_ejection = self.host.record(outcome, rules, now_ms);
+        if !caused_ejection {
             return;
         }
         self.meters().ejections.inc();
@@ -210,6 +217,7 @@ impl Drop for Attempt {
         }
         self.meters().leave(self.stream);
         let result = self.result.load(Ordering::Relaxed);
-        self.cluster.localities[self.locality].load.end(&self.host.load, (result != 0).then_some(result == GOOD));
+        let is_good = if result == UNSET { None } else { Some(result == GOOD) };
+        self.cluster.localities[self.locality].load.end(&self.host.load, is_good);
     }
 }

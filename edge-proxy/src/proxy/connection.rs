@@ -60,6 +60,7 @@ pub(crate) async fn serve(client: Client, mut transport: Box<Transport>, drain: 
     let mut close_idle = pin!(close_idle.cancelled());
     let mut idle = pin!(sleep(FIRST_REQUEST_MAX.min(client.accepted.idle_timeout)));
     let mut buffer = BytesMut::new();
+    // Read until the bytes either are the HTTP/2 preface or differ from it.
     while buffer.len() < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&buffer) {
         tokio::select! {
             biased;
@@ -131,6 +132,7 @@ fn skip_empty_lines(buffer: &mut BytesMut) -> bool {
 async fn read_head(stream: &mut Stream, buffer: &mut BytesMut, limit: usize) -> Result<(), StatusCode> {
     let mut searched: usize = 0;
     loop {
+        // The empty line may have begun in the last two bytes of the previous read.
         match head_length(buffer, searched.saturating_sub(2)) {
             Some(length) if length <= limit => return Ok(()),
             _ if buffer.len() > limit => return Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),

@@ -54,6 +54,7 @@ pub(super) struct Exchange<'a> {
     pub(super) deadline: Option<Instant>,
     /// When the backend must have responded, or have read the queued part of the body.
     attempt_deadline: Option<Instant>,
+    /// The head of the final response has arrived.
     responding: bool,
     last_upload: Instant,
     next_residency_check: Instant,
@@ -119,6 +120,7 @@ impl<'a> Exchange<'a> {
                     self.attempt.headers_received(self.shared);
                     return Ok((head, end));
                 }
+                // Skip interim responses. A 101 that did not upgrade the connection is a failure.
                 HttpTask::Header(head, _) if head.status != 101 => {}
                 _ => return Err(Stop::Backend(Failure::Reset)),
             }
@@ -145,13 +147,13 @@ impl<'a> Exchange<'a> {
     /// Waits for the next part of the response, and forwards the request body meanwhile.
     async fn next(&mut self) -> Result<HttpTask, Stop> {
         loop {
-            let wake =
-                [self.attempt_deadline, self.deadline].into_iter().flatten().fold(self.next_residency_check, Ord::min);
+            let deadlines = [self.attempt_deadline, self.deadline].into_iter().flatten();
+            let wake = deadlines.fold(self.next_residency_check, Ord::min);
             // A client or backend that always has more to send would otherwise keep the timers from being checked.
             if Instant::now() >= wake {
                 match self.check_timers() {
                     Ok(()) => continue,
-                    Err(stop) => return self.last_look(stop).await,
+                    Err(stop) => return self.response_or_stop(stop).await,
                 }
             }
             // The backend has priority below, so the client's part of a two-way stream gets its turn here.
@@ -162,7 +164,8 @@ impl<'a> Exchange<'a> {
                     () = std::future::ready(()) => {}
                 }
             }
-            // With nothing to read, the client is only watched for leaving. On HTTP/1 that would consume body bytes.
+            // While no more of the body can be forwarded, the client is only watched for a disconnect. On HTTP/1,
+            // watching reads from the socket and would consume body bytes, so it waits until the body is done.
             let only_watch = self.upload != Upload::Open || self.upstream.is_sending();
             let may_read = !only_watch || self.session.is_http2() || self.session.is_body_done();
             tokio::select! {
@@ -189,7 +192,7 @@ impl<'a> Exchange<'a> {
 
     /// Prefers response headers that have already arrived to a timeout. This process may have been stalled, or the
     /// backend may have rejected an upload without reading it.
-    async fn last_look(&mut self, stop: Stop) -> Result<HttpTask, Stop> {
+    async fn response_or_stop(&mut self, stop: Stop) -> Result<HttpTask, Stop> {
         if self.responding || stop == Stop::Forbidden {
             return Err(stop);
         }
@@ -253,6 +256,7 @@ impl<'a> Exchange<'a> {
             }
             Err(error) => {
                 self.upload = Upload::Refused;
+                // After a write timeout the attempt expires at once. After another error the backend may still respond.
                 self.attempt_deadline = (*error.etype() == ErrorType::WriteTimedout).then_some(now);
             }
         }

@@ -34,7 +34,7 @@ pub(super) struct Forwarding<'a> {
     /// Budget reserved for the next attempt, if that is a retry.
     permit: Option<RetryPermit>,
     /// A request gets one uncounted retry if its pooled connection turns out to be closed. True once that is used.
-    stale_used: bool,
+    stale_retry_used: bool,
     /// When the route's timeout expires. It starts once the request is fully sent.
     deadline: Option<Instant>,
 }
@@ -57,7 +57,7 @@ impl<'a> Forwarding<'a> {
             tried: TriedUpstreams::default(),
             retries: 0,
             permit: None,
-            stale_used: false,
+            stale_retry_used: false,
             deadline: None,
         }
     }
@@ -66,9 +66,12 @@ impl<'a> Forwarding<'a> {
     pub(super) async fn run(&mut self, session: &mut ServerSession, trusted: bool) -> Result<Ending, LocalReply> {
         let expects_continue = headers::prepare_request(session, self.route, &self.client.peer, trusted)?;
         self.session_key = self.route.affinity.as_ref().and_then(|by| headers::session_key(session.req_header(), by));
-        let length = || session.req_header().headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse::<usize>().ok();
-        let limit = self.route.body_max.map(|limit| (limit, length()));
-        if limit.is_some_and(|(limit, length)| length > Some(limit)) {
+        let body_max = self.route.body_max;
+        let declared_length = if body_max.is_some() { content_length(session) } else { None };
+        if let Some(limit) = body_max
+            && let Some(length) = declared_length
+            && length > limit
+        {
             return Err(too_large(session));
         }
         let admission = Admission::take(&self.client.shared, self.cluster()?, self.route.is_stream)?;
@@ -78,8 +81,9 @@ impl<'a> Forwarding<'a> {
         if expects_continue && session.write_continue_response().await.is_err() {
             return Ok(Ending::Aborted);
         }
-        match limit {
-            Some((limit, None)) if !session.is_body_empty() => {
+        match body_max {
+            // Without a declared length, only reading the whole body shows whether it is within the limit.
+            Some(limit) if declared_length.is_none() && !session.is_body_empty() => {
                 self.whole_body = Some(Box::pin(read_body(session, limit)).await?)
             }
             _ => session.enable_retry_buffering(),
@@ -89,8 +93,13 @@ impl<'a> Forwarding<'a> {
             match self.attempt(session, &mut attempt).await? {
                 Step::Retry => {}
                 Step::Finished(ending) => return Ok(ending),
-                Step::Upgraded(backend, early) => {
-                    return Ok(Ending::Upgraded(Box::new(Tunnel { backend, early, attempt, _admission: admission })));
+                Step::Upgraded(backend, early_bytes) => {
+                    return Ok(Ending::Upgraded(Box::new(Tunnel {
+                        backend,
+                        early_bytes,
+                        attempt,
+                        _admission: admission,
+                    })));
                 }
             }
         }
@@ -122,7 +131,8 @@ impl<'a> Forwarding<'a> {
         if is_first_attempt {
             cluster.localities[locality].meters.picked.inc();
         }
-        Ok(Attempt::begin(shared, cluster, locality, host, self.route.timeout.is_none(), self.permit.take()))
+        let is_stream = self.route.timeout.is_none();
+        Ok(Attempt::begin(shared, cluster, locality, host, is_stream, self.permit.take()))
     }
 
     async fn attempt(&mut self, session: &mut ServerSession, attempt: &mut Attempt) -> Result<Step, LocalReply> {
@@ -145,7 +155,7 @@ impl<'a> Forwarding<'a> {
         exchange.attempt.meters().answered(status);
         if status < 500 {
             exchange.attempt.ended(shared, Outcome::Good);
-        } else if self.failed(exchange.session, exchange.attempt, Failure::Status(status)) {
+        } else if self.record_failure_and_may_retry(exchange.session, exchange.attempt, Failure::Status(status)) {
             return Ok(Step::Retry);
         }
         self.client.close_if_draining(exchange.session);
@@ -157,10 +167,10 @@ impl<'a> Forwarding<'a> {
         let complete = relayed.is_ok() && exchange.is_request_sent();
         let upstream = exchange.upstream;
         if relayed.is_ok() && upstream.is_upgraded() {
-            let tunnel = upstream.into_tunnel().await;
-            return Ok(
-                tunnel.map_or(Step::Finished(Ending::Aborted), |(backend, early)| Step::Upgraded(backend, early))
-            );
+            return Ok(match upstream.into_tunnel().await {
+                Some((backend, early_bytes)) => Step::Upgraded(backend, early_bytes),
+                None => Step::Finished(Ending::Aborted),
+            });
         }
         if complete {
             upstream.release(attempt, shared.now_ms()).await;
@@ -194,8 +204,8 @@ impl<'a> Forwarding<'a> {
                 Err(LocalReply::failure(504, "the backend timed out"))
             }
             // A pooled connection that the backend had closed says nothing about its health.
-            Stop::Backend(Failure::Reset) if reused && is_repeatable && !self.stale_used => {
-                self.stale_used = true;
+            Stop::Backend(Failure::Reset) if reused && is_repeatable && !self.stale_retry_used => {
+                self.stale_retry_used = true;
                 self.permit = attempt.take_permit();
                 Ok(Step::Retry)
             }
@@ -209,7 +219,7 @@ impl<'a> Forwarding<'a> {
         attempt: &Attempt,
         failure: Failure,
     ) -> Result<Step, LocalReply> {
-        if self.failed(session, attempt, failure) {
+        if self.record_failure_and_may_retry(session, attempt, failure) {
             return Ok(Step::Retry);
         }
         Err(match failure {
@@ -222,7 +232,7 @@ impl<'a> Forwarding<'a> {
     }
 
     /// Records a failed attempt and returns whether to retry.
-    fn failed(&mut self, session: &ServerSession, attempt: &Attempt, failure: Failure) -> bool {
+    fn record_failure_and_may_retry(&mut self, session: &ServerSession, attempt: &Attempt, failure: Failure) -> bool {
         match failure {
             Failure::Status(502..=504) => attempt.ended(&self.client.shared, Outcome::Gateway),
             Failure::Status(_) => attempt.ended(&self.client.shared, Outcome::ServerError),
@@ -264,6 +274,11 @@ impl<'a> Forwarding<'a> {
     }
 }
 
+fn content_length(session: &ServerSession) -> Option<usize> {
+    let value = session.req_header().headers.get(header::CONTENT_LENGTH)?;
+    value.to_str().ok()?.parse().ok()
+}
+
 fn too_large(session: &mut ServerSession) -> LocalReply {
     session.set_keepalive(None);
     LocalReply::refusal(413, "too-large", "the request body is too large")
@@ -289,7 +304,7 @@ async fn read_body(session: &mut ServerSession, limit: usize) -> Result<Bytes, L
 pub(super) struct Tunnel {
     backend: Stream,
     /// Bytes that arrived together with the backend's 101.
-    early: Bytes,
+    early_bytes: Bytes,
     attempt: Attempt,
     _admission: Admission,
 }
@@ -297,12 +312,12 @@ pub(super) struct Tunnel {
 impl Tunnel {
     /// Copies bytes in both directions until either side closes, or the backend's region becomes forbidden.
     pub(super) async fn relay(self: Box<Self>, shared: &Shared, mut session: HttpSession) {
-        let Self { backend, early, attempt, _admission } = *self;
+        let Self { backend, early_bytes, attempt, _admission } = *self;
         let Some(client_early) = upstream::buffered(session.read_body_bytes()).await else { return };
         let (from_client, mut to_client) = split(session.into_inner());
         let (from_backend, mut to_backend) = split(backend);
         let mut from_client = AsyncReadExt::chain(&client_early[..], from_client);
-        let mut from_backend = AsyncReadExt::chain(&early[..], from_backend);
+        let mut from_backend = AsyncReadExt::chain(&early_bytes[..], from_backend);
         let forbidden = async {
             while attempt.is_permitted(shared) {
                 sleep(RESIDENCY_CHECK_INTERVAL).await;

@@ -36,7 +36,8 @@ pub(super) fn prepare_request(
     peer: &Peer,
     trusted: bool,
 ) -> Result<bool, LocalReply> {
-    // This fixes the session's framing, before the headers that define it are removed.
+    // On its first call, this getter makes Pingora decide from the headers how the body is framed. It must therefore
+    // run before `Transfer-Encoding` is removed below.
     let has_body = !session.is_body_empty();
     // Pingora reads only the first `Connection` line.
     if lists(&session.req_header().headers, &header::CONNECTION, "close") {
@@ -110,16 +111,19 @@ fn add_forwarding(head: &mut RequestHeader, peer: &Peer, trusted: bool) -> pingo
 /// The scheme that the user's client used. Only a trusted hop can state another than that of its own connection.
 fn scheme(head: &RequestHeader, peer: &Peer, trusted: bool) -> &'static str {
     let stated = if trusted { head.headers.get(FORWARDED_PROTO) } else { None };
-    if stated.map_or(peer.uses_tls, |stated| stated.as_bytes().eq_ignore_ascii_case(b"https")) {
-        "https"
-    } else {
-        "http"
-    }
+    let is_https = match stated {
+        Some(stated) => stated.as_bytes().eq_ignore_ascii_case(b"https"),
+        None => peer.uses_tls,
+    };
+    if is_https { "https" } else { "http" }
 }
 
 /// The client of a trusted hop, as the last entry of `X-Forwarded-For` before this edge adds its own.
 pub(super) fn forwarded_client(head: &RequestHeader) -> Option<std::net::IpAddr> {
-    head.headers.get_all(FORWARDED_FOR).iter().next_back()?.to_str().ok()?.rsplit(',').next()?.trim().parse().ok()
+    let last_line = head.headers.get_all(FORWARDED_FOR).iter().next_back()?;
+    let entries = last_line.to_str().ok()?;
+    let last_entry = entries.rsplit(',').next()?;
+    last_entry.trim().parse().ok()
 }
 
 fn apply_route(head: &mut RequestHeader, route: &Forward) -> pingora::Result<()> {
@@ -130,7 +134,11 @@ fn apply_route(head: &mut RequestHeader, route: &Forward) -> pingora::Result<()>
     if let Some(host) = &route.new_host {
         head.insert_header(header::HOST, host)?;
     }
-    route.new_path.as_ref().map_or(Ok(()), |edit| head.set_raw_path(&edit.apply(head.raw_path())))
+    if let Some(edit) = &route.new_path {
+        let target = edit.apply(head.raw_path());
+        head.set_raw_path(&target)?;
+    }
+    Ok(())
 }
 
 /// The target of a redirect. As in Envoy, a new host has no port, and a new scheme drops the old one's default port.
@@ -139,12 +147,29 @@ pub(super) fn location(head: &RequestHeader, to: &Redirect, peer: &Peer, trusted
     let old_host = super::request::host(head);
     let scheme = to.scheme.as_deref().unwrap_or(old_scheme);
     let default_port = if old_scheme == "https" { "443" } else { "80" };
-    let split = old_host.rsplit_once(':').filter(|(_, port)| !port.contains(']'));
-    let without_port = split.filter(|(_, port)| to.port.is_some() || (scheme != old_scheme && *port == default_port));
-    let host = to.host.as_deref().or(without_port.map(|(name, _)| name)).unwrap_or(old_host);
+    let drops_port = |old_port: &str| to.port.is_some() || (scheme != old_scheme && old_port == default_port);
+    let host = match (to.host.as_deref(), split_port(old_host)) {
+        (Some(new_host), _) => new_host,
+        (None, Some((name, old_port))) if drops_port(old_port) => name,
+        (None, _) => old_host,
+    };
     let port = to.port.map(|port| format!(":{port}")).unwrap_or_default();
     let target = to.path.as_ref().map_or_else(|| head.raw_path().to_vec(), |edit| edit.apply(head.raw_path()));
     [format!("{scheme}://{host}{port}").into_bytes(), target].concat()
+}
+
+/// Splits `name:port`. Returns `None` if there is no port, as in `[::1]`, whose last colon is inside the brackets.
+fn split_port(host: &str) -> Option<(&str, &str)> {
+    host.rsplit_once(':').filter(|(_, port)| !port.contains(']'))
+}
+
+/// The value of the request's cookie `name`, without any quotes around it.
+fn cookie_value<'a>(head: &'a RequestHeader, name: &str) -> Option<&'a [u8]> {
+    let line = head.headers.get(header::COOKIE)?;
+    let mut cookies = line.as_bytes().split(|byte| *byte == b';');
+    let value = cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))?;
+    let unquoted = value.strip_prefix(b"\"").and_then(|inner| inner.strip_suffix(b"\""));
+    Some(unquoted.unwrap_or(value))
 }
 
 /// The value by which requests of one session reach the same endpoint.
@@ -160,12 +185,8 @@ pub(super) fn session_key(head: &RequestHeader, affinity: &Affinity) -> Option<S
         Affinity::Header(name) => return head.headers.get(name).map(|value| existing(value.as_bytes())),
         Affinity::Cookie(name, lifetime) => (name, lifetime),
     };
-    let mut cookies =
-        head.headers.get(header::COOKIE).into_iter().flat_map(|all| all.as_bytes().split(|byte| *byte == b';'));
-    if let Some(value) =
-        cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
-    {
-        return Some(existing(value.strip_prefix(b"\"").and_then(|inner| inner.strip_suffix(b"\"")).unwrap_or(value)));
+    if let Some(value) = cookie_value(head, name) {
+        return Some(existing(value));
     }
     let value = format!("{:016x}", random());
     let age = if lifetime.is_zero() { String::new() } else { format!("; Max-Age={}", lifetime.as_secs()) };
@@ -189,7 +210,8 @@ pub(super) fn prepare_response(head: &mut ResponseHeader, route: &Forward, clien
     for name in head.headers.keys().filter(|name| is_hop_by_hop(name)).cloned().collect::<Vec<_>>() {
         head.remove_header(&name);
     }
-    // Pingora ends a body without any framing by closing the connection, which is all that HTTP/1.0 understands.
+    // If a body has neither a length nor chunking, Pingora marks its end by closing the connection. HTTP/1.0 has no
+    // other way, but an HTTP/1.1 client gets chunks, so that it can keep its connection.
     let is_bodiless = end && matches!(head.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
     if client == Version::HTTP_11 && !is_bodiless && !head.headers.contains_key(header::CONTENT_LENGTH) {
         // A constant name and value are always valid.

@@ -66,9 +66,9 @@ impl LocalReply {
 
     fn response(&self) -> DirectResponse {
         let retry_after = (self.status == 503).then_some(("retry-after", refusal::RETRY_AFTER_SECONDS));
-        let headers = self.refusal.map(|reason| (refusal::HEADER, reason)).into_iter().chain(retry_after);
-        let headers =
-            headers.chain((self.status == 401).then_some(("www-authenticate", "Bearer error=\"invalid_token\"")));
+        let reason = self.refusal.map(|reason| (refusal::HEADER, reason));
+        let challenge = (self.status == 401).then_some(("www-authenticate", "Bearer error=\"invalid_token\""));
+        let headers = reason.into_iter().chain(retry_after).chain(challenge);
         DirectResponse {
             class: None,
             status: self.status,
@@ -104,8 +104,10 @@ impl Client {
     /// The listener's latest settings. If it has become a TCP listener, this connection is about to be closed.
     fn settings(&self) -> (Arc<ServiceListener>, Arc<HttpSettings>) {
         let listener = self.listener.load_full();
-        let settings =
-            Arc::clone(if let Protocol::Http(latest) = &listener.protocol { latest } else { &self.accepted });
+        let settings = match &listener.protocol {
+            Protocol::Http(latest) => Arc::clone(latest),
+            Protocol::Tcp(_) => Arc::clone(&self.accepted),
+        };
         (listener, settings)
     }
 
@@ -125,6 +127,7 @@ impl Client {
         let action = self.route(&mut session, settings, trusted_routes.unwrap_or(&settings.routes));
         let class = action.as_ref().ok().and_then(Action::class);
         let (ending, destination) = self.act(&mut session, &action, class.unwrap_or("-"), trusted).await;
+        // A 100 Continue is not the request's response.
         let status = session.response_written().map(|head| head.status.as_u16()).filter(|status| *status != 100);
         self.shared.metrics.answered(class.unwrap_or("-"), status.unwrap_or(0));
         // A WebSocket is logged when it opens, since it may stay open for days.
@@ -182,8 +185,12 @@ impl Client {
         let no_route = || LocalReply::refusal(404, "no-route", "no route has this host");
         let host = table.routes.get(routes).and_then(|routes| routes.host(request::host(head))).ok_or_else(no_route)?;
         let verifier = host.token_verifier.as_ref().and_then(|name| settings.token_verifiers.get(name));
-        let claims = verifier.map_or(Ok(Value::Null), |verifier| request::claims(head, verifier))?;
-        host.find(head.uri.path(), &request::View { head, peer: &self.peer, claims }).cloned().ok_or_else(no_route)
+        let claims = match verifier {
+            Some(verifier) => request::claims(head, verifier)?,
+            None => Value::Null,
+        };
+        let view = request::View { head, peer: &self.peer, claims };
+        host.find(head.uri.path(), &view).cloned().ok_or_else(no_route)
     }
 
     fn redirect(&self, session: &ServerSession, to: &Redirect, trusted: bool) -> DirectResponse {
@@ -191,8 +198,9 @@ impl Client {
         else {
             return LocalReply::malformed("the path is malformed").response();
         };
-        let kept = Some((header::LOCATION, location)).filter(|(name, _)| !to.headers.remove.contains(name));
-        let headers = kept.into_iter().chain(to.headers.add.iter().cloned()).collect();
+        let is_location_removed = to.headers.remove.contains(&header::LOCATION);
+        let location = if is_location_removed { None } else { Some((header::LOCATION, location)) };
+        let headers = location.into_iter().chain(to.headers.add.iter().cloned()).collect();
         DirectResponse { class: None, status: to.status, headers, body: Bytes::new() }
     }
 

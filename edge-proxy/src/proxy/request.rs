@@ -26,10 +26,12 @@ pub(super) fn normalise(session: &mut ServerSession) -> Result<(), LocalReply> {
             (head.uri.authority().map(|authority| authority.as_str().as_bytes()), head.raw_path())
         }
     };
-    let named = authority.or(head.headers.get(header::HOST).map(|host| host.as_bytes()));
-    let named = named.and_then(|host| Authority::try_from(host).ok());
-    let named = named.ok_or_else(|| LocalReply::malformed("the host is missing or malformed"))?;
-    let new_host = without_trailing_dot(named.as_str()).or_else(|| authority.map(|_| named.to_string()));
+    let requested_host = authority.or(head.headers.get(header::HOST).map(|host| host.as_bytes()));
+    let requested_host = requested_host.and_then(|host| Authority::try_from(host).ok());
+    let requested_host = requested_host.ok_or_else(|| LocalReply::malformed("the host is missing or malformed"))?;
+    // The `Host` header is rewritten if it ends in a dot, or if the URL named the host.
+    let new_host =
+        without_trailing_dot(requested_host.as_str()).or_else(|| authority.map(|_| requested_host.to_string()));
     let (path, query) = target.split_at(target.iter().position(|byte| *byte == b'?').unwrap_or(target.len()));
     if path.windows(3).any(|part| part == b"%00") {
         return Err(LocalReply::malformed("the path has a NUL"));
@@ -99,6 +101,7 @@ fn normal_path(path: &[u8]) -> Vec<u8> {
     [&b"/"[..], &segments.join(&b'/')].concat()
 }
 
+/// The character that two hex digits encode, if a URL never needs to escape it.
 fn decode_unreserved(hex: &[u8]) -> Option<u8> {
     let byte = hex.iter().try_fold(0, |value, digit| Some(value * 16 + char::from(*digit).to_digit(16)? as u8))?;
     (byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)).then_some(byte)
@@ -141,10 +144,13 @@ impl RequestHeaders for View<'_> {
             ":authority" => Some(predicate(host(self.head).as_bytes())),
             CLIENT_NAMES_HEADER => Some(predicate(self.peer.names.as_bytes())),
             _ if name.starts_with(':') => {
-                Some(predicate(self.claims.get(name.strip_prefix(":claim/")?)?.as_str()?.as_bytes()))
+                let claim_name = name.strip_prefix(":claim/")?;
+                let claim = self.claims.get(claim_name).and_then(Value::as_str)?;
+                Some(predicate(claim.as_bytes()))
             }
             _ => {
                 let mut values = self.head.headers.get_all(name).iter().peekable();
+                // An absent header gives `None`, not `Some(false)`.
                 values.peek()?;
                 Some(values.any(|v| predicate(v.as_bytes())))
             }
