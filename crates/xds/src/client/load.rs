@@ -112,6 +112,7 @@ struct ReportedTotals {
 #[derive(Debug)]
 pub struct LoadReportState {
     node: NodeIdentity,
+    /// By cluster, region and zone.
     rows: BTreeMap<(String, String, String), ReportedTotals>,
     dropped: BTreeMap<String, u64>,
     /// Clusters the server requested. `None` means all.
@@ -144,7 +145,8 @@ impl LoadReportState {
         self.wanted = (!response.send_all_clusters).then(|| response.clusters.into_iter().collect());
         let requested = response.load_reporting_interval.and_then(|interval| {
             let nanos = u32::try_from(interval.nanos).ok().filter(|nanos| *nanos < 1_000_000_000)?;
-            Some(Duration::new(u64::try_from(interval.seconds).ok()?, nanos))
+            let seconds = u64::try_from(interval.seconds).ok()?;
+            Some(Duration::new(seconds, nanos))
         });
         requested.filter(|d| !d.is_zero()).unwrap_or(INTERVAL).clamp(INTERVAL_MIN, INTERVAL_MAX)
     }
@@ -162,7 +164,8 @@ impl LoadReportState {
         let dropped = std::mem::take(&mut self.dropped);
         let mut cluster_stats = Vec::new();
         for cluster in clusters {
-            if self.wanted.as_ref().is_some_and(|w| !w.contains(&cluster.cluster)) || remaining == 0 {
+            let is_wanted = self.wanted.as_ref().is_none_or(|wanted| wanted.contains(&cluster.cluster));
+            if !is_wanted || remaining == 0 {
                 continue;
             }
             let mut stats = ClusterStats {
@@ -209,7 +212,10 @@ fn locality_row(
     let LocalityTotals { issued, successful, errors, .. } = totals;
     let reported = ReportedTotals { issued, successful, errors, metrics, busy, endpoints };
     let locality = Locality { region: totals.region, zone: totals.zone, sub_zone: String::new() };
-    ((busy || before.busy).then_some(UpstreamLocalityStats { locality: Some(locality), ..row }), reported)
+    // A locality that has just become idle gets one more row, of zeros.
+    let is_due = busy || before.busy;
+    let row = is_due.then_some(UpstreamLocalityStats { locality: Some(locality), ..row });
+    (row, reported)
 }
 
 /// Returns rows for the endpoints that changed, and the totals now reported for all. In-flight requests appear only in
@@ -325,6 +331,7 @@ impl LoadReporter {
                     Err(_) => return,
                 },
             };
+            // Without an ending, the caller has switched servers. Follow it at once.
             let Some((served, reason)) = ended else {
                 delays = backoff.build();
                 continue;

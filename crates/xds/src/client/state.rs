@@ -80,9 +80,11 @@ pub struct Update {
     pub control_plane: String,
 }
 
+/// A response that the caller has not answered yet.
 #[derive(Debug)]
 struct Pending {
     token: UpdateToken,
+    /// Names and versions.
     added: Vec<(String, String)>,
     removed: Vec<String>,
 }
@@ -299,7 +301,9 @@ impl AdsClientState {
     }
 
     fn request(&mut self, type_url: TypeUrl, fill: impl FnOnce(&mut DeltaDiscoveryRequest)) -> DeltaDiscoveryRequest {
-        let first = !std::mem::replace(&mut self.node_sent, true);
+        // Only the first request of a connection identifies the node.
+        let first = !self.node_sent;
+        self.node_sent = true;
         let mut request = DeltaDiscoveryRequest {
             node: first.then(|| self.node.to_node()),
             type_url: type_url.as_str().to_owned(),

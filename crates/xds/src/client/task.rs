@@ -297,9 +297,9 @@ impl ClientTask {
         let mut server = 0;
         let mut failed = 0;
         loop {
-            let Ok(served) = self.connection(server).await else { return };
+            let Ok(got_response) = self.connection(server).await else { return };
             server = (server + 1) % self.endpoints.len();
-            if served {
+            if got_response {
                 // A stream that closes after delivering responses is not an error (gRPC A57), but a failed server's
                 // clients must not all reach the next server at once.
                 delays = backoff.build();
@@ -307,11 +307,13 @@ impl ClientTask {
             } else {
                 failed += 1;
             }
-            if served || failed % self.endpoints.len() == 0 {
+            // After a failure the next server is tried at once, until every one has failed.
+            if got_response || failed % self.endpoints.len() == 0 {
                 let pause = delays.next().unwrap_or(self.config.backoff_max);
-                // The first delay is `backoff_min` plus up to the same again in jitter.
+                // The first delay is `backoff_min` plus up to the same again in jitter. After a working stream only the
+                // jitter is used, which spreads the clients over zero to three times `backoff_min`.
                 let jitter = pause.saturating_sub(self.config.backoff_min);
-                let pause = if served { jitter * 3 } else { pause.min(self.config.backoff_max) };
+                let pause = if got_response { jitter * 3 } else { pause.min(self.config.backoff_max) };
                 if self.serve_caller_during(sleep(pause)).await.is_err() {
                     return;
                 }
@@ -339,7 +341,7 @@ impl ClientTask {
         let mut rpc =
             AggregatedDiscoveryServiceClient::new(channel).max_decoding_message_size(self.config.response_bytes_max);
         let call = async move { timeout(limit, rpc.delta_aggregated_resources(ReceiverStream::new(outgoing))).await };
-        let (served, reason) = match self.serve_caller_during(call).await? {
+        let (got_response, reason) = match self.serve_caller_during(call).await? {
             Err(_) => (false, "timed out while opening the stream".to_owned()),
             Ok(Err(status)) => (false, status_text(&status)),
             Ok(Ok(response)) => self.stream(&address, response.into_inner()).await?,
@@ -348,9 +350,10 @@ impl ClientTask {
         self.leaving = None;
         self.state.on_disconnected();
         self.disconnected(address, &reason)?;
-        Ok(served)
+        Ok(got_response)
     }
 
+    /// Runs an open stream until it ends. Returns whether it delivered any response, and why it ended.
     async fn stream(
         &mut self,
         address: &str,
@@ -359,13 +362,14 @@ impl ClientTask {
         let connection = self.state.connection();
         self.queue.push_back(ClientEvent::Connected { server: address.to_owned(), connection });
         let events = self.events.clone();
-        let mut served = false;
+        let mut got_response = false;
+        // Leaving counts as a failed attempt, even if the server had responded.
         let left = |leaving: Option<Leaving>| Ok((false, leaving.map(|leaving| leaving.reason).unwrap_or_default()));
         loop {
             let leaving = self.leaving.clone();
             let leave_deadline = leaving.as_ref().map_or_else(Instant::now, |leaving| leaving.deadline);
             if self.requests.is_none() && leaving.is_none() {
-                return Ok((served, "the server stopped reading requests".to_owned()));
+                return Ok((got_response, "the server stopped reading requests".to_owned()));
             }
             tokio::select! {
                 command = self.commands.recv() => self.command(command)?,
@@ -376,11 +380,11 @@ impl ClientTask {
                     Ok(Some(_)) if leaving.is_some() => {}
                     Ok(None) | Err(_) if leaving.is_some() => return left(leaving),
                     Ok(Some(response)) => {
-                        served = true;
+                        got_response = true;
                         self.response(response);
                     }
-                    Ok(None) => return Ok((served, "the server closed the stream".to_owned())),
-                    Err(status) => return Ok((served, status_text(&status))),
+                    Ok(None) => return Ok((got_response, "the server closed the stream".to_owned())),
+                    Err(status) => return Ok((got_response, status_text(&status))),
                 },
             }
         }
@@ -433,7 +437,9 @@ impl ClientTask {
             Command::Answer(token, rejection) => self.state.answer(&token, rejection),
             Command::NackPartial(token, rejected, reason) => self.state.nack_partial(&token, &rejected, reason),
             Command::Leave(connection, reason) => {
-                if connection == self.state.connection() && self.requests.take().is_some() {
+                if connection == self.state.connection() && self.requests.is_some() {
+                    // Dropping the sender closes the request stream once the queued requests are sent.
+                    self.requests = None;
                     self.leaving = Some(Leaving { reason, deadline: Instant::now() + self.config.connect_timeout });
                 }
                 return Ok(());

@@ -75,7 +75,7 @@ impl AdsService {
             signal: WatchStream::new(self.shared.signal.subscribe()),
             frames: VecDeque::new(),
             timer: None,
-            closes_at: None,
+            planned_close: None,
             end: None,
             done: false,
             shared: Arc::clone(&self.shared),
@@ -114,6 +114,13 @@ impl tower::Service<http::Request<Body>> for AdsService {
     }
 }
 
+/// When the server will close a stream, and why. An earlier close compares less.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct PlannedClose {
+    at: Instant,
+    reason: &'static str,
+}
+
 struct AdsBody {
     session: Session,
     inbound: Inbound,
@@ -121,8 +128,8 @@ struct AdsBody {
     /// Remaining frames of the message being written.
     frames: VecDeque<Bytes>,
     timer: Option<Pin<Box<Sleep>>>,
-    /// When the server will close the stream, and why.
-    closes_at: Option<(Instant, &'static str)>,
+    planned_close: Option<PlannedClose>,
+    /// The status to send as trailers, once the remaining frames are written.
     end: Option<Status>,
     done: bool,
     shared: Arc<Shared>,
@@ -131,26 +138,38 @@ struct AdsBody {
 impl AdsBody {
     /// Returns the period over which this and other streams are to be closed, and the reason. `None` if it stays open.
     fn close_window(&self, signal: &StreamSignal) -> Option<(Duration, &'static str)> {
-        let stream = self.session.stream;
+        // Streams are numbered in the order in which they opened.
+        let stream_number = self.session.stream;
         if let Some(spread) = signal.draining {
             return Some((spread, "shutting down; reconnect"));
         }
-        if signal.redirect_up_to >= stream {
+        if stream_number <= signal.redirect_up_to {
             return Some((REDIRECT_SPREAD, "another server has a newer configuration; reconnect"));
         }
-        let rebalanced = signal.rebalanced.contains(&stream) && !self.session.has_override();
+        // A client with an override is receiving a canary configuration. It stays, because this server is watching it.
+        let rebalanced = signal.rebalanced.contains(&stream_number) && !self.session.has_override();
         rebalanced.then_some((signal.rebalance_spread, "other servers have fewer subscribers; reconnect"))
+    }
+
+    /// Schedules the close that `signal` asks for, unless an earlier one is planned. A signal that asks for none
+    /// cancels the planned one.
+    fn plan_close(&mut self, signal: &StreamSignal) {
+        let Some((spread, reason)) = self.close_window(signal) else {
+            self.planned_close = None;
+            return;
+        };
+        let close = PlannedClose { at: Instant::now() + close_offset(spread, self.session.stream), reason };
+        self.planned_close = Some(match self.planned_close {
+            Some(planned) => planned.min(close),
+            None => close,
+        });
     }
 
     /// Handles all ready input. Returns whether some was left for the next poll.
     fn take_input(&mut self, cx: &mut Context<'_>) -> Result<bool, Status> {
         while let Poll::Ready(Some(signal)) = Pin::new(&mut self.signal).poll_next(cx) {
             self.session.on_signal().map_err(status_of)?;
-            // If a deadline is already set, use whichever comes first.
-            self.closes_at = self.close_window(&signal).map(|(spread, reason)| {
-                let at = (Instant::now() + close_offset(spread, self.session.stream), reason);
-                self.closes_at.map_or(at, |before| before.min(at))
-            });
+            self.plan_close(&signal);
         }
         for _ in 0..REQUESTS_PER_POLL {
             match self.inbound.poll_next(cx) {
@@ -165,8 +184,10 @@ impl AdsBody {
 
     fn check_deadlines(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
         let now = Instant::now();
-        if let Some((_, reason)) = self.closes_at.filter(|(at, _)| *at <= now) {
-            return Err(Status::unavailable(reason));
+        if let Some(close) = self.planned_close
+            && close.at <= now
+        {
+            return Err(Status::unavailable(close.reason));
         }
         if self.session.first_request_overdue() {
             return Err(Status::deadline_exceeded("timed out waiting for the first request"));
@@ -175,11 +196,14 @@ impl AdsBody {
             return Err(Status::unavailable("this server's configuration may be older than yours; try another server"));
         }
         let session_deadline = self.session.deadline_in_ms().map(|ms| now + Duration::from_millis(ms));
-        let Some(at) = self.closes_at.map(|(at, _)| at).into_iter().chain(session_deadline).min() else {
+        let close_deadline = self.planned_close.map(|close| close.at);
+        let earliest = [close_deadline, session_deadline].into_iter().flatten().min();
+        let Some(at) = earliest else {
             self.timer = None;
             return Ok(());
         };
         let mut timer = Box::pin(sleep_until(at));
+        // Polling the timer registers the waker. If it has already expired, ask for another poll instead.
         if timer.as_mut().poll(cx).is_ready() {
             cx.waker().wake_by_ref();
         }
@@ -218,6 +242,7 @@ impl http_body::Body for AdsBody {
         }
         if let Some(frame) = this.frames.pop_front() {
             if this.frames.is_empty() {
+                // An emptied deque keeps its allocation. Free it, because most streams are idle most of the time.
                 this.frames = VecDeque::new();
             }
             return Poll::Ready(Some(Ok(Frame::data(frame))));
@@ -245,8 +270,12 @@ pub(super) fn status_of(error: StreamError) -> Status {
 /// Offset of a stream within `spread`. Multiples of the golden ratio are evenly distributed whichever streams remain
 /// open.
 fn close_offset(spread: Duration, stream: u64) -> Duration {
-    let fraction = stream.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
-    Duration::from_nanos(((spread.as_nanos() * u128::from(fraction)) >> 32) as u64)
+    /// 2^64 divided by the golden ratio.
+    const GOLDEN_STEP: u64 = 0x9E37_79B9_7F4A_7C15;
+    // The top 32 bits of the product are a fraction of 2^32. Take that fraction of `spread`.
+    let fraction = stream.wrapping_mul(GOLDEN_STEP) >> 32;
+    let offset_nanos = (spread.as_nanos() * u128::from(fraction)) >> 32;
+    Duration::from_nanos(offset_nanos as u64)
 }
 
 #[cfg(test)]

@@ -193,6 +193,9 @@ fn resource_config(type_url: TypeUrl, status: &ResourceStatus, with_content: boo
 
 /// The wall time `age_ms` ago. The engine's own clock is monotonic and means nothing to a caller.
 fn wall_time(age_ms: u64) -> Option<Timestamp> {
-    let at = SystemTime::UNIX_EPOCH.elapsed().ok()?.checked_sub(Duration::from_millis(age_ms))?;
-    Some(Timestamp { seconds: at.as_secs().try_into().ok()?, nanos: at.subsec_nanos().try_into().ok()? })
+    let now = SystemTime::UNIX_EPOCH.elapsed().ok()?;
+    let at = now.checked_sub(Duration::from_millis(age_ms))?;
+    let seconds = i64::try_from(at.as_secs()).ok()?;
+    let nanos = i32::try_from(at.subsec_nanos()).ok()?;
+    Some(Timestamp { seconds, nanos })
 }

@@ -1,5 +1,8 @@
 //! State shared by all streams: the published snapshot, node status and limits. Nothing is served before the first
 //! snapshot is published.
+//!
+//! A `tag` is the caller's generation of a snapshot, which is comparable between servers. A `seq` counts this process's
+//! publications, of which several may have the same tag. Streams are numbered from 1 in the order in which they open.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -181,9 +184,11 @@ pub struct FreshnessBound {
     pub tag: u64,
 }
 
+/// Broadcast to all streams. Each change wakes them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StreamSignal {
     pub(crate) seq: u64,
+    /// During a shutdown, the period over which the streams are closed.
     pub(crate) draining: Option<Duration>,
     peer_generation: PeerGeneration,
     /// `None` if this is the only server.
@@ -288,7 +293,7 @@ impl Engine {
         };
         let (changed, removed) = snapshot.reconcile(old.as_ref().map_or(&empty, |o| &o.snapshot));
         self.shared.current.store(Some(Arc::new(Published { snapshot, tag, seq })));
-        self.shared.signal.send_modify(|s| s.seq = seq);
+        self.shared.signal.send_modify(|signal| signal.seq = seq);
         tracing::debug!(tag, seq, changed, removed, "published");
         Ok(())
     }
@@ -349,6 +354,7 @@ impl Engine {
     pub fn acked_by_all(&self, tag: u64) -> Progress {
         let current = self.published();
         self.shared.statuses.progress(|synced| match &current {
+            // The current tag may have been published several times, and only its latest publication counts.
             Some(p) if p.tag == tag => synced.seq >= p.seq,
             _ => synced.tag >= tag,
         })
@@ -369,21 +375,21 @@ impl Engine {
     /// get no responses, since these could roll them back. If the lag persists, open streams are closed and only empty
     /// clients are served, briefly. Call repeatedly while the condition holds.
     pub fn set_peer_generation(&self, served: PeerGeneration) {
-        let newer = served.lag_persists && served.tag > self.tag().unwrap_or(0);
-        let opened = self.shared.streams.load(Ordering::Relaxed);
+        let is_behind = served.lag_persists && served.tag > self.tag().unwrap_or(0);
+        let newest_stream = self.shared.streams.load(Ordering::Relaxed);
         let now_ms = self.shared.now_ms();
-        self.shared.signal.send_if_modified(|s| {
-            let (redirect_up_to, at) = if !newer {
-                (0, 0)
-            } else if s.redirect_up_to == 0 || s.redirected_at_ms + REDIRECT_INTERVAL_MS <= now_ms {
-                (opened, now_ms)
-            } else {
-                (s.redirect_up_to, s.redirected_at_ms)
-            };
-            let modified = (s.peer_generation, s.redirect_up_to) != (served, redirect_up_to);
-            s.peer_generation = served;
-            s.redirect_up_to = redirect_up_to;
-            s.redirected_at_ms = at;
+        self.shared.signal.send_if_modified(|signal| {
+            let redirected_before = signal.redirect_up_to;
+            if !is_behind {
+                signal.redirect_up_to = 0;
+                signal.redirected_at_ms = 0;
+            } else if signal.redirect_up_to == 0 || signal.redirected_at_ms + REDIRECT_INTERVAL_MS <= now_ms {
+                // Redirect every stream that is open. Those that open later get their turn after the interval.
+                signal.redirect_up_to = newest_stream;
+                signal.redirected_at_ms = now_ms;
+            }
+            let modified = signal.peer_generation != served || signal.redirect_up_to != redirected_before;
+            signal.peer_generation = served;
             modified
         });
     }
@@ -393,7 +399,7 @@ impl Engine {
     /// [`Limits::freshness_wait_ms`], a client with different content is disconnected, and one that advertises
     /// [`crate::REFUSES_OLDER`] is served.
     pub fn confirm_freshness(&self, bound: FreshnessBound) {
-        self.shared.signal.send_modify(|s| s.freshness = Some(bound));
+        self.shared.signal.send_modify(|signal| signal.freshness = Some(bound));
     }
 
     /// Resolves when a client is waiting for [`Self::confirm_freshness`]. Supports a single caller.
@@ -411,11 +417,11 @@ impl Engine {
     /// the previous one, so streams no longer listed stay open. A client that is receiving a canary also stays, because
     /// this server is watching it.
     pub fn rebalance(&self, streams: BTreeSet<u64>, spread: Duration) {
-        self.shared.signal.send_if_modified(|s| {
-            let modified = *s.rebalanced != streams;
+        self.shared.signal.send_if_modified(|signal| {
+            let modified = *signal.rebalanced != streams;
             if modified {
-                s.rebalanced = Arc::new(streams);
-                s.rebalance_spread = spread;
+                signal.rebalanced = Arc::new(streams);
+                signal.rebalance_spread = spread;
             }
             modified
         });
@@ -424,6 +430,6 @@ impl Engine {
     /// Rejects new streams and closes open ones, spread evenly over `spread` so the clients do not all reach another
     /// server at once. Responses in progress are completed first.
     pub fn shutdown(&self, spread: Duration) {
-        self.shared.signal.send_modify(|s| s.draining = Some(spread));
+        self.shared.signal.send_modify(|signal| signal.draining = Some(spread));
     }
 }

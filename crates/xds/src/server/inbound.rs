@@ -71,6 +71,7 @@ impl Inbound {
         let want = len.saturating_sub(self.partial.len()).min(self.rest.len());
         self.partial.extend_from_slice(&self.rest.split_to(want));
         if self.rest.is_empty() {
+            // Even an empty slice may keep the frame's buffer alive.
             self.rest = Bytes::new();
         }
     }

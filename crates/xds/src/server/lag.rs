@@ -35,13 +35,16 @@ impl LagDetector {
             *self = Self { own, ..Self::default() };
             return PeerGeneration { tag, lag_persists: false };
         }
-        if std::mem::replace(&mut self.own, own) != own {
+        if self.own != own {
+            self.own = own;
             // Progress restarts the timer. Peers may stay ahead while plans follow each other quickly.
             self.since = None;
         }
         let since = *self.since.get_or_insert(now);
-        // Stay behind until caught up, so that a retried read does not bounce edges between servers.
-        self.persists |= now.saturating_sub(since) >= if reading { READ_TIMEOUT } else { PROPAGATION_TIMEOUT };
+        let timeout = if reading { READ_TIMEOUT } else { PROPAGATION_TIMEOUT };
+        // Once set, this stays set until the server has caught up. Otherwise each retried read would lengthen the
+        // timeout, clear it, and bounce edges between servers.
+        self.persists |= now.saturating_sub(since) >= timeout;
         PeerGeneration { tag, lag_persists: self.persists }
     }
 }

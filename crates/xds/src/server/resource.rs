@@ -47,8 +47,7 @@ impl Resource {
     /// resources (or encode them yourself and use [`Resource::from_any_bytes`]).
     pub fn from_message<M: Message + Name>(name: &str, message: &M) -> Result<Self, ResourceError> {
         let url = M::type_url();
-        let full = url.rsplit_once('/').map_or(url.as_str(), |(_, full)| full);
-        let found = TypeUrl::ALL.into_iter().find(|t| t.as_str().rsplit_once('/').is_some_and(|(_, f)| f == full));
+        let found = TypeUrl::ALL.into_iter().find(|served| message_name(served.as_str()) == message_name(&url));
         let type_url = found.ok_or(ResourceError::UnknownType(url))?;
         Self::from_any_bytes(type_url, name, &message.encode_to_vec())
     }
@@ -117,6 +116,11 @@ impl Resource {
     pub(crate) fn to_any(&self) -> Option<Any> {
         DiscoveryResponse::decode(self.sotw_entry.clone()).ok()?.resources.pop()
     }
+}
+
+/// The part of a type URL after its last slash, such as `envoy.config.cluster.v3.Cluster`.
+fn message_name(type_url: &str) -> &str {
+    type_url.rsplit_once('/').map_or(type_url, |(_, name)| name)
 }
 
 /// The first 8 bytes of the SHA-256.

@@ -70,8 +70,9 @@ impl Session {
 
     pub(crate) fn on_request(&mut self, request: &Request) -> Result<(), StreamError> {
         let now_ms = self.shared.now_ms();
-        let first_of_type = TypeUrl::parse(request.type_url())
-            .is_some_and(|type_url| self.admitted.as_ref().is_none_or(|a| a.state().subscribed(type_url).is_none()));
+        let first_of_type = TypeUrl::parse(request.type_url()).is_some_and(|type_url| !self.is_subscribed(type_url));
+        // A client that brings resources may have got them from a server with a newer snapshot. It waits for a
+        // confirmation that this one is not older, unless there is no other server.
         if request.resumes(first_of_type) && self.freshness == FreshnessCheck::EmptyClient {
             self.freshness = if self.shared.freshness().is_some() {
                 FreshnessCheck::Waiting { until_ms: None }
@@ -94,6 +95,7 @@ impl Session {
         if let Some(reply) = reply {
             record_reply(&self.shared, &admitted.record, reply, now_ms);
         }
+        // Limit the wait if the client needs different content, or can safely be served without a confirmation.
         if self.freshness == (FreshnessCheck::Waiting { until_ms: None })
             && (admitted.state().differs(request) || self.client_rejects_older())
         {
@@ -102,11 +104,17 @@ impl Session {
         Ok(())
     }
 
+    fn is_subscribed(&self, type_url: TypeUrl) -> bool {
+        self.admitted.as_ref().is_some_and(|admitted| admitted.state().subscribed(type_url).is_some())
+    }
+
     fn admit(&self, request: &Request, now_ms: u64) -> Result<Admitted, StreamError> {
         let limits = &self.shared.config.limits;
         request.check_limits(limits)?;
-        if let Some(peer_generation) =
-            self.shared.newer().filter(|e| e.lag_persists && self.freshness != FreshnessCheck::EmptyClient)
+        // A lagging server could roll back a client that has resources. An empty client has nothing to lose.
+        if let Some(peer_generation) = self.shared.newer()
+            && peer_generation.lag_persists
+            && self.freshness != FreshnessCheck::EmptyClient
         {
             let tag = peer_generation.tag;
             let own = self.shared.current.load().as_ref().map_or(0, |p| p.tag);
@@ -155,6 +163,7 @@ impl Session {
 
     pub(crate) fn next_response(&mut self) -> Result<Option<Response>, StreamError> {
         let now_ms = self.shared.now_ms();
+        // No confirmation came, but this client compares generations itself and cannot be rolled back.
         if self.wait_expired() && self.client_rejects_older() {
             self.freshness = FreshnessCheck::Confirmed;
         }
@@ -181,8 +190,11 @@ impl Session {
             types[response.type_url.index()].sent(response.tag, now_ms);
         }
         for type_url in TypeUrl::ALL {
-            changed |= state.nack_lapsed(type_url) && types[type_url.index()].clear_nack();
-            changed |= types[type_url.index()].update_state(state.subscribed(type_url), state.synced(type_url));
+            let record = &mut types[type_url.index()];
+            if state.nack_lapsed(type_url) {
+                changed |= record.clear_nack();
+            }
+            changed |= record.update_state(state.subscribed(type_url), state.synced(type_url));
         }
         if changed {
             self.shared.statuses.changed();

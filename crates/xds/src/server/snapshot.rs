@@ -150,17 +150,22 @@ impl Snapshot {
         let mut removed = 0;
         let empty = empty_tables();
         // Variants that shared a table before and after share the reconciled one too.
-        let mut done: Vec<(Arc<Table>, Arc<Table>, Arc<Table>)> = Vec::new();
+        let mut done: Vec<ReconciledTable> = Vec::new();
         for (variant, tables) in &mut self.variants {
             let before = old.variants.get(variant).unwrap_or(&empty);
             for (table, old_table) in tables.iter_mut().zip(before) {
-                let known = done.iter().find(|(new, old, _)| Arc::ptr_eq(new, table) && Arc::ptr_eq(old, old_table));
-                if let Some((_, _, reconciled)) = known {
-                    *table = Arc::clone(reconciled);
+                let known =
+                    done.iter().find(|known| Arc::ptr_eq(&known.new, table) && Arc::ptr_eq(&known.old, old_table));
+                if let Some(known) = known {
+                    *table = Arc::clone(&known.result);
                     continue;
                 }
                 let reconciled = Arc::clone(table).reconciled(old_table);
-                done.push((Arc::clone(table), Arc::clone(old_table), Arc::clone(&reconciled)));
+                done.push(ReconciledTable {
+                    new: Arc::clone(table),
+                    old: Arc::clone(old_table),
+                    result: Arc::clone(&reconciled),
+                });
                 *table = reconciled;
                 if !Arc::ptr_eq(table, old_table) {
                     let updated = table.resources.iter().filter(|r| old_table.content(r.name()) != Some(r.content()));
@@ -171,6 +176,13 @@ impl Snapshot {
         }
         (changed, removed)
     }
+}
+
+/// The `result` of [`Table::reconciled`] for one pair of tables.
+struct ReconciledTable {
+    new: Arc<Table>,
+    old: Arc<Table>,
+    result: Arc<Table>,
 }
 
 pub(crate) fn empty_tables() -> Tables {
@@ -184,6 +196,7 @@ type ByName = BTreeMap<Arc<str>, Arc<Resource>>;
 pub struct SnapshotBuilder {
     variants: BTreeMap<Variant, [ByName; TypeUrl::COUNT]>,
     override_node: Overrides,
+    /// By type, name and version.
     interned: BTreeMap<(TypeUrl, Arc<str>, Arc<str>), Arc<Resource>>,
 }
 

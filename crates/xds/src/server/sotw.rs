@@ -57,8 +57,9 @@ impl SotwAdapter {
     pub(crate) fn apply(&mut self, request: &DiscoveryRequest, subscription: &mut Subscription) -> bool {
         let nonce = &request.response_nonce;
         let stale = !nonce.is_empty() && self.nonce.is_some_and(|newest| *nonce != newest.to_string());
-        // A request that crossed the outstanding response still counts. It gets no response, because the next one waits
-        // for the ACK and its list, but ignoring it would hide that the client dropped a resource and wants it again.
+        // A request with a stale nonce was sent before the client saw the newest response, and is normally ignored.
+        // While that response is outstanding, its list is applied all the same: otherwise the server would miss that
+        // the client dropped a resource and wants it again. This causes no response, since the next waits for the ACK.
         if stale && subscription.outstanding.is_none() {
             return false;
         }
@@ -67,25 +68,35 @@ impl SotwAdapter {
         if !self.has_named && self.type_url.legacy_wildcard() {
             listed.insert("*");
         }
-        let dropped: Vec<String> = subscription.names().filter(|name| !listed.remove(*name)).map(Into::into).collect();
+        // Take the names that are already subscribed out of the list, which leaves the new ones.
+        let mut dropped: Vec<String> = Vec::new();
+        for name in subscription.names() {
+            let is_still_listed = listed.remove(name);
+            if !is_still_listed {
+                dropped.push(name.to_owned());
+            }
+        }
+        let added = listed;
         // Subscribe first, so that a resource which moves between the wildcard and a name stays held throughout.
-        for name in &listed {
+        for name in &added {
             subscription.subscribe(name);
         }
-        if !listed.is_empty() && subscription.outstanding.is_some() {
+        if !added.is_empty() && subscription.outstanding.is_some() {
             // The response in flight delivers the unchanged resources too.
-            self.full_state.iter().for_each(|resource| subscription.adopt(resource.name()));
+            self.full_state.iter().for_each(|resource| subscription.assume_delivered(resource.name()));
         }
         for name in &dropped {
             subscription.unsubscribe(name);
         }
-        !listed.is_empty()
+        !added.is_empty()
     }
 
     /// Whether a full-state response for `adds` must wait because it would leave out a resource that is held back. That
     /// could delete the client's copy, and an empty first response would claim that nothing exists.
     pub(crate) fn must_wait(&self, subscription: &Subscription, adds: &[u32]) -> bool {
-        if !self.type_url.full_state() || !(self.may_hold_others || (self.nonce.is_none() && adds.is_empty())) {
+        let is_empty_first_response = self.nonce.is_none() && adds.is_empty();
+        let omission_is_harmful = self.may_hold_others || is_empty_first_response;
+        if !self.type_url.full_state() || !omission_is_harmful {
             return false;
         }
         let added = adds.iter().map(|&at| &subscription.table().resources[at as usize]);
@@ -111,6 +122,7 @@ impl SotwAdapter {
         let unconfirmed = std::mem::take(&mut self.unconfirmed).into_iter();
         outstanding.entries.extend(unconfirmed.filter(|e| !changed.contains(&e.name) && subscription.holds(&e.name)));
 
+        // The response has the current resources, and the old form of each whose change or removal is held back.
         self.full_state.retain(|resource| subscription.holds_outdated(resource.name()));
         let entries = [table.concatenated(&positions, Protocol::Sotw), join(&self.full_state, Protocol::Sotw)];
         self.full_state.extend(current.cloned());

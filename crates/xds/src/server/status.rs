@@ -91,24 +91,27 @@ struct Nack {
 /// A session's status record for one resource type.
 #[derive(Debug, Default)]
 pub(crate) struct TypeRecord {
+    /// `None` if the type is not subscribed; otherwise whether the subscription is a wildcard.
     wildcard: Option<bool>,
     sent: Option<GenerationStamp>,
     acked: Option<GenerationStamp>,
     synced: Option<Synced>,
     nacked: Option<Box<Nack>>,
-    /// The number of responses, ACKs and NACKs.
-    counts: [u64; 3],
+    sent_count: u64,
+    acked_count: u64,
+    nacked_count: u64,
 }
 
 impl TypeRecord {
     pub(crate) fn sent(&mut self, tag: u64, at_ms: u64) {
         self.sent = Some(GenerationStamp { tag, at_ms });
-        self.counts[0] += 1;
+        self.sent_count += 1;
     }
 
+    /// Records an ACK. `clean` means that no rejection of this type remains.
     pub(crate) fn acked(&mut self, tag: u64, at_ms: u64, clean: bool) {
         self.acked = Some(GenerationStamp { tag, at_ms });
-        self.counts[1] += 1;
+        self.acked_count += 1;
         if clean {
             self.nacked = None;
         }
@@ -116,7 +119,7 @@ impl TypeRecord {
 
     pub(crate) fn nacked(&mut self, tag: u64, at_ms: u64, message: String, resources: Vec<(Arc<str>, Arc<str>)>) {
         self.nacked = Some(Box::new(Nack { at: GenerationStamp { tag, at_ms }, message, resources }));
-        self.counts[2] += 1;
+        self.nacked_count += 1;
     }
 
     /// Clears the NACK, and returns whether there was one.
@@ -144,9 +147,9 @@ impl TypeRecord {
                 message: n.message.clone(),
                 resources: n.resources.clone(),
             }),
-            sent_count: self.counts[0],
-            acked_count: self.counts[1],
-            nacked_count: self.counts[2],
+            sent_count: self.sent_count,
+            acked_count: self.acked_count,
+            nacked_count: self.nacked_count,
         })
     }
 }
@@ -293,9 +296,9 @@ impl StatusRegistry {
         let mut progress = Progress::default();
         for record in self.records().live.values() {
             let variant = record.variant.lock().unwrap_or_else(PoisonError::into_inner);
-            let held = &record.types()[type_url.index()];
-            if held.wildcard.is_some() && included(&variant) {
-                progress.count(&record.node.id, held.synced.is_some_and(|synced| synced.seq >= seq));
+            let type_record = &record.types()[type_url.index()];
+            if type_record.wildcard.is_some() && included(&variant) {
+                progress.count(&record.node.id, type_record.synced.is_some_and(|synced| synced.seq >= seq));
             }
         }
         progress

@@ -172,12 +172,14 @@ impl StreamState {
             Request::Sotw(request) => {
                 // Some clients repeat their previous stream's nonce until the first response. Continuing after it keeps
                 // such a request from being taken for an ACK.
-                self.last_nonce = self.last_nonce.max(request.response_nonce.parse::<u32>().map_or(0, u64::from));
+                let repeated_nonce = request.response_nonce.parse::<u32>().map_or(0, u64::from);
+                self.last_nonce = self.last_nonce.max(repeated_nonce);
                 let adapter = self.adapters[index].get_or_insert_with(|| Box::new(SotwAdapter::new(type_url, request)));
                 adapter.apply(request, subscription)
             }
         };
-        // A plain ACK must not close the stream, even if it acknowledges many removals.
+        // Removals also turn subscribed names into unknown ones, through no fault of the client. So the limit applies
+        // only to a request that subscribes, and a plain ACK never closes the stream.
         if subscribes && subscription.unknown_len() > self.limits.unknown_names_max {
             let max = self.limits.unknown_names_max;
             return Err(StreamError::InvalidArgument(format!("more than {max} names of {type_url} do not exist")));
@@ -234,7 +236,8 @@ impl StreamState {
             let rejection = Arc::new(Rejection { message: message.clone(), at_ms: now_ms });
             // Envoy applies each cluster and listener of a response independently and reports all errors together. An
             // error in an assignment or route configuration makes it skip the ones that follow.
-            subscription.reject(&outstanding, error, &rejection, !type_url.full_state());
+            let resend_others = !type_url.full_state();
+            subscription.reject(&outstanding, error, &rejection, resend_others);
             let resources = outstanding.entries.iter().take(NACK_RESOURCES_MAX);
             let resources = resources.map(|e| (Arc::clone(&e.name), Arc::clone(&e.version))).collect();
             if let Some(adapter) = &mut self.adapters[index] {
@@ -324,27 +327,24 @@ impl StreamState {
 
     /// Whether the client has ACKed or NACKed everything that a listener or route may depend on.
     fn dependencies_ready(&self) -> bool {
-        let waiting = |type_url: TypeUrl, fresh_only: bool| {
-            self.subscription(type_url).is_some_and(|s| {
-                let in_flight =
-                    s.outstanding.as_ref().is_some_and(|o| o.entries.iter().any(|e| !fresh_only || e.fresh));
-                in_flight || s.adds_pending(fresh_only)
-            })
-        };
+        let clusters_wait = self.subscription(TypeUrl::Cds).is_some_and(Subscription::has_unanswered_adds);
         // Endpoints the client already has change constantly (weights), so routes must not wait for those.
-        !waiting(TypeUrl::Cds, false) && !waiting(TypeUrl::Eds, true)
+        let endpoints_wait =
+            || self.subscription(TypeUrl::Eds).is_some_and(Subscription::has_unanswered_first_versions);
+        !clusters_wait && !endpoints_wait()
     }
 
     /// Whether removals are safe: no listener or route in use by the client can still refer to the removed resources.
     fn dependants_done(&self, now_ms: u64) -> bool {
         let users = [self.subscription(TypeUrl::Lds), self.subscription(TypeUrl::Rds)];
-        let settled = users
-            .iter()
-            .flatten()
-            .all(|s| s.outstanding.is_none() && !s.adds_pending(false) && !s.removals_pending() && !s.has_rejected());
-        // A client that has just reconnected requests its types one after another.
-        let known = users.iter().all(Option::is_some) || now_ms >= self.removals_at_ms();
-        settled && known
+        let is_settled = |user: &Subscription| {
+            user.outstanding.is_none() && !user.adds_pending() && !user.removals_pending() && !user.has_rejected()
+        };
+        let settled = users.into_iter().flatten().all(is_settled);
+        // A client that has just reconnected requests its types one after another. It may hold listeners and routes
+        // that it has not mentioned yet, so wait until it has requested both, or the grace period has passed.
+        let users_are_known = users.iter().all(Option::is_some) || now_ms >= self.removals_at_ms();
+        settled && users_are_known
     }
 
     fn removals_at_ms(&self) -> u64 {
@@ -360,7 +360,7 @@ impl StreamState {
     }
 
     fn rejected_clusters(&self) -> Vec<Arc<str>> {
-        self.subscription(TypeUrl::Cds).map(Subscription::rejected_fresh).unwrap_or_default()
+        self.subscription(TypeUrl::Cds).map(Subscription::rejected_first_versions).unwrap_or_default()
     }
 
     /// The newest publication for which the client has accepted all subscribed resources of this type, if any.
@@ -378,7 +378,7 @@ impl StreamState {
     /// Whether an earlier NACK is resolved although no ACK will say so. State-of-the-world xDS sends nothing when a
     /// rejected assignment or route configuration is removed or unsubscribed.
     pub(crate) fn nack_lapsed(&self, type_url: TypeUrl) -> bool {
-        let settled = |s: &Subscription| s.outstanding.is_none() && !s.has_rejected() && !s.adds_pending(false);
+        let settled = |s: &Subscription| s.outstanding.is_none() && !s.has_rejected() && !s.adds_pending();
         self.adapters[type_url.index()].is_some()
             && !type_url.full_state()
             && self.subscription(type_url).is_some_and(settled)
@@ -410,7 +410,7 @@ fn apply_delta(
     }
     if first {
         for (name, version) in &request.initial_resource_versions {
-            subscription.initial(name, version);
+            subscription.record_initial_version(name, version);
         }
     }
     first || !request.resource_names_subscribe.is_empty()

@@ -7,8 +7,13 @@ use std::sync::Arc;
 use super::resource::Resource;
 use super::snapshot::Table;
 
-/// Content marker for a resource that the client holds at an unknown version.
+// Markers that take the place of a content hash. `Resource::content` is never below 2.
+/// The client holds no version of the resource.
+const NOT_HELD: u64 = 0;
+/// The client holds the resource at an unknown version.
 const UNKNOWN_VERSION: u64 = 1;
+/// Bytes allowed for the protobuf key and length in front of a removed name.
+const NAME_FRAMING_BYTES: usize = 4;
 
 /// A set of positions.
 #[derive(Debug, Default, Clone)]
@@ -40,7 +45,7 @@ struct MissingName {
     /// The client must be notified that the resource does not exist.
     needs_response: bool,
     /// The client rejected the removal, which is not retried until the table changes.
-    refused: Option<Arc<Rejection>>,
+    removal_rejection: Option<Arc<Rejection>>,
 }
 
 /// The details of a NACK.
@@ -68,13 +73,13 @@ pub(crate) struct ResourceStatus {
     pub(crate) delivery: Delivery,
 }
 
-/// A resource that the client refused.
+/// A resource that the client rejected.
 #[derive(Debug)]
 struct Rejected {
     rejection: Arc<Rejection>,
     content: u64,
     /// The client has never accepted any version, so resources that depend on it must wait.
-    fresh: bool,
+    is_first_version: bool,
 }
 
 /// A resource in an outstanding response.
@@ -83,14 +88,17 @@ pub(crate) struct SentEntry {
     pub(crate) name: Arc<str>,
     pub(crate) version: Arc<str>,
     content: u64,
-    pub(crate) fresh: bool,
+    /// The client has accepted no earlier version.
+    is_first_version: bool,
 }
 
 /// The one response that may be un-ACKed.
 #[derive(Debug)]
 pub(crate) struct Outstanding {
     pub(crate) nonce: u64,
+    /// The generation that the response was made from.
     pub(crate) tag: u64,
+    /// The number of that publication in this process.
     pub(crate) seq: u64,
     pub(crate) entries: Vec<SentEntry>,
     /// Names removed that the client may have held.
@@ -119,7 +127,7 @@ pub(crate) struct Difference {
 #[derive(Debug)]
 pub(crate) struct Subscription {
     table: Arc<Table>,
-    /// By table position: the content hash that the client holds, 0 for none, or [`UNKNOWN_VERSION`].
+    /// By table position: the content hash that the client holds, [`NOT_HELD`] or [`UNKNOWN_VERSION`].
     held: Vec<u64>,
     /// Positions that are subscribed by name.
     named: Bits,
@@ -142,7 +150,7 @@ impl Subscription {
         let len = table.names.len();
         Self {
             table: Arc::clone(table),
-            held: vec![0; len],
+            held: vec![NOT_HELD; len],
             named: Bits::new(len),
             resend: Bits::new(len),
             wildcard: false,
@@ -187,14 +195,15 @@ impl Subscription {
     /// Whether the client may hold any version of the resource.
     pub(crate) fn holds(&self, name: &str) -> bool {
         match self.table.position(name) {
-            Some(at) => self.held[at] != 0,
+            Some(at) => self.held[at] != NOT_HELD,
             None => self.missing.get(name).is_some_and(|entry| entry.held),
         }
     }
 
     /// Whether the client may hold the resource, and its change or removal has not been sent.
     pub(crate) fn holds_outdated(&self, name: &str) -> bool {
-        !self.table.position(name).is_some_and(|at| self.is_up_to_date(at)) && self.holds(name)
+        let is_up_to_date = self.table.position(name).is_some_and(|at| self.is_up_to_date(at));
+        !is_up_to_date && self.holds(name)
     }
 
     /// The status of every subscribed resource, then of the names that are not published.
@@ -202,16 +211,17 @@ impl Subscription {
         let in_flight: BTreeSet<&str> = self.outstanding.iter().flat_map(|o| &o.entries).map(|e| &*e.name).collect();
         let published = (0..self.held.len()).filter(|&at| self.wanted(at)).map(|at| {
             let resource = &self.table.resources[at];
-            let delivery = match self.rejected.get(resource.name()).filter(|r| r.content == resource.content()) {
-                Some(rejected) => Delivery::Rejected(Arc::clone(&rejected.rejection)),
-                None if !self.is_up_to_date(at) => Delivery::NotSent,
-                None if in_flight.contains(&**resource.name()) => Delivery::Sent,
-                None => Delivery::Accepted,
-            };
+            let delivery =
+                match self.rejected.get(resource.name()).filter(|rejected| rejected.content == resource.content()) {
+                    Some(rejected) => Delivery::Rejected(Arc::clone(&rejected.rejection)),
+                    None if !self.is_up_to_date(at) => Delivery::NotSent,
+                    None if in_flight.contains(&**resource.name()) => Delivery::Sent,
+                    None => Delivery::Accepted,
+                };
             ResourceStatus { name: Arc::clone(resource.name()), resource: Some(Arc::clone(resource)), delivery }
         });
         let missing = self.missing.iter().map(|(name, entry)| {
-            let delivery = entry.refused.clone().map_or(Delivery::NotSent, Delivery::Rejected);
+            let delivery = entry.removal_rejection.clone().map_or(Delivery::NotSent, Delivery::Rejected);
             ResourceStatus { name: Arc::clone(name), resource: None, delivery }
         });
         published.chain(missing).collect()
@@ -231,7 +241,7 @@ impl Subscription {
             self.wildcard = true;
         } else if let Some(at) = self.table.position(name) {
             // Resend on a repeated subscription even if unchanged. A client warming a cluster relies on this.
-            let again = self.held[at] != 0;
+            let again = self.held[at] != NOT_HELD;
             self.resend.set(at, again);
             self.named.set(at, true);
         } else {
@@ -239,21 +249,23 @@ impl Subscription {
             entry.named = true;
             entry.needs_response = true;
         }
-        self.adopt_outstanding();
+        self.assume_outstanding_delivered();
     }
 
-    fn adopt_outstanding(&mut self) {
+    fn assume_outstanding_delivered(&mut self) {
         let Some(outstanding) = self.outstanding.take() else { return };
         for entry in &outstanding.entries {
-            self.adopt(&entry.name);
+            self.assume_delivered(&entry.name);
         }
         self.outstanding = Some(outstanding);
     }
 
-    /// An in-flight response may deliver a resource that the client unsubscribed from and has now subscribed to again.
-    pub(crate) fn adopt(&mut self, name: &Arc<str>) {
+    /// Marks a resource of the in-flight response as possibly held, if it is subscribed. The client may have
+    /// unsubscribed from it, which cleared the mark, and subscribed again before the response arrived. It would then
+    /// hold a copy whose removal was never sent.
+    pub(crate) fn assume_delivered(&mut self, name: &Arc<str>) {
         match self.table.position(name) {
-            Some(at) if self.wanted(at) && self.held[at] == 0 => self.held[at] = UNKNOWN_VERSION,
+            Some(at) if self.wanted(at) && self.held[at] == NOT_HELD => self.held[at] = UNKNOWN_VERSION,
             None if self.wildcard || self.missing.get(name).is_some_and(|missing| missing.named) => {
                 self.missing.entry(Arc::clone(name)).or_default().held = true;
             }
@@ -279,10 +291,12 @@ impl Subscription {
             }
             self.forget_unwanted(at);
         } else if let Some(entry) = self.missing.get_mut(name) {
-            let was_named = std::mem::replace(&mut entry.named, false);
+            let was_named = entry.named;
+            entry.named = false;
             // Under a wildcard, a name that was requested still needs a response, and a pending removal is still sent.
             entry.needs_response = was_named && self.wildcard;
-            if !self.wildcard || (!entry.needs_response && !entry.held) {
+            let removal_is_pending = entry.held && self.wildcard;
+            if !entry.needs_response && !removal_is_pending {
                 self.missing.remove(name);
             }
         }
@@ -290,14 +304,14 @@ impl Subscription {
 
     fn forget_unwanted(&mut self, at: usize) {
         if !self.wanted(at) {
-            self.held[at] = 0;
+            self.held[at] = NOT_HELD;
             self.resend.set(at, false);
             self.rejected.remove(&self.table.names[at]);
         }
     }
 
     /// Records a version from `initial_resource_versions` in the first request of the type.
-    pub(crate) fn initial(&mut self, name: &str, version: &str) {
+    pub(crate) fn record_initial_version(&mut self, name: &str, version: &str) {
         if let Some(at) = self.table.position(name) {
             if self.wanted(at) {
                 let resource = &self.table.resources[at];
@@ -318,23 +332,29 @@ impl Subscription {
         self.dirty = true;
         let old = std::mem::replace(&mut self.table, Arc::clone(table));
         for entry in self.missing.values_mut() {
-            entry.refused = None;
+            entry.removal_rejection = None;
         }
         if !Arc::ptr_eq(&old.names, &table.names) {
             self.reindex(&old);
         }
-        // A rejected resource that was never accepted stays marked while newer versions are tried.
-        self.rejected.retain(|name, r| table.content(name).is_some_and(|c| r.fresh || c == r.content));
+        // A rejection ends when its resource is removed or changes. The exception is a resource of which no version was
+        // ever accepted: it stays marked while newer versions are tried, so that those count as first versions too.
+        self.rejected.retain(|name, rejected| {
+            let Some(content) = table.content(name) else { return false };
+            content == rejected.content || rejected.is_first_version
+        });
     }
 
     /// Rejections that apply to the table's current content.
     fn current_rejections(&self) -> impl Iterator<Item = (&Arc<str>, &Rejected)> {
-        self.rejected.iter().filter(|(name, r)| self.table.content(name) == Some(r.content))
+        self.rejected.iter().filter(|(name, rejected)| self.table.content(name) == Some(rejected.content))
     }
 
+    /// Moves the state from the positions of `old` to those of the current table. Names that have left the table move
+    /// into `missing`, and names that have joined it move out.
     fn reindex(&mut self, old: &Table) {
         let len = self.table.names.len();
-        let held = std::mem::replace(&mut self.held, vec![0; len]);
+        let held = std::mem::replace(&mut self.held, vec![NOT_HELD; len]);
         let named = std::mem::replace(&mut self.named, Bits::new(len));
         let resend = std::mem::replace(&mut self.resend, Bits::new(len));
         for (old_at, name) in old.names.iter().enumerate() {
@@ -342,11 +362,13 @@ impl Subscription {
                 self.held[at] = held[old_at];
                 self.named.set(at, named.get(old_at));
                 self.resend.set(at, resend.get(old_at));
-            } else if named.get(old_at) || held[old_at] != 0 {
+            } else if named.get(old_at) || held[old_at] != NOT_HELD {
                 let named = named.get(old_at);
-                let held = held[old_at] != 0;
-                self.missing
-                    .insert(Arc::clone(name), MissingName { named, held, needs_response: !held, refused: None });
+                let held = held[old_at] != NOT_HELD;
+                self.missing.insert(
+                    Arc::clone(name),
+                    MissingName { named, held, needs_response: !held, removal_rejection: None },
+                );
             }
         }
         let table = &self.table;
@@ -357,7 +379,7 @@ impl Subscription {
             Some(at) => {
                 all_named.set(at, entry.named);
                 // The client may still hold what was there before; it is sent the new one in any case.
-                all_held[at] = if entry.held { UNKNOWN_VERSION } else { 0 };
+                all_held[at] = if entry.held { UNKNOWN_VERSION } else { NOT_HELD };
                 false
             }
         });
@@ -367,7 +389,7 @@ impl Subscription {
     pub(crate) fn resend_held(&mut self, name: &str) {
         if let Some(at) = self.table.position(name)
             && self.wanted(at)
-            && self.held[at] != 0
+            && self.held[at] != NOT_HELD
         {
             self.resend.set(at, true);
             self.dirty = true;
@@ -378,14 +400,28 @@ impl Subscription {
         self.wanted(at) && (!self.is_up_to_date(at) || self.resend.get(at))
     }
 
-    /// Whether a resource waits to be sent; with `fresh_only`, one that the client does not hold in any version.
-    pub(crate) fn adds_pending(&self, fresh_only: bool) -> bool {
-        self.dirty && (0..self.held.len()).any(|at| self.is_due(at) && (!fresh_only || self.held[at] == 0))
+    /// Whether a resource waits to be sent.
+    pub(crate) fn adds_pending(&self) -> bool {
+        self.dirty && (0..self.held.len()).any(|at| self.is_due(at))
+    }
+
+    /// Whether a resource waits to be sent, or for its ACK or NACK.
+    pub(crate) fn has_unanswered_adds(&self) -> bool {
+        let in_flight = self.outstanding.as_ref().is_some_and(|response| !response.entries.is_empty());
+        in_flight || self.adds_pending()
+    }
+
+    /// Like [`Self::has_unanswered_adds`], but only for resources of which the client has no earlier version.
+    pub(crate) fn has_unanswered_first_versions(&self) -> bool {
+        let in_flight =
+            self.outstanding.iter().flat_map(|response| &response.entries).any(|entry| entry.is_first_version);
+        let is_unsent = |at: usize| self.is_due(at) && self.held[at] == NOT_HELD;
+        in_flight || (self.dirty && (0..self.held.len()).any(is_unsent))
     }
 
     /// Whether a removal of something that the client holds waits to be sent.
     pub(crate) fn removals_pending(&self) -> bool {
-        self.dirty && self.missing.values().any(|entry| entry.held && entry.refused.is_none())
+        self.dirty && self.missing.values().any(|entry| entry.held && entry.removal_rejection.is_none())
     }
 
     fn answers_pending(&self) -> bool {
@@ -404,7 +440,7 @@ impl Subscription {
 
     /// Whether anything is waiting to be sent. Caches a negative result.
     pub(crate) fn pending(&mut self) -> bool {
-        let pending = self.unanswered || self.adds_pending(false) || self.removals_pending() || self.answers_pending();
+        let pending = self.unanswered || self.adds_pending() || self.removals_pending() || self.answers_pending();
         self.dirty = pending;
         pending
     }
@@ -415,33 +451,37 @@ impl Subscription {
     }
 
     pub(crate) fn has_rejected(&self) -> bool {
-        self.current_rejections().next().is_some() || self.missing.values().any(|entry| entry.refused.is_some())
+        self.current_rejections().next().is_some()
+            || self.missing.values().any(|entry| entry.removal_rejection.is_some())
     }
 
-    /// Names that the client refused and of which it has no earlier version.
-    pub(crate) fn rejected_fresh(&self) -> Vec<Arc<str>> {
-        self.current_rejections().filter(|(_, r)| r.fresh).map(|(n, _)| Arc::clone(n)).collect()
+    /// Names that the client rejected and of which it has no earlier version.
+    pub(crate) fn rejected_first_versions(&self) -> Vec<Arc<str>> {
+        self.current_rejections()
+            .filter(|(_, rejected)| rejected.is_first_version)
+            .map(|(n, _)| Arc::clone(n))
+            .collect()
     }
 
     /// Computes what can go into a response now. `waits` holds a resource back.
     pub(crate) fn difference(&self, allowed: ResponseAllowance, waits: impl Fn(&Resource) -> bool) -> Difference {
-        let mut found = Difference { complete: true, ..Difference::default() };
+        let mut difference = Difference { complete: true, ..Difference::default() };
         if !self.dirty {
-            return found;
+            return difference;
         }
         let mut bytes = 0;
         for (name, entry) in &self.missing {
-            if entry.refused.is_some() {
-                found.complete = false;
+            if entry.removal_rejection.is_some() {
+                difference.complete = false;
                 continue;
             }
             let due = if entry.held { allowed.removals } else { entry.needs_response };
-            let len = name.len() + 4;
+            let len = name.len() + NAME_FRAMING_BYTES;
             if due && bytes + len <= allowed.bytes_max {
                 bytes += len;
-                found.removed.push(Arc::clone(name));
+                difference.removed.push(Arc::clone(name));
             } else if entry.held || entry.needs_response {
-                found.complete = false;
+                difference.complete = false;
             }
         }
         for at in 0..self.held.len() {
@@ -450,15 +490,17 @@ impl Subscription {
             }
             let resource = &self.table.resources[at];
             let len = resource.encoded().len();
-            let fits = bytes + len <= allowed.bytes_max || (found.adds.is_empty() && found.removed.is_empty());
+            // The first entry always fits, or a large resource would never be sent.
+            let fits =
+                bytes + len <= allowed.bytes_max || (difference.adds.is_empty() && difference.removed.is_empty());
             if allowed.adds && fits && !waits(resource) {
                 bytes += len;
-                found.adds.push(at as u32);
+                difference.adds.push(at as u32);
             } else {
-                found.complete = false;
+                difference.complete = false;
             }
         }
-        found
+        difference
     }
 
     /// Marks the difference as sent. Returns its resources, and the removed names that the client may have held.
@@ -481,12 +523,12 @@ impl Subscription {
         for &at in &difference.adds {
             let at = at as usize;
             let resource = &self.table.resources[at];
-            let refused = self.rejected.get(resource.name()).is_some_and(|r| r.fresh);
+            let never_accepted = self.rejected.get(resource.name()).is_some_and(|rejected| rejected.is_first_version);
             entries.push(SentEntry {
                 name: Arc::clone(resource.name()),
                 version: Arc::clone(resource.version()),
                 content: resource.content(),
-                fresh: self.held[at] == 0 || refused,
+                is_first_version: self.held[at] == NOT_HELD || never_accepted,
             });
             self.held[at] = resource.content();
             self.resend.set(at, false);
@@ -503,9 +545,11 @@ impl Subscription {
         for entry in entries {
             self.rejected.remove(&entry.name);
         }
+        // A NACK that named no resource marked its whole response as rejected. Those resources are not sent again while
+        // they are unchanged, so no ACK would ever cover them, and any later ACK clears their marks instead.
         if !self.rejected_by_name {
             let table = &self.table;
-            self.rejected.retain(|name, r| table.content(name) != Some(r.content));
+            self.rejected.retain(|name, rejected| table.content(name) != Some(rejected.content));
         }
     }
 
@@ -530,8 +574,11 @@ impl Subscription {
         for entry in entries.iter().filter(|e| affected(&e.name)) {
             // If newer content is already pending, it gets its own ACK or NACK.
             if self.table.content(&entry.name) == Some(entry.content) {
-                let rejected =
-                    Rejected { rejection: Arc::clone(rejection), content: entry.content, fresh: entry.fresh };
+                let rejected = Rejected {
+                    rejection: Arc::clone(rejection),
+                    content: entry.content,
+                    is_first_version: entry.is_first_version,
+                };
                 self.rejected.insert(Arc::clone(&entry.name), rejected);
             }
         }
@@ -543,7 +590,7 @@ impl Subscription {
             if self.table.position(name).is_none() && (self.wildcard || named) {
                 let entry = self.missing.entry(Arc::clone(name)).or_default();
                 entry.held = true;
-                entry.refused = Some(Arc::clone(rejection));
+                entry.removal_rejection = Some(Arc::clone(rejection));
             }
         }
     }
@@ -553,7 +600,9 @@ impl Subscription {
 fn mentions(message: &str, name: &str) -> bool {
     let is_name_char = |c: Option<char>| c.is_some_and(|c| c.is_alphanumeric() || c == '-' || c == '_' || c == '/');
     message.match_indices(name).any(|(at, _)| {
-        !is_name_char(message[..at].chars().next_back()) && !is_name_char(message[at + name.len()..].chars().next())
+        let before = message[..at].chars().next_back();
+        let after = message[at + name.len()..].chars().next();
+        !is_name_char(before) && !is_name_char(after)
     })
 }
 

@@ -8,6 +8,16 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::resource::{field_len, put_field, put_prefix};
 use crate::TypeUrl;
 
+// Protobuf field numbers. The first three are the same in both kinds of response.
+const VERSION_FIELD: u32 = 1;
+const TYPE_URL_FIELD: u32 = 4;
+const NONCE_FIELD: u32 = 5;
+const DELTA_REMOVED_FIELD: u32 = 6;
+const DELTA_CONTROL_PLANE_FIELD: u32 = 7;
+const SOTW_CONTROL_PLANE_FIELD: u32 = 6;
+/// Inside the `ControlPlane` message.
+const IDENTIFIER_FIELD: u32 = 1;
+
 /// One `DeltaDiscoveryResponse` or `DiscoveryResponse`, not yet framed.
 #[derive(Debug, Clone)]
 pub struct Response {
@@ -33,21 +43,22 @@ impl Response {
     #[must_use]
     pub fn frames(&self, control_plane: &str) -> Vec<Bytes> {
         let mut small = BytesMut::with_capacity(192);
-        put_field(&mut small, 1, self.version_info.clone().unwrap_or_else(|| self.tag.to_string()).as_bytes());
-        put_field(&mut small, 4, self.type_url.as_str().as_bytes());
-        put_field(&mut small, 5, self.nonce.as_bytes());
-        // The two messages number their fields alike, up to here.
+        let version = self.version_info.clone().unwrap_or_else(|| self.tag.to_string());
+        put_field(&mut small, VERSION_FIELD, version.as_bytes());
+        put_field(&mut small, TYPE_URL_FIELD, self.type_url.as_str().as_bytes());
+        put_field(&mut small, NONCE_FIELD, self.nonce.as_bytes());
         let is_delta = self.version_info.is_none();
         if is_delta {
             for name in &self.removed {
-                put_field(&mut small, 6, name.as_bytes());
+                put_field(&mut small, DELTA_REMOVED_FIELD, name.as_bytes());
             }
         }
-        let control_plane_field = if is_delta { 7 } else { 6 };
+        let control_plane_field = if is_delta { DELTA_CONTROL_PLANE_FIELD } else { SOTW_CONTROL_PLANE_FIELD };
         put_prefix(&mut small, control_plane_field, field_len(control_plane.len()));
-        put_field(&mut small, 1, control_plane.as_bytes());
+        put_field(&mut small, IDENTIFIER_FIELD, control_plane.as_bytes());
 
         let len = small.len() + self.entries_len();
+        // gRPC's prefix is one byte of flags and four of length.
         let mut head = BytesMut::with_capacity(5 + small.len());
         head.put_u8(0); // not compressed
         head.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
