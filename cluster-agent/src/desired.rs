@@ -13,6 +13,7 @@ pub(crate) struct Desired {
     streams: BTreeMap<usize, Fence>,
 }
 
+/// The state's fencing token, by which a newer state compares greater.
 fn fence(state: &DesiredState) -> Fence {
     Fence { term: state.term, generation: state.generation }
 }
@@ -20,6 +21,7 @@ fn fence(state: &DesiredState) -> Fence {
 impl Desired {
     pub(crate) fn receive(&mut self, server: usize, mut state: DesiredState) {
         self.streams.insert(server, fence(&state));
+        // Term 0 comes from a follower. Its list of workloads is used, but only a leader may set replica counts.
         if state.term == 0 {
             for workload in &mut state.workloads {
                 workload.replicas = None;

@@ -39,21 +39,23 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) async fn run(self) {
         let mut delay = RETRY_MIN;
-        let mut logged = String::new();
+        let mut last_logged_error = String::new();
         loop {
             let started = Instant::now();
             let Err(error) = self.sync().await;
             self.desired.send_modify(|desired| desired.disconnect(self.index));
+            // A stream that lasted this long had connected, so this is a new outage.
             if started.elapsed() > 2 * CONNECT_TIMEOUT {
                 delay = RETRY_MIN;
-                logged = String::new();
+                last_logged_error = String::new();
             }
             let error = explain_tls_error(&format!("{error:#}"));
-            if error != logged {
+            if error != last_logged_error {
                 tracing::warn!(server = %self.endpoint.uri(), error, "no stream to the server; retrying");
-                logged = error;
+                last_logged_error = error;
             }
-            sleep(delay.mul_f64(0.5 + fastrand::f64() / 2.0)).await;
+            let jitter = 0.5 + fastrand::f64() / 2.0;
+            sleep(delay.mul_f64(jitter)).await;
             delay = (delay * 2).min(RETRY_MAX);
         }
     }
@@ -67,12 +69,14 @@ impl Link {
     }
 
     async fn sync(&self) -> anyhow::Result<Infallible> {
+        // The stream's metadata carries the cluster's ID, so wait for the first check of the API, whatever its result.
         let id = self.cluster_id_when(|health| health.answered.is_some() || !health.error.is_empty()).await;
         let endpoint = self.endpoint.clone().http2_keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
         let connecting = tidegate_identity::connect(endpoint.keep_alive_while_idle(true), self.identity.as_deref());
         let channel = timeout(CONNECT_TIMEOUT, connecting).await.context("connecting")??;
         // One slot: a slow server gets fewer, merged reports instead of a backlog.
         let (reports, outgoing) = mpsc::channel(1);
+        // The workloads in this server's latest desired state. `None` until it has sent one.
         let (listed, listed_changes) = watch::channel(None);
         tokio::select! {
             error = self.receive(channel, &id, outgoing, listed) => error,
@@ -94,7 +98,8 @@ impl Link {
         let mut states = client.sync(request).await?.into_inner();
         while let Some(state) = states.message().await? {
             let keys = state.workloads.iter().map(|w| (w.namespace.clone(), w.deployment.clone())).collect();
-            if listed.send_replace(Some(keys)).is_none() {
+            let previous_keys = listed.send_replace(Some(keys));
+            if previous_keys.is_none() {
                 tracing::info!(server = %self.endpoint.uri(), term = state.term, "connected");
             }
             self.desired.send_modify(|desired| desired.receive(self.index, state));

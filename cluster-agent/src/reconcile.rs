@@ -34,7 +34,8 @@ pub(crate) struct Reconciler {
     metrics: Arc<Metrics>,
     workloads: BTreeMap<Key, Workload>,
     writes: JoinSet<(Key, Result<u64, WriteError>)>,
-    /// Outlives a workload's removal, so that a late result is never taken for that of a newer write.
+    /// The workloads with a write in flight. If one is removed and added again meanwhile, its entry here delays the
+    /// next write, so that the late result is never taken for that of a newer one.
     writing: BTreeSet<Key>,
 }
 
@@ -65,6 +66,7 @@ impl Reconciler {
                 () = self.changed.notified() => None,
                 () = sleep(IDLE_PASS) => None,
             };
+            // Handle the write that ended the wait, if one did, and then all others that have finished.
             while let Some(joined) = finished.take().or_else(|| self.writes.try_join_next()) {
                 let Ok((key, result)) = joined else { return };
                 self.metrics.count_write(&result);
@@ -92,7 +94,9 @@ impl Reconciler {
                 None => Workload { tracker: track(), scaling: Scaling::default(), last: None },
             };
             self.reconcile(desired, spec, &key, &mut workload);
-            snapshot.workloads.extend(workload.last.clone().map(|last| (key.clone(), last)));
+            if let Some(observation) = &workload.last {
+                snapshot.workloads.insert(key.clone(), Arc::clone(observation));
+            }
             self.workloads.insert(key, workload);
         }
         snapshot

@@ -33,8 +33,10 @@ impl Encoder {
         if self.listed.as_ref() == Some(keys) {
             return;
         }
-        if let Some(before) = self.listed.replace(keys.clone()) {
-            self.sent.retain(|key, _| before.contains(key) || !keys.contains(key));
+        let previous_keys = self.listed.replace(keys.clone());
+        if let Some(previous_keys) = previous_keys {
+            let is_newly_listed = |key: &Key| keys.contains(key) && !previous_keys.contains(key);
+            self.sent.retain(|key, _| !is_newly_listed(key));
         }
     }
 
@@ -74,7 +76,8 @@ fn parts(before: Option<&Observation>, now: &Observation) -> Vec<WorkloadReport>
     for chunk in changes.chunks(ADDRESSES_PER_PART) {
         let mut part = now.report.clone();
         for (is_added, address) in chunk {
-            if *is_added { &mut part.added } else { &mut part.removed }.push(encode_address(address));
+            let list = if *is_added { &mut part.added } else { &mut part.removed };
+            list.push(encode_address(address));
         }
         parts.push(part);
     }

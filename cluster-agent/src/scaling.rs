@@ -105,7 +105,9 @@ impl Scaling {
         if self.mode != (goal.scaler, goal.forbidden) && self.in_flight.is_none() {
             *self = Self { mode: (goal.scaler, goal.forbidden), ..Self::default() };
         }
-        let settled = targets.current && self.in_flight.is_none() && self.check_writes(now, targets);
+        // A new write may be decided only from objects that show every earlier write.
+        let can_check_writes = targets.current && self.in_flight.is_none();
+        let settled = can_check_writes && self.check_writes(now, targets);
         self.expire_conflict(now, targets);
         let mut decision = Decision { write: None, problems: setup_problems(goal, targets) };
         if let Some(conflict) = &self.conflict {
@@ -122,7 +124,8 @@ impl Scaling {
         }
         decision.problems.extend(self.failed.as_ref().and_then(Failed::problem));
         let waiting = self.failed.as_ref().is_some_and(|failed| failed.delays(now, object, step));
-        if settled && may_start && !waiting && (goal.leader_connected || !step.lowers(object)) {
+        let is_safe = goal.leader_connected || !step.lowers(object);
+        if settled && may_start && !waiting && is_safe {
             let setting = match step {
                 Step::Set(number) | Step::Raise(number) => Setting::Number(number),
                 Step::Pause => Setting::Pause,
@@ -163,21 +166,28 @@ impl Scaling {
                 }
             } else if written.step.is_satisfied_by(object) {
                 self.written.insert(object.kind, written);
-            } else if self.last_undo.insert(object.kind, now).is_some_and(|last| now < last + UNDO_WINDOW) {
-                let managers: Vec<String> = object.managers.iter().map(|manager| manager.name.clone()).collect();
-                let problem = problems::conflict(object, &managers);
-                self.conflict = Some(Conflict { kind: object.kind, managers, problem, since: now });
+            } else {
+                // Something has undone the write. A second time within the window is a conflict.
+                let previous_undo = self.last_undo.insert(object.kind, now);
+                if previous_undo.is_some_and(|last| now < last + UNDO_WINDOW) {
+                    let managers: Vec<String> = object.managers.iter().map(|manager| manager.name.clone()).collect();
+                    let problem = problems::conflict(object, &managers);
+                    self.conflict = Some(Conflict { kind: object.kind, managers, problem, since: now });
+                }
             }
         }
         delivered
     }
 
-    /// A conflict ends early once the other managers give up the field: a Deployment then falls to one replica.
+    /// Ends a conflict after its pause, or earlier once the other managers have given up the field. A Deployment whose
+    /// field is given up falls to one replica, so the agent must not wait then.
     fn expire_conflict(&mut self, now: Instant, targets: &Targets) {
-        self.conflict.take_if(|conflict| {
-            let released = objects(targets).any(|object| object.kind == conflict.kind && object.managers.is_empty());
-            now >= conflict.since + CONFLICT_PAUSE || (released && !conflict.managers.is_empty())
-        });
+        let Some(conflict) = &self.conflict else { return };
+        let had_managers = !conflict.managers.is_empty();
+        let released = objects(targets).any(|object| object.kind == conflict.kind && object.managers.is_empty());
+        if now >= conflict.since + CONFLICT_PAUSE || (had_managers && released) {
+            self.conflict = None;
+        }
     }
 
     fn next_step<'a>(&mut self, goal: &Goal, targets: &'a Targets) -> Option<(&'a Scalable, Step)> {
@@ -197,9 +207,13 @@ impl Scaling {
             (Scaler::Keda, Some(keda)) => needed(keda, Step::Set(wanted.min(keda.max.unwrap_or(u32::MAX)))),
             (Scaler::Hpa, Some(hpa)) => {
                 let floor = wanted.min(hpa.max.unwrap_or(u32::MAX)).max(1);
-                self.raised_to.take_if(|raised| *raised != floor);
-                let raise =
-                    wanted > 0 && deployment.value < floor && (self.raised_to.is_none() || deployment.value == 0);
+                if self.raised_to != Some(floor) {
+                    self.raised_to = None;
+                }
+                // Raise the Deployment once for each floor, and then leave it to the HPA. An HPA ignores a Deployment
+                // at 0, so that one is always raised.
+                let may_raise = self.raised_to.is_none() || deployment.value == 0;
+                let raise = wanted > 0 && deployment.value < floor && may_raise;
                 needed(hpa, Step::Set(floor)).or(raise.then_some((deployment, Step::Raise(floor))))
             }
         }
@@ -215,6 +229,7 @@ impl Failed {
         }
     }
 
+    /// Whether this failure is too recent to try `step` on `object`.
     fn delays(&self, now: Instant, object: &Scalable, step: Step) -> bool {
         match self.error {
             WriteError::Outdated => object.version == self.write.object.version && now < self.at + RETRY_UNAVAILABLE,

@@ -1,5 +1,7 @@
 //! Confirms to the nodes of other clusters that this cluster has not been sealed with a newer epoch.
 //!
+//! To seal a cluster is to make it store an epoch, after which it confirms no older one.
+//!
 //! It needs no server. Every call reads the Kubernetes API, because a cache could miss a seal that has been reported.
 
 use tidegate_identity::{ComponentRole, Listener, Peer, expect};
@@ -17,7 +19,8 @@ impl VolumeWitness for Witness {
         let LeaseRequest { cluster, workload, epoch, .. } = request.into_inner();
         expect(peer.as_deref(), ComponentRole::Cluster, Some(&cluster))
             .map_err(|error| Status::permission_denied(error.to_string()))?;
-        match self.0.sealed_epoch(&workload).await.map_err(|error| Status::unavailable(error.to_string()))? {
+        let sealed_epoch = self.0.sealed_epoch(&workload).await;
+        match sealed_epoch.map_err(|error| Status::unavailable(error.to_string()))? {
             Some(sealed) if sealed <= epoch => Ok(Response::new(LeaseConfirmed {})),
             Some(sealed) => {
                 Err(Status::failed_precondition(format!("{workload} is sealed with the newer epoch {sealed}")))

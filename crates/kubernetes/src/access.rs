@@ -13,7 +13,7 @@ const REFRESH_ALLOWED: Duration = Duration::from_secs(60);
 const REFRESH_OTHERWISE: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reviews one object until it is dropped.
+/// Asks the API, by a `SelfSubjectAccessReview`, whether the agent may patch one object. Repeats until it is dropped.
 #[derive(Debug)]
 pub(crate) struct PatchAccess {
     denied: Arc<ArcSwapOption<bool>>,
@@ -38,8 +38,11 @@ impl PatchAccess {
             loop {
                 let allowed = review(&client, &body).await;
                 let before = latest.load().as_deref().copied();
-                // A review that fails proves nothing, and must not block scaling.
-                let denied = allowed.map_or(before == Some(true), |allowed| !allowed);
+                let denied = match allowed {
+                    Some(allowed) => !allowed,
+                    // A failed review proves nothing and must not block scaling. Keep the last answer, if any.
+                    None => before.unwrap_or(false),
+                };
                 if before != Some(denied) {
                     latest.store(Some(Arc::new(denied)));
                     changed.notify_one();
@@ -61,5 +64,7 @@ async fn review(client: &kube::Client, body: &str) -> Option<bool> {
     let request = http::Request::post(PATH).header("content-type", "application/json").body(body.into()).ok()?;
     let answer: Value = tokio::time::timeout(TIMEOUT, client.request(request)).await.ok()?.ok()?;
     let status = &answer["status"];
-    status["allowed"].as_bool().filter(|allowed| *allowed || status["evaluationError"].is_null())
+    let allowed = status["allowed"].as_bool()?;
+    let authorizer_failed = !status["evaluationError"].is_null();
+    if !allowed && authorizer_failed { None } else { Some(allowed) }
 }

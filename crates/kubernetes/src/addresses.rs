@@ -18,7 +18,9 @@ pub(crate) fn stable_hash(value: impl std::hash::Hash) -> u64 {
 
 impl AddressSet {
     fn shard(&mut self, address: SocketAddr) -> &mut Shard {
-        Arc::make_mut(Arc::make_mut(&mut self.0).entry(stable_hash(address) as u8).or_default())
+        let index = stable_hash(address) as u8;
+        let shards = Arc::make_mut(&mut self.0);
+        Arc::make_mut(shards.entry(index).or_default())
     }
 
     pub(crate) fn insert(&mut self, address: SocketAddr) {
@@ -27,7 +29,8 @@ impl AddressSet {
 
     pub(crate) fn remove(&mut self, address: SocketAddr) {
         let shard = self.shard(address);
-        if let Some(users @ 2..) = shard.remove(&address) {
+        let users = shard.remove(&address).unwrap_or(0);
+        if users > 1 {
             shard.insert(address, users - 1);
         }
     }

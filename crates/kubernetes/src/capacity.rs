@@ -91,9 +91,12 @@ impl Scheduling {
         let holds = |rule: &LabelSelectorRequirement| {
             Expression::try_from(rule.clone()).ok().is_none_or(|expression| expression.matches(&node.labels))
         };
-        self.node_selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
-            && node.taints.iter().all(|taint| self.tolerations.iter().any(|toleration| toleration.tolerates(taint)))
-            && (self.affinity.is_empty() || self.affinity.iter().any(|term| term.match_expressions.iter().all(holds)))
+        let has_label = |(key, value): (&String, &String)| node.labels.get(key) == Some(value);
+        let is_tolerated = |taint: &Taint| self.tolerations.iter().any(|toleration| toleration.tolerates(taint));
+        let term_holds = |term: &AffinityTerm| term.match_expressions.iter().all(holds);
+        self.node_selector.iter().all(has_label)
+            && node.taints.iter().all(is_tolerated)
+            && (self.affinity.is_empty() || self.affinity.iter().any(term_holds))
     }
 }
 
@@ -122,6 +125,7 @@ impl Capacity {
         let mut free = HashMap::new();
         nodes.for_each(|node| {
             if node.schedulable {
+                // `Resources` counts everything in thousandths.
                 let pods = node.allocatable.get("pods") / 1000;
                 free.insert(
                     node.name.clone(),

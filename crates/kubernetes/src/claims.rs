@@ -70,6 +70,7 @@ impl Claim {
     }
 
     fn report(&self, mounts: &Mounts, volume: Option<&Volume>, class: Option<&StorageClass>) -> VolumeClaim {
+        // Why the claim cannot be moved, as a phrase that follows its name. Empty if it can.
         let pinned = match volume.map(|volume| volume.source) {
             Some(Source::Local) => "is a local volume, which cannot be snapshotted",
             Some(Source::Other) => "is not a CSI volume, so it cannot be snapshotted or fenced",
@@ -120,10 +121,12 @@ impl Projection for Volume {
 
     fn project(raw: Value) -> Entry<Self> {
         let has = |field: &str| raw["spec"][field].is_object();
-        let source = match (has("csi"), has("local") || has("hostPath")) {
-            (true, _) => Source::Csi,
-            (_, true) => Source::Local,
-            _ => Source::Other,
+        let source = if has("csi") {
+            Source::Csi
+        } else if has("local") || has("hostPath") {
+            Source::Local
+        } else {
+            Source::Other
         };
         let retained = raw["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
         entry(&raw, &text(&raw["metadata"]["name"]), Self { source, retained })
@@ -200,6 +203,7 @@ impl Mounts {
 
     /// The ordinal of the StatefulSet's pod for which `claim` is made from a template.
     pub(crate) fn ordinal(&self, claim: &str) -> Option<usize> {
+        // Only the form that Kubernetes writes counts, not `01` or `+1`.
         let number = |digits: &str| digits.parse().ok().filter(|number: &usize| number.to_string() == digits);
         self.prefixes.iter().find_map(|prefix| number(claim.strip_prefix(prefix)?))
     }
@@ -228,7 +232,8 @@ impl Storage {
 
     /// Sorted by name.
     pub(crate) fn claims(&self, mounts: &Mounts) -> Vec<Arc<Claim>> {
-        self.claims.read("", |all| all.items.values().filter(|claim| mounts.contains(&claim.name)).cloned().collect())
+        self.claims
+            .read_ungrouped(|all| all.items.values().filter(|claim| mounts.contains(&claim.name)).cloned().collect())
     }
 
     pub(crate) fn class(&self, name: &str) -> Option<Arc<StorageClass>> {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::time::{MissedTickBehavior, timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// While the cluster's ID is unknown, it is requested once in this many checks.
 const ID_RETRY_TICKS: u64 = 30;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -86,6 +87,7 @@ impl Client {
         for tick in 0_u64.. {
             ticks.tick().await;
             let before = self.health();
+            // The ID is read again after every outage, and now and then while it is unknown.
             let id_due =
                 !before.error.is_empty() || (before.cluster_id.is_empty() && tick.is_multiple_of(ID_RETRY_TICKS));
             let health = match self.check().await {
@@ -100,7 +102,8 @@ impl Client {
                     error: format!("the Kubernetes API at {} {reason}", self.url),
                 },
             };
-            if health.error.is_empty() && (before.answered.is_none() || !before.error.is_empty()) {
+            let was_answering = before.answered.is_some() && before.error.is_empty();
+            if health.error.is_empty() && !was_answering {
                 tracing::info!(url = self.url, "the Kubernetes API answers");
             } else if health.error != before.error {
                 tracing::warn!("{}", health.error);

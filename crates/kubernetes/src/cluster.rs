@@ -72,6 +72,7 @@ impl Cluster {
         self.share(&object.to_string(), start)
     }
 
+    /// Returns the running `T` of this name, or starts one.
     fn share<T: Any + Send + Sync>(&self, name: &str, start: impl FnOnce() -> T) -> Arc<T> {
         let key = (TypeId::of::<T>(), name.to_owned());
         if let Some(running) = self.shared.get(&key).and_then(|weak| weak.upgrade()?.downcast().ok()) {
@@ -84,6 +85,7 @@ impl Cluster {
     }
 }
 
+/// Whether a watch has a view: a complete list that may be used, even if the watch has broken since and it is stale.
 pub(crate) fn has_view(state: &ListState) -> bool {
     matches!(state, ListState::Current | ListState::Stale | ListState::Failing)
 }
@@ -96,8 +98,8 @@ async fn update_capacity(
 ) {
     let mut computed = None;
     loop {
-        let revisions =
-            (has_view(&nodes.state()) && has_view(&pods.state())).then(|| (nodes.revision(), pods.revision()));
+        let are_listed = has_view(&nodes.state()) && has_view(&pods.state());
+        let revisions = if are_listed { Some((nodes.revision(), pods.revision())) } else { None };
         if revisions != computed {
             computed = revisions;
             capacity.store(revisions.map(|_| Arc::new(Capacity::of(&nodes, &pods))));

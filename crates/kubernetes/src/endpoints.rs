@@ -69,8 +69,13 @@ impl Projection for Slice {
     fn project(raw: RawSlice) -> Entry<Self> {
         let ready = raw.endpoints.iter().flatten().filter(|endpoint| endpoint.conditions.are_met());
         let ready = ready.filter_map(|endpoint| {
-            let ip: IpAddr = endpoint.addresses.first()?.parse().ok()?;
-            Some((endpoint.target_ref.uid.as_ref().map_or_else(|| stable_hash(ip), stable_hash), ip))
+            let address = endpoint.addresses.first()?;
+            let ip: IpAddr = address.parse().ok()?;
+            let pod: PodId = match &endpoint.target_ref.uid {
+                Some(uid) => stable_hash(uid),
+                None => stable_hash(ip),
+            };
+            Some((pod, ip))
         });
         let slice = Self { ready: ready.collect(), ports: raw.ports.unwrap_or_default() };
         let service = raw.metadata.labels.get("kubernetes.io/service-name").cloned().unwrap_or_default();
@@ -120,7 +125,8 @@ impl ReadyPods {
         let mut outdated: Vec<_> = deleted.map(|(_, slice)| slice).collect();
         // Adding before removing leaves the address of an unchanged pod untouched.
         for (name, slice) in &slices.items {
-            if !self.applied.get(name).is_some_and(|applied| Arc::ptr_eq(applied, slice)) {
+            let is_unchanged = self.applied.get(name).is_some_and(|applied| Arc::ptr_eq(applied, slice));
+            if !is_unchanged {
                 outdated.extend(self.applied.insert(name.clone(), Arc::clone(slice)));
                 slice.endpoints(port_name).for_each(|(pod, address)| self.edit(pod, |all| all.push(address)));
             }
@@ -134,6 +140,7 @@ impl ReadyPods {
         }
     }
 
+    /// Changes the listings of a pod, and keeps its lowest one in `addresses`.
     fn edit(&mut self, pod: PodId, edit: impl FnOnce(&mut Vec<SocketAddr>)) {
         let listings = self.pods.entry(pod).or_insert_with(|| Vec::with_capacity(1));
         let before = listings.iter().min().copied();

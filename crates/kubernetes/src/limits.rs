@@ -80,16 +80,17 @@ impl Quota {
         if !self.scopes.iter().all(|scope| scope.covers(pod)) {
             return None;
         }
-        let more = self.remaining.iter().filter_map(|(name, remaining)| {
-            let each = match (name.as_str(), name.strip_prefix("limits.")) {
+        let additional_pods = self.remaining.iter().filter_map(|(name, remaining)| {
+            let per_pod = match (name.as_str(), name.strip_prefix("limits.")) {
                 ("pods" | "count/pods", _) => 1000,
                 (_, Some(resource)) => pod.limits.get(resource),
                 _ => pod.scheduling.requests.get(name.strip_prefix("requests.").unwrap_or(name)),
             };
-            remaining.checked_div_euclid(each.into())
+            // A resource that the pod does not use divides by zero, and so sets no limit.
+            remaining.checked_div_euclid(per_pod.into())
         });
         // An exceeded quota evicts nothing, so it never asks for fewer pods than exist.
-        more.min().map(|more| existing.saturating_add(saturate(more.max(0))))
+        additional_pods.min().map(|additional_pods| existing.saturating_add(saturate(additional_pods.max(0))))
     }
 }
 
@@ -117,6 +118,7 @@ impl Projection for Budget {
     const KIND: Kind = Kind::new("policy", "v1", "poddisruptionbudgets");
 
     fn project(Object { metadata, spec, status }: Self::Raw) -> Entry<Self> {
+        // A status that was computed for an older spec proves nothing, so it allows no disruption.
         let allowed = if status.observed_generation < metadata.generation { 0 } else { status.disruptions_allowed };
         let selector = spec.selector.and_then(|selector| Selector::try_from(selector).ok());
         metadata.entry(String::new(), Self { selector, allowed })

@@ -62,6 +62,7 @@ impl Write {
     fn body(&self, version: u64) -> Value {
         let annotations = json!({TERM: self.fence.term.to_string(), GENERATION: self.fence.generation.to_string()});
         let mut body = json!({"metadata": {"resourceVersion": version.to_string(), "annotations": annotations}});
+        // In a merge patch, null removes an annotation.
         let (paused, marker) = match self.setting {
             Setting::Pause => (json!("0"), json!("true")),
             Setting::Number(number) => {

@@ -85,10 +85,13 @@ pub(crate) fn active_nodes(pods: &Group<Pod>) -> Vec<String> {
     nodes.into_iter().cloned().collect()
 }
 
-/// A Deployment names its ReplicaSets `NAME-HASH`. Unlike its selector, this still works once it has been deleted.
+/// The name of the pod's Deployment, taken from its ReplicaSet's name, which is `DEPLOYMENT-HASH`. Matching the
+/// Deployment's selector instead would lose the pods that remain after the Deployment has been deleted.
 fn deployment_of(pod: &Meta) -> Option<&str> {
     let replica_set = pod.owner_references.iter().find(|owner| owner.kind == "ReplicaSet")?;
-    replica_set.name.strip_suffix(pod.labels.get("pod-template-hash")?.as_str())?.strip_suffix('-')
+    let hash = pod.labels.get("pod-template-hash")?;
+    let without_hash = replica_set.name.strip_suffix(hash.as_str())?;
+    without_hash.strip_suffix('-')
 }
 
 impl Projection for Pod {
@@ -123,7 +126,8 @@ pub(crate) struct PodCounts {
     revision: u64,
     pub(crate) total: u32,
     pub(crate) ready: u32,
-    pub(crate) running: u32,
+    /// Pods that are bound to a node, in any phase, including terminating ones. Reports call these `running`.
+    pub(crate) scheduled: u32,
     pub(crate) unschedulable: u32,
     pub(crate) terminating: u32,
     /// The failure that sorts first, so that it does not depend on the pods' order.
@@ -140,7 +144,7 @@ impl PodCounts {
         for pod in pods.items.values() {
             self.total += 1;
             self.ready += u32::from(pod.ready);
-            self.running += u32::from(!pod.node.is_empty());
+            self.scheduled += u32::from(!pod.node.is_empty());
             self.unschedulable += u32::from(pod.unschedulable);
             self.terminating += u32::from(pod.terminating);
         }
@@ -175,8 +179,8 @@ mod tests {
         }
         let mut counts = PodCounts::default();
         store.read("Deployment/shop/api", |pods| counts.update(pods));
-        let PodCounts { total, ready, running, unschedulable, terminating, .. } = counts;
-        assert_eq!([total, ready, running, unschedulable, terminating], [4, 1, 3, 1, 1]);
+        let PodCounts { total, ready, scheduled, unschedulable, terminating, .. } = counts;
+        assert_eq!([total, ready, scheduled, unschedulable, terminating], [4, 1, 3, 1, 1]);
         assert_eq!(counts.failure, Some(StartFailure::Crash("app".into())));
     }
 }

@@ -24,8 +24,11 @@ impl Resolver {
         let latest = Arc::clone(&answer);
         let task = tokio::spawn(async move {
             loop {
-                let found = tokio::time::timeout(TIMEOUT, tokio::net::lookup_host((hostname.as_str(), 0))).await;
-                let ips: BTreeSet<_> = found.into_iter().flatten().flatten().map(|address| address.ip()).collect();
+                let lookup = tokio::net::lookup_host((hostname.as_str(), 0));
+                let ips: BTreeSet<IpAddr> = match tokio::time::timeout(TIMEOUT, lookup).await {
+                    Ok(Ok(addresses)) => addresses.map(|address| address.ip()).collect(),
+                    Ok(Err(_)) | Err(_) => BTreeSet::new(),
+                };
                 if let Some(next) = next_answer(latest.load().as_deref(), ips) {
                     tracing::info!(hostname, addresses = ?next, "gateway resolved");
                     latest.store(Some(Arc::new(next)));
@@ -48,7 +51,11 @@ fn next_answer(last: Option<&BTreeSet<IpAddr>>, mut found: BTreeSet<IpAddr>) -> 
     if found.iter().any(IpAddr::is_ipv4) {
         found.retain(IpAddr::is_ipv4);
     }
-    last.is_none_or(|last| !found.is_empty() && *last != found).then_some(found)
+    match last {
+        // A failed lookup finds nothing, and must not replace the last good answer.
+        Some(last) if found.is_empty() || *last == found => None,
+        Some(_) | None => Some(found),
+    }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ pub(crate) fn millis(quantity: &str) -> u64 {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = format!("{whole}{fraction}").parse().unwrap_or(0);
     let position = |suffixes: &[&str]| suffixes.iter().position(|known| *known == suffix).map(|index| index as i64);
+    // The suffix multiplies by 2^shift × 10^exponent.
     let (shift, exponent) = if let Some(index) = position(&["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"]) {
         (10 * (index + 1), 0)
     } else if let Some(index) = position(&["n", "u", "m", "", "k", "M", "G", "T", "P", "E"]) {
@@ -19,10 +20,12 @@ pub(crate) fn millis(quantity: &str) -> u64 {
     } else {
         return 0;
     };
+    // Add three places for thousandths, and take away those that dropping the decimal point added.
     let exponent = exponent + 3 - fraction.len() as i64;
     let digits = digits.saturating_mul(1 << shift);
     let scale = 10u128.saturating_pow(saturate(exponent.abs()));
-    u64::try_from(if exponent < 0 { digits.div_ceil(scale) } else { digits.saturating_mul(scale) }).unwrap_or(u64::MAX)
+    let thousandths = if exponent < 0 { digits.div_ceil(scale) } else { digits.saturating_mul(scale) };
+    u64::try_from(thousandths).unwrap_or(u64::MAX)
 }
 
 /// Amounts in thousandths: of a core, a byte or a device.

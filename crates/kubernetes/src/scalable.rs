@@ -139,7 +139,9 @@ impl Scalable {
         };
         let field = format!("f:{}", kind.field());
         let managers = object.managed_fields().iter().filter_map(|entry| {
-            entry.fields_v1.as_ref()?.0["f:spec"].get(&field)?;
+            // Skip a manager whose set of owned fields lacks this one.
+            let owned_fields = &entry.fields_v1.as_ref()?.0;
+            owned_fields["f:spec"].get(&field)?;
             let name = entry.manager.clone().filter(|name| name != FIELD_MANAGER)?;
             Some(Manager { name, applies: entry.operation.as_deref() == Some("Apply") })
         });

@@ -67,7 +67,8 @@ impl<T: PartialEq> Store<T> {
 
     /// Returns whether the state changed.
     pub(crate) fn set_state(&self, state: &ListState) -> bool {
-        *self.state.swap(Arc::new(state.clone())) != *state
+        let previous = self.state.swap(Arc::new(state.clone()));
+        *previous != *state
     }
 
     /// Changes whenever any item does.
@@ -85,6 +86,11 @@ impl<T: PartialEq> Store<T> {
             Some(group) => read(&group),
             None => read(&Group::default()),
         }
+    }
+
+    /// Reads all objects of a kind that is not grouped. They are stored in the group with the empty name.
+    pub(crate) fn read_ungrouped<R>(&self, read: impl FnOnce(&Group<T>) -> R) -> R {
+        self.read("", read)
     }
 
     /// The item of a group whose key sorts first.
@@ -133,6 +139,7 @@ impl<T: PartialEq> Store<T> {
             listed.entry(entry.group).or_default().insert(entry.key, value);
         }
         self.groups.retain(|name, _| listed.contains_key(name));
+        // Advance the store's revision even if the list is empty, and so touches no group below.
         self.touch(&mut Group::default());
         for (name, items) in listed {
             let mut group = self.groups.entry(name).or_default();

@@ -1,4 +1,7 @@
 //! Turns the cached objects of one workload into its report.
+//!
+//! A watch *has a view* if it holds a complete list, even one that has gone stale since. That is enough for reporting.
+//! Writing needs a watch that is *current*: listed, and unbroken since.
 
 use crate::access::PatchAccess;
 use crate::addresses::AddressSet;
@@ -69,8 +72,8 @@ impl Workloads {
 
     fn get(&self, name: &str) -> Option<Arc<Workload>> {
         match self {
-            Self::Deployments(watch) => Some(Arc::clone(&watch.first(name)?.0)),
-            Self::StatefulSets(watch) => Some(Arc::clone(&watch.first(name)?.0)),
+            Self::Deployments(watch) => watch.first(name).map(|deployment| Arc::clone(&deployment.0)),
+            Self::StatefulSets(watch) => watch.first(name).map(|stateful_set| Arc::clone(&stateful_set.0)),
         }
     }
 }
@@ -121,16 +124,16 @@ fn pod_watch(cluster: &Cluster, namespace: &str) -> Arc<Watch<Pod>> {
 fn find_port(
     watch: &Watch<Service>,
     at: &ServicePort,
-    found: &mut Vec<WorkloadProblem>,
+    problems_found: &mut Vec<WorkloadProblem>,
 ) -> Option<(Arc<Service>, Port)> {
     let Some(service) = watch.first(&at.name) else {
         if has_view(&watch.state()) {
-            found.push(problems::missing("Service", &at.namespace, &at.name));
+            problems_found.push(problems::missing("Service", &at.namespace, &at.name));
         }
         return None;
     };
     let Some(port) = service.port(&at.port).cloned() else {
-        found.push(problems::missing_port(&at.namespace, &at.name, &at.port));
+        problems_found.push(problems::missing_port(&at.namespace, &at.name, &at.port));
         return None;
     };
     Some((service, port))
@@ -178,9 +181,10 @@ impl Tracker {
     pub fn observe(&mut self, cluster: &Cluster, spec: &DesiredWorkload) -> Option<Observation> {
         let DesiredWorkload { namespace, deployment: name, .. } = self.spec.clone();
         self.pods = pod_watch(cluster, &namespace);
-        // States first: a list that completes during this call must not make an earlier, empty read count.
+        // Read the watches' states before their objects. In the other order, a first list could complete in between,
+        // and the empty result from before it would be taken as proof that the objects do not exist.
         let current = self.workloads.state() == ListState::Current && self.pods.state() == ListState::Current;
-        let found = self.list_problems(cluster);
+        let list_problems = self.list_problems(cluster);
         let workload = self.workloads.get(&name);
         let group = pods::group(self.workloads.kind(), &namespace, &name);
         self.pods.read(&group, |pods| self.counts.update(pods));
@@ -191,31 +195,38 @@ impl Tracker {
             self.volumes = None;
         }
         let claims = self.claims(cluster, workload.as_deref())?;
-        let mut found = found?;
-        self.update_ready(&mut found);
-        let addresses = self.addresses(cluster, &mut found)?;
+        // Return for an outstanding list only here, so that the volume order and claim watches do not wait for it.
+        let mut problems_found = list_problems?;
+        self.update_ready(&mut problems_found);
+        let addresses = self.addresses(cluster, &mut problems_found)?;
         let targets = self.targets(workload.as_deref());
-        self.check_access(cluster, &targets, &mut found)?;
+        self.check_access(cluster, &targets, &mut problems_found)?;
+        let volume_report = self.volumes.as_ref().and_then(|volumes| {
+            let writer_nodes = self.pods.read(&group, pods::active_nodes);
+            volumes.report(writer_nodes)
+        });
         let mut report = WorkloadReport {
             ready: if self.services.is_some() { self.ready.count() } else { self.counts.ready },
-            running: self.counts.running,
+            running: self.counts.scheduled,
             unschedulable: self.counts.unschedulable,
             terminating: self.counts.terminating,
             claims,
-            volumes: self.volumes.as_ref().and_then(|it| it.report(self.pods.read(&group, pods::active_nodes))),
+            volumes: volume_report,
             ..WorkloadReport::default()
         };
         if let Some(workload) = &workload {
             self.add_limits(cluster, workload, &targets, &mut report);
-            self.workload_problems(workload, &targets, &mut found);
+            self.workload_problems(workload, &targets, &mut problems_found);
         } else if has_view(&self.workloads.state()) {
-            found.push(problems::missing(&format!("{:?}", self.workloads.kind()), &namespace, &name));
+            problems_found.push(problems::missing(&format!("{:?}", self.workloads.kind()), &namespace, &name));
         }
         if self.spec.forbidden {
-            // A forbidden cluster usually lacks the namespace, and so the Role. That matters only if pods may be there.
-            let empty = has_view(&self.pods.state()) && self.counts.total == 0;
-            found.retain(|problem| problem.kind() == ProblemKind::Permission && !empty);
-            if empty && let Some(volumes) = &mut report.volumes {
+            // The workload must not run in this cluster, so the only problem that matters is a missing permission to
+            // see or remove its pods. Such a cluster usually lacks the namespace, and so the Role: once it is known to
+            // have no pods, that is not reported either.
+            let has_no_pods = has_view(&self.pods.state()) && self.counts.total == 0;
+            problems_found.retain(|problem| problem.kind() == ProblemKind::Permission && !has_no_pods);
+            if has_no_pods && let Some(volumes) = &mut report.volumes {
                 volumes.problem = Default::default();
                 volumes.backup_problem = Default::default();
             }
@@ -225,14 +236,18 @@ impl Tracker {
             _ => spec.replicas,
         };
         if let Some(workload) = workload.filter(|workload| workload.mounts.deleted_on_scale_down) {
-            let idle = self.spec.scaler() == Scaler::Nobody || (self.spec.forbidden && workload.scalable.value == 0);
-            if !idle {
-                found.push(problems::deletes_claims(&workload.scalable));
+            // Scaling this workload down would delete its claims, so it is never scaled. That is a problem only if the
+            // agent would otherwise have something to do.
+            let current_replicas = workload.scalable.value;
+            let nothing_to_scale =
+                self.spec.scaler() == Scaler::Nobody || (self.spec.forbidden && current_replicas == 0);
+            if !nothing_to_scale {
+                problems_found.push(problems::deletes_claims(&workload.scalable));
             }
             replicas = None;
         }
-        problems::sort(&mut found);
-        let report = WorkloadReport { namespace, deployment: name, problems: found, ..report };
+        problems::sort(&mut problems_found);
+        let report = WorkloadReport { namespace, deployment: name, problems: problems_found, ..report };
         Some(Observation { report, addresses, targets, replicas })
     }
 
@@ -252,6 +267,8 @@ impl Tracker {
         fn state<T: Projection>(watch: &Arc<Watch<T>>) -> (Kind, Option<&str>, ListState) {
             (T::KIND, watch.namespace.as_deref(), watch.state())
         }
+        // `self.pods` watches only the namespace until the cluster-wide watch has a view. If the former is denied, the
+        // latter may still succeed, so wait for it before reporting the denial.
         if cluster.pods.state() == ListState::Pending && !has_view(&self.pods.state()) {
             return None;
         }
@@ -264,44 +281,44 @@ impl Tracker {
             self.slices.as_ref().map(state),
             self.gateways.as_ref().map(state),
         ];
-        let mut found = Vec::new();
+        let mut problems_found = Vec::new();
         for (kind, namespace, state) in always.into_iter().chain(optional.into_iter().flatten()) {
             let namespace = namespace.unwrap_or(&self.spec.namespace);
             match state {
                 ListState::Pending => return None,
-                ListState::Denied(verb) => found.push(problems::denied(verb, kind, namespace)),
-                ListState::Failing => found.push(problems::outdated(kind, namespace)),
+                ListState::Denied(verb) => problems_found.push(problems::denied(verb, kind, namespace)),
+                ListState::Failing => problems_found.push(problems::outdated(kind, namespace)),
                 ListState::Current | ListState::Stale | ListState::NotServed => {}
             }
         }
         for (kind, state) in [(Node::KIND, cluster.nodes.state()), (Pod::KIND, cluster.pods.state())] {
             if let ListState::Denied(verb) = state {
-                found.push(problems::headroom_unknown(verb, kind));
+                problems_found.push(problems::headroom_unknown(verb, kind));
             }
         }
-        Some(found)
+        Some(problems_found)
     }
 
-    fn update_ready(&mut self, found: &mut Vec<WorkloadProblem>) {
+    fn update_ready(&mut self, problems_found: &mut Vec<WorkloadProblem>) {
         let (Some(services), Some(slices)) = (&self.services, &self.slices) else { return };
         let DesiredWorkload { namespace, service, port, .. } = self.spec.clone();
-        match find_port(services, &ServicePort { namespace, name: service, port }, found) {
+        match find_port(services, &ServicePort { namespace, name: service, port }, problems_found) {
             Some((_, port)) => slices.read(&self.spec.service, |slices| self.ready.update(&port.name, slices)),
             None => self.ready = ReadyPods::default(),
         }
     }
 
     /// `None` during the first lookup of a gateway's hostname.
-    fn addresses(&mut self, cluster: &Cluster, found: &mut Vec<WorkloadProblem>) -> Option<AddressSet> {
+    fn addresses(&mut self, cluster: &Cluster, problems_found: &mut Vec<WorkloadProblem>) -> Option<AddressSet> {
         let (Some(watch), Some(at)) = (&self.gateways, &self.spec.gateway) else { return Some(self.ready.addresses()) };
-        let Some((service, port)) = find_port(watch, at, found) else { return Some(AddressSet::default()) };
+        let Some((service, port)) = find_port(watch, at, problems_found) else { return Some(AddressSet::default()) };
         self.resolvers = service.hostnames.iter().map(|hostname| cluster.resolver(hostname)).collect();
         let mut ips = service.ips.clone();
         for resolver in &self.resolvers {
             ips.extend(resolver.answer()?.iter());
         }
         if ips.is_empty() {
-            found.push(match service.hostnames.first() {
+            problems_found.push(match service.hostnames.first() {
                 Some(hostname) => problems::unresolved(&at.namespace, &at.name, hostname),
                 None => problems::missing_address(&at.namespace, &at.name),
             });
@@ -309,8 +326,14 @@ impl Tracker {
         Some(ips.into_iter().map(|ip| SocketAddr::new(ip, port.port)).collect())
     }
 
-    /// Reports the objects that scaling would write and the agent may not patch. `None` during a first review.
-    fn check_access(&mut self, cluster: &Cluster, targets: &Targets, found: &mut Vec<WorkloadProblem>) -> Option<()> {
+    /// Reports the objects that scaling would write and the agent may not patch. `None` until the API has been asked
+    /// about each of them once.
+    fn check_access(
+        &mut self,
+        cluster: &Cluster,
+        targets: &Targets,
+        problems_found: &mut Vec<WorkloadProblem>,
+    ) -> Option<()> {
         let scaler = if self.spec.forbidden { Scaler::Nobody } else { self.spec.scaler() };
         let written = match scaler {
             Scaler::Nobody => [None, None],
@@ -322,7 +345,7 @@ impl Tracker {
         self.access = objects.clone().map(|object| cluster.patch_access(object)).collect();
         for (object, access) in objects.zip(&self.access) {
             if access.is_denied()? {
-                found.push(problems::write_denied(object));
+                problems_found.push(problems::write_denied(object));
             }
         }
         Some(())
@@ -334,8 +357,12 @@ impl Tracker {
 
     fn targets(&self, workload: Option<&Workload>) -> Targets {
         let name = &format!("{:?}/{}", self.workloads.kind(), self.spec.deployment);
-        let hpa = self.hpas.as_ref().and_then(|watch| Some(watch.first(name)?.0.clone()));
-        let scaled_object = self.scaled_objects.as_ref().and_then(|watch| Some(watch.first(name)?.0.clone()));
+        let hpa = self.hpas.as_ref().and_then(|watch| watch.first(name));
+        let scaled_object = self.scaled_objects.as_ref().and_then(|watch| watch.first(name));
+        let autoscaler = match (hpa.as_deref(), scaled_object.as_deref()) {
+            (Some(Hpa(autoscaler)), _) | (None, Some(ScaledObject(autoscaler))) => Some(autoscaler.clone()),
+            (None, None) => None,
+        };
         let autoscaler_known = match self.autoscaler_state() {
             // Tidegate's own scaling needs no autoscaler, and notices an unseen one when its writes are undone.
             Some(ListState::Denied(_)) => self.spec.scaler() == Scaler::Tidegate,
@@ -343,7 +370,7 @@ impl Tracker {
         };
         Targets {
             deployment: workload.map(|workload| workload.scalable.clone()),
-            autoscaler: hpa.or(scaled_object),
+            autoscaler,
             current: autoscaler_known && self.workloads.state() == ListState::Current,
         }
     }
@@ -360,34 +387,37 @@ impl Tracker {
             }
         });
         let autoscaler = if self.spec.scaler() == Scaler::Tidegate { None } else { targets.autoscaler.as_ref() };
-        let quota_max = self.quotas.read("", |all| {
+        let quota_max = self.quotas.read_ungrouped(|all| {
             all.items.values().filter_map(|quota| quota.replicas_max(template, self.counts.total)).min()
         });
         report.replicas = workload.scalable.value;
         report.node_headroom = self.headroom.as_ref().map(|headroom| headroom.pods);
-        report.replicas_max = quota_max.into_iter().chain(autoscaler.and_then(|autoscaler| autoscaler.max)).min();
+        let autoscaler_max = autoscaler.and_then(|autoscaler| autoscaler.max);
+        report.replicas_max = [quota_max, autoscaler_max].into_iter().flatten().min();
         report.autoscaler_min = autoscaler.map(|autoscaler| autoscaler.value);
         report.has_volume_claims = template.has_volume_claims || !workload.mounts.is_empty();
         report.disruptions_allowed = match self.budgets.state() {
             // An unreadable or outdated budget may forbid every disruption.
             ListState::Denied(_) | ListState::Stale | ListState::Failing => Some(0),
-            _ => self.budgets.read("", |all| all.items.values().filter_map(|b| b.disruptions_allowed(template)).min()),
+            _ => self.budgets.read_ungrouped(|all| {
+                all.items.values().filter_map(|budget| budget.disruptions_allowed(template)).min()
+            }),
         };
     }
 
-    fn workload_problems(&self, workload: &Workload, targets: &Targets, found: &mut Vec<WorkloadProblem>) {
+    fn workload_problems(&self, workload: &Workload, targets: &Targets, problems_found: &mut Vec<WorkloadProblem>) {
         let object = &workload.scalable;
         if let Some(message) = &workload.replica_failure {
-            found.push(problems::pods_refused(object, message));
+            problems_found.push(problems::pods_refused(object, message));
         }
         if self.counts.unschedulable > 0 {
-            found.push(problems::unschedulable(object));
+            problems_found.push(problems::unschedulable(object));
         }
         if let Some(failure) = &self.counts.failure {
-            found.push(problems::not_starting(object, failure));
+            problems_found.push(problems::not_starting(object, failure));
         }
         if self.services.is_some() && !workload.template.has_pre_stop {
-            found.push(problems::no_pre_stop(object));
+            problems_found.push(problems::no_pre_stop(object));
         }
         let expected = match self.spec.scaler() {
             Scaler::Hpa => ScalableKind::HorizontalPodAutoscaler,
@@ -398,8 +428,8 @@ impl Tracker {
             return;
         }
         match self.autoscaler_state() {
-            Some(ListState::NotServed) => found.push(problems::missing_keda(object)),
-            Some(state) if has_view(&state) => found.push(problems::missing_autoscaler(expected, object)),
+            Some(ListState::NotServed) => problems_found.push(problems::missing_keda(object)),
+            Some(state) if has_view(&state) => problems_found.push(problems::missing_autoscaler(expected, object)),
             _ => {}
         }
     }

@@ -155,7 +155,8 @@ impl VolumeIndex {
         }
         // The volume is new or was rebound, and the API cannot select by handle.
         let list = self.get::<List>("/api/v1/persistentvolumes").await?;
-        let entries = list.ok_or_else(|| VolumeReadError("404".to_owned()))?.items.into_iter().map(Volume::project);
+        let list = list.ok_or_else(|| VolumeReadError("404".to_owned()))?;
+        let entries = list.items.into_iter().map(Volume::project);
         let volumes: Vec<_> = entries.filter(|entry| entry.group == handle).map(|e| Arc::new(e.value)).collect();
         self.read_claims(&volumes).await
     }
@@ -165,7 +166,10 @@ impl VolumeIndex {
         for volume in volumes {
             let Some((namespace, name)) = &volume.claim else { continue };
             let raw = self.get(&format!("/api/v1/namespaces/{namespace}/persistentvolumeclaims/{name}")).await?;
-            if let Some(claim) = raw.map(|raw| Claim::project(raw).value).filter(|claim| claim.volume == volume.name) {
+            let Some(raw) = raw else { continue };
+            let claim = Claim::project(raw).value;
+            // A volume may still refer to a claim that has since been created again for another volume.
+            if claim.volume == volume.name {
                 marks = marks.max(claim.marks);
             }
         }

@@ -1,5 +1,8 @@
 //! Carries out a workload's [`VolumeOrder`]: the seal, the marks on its claims, and then the backup or restore.
 //!
+//! The *seal* is the newest order that this cluster has seen, stored in a Lease. Older orders are ignored. The *marks*
+//! are a label that names a claim's workload, and an annotation with the epoch under which it may be written.
+//!
 //! Each pass reads the objects from the API and takes the next step, so a restarted agent continues where it stopped.
 
 mod api;
@@ -29,6 +32,7 @@ use tidegate_proto::v1::{BackupTask, TaskReport, VolumeClaim, VolumeOrder, Volum
 use tidegate_volumes::marks::{EPOCH_ANNOTATION, WORKLOAD_LABEL};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
+use velero::Access;
 
 /// A running task is polled after a fiftieth of its age, within these limits.
 const POLL_MIN: Duration = Duration::from_millis(100);
@@ -52,12 +56,19 @@ struct Input {
     order: VolumeOrder,
     /// `None` if the workload does not exist, or is not known yet.
     mounts: Option<Mounts>,
-    /// The watched claims, each with whether its volume is not yet retained.
-    claims: Vec<(Arc<Claim>, bool)>,
+    /// Only compared, so that a change of a claim or its volume causes the claims to be marked again.
+    claims: Vec<WatchedClaim>,
     /// The workload has no pods and wants none.
     stopped: bool,
     /// Everything above is from complete lists.
     listed: bool,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+struct WatchedClaim {
+    claim: Arc<Claim>,
+    /// Deleting the claim would delete its volume.
+    needs_retain: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -102,13 +113,17 @@ impl Volumes {
         let claims = mounts.iter().flat_map(|mounts| storage.claims(mounts));
         let input = Input {
             order: order.clone(),
-            claims: claims.map(|claim| (Arc::clone(&claim), storage.needs_retain(&claim))).collect(),
+            claims: claims.map(|claim| WatchedClaim { needs_retain: storage.needs_retain(&claim), claim }).collect(),
             stopped: pods == Some(0) && workload.as_ref().is_some_and(|workload| workload.scalable.value == 0),
             listed,
             mounts,
         };
         self.context.workload.store(workload);
-        self.input.send_if_modified(|known| std::mem::replace(known, input) != *known);
+        self.input.send_if_modified(|current| {
+            let is_changed = *current != input;
+            *current = input;
+            is_changed
+        });
         self.task.get_or_insert_with(|| {
             let executor = Executor::new(Arc::clone(&self.context), self.publish.clone());
             AbortOnDropHandle::new(tokio::spawn(executor.run(self.input.subscribe())))
@@ -183,12 +198,16 @@ impl Context {
 
     /// Labels exactly the mounted claims, gives them their epoch and retains their volumes.
     async fn mark(&self, order: &VolumeOrder, mounts: &Mounts) -> Result<()> {
-        let holds = order.holder == self.settings.cluster && !matches!(order.task, Some(Task::Restore(_)));
-        let least = if holds { order.holder_epoch } else { 0 };
+        // Only the holder, the cluster with the newest data, raises its claims to its epoch. While
+        // a restore is under way its claims do not have that data yet, so they keep their epoch, or get 0.
+        let is_holder = order.holder == self.settings.cluster;
+        let is_restoring = matches!(order.task, Some(Task::Restore(_)));
+        let epoch_min = if is_holder && !is_restoring { order.holder_epoch } else { 0 };
         let all: Vec<Claim> = self.claims_api().list("").await?.iter().map(Claim::of).collect();
         for claim in all.iter().filter(|claim| !claim.deleting) {
             if !mounts.contains(&claim.name) {
-                // Backups select by the label. The claims of a missing workload stay fenced.
+                // Backups select claims by the label, so a claim that is not mounted loses it. But `mounts` is also
+                // empty if the workload is missing, and its claims keep the label then, so that they stay fenced.
                 if !mounts.is_empty() && claim.has_label(WORKLOAD_LABEL, &self.name) {
                     let metadata = json!({"resourceVersion": claim.version, "labels": {WORKLOAD_LABEL: null}});
                     self.claims_api().patch(&claim.name, &json!({"metadata": metadata})).await?;
@@ -199,7 +218,7 @@ impl Context {
                 let fix = format!("give each workload its own claims, or remove the label {WORKLOAD_LABEL}");
                 return fail(format!("claim {} is managed for workload {other}: {fix}", claim.name));
             }
-            let epoch = claim.epoch.unwrap_or(0).max(least);
+            let epoch = claim.epoch.unwrap_or(0).max(epoch_min);
             if claim.epoch != Some(epoch) || !claim.has_label(WORKLOAD_LABEL, &self.name) {
                 let metadata = json!({
                     "resourceVersion": claim.version,
@@ -222,9 +241,9 @@ impl Context {
         if claims.is_empty() {
             return fail(format!("{self} has no claims to back up: start it once, or remove `volumes`"));
         }
-        for VolumeClaim { name, pinned, bound, .. } in &claims {
-            if !pinned.is_empty() {
-                return fail(format!("claim {name} {pinned}: change that, or remove `volumes`"));
+        for VolumeClaim { name, pinned: why_immovable, bound, .. } in &claims {
+            if !why_immovable.is_empty() {
+                return fail(format!("claim {name} {why_immovable}: change that, or remove `volumes`"));
             } else if !bound {
                 let fix = format!("see `kubectl -n {} describe pvc {name}`", self.namespace);
                 return fail(format!("claim {name} is not bound, so it cannot be backed up: {fix}"));
@@ -300,15 +319,16 @@ impl Executor {
         let context = Arc::clone(&self.context);
         let order = &input.order;
         let seal = seal::store(&context.client, &context.namespace, &context.name, order).await?;
+        // An order that is older than the seal, or has revision 0, is not carried out. The report is still updated.
         let obeyed = seal.after(order).is_some();
-        let location = self.check_location(order).await;
+        let location_problem = self.check_location(order).await;
         let task = if obeyed { order.task.as_ref() } else { None };
         if let Some(name) = task.map(task_name).filter(|name| *name != self.task_report.name) {
             self.task_report = TaskReport { name: name.to_owned(), ..TaskReport::default() };
             self.task_started = Instant::now();
         }
         let seal::Seal { incarnation, revision, epoch, holder, holder_epoch } = seal;
-        let known = std::mem::take(self.report());
+        let previous_report = std::mem::take(self.report());
         *self.report() = VolumeReport {
             incarnation,
             revision,
@@ -316,10 +336,13 @@ impl Executor {
             holder,
             holder_epoch,
             task: task.map(|_| self.task_report.clone()),
-            backup_problem: location.unwrap_or(known.backup_problem),
-            ..known
+            backup_problem: location_problem.unwrap_or(previous_report.backup_problem),
+            ..previous_report
         };
-        if !obeyed || self.marked.as_ref().is_none_or(|marked| marked.mounts != input.mounts) {
+        // `prepared` allows scaling. Withdraw it if the workload mounts other claims than those that were marked,
+        // because its pods would start on unfenced volumes.
+        let same_mounts = self.marked.as_ref().is_some_and(|marked| marked.mounts == input.mounts);
+        if !obeyed || !same_mounts {
             self.marked = None;
             self.output.prepared = None;
         }
@@ -327,6 +350,7 @@ impl Executor {
         if !obeyed || !input.listed {
             return Ok(());
         }
+        // Any other change of the input also has the claims marked again, but does not withdraw `prepared`.
         if self.marked.as_ref() != Some(input) {
             context.mark(order, &input.mounts.clone().unwrap_or_default()).await?;
             self.marked = Some(input.clone());
@@ -361,7 +385,7 @@ impl Executor {
             bucket: order.bucket.clone(),
             at: Instant::now(),
         });
-        match self.context.check_location(order, true).await {
+        match self.context.check_location(order, Access::Write).await {
             Ok(()) => Some(String::new()),
             Err(StepError::Failed(message) | StepError::Refused(message)) => Some(shorten(message)),
             Err(StepError::Outdated | StepError::Unavailable(_)) => None,
@@ -400,6 +424,8 @@ impl Executor {
         };
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         let definite = matches!(error, StepError::Refused(_) | StepError::Failed(_));
+        // Other errors may pass, and are reported only if they persist. They never create the first report, whose zeros
+        // would claim that this cluster stores no seal although the API has not answered.
         if definite || (self.errors_persist() && self.output.report.is_some()) {
             let problem = shorten(error.to_string());
             if self.report().problem != problem {

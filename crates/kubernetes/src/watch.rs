@@ -76,6 +76,7 @@ impl WatchError {
 
     /// The state after this error, when the API has been answering with errors for `lasted`.
     fn state(&self, before: &ListState, lasted: Duration) -> ListState {
+        // Before the first list an error counts at once. Later ones must outlast `ERROR_GRACE`.
         let confirmed = *before == ListState::Pending || lasted >= ERROR_GRACE;
         match (self, before) {
             (Self::Api(verb, status), _) if confirmed && status.code == 403 => ListState::Denied(verb),
@@ -88,7 +89,8 @@ impl WatchError {
 
     fn retry_after(&self) -> Duration {
         let Self::Api(_, status) = self else { return Duration::ZERO };
-        Duration::from_secs(status.details.as_ref().map_or(0, |details| details.retry_after_seconds).min(60).into())
+        let seconds = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
+        Duration::from_secs(seconds.min(60).into())
     }
 }
 
@@ -121,6 +123,7 @@ impl<T: Projection> Watcher<T> {
             let started = Instant::now();
             let Err(error) = self.list_and_watch().await;
             let before = self.store.state();
+            // The watch had been working for a while, so this is a new outage.
             if before == ListState::Current && started.elapsed() > RETRY_MAX {
                 delay = RETRY_MIN;
                 refused_since = None;
@@ -131,7 +134,8 @@ impl<T: Projection> Watcher<T> {
             if state == ListState::NotServed {
                 self.store.replace(Vec::new());
             }
-            if self.store.set_state(&state) || logged != error.to_string() {
+            let state_changed = self.store.set_state(&state);
+            if state_changed || logged != error.to_string() {
                 logged = error.to_string();
                 tracing::warn!(path = self.requests.url_path, %error, "watch interrupted; listing again");
                 self.changed.notify_one();
@@ -176,10 +180,9 @@ impl<T: Projection> Watcher<T> {
             if self.store.set_state(&ListState::Current) {
                 self.changed.notify_one();
             }
-            let failed = |error| WatchError::of("watch", error);
-            while let Some(event) =
-                timeout(WATCH_IDLE, events.try_next()).await.map_err(WatchError::transport)?.map_err(failed)?
-            {
+            loop {
+                let next = timeout(WATCH_IDLE, events.try_next()).await.map_err(WatchError::transport)?;
+                let Some(event) = next.map_err(|error| WatchError::of("watch", error))? else { break };
                 version = self.apply(event)?;
             }
             // A proxy that ends every watch at once must not cause a busy loop.

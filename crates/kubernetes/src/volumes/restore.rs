@@ -126,7 +126,11 @@ impl Restore<'_> {
 fn choose_node<'a>(claim: &Claim, all: &'a [Claim], mounts: &Mounts, nodes: &'a [String]) -> Option<&'a String> {
     let ordinal = |claim: &Claim| mounts.ordinal(&claim.name).unwrap_or(0);
     let sibling = all.iter().find(|other| ordinal(other) == ordinal(claim) && !other.selected_node.is_empty());
-    sibling.map(|other| &other.selected_node).or_else(|| nodes.get(ordinal(claim).checked_rem(nodes.len())?))
+    if let Some(sibling) = sibling {
+        return Some(&sibling.selected_node);
+    }
+    let index = ordinal(claim).checked_rem(nodes.len())?;
+    nodes.get(index)
 }
 
 #[cfg(test)]

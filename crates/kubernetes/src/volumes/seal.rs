@@ -51,6 +51,7 @@ impl Seal {
     pub(super) fn after(&self, order: &VolumeOrder) -> Option<Self> {
         let VolumeOrder { incarnation, revision, holder_epoch, .. } = *order;
         let epoch = order.epoch.max(self.epoch);
+        // Revision 0 asks only for a report.
         let obeyed = revision > 0 && (incarnation, revision) >= (self.incarnation, self.revision);
         obeyed.then_some(Self { incarnation, revision, epoch, holder: order.holder.clone(), holder_epoch })
     }
@@ -75,7 +76,10 @@ pub(super) async fn store(client: &Client, namespace: &str, workload: &str, orde
     let leases = Api::new(client, LEASES, Some(namespace));
     let name = lease_name(workload);
     let lease = leases.get(&name).await?;
-    let stored = lease.as_ref().map(Seal::of).transpose()?.unwrap_or_default();
+    let stored = match &lease {
+        Some(lease) => Seal::of(lease)?,
+        None => Seal::default(),
+    };
     let Some(next) = stored.after(order).filter(|next| *next != stored) else { return Ok(stored) };
     let mut object = json!({"metadata": {"name": name, "annotations": next.annotations()}});
     match lease {
@@ -98,8 +102,10 @@ impl Client {
         let names = workload.split_once('/').filter(|(namespace, name)| is_name(namespace) && is_name(name));
         let Some((namespace, name)) = names else { return Ok(None) };
         let lease = Api::new(self, LEASES, Some(namespace)).get(&lease_name(name)).await;
-        let seal = lease.and_then(|lease| lease.as_ref().map(Seal::of).transpose());
-        seal.map(|seal| seal.map(|seal| seal.epoch)).map_err(|error| SealError(error.to_string()))
+        let failed = |error: StepError| SealError(error.to_string());
+        let Some(lease) = lease.map_err(failed)? else { return Ok(None) };
+        let seal = Seal::of(&lease).map_err(failed)?;
+        Ok(Some(seal.epoch))
     }
 }
 

@@ -65,7 +65,8 @@ impl Context {
             let name = format!("{}-{}", task.name, claim.name);
             let source = json!({"persistentVolumeClaimName": claim.name});
             let spec = json!({"volumeSnapshotClassName": order.snapshot_class, "source": source});
-            let content = match ready_content(&self.ensure_snapshot(&name, spec).await?)? {
+            let snapshot = self.ensure_snapshot(&name, spec).await?;
+            let content = match ready_content(&snapshot)? {
                 Some(content) => Api::new(&self.client, CONTENTS, None).get(content).await?.unwrap_or_default(),
                 None => Value::Null,
             };
@@ -83,13 +84,15 @@ impl Restore<'_> {
     pub(super) async fn with_snapshots(&self) -> Result<TaskReport> {
         let (created, old) = self.claims(RESTORE_LABEL).await?;
         if created.len() == self.task.claims.len() {
-            return Ok(self.select_nodes(&created).await?.unwrap_or_else(|| self.finish(&created)));
+            let waiting_for_node = self.select_nodes(&created).await?;
+            return Ok(waiting_for_node.unwrap_or_else(|| self.finish(&created)));
         }
         let missing = || self.task.claims.iter().filter(|wanted| created.iter().all(|claim| claim.name != wanted.name));
         // Old claims stay until this cluster is known to reach every snapshot.
         let mut pending = None;
         for claim in missing() {
-            if ready_content(&self.import(claim).await?)?.is_none() {
+            let snapshot = self.import(claim).await?;
+            if ready_content(&snapshot)?.is_none() {
                 pending.get_or_insert(self.snapshot_name(claim));
             }
         }

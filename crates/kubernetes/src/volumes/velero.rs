@@ -37,8 +37,15 @@ fn claim_of(transfer: &Value) -> &str {
     spec["sourcePVC"].as_str().or(spec["targetVolume"]["pvc"].as_str()).unwrap_or_default()
 }
 
+/// The use of a backup location: a restore reads it, and a backup writes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Read,
+    Write,
+}
+
 /// Why `location` cannot be used, as a phrase that follows its name.
-fn location_problem(location: Option<&Value>, bucket: &str, write: bool) -> Option<String> {
+fn location_problem(location: Option<&Value>, bucket: &str, access: Access) -> Option<String> {
     let Some(location) = location else {
         return Some("does not exist: install Velero and create it, or correct `backupLocation.name`".to_owned());
     };
@@ -51,7 +58,7 @@ fn location_problem(location: Option<&Value>, bucket: &str, write: bool) -> Opti
         Some("is not Available: see its `status.message`, and check that Velero runs".to_owned())
     } else if matches!(location["spec"]["backupSyncPeriod"].as_str(), Some("0" | "0s")) {
         Some("does not sync backups from other clusters: set its `backupSyncPeriod` to a few seconds".to_owned())
-    } else if write && location["spec"]["accessMode"] == "ReadOnly" {
+    } else if access == Access::Write && location["spec"]["accessMode"] == "ReadOnly" {
         Some("is read-only: set its `accessMode` to ReadWrite".to_owned())
     } else {
         None
@@ -103,11 +110,11 @@ impl Context {
         Api::new(&self.client, kind, Some(&self.settings.velero_namespace))
     }
 
-    pub(super) async fn check_location(&self, order: &VolumeOrder, write: bool) -> Result<()> {
+    pub(super) async fn check_location(&self, order: &VolumeOrder, access: Access) -> Result<()> {
         let namespace = &self.settings.velero_namespace;
         let name = &order.backup_location;
         let location = self.velero(LOCATIONS).get(name).await?;
-        let problem = location_problem(location.as_ref(), &order.bucket, write);
+        let problem = location_problem(location.as_ref(), &order.bucket, access);
         problem.map_or(Ok(()), |problem| fail(format!("BackupStorageLocation {namespace}/{name} {problem}")))
     }
 
@@ -127,7 +134,7 @@ impl Context {
         let backup = match self.velero(BACKUPS).get(&task.name).await? {
             Some(backup) => backup,
             None => {
-                self.check_location(order, true).await?;
+                self.check_location(order, Access::Write).await?;
                 let spec = json!({
                     "labelSelector": {"matchLabels": {WORKLOAD_LABEL: self.name}},
                     "snapshotMoveData": true,
@@ -173,7 +180,7 @@ impl Restore<'_> {
     async fn start_velero(&self) -> Result<TaskReport> {
         let context = self.context;
         let name = &self.task.backup;
-        context.check_location(self.order, false).await?;
+        context.check_location(self.order, Access::Read).await?;
         // A Restore of a Backup that this cluster does not know yet fails validation, and is not retried.
         let backup = context.velero(BACKUPS).get(name).await?.unwrap_or_default();
         let state = phase(&backup);
@@ -189,7 +196,8 @@ impl Restore<'_> {
         if let Some(report) = self.cancel_abandoned().await? {
             return Ok(report);
         }
-        if let Some(report) = self.retire(&self.claims(RESTORE_LABEL).await?.1).await? {
+        let (_, old_claims) = self.claims(RESTORE_LABEL).await?;
+        if let Some(report) = self.retire(&old_claims).await? {
             return Ok(report);
         }
         let spec =
@@ -251,12 +259,12 @@ mod tests {
     fn read_only_location_allows_only_restores() {
         let spec = json!({"objectStorage": {"bucket": "eu"}, "accessMode": "ReadOnly"});
         let mut location = json!({"spec": spec, "status": {"phase": "Available"}});
-        assert_eq!(location_problem(Some(&location), "eu", false), None);
-        assert!(location_problem(Some(&location), "eu", true).unwrap().contains("read-only"));
-        assert!(location_problem(Some(&location), "us", false).unwrap().contains("bucket `eu`"));
+        assert_eq!(location_problem(Some(&location), "eu", Access::Read), None);
+        assert!(location_problem(Some(&location), "eu", Access::Write).unwrap().contains("read-only"));
+        assert!(location_problem(Some(&location), "us", Access::Read).unwrap().contains("bucket `eu`"));
         location["spec"]["backupSyncPeriod"] = json!("0s");
-        assert!(location_problem(Some(&location), "eu", false).unwrap().contains("does not sync"));
+        assert!(location_problem(Some(&location), "eu", Access::Read).unwrap().contains("does not sync"));
         location["status"]["phase"] = json!("Unavailable");
-        assert!(location_problem(Some(&location), "eu", false).unwrap().contains("not Available"));
+        assert!(location_problem(Some(&location), "eu", Access::Read).unwrap().contains("not Available"));
     }
 }
