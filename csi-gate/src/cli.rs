@@ -101,7 +101,8 @@ pub fn main() -> ExitCode {
 
 async fn run(command: Command) -> anyhow::Result<()> {
     let shutdown = shutdown_signal()?;
-    // Otherwise a pod would seem to have no processes, or another process would be killed in its place.
+    // Fencing finds a pod's processes in `/proc` and kills them by PID. Outside the node's PID namespace, a pod would
+    // seem to have no processes, or another process would be killed in its place.
     let pid = std::process::id();
     ensure!(
         pid != 1 && fs::read_link("/proc/self")? == Path::new(&pid.to_string()),

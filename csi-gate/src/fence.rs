@@ -1,4 +1,7 @@
 //! Stops the writers whose lease has ended. The watchdog and the proxy both run this.
+//!
+//! It kills the pod's processes, and *covers* the volume: an empty, read-only directory is mounted over it, so that the
+//! containers which the kubelet restarts cannot write to it.
 
 use crate::pod::{self, Target};
 use crate::state::{Phase, State, StateDir, now};
@@ -17,8 +20,18 @@ pub(crate) struct Fence {
     directory: StateDir,
     /// Covered mounts whose pod has since been seen without a process. Later containers get only the cover.
     sealed: BTreeSet<Target>,
+    /// The errors of this pass.
     errors: BTreeSet<String>,
+    /// The errors of the previous pass.
     logged: BTreeSet<String>,
+}
+
+/// A mount that must stop, and whose pod may still have processes.
+struct StoppingMount<'a> {
+    target: &'a Target,
+    phase: Phase,
+    /// No new container can get the volume, because it is covered or not published.
+    cannot_restart: bool,
 }
 
 impl Fence {
@@ -47,9 +60,10 @@ impl Fence {
         let mut pending = Vec::new();
         for (target, mount) in state.mounts.iter().filter(|(_, mount)| state.must_stop(mount, now)) {
             if mount.phase != Phase::Published {
-                pending.push((target, mount.phase, true));
+                pending.push(StoppingMount { target, phase: mount.phase, cannot_restart: true });
                 continue;
             }
+            // `Some(true)` if this pass added a cover, `Some(false)` if all was covered already, `None` on failure.
             let covered = self.check(&format!("cover {}", target.path().display()), target.cover(&self.directory.0));
             if covered == Some(true) {
                 tracing::warn!(path = %target.path().display(), session = mount.session, "lease ended; volume covered");
@@ -57,14 +71,15 @@ impl Fence {
             if covered == Some(false) && sealed.contains(target) {
                 self.sealed.insert(target.clone());
             } else {
-                pending.push((target, mount.phase, covered.is_some()));
+                pending.push(StoppingMount { target, phase: mount.phase, cannot_restart: covered.is_some() });
             }
         }
-        let uids: Vec<_> = pending.iter().map(|(target, ..)| target.pod_uid()).collect();
+        let uids: Vec<_> = pending.iter().map(|mount| mount.target.pod_uid()).collect();
         let running = self.check("kill a pod's processes", kill_pods(&uids));
         let mut stopped = self.sealed.clone();
-        for (target, phase, cannot_restart) in pending {
-            if cannot_restart && running.as_ref().is_some_and(|uids| !uids.contains(target.pod_uid())) {
+        for StoppingMount { target, phase, cannot_restart } in pending {
+            let has_no_process = running.as_ref().is_some_and(|uids| !uids.contains(target.pod_uid()));
+            if cannot_restart && has_no_process {
                 stopped.insert(target.clone());
                 if phase == Phase::Published {
                     self.sealed.insert(target.clone());
@@ -78,6 +93,7 @@ impl Fence {
 /// Sends SIGKILL to every process of these pods, and returns the pods that had any.
 fn kill_pods<'a>(uids: &[&'a str]) -> io::Result<BTreeSet<&'a str>> {
     let processes = pod::processes(uids)?;
+    // Signal all of them before looking at errors. `ESRCH` only means that a process has already exited.
     let results: Vec<_> = processes.iter().map(|(pid, _)| kill(*pid, Signal::SIGKILL)).collect();
     match results.into_iter().filter_map(Result::err).find(|error| *error != Errno::ESRCH) {
         Some(error) => Err(error.into()),

@@ -52,7 +52,7 @@ fn record(state: &mut State, target: &Target, volume_id: &str, phase: Phase) {
 }
 
 impl Gate {
-    /// Changes the state, but only if the watchdog can see the change.
+    /// Changes the state. The watchdog reads it from disk, so the change is discarded if it cannot be saved there.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> Result<T, Status> {
         let mut result = Err(Status::unavailable(""));
         self.state.send_if_modified(|state| {
@@ -72,7 +72,8 @@ impl Gate {
         result
     }
 
-    /// The token of a volume's claim, or `None` if it is unmanaged. A volume that may be managed is never passed.
+    /// The token of a volume's claim, or `None` if it is unmanaged. Fails if that cannot be told, because a
+    /// managed volume must never be mounted without a lease.
     async fn look_up(&self, volume_id: &str) -> Result<Option<Token>, Status> {
         if csi::is_inline(volume_id) && self.index.cached(volume_id) == VolumeMarks::Unclaimed {
             return Ok(None);
@@ -80,14 +81,21 @@ impl Gate {
         let read = self.index.read(volume_id).await;
         let state = self.state.borrow();
         let recorded = state.mounts.values().find(|mount| mount.classified && mount.volume_id == volume_id);
-        match (read, recorded.map(|mount| mount.token.clone()), self.index.cached(volume_id)) {
-            (Ok(VolumeMarks::Unclaimed), recorded, _) => Ok(recorded.flatten()),
-            (Ok(marks), ..) | (Err(_), None | Some(None), marks @ VolumeMarks::Managed { .. }) => Ok(token(marks)),
-            (Err(_), Some(recorded), _) => Ok(recorded),
-            (Err(_), None, VolumeMarks::Unmanaged) => Ok(None),
-            (Err(error), None, VolumeMarks::Unclaimed) => Err(Status::unavailable(format!(
+        let recorded_token = recorded.and_then(|mount| mount.token.clone());
+        let error = match read {
+            Ok(VolumeMarks::Unclaimed) => return Ok(recorded_token),
+            Ok(marks) => return Ok(token(marks)),
+            Err(error) => error,
+        };
+        // The API did not answer. The volume is managed if an earlier mount or the watch shows it to be.
+        if recorded_token.is_some() {
+            return Ok(recorded_token);
+        }
+        match self.index.cached(volume_id) {
+            VolumeMarks::Unclaimed if recorded.is_none() => Err(Status::unavailable(format!(
                 "csi-gate: unknown whether the volume is managed: {error}. Check the API server and csi-gate's ClusterRole"
             ))),
+            marks => Ok(token(marks)),
         }
     }
 
@@ -121,7 +129,8 @@ impl Gate {
         };
         let Some(token) = &token else {
             // An unmanaged volume passes even if it cannot be recorded.
-            return Ok(self.update(add).ok().and(target.ok().flatten()));
+            let is_recorded = self.update(add).is_ok();
+            return Ok(if is_recorded { target.ok().flatten() } else { None });
         };
         let problem = match &target {
             _ if block => "a managed volume cannot be a block device: use `volumeMode: Filesystem`",
@@ -144,10 +153,13 @@ impl Gate {
         loop {
             let (id, valid) = self.update(|state| {
                 let id = state.open(token, &self.node);
-                let valid = state.sessions.get_mut(&id).is_some_and(|session| {
-                    session.held_until = now() + HOLD;
-                    session.is_valid(now())
-                });
+                let valid = match state.sessions.get_mut(&id) {
+                    Some(session) => {
+                        session.held_until = now() + HOLD;
+                        session.is_valid(now())
+                    }
+                    None => false,
+                };
                 if valid {
                     change(state);
                 }
@@ -242,16 +254,19 @@ impl Gate {
         }
         let uids: Vec<_> = gone.iter().filter(|t| seen.mounts[**t].session.is_some()).map(|t| t.pod_uid()).collect();
         let running = fence.check("list a pod's processes", pod::processes(&uids));
+        // A container keeps its own copy of a mount, so the mount is forgotten only once its pod has no process.
         gone.retain(|target| {
             running.as_ref().is_some_and(|found| found.iter().all(|(_, uid)| *uid != target.pod_uid()))
         });
+        // The findings above are about `seen`, and do not hold for a mount that a call has changed since.
+        let is_unchanged = |target: &Target, mount: &Mount| seen.mounts.get(target) == Some(mount);
         let saved = self.update(|state| {
-            state.mounts.retain(|target, mount| !(gone.contains(&target) && seen.mounts.get(target) == Some(mount)));
+            state.mounts.retain(|target, mount| !(gone.contains(&target) && is_unchanged(target, mount)));
             for (id, session) in &mut state.sessions {
                 let mut mounts = state.mounts.iter().filter(|(_, mount)| mount.session.as_ref() == Some(id));
                 let ended = seen.sessions.get(id).is_some_and(|session| session.ended);
                 session.stopped |=
-                    ended && mounts.all(|(t, mount)| stopped.contains(t) && seen.mounts.get(t) == Some(mount));
+                    ended && mounts.all(|(target, mount)| stopped.contains(target) && is_unchanged(target, mount));
             }
         });
         fence.check("save the state", saved);
@@ -293,7 +308,13 @@ impl Gate {
                 }
             }
         };
-        while driver.name().await.is_none_or(|name| self.update(|state| add(state, &name)).is_err()) {
+        loop {
+            if let Some(name) = driver.name().await {
+                let saved = self.update(|state| add(state, &name));
+                if saved.is_ok() {
+                    return;
+                }
+            }
             sleep(CLASSIFY_EVERY).await;
         }
     }
@@ -303,9 +324,12 @@ impl Gate {
 fn kubelet_volumes(kubelet: &Path, driver: &str) -> Vec<(Target, String)> {
     let list = |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
     let volume = |directory: PathBuf| {
-        let data: serde_json::Value = serde_json::from_slice(&fs::read(directory.join(pod::VOLUME_DATA)).ok()?).ok()?;
-        let target = Target::try_from(directory.join("mount").to_str()?.to_owned()).ok()?;
-        (data["driverName"] == driver).then_some((target, data["volumeHandle"].as_str()?.to_owned()))
+        let bytes = fs::read(directory.join(pod::VOLUME_DATA)).ok()?;
+        let data: serde_json::Value = serde_json::from_slice(&bytes).ok()?;
+        let path = directory.join("mount").to_str()?.to_owned();
+        let target = Target::try_from(path).ok()?;
+        let volume_id = data["volumeHandle"].as_str()?.to_owned();
+        (data["driverName"] == driver).then_some((target, volume_id))
     };
     list(kubelet.join("pods")).flat_map(|pod| list(pod.join("volumes/kubernetes.io~csi"))).filter_map(volume).collect()
 }

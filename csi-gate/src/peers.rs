@@ -1,4 +1,4 @@
-//! Calls to the servers and to witnesses.
+//! Calls to the servers and to witnesses: the agents of other clusters, which confirm a lease while no server answers.
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -67,6 +67,7 @@ impl Peers {
         let mut calls = FuturesUnordered::new();
         let mut started = 0;
         let mut error = "no answer in time".to_owned();
+        // Short enough that every server has been called within the first half of the time limit.
         let hedge = HEDGE_MAX.min(limit / (2 * count as u32));
         let mut expired = std::pin::pin!(sleep(limit));
         while started < count || !calls.is_empty() {

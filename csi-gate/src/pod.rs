@@ -47,6 +47,7 @@ impl Target {
     }
 
     pub(crate) fn pod_uid(&self) -> &str {
+        // Counting from the end: `mount`, the volume, `kubernetes.io~csi`, `volumes`, and then the UID.
         self.0.rsplit('/').nth(4).unwrap_or(&self.0)
     }
 
@@ -62,7 +63,8 @@ impl Target {
     /// The pod's `subPath` mounts of this volume, and whether each is a cover.
     fn subpaths(&self) -> io::Result<Vec<(PathBuf, bool)>> {
         let volume = self.directory().file_name().unwrap_or_default();
-        match self.ancestor(4).join("volume-subpaths").join(volume).canonicalize() {
+        let pod_directory = self.ancestor(4);
+        match pod_directory.join("volume-subpaths").join(volume).canonicalize() {
             Ok(root) => Ok(mount_table()?.into_iter().filter(|(path, _)| path.starts_with(&root)).collect()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(error),
@@ -85,13 +87,14 @@ impl Target {
         fs::create_dir_all(&source)?;
         mount(Some(COVER), &source, Some("tmpfs"), MsFlags::empty(), Some("size=64k,mode=755"))?;
         let bind = |from: &Path, to: &Path| mount(Some(from), to, NONE, MsFlags::MS_BIND, NONE);
+        // A closure, so that the temporary mount is removed below even after an error.
         let result = (|| {
             fs::create_dir(source.join("mount"))?;
             fs::write(source.join(COVER), "")?;
             if let Ok(data) = fs::read(self.directory().join(VOLUME_DATA)) {
                 fs::write(source.join(VOLUME_DATA), data)?;
             }
-            // On the file system, because the flags of a single mount do not bind a container runtime.
+            // Make the whole file system read-only. A container runtime could drop that flag from a single mount.
             mount(NONE, &source, NONE, MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY, NONE)?;
             if !covered {
                 bind(&source, self.directory())?;
@@ -129,6 +132,7 @@ fn mount_table() -> io::Result<Vec<(PathBuf, bool)>> {
         let mut fields = line.split(' ');
         let source = fields.next()?;
         let path = fields.next()?;
+        // The table writes a space as `\040`.
         Some((path.replace("\\040", " ").into(), source == COVER))
     };
     Ok(String::from_utf8_lossy(&fs::read("/proc/self/mounts")?).lines().filter_map(entry).collect())
@@ -169,7 +173,9 @@ pub(crate) fn processes<'a>(uids: &[&'a str]) -> io::Result<Vec<(Pid, &'a str)>>
         for thread in fs::read_dir(entry.path().join("task")).into_iter().flatten().flatten() {
             let Some(uid) = pod_of(&read_proc(&thread.path().join("cgroup"))?) else { continue };
             let stat = read_proc(&thread.path().join("stat"))?;
-            if stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with(['Z', 'X'])) {
+            // The state follows the name in parentheses. `Z` (zombie) and `X` (dead) have exited.
+            let is_alive = stat.rsplit_once(") ").is_some_and(|(_, state)| !state.starts_with(['Z', 'X']));
+            if is_alive {
                 found.push((Pid::from_raw(pid), uid));
                 break;
             }

@@ -46,6 +46,7 @@ impl Driver {
     /// Waits for the whole response, and also returns whether the call succeeded.
     async fn call(&self, request: Request<Body>) -> Result<(Response<Body>, bool), Status> {
         let (head, body) = self.send(request).await?.into_parts();
+        // A response without a message has its status in the headers instead of the trailers.
         if let Some(status) = head.headers.get("grpc-status") {
             let succeeded = status == "0";
             return Ok((Response::from_parts(head, Body::empty()), succeeded));
@@ -57,12 +58,16 @@ impl Driver {
 
     pub(crate) async fn name(&self) -> Option<String> {
         let request = Request::post("/csi.v1.Identity/GetPluginInfo").header("content-type", "application/grpc");
-        let request = request.header("te", "trailers").body(Body::new(Full::new(Bytes::from_static(&[0; 5])))).ok()?;
-        let body = self.send(request).await.ok()?.into_body().collect().await.ok()?;
+        // An empty gRPC message is only its prefix: five zero bytes.
+        let empty_message = Body::new(Full::new(Bytes::from_static(&[0; 5])));
+        let request = request.header("te", "trailers").body(empty_message).ok()?;
+        let response = self.send(request).await.ok()?;
+        let body = response.into_body().collect().await.ok()?;
         csi::decode::<PluginInfo>(&body.to_bytes()).map(|info| info.name)
     }
 }
 
+/// Handles a stage, publish or unpublish, which the gate must admit or record.
 async fn gated(gate: Arc<Gate>, driver: Driver, request: Request<Incoming>) -> Result<Response<Body>, Status> {
     let (head, body) = request.into_parts();
     let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await.map_err(Status::from_error)?.to_bytes();
@@ -81,7 +86,7 @@ async fn gated(gate: Arc<Gate>, driver: Driver, request: Request<Incoming>) -> R
             if let Some(target) = target {
                 gate.published(&target, matches!(result, Ok((_, true))))?;
             }
-            Ok(result?.0)
+            result.map(|(response, _)| response)
         }
         _ => {
             let target = csi::decode::<UnpublishRequest>(&body).and_then(|r| Target::try_from(r.target_path).ok());

@@ -66,10 +66,11 @@ impl Task {
         while let Some(session) = self.session().filter(|session| !session.ended) {
             let started = Instant::now();
             let mounted = self.gate.state.borrow().mounts.values().any(|mount| mount.session.as_ref() == Some(id));
+            // A volume that was mounted before it became managed has no deadline until its first grant.
             let unprotected = mounted && session.renewed_ns.is_none();
             self.renew(&session, unprotected).await;
             let pause = match self.session() {
-                // The servers record the session only when it has a deadline.
+                // The servers count the node as fenced only from a request without `unprotected`, so send one at once.
                 Some(session) if unprotected && session.renewed_ns.is_some() => Duration::ZERO,
                 Some(session) if session.is_valid(now()) => Duration::from_millis(session.lease_ms / 8),
                 Some(session) if now() < session.held_until => RETRY,
@@ -90,6 +91,7 @@ impl Task {
                     tracing::info!(workload, epoch, session = id, "session released");
                     self.update(|session| session.released = true);
                 }
+                // Only the first failure is logged.
                 Err(status) if delay == RETRY => {
                     tracing::warn!(workload, session = id, error = status.message(), "cannot release; retrying");
                 }
@@ -135,6 +137,7 @@ impl Task {
                 let sent = now();
                 let confirmed = valid && self.peers.confirm(&before.witnesses, &self.request, limit).await;
                 self.update(|session| {
+                    // A confirmation extends only a lease that is still valid when it arrives. Try it on a copy.
                     let mut lease = session.lease();
                     lease.confirm(sent, now());
                     if confirmed && lease != session.lease() {

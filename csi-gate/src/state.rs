@@ -15,7 +15,11 @@ const HEARTBEAT_AGE_MAX: Millis = Millis(2000);
 
 /// Reads `CLOCK_BOOTTIME`, which all processes on a node share. If that fails, every lease counts as expired.
 pub(crate) fn now() -> Mono {
-    Mono(clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(u64::MAX / 2, |time| Duration::from(time).as_nanos() as u64))
+    match clock_gettime(ClockId::CLOCK_BOOTTIME) {
+        Ok(time) => Mono(Duration::from(time).as_nanos() as u64),
+        // Later than every deadline, but small enough that durations can be added to it.
+        Err(_) => Mono(u64::MAX / 2),
+    }
 }
 
 /// The fencing token of a managed claim.
@@ -25,6 +29,7 @@ pub(crate) struct Token {
     pub(crate) epoch: u64,
 }
 
+/// This node's lease for one token, from its first request until its release.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Session {
     pub(crate) token: Token,
@@ -103,7 +108,9 @@ impl State {
 
     /// A mount that became managed while in use has no deadline before its first grant.
     pub(crate) fn must_stop(&self, mount: &Mount, now: Mono) -> bool {
-        self.session_of(mount).is_some_and(|s| s.ended || (s.renewed_ns.is_some() && !s.is_valid(now)))
+        let Some(session) = self.session_of(mount) else { return false };
+        let has_deadline = session.renewed_ns.is_some();
+        session.ended || (has_deadline && !session.is_valid(now))
     }
 
     pub(crate) fn may_write(&self, mount: &Mount, now: Mono) -> bool {
@@ -117,6 +124,7 @@ impl State {
         }
         let id = format!("{node}/{:016x}", fastrand::u64(..));
         let mut session = Session { token: token.clone(), ..Session::default() };
+        // Epoch 0 marks a claim that may not be written, so the session is denied without calling a server.
         if token.epoch == 0 {
             session.ended = true;
             session.released = true;
@@ -130,6 +138,7 @@ impl State {
     pub(crate) fn classify(&mut self, target: &Target, token: Option<Token>, node: &str) {
         let Some(mut mount) = self.mounts.remove(target) else { return };
         let session = token.as_ref().map(|token| self.open(token, node));
+        // A mount that has a session keeps it, and so its deadline, until `settle` finds the new one valid.
         if session.is_none() || mount.session.is_none() {
             mount.session = session;
         }
@@ -149,6 +158,7 @@ impl State {
             session.ended |= !(used || awaited || held);
             session.stopped |= session.ended && !used;
             session.unflushed |= session.ended && used;
+            // Keep the session until it has been released and nothing refers to it.
             !session.released || used || held
         });
     }
