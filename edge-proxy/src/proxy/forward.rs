@@ -131,8 +131,8 @@ impl<'a> Forwarding<'a> {
         if is_first_attempt {
             cluster.localities[locality].meters.picked.inc();
         }
-        let is_stream = self.route.timeout.is_none();
-        Ok(Attempt::begin(shared, cluster, locality, host, is_stream, self.permit.take()))
+        let has_no_timeout = self.route.timeout.is_none();
+        Ok(Attempt::begin(shared, cluster, locality, host, has_no_timeout, self.permit.take()))
     }
 
     async fn attempt(&mut self, session: &mut ServerSession, attempt: &mut Attempt) -> Result<Step, LocalReply> {
