@@ -10,8 +10,11 @@ const REQUESTS_MIN: u64 = 20;
 const FAILED_MIN: u64 = 5;
 /// The error rate must have grown by this many basis points, and to more than twice its earlier value.
 const RATE_INCREASE_MIN: u16 = 100;
-/// A report arrives a second after the period that it covers, and only complete reports count.
+/// The latest part of a period, for which no requests are expected yet. A report arrives a second after the period that
+/// it covers, and only complete reports count, so without this allowance a healthy edge would seem to lose requests.
 const REPORT_DELAY: Millis = Millis(2_500);
+/// Traffic has collapsed if the edge passes on fewer than one in this many of the expected requests.
+const COLLAPSE_FACTOR: u64 = 4;
 
 /// Request statistics of one edge over a period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -45,28 +48,40 @@ impl RequestStats {
 /// edge has had the configuration.
 #[must_use]
 pub fn regression(before: &RequestStats, now: &RequestStats, since: Millis) -> Option<String> {
+    error_regression(before, now).or_else(|| traffic_regression(before, now, since))
+}
+
+/// Describes a clear rise of the error rate.
+fn error_regression(before: &RequestStats, now: &RequestStats) -> Option<String> {
     let old_rate = before.error_rate();
     let rate = now.error_rate();
     let rate_max = (old_rate.get() + RATE_INCREASE_MIN).max(old_rate.get().saturating_mul(2));
-    if now.failed >= FAILED_MIN && rate.get() > rate_max {
-        let failed = now.failed;
-        let issued = now.issued;
-        return Some(format!("{failed} of {issued} requests failed ({rate}), compared with {old_rate} before"));
+    if now.failed < FAILED_MIN || rate.get() <= rate_max {
+        return None;
     }
+    let failed = now.failed;
+    let issued = now.issued;
+    Some(format!("{failed} of {issued} requests failed ({rate}), compared with {old_rate} before"))
+}
+
+/// Describes a collapse of traffic: far fewer requests than the earlier rate predicts for the time `since`.
+fn traffic_regression(before: &RequestStats, now: &RequestStats, since: Millis) -> Option<String> {
     let reported_ms = since.0.saturating_sub(REPORT_DELAY.0);
     let expected = before.issued.saturating_mul(reported_ms) / before.period.0.max(1);
-    (before.is_significant() && expected >= REQUESTS_MIN && now.issued.saturating_mul(4) < expected)
+    let is_predictable = before.is_significant() && expected >= REQUESTS_MIN;
+    let has_collapsed = now.issued.saturating_mul(COLLAPSE_FACTOR) < expected;
+    (is_predictable && has_collapsed)
         .then(|| format!("{} requests were passed on, but {expected} were expected", now.issued))
 }
 
-/// Like [`regression`], for a single class, however small. Among many classes one is always slightly worse or idle, so at
-/// least a quarter of its requests must fail.
+/// Describes a rise in the error rate of a single class, however small. Among many classes one is always slightly worse
+/// or idle, so at least a quarter of its requests must fail, and a fall in traffic does not count.
 #[must_use]
 pub fn class_regression(before: &RequestStats, now: &RequestStats) -> Option<String> {
     if now.failed.saturating_mul(4) < now.issued {
         return None;
     }
-    regression(before, now, Millis(0))
+    error_regression(before, now)
 }
 
 #[cfg(test)]

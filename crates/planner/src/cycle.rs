@@ -131,9 +131,12 @@ fn schedule_next_cycle(context: &PlanningContext, draft: &mut Draft) {
 /// can then move there now, as it would in the next cycle.
 fn pace_all(context: &mut PlanningContext, draft: &mut Draft) {
     pace::run(context, draft);
-    while context.returning.contains(&true)
-        && context.update_returning(&failback::returning(context, draft), |split| draft.now.row(split))
-    {
+    while context.returning.contains(&true) {
+        let returning = failback::returning(context, draft);
+        let has_changed = context.update_returning(&returning, |split| draft.now.row(split));
+        if !has_changed {
+            break;
+        }
         pace::run(context, draft);
     }
 }
@@ -167,9 +170,11 @@ const SNAPSHOTS_MAX: usize = 8;
 /// changed since the previous one, and is dropped when that Down leaves the window. The first is the fallback.
 fn before_downs(q: &PlanQuery) -> Vec<WeightSnapshot> {
     let downs = &q.health.recent_downs;
-    let Some(first) = downs.iter().map(|d| d.1).min() else { return Vec::new() };
+    let Some(earliest_down) = downs.iter().map(|(_, at)| *at).min() else { return Vec::new() };
     let mut snapshots = q.state.before_downs.clone();
-    let is_new = |d: &(EndpointIx, Mono)| q.state.recent_downs.binary_search_by_key(&d.0, |k| k.0).is_err();
+    let known_downs = &q.state.recent_downs;
+    let is_new =
+        |(endpoint, _): &(EndpointIx, Mono)| known_downs.binary_search_by_key(endpoint, |(known, _)| *known).is_err();
     if let Some(plan) = &q.state.plan
         && downs.iter().any(is_new)
     {
@@ -178,8 +183,9 @@ fn before_downs(q: &PlanQuery) -> Vec<WeightSnapshot> {
             snapshots.push(WeightSnapshot { at: q.now, plan: plan.clone() });
         }
     }
-    let passed = snapshots.iter().skip(1).take_while(|s| s.at <= first).count();
-    snapshots.drain(..passed);
+    // The last snapshot at or before the earliest Down is the fallback, so those before it are dropped.
+    let obsolete = snapshots.iter().skip(1).take_while(|snapshot| snapshot.at <= earliest_down).count();
+    snapshots.drain(..obsolete);
     if snapshots.len() > SNAPSHOTS_MAX {
         snapshots.remove(1);
     }

@@ -54,7 +54,8 @@ fn add_recovery_reasons(cx: &PlanningContext, split: usize, recovery: &[Option<M
             && let Some(up) = recovery[cx.service_of(split).at() * cx.regions + entry.region.at()]
             && up > cx.q.now
         {
-            entry.reasons = [&*entry.reasons, &[Reason::Recovering { left: up.since(cx.q.now) }]].concat().into();
+            let recovering = [Reason::Recovering { left: up.since(cx.q.now) }];
+            entry.reasons = [&*entry.reasons, &recovering].concat().into();
         }
     }
 }
@@ -313,11 +314,11 @@ fn by_user_path(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> O
     let endpoints = &cx.q.fleet.endpoints;
     let verdicts = &cx.q.health.verdicts;
     // Endpoint verdicts come last. A what-if query has no verdicts.
-    let (locations, own) = verdicts.split_at(verdicts.len().checked_sub(endpoints.len())?);
+    let (locations, endpoint_verdicts) = verdicts.split_at(verdicts.len().checked_sub(endpoints.len())?);
     let gray = |v: &&Verdict| v.health == Health::Degraded;
     let of_region = locations.iter().filter(gray).find(|v| v.subject == Subject::Region(region));
     let location = cx.location_of(service.at(), region);
-    let onwards = || endpoints.iter().zip(own).skip(location.first.at());
+    let onwards = || endpoints.iter().zip(endpoint_verdicts).skip(location.first.at());
     let here = || onwards().filter(|(e, _)| (e.service, e.region) == (service, region)).take(location.total as usize);
     let verdict = of_region.or_else(|| here().map(|(_, v)| v).find(gray))?;
     let affected = verdict.votes.iter().filter(|v| v.kind == VoteKind::UserPath).count();
@@ -351,10 +352,13 @@ fn moved(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) 
     // Newly shed load also counts as moved. A paced step sheds only through rounding.
     let share = if kind == MoveKind::Safety { gained.max(lost) } else { gained };
     let winner = (0..cx.regions).max_by_key(|r| (new[*r].saturating_sub(old[*r]), std::cmp::Reverse(*r)));
-    let back = winner.map(RegionIx::from).filter(|r| {
+    let recovered = winner.map(RegionIx::from).filter(|r| {
         let location = cx.location(split, *r);
-        let was = cx.q.state.returning.binary_search(r).is_ok();
-        was && location.status == LocationStatus::Healthy && location.drain.is_none() && new[r.at()] > old[r.at()]
+        let was_returning = cx.q.state.returning.binary_search(r).is_ok();
+        was_returning
+            && location.status == LocationStatus::Healthy
+            && location.drain.is_none()
+            && new[r.at()] > old[r.at()]
     });
     let service = cx.service_of(split);
     let mut followed = cx.q.health.followed_failures.iter().filter(|f| {
@@ -364,7 +368,7 @@ fn moved(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) 
     });
     let cause = match followed.next() {
         Some(f) => Reason::FailureFollowed { from: f.from, to: f.to },
-        None => move_cause(cx, split, loser, kind, lost, back),
+        None => move_cause(cx, split, loser, kind, lost, recovered),
     };
     Some(Move { class: after.class, group: after.group, kind, share: Bps::clamped(u64::from(share)), cause })
 }
@@ -444,15 +448,18 @@ fn alarms(cx: &PlanningContext, plan: &Plan) -> Vec<Alarm> {
         }
     }
     alarms.extend(cx.held_services.iter().map(|service| Alarm::MassFailureHold { service: *service }));
-    let long = unknown_alarm_times(cx).into_iter().filter(|(_, at)| *at <= cx.q.now);
-    alarms.extend(long.map(|(region, _)| Alarm::LongUnknown { region }));
-    let rule = cx.q.fleet.rules.unknown_alarm;
-    let cut = cx.q.health.cut_off.iter().filter(|c| c.since + rule <= cx.q.now);
-    alarms.extend(cut.map(|c| Alarm::CutOff { vantage: c.vantage }));
-    let apis = cx.q.health.apis.iter().filter(|a| a.since + rule <= cx.q.now);
-    alarms.extend(cx.q.health.partition.iter().filter(|p| p.since + rule <= cx.q.now).map(|_| Alarm::Partition));
-    alarms.extend(cx.q.health.followed_failures.iter().map(|f| Alarm::FailureFollowed { service: f.service }));
-    alarms.extend(apis.map(|a| Alarm::ApiImpaired { provider: a.provider }));
+    let long_unknown = unknown_alarm_times(cx).into_iter().filter(|(_, at)| *at <= cx.q.now);
+    alarms.extend(long_unknown.map(|(region, _)| Alarm::LongUnknown { region }));
+    let health = cx.q.health;
+    let has_lasted = |since: Mono| since + cx.q.fleet.rules.unknown_alarm <= cx.q.now;
+    let cut_off = health.cut_off.iter().filter(|prober| has_lasted(prober.since));
+    alarms.extend(cut_off.map(|prober| Alarm::CutOff { vantage: prober.vantage }));
+    if health.partition.as_ref().is_some_and(|partition| has_lasted(partition.since)) {
+        alarms.push(Alarm::Partition);
+    }
+    alarms.extend(health.followed_failures.iter().map(|failure| Alarm::FailureFollowed { service: failure.service }));
+    let impaired = health.apis.iter().filter(|api| has_lasted(api.since));
+    alarms.extend(impaired.map(|api| Alarm::ApiImpaired { provider: api.provider }));
     alarms.sort();
     alarms.dedup();
     alarms

@@ -102,7 +102,7 @@ fn pools(old: &Fleet, new: &Fleet) -> Vec<Option<PoolIx>> {
     let old = keys(old);
     let new = keys(new);
     let exact = by_name(old.iter(), new.iter());
-    let renamed = by_name(old.iter().map(|key| &key.0), new.iter().map(|key| &key.0));
+    let renamed = by_name(old.iter().map(|(key, _)| key), new.iter().map(|(key, _)| key));
     exact.into_iter().zip(renamed).map(|(exact, renamed): (Option<PoolIx>, _)| exact.or(renamed)).collect()
 }
 
@@ -216,8 +216,8 @@ fn account(indexes: &IndexMap, old: &CostAccount) -> Option<CostAccount> {
         Some((old_index, Layout { weights, history: history(&l.history), ..*l }))
     };
     let mut remaining: Vec<(usize, Layout)> = old.layouts.iter().enumerate().filter_map(layout).collect();
-    remaining.sort_by(|a, b| a.1.weights.cmp(&b.1.weights));
-    let new_index = |old_index: usize| remaining.iter().position(|k| k.0 == old_index);
+    remaining.sort_by(|(_, a), (_, b)| a.weights.cmp(&b.weights));
+    let new_index = |old_index: usize| remaining.iter().position(|(index, _)| *index == old_index);
     let active = new_index(old.active)?;
     Some(CostAccount {
         class: indexes.class(old.class)?,
@@ -227,7 +227,7 @@ fn account(indexes: &IndexMap, old: &CostAccount) -> Option<CostAccount> {
         },
         active,
         shadow: new_index(old.shadow).unwrap_or(active),
-        layouts: remaining.into_iter().map(|k| k.1).collect(),
+        layouts: remaining.into_iter().map(|(_, layout)| layout).collect(),
         history: history(&old.history),
         ..*old
     })
@@ -271,7 +271,8 @@ fn split(indexes: &IndexMap, s: &ClassSplit) -> Option<ClassSplit> {
         return Some(ClassSplit { class, group, serving: s.serving, weights: Vec::new(), spill: Vec::new() });
     };
     let remaining = sorted(&s.weights, |w| Some((indexes.region(w.region)?, u64::from(w.share.get()))));
-    let shares = apportion(&remaining.iter().map(|k| k.1).collect::<Vec<_>>());
+    let amounts: Vec<u64> = remaining.iter().map(|(_, amount)| *amount).collect();
+    let shares = apportion(&amounts);
     let weights: Vec<Weight> =
         remaining.iter().zip(shares).map(|((region, _), share)| Weight { region: *region, share }).collect();
     if weights.is_empty() {

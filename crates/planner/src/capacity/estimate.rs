@@ -39,8 +39,10 @@ pub(crate) fn pod_starts(fleet: &Fleet, view: &Observations, output: &CycleOutpu
         let placement = fleet.placement_of(start.pool);
         let cluster = fleet.cluster_of(start.pool);
         // All workloads are scaled at once, so they share the cluster's start rate.
-        let queue: u64 = starts.iter().filter(|s| fleet.cluster_of(s.pool) == cluster).map(|s| u64::from(s.pods)).sum();
-        let check = &fleet.services[fleet.classes[placement.classes[0].at()].service.at()].check;
+        let same_cluster = starts.iter().filter(|other| fleet.cluster_of(other.pool) == cluster);
+        let queue: u64 = same_cluster.map(|other| u64::from(other.pods)).sum();
+        let service = fleet.classes[placement.classes[0].at()].service;
+        let check = &fleet.services[service.at()].check;
         let detection = check.interval.0 * (u64::from(check.unhealthy_after) + 1) + check.timeout.0;
         let starting = (queue * 1_000).div_ceil(u64::from(cluster.start_rate.max(1))) + placement.start_time.0;
         PodStart { duration: Millis(detection + starting + PROPAGATION.0), ..*start }

@@ -24,6 +24,7 @@ use tidegate_domain::{CycleOutput, CycleReport, Plan, PlannerState, Reason};
 
 /// Adds the wanted replicas, their explanation and their alarms to `output`, which holds this cycle's weights.
 pub(crate) fn size(q: PlanQuery, output: &mut CycleOutput, plan_weights: fn(PlanQuery) -> CycleOutput) {
+    // The second run starts from this cycle's weights and the previous cycle's replicas.
     let Some(mut plan) = output.state.plan.take() else { return };
     plan.replicas = q.state.plan.as_ref().map(|p| p.replicas.clone()).unwrap_or_default();
     let state = PlannerState { plan: Some(plan.clone()), pools: q.state.pools.clone(), ..output.state.clone() };
@@ -48,19 +49,19 @@ pub(crate) fn size(q: PlanQuery, output: &mut CycleOutput, plan_weights: fn(Plan
 /// If a move is waiting for pods, reports that instead of a capacity limit in other regions.
 fn explain_waits(cx: &PlanningContext, plan: &Plan, goal: &Plan, report: &mut CycleReport) {
     let loads = cx.pod_loads(goal);
-    for ((now, later), explained) in plan.splits.iter().zip(&goal.splits).zip(&mut report.splits) {
-        let Some(placement) = cx.backends.placement(cx.backends.of_class(now.class)) else { continue };
-        if now == later {
+    for ((current_split, goal_split), split_report) in plan.splits.iter().zip(&goal.splits).zip(&mut report.splits) {
+        let Some(placement) = cx.backends.placement(cx.backends.of_class(current_split.class)) else { continue };
+        if current_split == goal_split {
             continue;
         }
-        let lacking = later.receivers().find_map(|region| {
+        let missing_pods = goal_split.receivers().find_map(|region| {
             let ready = cx.pods.ready_in(cx.q.fleet, placement, region)?;
             let needed = supply::pods_for(cx, placement, region, loads[cx.pod_cell(placement, region)]);
             (ready < needed).then_some(Reason::ReadyPods { region, ready })
         });
-        if let Some(reason) = lacking {
-            explained.waits.retain(|wait| !matches!(wait, Reason::Assertion { .. }));
-            explained.waits.insert(0, reason);
+        if let Some(reason) = missing_pods {
+            split_report.waits.retain(|wait| !matches!(wait, Reason::Assertion { .. }));
+            split_report.waits.insert(0, reason);
         }
     }
 }

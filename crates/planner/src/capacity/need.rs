@@ -19,8 +19,8 @@ pub(super) struct Needs {
 impl Needs {
     pub(super) fn of(cx: &PlanningContext, plan: &Plan, goal: &Plan) -> Self {
         let kubernetes = &cx.q.fleet.kubernetes;
-        let now = cx.pod_loads(plan);
-        let later = cx.pod_loads(goal);
+        let current_loads = cx.pod_loads(plan);
+        let goal_loads = cx.pod_loads(goal);
         let standby = standby::loads(cx, goal);
         let pools = vec![Need::default(); kubernetes.pools.len()];
         let mut needs = Self { pools, workloads: Vec::new(), standby_short: standby.short };
@@ -38,27 +38,22 @@ impl Needs {
                 let cell = cx.pod_cell(index, region);
                 let pods = |load| pods_for(cx, index, region, load);
                 let total = Need {
-                    serving: pods(now[cell]),
-                    planned: pods(now[cell].max(later[cell])),
-                    with_standby: pods(now[cell].max(later[cell] + standby.peak[cell])),
+                    serving: pods(current_loads[cell]),
+                    planned: pods(current_loads[cell].max(goal_loads[cell])),
+                    with_standby: pods(current_loads[cell].max(goal_loads[cell] + standby.peak[cell])),
                     short: false,
                 };
                 needs.divide(cx, index, region, total);
             }
-            let splits = || placement.classes.iter().flat_map(|c| c.at() * cx.groups..(c.at() + 1) * cx.groups);
-            let strands_load = |plan: &Plan, drains: bool| {
-                cx.sheds(plan, index)
-                    || splits().any(|split| {
-                        let left =
-                            |r| cx.location(split, r).living == 0 || (drains && cx.location(split, r).drain.is_some());
-                        plan.splits[split].receivers().any(left)
-                    })
-            };
-            let moving = cx.q.fleet.pools_of(index).any(|p| needs.pools[p.at()].planned > needs.pools[p.at()].serving);
+            let is_dead = |split: usize, region: RegionIx| cx.location(split, region).living == 0;
+            let is_dead_or_drained =
+                |split: usize, region: RegionIx| is_dead(split, region) || cx.location(split, region).drain.is_some();
+            let awaits_load = |need: Need| need.planned > need.serving;
+            let moving = cx.q.fleet.pools_of(index).any(|pool| awaits_load(needs.pools[pool.at()]));
             needs.workloads.push(WorkloadStatus {
-                unserved: strands_load(plan, false),
+                unserved: strands_load(cx, plan, index, is_dead),
                 moving,
-                out_of_capacity: strands_load(goal, true),
+                out_of_capacity: strands_load(cx, goal, index, is_dead_or_drained),
             });
         }
         needs
@@ -85,6 +80,21 @@ impl Needs {
             self.pools[pool.at()] = Need { serving: serving[i], planned, with_standby, short: missing > 0 };
         }
     }
+}
+
+/// Whether `plan` sheds requests of the workload, or sends some to a region that `is_unusable` for their split.
+fn strands_load(
+    cx: &PlanningContext,
+    plan: &Plan,
+    placement: PlacementIx,
+    is_unusable: impl Fn(usize, RegionIx) -> bool,
+) -> bool {
+    if cx.sheds(plan, placement) {
+        return true;
+    }
+    let classes = &cx.q.fleet.kubernetes.placements[placement.at()].classes;
+    let mut splits = classes.iter().flat_map(|class| cx.splits_of(*class));
+    splits.any(|split| plan.splits[split].receivers().any(|region| is_unusable(split, region)))
 }
 
 /// Takes `total` pods first from the pools that cannot be scaled, then evenly from the others. May fall short.

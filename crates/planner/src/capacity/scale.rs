@@ -138,11 +138,15 @@ impl<'a> Sizer<'a> {
             return;
         }
         let assigned = before.max(supply.claimed);
-        let by_others = self.granted[cluster].saturating_sub(assigned - supply.claimed);
-        let count = count.min(supply.own_max.max(assigned));
-        let fits = count.min(supply.cluster_max.saturating_sub(by_others).max(assigned));
+        let granted_to_others = self.granted[cluster].saturating_sub(assigned - supply.claimed);
+        // Neither limit takes away replicas that the pool has been assigned already.
+        let own_max = supply.own_max.max(assigned);
+        let cluster_max = supply.cluster_max.saturating_sub(granted_to_others).max(assigned);
+        let count = count.min(own_max);
+        let fits = count.min(cluster_max);
         self.granted[cluster] = self.granted[cluster].saturating_add(fits.saturating_sub(assigned));
-        self.wanted[pool.at()] = Some((fits + self.reclaim(pool, count - fits)).max(before));
+        let reclaimed = self.reclaim(pool, count - fits);
+        self.wanted[pool.at()] = Some((fits + reclaimed).max(before));
     }
 
     /// For an unserved workload, takes up to `missing` replicas that carry no load from less important ones.
@@ -155,7 +159,8 @@ impl<'a> Sizer<'a> {
         for other in self.cx.lower_priorities(pool) {
             let need = self.needs.pools[other.at()];
             let wanted = self.wanted[other.at()].unwrap_or(0);
-            let taken = left.min(wanted.saturating_sub(need.serving.max(self.cx.reclaim_floor(other))));
+            let floor = need.serving.max(self.cx.reclaim_floor(other));
+            let taken = left.min(wanted.saturating_sub(floor));
             if taken > 0 && !need.short {
                 self.wanted[other.at()] = Some(wanted - taken);
                 self.reclaimed[other.at()] = true;
@@ -190,7 +195,8 @@ impl<'a> Sizer<'a> {
         let unserved = self.needs.workloads[fleet.kubernetes.pools[pool.at()].placement.at()].unserved;
         let broken = unserved && ready == 0 && supply.observed.has(ProblemKind::NotStarting);
         if broken || now >= since + timeout {
-            state.stalled = Some((now + timeout + timeout, wanted));
+            let retry_at = now + timeout + timeout;
+            state.stalled = Some((retry_at, wanted));
             state.progress = None;
         }
     }
@@ -208,7 +214,8 @@ impl<'a> Sizer<'a> {
         let since = self.states[pool.at()].surplus_since.take().unwrap_or(now);
         if supply.stalled && wanted > supply.observed.ready {
             // Remove only pods that never became ready, and keep even those while nothing else can take the load.
-            if !(need.short || (workload.unserved && workload.out_of_capacity)) {
+            let has_no_alternative = need.short || (workload.unserved && workload.out_of_capacity);
+            if !has_no_alternative {
                 self.wanted[pool.at()] = Some(floor.max(self.states[pool.at()].established).min(wanted));
             }
             return PoolStatus::Stalled;
@@ -230,9 +237,8 @@ impl<'a> Sizer<'a> {
         self.states[pool.at()].surplus_since = Some(since);
         let due = since + placement.scale_down_after;
         let pods = &self.cx.q.view.pods;
-        let emptied = !self.carries(pool);
-        let open = emptied && self.is_used(pool, &pods.in_flight) && now < due + STREAM_GRACE;
-        if placement.per_pod().is_some() && (open || !pods.plan_acknowledged) {
+        let has_open_requests = !self.carries(pool) && self.is_used(pool, &pods.in_flight) && now < due + STREAM_GRACE;
+        if placement.per_pod().is_some() && (has_open_requests || !pods.plan_acknowledged) {
             return PoolStatus::AwaitingDrain;
         }
         let settled = self.states[pool.at()].changed.is_none_or(|at| now >= at + fleet.rules.settle);
@@ -245,7 +251,8 @@ impl<'a> Sizer<'a> {
         }
         // Kubernetes does not consult disruption budgets when replicas fall. It removes unready pods first.
         let budget = if placement.scaled_by == Scaler::Tidegate { supply.observed.disruptions_allowed } else { None };
-        let allowed = budget.map_or(u32::MAX, |n| n.saturating_add(wanted.saturating_sub(supply.observed.ready)));
+        let unready = wanted.saturating_sub(supply.observed.ready);
+        let allowed = budget.map_or(u32::MAX, |disruptions| disruptions.saturating_add(unready));
         let step = (wanted / 4).max(STEP_MIN).min(allowed).min(wanted - floor);
         self.wanted[pool.at()] = Some(wanted - step);
         if step == 0 { PoolStatus::AwaitingBudget } else { PoolStatus::ScalingDown }
@@ -274,16 +281,18 @@ impl<'a> Sizer<'a> {
         }
         // A finding that clients cannot reach the region is too weak a reason to remove pods.
         let region = self.cx.q.fleet.cluster_of(pool).region;
-        let mut splits = placement.classes.iter().flat_map(|c| c.at() * self.cx.groups..(c.at() + 1) * self.cx.groups);
+        let mut splits = placement.classes.iter().flat_map(|class| self.cx.splits_of(*class));
         if moving || splits.any(|split| self.cx.failed_path(split, region).is_some()) {
             return Some(PoolStatus::AwaitingMove);
         }
         let WorkloadRole::Server { standby, .. } = placement.role else { return None };
         let drained = self.cx.location_of(self.cx.backends.of_class(placement.classes[0]), region).drain.is_some();
-        if (self.carries(pool) || (standby > Bps::ZERO && !drained)) && !self.demand_is_known(&placement.classes) {
+        let is_sized_by_demand = self.carries(pool) || (standby > Bps::ZERO && !drained);
+        if is_sized_by_demand && !self.demand_is_known(&placement.classes) {
             return Some(PoolStatus::AwaitingDemand);
         }
-        (!self.carries(pool) && self.is_used(pool, &self.cx.q.view.pods.receiving)).then_some(PoolStatus::AwaitingDrain)
+        let still_gets_requests = !self.carries(pool) && self.is_used(pool, &self.cx.q.view.pods.receiving);
+        still_gets_requests.then_some(PoolStatus::AwaitingDrain)
     }
 
     /// Whether every client group that may have demand for these classes reports its load.
@@ -323,6 +332,7 @@ impl<'a> Sizer<'a> {
         self.states[pool.at()] = PoolState { surplus_since, progress: None, stalled: None, ..self.states[pool.at()] };
     }
 
+    /// Whether the current plan sends the workload's requests to the pool's region.
     fn carries(&self, pool: PoolIx) -> bool {
         let fleet = self.cx.q.fleet;
         let placement = fleet.kubernetes.pools[pool.at()].placement;

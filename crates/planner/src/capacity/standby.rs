@@ -28,9 +28,11 @@ pub(super) fn loads(cx: &PlanningContext, goal: &Plan) -> StandbyLoads {
     }
     let base = ledger::of_plan(cx, Some(goal)).ledger;
     let regions = || cx.all_regions();
-    let providers = (0..fleet.providers.len()).map(|p| (p.into(), None));
-    for (provider, only) in providers.chain(regions().map(|r| (fleet.provider_of(r), Some(r)))) {
-        let lost = |r: RegionIx| only.map_or(fleet.provider_of(r) == provider, |only| only == r);
+    // Each outage is a provider, with the only region that it loses, or `None` if it loses all of them.
+    let provider_outages = (0..fleet.providers.len()).map(|p| (p.into(), None));
+    let region_outages = regions().map(|r| (fleet.provider_of(r), Some(r)));
+    for (provider, only_region) in provider_outages.chain(region_outages) {
+        let lost = |r: RegionIx| only_region.map_or(fleet.provider_of(r) == provider, |only| only == r);
         let mut after = base.clone();
         let mut received = vec![0; peak.len()];
         for (split, placement, standby) in splits.iter().copied() {
@@ -39,7 +41,7 @@ pub(super) fn loads(cx: &PlanningContext, goal: &Plan) -> StandbyLoads {
             let survivors = order.filter(|r| !lost(*r) && receives(cx, split, *r, OUTAGE));
             // Standby at another provider covers the loss of a single region too.
             let elsewhere = |r: RegionIx| fleet.provider_of(r) != provider && base.headroom(cx, split, r, 1) > 0;
-            if left == 0 || (only.is_some() && survivors.clone().any(elsewhere)) {
+            if left == 0 || (only_region.is_some() && survivors.clone().any(elsewhere)) {
                 continue;
             }
             for region in survivors.clone() {
@@ -49,9 +51,13 @@ pub(super) fn loads(cx: &PlanningContext, goal: &Plan) -> StandbyLoads {
                 let load = quantum(cx, split) * Load::from(fits) * Load::from(standby.get()) / 10_000;
                 received[cx.pod_cell(placement, region)] += load;
             }
-            survivors.for_each(|region| short[cx.pod_cell(placement, region)] |= left > ROUNDING);
+            for region in survivors {
+                short[cx.pod_cell(placement, region)] |= left > ROUNDING;
+            }
         }
-        peak.iter_mut().zip(received).for_each(|(peak, received)| *peak = received.max(*peak));
+        for (peak, received) in peak.iter_mut().zip(received) {
+            *peak = received.max(*peak);
+        }
     }
     StandbyLoads { peak, short }
 }

@@ -42,6 +42,7 @@ fn destination(cx: &PlanningContext, site: &VolumeSite, kind: MoveKind) -> Optio
     let classes = &fleet.placement_of(site.holder).classes;
     let class = classes[0];
     let groups = (0..cx.groups).map(GroupIx::from).filter(|group| fleet.permits_group(class, *group));
+    // `max_by_key` returns the last of equals, so reversing makes the first group win a tie.
     let busiest = groups.rev().max_by_key(|group| cx.demand[class.at() * cx.groups + group.at()]);
     let regions: Vec<RegionIx> = match (kind, busiest) {
         (MoveKind::Economic, _) => {

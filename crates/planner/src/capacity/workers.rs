@@ -54,10 +54,12 @@ pub(super) fn place(
     let mut may_start = if safe_to_run_twice { u32::MAX } else { replicas.saturating_sub(running) };
     // Its replicas may be in a cluster that has not reported yet, or in a forbidden one that may not have been
     // scaled to zero.
-    let unknown = |supply: &Supply| {
-        !supply.observed.fresh && supply.wanted.is_some() == (supply.fixed == Some(PoolStatus::Forbidden))
+    let may_hide_replicas = |supply: &Supply| {
+        let is_forbidden = supply.fixed == Some(PoolStatus::Forbidden);
+        let is_unaccounted = if is_forbidden { supply.wanted.is_some() } else { supply.wanted.is_none() };
+        !supply.observed.fresh && is_unaccounted
     };
-    if !safe_to_run_twice && sites.iter().any(|site| unknown(supply(site))) {
+    if !safe_to_run_twice && sites.iter().any(|site| may_hide_replicas(supply(site))) {
         layout = sites.iter().map(|site| site.current).collect();
     }
     let mut status = WorkloadStatus { out_of_capacity: placed < replicas, ..WorkloadStatus::default() };
@@ -108,9 +110,12 @@ fn site(cx: &PlanningContext, pool: PoolIx, safe_to_run_twice: bool) -> Site {
         None => (current_replicas, Some(supply.obtainable())),
     };
     let prices = &cx.q.view.pods.prices;
-    let price = match fleet.economics.as_ref().filter(|economics| !economics.pools.is_empty()) {
-        Some(_) => prices.binary_search_by_key(&region, |p| p.0).ok().map(|at| prices[at].1),
-        None => Some(fleet.regions[region.at()].cost_per_million),
+    let has_instance_prices = fleet.economics.as_ref().is_some_and(|economics| !economics.pools.is_empty());
+    let price = if has_instance_prices {
+        let found = prices.binary_search_by_key(&region, |(priced_region, _)| *priced_region);
+        found.ok().map(|at| prices[at].1)
+    } else {
+        Some(fleet.regions[region.at()].cost_per_million)
     };
     Site { pool, price, current: current_replicas, retained, limit }
 }
@@ -141,12 +146,12 @@ fn fill(sites: &[Site], replicas: u32) -> Vec<u32> {
 
 /// Whether an economic move may begin (I10, I16). A stop-first move that already has a surplus continues.
 fn may_move_for_cost(cx: &PlanningContext, sites: &[Site]) -> bool {
-    let memory = |site: &Site| cx.q.state.pools.get(site.pool.at()).copied().unwrap_or_default();
+    let pool_state = |site: &Site| cx.q.state.pools.get(site.pool.at()).copied().unwrap_or_default();
     let past_dwell = |site: &Site| {
-        memory(site).changed.map_or(site.limit.is_none(), |at| cx.q.now >= at + cx.q.fleet.rules.min_dwell)
+        pool_state(site).changed.map_or(site.limit.is_none(), |at| cx.q.now >= at + cx.q.fleet.rules.min_dwell)
     };
     let under_way =
-        sites.iter().any(|site| site.limit.is_some() && site.retained > 0 && memory(site).surplus_since.is_some());
+        sites.iter().any(|site| site.limit.is_some() && site.retained > 0 && pool_state(site).surplus_since.is_some());
     let allowed = steps_paused(cx).is_none() && paused(cx, MoveKind::Economic).is_none() && cx.safety_on;
     allowed && (under_way || sites.iter().all(past_dwell))
 }

@@ -2,6 +2,9 @@
 //!
 //! It holds feasibility (permitted set, policy, endpoints, the client group's jurisdiction), the status of every
 //! location, and the order of preference. It places no load, and cost never affects feasibility (I7).
+//!
+//! A *split* is the traffic of one class from one client group. A *backend* is the set of endpoints that serves a
+//! class: those of its service, or of its placement. A *location* is one backend in one region.
 
 pub(crate) mod pauses;
 pub(crate) mod pods;
@@ -106,7 +109,7 @@ pub(crate) enum SplitMode {
 /// Permission bit: the configuration permits the region.
 const CONFIG: u8 = 8;
 /// Permission bits: policy allows a safety, voluntary or economic move there.
-const ANY: u8 = 7;
+const ANY_MOVE: u8 = 7;
 
 fn bit(kind: MoveKind) -> u8 {
     match kind {
@@ -294,6 +297,12 @@ impl<'a> PlanningContext<'a> {
     pub(crate) fn weighted_regions(&self, split: usize) -> impl Iterator<Item = RegionIx> {
         self.active_split(split).into_iter().flat_map(|s| &s.weights).map(|w| w.region)
     }
+    /// The splits of a class, one for each client group.
+    pub(crate) fn splits_of(&self, class: ClassIx) -> std::ops::Range<usize> {
+        class.at() * self.groups..(class.at() + 1) * self.groups
+    }
+
+    /// The number of splits.
     pub(crate) fn splits(&self) -> usize {
         self.mode.len()
     }
@@ -397,7 +406,7 @@ impl<'a> PlanningContext<'a> {
     #[inline]
     pub(crate) fn is_candidate(&self, split: usize, region: RegionIx) -> bool {
         let bits = self.permissions[self.class_of(split).at() * self.regions + region.at()];
-        bits & CONFIG != 0 && bits & ANY != 0 && self.location(split, region).status != LocationStatus::Empty
+        bits & CONFIG != 0 && bits & ANY_MOVE != 0 && self.location(split, region).status != LocationStatus::Empty
     }
     /// The load that the split's backend may put on a region: the region's limit, less the share of its endpoints that is
     /// down, and no more than its pods can take. With `goal`, every obtainable pod counts, not only the ready ones.
@@ -428,7 +437,8 @@ impl<'a> PlanningContext<'a> {
             return None;
         }
         let Location { living, recovering, total, .. } = *self.location_of(backend, region);
-        (1..total).contains(&(living + recovering)).then(|| (Load::from(living + recovering), Load::from(total)))
+        let remaining = living + recovering;
+        (1..total).contains(&remaining).then(|| (Load::from(remaining), Load::from(total)))
     }
     /// The load that the backend may keep in a region. Recovering endpoints count, so that after all-down a region does
     /// not lose load because one endpoint recovers slightly before another.
@@ -466,9 +476,10 @@ impl<'a> PlanningContext<'a> {
             return;
         }
         self.carries = vec![false; self.backends.count() * self.regions];
-        for s in self.q.state.plan.iter().flat_map(|p| &p.splits).filter(|s| s.class.at() < fleet.classes.len()) {
-            for w in s.weights.iter().filter(|w| w.region.at() < self.regions) {
-                self.carries[self.backends.of_class(s.class) * self.regions + w.region.at()] = true;
+        let active_splits = self.q.state.plan.iter().flat_map(|plan| &plan.splits);
+        for split in active_splits.filter(|split| split.class.at() < fleet.classes.len()) {
+            for weight in split.weights.iter().filter(|weight| weight.region.at() < self.regions) {
+                self.carries[self.backends.of_class(split.class) * self.regions + weight.region.at()] = true;
             }
         }
     }
@@ -485,13 +496,19 @@ impl<'a> PlanningContext<'a> {
         let mut changed = false;
         for split in 0..self.splits() {
             let backend = self.backend_of(split);
-            for (r, _) in row(split).iter().enumerate().filter(|(r, b)| **b > 0 && self.returning[*r]) {
-                changed |= !std::mem::replace(&mut self.carries[backend * self.regions + r], true);
+            for (region, share) in row(split).iter().enumerate() {
+                if *share > 0 && self.returning[region] {
+                    let carries = &mut self.carries[backend * self.regions + region];
+                    changed |= !*carries;
+                    *carries = true;
+                }
             }
         }
-        for (r, mark) in self.returning.iter_mut().enumerate().filter(|(_, mark)| **mark) {
-            *mark = returning.binary_search(&RegionIx::from(r)).is_ok();
-            changed |= !*mark;
+        for (region, is_returning) in self.returning.iter_mut().enumerate() {
+            if *is_returning && returning.binary_search(&RegionIx::from(region)).is_err() {
+                *is_returning = false;
+                changed = true;
+            }
         }
         changed
     }
@@ -522,7 +539,7 @@ impl<'a> PlanningContext<'a> {
         let regions = self.ranked(split).iter().filter(usable);
         let first = regions.filter_map(|r| self.serves_since(self.backend_of(split), *r)).min()?;
         let until = first + Millis(self.q.fleet.rules.up_after.0 * RESUME_HOLD_FACTOR);
-        Some(until).filter(|u| *u > self.q.now)
+        (until > self.q.now).then_some(until)
     }
     /// Whether a live region may join the spill order. It waits until nothing else of its service is recovering, so
     /// that regions that recover together join together, but at most for `SafetyRules::up_after`.
@@ -541,8 +558,8 @@ impl<'a> PlanningContext<'a> {
     /// The next time at which a region's wait to join the spill order expires.
     pub(crate) fn next_spill_join(&self) -> Option<Mono> {
         let recovering = (0..self.backends.count()).filter(|b| self.has_recovering_endpoint(self.backends.service(*b)));
-        let each = recovering.flat_map(|b| self.all_regions().filter_map(move |r| self.joins_spill_at(b, r)));
-        each.filter(|at| *at > self.q.now).min()
+        let join_times = recovering.flat_map(|b| self.all_regions().filter_map(move |r| self.joins_spill_at(b, r)));
+        join_times.filter(|at| *at > self.q.now).min()
     }
     /// Whether any endpoint of the service is recovering.
     pub(crate) fn has_recovering_endpoint(&self, service: ServiceIx) -> bool {

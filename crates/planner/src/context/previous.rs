@@ -31,6 +31,6 @@ pub(crate) fn displaced_share(cx: &PlanningContext, split: usize, region: Region
 /// economic move.
 pub(crate) fn comes_back(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
     let service = cx.service_of(split);
-    let left = cx.q.health.followed_failures.iter().any(|f| (f.service, f.from) == (service, region));
-    left && is_displaced(cx, split, region)
+    let failure_followed = cx.q.health.followed_failures.iter().any(|f| f.service == service && f.from == region);
+    failure_followed && is_displaced(cx, split, region)
 }

@@ -92,8 +92,9 @@ impl PlanningContext<'_> {
             let Serving::Routed { shed } = s.serving else { continue };
             let demand = Load::from(self.demand[s.class.at() * self.groups + s.group.at()]);
             for region in s.receivers().filter(|r| r.at() < self.regions) {
+                let added = demand * Load::from(10_000 - shed.get()) * Load::from(s.share(region).get());
                 let load = &mut loads[self.pod_cell(placement, region)];
-                *load = (*load + demand * Load::from(10_000 - shed.get()) * Load::from(s.share(region).get())).max(1);
+                *load = (*load + added).max(1);
             }
         }
         loads
@@ -158,6 +159,7 @@ impl PlanningContext<'_> {
         let wanted = if placed_elsewhere { None } else { planned };
         let volumes = self.volume_status(index);
         let placed_elsewhere = placed_elsewhere && volumes.is_none();
+        // The first reason that applies is why the planner cannot scale the pool.
         let reasons = [
             (placed_elsewhere, PoolStatus::Observed),
             (is_forbidden(fleet, self.q.mask, index), PoolStatus::Forbidden),
@@ -177,19 +179,21 @@ impl PlanningContext<'_> {
             Some(Health::Unknown) if !self.carries_pods(backend, region) && self.q.state.plan.is_some() => 0,
             Some(_) => observed.reachable(),
         };
-        let refused = observed.has(ProblemKind::Quota).then_some(observed.running);
+        // Once a quota has refused a pod, the pods that run are all that the pool can have.
+        let quota_max = observed.has(ProblemKind::Quota).then_some(observed.running);
         let stalled = self.q.state.pools.get(index.at()).and_then(|state| state.stalled);
         // Pods beyond the wanted number are about to be removed, unless an autoscaler keeps them.
         let is_scaled_exactly = fixed.is_none() && fleet.placement_of(index).scaled_by == Scaler::Tidegate;
         let exact = if is_scaled_exactly { wanted } else { None };
+        let ready = ready.min(exact.unwrap_or(u32::MAX));
         Supply {
             fixed,
             wanted,
             claimed: exact.unwrap_or(wanted.unwrap_or(0).max(observed.replicas)),
-            ready: self.volume_pods(index, fixed).unwrap_or(ready.min(exact.unwrap_or(u32::MAX))),
+            ready: self.volume_pods(index, fixed).unwrap_or(ready),
             reclaimable: 0,
             cluster_max: 0,
-            own_max: observed.replicas_max.into_iter().chain(refused).min().unwrap_or(u32::MAX),
+            own_max: observed.replicas_max.into_iter().chain(quota_max).min().unwrap_or(u32::MAX),
             ceiling: Ceiling::PodsMax,
             stalled: stalled.is_some_and(|(until, wanted)| self.q.now < until && observed.ready < wanted),
             observed,
@@ -241,9 +245,9 @@ impl PlanningContext<'_> {
     fn find_reclaimable(&mut self, loads: &[Load]) {
         let fleet = self.q.fleet;
         for placement in (0..fleet.kubernetes.placements.len()).map(PlacementIx::from) {
-            if !self.q.state.plan.as_ref().is_some_and(|plan| self.sheds(plan, placement))
-                && !self.has_lost_pods(placement)
-            {
+            let is_shedding = self.q.state.plan.as_ref().is_some_and(|plan| self.sheds(plan, placement));
+            let is_unserved = is_shedding || self.has_lost_pods(placement);
+            if !is_unserved {
                 continue;
             }
             for pool in fleet.pools_of(placement) {

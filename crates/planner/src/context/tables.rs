@@ -2,7 +2,7 @@
 
 use super::pods::Assume;
 use super::volumes::endpoints_without_volumes;
-use super::{ANY, CONFIG, Location, LocationStatus, PlanningContext, ResumingSplit, SplitMode, bit};
+use super::{ANY_MOVE, CONFIG, Location, LocationStatus, PlanningContext, ResumingSplit, SplitMode, bit};
 use crate::health::PRESUMED_HEALTHY;
 use std::collections::BTreeSet;
 use tidegate_domain::{
@@ -55,7 +55,9 @@ impl PlanningContext<'_> {
             let absent = &absent;
             self.backends.members(fleet).filter(move |(i, ..)| idle.contains(i) == of_idle && !absent.contains(i))
         };
-        for (i, e, backend) in members(false).chain(members(true).take(idle.len())) {
+        let active_members = members(false);
+        let idle_members = members(true).take(idle.len());
+        for (i, e, backend) in active_members.chain(idle_members) {
             let at = backend * self.regions + e.region.at();
             let unproven = e.is_discovered() && self.awaits_probes(i, backend);
             let location = &mut self.locations[at];
@@ -104,9 +106,9 @@ impl PlanningContext<'_> {
 
     /// Whether an endpoint of a pool is unknown only because its pods are new, and a goal may count on it.
     fn awaits_probes(&self, endpoint: usize, backend: usize) -> bool {
-        let new = self.q.assume != Assume::ReadyPods && self.q.health.awaits_first_quorum(endpoint);
+        let is_new = self.q.assume != Assume::ReadyPods && self.q.health.awaits_first_quorum(endpoint);
         let region = self.q.fleet.endpoints[endpoint].region;
-        self.health_of(endpoint.into()) == Health::Unknown && (new || !self.carries_pods(backend, region))
+        self.health_of(endpoint.into()) == Health::Unknown && (is_new || !self.carries_pods(backend, region))
     }
 
     fn set_statuses(&mut self, counts: Vec<EndpointCounts>, recovering: &[bool]) {
@@ -199,25 +201,26 @@ impl PlanningContext<'_> {
     /// beyond that half: the first location, and any that fail most of their requests.
     pub(super) fn mark_gray(&mut self) {
         let fleet = self.q.fleet;
-        let n = self.regions.max(1);
+        let regions = self.regions.max(1);
         if !self.any_slow {
             return;
         }
         let since = self.since(|_, health| health == Health::Degraded);
-        let fails = |at: usize| self.is_failing(self.backends.service(at / n), RegionIx::from(at % n));
+        let fails = |at: usize| self.is_failing(self.backends.service(at / regions), RegionIx::from(at % regions));
         let mut slow: Vec<(usize, bool)> = (0..self.locations.len())
             .filter(|at| self.locations[*at].status == LocationStatus::Degraded)
             .map(|at| (at, fails(at)))
             .collect();
-        slow.sort_by_key(|(at, fails)| (at / n, !fails, since[*at], *at));
-        let capacity = |at: usize| fleet.regions[at % n].capacity.0.max(1);
-        let cells = |s: usize| s * n..(s + 1) * n;
+        // By backend; within one, failing locations come first, and then the longest degraded.
+        slow.sort_by_key(|(at, fails)| (at / regions, !fails, since[*at], *at));
+        let capacity = |at: usize| fleet.regions[at % regions].capacity.0.max(1);
+        let cells = |backend: usize| backend * regions..(backend + 1) * regions;
         let total: Vec<u64> = (0..self.backends.count())
-            .map(|s| cells(s).filter(|at| self.locations[*at].total > 0).map(capacity).sum())
+            .map(|backend| cells(backend).filter(|at| self.locations[*at].total > 0).map(capacity).sum())
             .collect();
         let mut removed = vec![0_u64; self.backends.count()];
         for (at, fails) in slow {
-            let backend = at / n;
+            let backend = at / regions;
             let part = capacity(at);
             let is_healthy = |other: &Location| other.status == LocationStatus::Healthy && other.drain.is_none();
             let has_healthy_sibling = || self.locations[cells(backend)].iter().any(is_healthy);
@@ -239,7 +242,7 @@ impl PlanningContext<'_> {
         for (i, e, backend) in self.backends.members(self.q.fleet) {
             if let Some(verdict) = self.q.health.endpoints.get(i).filter(|v| matches_endpoint(i.into(), v.health)) {
                 let at = &mut since[backend * self.regions + e.region.at()];
-                *at = at.iter().copied().chain([verdict.since]).min();
+                *at = Some(at.map_or(verdict.since, |earliest| earliest.min(verdict.since)));
             }
         }
         since
@@ -266,9 +269,8 @@ impl PlanningContext<'_> {
                 matches!(location.status, LocationStatus::Healthy | LocationStatus::Degraded)
                     && !(location.starting && self.q.assume == Assume::ReadyPods)
             };
-            if self.is_held(self.service_of(split))
-                || !self.all_regions().any(|r| open(&r) && known(&r) && !unreachable(&r))
-            {
+            let has_alternative = || self.all_regions().any(|r| open(&r) && known(&r) && !unreachable(&r));
+            if self.is_held(self.service_of(split)) || !has_alternative() {
                 continue;
             }
             for r in self.all_regions().filter(|r| unreachable(r) && alive(self.location(split, *r).status)) {
@@ -342,10 +344,16 @@ pub(super) fn permission_bits(fleet: &Fleet, mask: &PolicyMask) -> Vec<u8> {
     let mut bits = Vec::with_capacity(fleet.classes.len() * fleet.regions.len());
     for (c, class) in fleet.classes.iter().enumerate() {
         let answers = &mut answers[c * jurisdictions.len()..];
-        let permitted = answers.iter_mut().zip(&jurisdictions).filter(|(_, j)| class.permitted.contains(**j));
-        permitted.for_each(|(answer, _)| *answer |= CONFIG);
+        for (answer, jurisdiction) in answers.iter_mut().zip(&jurisdictions) {
+            if class.permitted.contains(*jurisdiction) {
+                *answer |= CONFIG;
+            }
+        }
+        // A region that only hosts probers is never permitted, so it loses the `CONFIG` bit.
         let regions = fleet.regions.iter().zip(&jurisdiction_at);
-        bits.extend(regions.map(|(region, at)| answers[*at] & if region.vantage_only { ANY } else { u8::MAX }));
+        bits.extend(
+            regions.map(|(region, at)| if region.vantage_only { answers[*at] & ANY_MOVE } else { answers[*at] }),
+        );
     }
     bits
 }

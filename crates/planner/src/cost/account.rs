@@ -1,4 +1,6 @@
 //! Keeps a cost account up to date: the layouts that it tracks, and the moves made since the last tick.
+//!
+//! The parent module defines accounts and layouts, and `work_function` the work function and the shadow.
 
 use super::feasible::CostSubject;
 use super::model::CostModel;
@@ -50,6 +52,7 @@ pub(super) fn track_layout(
     }
     let at = account.layouts.partition_point(|l| l.weights.as_slice() < weights);
     account.layouts.insert(at, new);
+    // The insertion shifted the layouts behind it.
     for index in [&mut account.active, &mut account.shadow] {
         *index += usize::from(*index >= at);
     }
@@ -63,13 +66,15 @@ pub(super) fn prune_layouts(account: &mut CostAccount, now: Millis) {
     loop {
         let mixed = || account.layouts.iter().enumerate().filter(|(_, l)| l.weights.len() > 1);
         let optimum = || (0..account.layouts.len()).min_by_key(|k| account.layouts[*k].best).unwrap_or(0);
-        let idle = mixed().filter(|(k, _)| ![account.active, account.shadow, optimum()].contains(k));
-        let useless =
-            |l: &Layout| l.last_used == Millis(0) || l.last_used.0 + MIXED_TTL.0 < now.0 || mixed().count() > MIXED_MAX;
-        let Some((gone, _)) = idle.min_by_key(|(_, l)| l.last_used).filter(|(_, l)| useless(l)) else { return };
-        account.layouts.remove(gone);
+        let droppable = mixed().filter(|(k, _)| ![account.active, account.shadow, optimum()].contains(k));
+        let Some((oldest, layout)) = droppable.min_by_key(|(_, layout)| layout.last_used) else { return };
+        let is_unused = layout.last_used == Millis(0) || layout.last_used.0 + MIXED_TTL.0 < now.0;
+        if !is_unused && mixed().count() <= MIXED_MAX {
+            return;
+        }
+        account.layouts.remove(oldest);
         for index in [&mut account.active, &mut account.shadow] {
-            *index -= usize::from(*index > gone);
+            *index -= usize::from(*index > oldest);
         }
     }
 }

@@ -133,10 +133,10 @@ impl Feasible {
         let providers: Vec<usize> = regions().map(|r| cx.q.fleet.provider_of(r).at()).collect();
         let configured = u64::from(cx.q.fleet.classes[subject.key.0.at()].provider_share_max.get());
         // As in the safety tier, the provider share limit applies only if other providers can carry the rest.
-        let binds =
+        let limits_providers =
             configured < 10_000 && !workload.single_site && this.capacity(&providers, configured, |_| true) >= 10_000;
-        let bound = if binds { configured } else { 10_000 };
-        if binds {
+        let bound = if limits_providers { configured } else { 10_000 };
+        if limits_providers {
             for provider in 0..cx.q.fleet.providers.len() {
                 let coefficients = providers.iter().map(|p| u64::from(*p == provider)).collect();
                 this.limits.push(LinearConstraint { coefficients, bound });
@@ -165,9 +165,12 @@ impl Feasible {
             return if max_shares().any(|(_, max_share)| max_share == 10_000) { 10_000 } else { 0 };
         }
         let mut by_provider = vec![0; providers.iter().max().map_or(0, |p| p + 1)];
-        max_shares().for_each(|(provider, max_share)| by_provider[provider] += max_share);
-        let missing =
-            self.count.start().saturating_sub(max_shares().filter(|(_, max_share)| *max_share > 0).count()) as u64;
+        for (provider, max_share) in max_shares() {
+            by_provider[provider] += max_share;
+        }
+        // If too few regions match for the minimum count, each missing one needs its minimum share elsewhere.
+        let open_regions = max_shares().filter(|(_, max_share)| *max_share > 0).count();
+        let missing = self.count.start().saturating_sub(open_regions) as u64;
         let reserved = missing * u64::from(MIN_REGION_SHARE);
         let total: u64 = by_provider.into_iter().map(|max_share| max_share.min(bound)).sum();
         total.min(10_000_u64.saturating_sub(reserved))
@@ -241,9 +244,8 @@ fn share_limit(evaluator: &CostContext, subject: &CostSubject, region: RegionIx)
     let current = share(&subject.current, region);
     let pass = FillPass { kind: MoveKind::Economic, capped: true, to: Receivers::Fit };
     let location = cx.location(subject.splits[0], region);
-    if let Some(split) =
-        subject.splits.iter().find(|s| location.status == LocationStatus::Empty || !receives(cx, **s, region, pass))
-    {
+    let is_closed = |split: usize| location.status == LocationStatus::Empty || !receives(cx, split, region, pass);
+    if let Some(split) = subject.splits.iter().find(|split| is_closed(**split)) {
         return (current, Some(BarReason::Closed(*split)));
     }
     let needs_rtt =
@@ -271,5 +273,6 @@ fn share_limit(evaluator: &CostContext, subject: &CostSubject, region: RegionIx)
         (evaluator.ledger.free(cx, subject.splits[0], region) + own_load).saturating_sub(evaluator.spare[region.at()]);
     let fits = if free >= per_basis_point * 10_000 { 10_000 } else { (free / per_basis_point) as u16 / GRAIN * GRAIN };
     let max_share = Bps::clamped(u64::from(fits)).max(current);
-    (max_share, (max_share == Bps::ZERO || (workload.single_site && max_share < Bps::FULL)).then_some(BarReason::Full))
+    let is_full = max_share == Bps::ZERO || (workload.single_site && max_share < Bps::FULL);
+    (max_share, is_full.then_some(BarReason::Full))
 }

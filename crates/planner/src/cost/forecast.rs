@@ -56,6 +56,7 @@ pub fn learn<'a>(costs: &mut CostState, prices: impl Iterator<Item = Option<&'a 
     let samples = (costs.clock.0 + span.0).div_ceil(SAMPLE) - costs.clock.0.div_ceil(SAMPLE);
     costs.pooled.resize(CELLS, EventTally::default());
     for (history, price) in costs.spot_history.iter_mut().zip(prices) {
+        // Where spot capacity does not change the price, its availability does not matter.
         let Some(price) = price.filter(|p| p.with_spot != p.without_spot) else { continue };
         let unchanged = !history.changes.is_empty() && history.up == price.available;
         history.age = Millis(if unchanged { history.age.0 + span.0 } else { 0 });
@@ -76,12 +77,14 @@ fn sample(history: &mut SpotHistory, pooled: &mut [EventTally]) {
     history.recent.push_front(prior_row(history) as u8);
     let base_rate = baseline(history);
     for (interval, ahead) in AHEAD.into_iter().enumerate() {
-        let Some(then) = history.recent.get(ahead).map(|k| usize::from(*k) % PRIOR.len()) else { break };
-        let was_up = then > AGES.len();
-        let cell = then * AHEAD.len() + interval;
+        // The row that the region was in `ahead` samples ago. The later half of the rows is for available capacity.
+        let Some(past_row) = history.recent.get(ahead).map(|row| usize::from(*row) % PRIOR.len()) else { break };
+        let was_up = past_row > AGES.len();
+        let cell = past_row * AHEAD.len() + interval;
         for tally in [&mut history.changes[cell], &mut pooled[cell]] {
             tally.observed += u64::from(was_up != history.up) * ONE;
-            tally.expected += (if was_up { ONE - base_rate } else { base_rate }).max(ONE / 50);
+            let change_by_chance = if was_up { ONE - base_rate } else { base_rate };
+            tally.expected += change_by_chance.max(ONE / 50);
         }
     }
 }
@@ -107,9 +110,10 @@ pub fn forecasts(costs: &CostState) -> Vec<SpotForecast> {
         let row = prior_row(history);
         let base_rate = baseline(history);
         std::array::from_fn(|interval| {
-            let at = |all: &[EventTally]| all.get(row * AHEAD.len() + interval).copied().unwrap_or_default();
-            let all = shrunk(at(&costs.pooled), PRIOR[row][interval] * ONE / 100, 2);
-            let change = |expected: u64| ((shrunk(at(&history.changes), all, 6) * expected) >> SCALE).min(ONE);
+            let tally = |cells: &[EventTally]| cells.get(row * AHEAD.len() + interval).copied().unwrap_or_default();
+            let pooled_rate = shrunk(tally(&costs.pooled), PRIOR[row][interval] * ONE / 100, 2);
+            let own_rate = shrunk(tally(&history.changes), pooled_rate, 6);
+            let change = |by_chance: u64| ((own_rate * by_chance) >> SCALE).min(ONE);
             if history.up { change(ONE - base_rate) } else { ONE - change(base_rate) }
         })
     };

@@ -135,7 +135,7 @@ impl<'a> CostContext<'a> {
             matches!(cx.mode[*s], SplitMode::Open | SplitMode::AllDown)
                 && cx.active_split(*s).is_some_and(|active| !active.weights.is_empty())
         };
-        let all: Vec<usize> = (class.at() * cx.groups..(class.at() + 1) * cx.groups).filter(routed).collect();
+        let all: Vec<usize> = cx.splits_of(class).filter(routed).collect();
         let class_demand = self.demand(&all);
         let subject = |splits: &[usize]| CostSubject {
             key: (class, (!workload.single_site).then(|| cx.group_of(splits[0]))),
@@ -164,7 +164,9 @@ impl<'a> CostContext<'a> {
             return cx.active_split(*only).map(|active| active.weights.clone()).unwrap_or_default();
         }
         let load = |r: usize, s: usize| cx.demand[s].clamp(1, 1 << 40) * u64::from(self.ledger.row(s)[r]);
-        weights(&(0..cx.regions).map(|r| splits.iter().map(|s| load(r, *s)).sum()).collect::<Vec<_>>())
+        let region_load = |region: usize| splits.iter().map(|split| load(region, *split)).sum::<u64>();
+        let loads: Vec<u64> = (0..cx.regions).map(region_load).collect();
+        weights(&loads)
     }
 
     /// When the region's prices go stale. A region without a pool has only its configured cost, which never does.
@@ -187,8 +189,11 @@ impl<'a> CostContext<'a> {
             return split_rtt(subject.splits[0]);
         }
         let busy = subject.splits.iter().filter(|s| self.cx.demand[**s] > 0);
-        let sum: Option<u128> = busy.map(|s| Some(u128::from(split_rtt(*s)?.0) * u128::from(self.cx.demand[*s]))).sum();
-        Some(Millis((sum? / u128::from(subject.model.demand.0)) as u64))
+        let mut weighted_sum = 0_u128;
+        for split in busy {
+            weighted_sum += u128::from(split_rtt(*split)?.0) * u128::from(self.cx.demand[*split]);
+        }
+        Some(Millis((weighted_sum / u128::from(subject.model.demand.0)) as u64))
     }
 }
 
@@ -204,8 +209,8 @@ fn with_volumes<'a>(fleet: &Fleet, economics: &'a Economics, sites: &[VolumeSite
         }
         for workload in economics.to_mut().workloads.iter_mut().filter(|w| placement.classes.contains(&w.class)) {
             workload.volume = workload.volume.max(site.bytes);
-            workload.overlap =
-                workload.overlap.max(Millis(settings.move_time(site.bytes).0.saturating_add(placement.start_time.0)));
+            let move_time = Millis(settings.move_time(site.bytes).0.saturating_add(placement.start_time.0));
+            workload.overlap = workload.overlap.max(move_time);
         }
     }
     economics
@@ -236,6 +241,7 @@ fn is_mostly_evicted(cx: &PlanningContext, region: RegionIx) -> bool {
 
 /// By region: the median round-trip time to its endpoints, measured by the probers near the group's clients.
 fn round_trips(input: &CostInput, group: GroupIx) -> impl Iterator<Item = Option<Millis>> {
+    // By region: a histogram of its endpoints over the round-trip classes.
     let mut counts = vec![[0_u32; 15]; input.fleet.regions.len()];
     for vantage in health::probers_near(input.fleet, group) {
         let Some(Some(report)) = input.view.reports.get(vantage.at()) else { continue };

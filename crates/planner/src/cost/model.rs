@@ -65,10 +65,10 @@ impl CostModel<'_> {
         terms[CostTerm::Replication] = terms[CostTerm::Compute].share(workload.replication_cpu);
         terms[CostTerm::Carbon] = self.instances(self.economics.carbon_price.mul_div(price.carbon, TONNE));
         let Some(tariff) = self.tariff(region) else { return terms };
+        // Bytes per hour: one milli-request per second is 3.6 requests per hour.
         let bytes = |load: MilliRps, each: u64| load.0.saturating_mul(each).saturating_mul(36) / 10;
-        terms[CostTerm::Egress] = self
-            .prorate(tiered(tariff, bytes(self.class_demand, workload.response_bytes).saturating_mul(MONTH)))
-            .mul_div(1, MONTH);
+        let monthly_bytes = bytes(self.class_demand, workload.response_bytes).saturating_mul(MONTH);
+        terms[CostTerm::Egress] = self.prorate(tiered(tariff, monthly_bytes)).mul_div(1, MONTH);
         let between_zones = tariff.between_zones.unwrap_or_default();
         terms[CostTerm::Egress] += between_zones.mul_div(bytes(self.demand, workload.zone_bytes), GB);
         terms[CostTerm::Dns] = self.per_million(tariff.dns_per_million.share(workload.dns_share));
@@ -129,12 +129,15 @@ impl CostModel<'_> {
     fn migration_cost(&self) -> PicoDollars {
         self.prorate(self.fleet.classes[self.workload.class.at()].migration_cost)
     }
+    /// This part's share of a cost of the whole class.
     fn prorate(&self, of_class: PicoDollars) -> PicoDollars {
         of_class.mul_div(self.demand.0, self.class_demand.0)
     }
+    /// The cost of the instances that the load needs, at `each` per instance.
     fn instances(&self, each: PicoDollars) -> PicoDollars {
         each.mul_div(self.demand.0, self.workload.per_instance.0)
     }
+    /// The cost of an hour's requests at `price` per million. One milli-request per second is 3.6 requests per hour.
     fn per_million(&self, price: PicoDollars) -> PicoDollars {
         price.mul_div(self.demand.0.saturating_mul(36), 10_000_000)
     }
@@ -145,13 +148,13 @@ impl CostModel<'_> {
     /// and the same region as another zone.
     fn transfer_cost(&self, from: RegionIx, to: RegionIx, bytes: u64) -> TransferCost {
         let Some(tariff) = self.tariff(from) else { return TransferCost::default() };
-        let a = &self.fleet.regions[from.at()];
-        let b = &self.fleet.regions[to.at()];
+        let source = &self.fleet.regions[from.at()];
+        let destination = &self.fleet.regions[to.at()];
         let per_gb = match tariff.to_regions.iter().find(|(region, _)| *region == to) {
             _ if from == to => Some(tariff.between_zones.unwrap_or_default()),
             Some((_, price)) => Some(*price),
-            None if a.provider != b.provider => None,
-            None => Some(if a.area == b.area { tariff.same_area } else { tariff.other_area }),
+            None if source.provider != destination.provider => None,
+            None => Some(if source.area == destination.area { tariff.same_area } else { tariff.other_area }),
         };
         if let Some(per_gb) = per_gb {
             return TransferCost { egress: self.prorate(per_gb.mul_div(bytes, GB)), nat: PicoDollars::ZERO };

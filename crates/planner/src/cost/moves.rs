@@ -54,13 +54,13 @@ impl MoveCosts {
     ) {
         let least = (0..values.len()).min_by_key(|k| values[*k]).unwrap_or(0);
         for to in 0..values.len() {
-            let by = |from: usize| values[from] + price(self.cost(from, to));
+            let value_via = |from: usize| values[from] + price(self.cost(from, to));
             let from = match self {
                 Self::Uniform(_) => least,
-                Self::Matrix(n, _) => (0..*n).min_by_key(|from| by(*from)).unwrap_or(to),
+                Self::Matrix(n, _) => (0..*n).min_by_key(|from| value_via(*from)).unwrap_or(to),
             };
-            if by(from) < values[to] {
-                values[to] = by(from);
+            if value_via(from) < values[to] {
+                values[to] = value_via(from);
                 taken(from, to);
             }
         }
@@ -98,12 +98,17 @@ pub(super) fn distance(model: &CostModel, a: &[Weight], b: &[Weight]) -> PicoDol
 /// How much longer this move would count as a flap, or `None` if it is not one.
 pub(super) fn flap_time_left(history: &MoveHistory, from: &[Weight], to: &[Weight], now: Millis) -> Option<Millis> {
     let returns = history.departures.iter().filter(|d| share(to, d.region) > share(from, d.region));
-    returns.map(|d| Millis((d.at.0 + FLAP_WINDOW.0).saturating_sub(now.0))).max().filter(|left| left.0 > 0)
+    let time_left = |departure: &Departure| Millis((departure.at.0 + FLAP_WINDOW.0).saturating_sub(now.0));
+    returns.map(time_left).max().filter(|left| left.0 > 0)
 }
 
 /// Adds a move to a history.
 pub(super) fn push_move(history: &mut MoveHistory, from: &[Weight], to: &[Weight], now: Millis) {
     history.flaps += u32::from(flap_time_left(history, from, to, now).is_some());
-    history.departures.retain(|l| l.at.0 + FLAP_WINDOW.0 > now.0 && share(from, l.region) <= share(to, l.region));
+    history.departures.retain(|departure| {
+        let is_recent = departure.at.0 + FLAP_WINDOW.0 > now.0;
+        let departs_again = share(from, departure.region) > share(to, departure.region);
+        is_recent && !departs_again
+    });
     history.departures.extend(gains(to, from).map(|lost| Departure { region: lost.region, at: now }));
 }

@@ -5,10 +5,11 @@ use tidegate_domain::PicoDollars;
 /// The most that is added to a move's cost: five cents.
 const PADDING: PicoDollars = PicoDollars(PicoDollars::DOLLAR.0 / 20);
 
-/// The cost of a move plus half, but at most [`PADDING`] more. Evidence is measured in this unit.
+/// The cost of a move plus a margin of half that cost, but at most [`PADDING`]. The evidence for a move, which is what
+/// it would have saved so far and is forecast to save, is compared with this padded cost.
 ///
-/// A move that costs almost nothing would be justified by almost any difference in price, so traffic would follow
-/// noise. The margin prevents that, and its cap keeps it from delaying expensive moves.
+/// Ordinary price noise soon adds up to the cost of a cheap move, so the margin asks for half as much evidence again.
+/// For an expensive move that would be a long wait, so the margin is capped.
 pub(super) fn padded(cost: PicoDollars) -> PicoDollars {
     cost + PicoDollars(cost.0 >> 1).min(PADDING)
 }

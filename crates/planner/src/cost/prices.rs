@@ -30,9 +30,9 @@ pub fn accept_reading(
     }
     quotes.resize(fleet.regions.len(), Quote::default());
     let quote = &mut quotes[pool.region.at()];
-    let plausible = |price| {
-        (pool.list_price.mul_div(1, PRICE_DIVISOR_MAX)..=pool.list_price.mul_div(PRICE_FACTOR_MAX, 1)).contains(&price)
-    };
+    let price_min = pool.list_price.mul_div(1, PRICE_DIVISOR_MAX);
+    let price_max = pool.list_price.mul_div(PRICE_FACTOR_MAX, 1);
+    let plausible = |price: PicoDollars| (price_min..=price_max).contains(&price);
     match *value {
         FeedValue::OnDemand(price) | FeedValue::Spot(price) if !plausible(price) => Err(ReadingRejection::Implausible),
         FeedValue::OnDemand(price) => keep(&mut quote.on_demand, price, reading),
@@ -47,7 +47,7 @@ pub fn accept_reading(
 fn keep<T>(stored: &mut Option<AcceptedValue<T>>, value: T, reading: &FeedReading) -> Result<(), ReadingRejection> {
     // A reading older than the stored one is refused, but only while the stored one is fresh. If the feed's clock was
     // ahead and has been set back, the stored timestamp would otherwise block new readings until the clock caught up.
-    if stored.as_ref().is_some_and(|h| h.at > reading.at && h.fresh_until > reading.available_at) {
+    if stored.as_ref().is_some_and(|stored| stored.at > reading.at && stored.fresh_until > reading.available_at) {
         return Err(ReadingRejection::Late);
     }
     *stored = Some(AcceptedValue { value, at: reading.at, fresh_until: reading.fresh_until });
@@ -73,16 +73,16 @@ impl InstancePrice {
     /// Uses the latest values regardless of their age, and the pool's configured values where there are none.
     #[must_use]
     pub fn of(economics: &Economics, pool: &InstancePool, quote: &Quote) -> Self {
-        let never = Wall(i64::MAX);
-        let missing = Wall(i64::MIN);
-        let mut until = quote.on_demand.map_or(never, |f| f.fresh_until);
+        let never_stale = Wall(i64::MAX);
+        let already_stale = Wall(i64::MIN);
+        let mut until = quote.on_demand.map_or(never_stale, |f| f.fresh_until);
         let uses_spot = pool.spot_share > Bps::ZERO;
         if uses_spot {
-            until = until.min(quote.spot.map_or(missing, |f| f.fresh_until));
-            until = until.min(quote.available.map_or(never, |f| f.fresh_until));
+            until = until.min(quote.spot.map_or(already_stale, |f| f.fresh_until));
+            until = until.min(quote.available.map_or(never_stale, |f| f.fresh_until));
         }
         if economics.carbon_price > PicoDollars::ZERO {
-            let without_feed = if pool.carbon.is_some() { never } else { missing };
+            let without_feed = if pool.carbon.is_some() { never_stale } else { already_stale };
             until = until.min(quote.carbon.map_or(without_feed, |f| f.fresh_until));
         }
         let without_spot = quote.on_demand.map_or(pool.list_price, |f| f.value);

@@ -29,6 +29,9 @@ const INFEASIBLE_GRACE: Millis = Millis(900_000);
 /// About a trillion dollars. Capping hourly costs keeps forecast sums within 128 bits, however large the demand.
 const HOURLY_MAX: PicoDollars = PicoDollars(1 << 80);
 
+/// The `lead` for [`account::track_layout`] with which the whole cost of reaching a new layout counts.
+const FULL_LEAD: u64 = 100;
+
 /// The hourly cost of a whole subject in one region.
 #[derive(Debug, Clone, Copy, Default)]
 struct HourlyRate {
@@ -75,7 +78,8 @@ pub(super) fn run(
     costs.month = month(wall);
     costs.spent.resize(cx.q.fleet.services.len(), MonthlySpend::default());
     costs.spot_history.resize_with(cx.regions, Default::default);
-    forecast::learn(costs, evaluator.prices.iter().map(|p| p.as_ref().filter(|p| p.until > wall)), span);
+    let fresh_prices = evaluator.prices.iter().map(|price| price.as_ref().filter(|price| price.until > wall));
+    forecast::learn(costs, fresh_prices, span);
     let subjects: Vec<CostSubject> = evaluator.economics.workloads.iter().flat_map(|w| evaluator.subjects(w)).collect();
     let output = CostOutput {
         cheapest: cheapest(evaluator, &subjects),
@@ -197,7 +201,7 @@ impl CostTick<'_> {
         }
         let cx = evaluator.cx;
         let first = subject.splits[0];
-        let to = account::track_layout(account, &subject.model, &subject.current, self.now, 100);
+        let to = account::track_layout(account, &subject.model, &subject.current, self.now, FULL_LEAD);
         let lost = |w: Weight| is_displaced(cx, first, w.region) || pinned(cx.location(first, w.region));
         let decided = last_move_decision(evaluator, subject);
         let ramping = has_economic_ramp(evaluator, subject);
@@ -256,7 +260,7 @@ impl CostTick<'_> {
         let saving = |at: usize, to: usize| tasks[at].cost - tasks[to].cost;
         // Whether a rule, rather than the algorithm's own choice, keeps the layout unchanged for this tick. The cost
         // bound cannot cover what is paid meanwhile, so that goes into its allowance below.
-        let mut held = true;
+        let mut is_blocked = true;
         if let Some(running) = self.running_decision(evaluator, subject).filter(|r| feasible.admits(&r.goal, margin)) {
             decision = running.clone();
         } else if let Some(BestMove { to, evidence, stay }) = move_to_consider(round.choose(account), refused) {
@@ -266,11 +270,11 @@ impl CostTick<'_> {
             let stay = stay.or_else(|| veto(evaluator, subject, &account.layouts[to].weights, evidence));
             match stay {
                 None => {
-                    held = false;
+                    is_blocked = false;
                     account.rebate = saving(account.active, to);
                     spent.moves += evidence.cost;
                 }
-                Some(StayReason::Best | StayReason::Evidence) => held = evidence.basis == MoveBasis::Free,
+                Some(StayReason::Best | StayReason::Evidence) => is_blocked = evidence.basis == MoveBasis::Free,
                 Some(StayReason::Regret(_)) => {}
                 Some(_) => account.totals.forgone += saving(account.active, to),
             }
@@ -282,7 +286,7 @@ impl CostTick<'_> {
         {
             decision.stay = Some(StayReason::AboveCeiling(region));
         }
-        if account.tracking && held {
+        if account.tracking && is_blocked {
             account.totals.allowance += saving(account.active, account.shadow).max(PicoDollars::ZERO);
         }
         self.add_carbon_and_time(subject, account, &rates);
@@ -324,19 +328,22 @@ impl CostTick<'_> {
 
     /// Adds the candidate layouts: every region that can carry the load alone, and the solver's proposal.
     fn add_candidates(&self, subject: &CostSubject, account: &mut CostAccount, feasible: &Feasible) {
-        let lead = if account.totals.moves == 0 { HEAD_START } else { 100 };
+        let lead = if account.totals.moves == 0 { HEAD_START } else { FULL_LEAD };
         let mut offer = |weights: &[Weight]| {
             if feasible.admits(weights, Bps::ZERO) {
                 account::track_layout(account, &subject.model, weights, self.now, lead);
             }
         };
-        (0..feasible.max_share.len()).for_each(|r| offer(&[Weight { region: r.into(), share: Bps::FULL }]));
+        for region in 0..feasible.max_share.len() {
+            offer(&[Weight { region: region.into(), share: Bps::FULL }]);
+        }
         let proposal = self.proposals.binary_search_by_key(&subject.key, |p| p.of).ok().map(|at| &self.proposals[at]);
         if let Some(proposal) = proposal.filter(|p| p.amounts.len() == feasible.max_share.len()) {
             offer(&weights(&proposal.amounts));
         }
     }
 
+    /// Prices this tick, and the forecast intervals, for one feasible layout.
     fn task(&self, weights: &[Weight], rates: &[HourlyRate]) -> LayoutTick {
         let mut task = LayoutTick { feasible: true, ..LayoutTick::default() };
         let mut hourly = PicoDollars::ZERO;
@@ -345,9 +352,9 @@ impl CostTick<'_> {
             let rate = &rates[w.region.at()];
             let now = rate.now.share(w.share);
             let swing = rate.swing.share(w.share);
-            let up = if rate.unavailable { now - swing } else { now };
-            for (expected, without) in task.expected.iter_mut().zip(self.forecasts[w.region.at()]) {
-                expected.0 += up.0 + ((swing.0 * i128::from(without)) >> SCALE);
+            let with_spot = if rate.unavailable { now - swing } else { now };
+            for (expected, chance_unavailable) in task.expected.iter_mut().zip(self.forecasts[w.region.at()]) {
+                expected.0 += with_spot.0 + ((swing.0 * i128::from(chance_unavailable)) >> SCALE);
             }
             hourly += now;
             unavailable += u64::from(rate.unavailable) * u64::from(w.share.get());
@@ -429,7 +436,8 @@ fn stay_reason(
 ) -> Option<StayReason> {
     let cx = evaluator.cx;
     let first = subject.splits[0];
-    let dwell = cx.q.state.moved.get(subject.key.0.at()).copied().flatten().map(|at| cx.q.now.since(at));
+    let last_moved = cx.q.state.moved.get(subject.key.0.at()).copied().flatten();
+    let dwell = last_moved.map(|at| cx.q.now.since(at));
     if let Some(dwell) = dwell.filter(|dwell| *dwell < cx.q.fleet.rules.min_dwell && !resumed) {
         return Some(StayReason::DwellTime(dwell));
     }
@@ -445,7 +453,8 @@ fn stay_reason(
     if let Some(reason) = hold.or_else(|| subject.splits.iter().any(busy).then_some(Reason::SafetyFirst)) {
         return Some(StayReason::Held(reason_message(&reason, cx.q.fleet)));
     }
-    let left = (evaluator.economics.budget(cx.service_of(first))?.moves? - spent.moves).max(PicoDollars::ZERO);
+    let budget = evaluator.economics.budget(cx.service_of(first))?;
+    let left = (budget.moves? - spent.moves).max(PicoDollars::ZERO);
     (cost > left).then_some(StayReason::Budget(left))
 }
 
@@ -465,6 +474,7 @@ fn cheapest(evaluator: &CostContext, subjects: &[CostSubject]) -> Vec<RegionIx> 
 /// Year × 12 + month − 1, by the Gregorian calendar in UTC.
 fn month(wall: Wall) -> u32 {
     // Starting the year in March puts the leap day last, and gives 153 days per five months.
+    // Days are counted from 1 March of the year 0. Four centuries have 146,097 of them, and four years 1,461.
     let days = wall.0.max(0) / 86_400_000 + 719_468;
     let century = (4 * days + 3) / 146_097;
     let in_century = days - century * 146_097 / 4;

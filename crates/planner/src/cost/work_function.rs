@@ -120,7 +120,9 @@ impl AccountTick<'_> {
         let uncapped = work[account.active];
         self.moves.relax(&mut work, padded, |_, _| {});
         account.overflow += uncapped - work[account.active];
-        account.layouts.iter_mut().zip(work).for_each(|(layout, work)| layout.work = work);
+        for (layout, work) in account.layouts.iter_mut().zip(work) {
+            layout.work = work;
+        }
         self.update_regret_limit(account);
     }
 
@@ -153,18 +155,21 @@ impl AccountTick<'_> {
         let cost_via = |k: &usize| account.layouts[*k].best + self.moves.cost(*k, previous);
         let next = self.others(previous).min_by_key(cost_via).filter(|k| cost_via(k) <= account.layouts[previous].best);
         account.shadow = next.unwrap_or(previous);
-        let open = || self.tasks.iter().filter(|t| t.feasible).map(|t| t.cost);
-        let floor = open().min().unwrap_or_default();
+        let feasible_costs = || self.tasks.iter().filter(|task| task.feasible).map(|task| task.cost);
+        let floor = feasible_costs().min().unwrap_or_default();
         totals.shadow += self.moves.cost(previous, account.shadow) + self.tasks[account.shadow].cost;
         totals.paid += self.tasks[account.active].cost;
         totals.floor += floor;
-        totals.tick_max = totals.tick_max.max(open().max().unwrap_or_default() - floor);
+        totals.tick_max = totals.tick_max.max(feasible_costs().max().unwrap_or_default() - floor);
         totals.move_max = totals.move_max.max(self.moves.max_cost());
-        let lead = (totals.paid - totals.floor) - (totals.shadow - totals.floor).mul_div(3, 2);
+        let excess = totals.paid - totals.floor;
+        let shadow_excess = totals.shadow - totals.floor;
+        let lead = excess - shadow_excess.mul_div(3, 2);
         let tolerated = if account.tracking { PicoDollars::ZERO } else { totals.move_max.mul_div(2, 1) };
         account.tracking = lead > tolerated;
     }
 
+    /// The feasible layouts other than `than`.
     fn others(&self, than: usize) -> impl Iterator<Item = usize> {
         (0..self.tasks.len()).filter(move |k| *k != than && self.tasks[*k].feasible)
     }
@@ -192,8 +197,10 @@ impl AccountTick<'_> {
         let ahead = self.potential();
         // The account may flap only as often as the optimum does. Which layout the optimum is in now is not known until
         // later, but it is a feasible one, so it has flapped at least as often as the one with the fewest flaps.
-        let allowed = layouts.iter().zip(self.tasks).filter(|(_, t)| t.feasible).map(|(l, _)| l.history.flaps).min();
-        let flap_budget_spent = allowed.is_none_or(|flaps| flaps <= account.history.flaps) && self.violated.is_none();
+        let feasible_layouts = layouts.iter().zip(self.tasks).filter(|(_, task)| task.feasible);
+        let flaps_allowed = feasible_layouts.map(|(layout, _)| layout.history.flaps).min();
+        let flap_budget_spent =
+            flaps_allowed.is_none_or(|flaps| flaps <= account.history.flaps) && self.violated.is_none();
         let evaluated = self.others(at).map(|to| {
             let (mut choice, rank) = self.evaluate_move(account, to, ahead[at] - ahead[to]);
             let pays = choice.stay.is_none();
@@ -312,16 +319,16 @@ impl AccountTick<'_> {
             return (self.saving_within(from, to, window), window);
         }
         let mut saving = PicoDollars::ZERO;
-        let mut stay = 0;
+        let mut horizon = 0;
         for (interval, quarters) in QUARTERS.into_iter().enumerate() {
             let hourly = self.tasks[from].expected[interval] - self.tasks[to].expected[interval];
-            if stay >= HORIZON_MAX || (stay >= HORIZON_MIN && hourly <= PicoDollars::ZERO) {
+            if horizon >= HORIZON_MAX || (horizon >= HORIZON_MIN && hourly <= PicoDollars::ZERO) {
                 break;
             }
             saving += over_quarters(hourly, quarters);
-            stay += quarters;
+            horizon += quarters;
         }
-        (saving, Millis(stay * Millis::HOUR.0 / 4))
+        (saving, Millis(horizon * Millis::HOUR.0 / 4))
     }
 }
 

@@ -144,7 +144,7 @@ impl Ledger {
     /// Places `want`, the split's unplaced share, in one region that can hold all unplaced load of the class,
     /// preferring a region that the class already uses. Returns the amount placed: all or nothing.
     pub(crate) fn fill_one(&mut self, cx: &PlanningContext, split: usize, want: u16, pass: FillPass) -> u16 {
-        let class = || cx.class_of(split).at() * cx.groups..(cx.class_of(split).at() + 1) * cx.groups;
+        let class = || cx.splits_of(cx.class_of(split));
         let unplaced: Load = class().map(|s| quantum(cx, s) * Load::from(self.unplaced[s])).sum();
         let has_headroom = |r: &&RegionIx| receives(cx, split, **r, pass) && self.free(cx, split, **r) >= unplaced;
         let unused = |r: &&RegionIx| class().all(|s| self.get(s, **r) == 0);
@@ -170,7 +170,8 @@ impl Ledger {
         let mut left = want;
         for region in unevicted {
             let here = self.free(cx, split, region);
-            let part = ((Load::from(left) * here / free.max(1)) as u16).min(allowed(self, region));
+            let proportional = (Load::from(left) * here / free.max(1)) as u16;
+            let part = proportional.min(allowed(self, region));
             self.put(cx, split, region, part);
             left -= part;
             free -= here;
@@ -270,10 +271,11 @@ impl Ledger {
     ) -> bool {
         let gain = |r: usize| self.row(split)[r].saturating_sub(row[r]);
         let placed: u16 = (0..cx.regions).map(gain).sum();
-        let real = (0..cx.regions).any(|r| quantum(cx, split) * Load::from(gain(r)) > slack[r]);
+        let exceeds_rounding = (0..cx.regions).any(|r| quantum(cx, split) * Load::from(gain(r)) > slack[r]);
         // Pods are sized to fit their load exactly, so what rounding has shed must be admitted too.
         let completes = placed == unplaced && cx.backends.placement(cx.backend_of(split)).is_some();
-        completes || ((placed == unplaced || placed >= REFILL_MIN) && (real || quantum(cx, split) == 0))
+        let is_large_enough = placed == unplaced || placed >= REFILL_MIN;
+        completes || (is_large_enough && (exceeds_rounding || quantum(cx, split) == 0))
     }
     /// Per region: the headroom that rounding alone may leave, up to two basis points for each shed split there.
     pub(crate) fn rounding_slack(&self, cx: &PlanningContext) -> Vec<Load> {
@@ -318,8 +320,8 @@ pub(crate) struct ChangedRegions {
 
 pub(crate) fn changed(before: &[u16], after: &[u16]) -> ChangedRegions {
     let all = || before.iter().zip(after).enumerate();
-    let gained = all().filter(|(_, (b, a))| a > b).map(|(r, _)| RegionIx::from(r));
-    let lost = all().filter(|(_, (b, a))| a < b).map(|(r, _)| RegionIx::from(r));
+    let gained = all().filter(|(_, (old, new))| new > old).map(|(r, _)| RegionIx::from(r));
+    let lost = all().filter(|(_, (old, new))| new < old).map(|(r, _)| RegionIx::from(r));
     ChangedRegions { gains: gained.collect(), losses: lost.collect() }
 }
 
@@ -348,9 +350,10 @@ fn is_frozen(location: &Location, pass: FillPass) -> bool {
 pub(crate) fn receives(cx: &PlanningContext, split: usize, region: RegionIx, pass: FillPass) -> bool {
     let location = cx.location(split, region);
     let goal = matches!(pass.to, Receivers::Goal | Receivers::GoalIgnoringApis);
-    let owed = || cx.restored(split, region).is_some() || comes_back(cx, split, region);
-    let back = || goal && owed() && cx.may(split, region, MoveKind::Voluntary);
-    let may = cx.may(split, region, pass.kind) || back();
+    // A share that an operator restored, or whose failure followed it elsewhere, returns by a voluntary move.
+    let is_owed = || cx.restored(split, region).is_some() || comes_back(cx, split, region);
+    let may_return = || goal && is_owed() && cx.may(split, region, MoveKind::Voluntary);
+    let may = cx.may(split, region, pass.kind) || may_return();
     if location.drain.is_some() || !may || is_frozen(location, pass) || cx.q.view.held_receivers.contains(&region) {
         return false;
     }
@@ -449,7 +452,8 @@ pub(crate) fn add_weights(cx: &PlanningContext, ledger: &mut Ledger, split: usiz
     let mut placed = 0_u16;
     for w in weights.iter().filter(|w| w.region.at() < cx.regions) {
         // Round up, so that existing load is never underestimated.
-        let part = (u32::from(w.share.get()) * carried).div_ceil(10_000).min(u32::from(10_000 - placed)) as u16;
+        let rounded_up = (u32::from(w.share.get()) * carried).div_ceil(10_000);
+        let part = rounded_up.min(u32::from(10_000 - placed)) as u16;
         ledger.put(cx, split, w.region, part);
         placed += part;
     }

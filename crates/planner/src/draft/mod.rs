@@ -1,4 +1,6 @@
 //! The plan under construction, which the tiers of one cycle share.
+//!
+//! A *tier* is one step of the cycle that moves load: first `safety`, then each kind of paced move in `pace`.
 
 pub(crate) mod ledger;
 pub(crate) mod plan;
@@ -39,17 +41,17 @@ pub(crate) struct Draft {
 impl Draft {
     pub(crate) fn new(cx: &PlanningContext) -> Self {
         let LoadedPlan { ledger: before, fresh } = ledger::of_active_plan(cx);
-        let n = cx.splits();
+        let splits = cx.splits();
         Self {
             now: before.clone(),
             before,
             fresh,
-            touched: vec![false; n],
-            vacated: vec![false; n],
-            waits: vec![Vec::new(); n],
+            touched: vec![false; splits],
+            vacated: vec![false; splits],
+            waits: vec![Vec::new(); splits],
             pending: vec![false; cx.regions],
             goal: None,
-            steps: vec![None; n],
+            steps: vec![None; splits],
             ramps: BTreeMap::new(),
             wake: None,
             clock: cx.q.now,

@@ -115,10 +115,13 @@ fn excluded_endpoints(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<Endpoi
     }
     all.sort_unstable();
     all.dedup();
+    // Where no endpoint would remain, those that are not Down stay in.
     if all.iter().any(|i| !is(*i, Health::Down)) {
         let sites = || members().map(|(i, e, backend)| (i, backend * cx.regions + e.region.at()));
         let mut remains = vec![false; used.len()];
-        sites().filter(|(i, _)| all.binary_search(i).is_err()).for_each(|(_, site)| remains[site] = true);
+        for (i, site) in sites() {
+            remains[site] |= all.binary_search(&i).is_err();
+        }
         let last: BTreeSet<usize> =
             sites().filter(|(_, site)| used[*site] && !remains[*site]).map(|(i, _)| i).collect();
         all.retain(|i| is(*i, Health::Down) || !last.contains(i));
@@ -131,7 +134,7 @@ fn should_exclude(cx: &PlanningContext, endpoint: EndpointIx, status: LocationSt
     let health = cx.health_of(endpoint);
     let is_held = cx.is_held(cx.q.fleet.endpoints[endpoint.at()].service);
     let responds_again = cx.q.health.endpoints.get(endpoint.at()).is_some_and(|h| h.healthy_since.is_some());
-    let acts_on_down = !(is_held || responds_again)
+    let acts_on_down = (!is_held && !responds_again)
         || was_excluded
         || cx.q.view.is_endpoint_drained(endpoint)
         || (cx.safety_on && cx.q.view.cost.is_evicted(endpoint));

@@ -16,9 +16,10 @@ pub fn api_probers(fleet: &Fleet, provider: ProviderIx) -> Vec<VantageIx> {
     let name = format!("api {}", fleet.providers[provider.at()].name);
     let outside = ranked(fleet, &name, |r| fleet.provider_of(r) != provider);
     let mut chosen: Vec<(VantageIx, ProviderIx)> = Vec::new();
-    for (v, p) in &outside {
-        if chosen.len() < 3 && chosen.iter().all(|c| c.1 != *p) {
-            chosen.push((*v, *p));
+    for (vantage, host) in &outside {
+        let is_new_provider = chosen.iter().all(|(_, other)| other != host);
+        if chosen.len() < 3 && is_new_provider {
+            chosen.push((*vantage, *host));
         }
     }
     let enough = if fleet.vantages.len() <= PROBE_FROM_ALL { PROBE_FROM_ALL } else { PROBE_FROM };
@@ -27,7 +28,7 @@ pub fn api_probers(fleet: &Fleet, provider: ProviderIx) -> Vec<VantageIx> {
             chosen.push(candidate);
         }
     }
-    let mut vantages: Vec<VantageIx> = chosen.into_iter().map(|c| c.0).collect();
+    let mut vantages: Vec<VantageIx> = chosen.into_iter().map(|(vantage, _)| vantage).collect();
     vantages.sort_unstable();
     vantages
 }
@@ -72,6 +73,7 @@ pub(super) fn evaluate(
     (found, wake)
 }
 
+/// The impairment that the probes of the provider's API show, if any. It outlasts the failures by `up_after`.
 fn probed(
     fleet: &Fleet,
     provider: ProviderIx,
@@ -79,6 +81,7 @@ fn probed(
     previous: Option<&ApiImpairment>,
     now: Mono,
 ) -> Option<ApiCause> {
+    // In a report, the APIs follow the endpoints.
     let target = fleet.endpoints.len() + fleet.apis.iter().position(|a| a.provider == provider)?;
     let mut members: Vec<Voter<'_>> = api_probers(fleet, provider).iter().map(|v| voters[v.at()]).collect();
     members.sort_by_key(|voter| (voter.provider, voter.vantage));

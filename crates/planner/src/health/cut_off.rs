@@ -71,15 +71,15 @@ pub(super) fn exclude(
 fn was_first(fleet: &Fleet, voters: &[Voter<'_>], old: &CutOffProber) -> bool {
     let CutOffCause::Contradicted { failing, .. } = old.cause else { return false };
     let Some(voter) = voters.get(old.vantage.at()) else { return false };
-    let mut same = 0_u32;
+    let mut still_failing = 0_u32;
     let mut contradicting = 0_u32;
     for e in (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region != voter.region).map(EndpointIx::from) {
         if voter.sees(e) == TargetState::Failing {
-            same += 1;
+            still_failing += 1;
             contradicting += u32::from(healthy_votes(fleet, voters, voter, e).is_some());
         }
     }
-    same >= failing && contradicting * 2 < same
+    still_failing >= failing && contradicting * 2 < still_failing
 }
 
 fn references(report: &VantageReport) -> CutOffCause {
@@ -100,6 +100,7 @@ fn contradicted(
     let is_own = |(i, _): &(usize, &TargetState)| fleet.endpoints.get(*i).is_none_or(|e| e.region == voter.region);
     let failing = targets.iter().filter(|t| **t == TargetState::Failing).count();
     let probed = targets.iter().filter(|t| **t != TargetState::Unseen).count();
+    // A shortcut: too few targets fail, even if none of those in its own region counted.
     if failing == 0 || (failing as u64) * 100 < (probed.saturating_sub(own_region_size) as u64) * CONTRADICTED_PERCENT {
         return None;
     }
@@ -109,10 +110,9 @@ fn contradicted(
     let mut providers: BTreeSet<ProviderIx> = BTreeSet::new();
     for (i, state) in targets.iter().enumerate().filter(|t| !is_own(t)) {
         all += u32::from(*state != TargetState::Unseen);
-        let healthy = (*state == TargetState::Failing)
-            .then(|| healthy_votes(fleet, voters, voter, EndpointIx::from(i)))
-            .flatten();
-        if let Some(healthy) = healthy {
+        if *state == TargetState::Failing
+            && let Some(healthy) = healthy_votes(fleet, voters, voter, EndpointIx::from(i))
+        {
             contradicting += 1;
             others = others.min(healthy);
             providers.insert(fleet.provider_of(fleet.endpoints[i].region));
@@ -130,7 +130,9 @@ fn contradicted(
 /// The number of endpoints in each region.
 fn sizes(fleet: &Fleet) -> Vec<usize> {
     let mut sizes = vec![0; fleet.regions.len()];
-    fleet.endpoints.iter().for_each(|e| sizes[e.region.at()] += 1);
+    for endpoint in &fleet.endpoints {
+        sizes[endpoint.region.at()] += 1;
+    }
     sizes
 }
 
@@ -148,7 +150,8 @@ fn healthy_votes(fleet: &Fleet, voters: &[Voter<'_>], voter: &Voter<'_>, target:
             TargetState::Failing => {}
             TargetState::Ok | TargetState::Slow | TargetState::UserPath => {
                 healthy += 1;
-                spans_two_providers |= *first.get_or_insert(other.provider) != other.provider;
+                let first_provider = *first.get_or_insert(other.provider);
+                spans_two_providers |= other.provider != first_provider;
             }
         }
         probed += 1;

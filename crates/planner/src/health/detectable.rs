@@ -73,12 +73,13 @@ fn surviving_probers(fleet: &Fleet, loss: Subject, region: RegionIx) -> Vec<Regi
     regions.filter(|r| !contains(fleet, loss, *r)).collect()
 }
 
+/// Explains why the loss is handled (`Ok`) or why it is not (`Err`).
 fn check_loss(fleet: &Fleet, serving: &[RegionIx], loss: Subject) -> Result<String, String> {
-    let (lost, left): (Vec<RegionIx>, Vec<RegionIx>) = serving.iter().partition(|r| contains(fleet, loss, **r));
+    let (lost, surviving): (Vec<RegionIx>, Vec<RegionIx>) = serving.iter().partition(|r| contains(fleet, loss, **r));
     if lost.is_empty() {
         return Ok("it has no endpoints".to_owned());
     }
-    if left.is_empty() {
+    if surviving.is_empty() {
         return Ok("it holds every endpoint, so there is nowhere to fail over to".to_owned());
     }
     if let Some(unseen) = serving.iter().find(|r| surviving_probers(fleet, loss, **r).is_empty()) {
@@ -156,7 +157,9 @@ fn quorum(fleet: &Fleet, serving: &[RegionIx], loss: Subject, lost: &[RegionIx])
         let probers = surviving_probers(fleet, loss, *region).into_iter().map(|r| fleet.provider_of(r));
         let probers: Vec<ProviderIx> = probers.collect();
         let voters: Vec<ProviderIx> = probers.iter().copied().filter(votes).collect();
-        match (probers.iter().collect::<BTreeSet<_>>().len(), voters.iter().collect::<BTreeSet<_>>().len()) {
+        let probing_providers = probers.iter().collect::<BTreeSet<_>>().len();
+        let voting_providers = voters.iter().collect::<BTreeSet<_>>().len();
+        match (probing_providers, voting_providers) {
             (0, _) => Err("no vantage probes it from outside".to_owned()),
             (1, _) => Err(format!("only vantages in {} probe it from outside", fleet.providers[probers[0].at()].name)),
             (_, spanned) if spanned >= 2 && voters.len() * 2 >= probers.len() => Ok(quorum_message(&voters, spanned)),
@@ -164,6 +167,7 @@ fn quorum(fleet: &Fleet, serving: &[RegionIx], loss: Subject, lost: &[RegionIx])
         }
     };
     let mut answers: Vec<Result<String, String>> = lost.iter().map(of_region).collect();
+    // A provider is Down once two of its regions are, or its only one. With successes first, that answer decides.
     answers.sort_by_key(Result::is_err);
     answers.swap_remove(lost.len().min(2) - 1)
 }

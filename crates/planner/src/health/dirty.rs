@@ -42,7 +42,9 @@ impl DirtyEndpoints {
         };
         let individually = Self::all_except(fleet, counts, is_stable);
         let mut dirty = vec![0; fleet.regions.len()];
-        individually.endpoints.iter().for_each(|i| dirty[fleet.endpoints[*i].region.at()] += 1);
+        for i in &individually.endpoints {
+            dirty[fleet.endpoints[*i].region.at()] += 1;
+        }
         // A region that goes Down takes its healthy endpoints with it, and possibly those of its whole provider.
         let mut at_risk = vec![false; fleet.providers.len()];
         for ((region, stable), dirty) in fleet.regions.iter().zip(&individually.stable).zip(dirty) {

@@ -83,7 +83,9 @@ impl RegionViews {
             }
         }
         for (views, healthy) in views.iter_mut().zip(&healthy) {
-            views.iter_mut().for_each(|s| s.all += healthy);
+            for view in views {
+                view.all += healthy;
+            }
         }
         Self { views, has_endpoints, uses_inside, suspect }
     }
@@ -131,7 +133,8 @@ fn provider_votes(own: &[usize], panels: &[RegionVoters<'_>], views: &[Vec<Regio
     for r in own {
         let panel = &panels[*r];
         for (member, view) in panel.members[..panel.foreign].iter().zip(&views[*r]) {
-            by_vantage.entry(member.vantage).or_insert((*member, Vec::new())).1.push(view.vote());
+            let (_, votes) = by_vantage.entry(member.vantage).or_insert((*member, Vec::new()));
+            votes.push(view.vote());
         }
     }
     let provider_vote = |(member, votes): &(Voter<'_>, Vec<VoteKind>)| {

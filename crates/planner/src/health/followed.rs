@@ -1,6 +1,8 @@
 //! Detects failures that followed the traffic to another region. The requests or the load then cause the failure, and
 //! moving again would only carry it from region to region.
 //!
+//! The *origin* is the region that the traffic left, and a *receiver* is one that took it over.
+//!
 //! This module moves nothing itself; `pace` moves the traffic back.
 
 use super::traffic::{ERRORS_MIN, EdgeStats, OBSERVATION_TIME, RegionStats, hold};
@@ -113,7 +115,8 @@ impl Origin {
     }
 
     fn receiver_status(&self, diversion: &Diversion, sum: &EdgeStats, now: Mono) -> ReceiverStatus {
-        if sum.edges == 0 || self.since.map_or(diversion.since, |s| s.max(diversion.since)) + OBSERVATION_TIME > now {
+        let observed_since = self.since.map_or(diversion.since, |since| since.max(diversion.since));
+        if sum.edges == 0 || observed_since + OBSERVATION_TIME > now {
             return ReceiverStatus::Undecided;
         }
         if self.slow {

@@ -51,9 +51,12 @@ fn waived_endpoints(input: &CycleInput, output: &CycleOutput) -> Option<CycleInp
     let providers: BTreeSet<_> = needed.filter_map(|(e, _)| down_provider(e)).collect();
     let mut waived: Option<CycleInput> = None;
     for (i, (e, _)) in endpoints().enumerate().filter(|(_, (_, h))| is_held(h)) {
-        if (is_needed(e) || down_provider(e).is_some_and(|p| providers.contains(&p)))
-            && let Some(health) = waived.get_or_insert_with(|| input.clone()).state.endpoints.get_mut(i)
-        {
+        let is_waived = is_needed(e) || down_provider(e).is_some_and(|provider| providers.contains(&provider));
+        if !is_waived {
+            continue;
+        }
+        let new_input = waived.get_or_insert_with(|| input.clone());
+        if let Some(health) = new_input.state.endpoints.get_mut(i) {
             health.healthy_since = Some(PRESUMED_HEALTHY);
         }
     }

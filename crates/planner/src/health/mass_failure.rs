@@ -72,7 +72,9 @@ pub(super) fn measure(pass: &HealthPass<'_>, proposed: &LocationHealth) -> MassF
         return MassFailure::default();
     }
     let mut losing = vec![false; fleet.services.len()];
-    new_downs.for_each(|i| losing[fleet.endpoints[i].service.at()] = true);
+    for i in new_downs {
+        losing[fleet.endpoints[i].service.at()] = true;
+    }
     // Measure against all regions, and against the undrained ones only. A drained region serves until its drain
     // completes, but is not available afterwards. More than half by either measure is a mass failure.
     let mut all = vec![[0_u128; 2]; fleet.services.len()];
@@ -91,9 +93,10 @@ pub(super) fn measure(pass: &HealthPass<'_>, proposed: &LocationHealth) -> MassF
         } else if !was_down {
             onset.last_proposed = onset.last_proposed.max(Some(proposed_at(pass, i)));
         }
+        let was_serving = !was_down || recent;
         for (measure, weight) in part.into_iter().map(u128::from).enumerate() {
-            all[service][measure] += if !was_down || recent { weight } else { 0 };
-            lost[service][measure] += if proposed && (!was_down || recent) { weight } else { 0 };
+            all[service][measure] += if was_serving { weight } else { 0 };
+            lost[service][measure] += if was_serving && proposed { weight } else { 0 };
         }
     }
     let over = |s: usize| (0..2).any(|measure| lost[s][measure] * 2 > all[s][measure]);
@@ -132,9 +135,10 @@ fn serving_capacity(pass: &HealthPass<'_>, services: &[bool]) -> Vec<(usize, [u6
     let mut last = None;
     for ((class, jurisdiction, _), _) in pass.mask.answers.iter().filter(|(_, answer)| answer.allow) {
         // One kind of move is enough, and the kinds of a pair are adjacent.
-        if last.replace((class, jurisdiction)) == Some((class, jurisdiction)) {
+        if last == Some((class, jurisdiction)) {
             continue;
         }
+        last = Some((class, jurisdiction));
         let class =
             fleet.classes.get(class.at()).filter(|c| services[c.service.at()] && c.permitted.contains(*jurisdiction));
         let Some(class) = class else { continue };
@@ -193,7 +197,8 @@ impl MassFailure {
                 && !pass.counts[i].outside_region.is_strong()
                 && let Some(softened) = pass.edges[i].softened()
             {
-                softened_signals.get_or_insert_with(|| pass.edges.to_vec())[i] = softened;
+                let signals = softened_signals.get_or_insert_with(|| pass.edges.to_vec());
+                signals[i] = softened;
             }
         }
         softened_signals
@@ -216,9 +221,8 @@ impl MassFailure {
     }
     /// Whether the Down proposed by endpoint `i`'s own votes must wait.
     pub(super) fn withholds(&self, pass: &HealthPass<'_>, i: usize) -> bool {
-        let on_hold = self.is_mass(pass.fleet.endpoints[i].service)
-            && !pass.was_down(i)
-            && !(pass.counts[i].outside_region.is_strong() && self.admits(pass, i));
+        let is_confirmed = || pass.counts[i].outside_region.is_strong() && self.admits(pass, i);
+        let on_hold = self.is_mass(pass.fleet.endpoints[i].service) && !pass.was_down(i) && !is_confirmed();
         on_hold || awaits_fleet_reports(pass, i)
     }
 
@@ -264,7 +268,8 @@ impl MassFailure {
         if overdue.contains(&true) || pass.softened {
             // When an earlier Down leaves the window, the held capacity may drop to half or less.
             for (_, at) in downs.iter().filter(|d| current[d.0.at()].health == Health::Down) {
-                wake_at(Mono((*at + pass.fleet.rules.mass_failure_window).0.saturating_add(1)));
+                let window_end = *at + pass.fleet.rules.mass_failure_window;
+                wake_at(Mono(window_end.0.saturating_add(1)));
             }
         }
         HoldRecord { recent_downs: downs, held_services, wake }

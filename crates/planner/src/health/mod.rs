@@ -156,16 +156,16 @@ impl HealthAssessment {
     /// Marks these subjects as Down from `now` on, bypassing the mass-failure hold, for what-if queries. The verdicts'
     /// evidence is left unchanged.
     pub(crate) fn with_down(mut self, fleet: &Fleet, lost_subjects: &[Subject], now: Mono) -> Self {
-        let mut fresh = Vec::new();
+        let mut new_downs = Vec::new();
         for (e, health) in self.endpoints.iter_mut().enumerate().filter(|(_, h)| h.health != Health::Down) {
             let endpoint = EndpointIx::from(e);
             if is_within(fleet, endpoint, lost_subjects) {
                 *health = EndpointHealth { health: Health::Down, since: now, healthy_since: None, ..*health };
-                fresh.push((endpoint, now));
+                new_downs.push((endpoint, now));
             }
         }
-        self.recent_downs.retain(|d| fresh.binary_search_by_key(&d.0, |f| f.0).is_err());
-        self.recent_downs.extend(fresh);
+        self.recent_downs.retain(|d| new_downs.binary_search_by_key(&d.0, |f| f.0).is_err());
+        self.recent_downs.extend(new_downs);
         self.recent_downs.sort_unstable();
         for r in (0..fleet.regions.len()).filter(|r| fleet.has_endpoints((*r).into())) {
             let mut own = self.endpoints.iter().zip(&fleet.endpoints).filter(|(_, e)| e.region.at() == r);
@@ -225,19 +225,22 @@ pub fn evaluate_with_rule(
     let (own, own_wake) = own_probers::of(fleet, view, &voters, now);
     own_probers::confirm_healthy(&own, &mut counts);
     let idle = idle::pools(fleet, view, before, &counts);
-    idle::endpoints(fleet, &idle).for_each(|e| counts[e].idle = true);
+    for endpoint in idle::endpoints(fleet, &idle) {
+        counts[endpoint].idle = true;
+    }
     let visibility = FleetVisibility::of(fleet, &voters, &counts, before, now);
     visibility.gate(fleet, &mut counts);
     let hold_wake = visibility.hold_after_partition(fleet, &mut counts, before);
     // The gate and the hold may have withdrawn a quorum.
     own_probers::confirm_healthy(&own, &mut counts);
 
-    let (mut sums, mut single) = traffic::measured(view, before);
-    let slowdowns = traffic::discard_shared(fleet, view, &mut sums, &mut single, &mut counts, before, now);
+    let (mut sums, mut endpoint_stats) = traffic::measured(view, before);
+    let slowdowns = traffic::discard_shared(fleet, view, &mut sums, &mut endpoint_stats, &mut counts, before, now);
     let (followed, follow_wake) = followed::evaluate(&sums, before, now);
     let passive = traffic::evaluate(fleet, &sums, &view.traffic, &counts, before, &followed, now);
-    let (outliers, outlier_wake) = outliers::evaluate(fleet, &sums, &single, &counts, &passive.failures, before, now);
-    let edge_signals = traffic::by_endpoint(fleet, &passive.failures, &outliers, &sums, &single);
+    let (outliers, outlier_wake) =
+        outliers::evaluate(fleet, &sums, &endpoint_stats, &counts, &passive.failures, before, now);
+    let edge_signals = traffic::by_endpoint(fleet, &passive.failures, &outliers, &sums, &endpoint_stats);
     let dirty = &DirtyEndpoints::of(fleet, &counts, &edge_signals, before, now);
     let counts = counts.as_slice();
     let edges = edge_signals.as_slice();
@@ -314,17 +317,21 @@ fn run_pass(pass: &HealthPass<'_>) -> HealthAssessment {
     let mut endpoints = before.endpoints.clone();
     endpoints.resize(fleet.endpoints.len(), EndpointHealth::default());
     let pools = fleet.kubernetes.pools.iter().filter_map(|pool| pool.endpoint);
-    pools.filter(|e| pass.counts[e.at()].idle).for_each(|e| endpoints[e.at()] = EndpointHealth::default());
-    pass.dirty().for_each(|i| endpoints[i] = pass.settle(i, &confirmed, &hold));
+    for idle in pools.filter(|endpoint| pass.counts[endpoint.at()].idle) {
+        endpoints[idle.at()] = EndpointHealth::default();
+    }
+    for i in pass.dirty() {
+        endpoints[i] = pass.settle(i, &confirmed, &hold);
+    }
     let HoldRecord { recent_downs, held_services, wake: hold_wake } = hold.record(pass, &proposed, &endpoints);
     let regions = pass.since(&confirmed.regions, &before.regions, RegionIx::at);
     let providers = pass.since(&confirmed.providers, &before.providers, |r| fleet.provider_of(r).at());
     let steps = pass.dirty().filter_map(|i| pass.evidence(i).step.wake);
     // Only a provider that is Down with a region that still responds can change when the spread ends.
     let spared = pass.dirty().filter(|i| endpoints[*i].healthy_since == Some(PRESUMED_HEALTHY));
-    let spared: BTreeSet<usize> = spared.map(|i| fleet.provider_of(pass.region_of(i)).at()).collect();
-    let spared = spared.into_iter().filter(|p| providers[*p].0 == Health::Down);
-    let spreads = spared.filter_map(|p| failure_spread_ends(fleet, &regions, p));
+    let spared_providers: BTreeSet<usize> = spared.map(|i| fleet.provider_of(pass.region_of(i)).at()).collect();
+    let down_providers = spared_providers.into_iter().filter(|p| providers[*p].0 == Health::Down);
+    let spreads = down_providers.filter_map(|p| failure_spread_ends(fleet, &regions, p));
     let wake = steps.chain(hold_wake).chain(spreads).filter(|w| *w > now).min();
     HealthAssessment { endpoints, regions, providers, recent_downs, held_services, wake, ..HealthAssessment::default() }
 }
@@ -460,14 +467,14 @@ impl HealthPass<'_> {
         let endpoint = self.evidence(i);
         let p = self.fleet.provider_of(r);
         let admitted = hold.admits(self, i);
-        let keep = |health, at_stake, was_already_down: bool, outcome: VoteOutcome, reported: bool| match health {
-            Health::Down
-                if at_stake && !(was_already_down && self.was_down(i)) && !(admitted && outcome.is_strong()) =>
-            {
-                Health::Unknown
+        let keep = |health: Health, at_stake: bool, location_was_down: bool, outcome: VoteOutcome, reported: bool| {
+            if health != Health::Down {
+                return health;
             }
-            Health::Down if !self.was_down(i) && !reported => Health::Unknown,
-            other => other,
+            let is_old = location_was_down && self.was_down(i);
+            let passes_hold = !at_stake || is_old || (admitted && outcome.is_strong());
+            let is_reported = self.was_down(i) || reported;
+            if passes_hold && is_reported { Health::Down } else { Health::Unknown }
         };
         let reported = self.visibility.reported_since(self.fleet, r, mass_failure::proposed_at(self, i));
         let votes = endpoint.count;
@@ -555,7 +562,9 @@ impl HealthPass<'_> {
     ) -> Vec<(Health, Mono)> {
         let mut has_endpoints = vec![false; healths.len()];
         let stable = self.dirty.stable.iter().enumerate().filter(|(_, stable)| stable.all > 0);
-        stable.for_each(|(region, _)| has_endpoints[location_of(region.into())] = true);
+        for (region, _) in stable {
+            has_endpoints[location_of(region.into())] = true;
+        }
         let mut evaluated = has_endpoints.clone();
         for i in self.dirty() {
             let location = location_of(self.region_of(i));

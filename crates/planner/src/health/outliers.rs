@@ -60,7 +60,8 @@ pub(super) fn evaluate(
         let siblings_healthy = siblings.get(&site).is_some_and(|s| s.mostly_healthy());
         // Where all endpoints have errors, chance makes one look worse now and then.
         let is_shared = failures.iter().any(|f| (f.service, f.region) == site && f.health != Health::Healthy);
-        if is_shared || !siblings_healthy || !regions.get(&site).is_some_and(|rest| is_worse(&report, sum, rest)) {
+        let stands_out = || regions.get(&site).is_some_and(|rest| is_worse(&report, sum, rest));
+        if is_shared || !siblings_healthy || !stands_out() {
             continue;
         }
         if let Some(failure) = report.merge(found.get(endpoint), config.service, config.region, sum, now) {

@@ -52,7 +52,12 @@ pub(super) fn confirm_healthy(own: &[OwnProber<'_>], counts: &mut [EndpointVotes
     for (endpoint, count) in counts.iter_mut().enumerate() {
         if matches!(count.outside_region, VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed) {
             let seen = own.iter().map(|p| p.voter.sees(endpoint.into())).filter(|s| *s != TargetState::Unseen);
-            let (healthy, probed) = seen.fold((0, 0), |(n, all), state| (n + u16::from(responds(state)), all + 1));
+            let mut healthy = 0;
+            let mut probed = 0;
+            for state in seen {
+                healthy += u16::from(responds(state));
+                probed += 1;
+            }
             if healthy >= NEAR_MIN && two_thirds(healthy, probed) {
                 count.outside_region = VoteOutcome::Healthy;
             }

@@ -30,7 +30,11 @@ pub(super) fn evaluate(
     let (overdue, rejoining): (Vec<_>, Vec<_>) = unexplained.partition(is_overdue);
     let wake = rejoining.iter().filter_map(|m| Some(regions[region_of(m)?.at()].1 + REJOIN_TIME)).min();
     // INVARIANT: probers lost weeks apart are not a partition (test `probers_lost_one_by_one_are_not_a_partition`).
-    let near = |a: &LostMember, b: &LostMember| a.since.since(b.since).max(b.since.since(a.since)) <= LOSS_SPREAD_MAX;
+    let near = |a: &LostMember, b: &LostMember| {
+        let earlier = a.since.min(b.since);
+        let later = a.since.max(b.since);
+        later.since(earlier) <= LOSS_SPREAD_MAX
+    };
     let together = |m: &LostMember| was_partitioned(m) || overdue.iter().any(|o| o.vantage != m.vantage && near(o, m));
     let mut lost: Vec<_> = overdue.iter().filter(|m| together(m)).map(|m| m.vantage).collect();
     lost.sort_unstable();

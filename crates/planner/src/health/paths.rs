@@ -68,8 +68,8 @@ pub(super) fn evaluate(
         for (r, is_down) in &regions {
             let to = RegionIx::from(*r);
             let previous = PathFailure::find(&before.paths, from, to, None).copied();
-            let known = before.suspected_paths.binary_search_by_key(&(from, to), |p| (p.from, p.to)).ok();
-            let since = known.map_or(now, |at| before.suspected_paths[at].since);
+            let suspicion = before.suspected_paths.binary_search_by_key(&(from, to), |p| (p.from, p.to)).ok();
+            let since = suspicion.map_or(now, |at| before.suspected_paths[at].since);
             let count = PathVotes::of(&panels[*r], views, *r, &near, FleetVisibility::noticed_by(fleet, to, since));
             let Some(path) = count.step(previous, from, to, *is_down, now) else { continue };
             if previous.is_none() {
@@ -78,7 +78,7 @@ pub(super) fn evaluate(
                 }
                 // Probers notice a recovering region one after another, so a path can only fail to a region that was
                 // healthy for all. While the path is suspected, the region's verdict may be Unknown.
-                let earliest = if known.is_some() { Some(since) } else { earliest_failure(fleet, before, to) };
+                let earliest = if suspicion.is_some() { Some(since) } else { earliest_failure(fleet, before, to) };
                 let Some(earliest) = earliest else { continue };
                 if earliest > now {
                     wake = wake.into_iter().chain(Some(earliest)).min();
@@ -155,10 +155,13 @@ fn earliest_failure(fleet: &Fleet, before: &PlannerState, region: RegionIx) -> O
 struct PathVotes {
     /// Probers on that side, eligible or not.
     near_all: u16,
+    /// The eligible ones among them.
     near: u16,
     failing: u16,
     near_healthy: u16,
+    /// Probers elsewhere, eligible or not.
     far_all: u16,
+    /// The eligible ones among them.
     far: u16,
     far_healthy: u16,
     far_healthy_providers: u16,

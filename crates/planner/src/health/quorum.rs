@@ -62,17 +62,19 @@ pub fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<VantageIx> {
     let location = fleet.regions[region.at()].name.to_string();
     let ranked = ranked(fleet, &location, |r| r != region);
     let mut chosen: Vec<(VantageIx, ProviderIx)> = Vec::with_capacity(PROBE_FROM);
-    for (v, p) in &ranked {
-        if chosen.len() < 3 && *p != own && chosen.iter().all(|c| c.1 != *p) {
-            chosen.push((*v, *p));
+    for (vantage, provider) in &ranked {
+        let is_new_provider = *provider != own && chosen.iter().all(|(_, other)| other != provider);
+        if chosen.len() < 3 && is_new_provider {
+            chosen.push((*vantage, *provider));
         }
     }
     let few_providers = chosen.len() < 3;
+    // The second round lifts the limit on the region's own provider, in case there are too few others.
     for own_max in [OWN_PROVIDER_MAX, PROBE_FROM] {
-        for (v, p) in &ranked {
-            let own_full = *p == own && chosen.iter().filter(|c| c.1 == own).count() >= own_max;
-            if chosen.len() < PROBE_FROM && !own_full && chosen.iter().all(|c| c.0 != *v) {
-                chosen.push((*v, *p));
+        for (vantage, provider) in &ranked {
+            let own_full = *provider == own && chosen.iter().filter(|(_, other)| *other == own).count() >= own_max;
+            if chosen.len() < PROBE_FROM && !own_full && chosen.iter().all(|(other, _)| other != vantage) {
+                chosen.push((*vantage, *provider));
             }
         }
     }
@@ -83,12 +85,13 @@ pub fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<VantageIx> {
         let is_own = |v: VantageIx| cell.regions.contains(&fleet.vantages[v.at()].region);
         let inside = self::ranked(fleet, &location, |r| r == region && cell.regions.contains(&r));
         for candidate in ranked.iter().chain(&inside).filter(|c| is_own(c.0)) {
-            if chosen.iter().filter(|c| is_own(c.0)).count() < usize::from(NEAR_MIN) && !chosen.contains(candidate) {
+            let own_probers = chosen.iter().filter(|(vantage, _)| is_own(*vantage)).count();
+            if own_probers < usize::from(NEAR_MIN) && !chosen.contains(candidate) {
                 chosen.push(*candidate);
             }
         }
     }
-    let mut vantages: Vec<VantageIx> = chosen.into_iter().map(|c| c.0).collect();
+    let mut vantages: Vec<VantageIx> = chosen.into_iter().map(|(vantage, _)| vantage).collect();
     vantages.sort_unstable();
     vantages
 }
@@ -441,12 +444,12 @@ impl VoteTally {
                     ANY | DOWN
                 }
             };
-            let fresh = bits & !counted;
+            let new_kinds = bits & !counted;
             counted |= bits;
-            self.eligible_providers += u16::from(fresh & ANY != 0);
-            self.slow_providers += u16::from(fresh & SLOW != 0);
-            self.down_providers += u16::from(fresh & DOWN != 0);
-            self.answering_providers += u16::from(fresh & ANSWERS != 0);
+            self.eligible_providers += u16::from(new_kinds & ANY != 0);
+            self.slow_providers += u16::from(new_kinds & SLOW != 0);
+            self.down_providers += u16::from(new_kinds & DOWN != 0);
+            self.answering_providers += u16::from(new_kinds & ANSWERS != 0);
         }
     }
 

@@ -26,6 +26,7 @@ use tidegate_domain::{
     GroupIx, Health, Mono, PathFailure, PathFrom, RegionIx, ServiceIx, SiteSignal, TargetState, VantageIx, VoteKind,
 };
 
+/// One service in one region.
 pub(super) type Site = (RegionIx, ServiceIx);
 
 /// Adds the findings to `assessment.paths`. Returns the next time at which they could change without new input.
@@ -90,12 +91,13 @@ fn suspect_sites(
 ) -> BTreeMap<Site, Vec<RegionView>> {
     let endpoints = || pass.fleet.endpoints.iter().enumerate().filter(|(i, _)| !pass.counts[*i].idle);
     let is_alive = |i: usize| assessment.endpoints[i].health != Health::Down && !pass.view.is_withdrawn(i.into());
-    let is_doubted = |i: usize| !pass.counts[i].all_healthy || pass.counts[i].outside_region != VoteOutcome::Healthy;
-    let doubted = pass.dirty().filter(|i| is_doubted(*i) && is_alive(*i)).map(|i| &pass.fleet.endpoints[i]);
+    let is_suspect = |i: usize| !pass.counts[i].all_healthy || pass.counts[i].outside_region != VoteOutcome::Healthy;
+    let suspect_endpoints = pass.dirty().filter(|i| is_suspect(*i) && is_alive(*i)).map(|i| &pass.fleet.endpoints[i]);
     let known = pass.before.paths.iter().filter_map(|p| Some((p.to, p.service?)));
     let seen_by_own = own.iter().flat_map(|p| pass.fleet.endpoints.iter().zip(p.voter.targets.unwrap_or_default()));
-    let doubted = doubted.chain(seen_by_own.filter(|(_, state)| **state == TargetState::Failing).map(|(e, _)| e));
-    let suspects: BTreeSet<Site> = doubted.map(|e| (e.region, e.service)).chain(known).collect();
+    let suspect_endpoints =
+        suspect_endpoints.chain(seen_by_own.filter(|(_, state)| **state == TargetState::Failing).map(|(e, _)| e));
+    let suspects: BTreeSet<Site> = suspect_endpoints.map(|e| (e.region, e.service)).chain(known).collect();
     let mut sites: BTreeMap<Site, Vec<RegionView>> = BTreeMap::new();
     if suspects.is_empty() {
         return sites;
@@ -105,7 +107,9 @@ fn suspect_sites(
         let members = panels[e.region.at()].members.iter().chain(own.iter().map(|p| &p.voter));
         let unseen = || members.clone().map(|_| RegionView::default()).collect();
         let views = sites.entry((e.region, e.service)).or_insert_with(unseen);
-        members.zip(views).for_each(|(member, view)| view.add(pass.counts[i].seen_by(member, i.into())));
+        for (member, view) in members.zip(views) {
+            view.add(pass.counts[i].seen_by(member, i.into()));
+        }
     }
     sites
 }
@@ -203,17 +207,16 @@ impl Witnesses {
         let own = own.iter().zip(&views[panel.members.len()..]);
         let own = own.filter(|(p, view)| p.only_site != Some(site) || view.vote() != VoteKind::Down);
         let first = |count: usize| panel.members.iter().zip(views).take(count);
-        let choices = [
-            Tally::of(first(panel.outside).filter(|(member, _)| near.binary_search(&member.vantage).is_ok())),
-            Tally::of(first(panel.outside)),
-            Tally::of(first(panel.members.len())),
-        ];
+        let nearby = Tally::of(first(panel.outside).filter(|(member, _)| near.binary_search(&member.vantage).is_ok()));
+        let outside = Tally::of(first(panel.outside));
+        let everyone = Tally::of(first(panel.members.len()));
+        let own = Tally::of(own.map(|(prober, view)| (&prober.voter, view)));
         let has_quorum = panel.has_quorum();
         Self {
-            near: choices.into_iter().find(|tally| tally.probed > 0).unwrap_or_default(),
+            near: [nearby, outside, everyone].into_iter().find(|tally| tally.probed > 0).unwrap_or_default(),
             foreign: if has_quorum { Tally::default() } else { Tally::of(first(panel.foreign)) },
-            own: Some(Tally::of(own.map(|(p, view)| (&p.voter, view)))).filter(|own| own.probed >= NEAR_MIN),
-            failing: choices[2].failing,
+            own: (own.probed >= NEAR_MIN).then_some(own),
+            failing: everyone.failing,
             has_quorum,
         }
     }

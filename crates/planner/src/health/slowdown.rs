@@ -4,6 +4,9 @@
 //! between regions means anything until it is over, and `health::traffic` discards them. Probers and edges each miss
 //! some: a starved host can answer its few probes in time while real requests time out.
 //!
+//! A *stall* is a slowdown in which probes time out. A failure *domain* is a provider or, for a service in only one
+//! provider, a region.
+//!
 //! The first slowness or errors of a service get 2 s to appear elsewhere before anything is Degraded. A stall that
 //! outlasts the limit is an outage, and so is a stall of the only live region. The regions may then recover at
 //! different times, and traffic moves to those that are first.
@@ -135,7 +138,10 @@ fn advance(
         return Some(SharedSlowdown { until: now + AFTERMATH, stalled_until, ..earlier });
     }
     // Keep an expired onset while the signs last, so that it delays verdicts only once.
-    active.or(has_first_signs.then(|| earlier.map_or(onset, |_| SharedSlowdown::after_onset(service))))
+    if active.is_some() || !has_first_signs {
+        return active;
+    }
+    Some(if earlier.is_some() { SharedSlowdown::after_onset(service) } else { onset })
 }
 
 /// The extent of the problem that edges see in a service's measured `regions`, each with whether it is affected. It is
@@ -146,7 +152,9 @@ pub(super) fn measured(fleet: &Fleet, regions: &[(RegionIx, bool)]) -> Extent {
         return Extent::Local;
     }
     let mut providers: BTreeMap<_, bool> = BTreeMap::new();
-    regions.iter().for_each(|(r, affected)| *providers.entry(fleet.provider_of(*r)).or_default() |= affected);
+    for (region, is_affected) in regions {
+        *providers.entry(fleet.provider_of(*region)).or_default() |= is_affected;
+    }
     let domains = match providers.len() {
         1 => (affected, regions.len()),
         all => (providers.values().filter(|affected| **affected).count(), all),
@@ -170,7 +178,8 @@ fn excused_until(verdict: Option<&EndpointHealth>, now: Mono) -> Option<Mono> {
 /// Whether some probers see the endpoint failing, and all of those by timeouts.
 fn only_times_out(probers: &[Prober<'_>], endpoint: usize) -> bool {
     let failing = probers.iter().filter(|(_, report)| report.targets.get(endpoint) == Some(&TargetState::Failing));
-    failing.map(|(_, report)| times_out(report, endpoint)).reduce(|a, b| a && b) == Some(true)
+    let mut failing = failing.peekable();
+    failing.peek().is_some() && failing.all(|(_, report)| times_out(report, endpoint))
 }
 
 fn times_out(report: &VantageReport, endpoint: usize) -> bool {
@@ -182,6 +191,7 @@ fn times_out(report: &VantageReport, endpoint: usize) -> bool {
 fn probed_extents(fleet: &Fleet, probers: &[Prober<'_>], is_suspect: &impl Fn(usize) -> Option<bool>) -> Extents {
     let width = fleet.providers.len().max(1);
     let suspects: Vec<Option<bool>> = (0..fleet.endpoints.len()).map(is_suspect).collect();
+    // Service × provider: whether any endpoint there is suspect, or `None` if none counts.
     let mut by_service = vec![None; fleet.services.len() * width];
     for (e, suspect) in fleet.endpoints.iter().zip(&suspects) {
         let cell = &mut by_service[e.service.at() * width + fleet.provider_of(e.region).at()];
@@ -268,7 +278,8 @@ fn extent(fleet: &Fleet, endpoints: &[usize], probers: &[Prober<'_>]) -> Extent 
         }
     }
 
-    if counts.values().filter(|by_prober| by_prober.values().any(|responses| responses.slow > 0)).count() < 2 {
+    let slow_domains = counts.values().filter(|by_prober| by_prober.values().any(|responses| responses.slow > 0));
+    if slow_domains.count() < 2 {
         Extent::Local
     } else if !counts.iter().all(|(domain, by_prober)| is_affected(*domain, by_prober)) {
         Extent::Partial

@@ -112,8 +112,10 @@ pub(super) fn aged(failure: PassiveFailure, now: Mono, wake: &mut Option<Mono>) 
     if now >= forgotten {
         return None;
     }
-    let health = if now >= over { Health::Healthy } else { failure.health };
-    *wake = wake.iter().copied().chain([if now >= over { forgotten } else { over }]).min();
+    let has_ended = now >= over;
+    let health = if has_ended { Health::Healthy } else { failure.health };
+    let next_change = if has_ended { forgotten } else { over };
+    *wake = Some(wake.map_or(next_change, |at| at.min(next_change)));
     Some(PassiveFailure { health, ..failure })
 }
 
@@ -239,7 +241,9 @@ pub(super) fn measured(view: &Observations, before: &PlannerState) -> (RegionSta
 /// Sums all groups for each key, and notes whether any group contradicts the rest.
 fn summed<'a, K: Ord>(rows: impl Iterator<Item = (K, &'a TrafficStats)> + Clone) -> BTreeMap<K, EdgeStats> {
     let mut sums: BTreeMap<K, EdgeStats> = BTreeMap::new();
-    rows.clone().for_each(|(key, row)| sums.entry(key).or_default().add(row));
+    for (key, row) in rows.clone() {
+        sums.entry(key).or_default().add(row);
+    }
     for (key, row) in rows {
         if let Some(sum) = sums.get_mut(&key) {
             sum.compare_group(row);
@@ -309,9 +313,10 @@ fn measured_extents(fleet: &Fleet, sums: &RegionStats) -> BTreeMap<ServiceIx, Ex
         let is_affected =
             |sum: &EdgeStats| (sum.errors >= ERRORS_MIN && !sum.is_healthy(false)) || (check_latency && sum.is_slow());
         let regions: Vec<_> = own.iter().map(|((_, region), sum)| (*region, is_affected(sum))).collect();
-        (own[0].0.0, slowdown::measured(fleet, &regions))
+        let ((service, _), _) = own[0];
+        (*service, slowdown::measured(fleet, &regions))
     };
-    sums.chunk_by(|a, b| a.0.0 == b.0.0).map(extent).collect()
+    sums.chunk_by(|((service, _), _), ((next_service, _), _)| service == next_service).map(extent).collect()
 }
 
 /// The result of [`evaluate`].
@@ -431,9 +436,9 @@ fn has_healthy_sibling(
     if others.peek().is_some() {
         return others.any(|(_, sum)| sum.is_healthy(check_latency));
     }
-    let failures = |r: RegionIx| before.iter().any(|b| (b.service, b.region) == (service, r));
+    let has_failure = |r: RegionIx| before.iter().any(|b| (b.service, b.region) == (service, r));
     let seen_healthy = |(e, c): (&tidegate_domain::Endpoint, &EndpointVotes)| {
-        let elsewhere = e.service == service && e.region != region && !failures(e.region);
+        let elsewhere = e.service == service && e.region != region && !has_failure(e.region);
         elsewhere && matches!(c.outside_region, VoteOutcome::Healthy)
     };
     fleet.endpoints.iter().zip(counts).any(seen_healthy)

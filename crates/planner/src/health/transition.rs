@@ -95,7 +95,9 @@ fn held_down(was: &EndpointHealth, outcome: VoteOutcome, now: Mono, up_after: Mi
     };
     let start = was.healthy_since.unwrap_or(now);
     // After the usual delay, the hold-down is waived if a class needs the endpoint.
-    match [up_after, was.recovery_delay(up_after)].into_iter().map(|delay| start + delay).find(|due| *due > now) {
+    let delays = [up_after, was.recovery_delay(up_after)];
+    let next_due = delays.into_iter().map(|delay| start + delay).find(|due| *due > now);
+    match next_due {
         None => Transition { health, ..down },
         wake => Transition { healthy_since: Some(start), wake, ..down },
     }
@@ -160,7 +162,9 @@ impl RegionCounts {
     /// A region without endpoints has nothing that could fail: Healthy.
     pub(super) fn health(&self) -> Health {
         let mostly_down = reaches_threshold(self.down, self.all);
-        if mostly_down && (!self.several_services || self.several_down_services) {
+        // The failure of one service among several is not a failure of the region.
+        let is_one_service_only = self.several_services && !self.several_down_services;
+        if mostly_down && !is_one_service_only {
             Health::Down
         } else if self.unknown > 0 && !mostly_down && reaches_threshold(self.down + self.unknown, self.all) {
             Health::Unknown

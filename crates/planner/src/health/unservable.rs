@@ -41,7 +41,8 @@ impl HealthAssessment {
                 let EndpointCounts { all, down, unknown, known } = counts[backend * width + r];
                 let (region_health, _) = self.regions[r];
                 let is_down = region_health == Health::Down || (all > 0 && down == all);
-                if all > 0 && !is_down && region_health != Health::Unknown && down + unknown < all {
+                let can_serve = all > 0 && !is_down && region_health != Health::Unknown && down + unknown < all;
+                if can_serve {
                     continue 'classes;
                 }
                 any_down |= all > 0 && is_down;

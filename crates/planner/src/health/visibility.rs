@@ -51,8 +51,8 @@ impl FleetVisibility {
         if !is_large && !is_cell {
             return Self::default();
         }
-        let any_doubt = !counts.iter().all(|c| c.all_healthy);
-        let reported = (any_doubt || is_cell).then(|| MajorityReportTimes::of(fleet, voters));
+        let any_suspect = !counts.iter().all(|c| c.all_healthy);
+        let reported = (any_suspect || is_cell).then(|| MajorityReportTimes::of(fleet, voters));
         let low_visibility = (0..fleet.providers.len()).map(ProviderIx::from).filter_map(|provider| {
             let was = before.low_visibility.iter().find(|u| u.provider == provider);
             let quiet = |s: &MajorityReportTimes| s.providers[provider.at()].is_none_or(|at| at + SILENCE_MAX < now);
@@ -74,7 +74,7 @@ impl FleetVisibility {
             Some(LowVisibility { provider, until })
         });
         let low_visibility = low_visibility.collect();
-        let reported = if is_large && any_doubt { reported } else { None };
+        let reported = if is_large && any_suspect { reported } else { None };
         Self { reported, low_visibility, is_large }
     }
 
@@ -106,7 +106,11 @@ impl FleetVisibility {
             let was_down = before.endpoints.get(i).is_some_and(|was| was.health == Health::Down);
             if !was_down && self.is_low(fleet.provider_of(e.region)) {
                 let outcomes = [&mut count.outside_region, &mut count.outside_provider];
-                outcomes.into_iter().filter(|o| o.is_down()).for_each(|o| *o = VoteOutcome::Unconfirmed);
+                for outcome in outcomes {
+                    if outcome.is_down() {
+                        *outcome = VoteOutcome::Unconfirmed;
+                    }
+                }
             }
         }
         Some(ends)
@@ -164,7 +168,9 @@ impl MajorityReportTimes {
         reporting.sort_by_key(|m| Reverse(m.arrived));
         let half = |outside: &dyn Fn(&Voter<'_>) -> bool| -> Option<Mono> {
             let needed = voters.iter().filter(|m| outside(m)).count().div_ceil(2);
-            reporting.iter().filter(|m| outside(m)).nth(needed.checked_sub(1)?)?.arrived
+            // Reports are sorted newest first, so the one that completes the half gives the time.
+            let position = needed.checked_sub(1)?;
+            reporting.iter().filter(|m| outside(m)).nth(position)?.arrived
         };
         Self {
             regions: (0..fleet.regions.len()).map(|r| half(&|m| m.region != RegionIx::from(r))).collect(),

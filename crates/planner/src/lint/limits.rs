@@ -9,12 +9,12 @@ const SLACK: u128 = 150;
 
 pub(super) fn check(lint: &mut Lint) {
     let fleet = lint.fleet;
-    let n = fleet.regions.len();
+    let regions = fleet.regions.len();
     let demand = demands(lint);
-    let mut load = vec![0_u128; n];
+    let mut load = vec![0_u128; regions];
     let mut by_backend = vec![0_u128; lint.sites.len()];
-    let mut exempt = vec![lint.paused; n];
-    let mut slack = vec![0_u128; n];
+    let mut exempt = vec![lint.paused; regions];
+    let mut slack = vec![0_u128; regions];
     for (i, s) in lint.plan.splits.iter().enumerate() {
         let is_exempt = lint.is_held(s.class) || lint.is_all_down(s.class);
         for w in &s.weights {
@@ -22,31 +22,34 @@ pub(super) fn check(lint: &mut Lint) {
             let part = u128::from(10_000 - shed(s)) * u128::from(w.share.get());
             let here = demand[i] * part;
             load[w.region.at()] += site.usage(demand[i], part);
-            by_backend[lint.backends.of_class(s.class) * n + w.region.at()] += here;
+            by_backend[lint.backends.of_class(s.class) * regions + w.region.at()] += here;
             exempt[w.region.at()] |= is_exempt && here > 0;
             // Every shed split leaves up to three basis points of its own demand unused there.
             slack[w.region.at()] += if shed(s) > 0 { site.usage(demand[i], 30_000) } else { 0 };
         }
     }
-    let limit: Vec<u128> = (0..n).map(|r| lint.input.view.limit(fleet, r.into()) * 10_000).collect();
+    let limit: Vec<u128> = (0..regions).map(|r| lint.input.view.limit(fleet, r.into()) * 10_000).collect();
     let usable = |backend: usize, r: usize| {
-        let site = lint.sites[backend * n + r];
+        let site = lint.sites[backend * regions + r];
         limit[r] * u128::from(site.total - site.down) / u128::from(site.total.max(1))
     };
     let before = std::cell::LazyCell::new(|| own_before(lint, &demand));
     // Existing load may stay while endpoints that respond again are still in their recovery delay.
     let keeps = |backend: usize, r: usize| {
-        let site = lint.sites[backend * n + r];
+        let site = lint.sites[backend * regions + r];
         let living = site.total - site.down + site.recovering;
-        by_backend[backend * n + r]
-            <= before[backend * n + r].min(limit[r] * u128::from(living) / u128::from(site.total.max(1)))
+        let living_limit = limit[r] * u128::from(living) / u128::from(site.total.max(1));
+        by_backend[backend * regions + r] <= before[backend * regions + r].min(living_limit)
     };
     let mut is_over: Vec<bool> = load.iter().zip(&limit).map(|(load, limit)| load > limit).collect();
     for (at, here) in by_backend.iter().enumerate().filter(|(_, here)| **here > 0) {
-        let over_pods = pods::capacity(lint, at / n, (at % n).into(), false).is_some_and(|c| *here > c.max(before[at]));
-        is_over[at % n] |= over_pods || (*here > usable(at / n, at % n) && !keeps(at / n, at % n));
+        let backend = at / regions;
+        let region = at % regions;
+        let pod_capacity = pods::capacity(lint, backend, region.into(), false);
+        let over_pods = pod_capacity.is_some_and(|capacity| *here > capacity.max(before[at]));
+        is_over[region] |= over_pods || (*here > usable(backend, region) && !keeps(backend, region));
     }
-    let over: Vec<usize> = (0..n).filter(|r| is_over[*r] && !exempt[*r]).collect();
+    let over: Vec<usize> = (0..regions).filter(|r| is_over[*r] && !exempt[*r]).collect();
     let movable = std::cell::LazyCell::new(|| Movable::of(lint, &demand));
     let mut wrongly_shed = Vec::new();
     // A paced step in this same cycle may have freed the headroom after the safety tier ran.
@@ -57,13 +60,13 @@ pub(super) fn check(lint: &mut Lint) {
             if missing <= demand[i] * 10_000 * SLACK || lint.is_held(s.class) {
                 continue;
             }
-            for r in (0..n).filter(|r| open(lint, s, RegionIx::from(*r))) {
+            for r in (0..regions).filter(|r| open(lint, s, RegionIx::from(*r))) {
                 let backend = lint.backends.of_class(s.class);
                 let (lower, siblings) = movable.below(lint, s, r);
-                let (living, total) = lint.sites[backend * n + r].fraction();
+                let (living, total) = lint.sites[backend * regions + r].fraction();
                 let total_headroom = (limit[r].saturating_sub(load[r]) + lower) * living / total;
                 let usable = usable(backend, r).min(pods::capacity(lint, backend, r.into(), true).unwrap_or(u128::MAX));
-                let own_headroom = usable.saturating_sub(by_backend[backend * n + r]) + siblings;
+                let own_headroom = usable.saturating_sub(by_backend[backend * regions + r]) + siblings;
                 if total_headroom.min(own_headroom) > demand[i] * 10_000 * SLACK + slack[r] && unpaced {
                     wrongly_shed.push(WronglyShed { split: i, region: r.into(), serves_lower_class: lower > 0 });
                 }
@@ -99,12 +102,12 @@ fn report(lint: &mut Lint, over: Vec<usize>, wrongly_shed: Vec<WronglyShed>) {
 
 /// Each service's load on each region under the active plan, at current demand and with one basis point for rounding.
 fn own_before(lint: &Lint, demand: &[u128]) -> Vec<u128> {
-    let n = lint.fleet.regions.len();
+    let regions = lint.fleet.regions.len();
     let mut own = vec![0_u128; lint.sites.len()];
     for (i, s) in lint.plan.splits.iter().enumerate() {
-        for w in lint.old(s).into_iter().flat_map(|old| &old.weights).filter(|w| w.region.at() < n) {
+        for w in lint.old(s).into_iter().flat_map(|old| &old.weights).filter(|w| w.region.at() < regions) {
             let carried = u128::from(10_000 - lint.old(s).map_or(0, shed));
-            own[lint.backends.of_class(s.class) * n + w.region.at()] +=
+            own[lint.backends.of_class(s.class) * regions + w.region.at()] +=
                 demand[i] * (carried * u128::from(w.share.get()) + 10_000);
         }
     }

@@ -385,8 +385,8 @@ impl<'a> Lint<'a> {
                 Serving::Routed { .. } => sum == 10_000,
                 Serving::WrongJurisdiction | Serving::NoRegion => s.weights.is_empty() && s.spill.is_empty(),
             };
-            let known = s.weights.iter().map(|w| &w.region).chain(s.spill.iter().flatten());
-            let known = known.into_iter().all(|r| r.at() < fleet.regions.len());
+            let mut named_regions = s.weights.iter().map(|w| &w.region).chain(s.spill.iter().flatten());
+            let known = named_regions.all(|r| r.at() < fleet.regions.len());
             if !complete || !sorted || !known || s.weights.iter().any(|w| w.share == Bps::ZERO) {
                 let message = format!("weights sum to {sum} basis points, or are unsorted, zero or of unknown regions");
                 let split = Some((s.class, s.group));
@@ -398,8 +398,9 @@ impl<'a> Lint<'a> {
 
     fn splits(&mut self) {
         for s in &self.plan.splits {
-            let wrong = !self.fleet.permits_group(s.class, s.group);
-            if wrong != (s.serving == Serving::WrongJurisdiction) {
+            let is_permitted = self.fleet.permits_group(s.class, s.group);
+            let is_refused = s.serving == Serving::WrongJurisdiction;
+            if is_permitted == is_refused {
                 let message = "the serving mode does not match the group's jurisdiction";
                 self.report(LintRule::Permitted, Some(s), None, message);
             }
@@ -433,6 +434,7 @@ impl<'a> Lint<'a> {
         }
         let old = self.old(s);
         let all_down = self.is_all_down(s.class);
+        // One basis point is allowed for rounding.
         let gains = demand_share(Some(s), region) > demand_share(old, region) + 1;
         if site.down == site.total && site.total > 0 && !all_down && (gains || !self.is_held(s.class)) {
             self.report(LintRule::Down, Some(s), Some(region), "is Down but has weight");
@@ -464,7 +466,7 @@ impl<'a> Lint<'a> {
             let remaining: BTreeSet<_> =
                 members().filter(|(i, ..)| !out.contains(i)).map(|(_, e, b)| (b, e.region)).collect();
             has_sibling.extend(
-                members().filter(|(i, e, b)| out.contains(i) && remaining.contains(&(*b, e.region))).map(|m| m.0),
+                members().filter(|(i, e, b)| out.contains(i) && remaining.contains(&(*b, e.region))).map(|(i, ..)| i),
             );
         }
         for e in &self.plan.excluded_endpoints {

@@ -1,14 +1,14 @@
 //! Checks that each change from the previous plan is reported as a move and allowed now (I9, I10, I13, I16, E1, E2).
 
 use super::{Lint, LintRule, demand_share, shed};
-use tidegate_domain::{Bps, ClassSplit, Move, MoveBasis, MoveKind, RegionIx};
+use tidegate_domain::{Bps, ClassSplit, CostDecision, Move, MoveBasis, MoveEvidence, MoveKind, RegionIx};
 
 /// Tolerance per split for rounding shares to basis points of demand.
 const ROUNDING: u32 = 40;
 
 pub(super) fn check(lint: &mut Lint) {
-    let any = lint.moves.values().any(|m| m.kind == MoveKind::Safety);
-    let causes = if any { safety_causes(lint) } else { Vec::new() };
+    let has_safety_move = lint.moves.values().any(|m| m.kind == MoveKind::Safety);
+    let causes = if has_safety_move { safety_causes(lint) } else { Vec::new() };
     for (i, s) in lint.plan.splits.iter().enumerate() {
         let Some(old) = lint.old(s) else { continue };
         if old.weights == s.weights && old.serving == s.serving {
@@ -47,6 +47,7 @@ fn is_break_glass(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> bool {
     covered > 0 && other <= slack
 }
 
+/// Checks a voluntary or economic move of the split `s` against every rule that paces or holds such moves.
 fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
     let input = lint.input;
     let rules = &lint.fleet.rules;
@@ -105,17 +106,19 @@ fn unproven(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> Option<&'static st
         return None;
     }
     let decision = view.cost.decision(s.class, s.group).filter(|r| r.stay.is_none());
-    let Some((decision, e)) = decision.and_then(|r| Some((r, r.evidence?))) else {
+    let Some(decision @ CostDecision { evidence: Some(evidence), .. }) = decision else {
         return Some("an economic move without a cost decision");
     };
-    let (enough, has_regret) = match e.basis {
-        MoveBasis::Forecast => (e.accumulated >= e.cost.mul_div(115, 100), e.regret >= e.cost.mul_div(45, 100)),
-        MoveBasis::Overflow | MoveBasis::RegretLimit => (e.accumulated >= e.cost, e.regret >= e.cost.mul_div(45, 100)),
-        MoveBasis::Free => (e.accumulated.0 > 0, e.cost.0 == 0),
+    let MoveEvidence { basis, accumulated, regret, cost, saving, horizon, .. } = *evidence;
+    // The percentages repeat those of `cost::work_function`, because the linter shares no code with the planner.
+    let (enough, has_regret) = match basis {
+        MoveBasis::Forecast => (accumulated >= cost.mul_div(115, 100), regret >= cost.mul_div(45, 100)),
+        MoveBasis::Overflow | MoveBasis::RegretLimit => (accumulated >= cost, regret >= cost.mul_div(45, 100)),
+        MoveBasis::Free => (accumulated.0 > 0, cost.0 == 0),
         MoveBasis::Limits | MoveBasis::CarbonCeiling => (true, true),
     };
     let window = lint.fleet.economics.as_ref().and_then(|economics| economics.payback_window);
-    let pays_back = e.basis.is_limit() || window.is_none_or(|window| e.horizon <= window && e.saving > e.cost);
+    let pays_back = basis.is_limit() || window.is_none_or(|window| horizon <= window && saving > cost);
     let goal_share = |r: RegionIx| decision.goal.iter().find(|w| w.region == r).map_or(Bps::ZERO, |w| w.share);
     let beyond = |r: RegionIx| demand_share(Some(s), r) > u32::from(old.share(r).max(goal_share(r)).get());
     let violations = [
@@ -137,25 +140,25 @@ fn unproven(lint: &Lint, s: &ClassSplit, old: &ClassSplit) -> Option<&'static st
 /// paused. A cell may still end shedding then, because its quotas keep changing.
 fn safety_causes(lint: &Lint) -> Vec<bool> {
     let over = over_before(lint);
-    let n = lint.fleet.regions.len();
+    let regions = lint.fleet.regions.len();
     let mut causes: Vec<bool> = lint.plan.splits.iter().map(|s| is_cause(lint, s, &over)).collect();
     let changed = |s: &ClassSplit| lint.old(s).is_none_or(|o| o.weights != s.weights || o.serving != s.serving);
     let moved: Vec<bool> = lint.plan.splits.iter().map(changed).collect();
-    let mut affected = vec![false; n];
+    let mut affected = vec![false; regions];
     let regions_of = |s| lint.old(s).into_iter().chain([s]).flat_map(|x| &x.weights).map(|w| w.region.at());
     for s in lint.plan.splits.iter().filter(|s| !lint.paused && lint.is_all_down(s.class)) {
-        regions_of(s).filter(|r| *r < n).for_each(|r| affected[r] = true);
+        mark(&mut affected, regions_of(s));
     }
     // A split that sheds may displace others from any region that it could use, even if it gains nothing there.
     for s in lint.plan.splits.iter().filter(|s| !lint.paused && shed(s) > 0) {
-        (0..n).filter(|r| lint.is_candidate(s.class, (*r).into())).for_each(|r| affected[r] = true);
+        mark(&mut affected, (0..regions).filter(|r| lint.is_candidate(s.class, (*r).into())));
     }
     loop {
         let before = affected.clone();
         for (i, s) in lint.plan.splits.iter().enumerate().filter(|(i, _)| moved[*i]) {
-            causes[i] |= regions_of(s).any(|r| r < n && affected[r]);
+            causes[i] |= regions_of(s).any(|r| r < regions && affected[r]);
             if causes[i] {
-                regions_of(s).filter(|r| *r < n).for_each(|r| affected[r] = true);
+                mark(&mut affected, regions_of(s));
             }
         }
         // Only a split with a cause marks a region, and every split that moves there then has a cause too.
@@ -165,11 +168,21 @@ fn safety_causes(lint: &Lint) -> Vec<bool> {
     }
 }
 
+/// Sets the flag of each of the `regions`, skipping those that the fleet does not have.
+fn mark(flags: &mut [bool], regions: impl Iterator<Item = usize>) {
+    for region in regions {
+        if let Some(flag) = flags.get_mut(region) {
+            *flag = true;
+        }
+    }
+}
+
+/// Whether the split has a direct cause for a safety move. `over` comes from [`over_before`].
 fn is_cause(lint: &Lint, s: &ClassSplit, over: &[bool]) -> bool {
-    let n = lint.fleet.regions.len();
+    let regions = lint.fleet.regions.len();
     let Some(old) = lint.old(s) else { return !s.weights.is_empty() };
     let forbidden = !lint.fleet.permits_group(s.class, s.group)
-        || old.weights.iter().any(|w| w.region.at() >= n || !lint.is_candidate(s.class, w.region));
+        || old.weights.iter().any(|w| w.region.at() >= regions || !lint.is_candidate(s.class, w.region));
     if forbidden || lint.paused {
         return forbidden || (lint.input.view.cell.is_some() && shed(s) < shed(old));
     }
@@ -180,28 +193,31 @@ fn is_cause(lint: &Lint, s: &ClassSplit, over: &[bool]) -> bool {
     let backend = lint.backends.of_class(s.class);
     lint.is_all_down(s.class)
         || shed(old) + shed(s) > 0
-        || old.weights.iter().any(|w| down(w.region) || lint.is_cut(s, w.region) || over[backend * n + w.region.at()])
+        || old
+            .weights
+            .iter()
+            .any(|w| down(w.region) || lint.is_cut(s, w.region) || over[backend * regions + w.region.at()])
 }
 
 /// By backend and region: the previous load exceeds the region's limit or the capacity of the live endpoints.
 fn over_before(lint: &Lint) -> Vec<bool> {
-    let n = lint.fleet.regions.len();
-    let mut load = vec![0_u128; n];
+    let regions = lint.fleet.regions.len();
+    let mut load = vec![0_u128; regions];
     let mut own = vec![0_u128; lint.sites.len()];
     let demand = super::limits::demands(lint);
     for (i, s) in lint.plan.splits.iter().enumerate() {
         let Some(old) = lint.old(s) else { continue };
-        for w in old.weights.iter().filter(|w| w.region.at() < n) {
+        for w in old.weights.iter().filter(|w| w.region.at() < regions) {
             let part = u128::from(10_000 - shed(old)) * u128::from(w.share.get());
             load[w.region.at()] += lint.site(s.class, w.region).usage(demand[i], part);
-            own[lint.backends.of_class(s.class) * n + w.region.at()] += demand[i] * part;
+            own[lint.backends.of_class(s.class) * regions + w.region.at()] += demand[i] * part;
         }
     }
     let is_over = |at: usize| {
         let site = lint.sites[at];
-        let limit = lint.input.view.limit(lint.fleet, (at % n).into()) * 10_000;
+        let limit = lint.input.view.limit(lint.fleet, (at % regions).into()) * 10_000;
         let alive = u128::from(site.total - site.down);
-        load[at % n] > limit || own[at] * u128::from(site.total.max(1)) > limit * alive
+        load[at % regions] > limit || own[at] * u128::from(site.total.max(1)) > limit * alive
     };
     (0..own.len()).map(is_over).collect()
 }

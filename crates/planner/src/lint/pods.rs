@@ -27,6 +27,7 @@ pub(super) fn capacity(lint: &Lint, backend: usize, region: RegionIx, proven: bo
     });
     let pods = pods.reduce(|a, b| a + b)?;
     let listed = listed(lint, placement, region).filter(|e| counts(*e)).count() as u128;
+    // Listed endpoints without a proven pod beside them are bounded by the region's capacity alone, as in the planner.
     let may_be_alone = !proven && listed > 0 && capacity(lint, backend, region, true)? <= listed * pod_load(per_pod.0);
     (!may_be_alone).then(|| (pods + listed).saturating_mul(pod_load(per_pod.0)))
 }
@@ -40,6 +41,7 @@ pub(super) fn without_volumes(input: &CycleInput) -> BTreeSet<usize> {
     pools.filter_map(|(_, pool)| Some(pool.endpoint?.at())).collect()
 }
 
+/// Converts milli-rps to the unit of load: milli-rps × basis points × basis points.
 fn pod_load(milli_rps: u64) -> u128 {
     u128::from(milli_rps) * 100_000_000
 }
@@ -74,7 +76,7 @@ pub(super) fn check(lint: &mut Lint, loads: &[u128]) {
         let planned = input.state.plan.as_ref().and_then(|p| p.replicas_of(wanted.pool));
         let before = planned.unwrap_or(now.replicas.min(now.autoscaler_min.unwrap_or(u32::MAX)));
         let permitted = placement.classes.iter().all(|c| fleet.permits(*c, region) && lint.allowed_at_all(*c, region));
-        let left = pools_in(lint, index, region).map(|p| {
+        let remaining_by_pool = pools_in(lint, index, region).map(|p| {
             if p == wanted.pool {
                 wanted.count
             } else if wanted.count < now.ready {
@@ -84,7 +86,8 @@ pub(super) fn check(lint: &mut Lint, loads: &[u128]) {
                 plan.replicas_of(p).unwrap_or(0).max(observed(p).ready)
             }
         });
-        let left = left.map(u128::from).sum::<u128>() + listed(lint, index, region).count() as u128;
+        let listed_endpoints = listed(lint, index, region).count() as u128;
+        let remaining = remaining_by_pool.map(u128::from).sum::<u128>() + listed_endpoints;
         let load = loads[lint.backends.of_placement(index) * fleet.regions.len() + region.at()];
         let violation = if !permitted {
             let is_scaled_up = wanted.count > planned.unwrap_or(0);
@@ -95,7 +98,7 @@ pub(super) fn check(lint: &mut Lint, loads: &[u128]) {
             Some((LintRule::ScaleDown, "is scaled down without a current report"))
         } else if wanted.count < placement.min_replicas {
             Some((LintRule::ScaleDown, "is scaled below its minimum"))
-        } else if placement.per_pod().is_some_and(|each| left.saturating_mul(pod_load(each.0)) < load) {
+        } else if placement.per_pod().is_some_and(|each| remaining.saturating_mul(pod_load(each.0)) < load) {
             Some((LintRule::ScaleDown, "is scaled below what its traffic needs"))
         } else {
             None

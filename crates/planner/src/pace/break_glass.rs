@@ -28,14 +28,18 @@ pub(super) fn evacuate(cx: &PlanningContext, draft: &mut Draft, split: usize) ->
         draft.wake_at(Some(cx.q.now + Millis(1)));
         return false;
     }
-    let all: u16 = sources.iter().map(|region| draft.now.take(cx, split, *region, 10_000)).sum();
-    let mut left = all;
+    let mut taken = 0_u16;
+    for region in &sources {
+        taken += draft.now.take(cx, split, *region, 10_000);
+    }
+    let mut left = taken;
     for to in [Receivers::Settled, Receivers::Fit, Receivers::FitOrUnknown, Receivers::Slow] {
         for capped in [true, false] {
             left -= draft.now.fill(cx, split, left, FillPass { kind: MoveKind::Voluntary, capped, to });
         }
     }
-    if left > 0 && all - left < PARTIAL_STEP_MIN {
+    let placed = taken - left;
+    if left > 0 && placed < PARTIAL_STEP_MIN {
         draft.now.restore_row(cx, split, &before);
         return false;
     }

@@ -10,16 +10,25 @@ use tidegate_domain::{Millis, MoveKind, RegionIx, Weight};
 
 /// Writes the split's goal into `goal`, whose row for it must be empty.
 pub(crate) fn set_goal(cx: &PlanningContext, split: usize, now: &Ledger, goal: &mut Ledger) {
-    let back = returning_shares(cx, split, now);
-    let decided =
-        cx.cost_decision(split).filter(|r| back.is_empty() && r.stay.is_none() && is_open(cx, split, now, &r.goal));
-    if let Some(decision) = decided {
-        return decision.goal.iter().for_each(|w| goal.put(cx, split, w.region, w.share.get()));
+    let returning = returning_shares(cx, split, now);
+    if returning.is_empty()
+        && let Some(decision) = cx.cost_decision(split)
+        && decision.stay.is_none()
+        && is_open(cx, split, now, &decision.goal)
+    {
+        for weight in &decision.goal {
+            goal.put(cx, split, weight.region, weight.share.get());
+        }
+        return;
     }
+    // Without a decision to move, the goal is the current layout. Returning shares come out of the least preferred
+    // regions.
     let order = cx.fill_order(split, MoveKind::Voluntary);
-    order.iter().filter(|r| now.get(split, **r) > 0).for_each(|r| goal.put(cx, split, *r, now.get(split, *r)));
-    let may_give = |r: RegionIx| back.iter().all(|(returning, _)| *returning != r) && !pinned(cx.location(split, r));
-    for (region, owed) in &back {
+    for region in order.iter().copied().filter(|region| now.get(split, *region) > 0) {
+        goal.put(cx, split, region, now.get(split, region));
+    }
+    let may_give = |r: RegionIx| returning.iter().all(|(region, _)| *region != r) && !pinned(cx.location(split, r));
+    for (region, owed) in &returning {
         let mut left = *owed;
         for giver in order.iter().rev().filter(|r| may_give(**r)) {
             left -= goal.take(cx, split, *giver, left);
@@ -54,5 +63,7 @@ fn is_open(cx: &PlanningContext, split: usize, now: &Ledger, goal: &[Weight]) ->
 /// Whether the split's economic ramp has stepped within the last two ticks. During that time its decision is renewed
 /// automatically, and the ramp waits for a new one after a reload, restart or leader change.
 pub(crate) fn is_stepping(cx: &PlanningContext, split: usize, tick: Millis) -> bool {
-    ramp(cx, split, MoveKind::Economic).is_some_and(|r| r.stepped + cx.q.fleet.rules.settle + tick + tick > cx.q.now)
+    let Some(running) = ramp(cx, split, MoveKind::Economic) else { return false };
+    let next_step = running.stepped + cx.q.fleet.rules.settle;
+    next_step + tick + tick > cx.q.now
 }

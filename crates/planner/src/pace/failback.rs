@@ -28,24 +28,26 @@ pub(crate) fn displaced(cx: &PlanningContext, draft: &Draft) -> Vec<DisplacedSha
             }
         }
     }
+    // A region may have lost share more than once. The largest share that it had is the one to restore.
     let key = |d: &DisplacedShare| (d.class, d.group, d.region);
     owed.sort_by_key(|d| (key(d), std::cmp::Reverse(d.share)));
     owed.dedup_by_key(|d| key(d));
     owed
 }
 
+/// Whether the entry stays: the share is not back yet, and may still return.
 fn is_owed(cx: &PlanningContext, draft: &Draft, d: &DisplacedShare) -> bool {
     let split = d.class.at() * cx.groups + d.group.at();
     let known = d.group.at() < cx.groups && d.region.at() < cx.regions && split < cx.splits();
     if !known || !matches!(cx.mode[split], SplitMode::Open | SplitMode::AllDown) || !cx.is_candidate(split, d.region) {
         return false;
     }
-    let has = draft.now.get(split, d.region);
-    let wanted = draft.goal.as_ref().is_some_and(|goal| goal.get(split, d.region) > has);
+    let share = draft.now.get(split, d.region);
+    let wanted = draft.goal.as_ref().is_some_and(|goal| goal.get(split, d.region) > share);
     let has_headroom = || draft.now.headroom(cx, split, d.region, 1) > 0;
     // The goal gives a gray region nothing, so keep the entry until it recovers.
     let is_gray = || cx.location(split, d.region).status == LocationStatus::Degraded;
-    has < d.share.get() && (wanted || cx.any_unavailable || is_gray() || !has_headroom())
+    share < d.share.get() && (wanted || cx.any_unavailable || is_gray() || !has_headroom())
 }
 
 /// The regions that must later be refilled by a ramp: those that are Down or drained and carry nothing, and those

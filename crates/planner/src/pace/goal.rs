@@ -64,7 +64,8 @@ pub(super) fn within_share_max(cx: &PlanningContext, split: usize, now: &Ledger,
             continue;
         }
         let share: u16 = same_provider(region).map(|r| want[r.at()]).sum();
-        let excess = gain.min(share.saturating_sub(max.get().max(now.provider_share(cx, split, region))));
+        let allowed = max.get().max(now.provider_share(cx, split, region));
+        let excess = gain.min(share.saturating_sub(allowed));
         want[region.at()] -= excess;
         refused += excess;
     }
@@ -75,7 +76,8 @@ pub(super) fn within_share_max(cx: &PlanningContext, split: usize, now: &Ledger,
         }
         let share: u16 = same_provider(region).map(|r| want[r.at()]).sum();
         let provider_loss = now.provider_share(cx, split, region).saturating_sub(share);
-        let stays = refused.min(provider_loss).min(row[region.at()].saturating_sub(want[region.at()]));
+        let region_loss = row[region.at()].saturating_sub(want[region.at()]);
+        let stays = refused.min(provider_loss).min(region_loss);
         want[region.at()] += stays;
         refused -= stays;
     }

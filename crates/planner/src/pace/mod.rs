@@ -80,10 +80,10 @@ fn report_api_blocks(cx: &PlanningContext, draft: &mut Draft) {
     if !cx.any_frozen {
         return;
     }
-    let free = target_ignoring_apis(cx, &draft.now);
+    let unblocked_goal = target_ignoring_apis(cx, &draft.now);
     for split in cx.sequence.iter().copied().filter(|s| cx.mode[*s] == SplitMode::Open) {
         let row = draft.now.row(split);
-        let want = free.row(split);
+        let want = unblocked_goal.row(split);
         let differs = |r: RegionIx| row[r.at()] != want[r.at()];
         let owed = |r: &RegionIx| {
             let requested = cx.restored(split, *r).is_some() || cx.returning[r.at()] || is_displaced(cx, split, *r);
@@ -121,11 +121,11 @@ fn step_away(
         draft.wait(split, reason, None);
     }
     let matches_location = |p: &Location| matches_location(p) && !p.frozen;
-    let all = share_where(cx, &draft.now, split, matches_location);
-    if all == 0 {
+    let to_move = share_where(cx, &draft.now, split, matches_location);
+    if to_move == 0 {
         return;
     }
-    let step = all.min(cx.step_cap());
+    let step = to_move.min(cx.step_cap());
     let placed = shift_away(cx, draft, split, step, matches_location);
     let is_too_small = placed < step && placed < PARTIAL_STEP_MIN;
     if let Some(Blocker { reason, until }) =
@@ -136,13 +136,13 @@ fn step_away(
     }
     if placed < step {
         draft.wait(split, Reason::Assertion { rule: NO_HEADROOM.to_owned() }, None);
-    } else if all > step {
+    } else if to_move > step {
         let cap = cx.q.fleet.rules.share_cap;
         let left = cx.q.fleet.rules.settle;
         draft.wait(split, Reason::ShareCap { cap, left }, Some(cx.q.now + left));
     }
     if placed > 0 {
-        draft.stepped(cx, split, MoveKind::Voluntary, (all > placed).then(PidState::default));
+        draft.stepped(cx, split, MoveKind::Voluntary, (to_move > placed).then(PidState::default));
     }
 }
 
@@ -235,8 +235,13 @@ fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal
         if !draft.was_moved(split) && cx.q.fleet.economics.as_ref().is_some_and(|e| is_stepping(cx, split, e.tick)) {
             draft.keep_ramp(cx, split, MoveKind::Economic);
         }
-        let refused = cx.cost_decision(split).filter(|r| r.stay.as_ref().is_some_and(|stay| *stay != StayReason::Best));
-        return draft.waits[split].extend(refused.map(|r| Reason::Cost(Box::new(r.clone()))));
+        // A decision that refuses a better layout is what the split waits for.
+        if let Some(decision) = cx.cost_decision(split)
+            && decision.stay.as_ref().is_some_and(|stay| *stay != StayReason::Best)
+        {
+            draft.waits[split].push(Reason::Cost(Box::new(decision.clone())));
+        }
+        return;
     }
     let unknown_or_frozen = |r: &RegionIx| {
         let location = cx.location(split, *r);
@@ -251,8 +256,8 @@ fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal
     if gains.is_empty() || draft.was_moved(split) || draft.has_stepped(split) || drained(cx, &draft.now, split) > 0 {
         return;
     }
-    let back = |r: &RegionIx| cx.restored(split, *r).is_some() || comes_back(cx, split, *r);
-    let requested: Vec<RegionIx> = gains.iter().copied().filter(|r| !by_cost && back(r)).collect();
+    let is_requested = |r: &RegionIx| cx.restored(split, *r).is_some() || comes_back(cx, split, *r);
+    let requested: Vec<RegionIx> = gains.iter().copied().filter(|r| !by_cost && is_requested(r)).collect();
     if requested.is_empty() && !by_cost && cx.is_cost_managed(split) {
         return;
     }
@@ -287,8 +292,12 @@ fn step_size(
     if kind != MoveKind::Economic || cx.q.assume == Assume::MovesFinished || !cx.is_cost_managed(split) {
         return (left.min(cap), PidState::default());
     }
-    let headroom = gains.iter().fold(0, |sum, r| sum + now.headroom(cx, split, *r, pid::HEADROOM_MAX - sum));
-    pid::step(ramp(cx, split, kind).map(|r| r.pid).unwrap_or_default(), headroom, left, cap)
+    let mut headroom = 0_u16;
+    for region in gains {
+        headroom += now.headroom(cx, split, *region, pid::HEADROOM_MAX - headroom);
+    }
+    let previous = ramp(cx, split, kind).map(|running| running.pid).unwrap_or_default();
+    pid::step(previous, headroom, left, cap)
 }
 
 /// Moves at most the share cap from the least preferred regions above their goal to the most preferred ones below it.
@@ -313,9 +322,10 @@ fn step(cx: &PlanningContext, draft: &mut Draft, split: usize, want: &[u16], kin
     // The goal respects each provider's maximum share, and so must every step: any excess is taken from that provider's
     // other regions first.
     let max = cx.q.fleet.classes[cx.class_of(split).at()].provider_share_max.get();
-    for beyond in [true, false] {
+    for excess_only in [true, false] {
         for region in cx.ranked(split).iter().rev() {
-            let most = if beyond { draft.now.provider_share(cx, split, *region).saturating_sub(max) } else { owed };
+            let most =
+                if excess_only { draft.now.provider_share(cx, split, *region).saturating_sub(max) } else { owed };
             let amount = spare(&draft.now, *region).min(owed).min(most);
             owed -= draft.now.take(cx, split, *region, amount);
         }
@@ -364,8 +374,11 @@ fn economic_gate(
         return Some(Blocker { reason: Reason::BelowMargin { margin: rules.economic_margin }, until: None });
     }
     let moved = cx.q.state.moved.get(cx.class_of(split).at()).copied().flatten()?;
-    let free = moved + rules.min_dwell;
-    (free > cx.q.now).then(|| Blocker { reason: Reason::DwellTime { left: free.since(cx.q.now) }, until: Some(free) })
+    let dwell_ends = moved + rules.min_dwell;
+    if dwell_ends <= cx.q.now {
+        return None;
+    }
+    Some(Blocker { reason: Reason::DwellTime { left: dwell_ends.since(cx.q.now) }, until: Some(dwell_ends) })
 }
 
 /// Whether a move is worthwhile. In order: it restores the required number of serving regions, brings a provider's
@@ -385,7 +398,11 @@ fn is_worthwhile(cx: &PlanningContext, split: usize, row: &[u16], want: &[u16]) 
     if nearer >= margin {
         return true;
     }
-    nearer > -margin && (now.cost - goal.cost) * 10_000 >= now.cost * margin && goal.cost < now.cost
+    if nearer <= -margin {
+        return false;
+    }
+    let saving = now.cost - goal.cost;
+    saving > 0 && saving * 10_000 >= now.cost * margin
 }
 
 /// The figures by which [`is_worthwhile`] compares two rows of a split.

@@ -26,8 +26,12 @@ fn window(cx: &PlanningContext) -> Millis {
 pub(crate) fn blocker(cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> Option<Blocker> {
     let class = cx.class_of(split);
     let all = &cx.q.state.reversals;
-    let own = &all[all.partition_point(|r| r.class < class)..all.partition_point(|r| r.class <= class)];
-    let until = own[own.len().checked_sub(REVERSALS_MAX)?].at + window(cx);
+    let start = all.partition_point(|r| r.class < class);
+    let end = all.partition_point(|r| r.class <= class);
+    let own = &all[start..end];
+    // The limit holds until the oldest of the class's last `REVERSALS_MAX` reversals leaves the window.
+    let oldest_counted = own.len().checked_sub(REVERSALS_MAX)?;
+    let until = own[oldest_counted].at + window(cx);
     if until <= cx.q.now || !reverses(cx, split, gains.iter().copied()) || !is_optional(cx, split) {
         return None;
     }
@@ -89,12 +93,13 @@ fn reverses(cx: &PlanningContext, split: usize, mut raised: impl Iterator<Item =
 
 /// Whether the split could stay where it is: none of its regions is drained or returns errors.
 fn is_optional(cx: &PlanningContext, split: usize) -> bool {
-    !cx.weighted_regions(split).filter(|region| region.at() < cx.regions).any(|region| {
+    let must_leave = |region: RegionIx| {
         let has_errors = |f: &PassiveFailure| {
             (f.service, f.region) == (cx.service_of(split), region)
                 && f.health != Health::Healthy
                 && f.slowness.is_none()
         };
         cx.location(split, region).drain.is_some() || cx.q.health.passive_failures.iter().any(has_errors)
-    })
+    };
+    !cx.weighted_regions(split).filter(|region| region.at() < cx.regions).any(must_leave)
 }

@@ -57,19 +57,21 @@ impl UnsettledMoves {
             }
         }
         // A drain is over once its last step has settled.
-        let drains =
+        let has_drain =
             |s: usize| cx.ranked(s).iter().any(|r| cx.is_candidate(s, *r) && cx.location(s, *r).drain.is_some());
-        let draining = |s: &usize| drained(cx, &draft.now, *s) > 0 || (class[s / cx.groups].is_some() && drains(*s));
-        let draining = !cx.q.view.intents.drains.is_empty() && cx.sequence.iter().any(draining);
+        let is_settling = |s: usize| class[cx.class_of(s).at()].is_some();
+        let is_draining = |s: &usize| drained(cx, &draft.now, *s) > 0 || (is_settling(*s) && has_drain(*s));
+        let draining = !cx.q.view.intents.drains.is_empty() && cx.sequence.iter().any(is_draining);
         let quiet = cx.safety_on && cx.held_services.is_empty() && cx.resuming.is_empty() && !draining;
         Self { class, region, wanted, all_blocked: !quiet }
     }
 
     /// The time until which moves affecting the split's class or destinations are still settling.
     pub(super) fn until(&self, cx: &PlanningContext, split: usize, gains: &[RegionIx]) -> Option<Mono> {
-        let there = gains.iter().filter_map(|r| self.region[r.at()]);
-        let newest = there.chain(self.class[cx.class_of(split).at()]).max()?;
-        Some(newest + cx.q.fleet.rules.settle).filter(|until| *until > cx.q.now)
+        let at_destinations = gains.iter().filter_map(|r| self.region[r.at()]);
+        let newest = at_destinations.chain(self.class[cx.class_of(split).at()]).max()?;
+        let until = newest + cx.q.fleet.rules.settle;
+        (until > cx.q.now).then_some(until)
     }
 
     /// The time until which a drain or restore requested at `since` must wait to begin. One that is already running
@@ -87,8 +89,8 @@ impl UnsettledMoves {
         let settled = self.until(cx, split, gains)?;
         let Some(since) = since else { return Some(settled) };
         let deadline = since + Millis(cx.q.fleet.rules.settle.0 * WAIT_MAX_SETTLES);
-        let last = cx.q.now + (deadline - cx.q.view.wall);
-        Some(settled.min(last)).filter(|until| *until > cx.q.now)
+        let until = settled.min(cx.q.now + (deadline - cx.q.view.wall));
+        (until > cx.q.now).then_some(until)
     }
 
     /// Whether economic moves are blocked by something without a known end: a mass-failure hold, a drain, shed load

@@ -139,20 +139,20 @@ fn assumed_verdicts(input: &CycleInput, lost: &[Subject]) -> HealthAssessment {
     let CycleInput { fleet, mask, now, .. } = input;
     let now = *now;
     let assumed = |e: usize| if health::is_within(fleet, e.into(), lost) { Health::Down } else { Health::Healthy };
-    let each: Vec<Health> = (0..fleet.endpoints.len()).map(assumed).collect();
+    let healths: Vec<Health> = (0..fleet.endpoints.len()).map(assumed).collect();
     let endpoint = |h: &Health| EndpointHealth { health: *h, since: now, ..EndpointHealth::default() };
     let backends = Backends::of(fleet);
     let alive = |c: ClassIx, r: RegionIx| {
         let mut members = backends.members(fleet);
-        members.any(|(i, e, backend)| (backend, e.region) == (backends.of_class(c), r) && each[i] == Health::Healthy)
+        members.any(|(i, e, backend)| (backend, e.region) == (backends.of_class(c), r) && healths[i] == Health::Healthy)
     };
     let allowed = |c: ClassIx, r: RegionIx| {
         let jurisdiction = fleet.regions[r.at()].jurisdiction;
         fleet.permits(c, r) && tidegate_domain::MoveKind::ALL.iter().any(|k| mask.allows(c, jurisdiction, *k))
     };
-    let lost = |c: ClassIx| (0..fleet.regions.len()).map(RegionIx::from).all(|r| !allowed(c, r) || !alive(c, r));
-    let worst = |includes: &dyn Fn(RegionIx) -> bool| {
-        let mut all = fleet.endpoints.iter().zip(&each).filter(|(e, _)| includes(e.region)).peekable();
+    let can_serve = |c: ClassIx| (0..fleet.regions.len()).map(RegionIx::from).any(|r| allowed(c, r) && alive(c, r));
+    let verdict_on = |includes: &dyn Fn(RegionIx) -> bool| {
+        let mut all = fleet.endpoints.iter().zip(&healths).filter(|(e, _)| includes(e.region)).peekable();
         let health = if all.peek().is_none() {
             Health::Unknown
         } else if all.all(|(_, h)| *h == Health::Down) {
@@ -163,10 +163,10 @@ fn assumed_verdicts(input: &CycleInput, lost: &[Subject]) -> HealthAssessment {
         (health, now)
     };
     HealthAssessment {
-        endpoints: each.iter().map(endpoint).collect(),
-        regions: (0..fleet.regions.len()).map(|i| worst(&|r| r.at() == i)).collect(),
-        providers: (0..fleet.providers.len()).map(|i| worst(&|r| fleet.provider_of(r).at() == i)).collect(),
-        all_down: (0..fleet.classes.len()).map(ClassIx::from).filter(|c| lost(*c)).collect(),
+        endpoints: healths.iter().map(endpoint).collect(),
+        regions: (0..fleet.regions.len()).map(|i| verdict_on(&|r| r.at() == i)).collect(),
+        providers: (0..fleet.providers.len()).map(|i| verdict_on(&|r| fleet.provider_of(r).at() == i)).collect(),
+        all_down: (0..fleet.classes.len()).map(ClassIx::from).filter(|c| !can_serve(*c)).collect(),
         ..HealthAssessment::default()
     }
 }

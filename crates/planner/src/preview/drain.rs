@@ -141,6 +141,7 @@ fn simulate(cx: &PlanningContext, drain: &Drain) -> Result<DrainPreview, DrainEr
         state = out.state;
         preview.plan = plan;
         preview.report = out.report;
+        // A break-glass drain does not wait between steps, so it is planned again at once while anything moves.
         let next = if drain.break_glass && !preview.report.moves.is_empty() {
             clock + Millis(1)
         } else {
@@ -195,8 +196,8 @@ fn largest_remainder(plan: &Plan, inside: impl Fn(&ClassSplit, RegionIx) -> bool
     let left = |s: &ClassSplit| -> u32 {
         s.weights.iter().filter(|w| inside(s, w.region)).map(|w| u32::from(w.share.get())).sum()
     };
-    let each = plan.splits.iter().map(|s| Remainder { class: s.class, group: s.group, left_bps: left(s) });
-    each.filter(|r| r.left_bps > 0).max_by_key(|r| (r.left_bps, std::cmp::Reverse((r.class, r.group))))
+    let remainders = plan.splits.iter().map(|s| Remainder { class: s.class, group: s.group, left_bps: left(s) });
+    remainders.filter(|r| r.left_bps > 0).max_by_key(|r| (r.left_bps, std::cmp::Reverse((r.class, r.group))))
 }
 
 /// Describes a rule or operator action that blocks the split. Normal pacing does not count.

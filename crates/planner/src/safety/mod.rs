@@ -17,6 +17,9 @@ use crate::draft::Draft;
 use crate::draft::ledger::{ActiveLoads, FillPass, Receivers, add_weights, quantum};
 use tidegate_domain::{Bps, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
 
+/// The least gain, in basis points, for which a split that is otherwise unchanged preempts others.
+const PREEMPT_GAIN_MIN: u16 = 100;
+
 /// Runs the tier over every split.
 pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, before_down: Option<&Plan>) {
     for split in cx.sequence.iter().copied() {
@@ -30,6 +33,7 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, before_down: Option<&
         trim(cx, draft);
     }
     let mut slack = draft.before.rounding_slack(cx);
+    // By region: no split beyond this position in the sequence has load there, so `preempt` need not look at it.
     let mut tail = vec![cx.sequence.len(); cx.regions];
     for split in cx.sequence.iter().copied() {
         if cx.mode[split] == SplitMode::Open {
@@ -53,15 +57,15 @@ pub(crate) fn resume_after_all_down(cx: &mut PlanningContext, before_down: Optio
     if cx.resuming.is_empty() || !cx.awaits_dead_region() {
         return;
     }
-    let outcome = |cx: &PlanningContext| {
+    let unplaced_shares = |cx: &PlanningContext| {
         let mut draft = Draft::new(cx);
         run(cx, &mut draft, before_down);
         draft.now.unplaced
     };
-    let held = outcome(cx);
+    let shed_if_held = unplaced_shares(cx);
     cx.release();
-    let released = outcome(cx);
-    if released.iter().zip(&held).any(|(r, h)| r > h) {
+    let shed_if_released = unplaced_shares(cx);
+    if shed_if_released.iter().zip(&shed_if_held).any(|(released, held)| released > held) {
         cx.hold();
     }
 }
@@ -115,18 +119,19 @@ fn fail_open(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down:
     let everywhere: Vec<Weight> = cx.all_regions().map(|region| Weight { region, share: Bps::FULL }).collect();
     let options =
         [narrow(&everywhere, spared), narrow(&earlier, undrained), narrow(&active, undrained), narrow(&active, keeps)];
-    let held = options.into_iter().find(|w| !w.is_empty()).unwrap_or_else(|| {
+    let weights = options.into_iter().find(|w| !w.is_empty()).unwrap_or_else(|| {
+        // Nothing is left, so use the first permitted region. Running pods count first, then being undrained.
         let all: Vec<RegionIx> = cx.ranked(split).iter().copied().filter(|r| permitted(*r)).collect();
         let open = all.iter().min_by_key(|r| (cx.location(split, **r).starting, !undrained(**r)));
         open.map(|r| vec![Weight { region: *r, share: Bps::FULL }]).unwrap_or_default()
     });
-    if held == active && cx.active_split(split).map(|s| s.serving) == Some(Serving::Routed { shed: Bps::ZERO }) {
+    if weights == active && cx.active_split(split).map(|s| s.serving) == Some(Serving::Routed { shed: Bps::ZERO }) {
         return;
     }
     for region in cx.all_regions() {
         draft.now.take(cx, split, region, 10_000);
     }
-    add_weights(cx, &mut draft.now, split, &held, Bps::ZERO);
+    add_weights(cx, &mut draft.now, split, &weights, Bps::ZERO);
     draft.touched[split] = true;
 }
 
@@ -143,15 +148,17 @@ fn must_leave(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
     has_break_glass(cx, cx.class_of(split), region) && cx.all_regions().any(may_serve)
 }
 
+/// The weights of the regions to `keep`, scaled to sum to 10,000 again. Empty if there are none.
 fn narrow(weights: &[Weight], keep: impl Fn(RegionIx) -> bool) -> Vec<Weight> {
     let retained: Vec<&Weight> = weights.iter().filter(|w| keep(w.region)).collect();
-    let shares = apportion(&retained.iter().map(|w| u64::from(w.share.get())).collect::<Vec<_>>());
+    let amounts: Vec<u64> = retained.iter().map(|w| u64::from(w.share.get())).collect();
+    let shares = apportion(&amounts);
     retained.iter().zip(shares).map(|(w, share)| Weight { region: w.region, share }).collect()
 }
 
 /// Removes the excess from every region above its limit, lowest priority first.
 fn trim(cx: &PlanningContext, draft: &mut Draft) {
-    let mut exact = None;
+    let mut exact: Option<ActiveLoads> = None;
     let rewritten = cx.sequence.iter().any(|s| cx.mode[*s] == SplitMode::AllDown && draft.touched[*s]);
     for split in cx.sequence.iter().rev().copied() {
         if cx.mode[split] == SplitMode::AllDown || quantum(cx, split) == 0 {
@@ -162,9 +169,12 @@ fn trim(cx: &PlanningContext, draft: &mut Draft) {
                 continue;
             }
             let over = draft.now.over(cx, split, region);
+            if over == 0 {
+                continue;
+            }
             // The ledger rounds existing load up. If the plan's exact load is within the limit, nothing has to move.
-            let retained = |s: &ActiveLoads| !rewritten && !s.is_over(cx, split, region);
-            if over > 0 && !retained(exact.get_or_insert_with(|| ActiveLoads::of(cx))) {
+            let exact_loads = exact.get_or_insert_with(|| ActiveLoads::of(cx));
+            if rewritten || exact_loads.is_over(cx, split, region) {
                 let amount = over.div_ceil(quantum(cx, split)).min(10_000) as u16;
                 draft.now.unplaced[split] += draft.now.take(cx, split, region, amount);
                 draft.touched[split] = true;
@@ -252,11 +262,13 @@ fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, tou
         }
         // An otherwise unchanged split preempts others only for a significant gain.
         let desired = left;
-        let lower = || {
+        let preemptible_load = || {
             let after = cx.sequence.iter().rev().take_while(|v| key(**v) > key(split));
             after.map(|v| quantum(cx, *v) * u128::from(draft.now.get(*v, *region))).sum::<u128>()
         };
-        if !touched && (desired < 100 || lower() < per_basis_point * 100) {
+        if !touched
+            && (desired < PREEMPT_GAIN_MIN || preemptible_load() < per_basis_point * Load::from(PREEMPT_GAIN_MIN))
+        {
             continue;
         }
         let mut at = tail[region.at()];
@@ -266,11 +278,11 @@ fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, tou
             if key(victim) <= key(split) {
                 break;
             }
-            let has = draft.now.get(victim, *region);
+            let victim_share = draft.now.get(victim, *region);
             let stays =
                 cx.mode[victim] == SplitMode::AllDown || cx.location(victim, *region).status == LocationStatus::Held;
-            let weight = quantum(cx, victim);
-            if has == 0 || stays || weight == 0 {
+            let victim_quantum = quantum(cx, victim);
+            if victim_share == 0 || stays || victim_quantum == 0 {
                 at -= 1;
                 continue;
             }
@@ -286,7 +298,7 @@ fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, tou
                 continue;
             }
             let missing = per_basis_point * u128::from(most - fits);
-            let amount = missing.div_ceil(weight).min(u128::from(has)) as u16;
+            let amount = missing.div_ceil(victim_quantum).min(u128::from(victim_share)) as u16;
             let taken = draft.now.take(cx, victim, *region, amount);
             draft.now.unplaced[victim] += taken;
             draft.touched[victim] = true;

@@ -105,7 +105,8 @@ pub(super) fn run(cx: &PlanningContext, draft: &mut Draft, slack: &[Load]) {
                     let chain = search(cx, &draft.now, split, least, capped);
                     chain.is_some_and(|chain| apply_chain(cx, draft, split, &chain, min_gain))
                 };
-                if !(any_cap && applies(true) || applies(false)) {
+                let is_applied = (any_cap && applies(true)) || applies(false);
+                if !is_applied {
                     break;
                 }
             }
@@ -147,9 +148,9 @@ fn search(cx: &PlanningContext, now: &Ledger, split: usize, least: Load, capped:
         }
         let backend = bottleneck(cx, now, link.split, link.region, least).backend;
         for other in cx.sequence.iter().rev().copied() {
-            let has = quantum(cx, other) * Load::from(now.get(other, link.region));
+            let other_load = quantum(cx, other) * Load::from(now.get(other, link.region));
             let helps = backend.is_none_or(|b| b == cx.backend_of(other));
-            if has < least || !helps || other == link.split || stays(cx, other, link.region) {
+            if other_load < least || !helps || other == link.split || stays(cx, other, link.region) {
                 continue;
             }
             let priority = cx.priority(other);
@@ -212,8 +213,9 @@ fn apply_chain(cx: &PlanningContext, draft: &mut Draft, split: usize, chain: &Ch
     // The load that the narrowest link allows.
     let mut through = load(split, draft.now.unplaced[split]);
     for link in back_from(last) {
-        let has = link.from.map(|from| load(link.split, draft.now.get(link.split, from)));
-        through = through.min(has.unwrap_or(through));
+        if let Some(from) = link.from {
+            through = through.min(load(link.split, draft.now.get(link.split, from)));
+        }
     }
     let mut done = Vec::new();
     match end {
@@ -222,20 +224,22 @@ fn apply_chain(cx: &PlanningContext, draft: &mut Draft, split: usize, chain: &Ch
             through = through.min(load(final_link.split, available));
         }
         ChainEnd::Shed { victim, .. } => {
-            let has = draft.now.get(victim, final_link.region);
-            through = through.min(load(victim, has));
-            let amount = through.div_ceil(quantum(cx, victim).max(1)).min(u128::from(has)) as u16;
-            done.push(Shift { split: victim, from: Some(final_link.region), to: None, amount });
-            shift(cx, &mut draft.now, done[0]);
+            let victim_share = draft.now.get(victim, final_link.region);
+            through = through.min(load(victim, victim_share));
+            let amount = through.div_ceil(quantum(cx, victim).max(1)).min(u128::from(victim_share)) as u16;
+            let shedding = Shift { split: victim, from: Some(final_link.region), to: None, amount };
+            shift(cx, &mut draft.now, shedding);
+            done.push(shedding);
         }
     }
     let mut gained = 0;
     for link in back_from(last) {
-        let has = link.from.map_or(draft.now.unplaced[split], |from| draft.now.get(link.split, from));
-        let desired = through.div_ceil(quantum(cx, link.split).max(1)).min(u128::from(has)) as u16;
+        let share = link.from.map_or(draft.now.unplaced[split], |from| draft.now.get(link.split, from));
+        let desired = through.div_ceil(quantum(cx, link.split).max(1)).min(u128::from(share)) as u16;
         let amount = draft.now.headroom(cx, link.split, link.region, desired);
-        done.push(Shift { split: link.split, from: link.from, to: Some(link.region), amount });
-        shift(cx, &mut draft.now, done[done.len() - 1]);
+        let step = Shift { split: link.split, from: link.from, to: Some(link.region), amount };
+        shift(cx, &mut draft.now, step);
+        done.push(step);
         gained = amount;
     }
     if gained < min_gain {
@@ -244,6 +248,8 @@ fn apply_chain(cx: &PlanningContext, draft: &mut Draft, split: usize, chain: &Ch
         }
         return false;
     }
-    done.iter().for_each(|s| draft.touched[s.split] = true);
+    for step in &done {
+        draft.touched[step.split] = true;
+    }
     true
 }

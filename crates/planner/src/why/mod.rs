@@ -164,9 +164,9 @@ fn slowness_message(affected: u32, edges: u32, Slowness { mean, baseline }: Slow
 fn api_message(impairment: &ApiImpairment) -> String {
     match &impairment.cause {
         ApiCause::Probed { failing, eligible, voters, healthy_since } => {
-            let back =
+            let recovery =
                 if healthy_since.is_some() { "; it is responding again and must stay healthy for a while" } else { "" };
-            format!("{failing} of {eligible} eligible probers outside it, of {voters} in all, see it failing{back}")
+            format!("{failing} of {eligible} eligible probers outside it, of {voters} in all, see it failing{recovery}")
         }
         ApiCause::Override { by, reason } => format!("{by} marked it as impaired: {reason}"),
     }
@@ -244,8 +244,9 @@ fn path_finding(failures: &[PathFailure], fleet: &Fleet) -> Option<Finding> {
         PathFrom::Group(g) => (&fleet.groups.get(g.at())?.name, "near these clients"),
         PathFrom::Provider(p) => (&fleet.providers.get(p.at())?.name, "there"),
     };
-    let services = failures.iter().filter_map(|p| Some(fleet.services.get(p.service?.at())?.name.to_string()));
-    let services = list_names("; this affects", &services.collect::<Vec<_>>()).unwrap_or_default();
+    let services = failures.iter().filter_map(|failure| fleet.services.get(failure.service?.at()));
+    let names: Vec<String> = services.map(|service| service.name.to_string()).collect();
+    let services = list_names("; this affects", &names).unwrap_or_default();
     let delay = first.recovery_delay(fleet.rules.up_after);
     let held =
         if first.recoveries > 0 { format!("; held down until it has been reached for {delay}") } else { String::new() };
@@ -357,9 +358,9 @@ fn spill_gains(before: &Plan, after: &Plan) -> BTreeSet<RegionIx> {
     let mut gained = BTreeSet::new();
     for s in &after.splits {
         let old = before.split(s.class, s.group);
-        let was =
+        let was_listed =
             |r: &RegionIx| old.is_some_and(|o| o.share(*r) > Bps::ZERO || o.spill.iter().any(|ring| ring.contains(r)));
-        gained.extend(s.spill.iter().flatten().copied().filter(|r| !was(r)));
+        gained.extend(s.spill.iter().flatten().copied().filter(|r| !was_listed(r)));
     }
     gained
 }

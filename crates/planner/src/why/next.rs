@@ -44,8 +44,10 @@ pub fn would_change(verdict: &Verdict, state: &PlannerState, fleet: &Fleet, now:
         Health::Degraded | Health::Down if by_edges => {}
         Health::Degraded | Health::Down => {
             let delay = recovery_delay(verdict.subject, state, fleet);
-            let left = healthy_since(verdict.subject, state).map(|since| delay.0.saturating_sub(now.since(since).0));
-            let left = left.map_or_else(String::new, |left| format!("; that takes another {}", Millis(left)));
+            let left = match healthy_since(verdict.subject, state) {
+                Some(since) => format!("; that takes another {}", Millis(delay.0.saturating_sub(now.since(since).0))),
+                None => String::new(),
+            };
             conditions
                 .push(format!("it is healthy when {quorum} have seen it healthy for {delay} without a break{left}"));
         }
@@ -119,7 +121,7 @@ fn passive_failures<'a>(
 fn failure_expiry_message(failure: &PassiveFailure, fleet: &Fleet, now: Mono) -> String {
     let service = &fleet.services[failure.service.at()].name;
     let region = &fleet.regions[failure.region.at()].name;
-    let left = Millis(passive_failure_ends(failure).0.saturating_sub(now.0) / 1_000_000);
+    let left = passive_failure_ends(failure).since(now);
     format!("the passive health check failure of {service} in {region} ends in {left} unless edges see it again")
 }
 

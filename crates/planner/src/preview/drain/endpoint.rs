@@ -35,11 +35,11 @@ pub(super) fn check(
         let region = &fleet.regions[endpoint.region.at()].name;
         return Err(DrainError::LastEndpoint { service: service.to_string(), region: region.to_string() });
     }
-    let anyway = plan_weights(without);
+    let baseline = plan_weights(without);
     let output = plan_weights(with);
-    let old = anyway.state.plan.unwrap_or_default();
+    let old = baseline.state.plan.unwrap_or_default();
     let plan = output.state.plan.unwrap_or_default();
-    let forced = |m: &&Move| m.kind == MoveKind::Safety && !anyway.report.moves.contains(m);
+    let forced = |m: &&Move| m.kind == MoveKind::Safety && !baseline.report.moves.contains(m);
     let moves: Vec<Move> = output.report.moves.iter().filter(forced).cloned().collect();
     for m in &moves {
         let shed = |plan: &Plan| match plan.split(m.class, m.group).map(|s| s.serving) {
