@@ -41,14 +41,24 @@ impl Deny {
     #[must_use]
     pub fn covers(&self, fleet: &Fleet, class: ClassIx) -> bool {
         let Some(scope) = &self.scope else { return true };
-        let (service, only) = scope.split_once('/').map_or((scope.as_str(), None), |(s, class)| (s, Some(class)));
-        let Some(at) = fleet.services.iter().position(|named| named.name.as_str() == service) else { return false };
+        let (service_name, class_name) = match scope.split_once('/') {
+            Some((service, class)) => (service, Some(class)),
+            None => (scope.as_str(), None),
+        };
+        let Some(service) = fleet.services.iter().position(|named| named.name.as_str() == service_name) else {
+            return false;
+        };
         let class = &fleet.classes[class.at()];
-        let own = &fleet.services[class.service.at()].name;
-        let forwards = || fleet.services[at].routes.iter().any(|route| route.options.backend.as_ref() == Some(own));
-        only.is_none_or(|only| only == class.name.as_str())
-            && fleet.class_of(at.into(), class.name.as_str()).is_some()
-            && (class.service.at() == at || forwards())
+        if class_name.is_some_and(|name| name != class.name.as_str()) {
+            return false;
+        }
+        // A forwarded request keeps the name of its class, so the denied service must have a class of that name.
+        if fleet.class_of(service.into(), class.name.as_str()).is_none() {
+            return false;
+        }
+        let backend = &fleet.services[class.service.at()].name;
+        let routes = &fleet.services[service].routes;
+        class.service.at() == service || routes.iter().any(|route| route.options.backend.as_ref() == Some(backend))
     }
 }
 
@@ -83,7 +93,10 @@ impl Fleet {
     pub fn for_cell(&self, name: &Name, denies: &[Deny]) -> Self {
         let is_own = |group: &Name| self.cell(name.as_str()).is_some_and(|cell| cell.groups.contains(group));
         let own: Vec<usize> = (0..self.groups.len()).filter(|g| is_own(&self.groups[*g].name)).collect();
-        let demand = |d: &Demand| Some(Demand { group: own.binary_search(&d.group.at()).ok()?.into(), ..*d });
+        let demand = |declared: &Demand| {
+            let new_index = own.binary_search(&declared.group.at()).ok()?;
+            Some(Demand { group: new_index.into(), ..*declared })
+        };
         let class = |(index, class): (usize, &Class)| Class {
             permitted: self.permitted_under(index.into(), denies),
             demand: class.demand.iter().filter_map(demand).collect(),
@@ -95,7 +108,9 @@ impl Fleet {
         fleet.classes = self.classes.iter().enumerate().map(class).collect();
         // A cluster's owner applies the minimum once, to the sum of all cells' needs.
         let servers = fleet.kubernetes.placements.iter_mut().filter(|p| Placement::per_pod(p).is_some());
-        servers.for_each(|placement| placement.min_replicas = 0);
+        for placement in servers {
+            placement.min_replicas = 0;
+        }
         fleet
     }
 

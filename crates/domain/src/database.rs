@@ -34,8 +34,8 @@ pub struct EpochStamp {
     pub epoch: Epoch,
 }
 impl EpochStamp {
-    /// Whether neither number is older than in `other`. If neither of two stamps follows the other, some member was
-    /// unreachable after a restore, and neither stamp is obeyed.
+    /// Whether neither number is older than in `other`, so a stamp also follows itself. If neither of two stamps
+    /// follows the other, some member was unreachable after a restore, and neither stamp is obeyed.
     #[must_use]
     pub fn follows(self, other: Self) -> bool {
         self.incarnation >= other.incarnation && self.epoch >= other.epoch

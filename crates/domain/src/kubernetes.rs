@@ -186,8 +186,9 @@ impl Fleet {
     }
     pub fn pools_of(&self, placement: PlacementIx) -> impl Iterator<Item = PoolIx> + Clone + use<> {
         let pools = &self.kubernetes.pools;
-        (pools.partition_point(|p| p.placement < placement)..pools.partition_point(|p| p.placement <= placement))
-            .map(PoolIx::from)
+        let start = pools.partition_point(|pool| pool.placement < placement);
+        let end = pools.partition_point(|pool| pool.placement <= placement);
+        (start..end).map(PoolIx::from)
     }
     #[must_use]
     pub fn placement_of(&self, pool: PoolIx) -> &Placement {
@@ -249,10 +250,14 @@ impl Backends {
             if placement.per_pod().is_none() {
                 continue;
             }
-            placement.classes.iter().for_each(|c| of_class[c.at()] = services + i);
+            let backend = services + i;
+            for class in &placement.classes {
+                of_class[class.at()] = backend;
+            }
             let listed = fleet.endpoints.iter().enumerate().filter(|(_, e)| e.service == service && !e.is_discovered());
             let pools = fleet.pools_of(i.into()).filter_map(|p| fleet.kubernetes.pools[p.at()].endpoint);
-            placed.extend(listed.map(|(e, _)| e).chain(pools.map(EndpointIx::at)).map(|e| (e, services + i)));
+            let endpoints = listed.map(|(index, _)| index).chain(pools.map(EndpointIx::at));
+            placed.extend(endpoints.map(|endpoint| (endpoint, backend)));
         }
         placed.sort_unstable();
         Self { services, service_of, of_class, placed }

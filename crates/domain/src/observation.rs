@@ -96,6 +96,7 @@ impl RttClass {
     /// The midpoint of the class, or `None` if not measured.
     #[must_use]
     pub fn midpoint(self) -> Option<Millis> {
+        // Class n spans 2ⁿ⁻¹ to 2ⁿ ms, so its middle is three quarters of 2ⁿ.
         (self.0 < 15).then(|| Millis((3 << self.0) / 4))
     }
 }
@@ -206,6 +207,7 @@ impl TrafficStats {
         // Values are in thousandths, so their squares are in millionths.
         let expected = u128::from(sibling_errors) * 1_000 * u128::from(issued) / u128::from(sibling_issued.max(1));
         let over = (u128::from(errors) * 1_000).saturating_sub(expected);
+        // The variance of a count is its expected value, to which one error is added here. 25 is five squared.
         sibling_issued > 0 && over.saturating_mul(over) >= (expected + 1_000).saturating_mul(25_000)
     }
 
@@ -219,6 +221,7 @@ impl TrafficStats {
         // Values are in thousandths, so their squares are in millionths.
         let expected = u128::from(others_errors) * 1_000 * u128::from(issued) / u128::from(others_issued.max(1));
         let under = expected.saturating_sub(u128::from(errors) * 1_000);
+        // The variance of a count is its expected value. 16 is four squared.
         under > 0 && under.saturating_mul(under) >= expected.saturating_mul(16_000)
     }
 

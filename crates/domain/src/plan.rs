@@ -74,7 +74,8 @@ impl Plan {
     #[inline]
     pub fn split(&self, class: ClassIx, group: GroupIx) -> Option<&ClassSplit> {
         // A complete plan has every pair, so the index can be computed. A plan remapped to another fleet may have gaps.
-        let at = class.at() * (self.splits.last()?.group.at() + 1) + group.at();
+        let groups = self.splits.last()?.group.at() + 1;
+        let at = class.at() * groups + group.at();
         if let Some(split) = self.splits.get(at).filter(|s| (s.class, s.group) == (class, group)) {
             return Some(split);
         }

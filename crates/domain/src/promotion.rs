@@ -5,6 +5,8 @@ use crate::database::{Epoch, MemberId};
 use crate::time::{Millis, Wall};
 
 /// Proof that the old primary can no longer acknowledge writes.
+///
+/// An agent is *sealed* once it has stored the new epoch on disk, after which it confirms nothing older.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FenceProof {
     /// Its agent was sealed and had dropped its lease, and its PostgreSQL had stopped.

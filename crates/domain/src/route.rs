@@ -27,8 +27,11 @@ impl Route {
         } else {
             other.prefix.starts_with(&self.prefix)
         };
-        let methods = !theirs.methods.is_empty() && theirs.methods.iter().all(|method| own.methods.contains(method));
-        path && (own.methods.is_empty() || methods) && own.headers.iter().all(|header| theirs.headers.contains(header))
+        // An empty list matches every method.
+        let methods = own.methods.is_empty()
+            || (!theirs.methods.is_empty() && theirs.methods.iter().all(|method| own.methods.contains(method)));
+        let headers = own.headers.iter().all(|header| theirs.headers.contains(header));
+        path && methods && headers
     }
 }
 

@@ -54,6 +54,12 @@ impl fmt::Display for Bps {
     }
 }
 
+/// One amount's share in whole basis points, rounded down, and what the rounding left over.
+struct Portion {
+    share: u16,
+    remainder: u128,
+}
+
 /// Divides 10,000 basis points in proportion to `amounts`: largest remainder, ties to the lower index.
 ///
 /// Returns one share per amount, summing to exactly 10,000, or all zero where every amount is zero.
@@ -64,14 +70,16 @@ pub fn apportion(amounts: &[u64]) -> Vec<Bps> {
         return vec![Bps::ZERO; amounts.len()];
     }
     let scaled = amounts.iter().map(|amount| u128::from(*amount) * 10_000);
-    let mut shares: Vec<_> = scaled.map(|n| (u16::try_from(n / total).unwrap_or(10_000), n % total)).collect();
-    let given: u32 = shares.iter().map(|s| u32::from(s.0)).sum();
-    let mut order: Vec<usize> = (0..shares.len()).collect();
-    order.sort_by(|a, b| shares[*b].1.cmp(&shares[*a].1).then(a.cmp(b)));
+    let divide =
+        |amount: u128| Portion { share: u16::try_from(amount / total).unwrap_or(10_000), remainder: amount % total };
+    let mut portions: Vec<Portion> = scaled.map(divide).collect();
+    let given: u32 = portions.iter().map(|portion| u32::from(portion.share)).sum();
+    let mut order: Vec<usize> = (0..portions.len()).collect();
+    order.sort_by(|a, b| portions[*b].remainder.cmp(&portions[*a].remainder).then(a.cmp(b)));
     for i in order.into_iter().take((10_000 - given) as usize) {
-        shares[i].0 += 1;
+        portions[i].share += 1;
     }
-    shares.into_iter().map(|s| Bps(s.0)).collect()
+    portions.into_iter().map(|portion| Bps(portion.share)).collect()
 }
 
 /// Load in thousandths of a request per second.
@@ -141,6 +149,7 @@ impl std::iter::Sum for PicoDollars {
 impl fmt::Display for PicoDollars {
     /// Rounds to cents or, below one dollar, to hundredths of a cent if needed: `$184.32`, `$0.50`, `-$0.0421`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // In hundredths of a cent, rounded to the nearest.
         let fine = (self.0.unsigned_abs() + 50_000_000) / 100_000_000;
         let sign = if self.0 < 0 && fine > 0 { "-" } else { "" };
         if fine < 10_000 && !fine.is_multiple_of(100) {

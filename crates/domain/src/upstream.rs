@@ -117,11 +117,11 @@ impl Fleet {
             return None;
         }
         let stated = service.upstream.tls.clone().unwrap_or_default();
-        let probed = match &service.check.kind {
+        let probe_host = match &service.check.kind {
             CheckKind::Http { host, .. } | CheckKind::Grpc { host, .. } => host.as_ref(),
             CheckKind::Tcp => None,
         };
-        let hostname = stated.hostname.or_else(|| probed.map(|host| host.to_ascii_lowercase()));
+        let hostname = stated.hostname.or_else(|| probe_host.map(|host| host.to_ascii_lowercase()));
         let mut names = stated.subject_alt_names;
         if names.is_empty() {
             names.extend(hostname.clone());
