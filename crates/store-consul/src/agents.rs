@@ -78,19 +78,24 @@ impl Agents {
 
     fn connect(&self) -> Result<Client, ConsulLocationError> {
         let mut client = self.client();
-        let current = client.take().map_or_else(|| self.location.client(), Ok)?;
+        let current = match client.take() {
+            Some(current) => current,
+            None => self.location.client()?,
+        };
         Ok(client.insert(current).clone())
     }
 
     async fn attempt(&self, agent: &str, retry: RetryMode, ops: &[Value]) -> Result<Answer, StoreError> {
         let client = self.connect().map_err(|why| StoreError::unavailable(Denied, why.to_string(), WriteEffect::No))?;
         let timeout = if retry == RetryMode::Read { READ_TIMEOUT } else { WRITE_TIMEOUT };
-        let failed = |error: reqwest::Error| match (error.is_connect(), error.is_timeout()) {
-            (true, _) => StoreError::unavailable(Unreachable, root_cause(&error), WriteEffect::No),
-            (false, true) => {
+        let failed = |error: reqwest::Error| {
+            if error.is_connect() {
+                StoreError::unavailable(Unreachable, root_cause(&error), WriteEffect::No)
+            } else if error.is_timeout() {
                 StoreError::unavailable(TimedOut, format!("no answer in {timeout:?}"), WriteEffect::Perhaps)
+            } else {
+                StoreError::unavailable(Unreachable, root_cause(&error), WriteEffect::Perhaps)
             }
-            (false, false) => StoreError::unavailable(Unreachable, root_cause(&error), WriteEffect::Perhaps),
         };
         let response = client.put(self.location.url(agent)).timeout(timeout).json(ops).send().await.map_err(failed)?;
         let status = response.status();

@@ -60,7 +60,8 @@ impl FromStr for ConsulLocation {
                 return Err(invalid(&format!("`{agent}` is not HOST:PORT")));
             }
         }
-        let prefix = Some(prefix.trim_matches('/')).filter(|prefix| !prefix.is_empty()).unwrap_or(DEFAULT_PREFIX);
+        let prefix = prefix.trim_matches('/');
+        let prefix = if prefix.is_empty() { DEFAULT_PREFIX } else { prefix };
         Ok(Self { agents, prefix: prefix.to_owned(), access: ConsulAccess::default() })
     }
 }
@@ -94,7 +95,11 @@ impl ConsulLocation {
         // A proxy or a redirect would pass the token on.
         let mut builder = Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
         builder = builder.connect_timeout(CONNECT_TIMEOUT);
-        builder = builder.tls_certs_only(ca.as_deref().map(certificates).transpose()?.unwrap_or_default());
+        let roots = match ca {
+            Some(path) => certificates(path)?,
+            None => Vec::new(),
+        };
+        builder = builder.tls_certs_only(roots);
         if let Some((certificate, key)) = identity {
             let pem = format!("{}\n{}", read(certificate)?, secret(key)?);
             let unusable =

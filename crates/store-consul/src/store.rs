@@ -1,4 +1,8 @@
 //! The `GlobalStore` implementation. Blocking calls run on a dedicated runtime, so that a busy caller delays no lease.
+//!
+//! A write that times out may still take effect later. Every write therefore also compares the index of one key, the
+//! *fence*. After a write with an unknown outcome, the next call first rewrites that key, which makes the late write
+//! fail.
 
 use crate::agents::{Agents, RetryMode};
 use crate::location::ConsulLocation;
@@ -136,6 +140,7 @@ impl Inner {
         ops.insert(FORMAT_CHECK, check(&self.own_key("format"), None));
         let answer = self.agents.call(retry, &ops, end).await?;
         if answer.failures().iter().any(|failure| failure.op_index == FORMAT_CHECK) {
+            // The key is absent in format 1, so its presence means at least format 2.
             return Err(StoreError::Newer { file: self.agents.location.to_string(), found: 2, known: 1 });
         }
         Ok(answer)
@@ -180,11 +185,15 @@ impl Inner {
             })?;
             match answer.failures().iter().map(|failure| failure.op_index).min() {
                 Some(FENCE_CHECK) => {
-                    self.fence.store(self.get(&fence_key, end).await?.map_or(0, |row| row.modified), SeqCst);
+                    // The fence was rewritten meanwhile. Nothing was written, so retry with its new index.
+                    let current = self.get(&fence_key, end).await?;
+                    self.fence.store(current.map_or(0, |row| row.modified), SeqCst);
                 }
                 Some(at) if at <= FENCE_CHECK + compares.len() => {
-                    // A key that was written since its value was read may still have that value.
-                    if !matches!(compares[at - FENCE_CHECK - 1].condition, Condition::Value(_)) {
+                    // A compare failed. One on a value was sent as a check of the key's index, and the key may have
+                    // been rewritten with the same value, so that one is tried again.
+                    let failed = &compares[at - FENCE_CHECK - 1];
+                    if !matches!(failed.condition, Condition::Value(_)) {
                         return Ok(None);
                     }
                 }
@@ -204,9 +213,10 @@ impl Inner {
             Condition::Absent => Some(check(&key, None)),
             Condition::Present => Some(operation("get", &key)),
             Condition::Modified(index) => Some(check(&key, Some(*index))),
-            // Consul cannot compare values.
+            // Consul cannot compare values, so read the key, compare here, and require that it has not changed since.
             Condition::Value(value) => {
-                self.get(&key, end).await?.filter(|row| row.value == *value).map(|row| check(&key, Some(row.modified)))
+                let current = self.get(&key, end).await?;
+                current.filter(|row| row.value == *value).map(|row| check(&key, Some(row.modified)))
             }
         })
     }
@@ -223,5 +233,7 @@ fn accepted(answer: Answer) -> Result<Answer, StoreError> {
 fn last_row(answer: Answer) -> Result<Row, StoreError> {
     let why = "Consul left a key out of its answer: allow the ACL token to write the whole key prefix";
     let hidden = || StoreError::unavailable(UnavailableReason::Denied, why, WriteEffect::Perhaps);
-    Ok(accepted(answer)?.rows().next_back().ok_or_else(hidden)?.1)
+    let mut rows = accepted(answer)?.rows();
+    let (_, row) = rows.next_back().ok_or_else(hidden)?;
+    Ok(row)
 }

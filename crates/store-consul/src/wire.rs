@@ -69,6 +69,7 @@ impl Answer {
     pub(crate) fn rows(self) -> impl DoubleEndedIterator<Item = (String, Row)> {
         self.results.into_iter().flatten().map(|Found { entry }| {
             let Entry { key, value, create_index: created, modify_index: modified } = entry;
+            // Consul does not count a key's writes, so every row has version 1.
             (key, Row { value, created, modified, version: 1, lease: None })
         })
     }

@@ -72,8 +72,9 @@ impl FromStr for EtcdLocation {
         let (hosts, prefix) = rest.find('/').map_or((rest, PREFIX), |at| rest.split_at(at));
         let members: Vec<String> = hosts.split(',').map(str::to_owned).collect();
         for member in &members {
-            let port = member.rsplit_once(':').filter(|(host, _)| !host.is_empty());
-            if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
+            let is_valid =
+                member.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+            if !is_valid {
                 return Err(invalid(&format!("`{member}` is not HOST:PORT")));
             }
         }

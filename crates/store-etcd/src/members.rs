@@ -140,11 +140,12 @@ impl Members {
 
     /// Returns one member's client. If a user is configured, it logs in now. Otherwise it connects lazily.
     pub(crate) async fn client(&self, index: usize) -> Result<Client, EtcdCallError> {
-        Ok(self.connect(index).await?.0)
+        let (client, _) = self.connect(index).await?;
+        Ok(client)
     }
 
-    /// A login outlives a caller that stops waiting. Starting over instead would overload etcd with logins that nobody
-    /// waits for.
+    /// Returns the member's client, starting a login if there is none. The login runs in its own task and outlives a
+    /// caller that stops waiting, because starting over would overload etcd with logins that nobody waits for.
     async fn connect(&self, index: usize) -> Result<(Client, Connection), EtcdCallError> {
         let member = &self.all[index];
         let start = || {
@@ -200,7 +201,8 @@ fn no_answer(limit: Duration) -> EtcdCallError {
 async fn log_in(location: &EtcdLocation, member: &str) -> Result<Client, EtcdCallError> {
     let options = location.options().map_err(|e| not_connected(UnavailableReason::Denied, e.to_string()))?;
     let connected = timeout(LOGIN_TIMEOUT, Client::connect([location.url(member)], Some(options))).await;
-    connected.map_err(|_| no_answer(LOGIN_TIMEOUT))?.map_err(|error| match EtcdCallError::from(error) {
+    let connected = connected.map_err(|_| no_answer(LOGIN_TIMEOUT))?;
+    connected.map_err(|error| match EtcdCallError::from(error) {
         EtcdCallError::Unavailable { reason, why, .. } => not_connected(reason, why),
         other => not_connected(UnavailableReason::Denied, other.into_store_error().to_string()),
     })

@@ -1,4 +1,8 @@
 //! The `Store` implementation. Blocking calls run on a dedicated runtime, so that a busy caller delays no watch.
+//!
+//! A write that times out may still take effect later. Every transaction therefore also compares the version of one
+//! key, the *fence*. After a write with an unknown outcome, the next call first raises that version, which makes the
+//! late write fail.
 
 use crate::blob_cache::BlobCache;
 use crate::convert::{Keys, end_of, row, signed, unsigned};
@@ -182,6 +186,7 @@ pub(crate) fn wait<T: Send + 'static>(
 }
 
 impl Inner {
+    /// Writes the format key if the store is new, and otherwise checks that this build can read the store.
     async fn check_format(&self) -> Result<(), StoreError> {
         let key = self.keys.format();
         let call = |mut client: etcd_client::Client| {
@@ -231,6 +236,7 @@ impl Inner {
         Ok(())
     }
 
+    /// Runs `ops` if `when` holds and the fence has the version `fence`. Otherwise the response holds the fence's key.
     async fn fenced(
         &self,
         retry: RetryMode,
@@ -307,12 +313,12 @@ impl Inner {
         let from = self.keys.key(prefix);
         let mut options = GetOptions::new().with_range(end_of(&from)).with_limit(PAGE_KEYS);
         let mut from = from.into_bytes();
-        let mut at = None;
+        let mut first_revision = None;
         let mut rows = Vec::new();
         loop {
             let page = self.read(from, options.clone()).await.map_err(EtcdCallError::into_store_error)?;
             // Read all pages at the first page's revision.
-            let revision = *at.get_or_insert(revision_of(page.header()));
+            let revision = *first_revision.get_or_insert(revision_of(page.header()));
             options = options.with_revision(signed(revision));
             for found in page.kvs() {
                 rows.push((self.keys.strip_prefix(found.key())?, row(found)));
@@ -386,10 +392,12 @@ impl Inner {
     }
     async fn remove_blobs(&self, hashes: Vec<BlobHash>, when: Vec<Compare>) -> Result<u64, StoreError> {
         let mut removed = 0;
-        hashes.iter().for_each(|hash| self.cache().remove(*hash));
-        let all: std::collections::BTreeSet<BlobHash> = hashes.into_iter().collect();
-        let all: Vec<TxnOp> = all.into_iter().map(|hash| TxnOp::delete(self.keys.blob(hash), None)).collect();
-        for chunk in all.chunks(tidegate_store::OPS_MAX) {
+        for hash in &hashes {
+            self.cache().remove(*hash);
+        }
+        let unique: std::collections::BTreeSet<BlobHash> = hashes.into_iter().collect();
+        let deletes: Vec<TxnOp> = unique.into_iter().map(|hash| TxnOp::delete(self.keys.blob(hash), None)).collect();
+        for chunk in deletes.chunks(tidegate_store::OPS_MAX) {
             let answer = self.commit(&when, chunk).await.map_err(EtcdCallError::into_store_error)?;
             removed += answer.op_responses().iter().map(deleted).sum::<u64>();
         }
@@ -404,13 +412,15 @@ impl Inner {
                 Ok(status) => {
                     let usage = self.measure(&status);
                     let full = usage.only_reserve_left() || status.errors().iter().any(|e| e.contains("NOSPACE"));
-                    let leader = status.leader() != 0;
+                    let has_leader = status.leader() != 0;
                     let mut health = self.health.lock().unwrap_or_else(PoisonError::into_inner);
                     health.file_bytes = unsigned(status.db_size());
-                    health.mode = match (leader, full) {
-                        (false, _) => HealthMode::Down,
-                        (true, true) => HealthMode::Full,
-                        (true, false) => HealthMode::Good,
+                    health.mode = if !has_leader {
+                        HealthMode::Down
+                    } else if full {
+                        HealthMode::Full
+                    } else {
+                        HealthMode::Good
                     };
                 }
                 Err(error) => self.update_health(Some(&error.into_store_error())),
@@ -421,7 +431,8 @@ impl Inner {
     /// Updates quota usage from a member's status.
     fn measure(&self, status: &StatusResponse) -> QuotaUsage {
         // etcd reports used bytes only from 3.4, and the quota only from 3.6.
-        let used = Some(status.raft_used_db_size()).filter(|used| *used > 0).unwrap_or(status.db_size());
+        let reported = status.raft_used_db_size();
+        let used = if reported > 0 { reported } else { status.db_size() };
         let quota = self.members.location().access.quota.unwrap_or(unsigned(status.db_size_quota()));
         let usage = QuotaUsage { used: unsigned(used), quota };
         *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;

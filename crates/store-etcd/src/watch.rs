@@ -19,8 +19,9 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay before trying the next member.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Returns the start revision for watching from `from`, which is one earlier. At exactly the compaction revision etcd
-/// may silently omit deletes. One revision earlier, it reports the compaction.
+/// The revision at which to start an etcd watch that must deliver every change from `from` on. A watch that starts
+/// exactly at the compaction revision may silently omit deletes. Starting one revision earlier makes etcd report the
+/// compaction instead, and [`forward`] skips the extra revision.
 fn start_revision(from: u64) -> i64 {
     signed(from.saturating_sub(1).max(1))
 }
@@ -68,10 +69,10 @@ pub(crate) async fn follow(inner: Arc<Inner>, prefix: String, from: u64, feed: W
     inner.watches.fetch_add(1, Ordering::Relaxed);
     let mut next = from;
     loop {
-        let at = inner.members.current();
+        let member = inner.members.current();
         let end = tokio::select! {
             () = feed.closed() => StreamEnd::Reader,
-            end = stream(&inner, at, &prefix, &mut next, &feed) => end,
+            end = stream(&inner, member, &prefix, &mut next, &feed) => end,
         };
         match end {
             StreamEnd::Reader => break,
@@ -81,7 +82,7 @@ pub(crate) async fn follow(inner: Arc<Inner>, prefix: String, from: u64, feed: W
             }
             StreamEnd::Unavailable(why) => {
                 tracing::debug!(prefix, next, why, "resuming the watch on another member");
-                inner.members.switch_from(at);
+                inner.members.switch_from(member);
                 sleep(RETRY_DELAY).await;
             }
         }
@@ -89,8 +90,9 @@ pub(crate) async fn follow(inner: Arc<Inner>, prefix: String, from: u64, feed: W
     inner.watches.fetch_sub(1, Ordering::Relaxed);
 }
 
-async fn stream(inner: &Inner, at: usize, prefix: &str, next: &mut u64, feed: &WatchSender) -> StreamEnd {
-    let client = match inner.members.client(at).await {
+/// Streams changes from one member into `feed`. `next` is the first revision that has not been delivered yet.
+async fn stream(inner: &Inner, member: usize, prefix: &str, next: &mut u64, feed: &WatchSender) -> StreamEnd {
+    let client = match inner.members.client(member).await {
         Ok(client) => client,
         Err(error) => return StreamEnd::Unavailable(error.into_store_error().to_string()),
     };

@@ -43,7 +43,9 @@ impl Position {
         let (sequence, rest) = text.split_once('-')?;
         let (decision, hex) = rest.split_once('-')?;
         let link = ChainLink { sequence: sequence.parse().ok()?, hash: BlobHash::parse(hex)?.0 };
-        Some(Self { link, decision: decision.parse().ok()? }).filter(|parsed| parsed.to_string() == text)
+        let position = Self { link, decision: decision.parse().ok()? };
+        // Only the exact text that `Display` writes is accepted, so that a position has one name.
+        (position.to_string() == text).then_some(position)
     }
 
     /// The position after `entry`, which follows this one.
@@ -118,13 +120,17 @@ impl Segment {
         let out = BufWriter::new(zstd::Encoder::new(out, zstd::DEFAULT_COMPRESSION_LEVEL)?);
         let mut out = BackupWriter::begin(out, &BackupHeader { at, version: FORMAT.to_owned() })?;
         let entries = self.entries.iter().map(|entry| (ENTRY, encode_entry(entry)));
-        for (kind, bytes) in entries.chain(self.rollouts.iter().map(|rollout| (ROLLOUT, encode_rollout(rollout)))) {
+        let rollouts = self.rollouts.iter().map(|rollout| (ROLLOUT, encode_rollout(rollout)));
+        for (kind, bytes) in entries.chain(rollouts) {
             out.part(&BackupPart::Keys(vec![(kind.to_owned(), bytes)]))?;
         }
         for bytes in self.blobs.values() {
             out.part(&BackupPart::Blob(bytes.clone()))?;
         }
-        out.end()?.into_inner()?.finish().map(|_| ())
+        let buffered = out.end()?;
+        let compressor = buffered.into_inner()?;
+        compressor.finish()?;
+        Ok(())
     }
 
     fn decode(file: File) -> Result<Self, String> {
@@ -135,15 +141,17 @@ impl Segment {
             BackupError::Newer | BackupError::Io(_) => error.to_string(),
         };
         let undecodable = |error: RecordError| error.to_string();
-        let mut reader =
-            BackupReader::begin(zstd::Decoder::new(file).map_err(|e| e.to_string())?).map_err(unreadable)?;
+        let decompressor = zstd::Decoder::new(file).map_err(|e| e.to_string())?;
+        let mut reader = BackupReader::begin(decompressor).map_err(unreadable)?;
         if reader.head().version != FORMAT {
             return Err(format!("its format is {:?}, and this version reads {FORMAT:?}", reader.head().version));
         }
         let mut segment = Self::default();
         while let Some(part) = reader.part().map_err(unreadable)? {
             match part {
-                BackupPart::Blob(bytes) => _ = segment.blobs.insert(BlobHash::of(&bytes), bytes),
+                BackupPart::Blob(bytes) => {
+                    segment.blobs.insert(BlobHash::of(&bytes), bytes);
+                }
                 BackupPart::Keys(rows) => {
                     for (kind, bytes) in rows {
                         match kind.as_str() {
@@ -169,7 +177,12 @@ impl Segment {
         for Decision { id, input, .. } in self.decisions() {
             let incomplete = |why: &dyn fmt::Display| format!("the input of decision {id} is incomplete: {why}");
             let values = input_values(*input, |hash| self.blob(hash)).map_err(|error| incomplete(&error))?;
-            for root in values.into_iter().filter(|root| checked.insert(*root)) {
+            for root in values {
+                // Decisions share their fleet and mask, so each is checked only once.
+                let is_new = checked.insert(root);
+                if !is_new {
+                    continue;
+                }
                 let parts = parts_of(root, |hash| self.blob(hash)).map_err(|error| incomplete(&error))?;
                 if let Some(part) = parts.iter().find(|part| !self.blobs.contains_key(part)) {
                     return Err(incomplete(&format_args!("blob {part} is missing")));
@@ -244,7 +257,8 @@ impl Archive {
         let files = self.files()?;
         let mut chain = Vec::new();
         while end.link.sequence > 0 {
-            let (earlier, rest) = files.split_at(files.partition_point(|f| f.last.link.sequence < end.link.sequence));
+            let ending_earlier = files.partition_point(|file| file.last.link.sequence < end.link.sequence);
+            let (earlier, rest) = files.split_at(ending_earlier);
             let gap = Span { after: earlier.last().map(|file| file.last).unwrap_or_default(), last: end };
             let span = rest.iter().find(|file| file.last == end).copied().unwrap_or(gap);
             chain.push(span);
@@ -277,7 +291,10 @@ impl Archive {
             return sync(&self.path(span)).and_then(|()| sync(&self.dir)).map_err(|error| self.io_error(error));
         }
         self.replace(&span.file_name(), |file| segment.encode(file)).map_err(|error| self.io_error(error))?;
-        is_stored()?.then_some(()).ok_or_else(|| self.io_error(io::Error::other("a new file reads back differently")))
+        if !is_stored()? {
+            return Err(self.io_error(io::Error::other("a new file reads back differently")));
+        }
+        Ok(())
     }
 
     fn newest(&self) -> Option<Span> {
@@ -294,21 +311,44 @@ impl Archive {
 
     /// Writes a file atomically and durably, for the owner only. A failure leaves no partial file.
     fn replace(&self, name: &str, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
-        let created = self.dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).count();
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        self.dir.canonicalize()?.ancestors().skip(1).take(created).try_for_each(sync)?;
-        for file in fs::read_dir(&self.dir)?.flatten() {
-            let age = || file.metadata().ok()?.modified().ok()?.elapsed().ok();
-            if file.file_name().to_string_lossy().starts_with(PARTIAL) && age() > Some(ABANDONED_AFTER) {
-                let _ = fs::remove_file(file.path());
-            }
-        }
+        self.create_directory()?;
+        self.remove_abandoned_files()?;
         let mut partial = tempfile::Builder::new().prefix(PARTIAL).tempfile_in(&self.dir)?;
         write(partial.as_file_mut())?;
         partial.as_file().sync_all()?;
         partial.persist(self.dir.join(name))?;
         sync(&self.dir)
     }
+
+    /// Creates the directory and its missing ancestors. The parent of each new directory is synced, so that the new
+    /// entry survives a crash.
+    fn create_directory(&self) -> io::Result<()> {
+        let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
+        let missing = self.dir.ancestors().take_while(is_missing).count();
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
+        let absolute = self.dir.canonicalize()?;
+        for parent in absolute.ancestors().skip(1).take(missing) {
+            sync(parent)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the partial files that crashes left behind.
+    fn remove_abandoned_files(&self) -> io::Result<()> {
+        for file in fs::read_dir(&self.dir)?.flatten() {
+            let is_partial = file.file_name().to_string_lossy().starts_with(PARTIAL);
+            if is_partial && age(&file).is_some_and(|age| age > ABANDONED_AFTER) {
+                let _ = fs::remove_file(file.path());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The time since the file was last modified, if that is known.
+fn age(file: &fs::DirEntry) -> Option<Duration> {
+    let modified = file.metadata().and_then(|metadata| metadata.modified()).ok()?;
+    modified.elapsed().ok()
 }
 
 fn sync(path: &Path) -> io::Result<()> {

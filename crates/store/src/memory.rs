@@ -124,7 +124,11 @@ impl Store for Memory {
         if !when.iter().all(|c| c.condition.holds(inner.keys.get(&c.key))) {
             return Ok(0);
         }
-        Ok(hashes.iter().filter(|hash| inner.blobs.remove(hash).is_some()).count() as u64)
+        let mut deleted = 0;
+        for hash in hashes {
+            deleted += u64::from(inner.blobs.remove(hash).is_some());
+        }
+        Ok(deleted)
     }
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError> {
         let inner = self.inner();

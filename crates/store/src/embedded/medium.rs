@@ -1,4 +1,7 @@
 //! The storage under the embedded database: files in a directory, or a test's simulated disk.
+//!
+//! The *reserve* is a file that only occupies disk space. When the disk is full, the store shrinks it to make room for
+//! recording a safety move.
 
 use crate::error::{StoreError, UnavailableReason, WriteEffect};
 use redb::backends::FileBackend;
@@ -138,15 +141,17 @@ impl Medium for Files {
     fn exists(&self) -> Result<bool, StoreError> {
         // The reserve is created after the database and never removed, so a reserve alone means that the database was
         // lost.
-        match (self.database().exists(), self.reserve().exists()) {
-            (true, _) => Ok(true),
-            (false, false) => Ok(false),
-            (false, true) => Err(StoreError::Corrupt {
+        if self.database().exists() {
+            return Ok(true);
+        }
+        if self.reserve().exists() {
+            return Err(StoreError::Corrupt {
                 file: self.name(),
                 what: "the file is missing, but its reserve file exists".to_owned(),
                 hint: "restore the file from a copy, or remove the `reserve` file to start with an empty store",
-            }),
+            });
         }
+        Ok(false)
     }
     fn scratch(&mut self) -> io::Result<Backend> {
         let mut options = OpenOptions::new();
@@ -164,8 +169,8 @@ impl Medium for Files {
     }
     fn fill_reserve(&mut self, bytes: u64) -> io::Result<()> {
         let mut left = match self.reserve_len() {
-            held if held < bytes => bytes - held,
-            held if held == bytes => return Ok(()),
+            length if length < bytes => bytes - length,
+            length if length == bytes => return Ok(()),
             _ => return self.cut_reserve(bytes),
         };
         // Append instead of recreating, because on a full disk another process would take any freed space immediately.

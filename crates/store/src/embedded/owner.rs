@@ -58,6 +58,15 @@ enum Check {
     RepairOnly,
 }
 
+/// A write that has reached its commit, whether or not the commit succeeded.
+struct PendingWrite<T> {
+    /// The number that [`tables::next_serial`] gave its transaction.
+    serial: u64,
+    value: T,
+    /// The changes to publish to watches.
+    batch: Option<Batch>,
+}
+
 impl DatabaseOwner {
     pub(crate) fn open(
         medium: Box<dyn Medium>,
@@ -191,10 +200,15 @@ impl DatabaseOwner {
     fn load_with_reserve(&mut self, check: Check) -> Result<(), StoreError> {
         let mut release_bytes = RESERVE_STEP;
         loop {
-            match self.load(check) {
-                Err(StoreError::Full { .. }) if self.release(release_bytes) => self.disk_full("no space to open"),
-                done => return done,
+            let result = self.load(check);
+            if !matches!(result, Err(StoreError::Full { .. })) {
+                return result;
             }
+            let has_freed_space = self.release(release_bytes);
+            if !has_freed_space {
+                return result;
+            }
+            self.disk_full("no space to open");
             release_bytes *= 2;
         }
     }
@@ -290,7 +304,8 @@ impl DatabaseOwner {
         StoreError::unavailable(UnavailableReason::Disk, why, WriteEffect::No)
     }
 
-    /// Performs one durable write. After a failed commit, the file is read to find out whether it took effect.
+    /// Performs one durable write. If a safety write finds the disk full, more and more of the reserve is released
+    /// until it fits.
     fn write<T>(
         &mut self,
         urgency: Urgency,
@@ -301,15 +316,21 @@ impl DatabaseOwner {
         }
         let mut release_bytes = RESERVE_STEP;
         loop {
-            match self.attempt(&step) {
-                Err(StoreError::Full { .. }) if urgency == Urgency::Safety && self.release(release_bytes) => {
-                    release_bytes *= 2
-                }
-                done => return done,
+            let result = self.attempt(&step);
+            let may_use_reserve = urgency == Urgency::Safety && matches!(result, Err(StoreError::Full { .. }));
+            if !may_use_reserve {
+                return result;
             }
+            let has_freed_space = self.release(release_bytes);
+            if !has_freed_space {
+                return result;
+            }
+            release_bytes *= 2;
         }
     }
 
+    /// Runs `step` in one transaction and commits it. After a disk error, it reopens the database and reads the serial
+    /// there to learn whether the commit took effect.
     fn attempt<T>(
         &mut self,
         step: &impl Fn(&WriteTransaction) -> Result<(T, Option<Batch>), TableError>,
@@ -322,7 +343,7 @@ impl DatabaseOwner {
             let _ = txn.set_durability(Durability::Immediate);
             let serial = tables::next_serial(&txn)?;
             let (value, batch) = step(&txn)?;
-            written = Some((serial, value, batch));
+            written = Some(PendingWrite { serial, value, batch });
             Ok(txn.commit()?)
         };
         let failure = match run() {
@@ -343,7 +364,8 @@ impl DatabaseOwner {
                 return Err(StoreError::unavailable(UnavailableReason::Disk, e.to_string(), changed));
             }
             let serial = self.read(|txn| tables::meta(txn, "serial"))?;
-            if written.as_ref().is_none_or(|(expected, _, _)| serial != Some(*expected)) {
+            let took_effect = written.as_ref().is_some_and(|write| serial == Some(write.serial));
+            if !took_effect {
                 return Err(if full {
                     self.full()
                 } else {
@@ -351,16 +373,12 @@ impl DatabaseOwner {
                 });
             }
         }
-        match written {
-            Some((_, value, batch)) => {
-                if let Some(batch) = batch {
-                    self.latest_revision = batch.revision;
-                    self.hub.publish(&batch);
-                }
-                Ok(value)
-            }
-            None => Err(self.down()),
+        let Some(PendingWrite { value, batch, .. }) = written else { return Err(self.down()) };
+        if let Some(batch) = batch {
+            self.latest_revision = batch.revision;
+            self.hub.publish(&batch);
         }
+        Ok(value)
     }
 
     pub(crate) fn txn(&mut self, txn: &Txn) -> Result<TxnOutcome, StoreError> {

@@ -79,7 +79,10 @@ pub(crate) fn next_serial(txn: &WriteTransaction) -> TableResult<u64> {
 }
 
 pub(crate) fn get(txn: &ReadTransaction, key: &str) -> TableResult<Option<Row>> {
-    Ok(txn.open_table(KEYS)?.get(key)?.map(|v| decode_row(v.value())).transpose()?)
+    let keys = txn.open_table(KEYS)?;
+    let stored = keys.get(key)?;
+    let row = stored.map(|bytes| decode_row(bytes.value())).transpose()?;
+    Ok(row)
 }
 
 pub(crate) fn range(txn: &ReadTransaction, prefix: &str) -> TableResult<Vec<(String, Row)>> {
@@ -128,7 +131,8 @@ pub(crate) fn blobs<T>(
 pub(crate) fn history(txn: &ReadTransaction, from: u64) -> TableResult<Vec<Batch>> {
     let mut batches = Vec::new();
     for entry in txn.open_table(HISTORY)?.range(from..)? {
-        batches.push(decode_batch(entry?.1.value())?);
+        let (_, bytes) = entry?;
+        batches.push(decode_batch(bytes.value())?);
     }
     Ok(batches)
 }
@@ -155,7 +159,9 @@ pub(crate) fn remove_blobs(txn: &WriteTransaction, hashes: &[BlobHash], when: &[
 fn all_hold(txn: &WriteTransaction, compares: &[Compare]) -> TableResult<bool> {
     let keys = txn.open_table(KEYS)?;
     for Compare { key, condition } in compares {
-        if !condition.holds(keys.get(key.as_str())?.map(|v| decode_row(v.value())).transpose()?.as_ref()) {
+        let stored = keys.get(key.as_str())?;
+        let row = stored.map(|bytes| decode_row(bytes.value())).transpose()?;
+        if !condition.holds(row.as_ref()) {
             return Ok(false);
         }
     }
@@ -222,9 +228,11 @@ fn append_history(txn: &WriteTransaction, batch: &Batch, limits: HistoryLimits) 
     let mut compacted = meta_or_zero(txn, "compacted")?;
     let mut history = txn.open_table(HISTORY)?;
     history.insert(batch.revision, bytes.as_slice())?;
-    while compacted + 1 < batch.revision
-        && (batch.revision - compacted > limits.revisions.max(1) || history_bytes > limits.bytes)
-    {
+    while compacted + 1 < batch.revision {
+        let is_within_limits = batch.revision - compacted <= limits.revisions.max(1) && history_bytes <= limits.bytes;
+        if is_within_limits {
+            break;
+        }
         compacted += 1;
         if let Some(old) = history.remove(compacted)? {
             history_bytes -= (old.value().len() as u64).min(history_bytes);

@@ -176,7 +176,8 @@ impl<R: Read> BackupReader<R> {
         match self.frame()? {
             (b'B', body) => Ok(Some(BackupPart::Blob(body))),
             (b'K', body) => {
-                keys(&body).map(|keys| Some(BackupPart::Keys(keys))).ok_or(BackupError::Damaged("invalid keys"))
+                let rows = keys(&body).ok_or(BackupError::Damaged("invalid keys"))?;
+                Ok(Some(BackupPart::Keys(rows)))
             }
             (b'E', hash) => {
                 if self.hash.clone().finish().as_ref() != hash {
@@ -193,6 +194,7 @@ impl<R: Read> BackupReader<R> {
     }
 }
 
+/// Parses the body of a `K` frame.
 fn keys(mut body: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
     let mut part = || -> Option<Vec<u8>> {
         let (length, rest) = body.split_first_chunk::<4>()?;
@@ -202,7 +204,9 @@ fn keys(mut body: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
     };
     let mut keys = Vec::new();
     while let Some(key) = part() {
-        keys.push((String::from_utf8(key).ok()?, part()?));
+        let key = String::from_utf8(key).ok()?;
+        let value = part()?;
+        keys.push((key, value));
     }
     body.is_empty().then_some(keys)
 }

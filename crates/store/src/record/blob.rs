@@ -1,4 +1,7 @@
 //! Content-addressed blobs, and chunking of values too large for one blob.
+//!
+//! A *leaf* is a blob that holds bytes of the value. A value that needs several also gets a *manifest*, which lists
+//! their hashes. The *root* is the manifest or, for a small value, its only leaf.
 
 use crate::record::codec::{RecordError, bad};
 use prost::Message;
@@ -24,7 +27,8 @@ impl BlobHash {
     #[must_use]
     pub fn parse(hex: &str) -> Option<Self> {
         let byte = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-        (0..hex.len()).step_by(2).map(byte).collect::<Option<Vec<u8>>>()?.try_into().ok().map(Self)
+        let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?;
+        bytes.try_into().ok().map(Self)
     }
 }
 impl fmt::Display for BlobHash {
@@ -82,8 +86,8 @@ pub fn chunk(bytes: &[u8]) -> Result<Chunked, BlobError> {
         return Err(BlobError::TooLarge(bytes.len() as u64));
     }
     if bytes.len() <= LEAF_MAX {
-        let only = leaf(bytes);
-        return Ok(Chunked { root: only.0, blobs: vec![only] });
+        let (root, blob) = leaf(bytes);
+        return Ok(Chunked { root, blobs: vec![(root, blob)] });
     }
     let mut blobs: Vec<_> = bytes.chunks(LEAF_MAX).map(leaf).collect();
     let parts = blobs.iter().flat_map(|(hash, _)| hash.0).collect();

@@ -89,7 +89,9 @@ pub fn read_input(root: BlobHash, get: impl Fn(BlobHash) -> Option<Vec<u8>>) -> 
         Err(RecordError::Kind { .. }) => return Ok(decode_cycle_input(&bytes)?),
         parts => parts?,
     };
-    let fleet = Arc::new(decode_fleet(&assemble(fleet, &get)?)?);
-    let mask = Arc::new(decode_mask(&assemble(mask, &get)?)?);
+    let fleet_bytes = assemble(fleet, &get)?;
+    let fleet = Arc::new(decode_fleet(&fleet_bytes)?);
+    let mask_bytes = assemble(mask, &get)?;
+    let mask = Arc::new(decode_mask(&mask_bytes)?);
     Ok(CycleInput { fleet, mask, state, view, now })
 }

@@ -111,6 +111,7 @@ impl NamedIntents {
             Scope::Region(r) => fleet.regions.get(r.at()).map(|r| Location::Region(r.name.clone())),
             Scope::Endpoint(e) => fleet.endpoints.get(e.at()).map(|e| Location::Endpoint(e.name.clone())),
         };
+        // `Some(None)` stands for all services, and `None` for a service that the fleet does not have.
         let service_name = |ix: Option<ServiceIx>| match ix {
             None => Some(None),
             Some(ix) => fleet.services.get(ix.at()).map(|s| Some(s.name.clone())),
@@ -147,6 +148,7 @@ impl NamedIntents {
     pub fn resolve(&self, fleet: &Fleet) -> (Intents, Vec<u64>) {
         let Self { drains, restores, automation, ramps_paused, ramps_aborted_until, api_overrides } = self;
         let scope = |location: &Location| location.scope(fleet);
+        // `Some(None)` stands for all services, and `None` for a service that the fleet does not have.
         let service_index = |name: &Option<Name>| match name {
             None => Some(None),
             Some(name) => fleet.service(name).map(Some),

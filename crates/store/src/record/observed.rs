@@ -84,9 +84,10 @@ impl Wire<w::View> for Observations {
             signals: signals.to_wire(),
             lost_members: lost_members.iter().map(|m| m.vantage.to_wire()).collect(),
             // Older records have no times, and must re-encode to the same bytes.
-            lost_since: match lost_members.iter().all(|m| m.since == Mono(0)) {
-                true => Vec::new(),
-                false => lost_members.iter().map(|m| m.since.0).collect(),
+            lost_since: if lost_members.iter().all(|m| m.since == Mono(0)) {
+                Vec::new()
+            } else {
+                lost_members.iter().map(|m| m.since.0).collect()
             },
             held_receivers: held_receivers.to_wire(),
             cost: cost.to_wire(),
@@ -160,8 +161,8 @@ impl Wire<w::VantageReport> for VantageReport {
             unreliable: *unreliable,
             targets: targets.iter().map(state).collect(),
             rtt: rtt.iter().map(|r| r.0).collect(),
-            cause_targets: causes.iter().map(|c| c.0).collect(),
-            causes: causes.iter().map(|c| c.1.code()).collect(),
+            cause_targets: causes.iter().map(|(target, _)| *target).collect(),
+            causes: causes.iter().map(|(_, cause)| cause.code()).collect(),
         }
     }
     fn from_wire(_: Field, msg: w::VantageReport) -> Result<Self, RecordError> {
