@@ -76,7 +76,8 @@ impl Controller {
             Input::Loaded(loaded) => self.load(*loaded, now),
             Input::Report(report) => {
                 if let Some(live) = &self.current.live {
-                    self.schedule.dirty |= self.observed.reports.record(&live.fleet, report, now.mono) == Ok(true);
+                    let changed = self.observed.reports.record(&live.fleet, report, now.mono).unwrap_or(false);
+                    self.schedule.dirty |= changed;
                 }
             }
             Input::Cluster(update) => self.observed.clusters.update(update, now.mono),
@@ -285,8 +286,9 @@ impl Controller {
     /// When the next cost evaluation is due. `None` if there is nothing to evaluate, or a write in flight may change
     /// the plan.
     fn next_cost_evaluation(&self) -> Option<Mono> {
-        self.current.live.as_ref()?.fleet.economics.as_ref()?;
-        (self.current.state.plan.is_some() && self.committer.pending.is_none()).then_some(self.observed.economy.next)
+        let has_economics = self.current.live.as_ref().is_some_and(|live| live.fleet.economics.is_some());
+        let has_settled_plan = self.current.state.plan.is_some() && self.committer.pending.is_none();
+        (has_economics && has_settled_plan).then_some(self.observed.economy.next)
     }
 
     /// Expires eviction notices and evaluates cost if that is due.
@@ -310,6 +312,8 @@ impl Controller {
         self.schedule.mark_dirty();
     }
 
+    /// Does the next piece of work. A follower only updates its verdicts. A leader waits for its write in flight, or
+    /// else runs a cycle that is due and then starts one command.
     fn advance(&mut self, now: Now) {
         if !self.is_leader() {
             self.rollouts.expire_remote_canary(&mut self.out, now);
@@ -347,10 +351,14 @@ impl Controller {
             self.flush(now);
         }
         // Handle one command per step, because each replans. The next step follows immediately.
-        if self.committer.pending.is_none()
-            && !self.promote_canary(now)
-            && let Some((requester, command)) = self.commands.pop_front()
-        {
+        if self.committer.pending.is_some() {
+            return;
+        }
+        let promotion_started = self.promote_canary(now);
+        if promotion_started {
+            return;
+        }
+        if let Some((requester, command)) = self.commands.pop_front() {
             self.begin_command(requester, command, now);
         }
     }

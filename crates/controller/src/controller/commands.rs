@@ -18,6 +18,7 @@ impl Controller {
         }
         let loaded = self.current.live.is_some();
         match admission::rejection(&self.election, &self.committer, loaded, self.commands.len()) {
+            // `refuse` also journals the refusal, which a server that is not loaded or has stopped cannot do.
             Some(denial) if !loaded || self.election.stopped => requester.deny(denial, &mut self.out),
             Some(denial) => self.refuse(&requester, denial, now),
             None => self.commands.push_back((requester, command)),
@@ -73,6 +74,7 @@ impl Controller {
         self.act(&live, requester, action, now);
     }
 
+    /// Carries out the action that a command resulted in, or refuses the command.
     pub(super) fn act(
         &mut self,
         live: &ActiveConfig,
@@ -116,8 +118,9 @@ impl Controller {
 
     /// Rejects the request of an abandoned write and all queued requests.
     pub(super) fn deny_all(&mut self, pending: Option<PendingWrite>, denial: &Denial) {
-        let writing = pending.and_then(|p| p.reply).map(|(requester, _)| requester);
-        for requester in writing.into_iter().chain(self.commands.drain(..).map(|(requester, _)| requester)) {
+        let writing = pending.and_then(|write| write.reply).map(|(requester, _)| requester);
+        let queued = self.commands.drain(..).map(|(requester, _)| requester);
+        for requester in writing.into_iter().chain(queued) {
             requester.deny(denial.clone(), &mut self.out);
         }
     }

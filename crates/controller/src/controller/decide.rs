@@ -23,7 +23,8 @@ impl Controller {
         let (input, live) = self.context().cycle_input(&old, &change, now);
         let reconfigures = change.config_change.is_some();
         self.findings.save_edge_measurements(&input.view, &mut self.observed.reports.onsets, reconfigures, now.mono);
-        // Rerun the cycle if authorisation fails. That is rare, whereas a copy would cost every cycle.
+        // `authorize` consumes the output, which is needed again if the plan is refused. Refusals are rare, so the
+        // cycle is then run a second time, instead of copying every output.
         let cycle = || tidegate_planner::cycle(&input);
         self.schedule.mark_cycled(now);
         if !self.may_publish(&change) {
@@ -37,7 +38,8 @@ impl Controller {
         let Urgency { moved, urgent, safety } = Urgency::of(&input, &output, &change, &self.decisions);
         // Non-urgent automatic moves wait a few seconds for a running canary, because they would end it.
         let can_wait = !urgent && change.intents.is_none() && self.rollouts.canary.is_some();
-        if moved && change.reply.is_none() && (can_wait || self.committer.backoff.is_active(safety, now)) {
+        let is_automatic_move = moved && change.reply.is_none();
+        if is_automatic_move && (can_wait || self.committer.backoff.is_active(safety, now)) {
             // Verdicts advance while the weights wait. The committer has already counted a move held by backoff.
             let change = if can_wait { change } else { StateChange::default() };
             return self.keep_weights(change, live, input, output, now);

@@ -28,8 +28,8 @@ impl Controller {
     /// Applies another server's write. A leader ignores this: it knows its own writes, and learns of others' through
     /// write conflicts.
     pub(super) fn on_followed(&mut self, loaded: LoadedState, now: Now) {
-        let older = loaded.committed.as_ref().is_some_and(|c| c.generation < self.decisions.generation);
-        if self.current.live.is_none() || self.is_leader() || older {
+        let is_outdated = loaded.committed.as_ref().is_some_and(|c| c.generation < self.decisions.generation);
+        if self.current.live.is_none() || self.is_leader() || is_outdated {
             return;
         }
         self.apply_loaded(loaded, now);

@@ -14,10 +14,11 @@ use tidegate_domain::RolloutStage;
 
 impl Controller {
     pub(super) fn write(&mut self, change: StateChange, outcome: CycleOutcome, now: Now) {
-        let by_canary = change.reply.as_ref().is_some_and(|(requester, _)| requester.ticket.is_none());
-        if outcome.moved && !by_canary && self.rollouts.canary.is_some() {
-            // End the canary first. Returning its edge to the common plan needs no record, and the row then joins this
-            // write.
+        // Only the promotion of a canary has a requester without a ticket.
+        let promotes_canary = change.reply.as_ref().is_some_and(|(requester, _)| requester.ticket.is_none());
+        if outcome.moved && !promotes_canary && self.rollouts.canary.is_some() {
+            // A new plan goes to all edges, the canary's included, so the canary is ended first. Its edge can return to
+            // the common plan without a record, and the rollout's new row is stored with this write.
             let why = summary(&outcome.live, outcome.input.state.plan.as_ref(), &outcome.output);
             self.on_canary_event(CanaryEvent::Overtaken, &why, now);
         }

@@ -62,10 +62,11 @@ struct LatencyBaseline {
 impl LatencyBaseline {
     fn learn(&mut self, mean_us: u64) {
         let cap = self.us.saturating_mul(CAP_FACTOR).saturating_add(CAP_MARGIN_US);
-        let mean = u128::from(if self.windows < LEARNED_MIN { mean_us } else { mean_us.min(cap) });
+        let sample_us = if self.windows < LEARNED_MIN { mean_us } else { mean_us.min(cap) };
         self.windows = (self.windows + 1).min(WINDOWS_MAX);
-        let n = u128::from(self.windows);
-        self.us = u64::try_from((u128::from(self.us) * (n - 1) + mean) / n).unwrap_or(u64::MAX);
+        let windows = u128::from(self.windows);
+        let total_us = u128::from(self.us) * (windows - 1) + u128::from(sample_us);
+        self.us = u64::try_from(total_us / windows).unwrap_or(u64::MAX);
     }
     fn known(self) -> Option<u64> {
         (self.windows >= LEARNED_MIN).then_some(self.us)
@@ -76,6 +77,7 @@ impl LatencyBaseline {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Slowness {
     pub(crate) requests: u64,
+    /// The total time that these requests took, and the total that they would have taken at the baseline.
     pub(crate) took: Millis,
     pub(crate) baseline: Millis,
 }

@@ -24,7 +24,8 @@ pub(crate) fn request_stats(classes: &[ClassLoad]) -> RequestStats {
 /// Sort key of a canary candidate. The smallest wins.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Preference<'a> {
-    /// Only a sidecar whose document changed can try that change. If services changed too, an edge tries those instead.
+    /// False only if nothing but `Sidecar` documents changed and this candidate's is one of them, because no other
+    /// proxy would exercise the change. If services changed too, it is true for all, so a full edge wins.
     unchanged_sidecar: bool,
     /// Sidecars and gRPC clients get only a part of the configuration.
     partial: bool,
@@ -48,12 +49,15 @@ pub(crate) fn choose<'a>(
     stats: impl Fn(&str) -> RequestStats,
     count_unexercised: impl Fn(&str) -> usize,
 ) -> Result<&'a ConnectedEdge, Denial> {
-    let served = |fleet: &Fleet, group: &str| fleet.groups.iter().any(|g| g.name.as_str() == group);
+    let has_group = |fleet: &Fleet, group: &str| fleet.groups.iter().any(|g| g.name.as_str() == group);
     let sidecars = super::config_diff::sidecars(old, new);
-    let only_sidecars = !sidecars.is_empty() && super::config_diff::between(old, new).is_empty();
-    let stays = |edge: &ConnectedEdge| !edge.profile.starts_with("sidecar/") || sidecars.contains_key(&edge.profile);
-    let eligible = edges.iter().filter(|e| served(old, &e.group) && served(new, &e.group) && stays(e));
-    let eligible: Vec<&ConnectedEdge> = eligible.collect();
+    let only_sidecars_changed = !sidecars.is_empty() && super::config_diff::between(old, new).is_empty();
+    let is_eligible = |edge: &&ConnectedEdge| {
+        let group_stays = has_group(old, &edge.group) && has_group(new, &edge.group);
+        let is_removed_sidecar = edge.profile.starts_with("sidecar/") && !sidecars.contains_key(&edge.profile);
+        group_stays && !is_removed_sidecar
+    };
+    let eligible: Vec<&ConnectedEdge> = edges.iter().filter(is_eligible).collect();
     let remedy = "`tidegate edges` shows the connected edges and their configuration; --at-once applies it to all without a canary";
     if let Some(named) = named {
         return eligible.iter().copied().find(|e| e.name == named).ok_or_else(|| {
@@ -69,10 +73,10 @@ pub(crate) fn choose<'a>(
         let issued = i128::from(stats.issued);
         let idle = !stats.is_significant();
         let requests = if idle { -issued } else { issued };
-        let unchanged_sidecar = !only_sidecars || sidecars.get(&edge.profile) != Some(&true);
+        let exercises_sidecar_change = only_sidecars_changed && sidecars.get(&edge.profile) == Some(&true);
         let partial = !edge.profile.is_empty();
         Preference {
-            unchanged_sidecar,
+            unchanged_sidecar: !exercises_sidecar_change,
             partial,
             idle,
             unexercised: count_unexercised(name),

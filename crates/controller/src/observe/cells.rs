@@ -138,19 +138,23 @@ pub(crate) fn pods(amount: u64) -> u32 {
 /// Shows the planner only this cell's part of each pool, so that the replicas it wants are that part. Workers are not
 /// shared: one cell places them all.
 fn share_pods(observed: &mut [PoolObservation], fleet: &Fleet, state: &CellState, plan: Option<&Plan>) {
-    let own = |pool: PoolIx| plan.and_then(|plan| plan.replicas_of(pool));
+    let own_replicas = |pool: PoolIx| plan.and_then(|plan| plan.replicas_of(pool));
+    // By pool: the pods that the other cells want.
     let elsewhere: Vec<u32> =
-        fleet.pools().map(|(p, _)| pods(state.wanted_elsewhere(&pool_resource(fleet, p)))).collect();
+        fleet.pools().map(|(pool, _)| pods(state.wanted_elsewhere(&pool_resource(fleet, pool)))).collect();
     // By cluster: the pods that all cells together want there. Only the rest of `pods_max` is free to grow into.
     let mut claimed = vec![0_u32; fleet.kubernetes.clusters.len()];
-    for ((index, pool), real) in fleet.pools().zip(&*observed) {
-        let is_summed =
-            fleet.placement_of(index).per_pod().is_some() && fleet.placement_of(index).scaled_by != Scaler::Nobody;
-        let wanted =
-            if is_summed { elsewhere[index.at()].saturating_add(own(index).unwrap_or(0)) } else { real.replicas };
+    for ((index, pool), observation) in fleet.pools().zip(&*observed) {
+        let placement = fleet.placement_of(index);
+        let is_scaled_for_all_cells = placement.per_pod().is_some() && placement.scaled_by != Scaler::Nobody;
+        let wanted = if is_scaled_for_all_cells {
+            elsewhere[index.at()].saturating_add(own_replicas(index).unwrap_or(0))
+        } else {
+            observation.replicas
+        };
         claimed[pool.cluster.at()] = claimed[pool.cluster.at()].saturating_add(wanted);
     }
-    for ((index, pool), real) in fleet.pools().zip(observed) {
+    for ((index, pool), observation) in fleet.pools().zip(observed) {
         let placement = fleet.placement_of(index);
         let cluster = fleet.cluster_of(index);
         let is_owner = fleet.own_cell().is_some_and(|cell| cell.regions.contains(&cluster.region));
@@ -160,29 +164,31 @@ fn share_pods(observed: &mut [PoolObservation], fleet: &Fleet, state: &CellState
         }
         let name = pool_resource(fleet, index);
         let others = elsewhere[index.at()];
-        let own = own(index);
+        let own = own_replicas(index);
         // When pods die, the grants add up to more than is ready until the owner lowers them, and the owner may be out
         // of reach. So each cell scales its own quota down by the ratio of ready to granted pods.
         let granted = state.ledger(&name, &region_resource(fleet, cluster.region)).map_or(0, |ledger| ledger.granted());
         let quota = state.quota(&name);
-        let all_ready = u64::from(real.ready);
+        let all_ready = u64::from(observation.ready);
         let scaled_quota = (quota * all_ready).div_ceil(granted.max(1));
         let ready = pods(quota.min(all_ready).min(scaled_quota));
-        real.ready = match own {
+        observation.ready = match own {
             Some(own) if placement.scaled_by == Scaler::Tidegate => own.min(ready),
             Some(_) | None => ready,
         };
         // Replicas that no cell has asked for belong to the owner, which removes them like any surplus.
-        let part = |total: u32| match own {
+        let own_part = |total: u32| match own {
             Some(own) => own.min(total),
             None if is_owner => total.saturating_sub(others),
             None => ready.min(total),
         };
-        real.autoscaler_min = real.autoscaler_min.map(part);
-        real.replicas = part(real.replicas);
-        real.running = real.running.saturating_sub(others).min(real.replicas).max(real.ready);
-        let in_cluster = own.unwrap_or(0).saturating_add(cluster.pods_max.saturating_sub(claimed[pool.cluster.at()]));
-        real.replicas_max =
-            Some(real.replicas_max.map_or(in_cluster, |max| max.saturating_sub(others).min(in_cluster)));
+        observation.autoscaler_min = observation.autoscaler_min.map(own_part);
+        observation.replicas = own_part(observation.replicas);
+        observation.running =
+            observation.running.saturating_sub(others).min(observation.replicas).max(observation.ready);
+        let unclaimed = cluster.pods_max.saturating_sub(claimed[pool.cluster.at()]);
+        let cluster_limit = own.unwrap_or(0).saturating_add(unclaimed);
+        let pool_limit = observation.replicas_max.map_or(u32::MAX, |max| max.saturating_sub(others));
+        observation.replicas_max = Some(pool_limit.min(cluster_limit));
     }
 }

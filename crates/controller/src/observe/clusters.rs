@@ -34,6 +34,7 @@ impl Clusters {
             state.pools.values_mut().for_each(|pool| pool.fresh = false);
         }
         let answered = update.api_age.map(|age| Mono(now.0.saturating_sub(age.0.saturating_mul(1_000_000))));
+        // An update with neither an answer nor an error says nothing about the cluster's API.
         if answered.is_some() || !update.api_error.is_empty() {
             state.reported = Some(now);
             state.answered = answered.or(state.answered);
@@ -44,7 +45,9 @@ impl Clusters {
 
     /// Returns whether anything changed.
     pub(crate) fn set_holders(&mut self, holders: BTreeMap<DeploymentName, VolumeHolder>) -> bool {
-        std::mem::replace(&mut self.holders, holders) != self.holders
+        let changed = self.holders != holders;
+        self.holders = holders;
+        changed
     }
 
     /// Starts the wait for new clusters, and forgets those that are no longer configured.
@@ -58,9 +61,10 @@ impl Clusters {
     pub(crate) fn view(&self, fleet: &Fleet, now: Mono) -> PodView {
         let observe = |name: &Name| {
             let state = self.by_name.get(name);
-            let since = state.and_then(|s| s.answered).or(self.expected.get(name).copied()).unwrap_or(now);
-            let connected = state.filter(|s| s.reported.is_some_and(|at| now.since(at) < FRESH));
-            let api_error = connected.map(|s| s.api_error.clone()).unwrap_or_default();
+            let answered = state.and_then(|state| state.answered);
+            let since = answered.or(self.expected.get(name).copied()).unwrap_or(now);
+            let recent_state = state.filter(|state| state.reported.is_some_and(|at| now.since(at) < FRESH));
+            let api_error = recent_state.map(|state| state.api_error.clone()).unwrap_or_default();
             ClusterObservation { age: now.since(since), api_error }
         };
         let pool = |(pool, _)| {
@@ -74,7 +78,8 @@ impl Clusters {
             let placement = fleet.placement_of(holder);
             let VolumeHolder { cluster, bytes, stopped } = self.holders.get(&placement.deployment)?;
             let site = VolumeSite { placement: pool.placement, holder, bytes: *bytes, stopped: *stopped };
-            (placement.volumes.is_some() && fleet.cluster_of(holder).name.as_str() == cluster).then_some(site)
+            let holds_volumes = placement.volumes.is_some() && fleet.cluster_of(holder).name.as_str() == cluster;
+            holds_volumes.then_some(site)
         });
         PodView { clusters, pools: fleet.pools().map(pool).collect(), volumes: volumes.collect(), ..PodView::default() }
     }

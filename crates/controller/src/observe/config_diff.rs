@@ -31,33 +31,38 @@ pub(crate) fn between(old: &Fleet, new: &Fleet) -> Vec<ChangedItem> {
     let before = classes(old);
     let after = classes(new);
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
-    let mut all = Vec::new();
+    let mut changes = Vec::new();
     for name in names {
-        let was = before.get(name).copied();
-        let is = after.get(name).copied();
-        if was.map(|c| handling(old, c)) != is.map(|c| handling(new, c)) {
-            all.push(ChangedItem { what: format!("class {name}"), exercised_by: was.map(AffectedRequests::Class) });
+        let old_item = before.get(name).copied();
+        let new_item = after.get(name).copied();
+        if old_item.map(|c| handling(old, c)) != new_item.map(|c| handling(new, c)) {
+            changes.push(ChangedItem {
+                what: format!("class {name}"),
+                exercised_by: old_item.map(AffectedRequests::Class),
+            });
         }
     }
     let before = sites(old);
     for (name, (_, addresses)) in sites(new) {
-        let was = before.get(&name);
-        if was.is_none_or(|(_, known)| !addresses.is_subset(known)) {
-            let exercised_by = was.map(|(site, _)| AffectedRequests::Site(*site));
-            all.push(ChangedItem { what: format!("the endpoints of {name}"), exercised_by });
+        let old_item = before.get(&name);
+        if old_item.is_none_or(|(_, known)| !addresses.is_subset(known)) {
+            let exercised_by = old_item.map(|(site, _)| AffectedRequests::Site(*site));
+            changes.push(ChangedItem { what: format!("the endpoints of {name}"), exercised_by });
         }
     }
-    all
+    changes
 }
 
 /// The profiles (`sidecar/NAME`) of the sidecars that both fleets have, each with whether its document changed.
 pub(crate) fn sidecars(old: &Fleet, new: &Fleet) -> BTreeMap<String, bool> {
-    // Indexes shift when services are added, so compare what they refer to.
+    // Indexes shift when services are added, so an unchanged sidecar could look changed. Its indexes are therefore
+    // blanked, and the names that they refer to are compared instead.
     let by_name = |fleet: &Fleet, sidecar: &Sidecar| {
         let mut sidecar = sidecar.clone();
         let mut names = Vec::new();
         let mut resolve = |service: &mut ServiceIx| {
-            names.push(fleet.services[std::mem::replace(service, ServiceIx(0)).at()].name.clone())
+            names.push(fleet.services[service.at()].name.clone());
+            *service = ServiceIx(0);
         };
         sidecar.outbound.iter_mut().for_each(|outbound| resolve(&mut outbound.service));
         sidecar.inbound.iter_mut().for_each(|inbound| resolve(&mut inbound.service));
@@ -65,9 +70,9 @@ pub(crate) fn sidecars(old: &Fleet, new: &Fleet) -> BTreeMap<String, bool> {
             sidecar.outbound.iter_mut().map(|outbound| outbound.class.take().map(|c| fleet.class_name(c))).collect();
         (sidecar, names, classes)
     };
-    let compare = |is: &Sidecar| {
-        let was = old.sidecars.iter().find(|was| was.name == is.name)?;
-        Some((format!("sidecar/{}", is.name), by_name(old, was) != by_name(new, is)))
+    let compare = |new_sidecar: &Sidecar| {
+        let old_sidecar = old.sidecars.iter().find(|old_sidecar| old_sidecar.name == new_sidecar.name)?;
+        Some((format!("sidecar/{}", new_sidecar.name), by_name(old, old_sidecar) != by_name(new, new_sidecar)))
     };
     new.sidecars.iter().filter_map(compare).collect()
 }
@@ -100,10 +105,11 @@ type Addresses<'a> = BTreeSet<(&'a str, u16)>;
 /// Keyed by names such as `payroll in aws/us-east-1`.
 fn sites(fleet: &Fleet) -> BTreeMap<String, (Site, Addresses<'_>)> {
     let mut all = BTreeMap::new();
-    for e in &fleet.endpoints {
-        let name = format!("{} in {}", fleet.services[e.service.at()].name, fleet.regions[e.region.at()].name);
-        let (_, addresses) = all.entry(name).or_insert(((e.service, e.region), Addresses::new()));
-        addresses.insert((e.host.as_str(), e.port));
+    for endpoint in &fleet.endpoints {
+        let name =
+            format!("{} in {}", fleet.services[endpoint.service.at()].name, fleet.regions[endpoint.region.at()].name);
+        let (_, addresses) = all.entry(name).or_insert(((endpoint.service, endpoint.region), Addresses::new()));
+        addresses.insert((endpoint.host.as_str(), endpoint.port));
     }
     all
 }

@@ -23,9 +23,10 @@ const MIN_EXCESS: u64 = 1_000;
 /// An excess within this many standard deviations of random arrivals is noise.
 const NOISE_DEVIATIONS: u64 = 4;
 
-/// Counts of one pair, by bucket.
+/// The demand of one class at one client group.
 #[derive(Debug, Clone, Default)]
 struct PairDemand {
+    /// Thousandths of a request, by the number of the bucket since the clock's start.
     buckets: BTreeMap<u64, u64>,
     /// The level given to the planner. `None` while declared demand applies.
     level: Option<u64>,
@@ -92,10 +93,11 @@ impl PairDemand {
         let begin = end - length;
         let from = begin.max(end.saturating_sub(longest));
         for bucket in from / BUCKET_MS..=end / BUCKET_MS {
-            let a = begin.max(bucket * BUCKET_MS);
-            let b = end.min((bucket + 1) * BUCKET_MS);
+            let overlap_start = begin.max(bucket * BUCKET_MS);
+            let overlap_end = end.min((bucket + 1) * BUCKET_MS);
             // Count in thousandths to avoid rounding losses.
-            let part = u128::from(count) * 1_000 * u128::from(b.saturating_sub(a)) / u128::from(length);
+            let part =
+                u128::from(count) * 1_000 * u128::from(overlap_end.saturating_sub(overlap_start)) / u128::from(length);
             let sum = self.buckets.entry(bucket).or_default();
             *sum = sum.saturating_add(u64::try_from(part).unwrap_or(u64::MAX));
         }
@@ -111,19 +113,25 @@ impl PairDemand {
 
     fn settle(&mut self, declared: u64, now: Mono) {
         let rate = self.rate(now);
+        // The standard deviation of a count of random arrivals is its square root.
         let noise = NOISE_DEVIATIONS * (declared.saturating_mul(1_000) / WINDOW).isqrt();
-        // Many small classes can rise together. A quarter more fills a region at the default safe utilisation.
-        let floor = declared.saturating_add(noise.clamp(declared / 8, declared / 4).max(MIN_EXCESS));
+        // A small class is noisy, but many can rise together, and a quarter more fills a region at the default safe
+        // utilisation. So at most a quarter of the declared demand is dismissed as noise.
+        let margin = noise.clamp(declared / 8, declared / 4).max(MIN_EXCESS);
+        let floor = declared.saturating_add(margin);
         let wanted = (rate > floor).then(|| step_up(rate));
         let Some(level) = self.level else {
             self.level = wanted;
             self.lower = None;
             return;
         };
-        if rate > level.saturating_add(level / 32) {
+        // Small changes are ignored: the level rises for a rate 1/32 above it, and falls for one 1/16 below it.
+        let has_risen = rate > level.saturating_add(level / 32);
+        let is_near_level = step_up(rate).saturating_add(level / 16) >= level;
+        if has_risen {
             self.level = wanted;
             self.lower = None;
-        } else if step_up(rate).saturating_add(level / 16) >= level && wanted.is_some() {
+        } else if is_near_level && wanted.is_some() {
             self.lower = None;
         } else {
             let (since, peak) = self.lower.unwrap_or((now, 0));

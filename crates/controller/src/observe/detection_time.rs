@@ -39,19 +39,21 @@ impl FailureOnsets {
         if self.vantages.len() <= new.vantage.at() {
             self.vantages.resize_with(new.vantage.at() + 1, BTreeMap::new);
         }
-        let known = &mut self.vantages[new.vantage.at()];
+        let onsets = &mut self.vantages[new.vantage.at()];
         let eligible = |r: &VantageReport| not_eligible(fleet, Some(r), new.arrived).is_none();
-        if !before.is_some_and(|old| old.incarnation == new.incarnation && eligible(old)) || !eligible(new) {
-            known.clear();
-        }
         if !eligible(new) {
+            onsets.clear();
             return;
+        }
+        let continues = before.is_some_and(|old| old.incarnation == new.incarnation && eligible(old));
+        if !continues {
+            onsets.clear();
         }
         let is_unhealthy =
             |t: &TargetState| matches!(t, TargetState::Failing | TargetState::Slow | TargetState::UserPath);
-        known.retain(|at, _| new.targets.get(*at).is_some_and(is_unhealthy));
+        onsets.retain(|at, _| new.targets.get(*at).is_some_and(is_unhealthy));
         for (at, state) in new.targets.iter().enumerate().filter(|(_, t)| is_unhealthy(t)) {
-            let onset = known.entry(at).or_insert(FailureOnset { unhealthy: new.arrived, failing: None });
+            let onset = onsets.entry(at).or_insert(FailureOnset { unhealthy: new.arrived, failing: None });
             let failing = *state == TargetState::Failing;
             onset.failing = if failing { onset.failing.or(Some(new.arrived)) } else { None };
         }
@@ -66,9 +68,9 @@ impl FailureOnsets {
     /// Records the edge measurements in a cycle's view.
     pub(crate) fn record_edges(&mut self, view: &Observations, now: Mono) {
         let mut complaints: BTreeMap<EdgeTarget, u32> = BTreeMap::new();
-        let sites = view.traffic.iter().map(|t| (None, t));
-        for (endpoint, t) in sites.chain(view.endpoints.iter().map(|e| (Some(e.endpoint), &e.traffic))) {
-            let TrafficStats { service, region, degraded, failing, slow, .. } = *t;
+        let sites = view.traffic.iter().map(|traffic| (None, traffic));
+        for (endpoint, traffic) in sites.chain(view.endpoints.iter().map(|e| (Some(e.endpoint), &e.traffic))) {
+            let TrafficStats { service, region, degraded, failing, slow, .. } = *traffic;
             *complaints.entry((service, region, endpoint)).or_default() += degraded + failing + slow;
         }
         complaints.retain(|_, edges| *edges >= 2);
@@ -85,10 +87,10 @@ impl FailureOnsets {
     }
     /// When the vantage began reporting enough unhealthy endpoints to fail the region.
     fn of_region(&self, fleet: &Fleet, vantage: VantageIx, region: RegionIx, health: Health) -> Option<Mono> {
-        let own = || fleet.endpoints.iter().enumerate().filter(|(_, e)| e.region == region);
-        let since = own().filter_map(|(at, _)| self.of_endpoint(vantage, at, health)).collect();
-        let enough = (own().count() as u64 * REGION_DOWN_PERCENT).div_ceil(100);
-        nth(since, usize::try_from(enough).ok()?)
+        let endpoints = || fleet.endpoints.iter().enumerate().filter(|(_, e)| e.region == region);
+        let since = endpoints().filter_map(|(at, _)| self.of_endpoint(vantage, at, health)).collect();
+        let enough = (endpoints().count() as u64 * REGION_DOWN_PERCENT).div_ceil(100);
+        nth_earliest(since, usize::try_from(enough).ok()?)
     }
     /// When the vantage began reporting a verdict's subject as unhealthy.
     fn of_subject(&self, fleet: &Fleet, vantage: VantageIx, subject: Subject, health: Health) -> Option<Mono> {
@@ -103,7 +105,7 @@ impl FailureOnsets {
                 let regions = (0..fleet.regions.len()).map(RegionIx::from).filter(|r| fleet.provider_of(*r) == p);
                 let regions: Vec<RegionIx> = regions.filter(has_endpoints).filter(probes).collect();
                 let since = regions.iter().filter_map(|r| self.of_region(fleet, vantage, *r, health));
-                nth(since.collect(), regions.len().min(2))
+                nth_earliest(since.collect(), regions.len().min(2))
             }
         }
     }
@@ -117,7 +119,7 @@ impl FailureOnsets {
             let provider = fleet.provider_of(fleet.vantages[vote.vantage.at()].region);
             first.entry(provider).and_modify(|f| *f = since.min(*f)).or_insert(since);
         }
-        nth(first.into_values().collect(), 2)
+        nth_earliest(first.into_values().collect(), 2)
     }
 
     /// When two vantages at the path's source first failed to reach the region.
@@ -127,10 +129,11 @@ impl FailureOnsets {
             PathFrom::Provider(p) => fleet.provider_of(fleet.vantages[v.at()].region) == p,
         };
         let all = (0..fleet.vantages.len()).map(VantageIx::from).filter(at_source);
-        nth(all.filter_map(|v| self.of_region(fleet, v, to, Health::Down)).collect(), 2)
+        nth_earliest(all.filter_map(|v| self.of_region(fleet, v, to, Health::Down)).collect(), 2)
     }
 
-    /// Returns the detection latency when a live subject becomes down or gray. `from` is its previous health.
+    /// Returns the detection latency when a live subject becomes down or gray. `from` is its previous health. `alive`
+    /// holds the subjects whose last known health was not down, and is updated here.
     pub(crate) fn verdict_latency(
         &self,
         alive: &mut BTreeSet<Subject>,
@@ -141,7 +144,7 @@ impl FailureOnsets {
     ) -> Option<DetectionLatency> {
         let subject = verdict.subject;
         // Returning from Unknown to the same state is not a new detection.
-        let new = match verdict.health {
+        let is_new_failure = match verdict.health {
             Health::Down => alive.remove(&subject),
             Health::Degraded => {
                 alive.insert(subject);
@@ -153,7 +156,7 @@ impl FailureOnsets {
             }
             Health::Unknown => false,
         };
-        if !new || is_by_edges(fleet, verdict, state) {
+        if !is_new_failure || is_by_edges(fleet, verdict, state) {
             return None;
         }
         let found = health_label(verdict.health)?;
@@ -169,9 +172,9 @@ impl FailureOnsets {
         state: &PlannerState,
     ) -> Vec<DetectionLatency> {
         let mut found = Vec::new();
-        let mut passive = |kind, failure: &PassiveFailure, endpoint, before: Option<&PassiveFailure>| {
-            let new = before.is_none_or(|old| old.health != failure.health && old.health != Health::Down);
-            if new
+        let mut add_passive = |kind, failure: &PassiveFailure, endpoint, before: Option<&PassiveFailure>| {
+            let is_new_failure = before.is_none_or(|old| old.health != failure.health && old.health != Health::Down);
+            if is_new_failure
                 && let Some(label) = health_label(failure.health)
                 && let Some(since) = self.edges.get(&(failure.service, failure.region, endpoint))
             {
@@ -181,17 +184,17 @@ impl FailureOnsets {
         for failure in &state.passive_failures {
             let site = (failure.service, failure.region);
             let before = previous.passive_failures.iter().find(|old| (old.service, old.region) == site);
-            passive("place", failure, None, before);
+            add_passive("place", failure, None, before);
         }
-        for o in &state.outliers {
-            let before = previous.outliers.iter().find(|old| old.endpoint == o.endpoint);
-            passive("endpoint", &o.failure, Some(o.endpoint), before.map(|old| &old.failure));
+        for outlier in &state.outliers {
+            let before = previous.outliers.iter().find(|old| old.endpoint == outlier.endpoint);
+            add_passive("endpoint", &outlier.failure, Some(outlier.endpoint), before.map(|old| &old.failure));
         }
-        let existed = |from, to| previous.paths.iter().any(|p| (p.from, p.to) == (from, to));
+        let existed = |from, to| previous.paths.iter().any(|path| (path.from, path.to) == (from, to));
         let first_of_each = state.paths.chunk_by(|a, b| (a.from, a.to) == (b.from, b.to)).map(|same| &same[0]);
-        for p in first_of_each.filter(|p| !existed(p.from, p.to)) {
-            if let Some(since) = self.not_reached(fleet, p.from, p.to) {
-                let after = p.since.since(since);
+        for path in first_of_each.filter(|path| !existed(path.from, path.to)) {
+            if let Some(since) = self.not_reached(fleet, path.from, path.to) {
+                let after = path.since.since(since);
                 found.push(DetectionLatency { kind: "path", found: "down", by: "probers", after });
             }
         }
@@ -200,7 +203,7 @@ impl FailureOnsets {
 }
 
 /// Returns the `n`-th earliest time, counting from 1.
-fn nth(mut since: Vec<Mono>, n: usize) -> Option<Mono> {
+fn nth_earliest(mut since: Vec<Mono>, n: usize) -> Option<Mono> {
     since.sort_unstable();
     since.get(n.checked_sub(1)?).copied()
 }
@@ -215,13 +218,13 @@ fn health_label(health: Health) -> Option<&'static str> {
 
 /// Whether the verdict comes from the edges and not from a quorum of probers.
 fn is_by_edges(fleet: &Fleet, verdict: &Verdict, state: &PlannerState) -> bool {
-    let here = |failure: &PassiveFailure| match verdict.subject {
+    let concerns_subject = |failure: &PassiveFailure| match verdict.subject {
         Subject::Endpoint(e) => fleet.endpoints[e.at()].region == failure.region,
         Subject::Region(r) => r == failure.region,
         Subject::Provider(p) => fleet.provider_of(failure.region) == p,
     };
     let passive = state.passive_failures.iter().chain(state.outliers.iter().map(|o| &o.failure));
-    !verdict.is_by_probers() && passive.filter(|f| health_label(f.health).is_some()).any(here)
+    !verdict.is_by_probers() && passive.filter(|f| health_label(f.health).is_some()).any(concerns_subject)
 }
 
 #[cfg(test)]

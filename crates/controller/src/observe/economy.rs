@@ -30,7 +30,7 @@ struct DemandReading {
     fresh_until: Wall,
 }
 
-/// The linear programs of the last evaluation. Both lists are sorted by `of`.
+/// The linear programs of the last evaluation. Both lists are sorted by the field `of`, which identifies a problem.
 #[derive(Debug, Default)]
 struct SolvedLayouts {
     /// The problems that need not be solved again while they stay the same.
@@ -111,8 +111,10 @@ impl Economy {
         match &reading.fact {
             FeedFact::Region(..) => cost::accept_reading(fleet, &mut self.quotes, arrived)?,
             FeedFact::Eviction { endpoint } => {
-                let is_named = |e: &&tidegate_domain::Endpoint| e.name.as_str() == endpoint || e.host == *endpoint;
-                fleet.endpoints.iter().find(is_named).ok_or(ReadingRejection::Unknown)?;
+                let is_named = |e: &tidegate_domain::Endpoint| e.name.as_str() == endpoint || e.host == *endpoint;
+                if !fleet.endpoints.iter().any(is_named) {
+                    return Err(ReadingRejection::Unknown);
+                }
                 let until = self.notices.entry(endpoint.clone()).or_insert(now);
                 // A notice of zero duration is a withdrawal. Any other can only extend the eviction, so that an older
                 // notice that arrives late does not shorten a newer one.

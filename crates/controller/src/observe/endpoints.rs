@@ -69,7 +69,8 @@ impl AddressSet {
         };
         let fallback = Arc::clone(&largest.addresses);
         self.fallback = Some(largest);
-        self.published = if self.reported.is_empty() || (change.ready == 0 && fallback.all.iter().eq(&self.reported)) {
+        let same_pods_none_ready = change.ready == 0 && fallback.all.iter().eq(&self.reported);
+        self.published = if self.reported.is_empty() || same_pods_none_ready {
             fallback
         } else {
             let all: Vec<SocketAddr> = self.reported.iter().copied().collect();

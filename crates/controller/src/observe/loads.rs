@@ -28,6 +28,7 @@ const EDGES_MAX: usize = 20_000;
 /// Class and region by name.
 type ClassRegion = (String, String);
 
+/// One edge's requests of one class to one region, in its latest report.
 #[derive(Debug, Clone, Copy, Default)]
 struct Row {
     issued: u64,
@@ -153,7 +154,8 @@ impl Loads {
     }
 
     /// Records the drains that all edges have applied. Forgets drains that ended or have weight again, and long-silent
-    /// edges.
+    /// edges. `drains` pairs each drain's id with whether its location has no weight, and `acked` is whether all edges
+    /// have acknowledged the plan.
     pub(crate) fn note_drains(&mut self, drains: &[(u64, bool)], acked: bool, now: Mono) {
         self.emptied.retain(|id, _| drains.contains(&(*id, true)));
         if acked {
@@ -166,11 +168,11 @@ impl Loads {
 
     /// Whether [`Self::note_drains`] would change nothing.
     pub(crate) fn is_up_to_date(&self, drains: &[(u64, bool)], acked: bool, now: Mono) -> bool {
-        let same = |(id, empty): &(u64, bool)| {
+        let is_recorded = |(id, empty): &(u64, bool)| {
             let is_noted = self.emptied.contains_key(id);
             if *empty { is_noted || !acked } else { !is_noted }
         };
-        drains.iter().all(same)
+        drains.iter().all(is_recorded)
             && self.emptied.keys().all(|id| drains.contains(&(*id, true)))
             && self.edges.values().all(|e| now.since(e.last_seen) < EDGE_TTL)
     }
@@ -180,7 +182,7 @@ impl Loads {
         self.emptied.get(&drain).copied()
     }
 
-    /// Sums the load of the (cluster, region) pairs that `wanted` selects. `since` is when their weight was removed.
+    /// Sums the load of the (class, region) pairs that `wanted` selects. `since` is when their weight was removed.
     fn observed_load(
         &self,
         connected: &BTreeSet<String>,
@@ -196,8 +198,8 @@ impl Loads {
             if !fresh && !connected.contains(&**name) {
                 continue;
             }
-            for (_, left) in edge.unlisted.iter().filter(|(key, _)| wanted(key)) {
-                observed.unlisted.push((name.to_string(), *left));
+            for (_, load) in edge.unlisted.iter().filter(|(key, _)| wanted(key)) {
+                observed.unlisted.push((name.to_string(), *load));
             }
             if !fresh {
                 continue;
@@ -237,6 +239,7 @@ impl Loads {
             measured: Option<u64>,
             /// The last rate of edges that lost their stream. They may still be routing.
             lost: u64,
+            /// An edge has an open stream, but sends no reports on it.
             stalled: bool,
         }
         /// The use of one region by one class.
@@ -246,7 +249,7 @@ impl Loads {
             in_flight: bool,
         }
         let mut groups: BTreeMap<GroupIx, Group> = BTreeMap::new();
-        let mut keys: BTreeMap<&ClassRegion, RegionUse> = BTreeMap::new();
+        let mut uses: BTreeMap<&ClassRegion, RegionUse> = BTreeMap::new();
         for edge in self.edges.values() {
             if let Some(group) = names.group(&edge.group) {
                 let group = groups.entry(group).or_default();
@@ -260,16 +263,17 @@ impl Loads {
             }
             if now.since(edge.last_seen) < LAST_USE {
                 for (key, row) in &edge.rows {
-                    let used = keys.entry(key).or_default();
+                    let used = uses.entry(key).or_default();
                     used.receiving |= row.issued > 0;
                     used.in_flight |= row.open > 0;
                 }
             }
         }
-        // Sidecars come and go all the time, so a small loss does not count.
+        // Sidecars come and go all the time, so a group still counts as measured if the edges that it lost carried at
+        // most an eighth of the rate that the others report.
         let is_measured = |group: &Group| !group.stalled && group.measured.is_some_and(|rate| group.lost <= rate / 8);
         (view.measured_groups, view.silent_groups) = groups.keys().partition(|group| is_measured(&groups[*group]));
-        for ((class, region), used) in keys {
+        for ((class, region), used) in uses {
             let Some(key) = names.class(class).zip(names.region(region)) else { continue };
             if used.receiving {
                 view.receiving.push(key);
@@ -315,16 +319,23 @@ impl Loads {
         known.last_seen = now;
         if let LoadEvent::Reported { group, classes, .. } = load {
             known.group.clone_from(group);
-            // The extra eighth makes up for clock drift and dropped reports.
-            let interval =
-                classes.iter().map(|class| Millis(class.interval.0.saturating_add(class.interval.0 / 8))).max();
-            let next = known.covered.zip(interval).map(|(covered, interval)| covered + interval);
-            known.covered = Some(next.filter(|next| *next < now && now.since(*next) < BACKLOG_MAX).unwrap_or(now));
-            let keys = listed.by_group.get(group);
-            known.replace_rows(listed.rows(classes), &|key| keys.is_some_and(|p| p.contains(key)), now);
+            let interval = classes.iter().map(|class| class.interval.0).max();
+            known.covered = Some(covered_after(known.covered, interval, now));
+            let listed_for_group = listed.by_group.get(group);
+            let is_listed = |key: &ClassRegion| listed_for_group.is_some_and(|keys| keys.contains(key));
+            known.replace_rows(listed.rows(classes), &is_listed, now);
         }
         true
     }
+}
+
+/// The end of the time that a stream's reports cover, after one more report of `interval_ms` has arrived at `now`.
+fn covered_after(covered: Option<Mono>, interval_ms: Option<u64>, now: Mono) -> Mono {
+    let (Some(covered), Some(interval_ms)) = (covered, interval_ms) else { return now };
+    // The extra eighth makes up for clock drift and dropped reports.
+    let end = covered + Millis(interval_ms.saturating_add(interval_ms / 8));
+    let was_delayed = end < now && now.since(end) < BACKLOG_MAX;
+    if was_delayed { end } else { now }
 }
 
 impl Listed {
@@ -357,7 +368,8 @@ fn inside(fleet: &Fleet, drain: &Drain, region: RegionIx) -> bool {
 /// Whether the plan has no weight in the drain's location.
 pub(crate) fn has_no_weight(fleet: &Fleet, plan: &Plan, drain: &Drain) -> bool {
     let splits = plan.splits.iter().filter(|s| covers_class(fleet, drain, s.class));
-    !splits.flat_map(|s| &s.weights).any(|w| reaches(fleet, plan, drain, w.region))
+    let mut weights = splits.flat_map(|split| &split.weights);
+    !weights.any(|weight| reaches(fleet, plan, drain, weight.region))
 }
 
 /// Whether weight on a region sends requests to the drain's target.
@@ -383,7 +395,7 @@ fn drained(fleet: &Fleet, drain: &Drain) -> impl Fn(&ClassRegion) -> bool + use<
     let regions = (0..fleet.regions.len()).map(RegionIx::from).filter(|r| inside(fleet, drain, *r));
     let regions: BTreeSet<String> = regions.map(|r| fleet.regions[r.at()].name.to_string()).collect();
     let service = drain.service.map(|s| format!("{}/", fleet.services[s.at()].name));
-    move |(cluster, region)| regions.contains(region) && service.as_ref().is_none_or(|s| cluster.starts_with(s))
+    move |(class, region)| regions.contains(region) && service.as_ref().is_none_or(|prefix| class.starts_with(prefix))
 }
 
 /// The longest route timeout of the drained services. `None` if a route has no timeout.
@@ -502,10 +514,10 @@ pub(crate) fn progress(
         return endpoint_progress(fleet, drain, now.since(since));
     }
     let observed = loads.observed_load(&connected.edges, emptied, now, &drained(fleet, drain));
-    let (phase, open, waits) = match (left.is_empty(), emptied) {
-        (false, _) => (DrainPhase::Stepping, observed.open, Vec::new()),
-        (true, None) => (DrainPhase::Acking, observed.open, Vec::new()),
-        (true, Some(since)) => {
+    let (phase, open, waits) = match emptied {
+        None if left.is_empty() => (DrainPhase::Acking, observed.open, Vec::new()),
+        None => (DrainPhase::Stepping, observed.open, Vec::new()),
+        Some(since) => {
             let unreachable = &connected.unreachable_servers;
             let longest = longest_timeout(fleet, drain);
             let Emptying { done, open, waits } = emptying(&observed, unreachable, since, now, drain.grace, longest);

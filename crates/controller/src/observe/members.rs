@@ -24,21 +24,25 @@ impl Members {
         self.lost.extend(self.reachable.difference(&reachable).map(|name| (name.clone(), now)));
         let is_vantage = |name: &str| fleet.vantages.iter().any(|v| v.name.as_str() == name);
         self.lost.retain(|name, _| !reachable.contains(name) && is_vantage(name));
-        std::mem::replace(&mut self.reachable, reachable.clone()) != reachable
+        let changed = self.reachable != reachable;
+        self.reachable = reachable;
+        changed
     }
 
     /// Returns the lost vantages, by index.
     pub(crate) fn lost(&self, fleet: &Fleet) -> Vec<LostMember> {
-        self.confirmed_lost(fleet, Mono(u64::MAX))
+        let lost_member = |(index, vantage): (usize, &Vantage)| {
+            let since = *self.lost.get(vantage.name.as_str())?;
+            Some(LostMember { vantage: VantageIx::from(index), since })
+        };
+        fleet.vantages.iter().enumerate().filter_map(lost_member).collect()
     }
 
     /// Returns the lost vantages that have had time to refute their loss and have not.
     pub(crate) fn confirmed_lost(&self, fleet: &Fleet, now: Mono) -> Vec<LostMember> {
-        let lost = |(i, v): (usize, &Vantage)| {
-            let since = *self.lost.get(v.name.as_str())?;
-            (since + REFUTATION_DELAY <= now).then_some(LostMember { vantage: VantageIx::from(i), since })
-        };
-        fleet.vantages.iter().enumerate().filter_map(lost).collect()
+        let mut lost = self.lost(fleet);
+        lost.retain(|member| member.since + REFUTATION_DELAY <= now);
+        lost
     }
 }
 

@@ -27,7 +27,8 @@ impl NameIndex {
     }
     /// Returns the service of a class name such as `payroll/eu`, even if the fleet has no such class.
     pub(crate) fn service_of(&self, class: &str) -> Option<ServiceIx> {
-        self.services.get(class.split_once('/')?.0).copied()
+        let (service, _) = class.split_once('/')?;
+        self.services.get(service).copied()
     }
     /// Looks up a name such as `payroll/eu`.
     pub(crate) fn class(&self, name: &str) -> Option<ClassIx> {

@@ -66,8 +66,8 @@ impl Observers {
         classes: &[ClassLoad],
         at: Mono,
     ) -> bool {
-        self.signals.record(fleet, &self.names, edge, group, classes, at)
-            && signals::failing_sites(fleet, &self.reports.newest).next().is_some()
+        let began_failing = self.signals.record(fleet, &self.names, edge, group, classes, at);
+        began_failing && signals::failing_sites(fleet, &self.reports.newest).next().is_some()
     }
 
     /// Applies feed readings. Returns whether a cycle is needed at once.

@@ -58,36 +58,49 @@ pub(crate) fn suspect_sites<'a>(rows: impl Iterator<Item = &'a TrafficStats>) ->
 
 /// Returns a site's outlier endpoints, sorted. Returns `None` if there are none, or if they are more than half of the
 /// endpoints that received traffic, in which case the whole site is at fault.
-pub(crate) fn find_outliers(pools: &BTreeMap<EndpointIx, EndpointTotals>) -> Option<Vec<EndpointIx>> {
-    let sent = pools.values().filter(|p| p.issued > 0).count();
-    let most = (sent / 2).min(EndpointTraffic::PER_REGION_MAX);
-    let is_slow = |p: &EndpointTotals| u64::from(p.slow) * 2 > u64::from(p.timed);
-    // One of several equally delayed endpoints is always the first to cross the threshold.
-    let rest = pools.values().filter(|p| !is_slow(p)).map(|p| p.latency).fold(LatencySum::default(), LatencySum::plus);
-    let is_outlier = |p: &EndpointTotals| p.latency.mean_us().map(|us| us / 2) >= rest.mean_us();
-    let slow = pools.iter().filter(|(_, p)| is_slow(p) && is_outlier(p)).map(|(e, _)| *e);
-    let found: BTreeSet<EndpointIx> = failing(pools, most).into_iter().chain(slow).collect();
-    (!found.is_empty() && found.len() <= most).then(|| found.into_iter().collect())
+pub(crate) fn find_outliers(endpoints: &BTreeMap<EndpointIx, EndpointTotals>) -> Option<Vec<EndpointIx>> {
+    let with_traffic = endpoints.values().filter(|totals| totals.issued > 0).count();
+    let outliers_max = (with_traffic / 2).min(EndpointTraffic::PER_REGION_MAX);
+    let is_slow = |totals: &EndpointTotals| u64::from(totals.slow) * 2 > u64::from(totals.timed);
+    // If several endpoints are equally delayed, one of them always crosses the threshold first, and would be singled
+    // out. So a slow endpoint is an outlier only if it takes at least twice as long as those that are not slow.
+    let others = endpoints.values().filter(|totals| !is_slow(totals));
+    let others_latency = others.map(|totals| totals.latency).fold(LatencySum::default(), LatencySum::plus);
+    let is_twice_as_slow =
+        |totals: &EndpointTotals| totals.latency.mean_us().map(|us| us / 2) >= others_latency.mean_us();
+    let slow = endpoints
+        .iter()
+        .filter(|(_, totals)| is_slow(totals) && is_twice_as_slow(totals))
+        .map(|(endpoint, _)| *endpoint);
+    let found: BTreeSet<EndpointIx> = failing(endpoints, outliers_max).into_iter().chain(slow).collect();
+    if found.is_empty() || found.len() > outliers_max {
+        return None;
+    }
+    Some(found.into_iter().collect())
 }
 
 /// Returns the largest set of worst endpoints whose error rates are significantly above the rest, provided the rest are
 /// healthy.
-fn failing(pools: &BTreeMap<EndpointIx, EndpointTotals>, most: usize) -> Vec<EndpointIx> {
-    let mut worst: Vec<(&EndpointIx, &EndpointTotals)> = pools.iter().filter(|(_, p)| p.errors > 0).collect();
-    worst.sort_by_key(|(e, p)| (std::cmp::Reverse(TrafficStats::rate(p.issued, p.errors)), **e));
-    worst.truncate(most);
-    let all = sum_counts(pools.values());
+fn failing(endpoints: &BTreeMap<EndpointIx, EndpointTotals>, outliers_max: usize) -> Vec<EndpointIx> {
+    let mut worst: Vec<(&EndpointIx, &EndpointTotals)> =
+        endpoints.iter().filter(|(_, totals)| totals.errors > 0).collect();
+    worst.sort_by_key(|(endpoint, totals)| {
+        (std::cmp::Reverse(TrafficStats::rate(totals.issued, totals.errors)), **endpoint)
+    });
+    worst.truncate(outliers_max);
+    let all = sum_counts(endpoints.values());
     while !worst.is_empty() {
-        let rest = all.without(sum_counts(worst.iter().map(|(_, p)| *p)));
+        let rest = all.without(sum_counts(worst.iter().map(|(_, totals)| *totals)));
         let is_healthy = TrafficStats::rate(rest.issued, rest.errors) < TrafficStats::DEGRADED_RATE;
-        let stands_out =
-            |p: &EndpointTotals| TrafficStats::is_high_outlier((p.issued, p.errors), (rest.issued, rest.errors));
-        if is_healthy && worst.iter().all(|(_, p)| stands_out(p)) {
+        let stands_out = |totals: &EndpointTotals| {
+            TrafficStats::is_high_outlier((totals.issued, totals.errors), (rest.issued, rest.errors))
+        };
+        if is_healthy && worst.iter().all(|(_, totals)| stands_out(totals)) {
             break;
         }
         worst.pop();
     }
-    worst.into_iter().map(|(e, _)| *e).collect()
+    worst.into_iter().map(|(endpoint, _)| *endpoint).collect()
 }
 
 fn sum_counts<'a>(endpoints: impl Iterator<Item = &'a EndpointTotals>) -> RequestCounts {
@@ -123,8 +136,8 @@ mod tests {
         for (counts, found) in cases {
             let totals =
                 counts.iter().map(|&(issued, errors)| EndpointTotals { issued, errors, ..EndpointTotals::default() });
-            let pools = (0..).map(EndpointIx).zip(totals).collect();
-            let worse: Vec<u32> = find_outliers(&pools).unwrap_or_default().into_iter().map(|e| e.0).collect();
+            let endpoints = (0..).map(EndpointIx).zip(totals).collect();
+            let worse: Vec<u32> = find_outliers(&endpoints).unwrap_or_default().into_iter().map(|e| e.0).collect();
             assert_eq!(worse, found, "{counts:?}");
         }
     }
@@ -152,9 +165,9 @@ mod tests {
                 slow,
                 latency: LatencySum::default(),
             };
-            let pools = (0..all)
+            let endpoints = (0..all)
                 .map(|e| (EndpointIx(e), EndpointTotals { slow: if e == all - 1 { slow } else { 0 }, ..pool(e) }));
-            find_outliers(&pools.collect()).map_or(0, |found| found.len())
+            find_outliers(&endpoints.collect()).map_or(0, |found| found.len())
         };
         assert_eq!((outliers(100, 5, 0), outliers(100, 5, 2), outliers(100, 5, 1)), (5, 6, 5));
         assert_eq!((outliers(100, 16, 0), outliers(100, 30, 0)), (16, 0), "with too many, the whole site is reported");

@@ -35,28 +35,33 @@ impl TargetMapping {
     /// Matches endpoints by name, and only if address and region are unchanged. A moved endpoint must be probed again.
     pub(crate) fn between(old: &Fleet, new: &Fleet) -> Self {
         let index_by_name: BTreeMap<&Name, usize> =
-            new.endpoints.iter().enumerate().map(|(i, e)| (&e.name, i)).collect();
-        let to_new = old.endpoints.iter().map(|e| {
-            let at = *index_by_name.get(&e.name)?;
-            let n = &new.endpoints[at];
-            let same_region = old.regions[e.region.at()].name == new.regions[n.region.at()].name;
-            (same_region && e.host == n.host && e.port == n.port).then_some(at)
+            new.endpoints.iter().enumerate().map(|(i, endpoint)| (&endpoint.name, i)).collect();
+        let to_new = old.endpoints.iter().map(|endpoint| {
+            let at = *index_by_name.get(&endpoint.name)?;
+            let successor = &new.endpoints[at];
+            let same_region = old.regions[endpoint.region.at()].name == new.regions[successor.region.at()].name;
+            (same_region && endpoint.host == successor.host && endpoint.port == successor.port).then_some(at)
         });
-        let apis = old.apis.iter().map(|a| {
-            let provider = new.provider(&old.providers[a.provider.at()].name)?;
-            let at = new.apis.iter().position(|n| ProviderApi { provider, ..a.clone() } == *n)?;
+        let apis = old.apis.iter().map(|api| {
+            let provider = new.provider(&old.providers[api.provider.at()].name)?;
+            let at = new.apis.iter().position(|successor| ProviderApi { provider, ..api.clone() } == *successor)?;
             Some(new.endpoints.len() + at)
         });
         Self { revision: old.revision, to_new: to_new.chain(apis).collect() }
     }
 
+    /// Maps a list of (target index, value), dropping the targets that are gone.
     fn apply_sparse<T: Copy>(&self, old: &[(u32, T)]) -> Vec<(u32, T)> {
-        let to = |at: u32| u32::try_from((*self.to_new.get(at as usize)?)?).ok();
-        let mut new: Vec<(u32, T)> = old.iter().filter_map(|(at, value)| Some((to(*at)?, *value))).collect();
+        let new_index = |old_index: u32| {
+            let index = self.to_new.get(old_index as usize).copied().flatten()?;
+            u32::try_from(index).ok()
+        };
+        let mut new: Vec<(u32, T)> = old.iter().filter_map(|(at, value)| Some((new_index(*at)?, *value))).collect();
         new.sort_unstable_by_key(|(at, _)| *at);
         new
     }
 
+    /// Maps a list with one value per target to one of `len` targets. New targets get the default.
     fn apply<T: Copy + Default>(&self, old: &[T], len: usize) -> Vec<T> {
         let mut new = vec![T::default(); len];
         for (value, to) in old.iter().zip(&self.to_new) {
@@ -78,7 +83,8 @@ pub(crate) struct Reports {
     /// When each vantage first reported each failure.
     pub(crate) onsets: FailureOnsets,
     previous_mapping: Option<TargetMapping>,
-    /// In a fleet without references: when each vantage last reported again after a silence.
+    /// In a fleet without references (outside hosts by which a prober tests its own network): when each vantage last
+    /// reported again after a silence.
     returned: BTreeMap<String, Mono>,
 }
 
@@ -117,7 +123,7 @@ impl Reports {
     }
 
     /// Stores a report and returns whether it changed anything, or why it was discarded. Vantages repeat their reports
-    /// every second, and a cycle for each repeat would scale with the number of vantages.
+    /// every second. A cycle for each repeat would be wasted work that grows with the fleet, so a repeat is no change.
     pub(crate) fn record(&mut self, fleet: &Fleet, report: IncomingReport, now: Mono) -> Result<bool, DiscardReason> {
         self.insert(fleet, report, now).inspect_err(|reason| *self.discarded.entry(*reason).or_default() += 1)
     }
@@ -193,6 +199,7 @@ fn is_repeated(fleet: &Fleet, stored: &VantageReport, newer: &VantageReport) -> 
             == (&stored.revision, &stored.local_health, &stored.targets, &stored.rtt, &stored.causes)
 }
 
+/// Pads a report's list to `count` targets, and rejects a longer one.
 fn fit<T: Copy + Default>(mut values: Vec<T>, count: usize) -> Result<Vec<T>, DiscardReason> {
     if values.len() > count {
         return Err(DiscardReason::Absurd);

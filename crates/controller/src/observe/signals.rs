@@ -33,12 +33,16 @@ struct Counts {
 }
 
 impl Outcome {
-    fn next(self, Counts { issued, errors, open, successful }: Counts, now: Mono) -> Self {
-        let succeeded = issued.saturating_add(self.open).saturating_sub(open).saturating_sub(errors).min(successful);
+    /// The outcome after one more report.
+    fn next(self, counts: Counts, now: Mono) -> Self {
+        let Counts { issued, errors, open, successful } = counts;
+        let finished = issued.saturating_add(self.open).saturating_sub(open);
+        let succeeded = finished.saturating_sub(errors).min(successful);
         let attempts = issued.max(succeeded.saturating_add(errors));
         let succeeding = succeeded > attempts / 2;
         let failed_at = match attempts {
-            // An edge sends nothing to a site that it has ejected.
+            // An edge sends nothing to a site that it has ejected, so silence is no recovery. The last failure is kept
+            // for one window.
             0 => self.failed_at.filter(|at| now <= *at + TrafficStats::WINDOW),
             _ => (errors > 0 || !succeeding).then_some(now),
         };
@@ -113,27 +117,30 @@ impl Signals {
 
     /// The signals for the sites where one of `reports` shows a failing endpoint, sorted.
     pub(crate) fn view(&self, fleet: &Fleet, reports: &[Option<VantageReport>], now: Mono) -> Vec<SiteSignal> {
-        let doubted: BTreeSet<Site> = failing_sites(fleet, reports).collect();
-        if doubted.is_empty() {
+        let suspects: BTreeSet<Site> = failing_sites(fleet, reports).collect();
+        if suspects.is_empty() {
             return Vec::new();
         }
-        // By site and group: the edges that fail, less those that succeed.
+        // By site and group: the edges that fail, less those that succeed. The health query has no group.
         let mut balance: BTreeMap<(Site, Option<GroupIx>), i32> = BTreeMap::new();
         for edge in self.edges.values().filter(|edge| now <= edge.at + TrafficStats::FRESH) {
-            for (site, outcome) in edge.sites.iter().filter(|(site, _)| doubted.contains(site)) {
+            for (site, outcome) in edge.sites.iter().filter(|(site, _)| suspects.contains(site)) {
                 if outcome.succeeding || outcome.is_failing() {
                     *balance.entry((*site, Some(edge.group))).or_default() += if outcome.succeeding { -1 } else { 1 };
                 }
             }
         }
         if !self.queried.is_empty() && now <= self.queried_at + TrafficStats::WINDOW {
-            for site in doubted.iter().filter(|site| self.fails_query(fleet, **site)) {
+            for site in suspects.iter().filter(|site| self.fails_query(fleet, **site)) {
                 balance.insert((*site, None), 1);
             }
         }
-        let signal =
-            |(((region, service), group), balance)| SiteSignal { region, service, group, failing: balance > 0 };
-        balance.into_iter().map(signal).collect()
+        let mut signals = Vec::with_capacity(balance.len());
+        for ((site, group), net_failing) in balance {
+            let (region, service) = site;
+            signals.push(SiteSignal { region, service, group, failing: net_failing > 0 });
+        }
+        signals
     }
 
     /// Whether the last result of the health query names the site, or its whole region.

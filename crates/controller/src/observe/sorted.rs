@@ -10,15 +10,15 @@ pub(crate) fn merge<K: Ord + Copy, V: Default, T>(
     let mut at = 0;
     let mut new = Vec::new();
     for (key, value) in from {
-        while to.get(at).is_some_and(|(known, _)| *known < key) {
+        while to.get(at).is_some_and(|(existing_key, _)| *existing_key < key) {
             at += 1;
         }
         match to.get_mut(at) {
-            Some((known, held)) if *known == key => add(key, held, value),
+            Some((existing_key, sum)) if *existing_key == key => add(key, sum, value),
             Some(_) | None => {
-                let mut held = V::default();
-                add(key, &mut held, value);
-                new.push((key, held));
+                let mut sum = V::default();
+                add(key, &mut sum, value);
+                new.push((key, sum));
             }
         }
     }
@@ -44,7 +44,7 @@ pub(crate) fn folded<K: Ord + Copy, V: Copy>(mut rows: Vec<(K, V)>, mut add: imp
 
 /// Looks up a key.
 pub(crate) fn get<'a, K: Ord, V>(rows: &'a [(K, V)], key: &K) -> Option<&'a V> {
-    rows.binary_search_by(|(known, _)| known.cmp(key)).ok().map(|at| &rows[at].1)
+    rows.binary_search_by(|(existing_key, _)| existing_key.cmp(key)).ok().map(|at| &rows[at].1)
 }
 
 #[cfg(test)]

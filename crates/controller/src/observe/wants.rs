@@ -41,7 +41,8 @@ struct Split {
     priority: u8,
     backend: usize,
     demand: u64,
-    /// The regions that could take its load now, with their rings, nearest first.
+    /// The regions that could take its load now, each after its ring (its rank by distance from the group), nearest
+    /// first.
     usable: Vec<(usize, RegionIx)>,
     /// The load that the plan sends to each region. `None` before it has a plan.
     planned: Option<Vec<(RegionIx, u64)>>,
@@ -92,14 +93,15 @@ impl WantInputs<'_> {
         }
         for (at, placement) in fleet.kubernetes.placements.iter().enumerate() {
             let Some(per_pod) = placement.per_pod() else { continue };
-            let own: Vec<&Split> = splits.iter().filter(|s| s.backend == backends.of_placement(at.into())).collect();
-            let loads = self.wants(&own);
+            let own_splits: Vec<&Split> =
+                splits.iter().filter(|s| s.backend == backends.of_placement(at.into())).collect();
+            let load_wants = self.wants(&own_splits);
             let pools = fleet.pools_of(at.into());
             for pool in pools.clone().filter(|pool| !tidegate_planner::is_forbidden(fleet, self.mask, *pool)) {
                 let region = fleet.cluster_of(pool).region;
                 let siblings = pools.clone().filter(|other| fleet.cluster_of(*other).region == region).count() as u64;
                 let pods = |load: u64| load.div_ceil(per_pod.0.max(1) * siblings);
-                let Want { used, tiers } = &loads[region.at()];
+                let Want { used, tiers } = &load_wants[region.at()];
                 let estimate =
                     Want { used: pods(*used), tiers: tiers.iter().map(|(r, load)| (*r, pods(*load))).collect() };
                 resources.insert(pool_resource(fleet, pool), self.pool(pool, estimate));
@@ -129,10 +131,10 @@ impl WantInputs<'_> {
         let is_scaled = placement.scaled_by != Scaler::Nobody && !observed.has_volume_claims;
         if is_scaled {
             want.tiers.retain(|rank, _| *rank < Want::FIRST_IDLE_RANK);
-            let found = u64::from(observed.replicas.min(observed.autoscaler_min.unwrap_or(u32::MAX)));
+            let existing = u64::from(observed.replicas.min(observed.autoscaler_min.unwrap_or(u32::MAX)));
             let total = match self.planner.plan.as_ref().and_then(|plan| plan.replicas_of(pool)) {
                 Some(planned) => u64::from(planned),
-                None if is_owner => want.total().max(found.saturating_sub(elsewhere)),
+                None if is_owner => want.total().max(existing.saturating_sub(elsewhere)),
                 None => want.total(),
             };
             want.tiers.values_mut().for_each(|amount| *amount = total.min(*amount));
@@ -203,7 +205,8 @@ impl WantInputs<'_> {
             Some(Serving::Routed { shed }) => u64::from(shed.get()),
             Some(Serving::WrongJurisdiction | Serving::NoRegion) | None => 0,
         };
-        let load = |share: u16| mul_div(demand, (10_000 - shed_bps) * u64::from(share), 100_000_000);
+        let served_bps = 10_000 - shed_bps;
+        let load = |share_bps: u16| mul_div(demand, served_bps * u64::from(share_bps), 10_000 * 10_000);
         Split {
             priority: self.fleet.classes[class.at()].priority,
             backend,
@@ -268,7 +271,8 @@ impl WantInputs<'_> {
         loads
     }
 
-    /// Adds `load` to `regions` in proportion to their limits.
+    /// Adds `load` to `regions` in proportion to their limits. Each gets one unit more, which makes up for rounding
+    /// down.
     fn spread(&self, loads: &mut [u64], load: u64, regions: impl Iterator<Item = RegionIx> + Clone) {
         if load == 0 {
             return;

@@ -51,8 +51,9 @@ impl Report {
         match selector {
             RowSelector::Endpoint(site, one) => endpoint(site, one),
             RowSelector::Rest(site, without) => {
-                let gone = without.iter().filter_map(|e| endpoint(site, *e));
-                Some(gone.fold(*sorted::get(&self.sites, &site)?, RequestCounts::without))
+                let whole_site = *sorted::get(&self.sites, &site)?;
+                let excluded = without.iter().filter_map(|e| endpoint(site, *e));
+                Some(excluded.fold(whole_site, RequestCounts::without))
             }
         }
     }
@@ -144,7 +145,7 @@ impl Edge {
 /// The combined measurements of a group's edges for one site.
 #[derive(Debug, Clone, Copy, Default)]
 struct GroupTraffic {
-    /// Baseline latency in microseconds. `None` until looked up.
+    /// Baseline latency in microseconds. `None` until looked up, and `Some(None)` if none has been learned.
     baseline_us: Option<Option<u64>>,
     traffic: Option<TrafficStats>,
     latency: LatencySum,
@@ -153,22 +154,24 @@ struct GroupTraffic {
 impl GroupTraffic {
     /// How much longer than usual requests take, in microseconds.
     fn delay_us(&self) -> Option<u64> {
-        Some(self.latency.mean_us()?.saturating_sub(self.baseline_us??))
+        let mean_us = self.latency.mean_us()?;
+        let baseline_us = self.baseline_us.flatten()?;
+        Some(mean_us.saturating_sub(baseline_us))
     }
 }
 
 /// If one of a service's regions is slow, also marks those that take over twice their baseline and have over half of its
 /// delay. Of several equally delayed regions one always crosses the threshold first, and the rest must not look healthy.
 fn share_slowness(regions: &mut [(Site, GroupTraffic)]) {
-    let is_slow = |own: &GroupTraffic| own.traffic.is_some_and(|t| t.slow * 2 > t.edges);
-    let slow = regions.iter().filter(|(_, own)| is_slow(own));
-    let Some(worst_us) = slow.filter_map(|(_, own)| own.delay_us()).max() else { return };
-    for (_, own) in regions.iter_mut().filter(|(_, own)| !is_slow(own)) {
-        if let Some((delay_us, baseline_us)) = own.delay_us().zip(own.baseline_us.flatten())
+    let is_slow = |region: &GroupTraffic| region.traffic.is_some_and(|t| t.slow * 2 > t.edges);
+    let slow = regions.iter().filter(|(_, region)| is_slow(region));
+    let Some(worst_us) = slow.filter_map(|(_, region)| region.delay_us()).max() else { return };
+    for (_, region) in regions.iter_mut().filter(|(_, region)| !is_slow(region)) {
+        if let Some((delay_us, baseline_us)) = region.delay_us().zip(region.baseline_us.flatten())
             && delay_us > baseline_us.max(worst_us / 2)
-            && let Some(row) = &mut own.traffic
+            && let Some(row) = &mut region.traffic
         {
-            let slowness = baseline::Slowness::of(baseline_us, own.latency);
+            let slowness = baseline::Slowness::of(baseline_us, region.latency);
             row.slow = row.edges - row.degraded - row.failing;
             row.slow_requests = slowness.requests;
             row.slow_duration = slowness.took;
@@ -216,10 +219,14 @@ impl TrafficWindow {
         let known = self.edges.entry(edge.clone()).or_insert_with(|| Edge { group, reports: VecDeque::new() });
         known.group = group;
         // A stalled edge times out on responses that were waiting for it, and then sends its backlog in one burst.
-        // Neither says anything about a region.
+        // Neither says anything about a region, so errors and latencies are dropped from a late report and the next.
         if late || known.reports.back().is_some_and(|previous| previous.late) {
-            let counts = sites.iter_mut().map(|row| &mut row.1).chain(endpoints.iter_mut().map(|row| &mut row.1));
-            counts.for_each(|counts| *counts = counts.successes());
+            for (_, counts) in &mut sites {
+                *counts = counts.successes();
+            }
+            for (_, counts) in &mut endpoints {
+                *counts = counts.successes();
+            }
         }
         known.reports.push_back(Report { at: now, late, stats, classes, sites, endpoints });
         if known.reports.len() > REPORTS_MAX {
@@ -300,14 +307,17 @@ impl TrafficWindow {
     /// Returns traffic summed over each group's edges, per site and per outlier endpoint.
     pub(crate) fn traffic(&self, now: Mono) -> (Vec<TrafficStats>, Vec<EndpointTraffic>) {
         let mut sums = self.site_traffic(now);
-        let pools = self.endpoint_totals(&outliers::suspect_sites(sums.values()), now);
+        let endpoint_totals = self.endpoint_totals(&outliers::suspect_sites(sums.values()), now);
         let mut outlier_rows = Vec::new();
-        let mut left = EndpointTraffic::TOTAL_MAX;
+        let mut outliers_left = EndpointTraffic::TOTAL_MAX;
         let mut split_sites = BTreeMap::new();
-        for (site, pools) in pools {
-            let Some(found) = outliers::find_outliers(&pools).filter(|found| found.len() <= left) else { continue };
+        for (site, endpoint_totals) in endpoint_totals {
+            let Some(found) = outliers::find_outliers(&endpoint_totals).filter(|found| found.len() <= outliers_left)
+            else {
+                continue;
+            };
             let Some(OutlierSplit { rest, rows }) = self.split_outliers(site, &found, now) else { continue };
-            left -= found.len();
+            outliers_left -= found.len();
             outlier_rows.extend(rows);
             split_sites.insert(site, rest);
         }
@@ -352,37 +362,42 @@ impl TrafficWindow {
         for edge in self.edges.values() {
             let site_totals = edge.sites(now);
             let rows = edge.endpoints(sites, now);
-            let reporting = rows.chunk_by(|((site, _), _), ((next_site, _), _)| site == next_site).filter_map(|own| {
-                let ((site, _), _) = *own.first()?;
+            let rows_by_site = rows.chunk_by(|((site, _), _), ((next_site, _), _)| site == next_site);
+            let reporting = rows_by_site.filter_map(|site_rows| {
+                let ((site, _), _) = *site_rows.first()?;
                 if sorted::get(&site_totals, &site)?.sum.issued < TrafficStats::SAMPLES_MIN {
                     return None;
                 }
-                let baseline_us = self.baselines.known((edge.group, site.0, site.1));
-                Some(own.iter().map(move |(at, row)| (*at, (*row, baseline_us))))
+                let (service, region) = site;
+                let baseline_us = self.baselines.known((edge.group, service, region));
+                Some(site_rows.iter().map(move |(at, row)| (*at, (*row, baseline_us))))
             });
-            sorted::merge(&mut all, reporting.flatten(), |_, pool: &mut EndpointTotals, (row, baseline_us)| {
+            sorted::merge(&mut all, reporting.flatten(), |_, totals: &mut EndpointTotals, (row, baseline_us)| {
                 let slow = baseline::slow(baseline_us, row.timed).is_some();
-                pool.add(row, row.timed.requests >= TrafficStats::SAMPLES_MIN, slow);
+                totals.add(row, row.timed.requests >= TrafficStats::SAMPLES_MIN, slow);
             });
         }
-        let mut pools: BTreeMap<Site, BTreeMap<EndpointIx, EndpointTotals>> = BTreeMap::new();
-        for ((site, endpoint), pool) in all {
-            pools.entry(site).or_default().insert(endpoint, pool);
+        let mut by_site: BTreeMap<Site, BTreeMap<EndpointIx, EndpointTotals>> = BTreeMap::new();
+        for ((site, endpoint), totals) in all {
+            by_site.entry(site).or_default().insert(endpoint, totals);
         }
-        pools
+        by_site
     }
 
     /// Splits a site's traffic into the outliers `found` and the rest.
     fn split_outliers(&self, site: Site, found: &[EndpointIx], now: Mono) -> Option<OutlierSplit> {
-        let enough = |e: &&Edge| e.totals(RowSelector::Rest(site, &[]), now).sum.issued >= TrafficStats::SAMPLES_MIN;
+        let has_enough_samples =
+            |e: &&Edge| e.totals(RowSelector::Rest(site, &[]), now).sum.issued >= TrafficStats::SAMPLES_MIN;
         let mut rest = BTreeMap::new();
         let mut rows = BTreeMap::new();
         let mut edges = 0;
-        for edge in self.edges.values().filter(enough) {
+        for edge in self.edges.values().filter(has_enough_samples) {
             edges += 1;
-            let key = (edge.group, site.0, site.1);
+            let (service, region) = site;
+            let key = (edge.group, service, region);
             let baseline_us = self.baselines.known(key);
-            let measure = |selector, enough| edge_traffic(key, &edge.totals(selector, now), baseline_us, enough, now);
+            let measure =
+                |selector, samples_min| edge_traffic(key, &edge.totals(selector, now), baseline_us, samples_min, now);
             let others = measure(RowSelector::Rest(site, found), TrafficStats::SAMPLES_MIN);
             accumulate(rest.entry(edge.group).or_default(), others);
             for endpoint in found {
@@ -391,13 +406,15 @@ impl TrafficWindow {
                 accumulate(rows.entry((*endpoint, edge.group)).or_default(), outlier);
             }
         }
-        // An outlier means nothing without enough data on the other endpoints.
+        // An endpoint is an outlier only in comparison with the others, so most edges must have enough data on those.
         let rest: Vec<TrafficStats> = rest.into_values().flatten().collect();
         let reporting: u32 = rest.iter().map(|t| t.edges).sum();
+        if reporting as usize * 2 <= edges {
+            return None;
+        }
         let row =
             |((endpoint, _), traffic): (_, Option<TrafficStats>)| Some(EndpointTraffic { endpoint, traffic: traffic? });
-        (reporting as usize * 2 > edges)
-            .then(|| OutlierSplit { rest, rows: rows.into_iter().filter_map(row).collect() })
+        Some(OutlierSplit { rest, rows: rows.into_iter().filter_map(row).collect() })
     }
 }
 
@@ -406,12 +423,12 @@ fn edge_traffic(
     key: Key,
     totals: &WindowTotals,
     baseline_us: Option<u64>,
-    enough: u64,
+    samples_min: u64,
     now: Mono,
 ) -> Option<TrafficStats> {
     let (group, service, region) = key;
     let RequestCounts { issued, errors, .. } = totals.run(now).unwrap_or(totals.sum);
-    if issued < enough {
+    if issued < samples_min {
         return None;
     }
     let rate = TrafficStats::rate(issued, errors);

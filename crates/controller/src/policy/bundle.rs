@@ -21,6 +21,8 @@ pub const SIZE_MAX_BYTES: usize = 256 << 10;
 pub const EVALUATION_MAX_MS: u64 = 100;
 /// Maximum cached answers. When the cache is full, the lower half by hash is evicted.
 const CACHE_MAX: usize = 1 << 18;
+/// About half of all hashes are below this one.
+const MIDDLE_HASH: [u8; 32] = [0x80; 32];
 /// Maximum bracket nesting. The parser tries each bracket in two ways, so its time doubles with every level.
 const NESTING_MAX: usize = 12;
 /// The rule that is evaluated.
@@ -95,15 +97,17 @@ impl Bundle {
         files.sort();
         let (mut engine, packages) = engine(&files)?;
         let declares = |package: &str, rule: &str| {
-            let mut within = files.iter().zip(&packages).filter(|(_, own)| *own == package);
-            within.any(|((path, _), _)| engine.has_declared_rule_rooted_at(path, rule).unwrap_or(false))
+            let mut in_package = files.iter().zip(&packages).filter(|(_, file_package)| *file_package == package);
+            in_package.any(|((path, _), _)| engine.has_declared_rule_rooted_at(path, rule).unwrap_or(false))
         };
         if !declares(PACKAGE, "decision") {
             return Err(PolicyError::NoDecision);
         }
         let has_economics = declares(ECONOMICS_PACKAGE, "decision");
-        // Rules that are never evaluated would allow every move.
-        let is_intended = packages.iter().any(|own| own == ECONOMICS_PACKAGE) || declares("data.tidegate", "economics");
+        // An economics policy without a `decision` would never be evaluated, and so would silently allow every move. If
+        // the files look as though one was intended, that is an error.
+        let is_intended = packages.iter().any(|file_package| file_package == ECONOMICS_PACKAGE)
+            || declares("data.tidegate", "economics");
         if is_intended && !has_economics {
             return Err(PolicyError::NoEconomicsDecision);
         }
@@ -143,7 +147,7 @@ impl Bundle {
         match evaluate(&mut inner.engine, RULE, input) {
             Ok(answer) => {
                 if inner.cache.len() >= CACHE_MAX {
-                    inner.cache = inner.cache.split_off(&[0x80; 32]);
+                    inner.cache = inner.cache.split_off(&MIDDLE_HASH);
                 }
                 inner.cache.insert(input_hash, answer.clone());
                 PolicyEvaluation::Fresh(answer)
@@ -238,7 +242,8 @@ fn evaluate(engine: &mut Engine, rule: &str, input: &str) -> Result<PolicyAnswer
     };
     let result = catch_unwind(AssertUnwindSafe(|| engine.eval_rule(rule.to_owned())))
         .map_err(|_| EvaluationError("the Rego engine panicked".to_owned()))?;
-    answer(&result.map_err(|e| EvaluationError(describe(&e.to_string())))?)
+    let value = result.map_err(|e| EvaluationError(describe(&e.to_string())))?;
+    answer(&value)
 }
 
 /// Parses an answer, which must be exactly `{"allow": bool, "reason": string}`, with a reason on a denial.

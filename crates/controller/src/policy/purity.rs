@@ -16,17 +16,17 @@ const FORBIDDEN: [(&str, Option<&str>); 7] = [
 pub(crate) fn forbidden(text: &str) -> Option<(usize, String)> {
     let code = code_of(text);
     let bytes = code.as_bytes();
-    let word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
+    let is_word_byte = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     let mut at = 0;
     while at < bytes.len() {
-        if !word(bytes[at]) {
+        if !is_word_byte(bytes[at]) {
             at += 1;
             continue;
         }
-        let end = at + bytes[at..].iter().take_while(|b| word(**b)).count();
+        let end = at + bytes[at..].iter().take_while(|b| is_word_byte(**b)).count();
         // What follows a dot is a field, as in `input.time`.
-        let field = code[..at].trim_end().ends_with('.');
-        if !field && let Some(name) = forbidden_call(&code[at..end], code[end..].trim_start()) {
+        let is_field = code[..at].trim_end().ends_with('.');
+        if !is_field && let Some(name) = forbidden_call(&code[at..end], code[end..].trim_start()) {
             return Some((1 + code[..at].matches('\n').count(), name));
         }
         at = end;
@@ -34,17 +34,21 @@ pub(crate) fn forbidden(text: &str) -> Option<(usize, String)> {
     None
 }
 
+/// The forbidden name, if the identifier `head` and the code `rest` after it refer to one.
 fn forbidden_call(head: &str, rest: &str) -> Option<String> {
     let (_, member) = FORBIDDEN.iter().find(|(h, _)| *h == head)?;
     let rest = rest.strip_prefix(['.', '['])?.trim_start();
     let called: String = rest.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect();
     // In `net["lookup_ip_addr"]` the string was blanked, so treat an empty name as a match.
-    let hit = member.is_none_or(|m| called == m || called.is_empty());
-    hit.then(|| if called.is_empty() { head.to_owned() } else { format!("{head}.{called}") })
+    if called.is_empty() {
+        return Some(head.to_owned());
+    }
+    let is_forbidden = member.is_none_or(|impure| called == impure);
+    is_forbidden.then(|| format!("{head}.{called}"))
 }
 
-/// Returns the first line where brackets nest deeper than `most`.
-pub(crate) fn too_deep(text: &str, most: usize) -> Option<usize> {
+/// Returns the first line where brackets nest deeper than `depth_max`.
+pub(crate) fn too_deep(text: &str, depth_max: usize) -> Option<usize> {
     let mut depth = 0_usize;
     let exceeds = |c: char| {
         match c {
@@ -52,7 +56,7 @@ pub(crate) fn too_deep(text: &str, most: usize) -> Option<usize> {
             ')' | ']' | '}' => depth = depth.saturating_sub(1),
             _ => {}
         }
-        depth > most
+        depth > depth_max
     };
     let code = code_of(text);
     let offset = code.find(exceeds)?;
@@ -63,6 +67,7 @@ pub(crate) fn too_deep(text: &str, most: usize) -> Option<usize> {
 pub(crate) fn code_of(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars();
+    // The character that opened the current comment or string.
     let mut within: Option<char> = None;
     while let Some(c) = chars.next() {
         match (within, c) {

@@ -24,7 +24,10 @@ fn range(arguments: &[Value]) -> Result<Value, RangeError> {
     let integer = |value: &Value| value.as_i64().map_err(|_| RangeError::Operands);
     let first = integer(&arguments[0])?;
     let last = integer(&arguments[1])?;
-    let step = arguments.get(2).map_or(Ok(1), integer).ok().filter(|step| *step > 0).ok_or(RangeError::Operands)?;
+    let step = arguments.get(2).map_or(Ok(1), integer)?;
+    if step <= 0 {
+        return Err(RangeError::Operands);
+    }
     let steps = first.abs_diff(last) / step.unsigned_abs();
     if steps > STEPS_MAX {
         return Err(RangeError::TooLong);

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Returns the file, line and name of a recursive function, if there is one.
 pub(crate) fn recursive(engine: &mut Engine) -> Option<(String, usize, String)> {
     let mut definitions: BTreeMap<String, (String, usize)> = BTreeMap::new();
-    let mut called: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut callees: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for module in engine.get_modules() {
         for rule in &module.policy {
             let refr = match rule.as_ref() {
@@ -21,22 +21,22 @@ pub(crate) fn recursive(engine: &mut Engine) -> Option<(String, usize, String)> 
             let file = module.package.span.source.get_path().clone();
             definitions.entry(name.clone()).or_insert((file.to_string(), span.line as usize));
             // Skip the head's own `name(`, which is not a call.
-            let body = span.text().split_once('(').map_or("", |t| t.1);
+            let body = span.text().split_once('(').map_or("", |(_, body)| body);
             let calls = identifiers(body).into_iter().filter(|w| w.calls).map(|w| w.text);
-            called.entry(name).or_default().extend(calls);
+            callees.entry(name).or_default().extend(calls);
         }
     }
     let reaches_itself = |name: &&String| {
         let mut seen: BTreeSet<&String> = BTreeSet::new();
-        let mut open: Vec<&String> = called.get(*name).into_iter().flatten().collect();
-        while let Some(next) = open.pop() {
+        let mut to_visit: Vec<&String> = callees.get(*name).into_iter().flatten().collect();
+        while let Some(next) = to_visit.pop() {
             if seen.insert(next) {
-                open.extend(called.get(next).into_iter().flatten());
+                to_visit.extend(callees.get(next).into_iter().flatten());
             }
         }
         seen.contains(name)
     };
-    let name = called.keys().find(reaches_itself)?;
+    let name = callees.keys().find(reaches_itself)?;
     definitions.get(name).map(|(file, line)| (file.clone(), *line, name.clone()))
 }
 

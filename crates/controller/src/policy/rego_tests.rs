@@ -26,7 +26,11 @@ pub fn run_tests(bundle: &Bundle, tests: &[(String, String)]) -> Result<Vec<Test
     let is_test = |path: &&String| path.rsplit('.').next().is_some_and(|last| last.starts_with("test_"));
     let names: BTreeSet<String> = compiled.get_rules().keys().filter(is_test).cloned().collect();
     // Rego ORs rules of the same name, so a passing test would hide a failing one.
-    let duplicate = names.iter().find_map(|name| Some((name, compiled.get_rules().get(name)?.get(1)?.span())));
+    let duplicate = names.iter().find_map(|name| {
+        let definitions = compiled.get_rules().get(name)?;
+        let second = definitions.get(1)?;
+        Some((name, second.span()))
+    });
     if let Some((name, again)) = duplicate {
         let message = format!("`{name}` is defined twice; give each test a name of its own");
         return Err(PolicyError::Compile { file: again.source.file().clone(), line: again.line as usize, message });

@@ -3,6 +3,9 @@
 //! Other cells act on what this one reports: an owner grants to another cell the quota that this one has returned. A
 //! report must therefore survive a crash, and agree with the plan. So the state is written in the same transaction as
 //! the plan that was made under it, and only stored states are sent to other cells.
+//!
+//! The head is the record in the global store that holds the configuration and the members. A cell adopts a head by
+//! storing it in its own state.
 
 use crate::observe::cells::pool_resource;
 use crate::observe::wants::WantInputs;
@@ -124,7 +127,8 @@ impl CellSync {
                 (DenialKind::GlobalStore, "nothing was changed; try another cell")
             }
         };
-        Some((self.proposal.take()?.requester, Denial::new(kind, error.to_string(), remedy)))
+        let failed = self.proposal.take()?;
+        Some((failed.requester, Denial::new(kind, error.to_string(), remedy)))
     }
 
     /// Answers the caller of a committed change once `cell` has adopted it.
@@ -159,6 +163,7 @@ impl CellSync {
         if let Some(adoption) = self.adoption(cx, cell, live, report, now) {
             return Some(adoption);
         }
+        // Servers that run the whole fleet have nothing to exchange with other cells.
         cx.current.own_cell()?;
         let observed = &cx.observed.cells;
         // The cell is about to choose an incarnation, which would replace that of any servers that still run under its
@@ -184,9 +189,11 @@ impl CellSync {
         };
         let mut next = cell.advance(&observed.inbox, &facts);
         if next.phase == Phase::Active && !next.has_planned {
-            let is_due = *self.first_plan_due.get_or_insert(now.mono + FIRST_PLAN_WAIT) <= now.mono;
+            let deadline = *self.first_plan_due.get_or_insert(now.mono + FIRST_PLAN_WAIT);
+            let is_due = deadline <= now.mono;
             let has_pods = !cx.observed.clusters.are_awaited(&live.fleet, now.mono);
-            next.has_planned = is_due || (has_pods && cell.phase == Phase::Active && next.has_enough_quota());
+            let is_ready = has_pods && cell.phase == Phase::Active && next.has_enough_quota();
+            next.has_planned = is_due || is_ready;
         } else {
             self.first_plan_due = None;
         }
@@ -350,8 +357,8 @@ pub(crate) fn complete(cx: Context, change: &mut StateChange, now: Now) -> Resul
     let denies = |cell: &CellState| cell.denies().map(|(.., deny)| deny).collect::<Vec<_>>();
     // Denied countries are removed from the fleet that the planner sees. When the denies change, the same configuration
     // is therefore applied again, to derive that fleet once more.
-    if change.config_change.is_none() && cx.current.cell.as_deref().is_none_or(|before| denies(before) != denies(cell))
-    {
+    let denies_changed = || cx.current.cell.as_deref().is_none_or(|before| denies(before) != denies(cell));
+    if change.config_change.is_none() && denies_changed() {
         change.config_change = Some(ConfigSwitch { live: live.clone(), documents: cx.current.documents.clone() });
     }
     if let Some(ConfigSwitch { live: new, .. }) = &mut change.config_change {
@@ -360,7 +367,8 @@ pub(crate) fn complete(cx: Context, change: &mut StateChange, now: Now) -> Resul
     if cell.phase != Phase::Standalone {
         let fleet = change.config_change.as_ref().map_or(&live.fleet, |switch| &switch.live.fleet);
         let (intents, _) = cell.shared.intents().resolve(fleet);
-        change.intents = (change.config_change.is_some() || intents != cx.current.intents).then_some(intents);
+        let needs_write = change.config_change.is_some() || intents != cx.current.intents;
+        change.intents = needs_write.then_some(intents);
     }
     Ok(())
 }
@@ -411,6 +419,7 @@ pub(crate) fn announce(before: &CellState, after: &CellState, out: &mut Outbox, 
             note(&record.author, format!("deny {id} forbids {} (from cell {})", describe(&deny), record.cell));
         }
     }
+    // Each item is an entry, the record that began or ended it, and the verb for that.
     let begun = new.iter().filter(|(id, _)| !old.contains_key(*id)).map(|(_, record)| (*record, *record, "begins"));
     let ended = old.iter().filter_map(|(id, record)| Some((*record, after.shared.end_of(id)?, "ends")));
     for (entry, cause, verb) in begun.chain(ended).filter(|(_, cause, _)| cause.cell != after.name) {

@@ -106,16 +106,19 @@ fn effects(whole: &Fleet, before: &Fleet, after: &Fleet, deny: &Deny) -> Vec<Str
 fn effect_on(class: ClassIx, whole: &Fleet, after: &Fleet, deny: &Deny) -> String {
     let service = whole.classes[class.at()].service;
     let hosts = whole.endpoints.iter().filter(|e| e.service == service && after.permits(class, e.region));
-    let left: BTreeSet<String> = hosts.map(|e| whole.regions[e.region.at()].name.to_string()).collect();
-    let regions = if left.is_empty() {
+    let remaining: BTreeSet<String> = hosts.map(|e| whole.regions[e.region.at()].name.to_string()).collect();
+    let regions = if remaining.is_empty() {
         "has NO region left, so its requests will fail".to_owned()
     } else {
-        format!("may still use {}", Vec::from_iter(left).join(", "))
+        format!("may still use {}", Vec::from_iter(remaining).join(", "))
     };
-    let inside: Vec<&str> =
+    let groups_in_country: Vec<&str> =
         whole.groups.iter().filter(|g| g.jurisdiction == deny.country).map(|g| g.name.as_str()).collect();
-    let refused =
-        if inside.is_empty() { String::new() } else { format!("; edges of {} will refuse it", inside.join(", ")) };
+    let refused = if groups_in_country.is_empty() {
+        String::new()
+    } else {
+        format!("; edges of {} will refuse it", groups_in_country.join(", "))
+    };
     format!("{} {regions}{refused}", whole.class_name(class))
 }
 
@@ -123,7 +126,8 @@ pub(crate) fn request_lift(cx: Context, requester: &Requester, id: String) -> Re
     let found = own_cell(cx)?.denies().find(|(active, ..)| *active == id).map(|(.., deny)| deny);
     let unknown =
         || Denial::new(DenialKind::NotFound, format!("deny {id} is not active"), "`tidegate cells` lists the denies");
-    let message = format!("WIDENS: deny {id} of {} is lifted", describe(&found.ok_or_else(unknown)?));
+    let deny = found.ok_or_else(unknown)?;
+    let message = format!("WIDENS: deny {id} of {} is lifted", describe(&deny));
     check_global_store(cx)?;
     let change = HeadChange::Lift { deny: id, author: requester.author() };
     Ok(CommandAction::propose(change, None, CommandReply::applied(0, vec![message])))
@@ -182,13 +186,13 @@ pub(super) fn check_configuration(cx: Context, old: &Fleet, new: &Fleet, dry_run
         return refuse(format!("the configuration has no cell `{}`, which this server belongs to", cell.name), remedy);
     }
     // Cells adopt a configuration at different times. If a group changed its cell, both could serve it meanwhile.
-    let serves = |fleet: &Fleet, group| {
+    let cell_of = |fleet: &Fleet, group| {
         let owner = fleet.cells.iter().find(|other| other.groups.contains(group));
         owner.map_or(cell.name.clone(), |owner| owner.name.to_string())
     };
     for group in old.groups.iter().map(|group| &group.name).filter(|group| new.group(group).is_some()) {
-        let from = serves(old, group);
-        let to = serves(new, group);
+        let from = cell_of(old, group);
+        let to = cell_of(new, group);
         if from != to {
             let remedy = "declare a new client group in the other cell, replace the edges, then remove the old group";
             return refuse(format!("client group {group} would move from cell {from} to cell {to}"), remedy);

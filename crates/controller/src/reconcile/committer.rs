@@ -186,9 +186,9 @@ impl Committer {
         // Another server's takeover does the same, so finding that value proves nothing. Only on a standalone server,
         // where no takeover happens, does a new revision show that the write was stored.
         let is_ambiguous = pending.cell.is_some() && pending.end == out.journal.end;
-        let is_written = |revision: u64| !is_ambiguous || (is_standalone && revision != self.end_revision);
+        let proves_write = |revision: u64| !is_ambiguous || (is_standalone && revision != self.end_revision);
         Some(match head {
-            HeadRead::Found { end, revision } if *end == pending.end && is_written(*revision) => {
+            HeadRead::Found { end, revision } if *end == pending.end && proves_write(*revision) => {
                 self.on_committed(pending, *revision)
             }
             HeadRead::Found { revision, .. } if *revision == self.end_revision => {
@@ -264,8 +264,9 @@ impl Committer {
     fn on_committed(&mut self, pending: PendingWrite, revision: u64) -> CommitOutcome {
         self.end_revision = revision;
         self.backoff.safety = None;
-        if !(pending.safety && matches!(self.store, StoreState::Full { .. })) {
-            // A safety move written from the reserve does not mean that the disk has space again.
+        // A safety move written from the reserve does not mean that the disk has space again.
+        let may_have_used_reserve = pending.safety && matches!(self.store, StoreState::Full { .. });
+        if !may_have_used_reserve {
             self.store = StoreState::Healthy;
             self.backoff.ordinary = None;
         }

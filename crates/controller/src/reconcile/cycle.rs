@@ -26,7 +26,9 @@ impl Urgency {
         let urgent = unpublished || observation_driven || moves.iter().any(|m| m.kind == MoveKind::Safety);
         // Another cell may be waiting for quota from this one to make a safety move, and gets only stored answers. So a
         // change of the cell's state may use the reserve too.
-        let safety = ((moved && urgent) || change.cell.is_some()) && change.reply.is_none();
+        let needs_reserve = (moved && urgent) || change.cell.is_some();
+        let is_automatic = change.reply.is_none();
+        let safety = needs_reserve && is_automatic;
         Self { moved, urgent, safety }
     }
 }

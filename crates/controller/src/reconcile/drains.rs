@@ -28,29 +28,31 @@ pub(crate) fn request_drain(
     let (scope, service) = intents::target(fleet, &command.location, command.service.as_deref())?;
     let until = intents::expiry_time(command.duration, now.wall)?;
     let by = caller(requester);
-    let own = active.iter().find(|d| (d.scope, d.service, &d.by) == (scope, service, &by));
-    let break_glass = command.break_glass || own.is_some_and(|d| d.break_glass);
+    let existing = active.iter().find(|d| (d.scope, d.service, &d.by) == (scope, service, &by));
+    let break_glass = command.break_glass || existing.is_some_and(|d| d.break_glass);
     let is_same = |d: &&Drain| (d.until, d.grace, d.break_glass) == (until, command.grace, break_glass);
-    if let Some(same) = own.filter(is_same) {
+    if let Some(same) = existing.filter(is_same) {
         let message = format!("already active: {}", describe(fleet, same, now.wall));
         return Ok(CommandAction::Reply(CommandReply { id: same.id, ..CommandReply::unchanged(vec![message]) }));
     }
-    if own.is_none() && active.len() >= intents::DRAINS_MAX {
+    if existing.is_none() && active.len() >= intents::DRAINS_MAX {
         let why = format!("{} drains are already active", intents::DRAINS_MAX);
         return Err(Denial::new(DenialKind::TooMany, why, "restore a location, or drain a provider as a whole"));
     }
-    let (id, at) = own.map_or((next_id(cx, fleet), now.wall), |d| (d.id, d.at));
+    // Repeating a drain changes the caller's existing one, which keeps its id and start.
+    let id = existing.map_or(next_id(cx, fleet), |drain| drain.id);
+    let at = existing.map_or(now.wall, |drain| drain.at);
     let reason = clip(&requester.reason, REASON_MAX);
     let mut drain = Drain { id, scope, service, until, grace: command.grace, break_glass, reason, by, at };
-    let (mut messages, plans) = match own {
+    let (mut messages, plans) = match existing {
         // A new expiry moves no traffic, so no rule may refuse it.
-        Some(own) if own.break_glass == break_glass => (Vec::new(), None),
+        Some(existing) if existing.break_glass == break_glass => (Vec::new(), None),
         Some(_) | None => {
             let (messages, plan) = admit(cx, live, &mut drain, now)?;
             (messages, cx.decisions.published.clone().map(|current| (current, Arc::new(plan))))
         }
     };
-    if own.is_some() {
+    if existing.is_some() {
         let end = command.duration.map_or("lasts until restored".to_owned(), |left| format!("ends in {left}"));
         messages.insert(0, format!("drain #{id} of {} is already active; it now {end}", scope.name(fleet)));
     }
@@ -98,10 +100,12 @@ fn admit(cx: Context, live: &ActiveConfig, drain: &mut Drain, now: Now) -> Resul
         Err(refusal) if drain.break_glass => return Err(unsafe_drain(&refusal, "")),
         // Break-glass would only send the traffic to regions that fail.
         Err(refusal @ DrainError::OthersFailing { .. }) if !is_dead => return Err(unsafe_drain(&refusal, "")),
-        ordinary => {
+        // Try it as a break-glass drain. For a dead location that is what happens. For a live one, it only shows
+        // whether the refusal should suggest --break-glass.
+        ordinary_result => {
             drain.break_glass = true;
             let forced = check(drain).map_err(|refusal| unsafe_drain(&refusal, ""))?;
-            if !is_dead && let Err(refusal) = ordinary {
+            if !is_dead && let Err(refusal) = ordinary_result {
                 return Err(unsafe_drain(&refusal, ", or add --break-glass (role admin) to move the traffic at once"));
             }
             messages.push(format!("probers see {} failing, so the drain uses break-glass", drain.scope.name(fleet)));
@@ -115,22 +119,23 @@ fn admit(cx: Context, live: &ActiveConfig, drain: &mut Drain, now: Now) -> Resul
 /// Whether the drain's endpoints have failed: none is known to be alive, and those that a prober sees are down or
 /// failing. One prober suffices, because an operator has asked for the move. Silence alone does not.
 fn appears_dead(fleet: &Fleet, state: &PlannerState, view: &Observations, drain: &Drain, now: Now) -> bool {
-    let fresh =
+    let recent_reports =
         || view.reports.iter().flatten().filter(|report| now.mono.since(report.arrived) <= fleet.rules.report_max_age);
-    let seen = |i: usize, target: TargetState| fresh().any(|report| report.targets.get(i) == Some(&target));
-    let is_drained = |(i, e): &(usize, &Endpoint)| {
-        drain.scope == Scope::Endpoint((*i).into()) || drain.covers(fleet, e.service, e.region)
+    let is_seen_as =
+        |index: usize, target: TargetState| recent_reports().any(|report| report.targets.get(index) == Some(&target));
+    let is_drained = |(index, endpoint): &(usize, &Endpoint)| {
+        drain.scope == Scope::Endpoint((*index).into()) || drain.covers(fleet, endpoint.service, endpoint.region)
     };
     let mut any_failed = false;
-    for (i, e) in fleet.endpoints.iter().enumerate().filter(is_drained) {
-        let is_reached = fresh()
-            .filter(|report| fleet.vantages[report.vantage.at()].region != e.region)
-            .any(|report| report.targets.get(i) == Some(&TargetState::Ok));
-        match state.endpoints.get(i).map_or(Health::Unknown, |verdict| verdict.health) {
+    for (index, endpoint) in fleet.endpoints.iter().enumerate().filter(is_drained) {
+        let is_reached_from_outside = recent_reports()
+            .filter(|report| fleet.vantages[report.vantage.at()].region != endpoint.region)
+            .any(|report| report.targets.get(index) == Some(&TargetState::Ok));
+        match state.endpoints.get(index).map_or(Health::Unknown, |verdict| verdict.health) {
             Health::Down => any_failed = true,
-            Health::Unknown if is_reached => return false,
-            Health::Unknown if seen(i, TargetState::Failing) => any_failed = true,
-            Health::Unknown if !seen(i, TargetState::Ok) => {}
+            Health::Unknown if is_reached_from_outside => return false,
+            Health::Unknown if is_seen_as(index, TargetState::Failing) => any_failed = true,
+            Health::Unknown if !is_seen_as(index, TargetState::Ok) => {}
             Health::Unknown | Health::Healthy | Health::Degraded => return false,
         }
     }

@@ -85,10 +85,13 @@ impl ObservedLeader {
     fn names(&self, me: &ServerIdentity) -> bool {
         self.leader.as_ref().is_some_and(|leader| (&leader.name, &leader.api) == (&me.name, &me.api))
     }
-    /// When the election timeout ends. After an unanswered takeover, a row that names `me` is known to be ours. After a
-    /// restart it could belong to another server that was given the same name by mistake.
+    /// When the election timeout ends. There is none to wait for without a row, or if the row is this server's own. A
+    /// row that names `me` is known to be that only after an unanswered takeover. After a restart it could belong to
+    /// another server that was given the same name by mistake.
     fn silent_at(&self, me: &ServerIdentity, may_have_won: bool) -> Mono {
-        if self.revision == Some(0) || (may_have_won && self.names(me)) { self.at } else { self.at + ELECTION_TIMEOUT }
+        let has_no_row = self.revision == Some(0);
+        let is_own_row = may_have_won && self.names(me);
+        if has_no_row || is_own_row { self.at } else { self.at + ELECTION_TIMEOUT }
     }
 }
 
@@ -170,7 +173,8 @@ impl Election {
     /// Whether at least half of the essential probers have reported recently.
     fn has_prober_reports(reports: &Reports, now: Now) -> bool {
         let newest = reports.essential.iter().filter_map(|vantage| reports.newest[vantage.at()].as_ref());
-        newest.filter(|r| r.arrived + PROBER_SILENCE >= now.mono).count() * 2 >= reports.essential.len()
+        let recent = newest.filter(|report| report.arrived + PROBER_SILENCE >= now.mono).count();
+        recent * 2 >= reports.essential.len()
     }
 
     /// Sends a heartbeat or attempts a takeover if one is due. A leader cut off from its probers cannot see outages, so
@@ -184,10 +188,12 @@ impl Election {
             ElectionRole::Follower { me, observed, next_attempt, may_have_won } => {
                 let Some(revision) = observed.revision else { return };
                 let silent = observed.silent_at(me, *may_have_won) <= now.mono;
-                let stepping_down = sees_probers && observed.leader.as_ref().is_some_and(|row| row.stepping_down);
-                if *next_attempt > now.mono || !(silent || stepping_down) {
+                let accepts_offer = sees_probers && observed.leader.as_ref().is_some_and(|row| row.stepping_down);
+                let may_take_over = silent || accepts_offer;
+                if *next_attempt > now.mono || !may_take_over {
                     return;
                 }
+                // A server that hears few probers would be a poor leader, so it lets the others try first.
                 let delayed = observed.at + ELECTION_TIMEOUT + LOW_VISIBILITY_DELAY;
                 if !sees_probers && revision > 0 && now.mono < delayed {
                     *next_attempt = delayed;
@@ -198,7 +204,8 @@ impl Election {
                 out.push(Effect::Campaign { claim, me: me.clone() });
             }
             ElectionRole::Leader { me, next, in_flight, grace_until, stepping_down, unanswered } => {
-                if in_flight.is_some_and(|sent| now.mono.since(sent.at) < OVERDUE) || *next > now.mono {
+                let awaits_answer = in_flight.is_some_and(|sent| now.mono.since(sent.at) < OVERDUE);
+                if awaits_answer || *next > now.mono {
                     return;
                 }
                 *next = now.mono + HEARTBEAT_INTERVAL;
@@ -206,9 +213,10 @@ impl Election {
                 *stepping_down = !sees_probers && *grace_until <= now.mono;
                 // Offer to step down after an unanswered heartbeat, since this one too could land unanswered and reset
                 // the followers' timeouts.
+                let offers_to_step_down = *unanswered || *stepping_down;
+                *unanswered = true;
                 let me = me.clone();
-                let stepping_down = std::mem::replace(unanswered, true) || *stepping_down;
-                let row = self.row(&me, stepping_down, schedule);
+                let row = self.row(&me, offers_to_step_down, schedule);
                 out.push(Effect::Heartbeat { number, row });
             }
         }
@@ -278,10 +286,12 @@ impl Election {
     /// Handles a heartbeat's result. Returns false if this server is no longer the leader.
     pub(crate) fn on_heartbeat_result(&mut self, number: u64, answer: &WriteResult) -> bool {
         let ElectionRole::Leader { in_flight, next, unanswered, .. } = &mut self.role else { return false };
-        *unanswered &= matches!(answer, WriteResult::Unavailable { .. });
-        if let Some(heartbeat) = in_flight.take_if(|a| a.number == number)
-            && matches!(answer, WriteResult::Unavailable { .. })
-        {
+        let store_answered = !matches!(answer, WriteResult::Unavailable { .. });
+        if store_answered {
+            *unanswered = false;
+        }
+        let finished = in_flight.take_if(|heartbeat| heartbeat.number == number);
+        if !store_answered && let Some(heartbeat) = finished {
             *next = (heartbeat.at + OVERDUE).max(*next);
         }
         true

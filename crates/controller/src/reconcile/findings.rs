@@ -43,12 +43,16 @@ impl Findings {
             let regions = (0..fleet.regions.len()).map(|i| Subject::Region(i.into()));
             let endpoints = (0..fleet.endpoints.len()).map(|i| Subject::Endpoint(i.into()));
             // An endpoint may share a provider's name, so the kind is part of the key.
-            let named = |a: Subject| (format!("{} {}", a.kind(), fleet.subject_name(a)), a);
+            let named = |subject: Subject| (format!("{} {}", subject.kind(), fleet.subject_name(subject)), subject);
             providers.chain(regions).chain(endpoints).map(named).collect()
         };
         self.pods = Arc::default();
         let new_subjects = by_name(new);
-        let carry_over = |(name, was)| Some((*new_subjects.get(&name)?, *self.announced.get(&was)?));
+        let carry_over = |(name, old_subject): (String, Subject)| {
+            let new_subject = *new_subjects.get(&name)?;
+            let health = *self.announced.get(&old_subject)?;
+            Some((new_subject, health))
+        };
         self.announced = by_name(old).into_iter().filter_map(carry_over).collect();
         self.reindexed = true;
         let alive = self.announced.iter().filter(|(_, health)| matches!(health, Health::Healthy | Health::Degraded));
@@ -90,7 +94,10 @@ impl Findings {
         let Some(live) = current.live.clone() else { return };
         let CycleOutput { state, verdicts, report, .. } = output;
         let found = tidegate_planner::why::findings(&state, &live.fleet);
-        let compare_all = std::mem::take(&mut self.reindexed) || self.reannounce;
+        // A verdict that equals the last cycle's is skipped, unless the indexes have changed or all are announced
+        // again.
+        let compare_all = self.reindexed || self.reannounce;
+        self.reindexed = false;
         let last = if compare_all { Arc::default() } else { Arc::clone(&self.verdicts) };
         for (at, verdict) in verdicts.iter().enumerate() {
             if last.get(at).is_some_and(|last| last.subject == verdict.subject && last.health == verdict.health) {
@@ -133,7 +140,8 @@ impl Findings {
             }
             active.insert(key);
         }
-        for (about, label) in std::mem::replace(&mut self.findings, active) {
+        let previous = std::mem::replace(&mut self.findings, active);
+        for (about, label) in previous {
             if !self.findings.contains(&(about.clone(), label)) {
                 let finding = label.to_owned();
                 let evidence = String::new();
@@ -152,17 +160,17 @@ impl Findings {
         out: &mut Outbox,
         now: Now,
     ) {
-        let active = std::mem::take(&mut self.alarms);
+        let previous = std::mem::take(&mut self.alarms);
         let mut lines: Vec<AlarmLine> = Vec::new();
         for alarm in &report.alarms {
             let text = crate::state::intents::alarm_message(alarm, fleet, drains);
-            let stored = active.iter().find(|s| s.text == text);
+            let stored = previous.iter().find(|old| old.text == text);
             if self.reannounce || stored.is_none() {
                 out.note(now, "kernel", "", EventKind::AlarmRaised { alarm: text.clone() });
             }
-            lines.push(AlarmLine { alarm: alarm.clone(), since: stored.map_or(now.mono, |h| h.since), text });
+            lines.push(AlarmLine { alarm: alarm.clone(), since: stored.map_or(now.mono, |old| old.since), text });
         }
-        for gone in active.into_iter().filter(|s| lines.iter().all(|l| l.text != s.text)) {
+        for gone in previous.into_iter().filter(|old| lines.iter().all(|line| line.text != old.text)) {
             out.note(now, "kernel", "", EventKind::AlarmCleared { alarm: gone.text });
         }
         self.alarms = lines;
@@ -198,6 +206,6 @@ impl Findings {
 /// an entry is healthy, and that an endpoint without one has its region's health.
 fn should_reannounce(fleet: &Fleet, state: &PlannerState, verdict: &Verdict) -> bool {
     let region = |e: EndpointIx| state.regions.get(fleet.endpoints[e.at()].region.at()).map(|(health, _)| *health);
-    let differs_from_region = !matches!(verdict.subject, Subject::Endpoint(e) if region(e) == Some(verdict.health));
-    verdict.health != Health::Healthy && differs_from_region
+    let follows_region = matches!(verdict.subject, Subject::Endpoint(e) if region(e) == Some(verdict.health));
+    verdict.health != Health::Healthy && !follows_region
 }

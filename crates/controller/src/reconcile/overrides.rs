@@ -33,8 +33,10 @@ pub(crate) fn request_automation(
         return Err(Denial::new(DenialKind::BadRequest, "only a pause can have a duration", "omit --for"));
     }
     let until = intents::expiry_time(duration, wall)?;
-    let end = |until: Option<Wall>| until.map_or("until resumed".to_owned(), |until| format!("for {}", until - wall));
-    let to = if pause { intents::paused(&requester.reason, &requester.by, until) } else { AutomationSwitch::On };
+    let describe_end =
+        |until: Option<Wall>| until.map_or("until resumed".to_owned(), |until| format!("for {}", until - wall));
+    let new_switch =
+        if pause { intents::paused(&requester.reason, &requester.by, until) } else { AutomationSwitch::On };
     let mut intents = cx.current.intents.clone();
     let mut messages = Vec::new();
     let mut events = Vec::new();
@@ -42,8 +44,8 @@ pub(crate) fn request_automation(
         (safety, MoveKind::Safety, &mut intents.automation.safety),
         (economic, MoveKind::Economic, &mut intents.automation.economic),
     ];
-    for (wanted, kind, switch) in switches {
-        if !wanted || *switch == to {
+    for (is_named, kind, switch) in switches {
+        if !is_named || *switch == new_switch {
             continue;
         }
         // A pause never shortens another operator's.
@@ -52,13 +54,13 @@ pub(crate) fn request_automation(
             && until.is_some_and(|until| theirs.is_none_or(|theirs| theirs > until))
         {
             let kind = kind.as_str();
-            let end = end(*theirs);
+            let end = describe_end(*theirs);
             messages.push(format!("automation of {kind} moves stays paused {end}, by {} ({reason})", by.0));
             continue;
         }
-        *switch = to.clone();
+        *switch = new_switch.clone();
         let (state, event_kind) = if pause {
-            (format!("paused {}", end(until)), EventKind::AutomationPaused { kind, until })
+            (format!("paused {}", describe_end(until)), EventKind::AutomationPaused { kind, until })
         } else {
             ("on".to_owned(), EventKind::AutomationResumed { kind })
         };

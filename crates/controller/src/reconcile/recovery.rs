@@ -43,9 +43,12 @@ pub(crate) fn restore_decision(
     // A canary has a decision too, but no committed plan.
     let (canary_decision, sequence) = rollout.map_or((0, 0), |r| (r.decision, r.sequence));
     decisions.last_decision_sequence = decision_sequence.max(sequence);
-    if let Some(d) = decision.filter(|d| decisions.last_decision.as_ref().is_none_or(|l| l.id != d.id)) {
+    let known_id = decisions.last_decision.as_ref().map(|last| last.id);
+    if let Some(stored) = decision
+        && known_id != Some(stored.id)
+    {
         decisions.last_decision =
-            Some(LastDecision { id: d.id, at: d.at, mono: None, summary: d.summary, acked: None });
+            Some(LastDecision { id: stored.id, at: stored.at, mono: None, summary: stored.summary, acked: None });
     }
     canary_decision
 }
@@ -58,8 +61,10 @@ pub(crate) fn restore_intents(
     has_plan: bool,
     generation: u64,
 ) -> Vec<u64> {
-    // A server that has seen a plan but finds none is refilling a wiped store.
-    current.intents_stored = stored.is_some() || has_plan || generation == 0;
+    // A server that has seen a plan but finds neither plan nor intents is on a wiped store, and must write its intents
+    // again.
+    let is_wiped = stored.is_none() && !has_plan && generation > 0;
+    current.intents_stored = !is_wiped;
     let Some(named) = stored else { return Vec::new() };
     let (intents, gone) = named.resolve(fleet);
     current.intents = intents;
@@ -122,8 +127,9 @@ fn merge_committed(
     let mut moved = vec![Some(now.mono); fleet.classes.len()];
     let mut forced = moved.clone();
     for class in (0..fleet.classes.len()).map(ClassIx::from) {
-        let stays = observed.plan.as_ref().zip(plan.as_ref()).is_some_and(|(was, is)| same_shares(was, is, class));
-        if stays {
+        if let (Some(seen), Some(committed)) = (&observed.plan, &plan)
+            && same_shares(seen, committed, class)
+        {
             moved[class.at()] = observed.moved.get(class.at()).copied().unwrap_or(Some(now.mono));
             forced[class.at()] = observed.forced.get(class.at()).copied().unwrap_or(Some(now.mono));
         }

@@ -31,7 +31,10 @@ const CHANGE_MAX: usize = 300;
 
 /// Builds a warning about changes that the canary will not exercise.
 fn warning(edge: &str, untried: &[&str]) -> Option<String> {
-    let named = untried.chunks(UNEXERCISED_MAX).next()?;
+    if untried.is_empty() {
+        return None;
+    }
+    let named = &untried[..untried.len().min(UNEXERCISED_MAX)];
     let more = untried.len() - named.len();
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     Some(format!("not tried: edge {edge} has too few requests for {}{more}", named.join(", ")))
@@ -91,17 +94,19 @@ pub(crate) fn request_reload(
     let validated = ValidatedConfig { config_change, row, yes_remove, accept_gap };
     let (change, mut answer) = apply_config_change(cx, live, requester, validated.clone(), now);
     answer.messages.extend(widens.into_iter().chain(stranded));
-    answer.messages.extend(cx.current.cell.iter().flat_map(|cell| cell.denies()).map(|(id, _, deny)| {
-        format!("deny {id} of {} stays active; the previewed shares ignore it", cell_requests::describe(&deny))
-    }));
-    if !validated.row.edge.is_empty() {
+    for (id, _, deny) in cx.current.cell.iter().flat_map(|cell| cell.denies()) {
+        let deny = cell_requests::describe(&deny);
+        answer.messages.push(format!("deny {id} of {deny} stays active; the previewed shares ignore it"));
+    }
+    let has_canary = !validated.row.edge.is_empty();
+    if has_canary {
         answer.messages.insert(0, format!("edge {} tries it first", validated.row.edge));
         answer.messages.extend(warning(&validated.row.edge, &unexercised(cx, &changed, &validated.row.edge, now)));
     }
     if dry_run {
         return Ok(CommandAction::Reply(CommandReply::unchanged(answer.messages)));
     }
-    if !validated.row.edge.is_empty() {
+    if has_canary {
         Ok(CommandAction::Canary(Box::new((validated, change)), answer))
     } else if needs_head {
         Ok(cell_requests::propose_configuration(validated, requester, answer))
@@ -274,7 +279,8 @@ pub(super) fn apply_config_change(
 
 /// Promotes a canary to all edges, once it has passed.
 pub(crate) fn promotion(cx: Context, rollouts: &Rollouts, now: Now) -> Option<(Requester, CommandAction)> {
-    let mut validated = rollouts.canary.as_ref().filter(|canary| canary.passes)?.config.clone();
+    let passed = rollouts.canary.as_ref().filter(|canary| canary.passes)?;
+    let mut validated = passed.config.clone();
     let live = cx.current.live.as_ref()?;
     let Rollout { by, reason, to, .. } = &validated.row;
     let description = format!("the configuration {to}");

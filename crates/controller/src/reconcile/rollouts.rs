@@ -75,9 +75,12 @@ impl RunningCanary {
         if self.since.period == Millis(0) && self.since.issued == 0 && after < WATCH_MIN {
             return None;
         }
-        regression(&self.before, &self.since, after).or_else(|| {
-            let mut classes = self.classes.iter();
-            classes.find_map(|(class, (before, since))| Some(format!("{class}: {}", class_regression(before, since)?)))
+        if let Some(detail) = regression(&self.before, &self.since, after) {
+            return Some(detail);
+        }
+        self.classes.iter().find_map(|(class, (before, since))| {
+            let detail = class_regression(before, since)?;
+            Some(format!("{class}: {detail}"))
         })
     }
 
@@ -111,9 +114,12 @@ impl Rollouts {
     /// Marks these rows as persisted.
     pub(crate) fn on_persisted(&mut self, rows: &[Rollout]) {
         for row in rows {
-            // A persisted promotion is final, whatever was assumed while the write's outcome was unknown.
-            self.unwritten.retain(|queued| queued.id != row.id || (queued != row && row.stage != Complete));
-            if self.newest.as_ref().is_none_or(|n| n.id < row.id || row.stage == Complete) {
+            // While the write of a promotion had an unknown outcome, the canary may have been taken for rolled back. A
+            // persisted promotion is final, so it replaces any such row.
+            let is_final = row.stage == Complete;
+            let is_obsolete = |queued: &Rollout| queued.id == row.id && (is_final || queued == row);
+            self.unwritten.retain(|queued| !is_obsolete(queued));
+            if is_final || self.newest.as_ref().is_none_or(|newest| newest.id < row.id) {
                 self.newest = Some(row.clone());
             }
         }
@@ -125,6 +131,7 @@ impl Rollouts {
         let LoadEvent::Reported { edge, classes, .. } = load else { return false };
         if let Some(canary) = self.canary.as_mut().filter(|running| running.config.row.edge == *edge) {
             let stats = canary::request_stats(classes);
+            // A report that began before the acknowledgement also covers requests under the old configuration.
             if canary.acked.is_some_and(|acked_at| acked_at + stats.period <= at) {
                 canary.since.append(stats);
                 for load in classes {
@@ -222,7 +229,8 @@ impl Rollouts {
 
     /// Expires another server's canary when its end cannot be seen because the store is unavailable.
     pub(crate) fn expire_remote_canary(&mut self, out: &mut Outbox, now: Now) {
-        if self.remote_canary_until.take_if(|until| *until <= now.mono).is_some() {
+        if self.remote_canary_until.is_some_and(|until| until <= now.mono) {
+            self.remote_canary_until = None;
             out.push(Effect::Canary(None));
         }
     }
@@ -286,14 +294,14 @@ impl Rollouts {
     pub(crate) fn config_rows(
         &self,
         rows: &mut Vec<Rollout>,
-        documents: bool,
+        writes_documents: bool,
         cx: Context,
         now: Now,
     ) -> Vec<(String, Vec<u8>)> {
         let Rollouts { newest, unwritten, .. } = self;
-        let own: Vec<u64> = rows.iter().map(|r| r.id).collect();
-        rows.extend(unwritten.iter().filter(|queued| !own.contains(&queued.id)).cloned());
-        if newest.is_none() && rows.is_empty() && (cx.current.documents_stored || documents) {
+        let included_ids: Vec<u64> = rows.iter().map(|r| r.id).collect();
+        rows.extend(unwritten.iter().filter(|queued| !included_ids.contains(&queued.id)).cloned());
+        if newest.is_none() && rows.is_empty() && (cx.current.documents_stored || writes_documents) {
             rows.extend(Self::first_row(cx, now));
         }
         rows.sort_by_key(|r| r.id);

@@ -22,15 +22,17 @@ pub(super) fn warnings(cx: Context, live: &ActiveConfig, fleet: &Fleet, mask: &P
     let state = &*cx.current.state;
     let reports = cx.view(&cx.current.intents, now).reports;
     let unconfirmed = tidegate_planner::unconfirmed_failures(old, state, &reports, now.mono);
-    let is_failing = |(i, e): &(usize, &Endpoint)| {
-        let is_cut = |g| PathFailure::blocking(&state.paths, GroupIx::from(g), e.service, e.region).is_some();
-        unconfirmed.contains(&(*i).into())
-            || state.endpoints.get(*i).is_some_and(|verdict| verdict.health == Health::Down)
-            || state.regions.get(e.region.at()).is_some_and(|(health, _)| *health == Health::Down)
+    let is_failing = |(index, endpoint): &(usize, &Endpoint)| {
+        let is_cut = |group| {
+            PathFailure::blocking(&state.paths, GroupIx::from(group), endpoint.service, endpoint.region).is_some()
+        };
+        unconfirmed.contains(&(*index).into())
+            || state.endpoints.get(*index).is_some_and(|verdict| verdict.health == Health::Down)
+            || state.regions.get(endpoint.region.at()).is_some_and(|(health, _)| *health == Health::Down)
             || (!state.paths.is_empty() && (0..old.groups.len()).all(is_cut))
     };
     let failing: BTreeSet<EndpointKey> =
-        old.endpoints.iter().enumerate().filter(is_failing).map(|(_, e)| key(e)).collect();
+        old.endpoints.iter().enumerate().filter(is_failing).map(|(_, endpoint)| key(endpoint)).collect();
     if failing.is_empty() {
         return Vec::new();
     }
@@ -38,7 +40,8 @@ pub(super) fn warnings(cx: Context, live: &ActiveConfig, fleet: &Fleet, mask: &P
     let describe = |(class, regions): (String, String)| {
         format!("requests of {class} will fail at once: it may only use {regions}, where it is down or unreachable now")
     };
-    stranded(fleet, mask, &failing).into_iter().filter(|(class, _)| !before.contains_key(class)).map(describe).collect()
+    let after = stranded(fleet, mask, &failing);
+    after.into_iter().filter(|(class, _)| !before.contains_key(class)).map(describe).collect()
 }
 
 /// The classes whose permitted endpoints are all `failing`, each with the names of its regions.
@@ -47,16 +50,28 @@ fn stranded(fleet: &Fleet, mask: &PolicyMask, failing: &BTreeSet<EndpointKey>) -
     // By backend and region: whether some endpoint there may work.
     let mut works = vec![BTreeMap::<RegionIx, bool>::new(); backends.count()];
     for (_, endpoint, backend) in backends.members(fleet) {
-        *works[backend].entry(endpoint.region).or_default() |= !failing.contains(&key(endpoint));
+        let may_work = !failing.contains(&key(endpoint));
+        *works[backend].entry(endpoint.region).or_default() |= may_work;
     }
     let of_class = |class: ClassIx| {
-        let is_permitted = |(r, _): &(&RegionIx, &bool)| {
-            fleet.permits(class, **r) && mask.allows(class, fleet.regions[r.at()].jurisdiction, MoveKind::Safety)
+        let is_permitted = |region: RegionIx| {
+            let country = fleet.regions[region.at()].jurisdiction;
+            fleet.permits(class, region) && mask.allows(class, country, MoveKind::Safety)
         };
-        let permitted = works[backends.of_class(class)].iter().filter(is_permitted);
-        let names = permitted.map(|(r, works)| (!works).then(|| fleet.regions[r.at()].name.to_string()));
-        let names = names.collect::<Option<Vec<String>>>().filter(|names| !names.is_empty())?;
-        Some((fleet.class_name(class), names.join(", ")))
+        let mut failing_regions: Vec<String> = Vec::new();
+        for (region, may_work) in &works[backends.of_class(class)] {
+            if !is_permitted(*region) {
+                continue;
+            }
+            if *may_work {
+                return None;
+            }
+            failing_regions.push(fleet.regions[region.at()].name.to_string());
+        }
+        if failing_regions.is_empty() {
+            return None;
+        }
+        Some((fleet.class_name(class), failing_regions.join(", ")))
     };
     (0..fleet.classes.len()).map(ClassIx::from).filter_map(of_class).collect()
 }

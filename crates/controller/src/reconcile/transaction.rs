@@ -280,16 +280,18 @@ pub(crate) fn summary(live: &ActiveConfig, before: Option<&Plan>, output: &Cycle
     let fleet = &live.fleet;
     let moves = &output.report.moves;
     if moves.is_empty() {
+        let Some(before) = before else { return "the first plan is set".to_owned() };
         // Indexes of different fleets are not comparable, so the whole plan counts as new.
-        let comparable = before.zip(output.state.plan.as_ref()).filter(|(b, a)| b.fleet == a.fleet);
-        let other_changes =
-            comparable.map(|(b, a)| tidegate_planner::why::change_message(b, a, fleet)).unwrap_or_default();
-        return match (before, other_changes.as_str()) {
-            (None, _) => "the first plan is set".to_owned(),
-            (Some(_), "") => "the plan is rebuilt; no weight moves".to_owned(),
-            (Some(_), other_changes) => format!("no weight moves: {}", clip(other_changes, SUMMARY_MAX)),
+        let other_changes = match &output.state.plan {
+            Some(after) if after.fleet == before.fleet => tidegate_planner::why::change_message(before, after, fleet),
+            Some(_) | None => String::new(),
         };
+        if other_changes.is_empty() {
+            return "the plan is rebuilt; no weight moves".to_owned();
+        }
+        return format!("no weight moves: {}", clip(&other_changes, SUMMARY_MAX));
     }
+    // Each item is a kind, a cause, and the moves that have both.
     let mut causes: Vec<(MoveKind, String, Vec<String>)> = Vec::new();
     for m in moves {
         let why = tidegate_planner::why::reason_message(&m.cause, fleet);

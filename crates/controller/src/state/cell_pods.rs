@@ -56,8 +56,8 @@ pub fn replicas_to_run(model: &Model, pool: PoolIx, planned: Option<u32>) -> Opt
         // An autoscaler gets the count only as its floor, and a lower floor removes no pod by itself.
         Scaler::Hpa | Scaler::Keda | Scaler::Nobody => wanted,
     };
-    let most = model.fleet.cluster_of(pool).pods_max.max(planned);
-    Some(u32::try_from(needed).unwrap_or(u32::MAX).min(most).max(placement.min_replicas))
+    let pods_max_or_planned = model.fleet.cluster_of(pool).pods_max.max(planned);
+    Some(u32::try_from(needed).unwrap_or(u32::MAX).min(pods_max_or_planned).max(placement.min_replicas))
 }
 
 /// The replicas that a worker's layout gives to a pool. `None` leaves the cluster as it is.
@@ -114,12 +114,13 @@ pub fn sync_layouts(
         lock.observe()?;
         return Ok((None, false));
     }
-    let held = lock.acquire()?;
+    let lock_state = lock.acquire()?;
     let (mut layouts, incarnation) = global::layouts(store)?;
-    let LockState::Held(guard, _) = held else { return Ok((Some(layouts), false)) };
+    let LockState::Held(guard, _) = lock_state else { return Ok((Some(layouts), false)) };
     let changed = scaled_workers(model).filter_map(|(index, placement)| {
         let name = layout_name(placement);
-        let next = Layout::next(layouts.get(&name), &worker(model, state, index, &name)?, guard.token(), state.rules)?;
+        let facts = worker(model, state, index, &name)?;
+        let next = Layout::next(layouts.get(&name), &facts, guard.token(), state.rules)?;
         Some((name, next))
     });
     for (name, layout) in changed.take(WRITES_MAX).collect::<Vec<_>>() {

@@ -78,7 +78,8 @@ impl Decisions {
         }
     }
 
-    /// Records that all edges have acknowledged the current generation, once they have.
+    /// Records that all edges have acknowledged the current generation, once they have. `acked` counts those that have,
+    /// so it is 0 if no edge is connected, and there is then nothing to announce.
     pub(crate) fn on_progress(
         &mut self,
         generation: u64,

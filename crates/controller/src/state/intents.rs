@@ -61,14 +61,16 @@ pub(crate) fn target(
         let remedy = format!("{}; or an endpoint from `tidegate verdicts --all`", unknown.remedy);
         return Err(Denial { remedy, ..unknown });
     };
-    let own = &fleet.services[endpoint.service.at()].name;
+    let its_service = &fleet.services[endpoint.service.at()].name;
     let region = &fleet.regions[endpoint.region.at()].name;
     if endpoint.is_discovered() {
         let why = format!("{name} represents the pods of a cluster, which cannot be drained as one endpoint");
-        return Err(Denial::new(DenialKind::BadRequest, why, format!("name {region} and pass --service {own}")));
+        let remedy = format!("name {region} and pass --service {its_service}");
+        return Err(Denial::new(DenialKind::BadRequest, why, remedy));
     }
     if service.is_some_and(|service| service != endpoint.service) {
-        return Err(Denial::new(DenialKind::BadRequest, format!("{name} is an endpoint of {own}"), "omit --service"));
+        let why = format!("{name} is an endpoint of {its_service}");
+        return Err(Denial::new(DenialKind::BadRequest, why, "omit --service"));
     }
     Ok((Scope::Endpoint(index.into()), Some(endpoint.service)))
 }
@@ -112,6 +114,7 @@ pub(crate) fn restore_command(fleet: &Fleet, drain: &Drain) -> String {
         target = format!("{target} --service {}", fleet.services[service.at()].name);
     }
     let mut owner = drain.by.0.clone();
+    // Quote the name for a shell if it needs that.
     if !owner.chars().all(|c| c.is_alphanumeric() || "-_.@:/".contains(c)) {
         owner = format!("'{}'", owner.replace('\'', "'\\''"));
     }
@@ -124,9 +127,14 @@ pub(crate) fn alarm_message(alarm: &Alarm, fleet: &Fleet, drains: &[Drain]) -> S
     let (Alarm::AllDown { class } | Alarm::Shedding { class, .. }) = *alarm else { return message };
     let service = fleet.classes[class.at()].service;
     let withholds = |drain: &&Drain| {
-        let mut usable =
-            fleet.endpoints.iter().enumerate().filter(|(_, e)| e.service == service && fleet.permits(class, e.region));
-        usable.any(|(i, e)| drain.scope == Scope::Endpoint(i.into()) || drain.covers(fleet, service, e.region))
+        let mut usable = fleet
+            .endpoints
+            .iter()
+            .enumerate()
+            .filter(|(_, endpoint)| endpoint.service == service && fleet.permits(class, endpoint.region));
+        usable.any(|(index, endpoint)| {
+            drain.scope == Scope::Endpoint(index.into()) || drain.covers(fleet, service, endpoint.region)
+        })
     };
     for drain in drains.iter().filter(withholds).take(NAMED_MAX) {
         let location = drain.scope.name(fleet);
@@ -174,6 +182,7 @@ pub(crate) fn expire(intents: &mut Intents, wall: Wall) -> ExpiredIntents {
     let mut ended = ExpiredIntents { drains: expired_drains.take(EXPIRED_MAX).collect(), ..ExpiredIntents::default() };
     let Automation { safety, economic } = &mut intents.automation;
     for (kind, switch) in [(MoveKind::Safety, safety), (MoveKind::Economic, economic)] {
+        // A pause whose time has passed already counts as on.
         if matches!(switch, AutomationSwitch::Paused { .. }) && switch.is_on(wall) {
             *switch = AutomationSwitch::On;
             ended.pauses.push(kind);
@@ -183,7 +192,10 @@ pub(crate) fn expire(intents: &mut Intents, wall: Wall) -> ExpiredIntents {
     let before = intents.restores.len();
     intents.restores.retain(|r| r.expires_at() > wall);
     ended.others = intents.restores.len() != before;
-    ended.others |= intents.ramps_aborted_until.take_if(|until| *until <= wall).is_some();
+    if intents.ramps_aborted_until.is_some_and(|until| until <= wall) {
+        intents.ramps_aborted_until = None;
+        ended.others = true;
+    }
     ended
 }
 

@@ -220,7 +220,9 @@ impl Model {
         };
         let why = match tidegate_planner::health::not_eligible(&self.fleet, Some(report), now) {
             None => {
-                tidegate_planner::why::cut_off_message(self.state.cut_off.iter().find(|c| c.vantage.at() == vantage)?)
+                // Its own report is in order, but the planner may have found it to be cut off.
+                let cut_off = self.state.cut_off.iter().find(|cut_off| cut_off.vantage.at() == vantage)?;
+                tidegate_planner::why::cut_off_message(cut_off)
             }
             Some(VoteKind::Stale) => format!("its newest report is {} old", now.since(report.arrived)),
             Some(VoteKind::CutOff) => format!("reaches only {} references", report.local_health.references_reached),

@@ -19,8 +19,10 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     pub(crate) fn next_cycle(&self) -> Mono {
-        let next_cycle = self.cycled + CYCLE_INTERVAL;
-        self.wake.map_or(next_cycle, |w| w.max(self.cycled + Millis(1)).min(next_cycle))
+        let latest = self.cycled + CYCLE_INTERVAL;
+        let Some(wake) = self.wake else { return latest };
+        let earliest = self.cycled + Millis(1);
+        wake.max(earliest).min(latest)
     }
 
     pub(crate) fn due(&self, now: Now) -> bool {

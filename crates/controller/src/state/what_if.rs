@@ -31,6 +31,8 @@ pub struct WhatIf {
 
 /// Length of a forecast, in the hours that prices refer to. Tests and demos may configure shorter hours.
 const HORIZON: Millis = Millis(24 * Millis::HOUR.0);
+/// A forecast advances in steps of between two hours and five minutes.
+const STEPS_MIN: u64 = 12;
 const STEPS_MAX: u64 = 288;
 const NEVER: Wall = Wall(i64::MAX);
 /// Limit on splits × regions × steps per query. Large fleets take longer steps.
@@ -86,7 +88,9 @@ impl Model {
     pub fn single_loss_gaps(&self, now: Now) -> Vec<(String, Vec<String>)> {
         let input = self.input(now);
         let gaps = |lost: &Vec<Subject>| {
-            Some((self.fleet.subject_name(*lost.first()?), self.immediate_effect(&input, lost).ok()?.gaps))
+            let name = self.fleet.subject_name(*lost.first()?);
+            let effect = self.immediate_effect(&input, lost).ok()?;
+            Some((name, effect.gaps))
         };
         tidegate_planner::single_losses(&self.fleet).iter().filter_map(gaps).collect()
     }
@@ -112,7 +116,7 @@ impl Model {
         input.state = tidegate_planner::simulate_cycle(&input, &lost).state;
         let at_once = hourly(&cost_breakdowns(&input, &economy));
         let size = self.fleet.classes.len() * self.fleet.groups.len() * self.fleet.regions.len();
-        let steps = ((WORK_MAX / size.max(1)) as u64).clamp(12, STEPS_MAX);
+        let steps = ((WORK_MAX / size.max(1)) as u64).clamp(STEPS_MIN, STEPS_MAX);
         let tick = Millis(economics.hour.0 * (HORIZON.0 / Millis::HOUR.0) / steps).max(Millis(1));
         let mut moves = Vec::new();
         for step in 0..steps {
@@ -165,7 +169,8 @@ impl Model {
         let is_lost = |r: RegionIx| {
             lost.contains(&Subject::Region(r)) || lost.contains(&Subject::Provider(self.fleet.provider_of(r)))
         };
-        let stranded = plan.iter().flat_map(|p| &p.splits).flat_map(|s| &s.weights).any(|w| is_lost(w.region));
+        let mut weights = plan.iter().flat_map(|plan| &plan.splits).flat_map(|split| &split.weights);
+        let stranded = weights.any(|weight| is_lost(weight.region));
         if stranded && !self.intents.automation.safety.is_on(input.view.wall) {
             let remedy = "run `tidegate automation resume --reason \"...\"`";
             gaps.push(format!("safety automation is paused, so the traffic would stay there; {remedy}"));

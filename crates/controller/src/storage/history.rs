@@ -49,6 +49,7 @@ fn numbered(
     let mut found = Vec::new();
     let mut block = *numbers.start() >> BLOCK_BITS;
     let last = *numbers.end() >> BLOCK_BITS;
+    // A number has 16 hexadecimal digits, and those of one block share all but the last few.
     let digits = 16 - BLOCK_BITS as usize / 4;
     while block <= last && found.len() < limit && !numbers.is_empty() {
         let (_, rows) = store.range(&format!("{prefix}{block:0digits$x}"))?;
@@ -80,13 +81,16 @@ fn slice(store: &dyn Store, after: u64, last: u64, limit: usize) -> Result<Vec<(
 
 /// Returns the end of the journal.
 pub fn end(store: &dyn Store) -> Result<ChainLink, JournalReadError> {
-    Ok(end_of(store.get(keys::END)?.as_ref())?.0)
+    let row = store.get(keys::END)?;
+    let (end, _revision) = end_of(row.as_ref())?;
+    Ok(end)
 }
 
 /// Decodes the journal end and its revision from a row.
 pub(crate) fn end_of(row: Option<&Row>) -> Result<(ChainLink, u64), JournalReadError> {
     let Some(row) = row else { return Ok((ChainLink::default(), 0)) };
-    Ok((keys::decode_end(&row.value).ok_or_else(|| damaged("the end of the journal"))?, row.modified))
+    let end = keys::decode_end(&row.value).ok_or_else(|| damaged("the end of the journal"))?;
+    Ok((end, row.modified))
 }
 
 /// Returns the entries after `after` and up to `last`, in order: at most `limit`, capped at [`SLICE_MAX`].
@@ -145,7 +149,8 @@ pub fn verified_page_from(
 
 /// Returns the decision with this id, if it is recorded.
 pub fn decision(store: &dyn Store, id: u64) -> Result<Option<Decision>, JournalReadError> {
-    store.get(&keys::decision(id))?.map_or(Ok(None), |index| decision_of(store, id, &index))
+    let Some(index) = store.get(&keys::decision(id))? else { return Ok(None) };
+    decision_of(store, id, &index)
 }
 
 fn decision_of(store: &dyn Store, id: u64, index: &Row) -> Result<Option<Decision>, JournalReadError> {

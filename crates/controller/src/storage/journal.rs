@@ -81,11 +81,15 @@ impl Journal {
     pub(crate) fn note(&mut self, now: Now, event: Event) -> EventNotification {
         let event = bounded(event);
         if self.read_only || self.waiting.len() >= WAITING_MAX {
-            self.dropped += u64::from(!self.read_only);
+            // A follower's events are not meant for the journal, so they do not count as dropped.
+            if !self.read_only {
+                self.dropped += 1;
+            }
             return notification(0, now, &event);
         }
         let write = self.in_flight.unwrap_or(InFlight { last_sequence: self.end.sequence, taken: 0 });
-        let sequence = write.last_sequence + (self.waiting.len() - write.taken) as u64 + 1;
+        let queued_ahead = self.waiting.len() - write.taken;
+        let sequence = write.last_sequence + queued_ahead as u64 + 1;
         let queued = notification(sequence, now, &event);
         self.waiting.push_back((now, event));
         queued

@@ -102,15 +102,17 @@ pub fn encode_documents(documents: &[(String, Vec<u8>)]) -> Vec<u8> {
 #[must_use]
 pub fn decode_documents(bytes: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
     let mut rest = bytes.strip_prefix(&[1])?;
-    let mut part = || -> Option<Vec<u8>> {
+    let mut next_part = || -> Option<Vec<u8>> {
         let (length, after) = rest.split_first_chunk()?;
         let (value, after) = after.split_at_checked(u32::from_be_bytes(*length) as usize)?;
         rest = after;
         Some(value.to_vec())
     };
     let mut documents = Vec::new();
-    while let Some(name) = part() {
-        documents.push((String::from_utf8(name).ok()?, part()?));
+    while let Some(name) = next_part() {
+        let name = String::from_utf8(name).ok()?;
+        let text = next_part()?;
+        documents.push((name, text));
     }
     rest.is_empty().then_some(documents)
 }

@@ -98,12 +98,21 @@ impl HeadSnapshot {
     pub fn cell(&self) -> Result<Option<CellState>, JournalReadError> {
         let bytes: Vec<u8> =
             keys::CELL.iter().filter_map(|key| self.0.get(key)).flat_map(|row| row.value.clone()).collect();
-        let state = (!bytes.is_empty()).then(|| codec::decode(&bytes)).transpose();
-        state.map_err(|why| damaged(format!("the cell's state ({why})")))
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+        let state = codec::decode(&bytes).map_err(|why| damaged(format!("the cell's state ({why})")))?;
+        Ok(Some(state))
     }
     fn root(&self, key: &str) -> Result<Option<BlobHash>, JournalReadError> {
         root_of_row(key, self.0.get(key))
     }
+    /// The store's incarnation, or 0 if it has none.
+    fn incarnation(&self) -> u64 {
+        self.0.get(INCARNATION).and_then(number_of).unwrap_or(0)
+    }
+
+    /// The revision that wrote `key`, or 0 if it is absent.
     fn written(&self, key: &str) -> u64 {
         self.0.get(key).map_or(0, |row| row.modified)
     }
@@ -185,7 +194,13 @@ pub fn term(store: &dyn Store) -> Result<u64, JournalReadError> {
 
 fn term_of(row: Option<&Row>) -> Result<u64, JournalReadError> {
     let Some(row) = row else { return Ok(0) };
-    Ok(u64::from_be_bytes(row.value.as_slice().try_into().map_err(|_| damaged("the term"))?))
+    number_of(row).ok_or_else(|| damaged("the term"))
+}
+
+/// Decodes a row of eight bytes, big-endian. `None` if it has another length.
+fn number_of(row: &Row) -> Option<u64> {
+    let bytes: [u8; 8] = row.value.as_slice().try_into().ok()?;
+    Some(u64::from_be_bytes(bytes))
 }
 
 /// Takes the next term if `claim` still holds and nothing was written since `loaded` was read. Rewrites the journal
@@ -246,7 +261,7 @@ pub fn resign(store: &dyn Store, term: u64) -> Result<(), StoreError> {
 /// Computes and stores the next start number of the server `name`.
 pub fn number_start(store: &dyn Store, name: &str, next: impl Fn(Option<u64>) -> u64) -> Result<u64, StoreError> {
     let key = format!("{}{name}", keys::START);
-    let last = store.get(&key)?.and_then(|row| Some(u64::from_be_bytes(row.value.try_into().ok()?)));
+    let last = store.get(&key)?.as_ref().and_then(number_of);
     let start = next(last);
     store.txn(Txn::of(vec![Op::put(key, start.to_be_bytes())]).urgent())?;
     Ok(start)
@@ -349,6 +364,7 @@ pub fn save_resolved(
     let mut remaining = RESOLVED_BYTES;
     for (host, all) in resolved {
         let lines = all.iter().map(|a| format!("{a}\n")).collect::<String>().into_bytes();
+        // The encoding puts a length of four bytes before each of the two.
         let bytes = host.len() + lines.len() + 8;
         if bytes > remaining {
             parts.push(Vec::new());
@@ -419,11 +435,7 @@ pub fn load_of(
         canary: canary_plan.zip(canary_fleet),
         documents,
         cell: heads.cell()?,
-        store_incarnation: heads
-            .0
-            .get(INCARNATION)
-            .and_then(|row| row.value.as_slice().try_into().ok())
-            .map_or(0, u64::from_be_bytes),
+        store_incarnation: heads.incarnation(),
         candidate,
         version,
     })
@@ -439,14 +451,16 @@ pub fn rollouts(store: &dyn Store) -> Result<Vec<Rollout>, JournalReadError> {
 /// Returns the committed plan's decision and its journal sequence. It is usually among the last entries before `end`,
 /// so those are fetched with the index to save a round trip.
 fn decision(store: &dyn Store, id: u64, end: u64) -> Result<(u64, Option<Decision>), JournalReadError> {
-    const LAST: u64 = 8;
-    let last: Vec<u64> = (end.saturating_sub(LAST) + 1..=end).collect();
-    let heads: Vec<String> = iter::once(keys::decision(id)).chain(last.iter().map(|n| keys::journal(*n))).collect();
-    let heads: Vec<&str> = heads.iter().map(String::as_str).collect();
-    let mut rows = store.get_all(&heads)?.into_iter();
-    let index = rows.next().flatten().and_then(|row| Some(u64::from_be_bytes(row.value.try_into().ok()?)));
-    let sequence = index.ok_or_else(|| damaged(format!("the index of decision {id}")))?;
-    let row = match last.into_iter().zip(rows).find(|(number, _)| *number == sequence) {
+    const PREFETCHED: u64 = 8;
+    let prefetched: Vec<u64> = (end.saturating_sub(PREFETCHED) + 1..=end).collect();
+    let wanted_keys: Vec<String> =
+        iter::once(keys::decision(id)).chain(prefetched.iter().map(|n| keys::journal(*n))).collect();
+    let wanted_keys: Vec<&str> = wanted_keys.iter().map(String::as_str).collect();
+    let mut rows = store.get_all(&wanted_keys)?.into_iter();
+    let index_row = rows.next().flatten();
+    let sequence =
+        index_row.as_ref().and_then(number_of).ok_or_else(|| damaged(format!("the index of decision {id}")))?;
+    let row = match prefetched.into_iter().zip(rows).find(|(number, _)| *number == sequence) {
         Some((_, row)) => row,
         None => store.get(&keys::journal(sequence))?,
     };
