@@ -41,7 +41,8 @@ pub(crate) fn decompress(bytes: &[u8]) -> Result<Vec<u8>, DecodeError> {
     }
     let mut out = Vec::new();
     let read = zstd::Decoder::new(body).and_then(|decoder| decoder.take(DECODED_MAX).read_to_end(&mut out));
-    read.map(|_| out).map_err(|error| DecodeError::Malformed(error.to_string()))
+    read.map_err(|error| DecodeError::Malformed(error.to_string()))?;
+    Ok(out)
 }
 
 /// The first 128 bits of the SHA-256, in hexadecimal.

@@ -57,7 +57,7 @@ struct Stamped<T> {
 }
 
 /// One read of the head.
-struct Found {
+struct StoredHead {
     head: Head,
     /// The store revision that wrote the head, for compare-and-set. `None` if there is no head.
     modified: Option<u64>,
@@ -66,7 +66,7 @@ struct Found {
     is_restored: bool,
 }
 
-impl Found {
+impl StoredHead {
     /// Fails if the store has never been used although the cell belongs to a fleet with cells.
     fn check_used(&self, state: &CellState) -> Result<(), GlobalError> {
         let is_new = self.modified.is_none() && self.incarnation == Incarnation::default();
@@ -74,12 +74,12 @@ impl Found {
     }
 }
 
-fn read(store: &dyn GlobalStore) -> Result<Found, GlobalError> {
+fn read(store: &dyn GlobalStore) -> Result<StoredHead, GlobalError> {
     let incarnation = incarnation(store)?;
     let row = store.get(HEAD)?;
     let stamped: Option<Stamped<Head>> = row.as_ref().map(|row| codec::decode(&row.value)).transpose()?;
     let is_restored = stamped.as_ref().is_some_and(|head| head.incarnation != Some(incarnation.0));
-    Ok(Found {
+    Ok(StoredHead {
         head: stamped.unwrap_or_default().value,
         modified: row.map(|row| row.modified),
         incarnation,
@@ -110,7 +110,7 @@ pub fn documents(store: &dyn GlobalStore, head: &Head) -> Result<Vec<u8>, Global
 /// documents are incomplete.
 fn write(
     store: &dyn GlobalStore,
-    found: &Found,
+    found: &StoredHead,
     head: &Stamped<&Head>,
     documents: Option<&[u8]>,
 ) -> Result<(), GlobalError> {
@@ -123,7 +123,8 @@ fn write(
     let unchanged = found.modified.map_or(Condition::Absent, Condition::Modified);
     let mut txn = Txn::of(vec![Op::put(HEAD, codec::encode(head))]).when(HEAD, unchanged);
     txn.compares.push(incarnation_is(found.incarnation));
-    if !store.txn(txn).map_err(GlobalError::UnknownOutcome)?.succeeded {
+    let outcome = store.txn(txn).map_err(GlobalError::UnknownOutcome)?;
+    if !outcome.succeeded {
         return Err(GlobalError::Raced);
     }
     if documents.is_some() {
@@ -149,18 +150,19 @@ pub struct Proposer<'a> {
 /// Commits `change` on top of the proposer's head. A new configuration comes with its encoded documents.
 pub fn commit(
     store: &dyn GlobalStore,
-    Proposer { state, agreeing, wall }: Proposer,
+    proposer: Proposer,
     change: HeadChange,
     documents: Option<&[u8]>,
 ) -> Result<Head, GlobalError> {
+    let Proposer { state, agreeing, wall } = proposer;
     let found = read(store)?;
     found.check_used(state)?;
     // Servers without cells may replace a head without cells, whatever it holds: no cell depends on it.
     let is_unused = state.phase == Phase::Standalone && !found.head.has_cells();
     // The change was checked against the proposer's head, so it must not be applied to another. A peer that reports a
     // higher sequence shows that the store has lost a head.
-    let is_parent =
-        (found.head == state.head || is_unused) && state.peers.values().all(|r| r.head <= state.head.sequence);
+    let no_peer_is_ahead = state.peers.values().all(|report| report.head <= state.head.sequence);
+    let is_parent = (found.head == state.head || is_unused) && no_peer_is_ahead;
     if !is_parent && state.rules.has(Rule::CompareParent) {
         return Err(GlobalError::Raced);
     }
@@ -189,7 +191,8 @@ pub fn poll(
     let found = read(store)?;
     let state = proposer.state;
     found.check_used(state)?;
-    if state.message().is_none() || found.head.sequence > state.head.sequence {
+    let has_no_report = state.message().is_none();
+    if has_no_report || found.head.sequence > state.head.sequence {
         return Ok(found.head);
     }
     if found.head.sequence < state.head.sequence {

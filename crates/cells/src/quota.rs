@@ -213,6 +213,7 @@ impl Ledger {
         let wants: Vec<Option<&Want>> = responding.iter().map(|holder| holder.want).collect();
         let shares = divide(&wants, limit.saturating_sub(frozen), (limit + loan).saturating_sub(frozen));
 
+        // The budget exceeds the limit only by the part of the loan that the shares use.
         let budget = limit.max(frozen + shares.iter().sum::<u64>());
         for (holder, share) in responding.iter().zip(shares) {
             let taken = if rules.has(Rule::GrantOnlyFree) { self.reserved_besides(holder.name) } else { 0 };
@@ -234,7 +235,8 @@ fn divide(wants: &[Option<&Want>], available: u64, with_loan: u64) -> Vec<u64> {
     let ranks: BTreeSet<u16> = wants.iter().flatten().flat_map(|want| want.tiers.keys().copied()).collect();
     for rank in ranks {
         let claims = wants.iter().map(|want| want.and_then(|want| want.tiers.get(&rank)).copied().unwrap_or(0));
-        top_up(&mut shares, claims, if rank < Want::FIRST_IDLE_RANK { with_loan } else { available });
+        let total = if rank < Want::FIRST_IDLE_RANK { with_loan } else { available };
+        top_up(&mut shares, claims, total);
     }
     let unlimited = wants.iter().map(|want| if want.is_some() { u64::MAX } else { 0 });
     top_up(&mut shares, unlimited, available);
@@ -245,11 +247,12 @@ fn divide(wants: &[Option<&Want>], available: u64, with_loan: u64) -> Vec<u64> {
 fn top_up(shares: &mut [u64], claims: impl Iterator<Item = u64>, total: u64) {
     let mut left = total.saturating_sub(shares.iter().sum());
     let missing = claims.zip(&*shares).map(|(claim, share)| claim.saturating_sub(*share));
-    let mut missing: Vec<(u64, usize)> = missing.zip(0..).collect();
+    let mut shortfalls: Vec<(u64, usize)> = missing.zip(0..).collect();
     // Serve the smallest claims first, so that what they leave of their equal part goes to the larger ones.
-    missing.sort_unstable();
-    for (done, (missing, at)) in missing.into_iter().enumerate() {
-        let more = missing.min(left.div_ceil((shares.len() - done) as u64));
+    shortfalls.sort_unstable();
+    for (served, (shortfall, at)) in shortfalls.into_iter().enumerate() {
+        let equal_part = left.div_ceil((shares.len() - served) as u64);
+        let more = shortfall.min(equal_part);
         shares[at] += more;
         left -= more;
     }

@@ -74,7 +74,8 @@ fn read(document: &AutoCommit) -> Result<BTreeMap<String, Record>, String> {
     let record = |key: String| {
         let value = document.get(ROOT, &key).map_err(|error| error.to_string())?;
         let text = value.as_ref().and_then(|(value, _)| value.as_str()).unwrap_or_default();
-        Ok((key, serde_json::from_str(text).map_err(|error| error.to_string())?))
+        let record: Record = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        Ok((key, record))
     };
     document.keys(ROOT).map(record).collect()
 }
@@ -142,7 +143,8 @@ impl SharedSet {
         let mut document = self.document();
         // Documents of different epochs share no history, and an Automerge merge would bring back all that compaction
         // dropped. So the missing records are copied instead.
-        if other.epoch() == self.epoch() && document.merge(&mut other.document()).is_ok() {
+        let is_merged = other.epoch() == self.epoch() && document.merge(&mut other.document()).is_ok();
+        if is_merged {
             self.save(document);
         } else {
             self.put(missing);
@@ -174,7 +176,9 @@ impl SharedSet {
     /// The time for a new record of `cell`: now, but later than all its earlier records, including compacted ones.
     fn next_time(&self, cell: &str, wall: Wall) -> i64 {
         let own = self.records.values().filter(|record| record.cell == cell).map(|record| record.at);
-        own.chain(self.saved.watermarks.get(cell).copied()).map(|at| at + 1).fold(wall.0, i64::max)
+        let watermark = self.saved.watermarks.get(cell).copied();
+        let newest = own.chain(watermark).max();
+        newest.map_or(wall.0, |at| wall.0.max(at + 1))
     }
 
     fn document(&self) -> AutoCommit {

@@ -1,4 +1,7 @@
 //! One cell's stored state, and its transitions: joining, adopting a head, operators' changes, and merging gossip.
+//!
+//! Wherever the code asks `rules.has(..)`, the answer is true outside this crate's tests. The other branch is the
+//! mistake that the rule prevents.
 
 mod clusters;
 mod quotas;
@@ -182,7 +185,7 @@ impl CellState {
     ) -> Result<Self, SharedSetFull> {
         let mut next = self.clone();
         next.shared.change_intents(before, after, &self.name, author, wall)?;
-        Ok(next.sealed(self))
+        Ok(next.with_finished_report(self))
     }
 
     /// Adds a deny. Returns its id too.
@@ -193,7 +196,7 @@ impl CellState {
         let mut next = self.clone();
         let body = Body::Deny { country: deny.country.to_string(), scope: deny.scope.clone() };
         let id = next.shared.add(&self.name, author, body, wall);
-        Ok((next.sealed(self), id))
+        Ok((next.with_finished_report(self), id))
     }
 
     /// Whether `head` should replace the adopted one.
@@ -249,7 +252,7 @@ impl CellState {
             (Phase::Joining, None) => {}
         }
         next.forget_departed();
-        next.sealed(self)
+        next.with_finished_report(self)
     }
 
     /// The head that would follow from `change`, with this sequence.
@@ -276,12 +279,15 @@ impl CellState {
                 }
             }
             HeadChange::Join => {
-                head.founder.take_if(|founder| *founder == self.name);
+                if head.founder.as_ref() == Some(&self.name) {
+                    head.founder = None;
+                }
                 head.members.insert(self.name.clone(), member(self.own.version.incarnation, None));
             }
             HeadChange::Evict { cell, author } => {
                 let reported = self.peers.get(&cell).map(|report| report.version.incarnation);
-                let incarnation = reported.max(head.members.get(&cell).map(|m| m.incarnation)).unwrap_or(0);
+                let registered = head.members.get(&cell).map(|member| member.incarnation);
+                let incarnation = reported.max(registered).unwrap_or(0);
                 head.members.insert(cell, member(incarnation, Some(author)));
             }
             HeadChange::Lift { deny, author } => {
@@ -340,7 +346,7 @@ impl CellState {
             next.take_layouts(facts.layouts.as_ref());
             next.tidy_shared_set(facts.wall);
         }
-        next.sealed(self)
+        next.with_finished_report(self)
     }
 
     /// Records that the edges follow the stored configuration and denies, if they have acknowledged them.
@@ -354,7 +360,9 @@ impl CellState {
         self.own.confirmed = Confirmed { revised: self.head.revised, denies, drains, missing_edges };
     }
 
-    fn merge(&mut self, Inbox(received): &Inbox) {
+    /// Takes in the shared set and the newer reports that gossip has brought.
+    fn merge(&mut self, inbox: &Inbox) {
+        let Inbox(received) = inbox;
         self.shared.merge(&received.shared);
         for (cell, report) in &received.reports {
             if self.report_of(cell).is_some_and(|known| known.version >= report.version) {
@@ -376,11 +384,13 @@ impl CellState {
     fn forget_departed(&mut self) {
         let head = &self.head;
         self.peers.retain(|cell, report| {
-            !head.has_evicted(cell, report.version.incarnation) && (head.declares(cell) || report.head > head.sequence)
+            let may_be_declared = head.declares(cell) || report.head > head.sequence;
+            may_be_declared && !head.has_evicted(cell, report.version.incarnation)
         });
     }
 
-    /// Starts again under a new incarnation, which the next [`Self::advance`] chooses.
+    /// Starts again under a new incarnation, which the next [`Self::advance`] chooses. `known_incarnation` is the
+    /// latest that another cell or the head has of this cell, or 0.
     fn rejoin(&mut self, known_incarnation: u64) {
         self.note_former(known_incarnation.max(self.own.version.incarnation));
         // Its quotas may have been granted to others since, so it must not plan with them. `held` stays, because its
@@ -411,8 +421,8 @@ impl CellState {
         // An admin may lift a deny because a new configuration forbids the country anyway. A cell with an older head
         // lacks that configuration, and if the shared set ended the deny there, nothing would forbid the country. So
         // the end is recorded only once every cell has adopted the lift.
-        let oldest = self.others().map(|(_, report)| report.map_or(0, |r| r.head)).min().unwrap_or(u64::MAX);
-        for (id, lift) in self.head.lifted.iter().filter(|(_, lift)| lift.sequence <= oldest) {
+        let oldest_peer_head = self.others().map(|(_, report)| report.map_or(0, |r| r.head)).min().unwrap_or(u64::MAX);
+        for (id, lift) in self.head.lifted.iter().filter(|(_, lift)| lift.sequence <= oldest_peer_head) {
             if self.shared.live().any(|(live, _)| live == id) {
                 self.shared.end(std::slice::from_ref(id), &self.name, &lift.author, wall);
             }
@@ -429,7 +439,7 @@ impl CellState {
 
     /// Fills in the derived fields of this cell's report. Other cells take only a report with a higher version, so it
     /// gets one if it differs from that of `before`.
-    fn sealed(mut self, before: &Self) -> Self {
+    fn with_finished_report(mut self, before: &Self) -> Self {
         self.own.active = self.phase == Phase::Active;
         self.own.head = self.head.sequence;
         self.own.shared = self.shared.digest();

@@ -88,8 +88,8 @@ impl Layout {
         let mut sites = BTreeMap::new();
         for (cluster, facts) in &worker.sites {
             let known = recorded.and_then(|layout| layout.sites.get(cluster)).copied();
-            let is_empty = known.map_or(facts.running.unwrap_or(0), |site| site.possible) == 0;
-            if facts.is_forbidden && is_empty {
+            let may_be_running = known.map_or(facts.running.unwrap_or(0), |site| site.possible);
+            if facts.is_forbidden && may_be_running == 0 {
                 continue;
             }
             let mut site =
@@ -107,7 +107,7 @@ impl Layout {
             let facts = worker.sites[cluster];
             // A forbidden cluster is emptied only if a layout has set its count. Pods that somebody else started there
             // are reported, not removed.
-            let wanted = if facts.is_forbidden { site.count.and(Some(0)) } else { facts.wanted };
+            let wanted = if facts.is_forbidden { site.count.is_some().then_some(0) } else { facts.wanted };
             let Some(wanted) = wanted else { continue };
             let current = match site.count.or(facts.settled(site)) {
                 Some(current) => current,
@@ -120,6 +120,7 @@ impl Layout {
             let lowered = if count < current { version } else { site.lowered };
             *site = Site { count: Some(count), possible: site.possible.max(count), lowered, ..*site };
         }
-        recorded.is_none_or(|layout| layout.sites != sites).then_some(Self { version, sites })
+        let has_changed = recorded.is_none_or(|layout| layout.sites != sites);
+        has_changed.then_some(Self { version, sites })
     }
 }

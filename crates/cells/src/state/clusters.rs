@@ -6,6 +6,9 @@ use crate::rules::Rule;
 use crate::workers::{Layout, LayoutVersion, SiteOwner};
 use std::collections::BTreeMap;
 
+/// A version that is higher than that of any recorded layout.
+const AFTER_ALL_LAYOUTS: LayoutVersion = LayoutVersion { token: u64::MAX, step: 0 };
+
 impl CellState {
     /// [`crate::Head::tenure`], if this incarnation of this cell owns `region`.
     #[must_use]
@@ -39,7 +42,7 @@ impl CellState {
         } else if self.head.members.get(&owner.cell).is_some_and(|member| member.evicted.is_some()) {
             // An evicted owner applies no layout and will never confirm one. It counts as having confirmed all, so that
             // the agent's report alone decides.
-            Some(LayoutVersion { token: u64::MAX, step: 0 })
+            Some(AFTER_ALL_LAYOUTS)
         } else {
             self.report_of(&owner.cell).and_then(|report| report.layouts.get(worker)).copied()
         };

@@ -18,7 +18,9 @@ impl CellState {
     pub fn has_enough_quota(&self) -> bool {
         self.own.wants.iter().all(|(name, want)| {
             let needed = want.tiers.range(..Want::FIRST_IDLE_RANK).map(|(_, amount)| *amount).max().unwrap_or(0);
-            self.quota(name) >= needed.max(want.total().min(1))
+            // A resource that is wanted only for load that might come must have some quota too.
+            let minimum = u64::from(want.total() > 0);
+            self.quota(name) >= needed.max(minimum)
         })
     }
 
@@ -49,11 +51,11 @@ impl CellState {
     /// falls below what the plan uses.
     pub(super) fn return_quotas(&mut self, facts: &Facts) {
         // A new cell that has never planned has no edges with a plan, so it knows that they use nothing.
-        let is_known = if self.has_planned { facts.acknowledged.is_some() } else { !self.own.recovering };
-        if is_known {
+        let is_use_known = if self.has_planned { facts.acknowledged.is_some() } else { !self.own.recovering };
+        if is_use_known {
             self.own.recovering = false;
         }
-        let may_return = is_known || !self.rules.has(Rule::ReturnAfterAck);
+        let may_return = is_use_known || !self.rules.has(Rule::ReturnAfterAck);
         for (name, quota) in &mut self.own.quotas {
             let used = facts.resources.get(name).and_then(|r| r.want.as_ref()).map_or(0, |want| want.used);
             let floor = if may_return { quota.amount } else { quota.held };
@@ -64,7 +66,9 @@ impl CellState {
     /// Publishes this cell's wants, updates its ledgers, and takes the quotas that the owners grant.
     pub(super) fn share_resources(&mut self, facts: &Facts) {
         let wants = facts.resources.iter().filter_map(|(name, resource)| {
-            Some((name.clone(), resource.want.as_ref()?.settled(self.own.wants.get(name), resource.step)))
+            let want = resource.want.as_ref()?;
+            let previous = self.own.wants.get(name);
+            Some((name.clone(), want.settled(previous, resource.step)))
         });
         self.own.wants = wants.collect();
         self.own.quotas.retain(|name, _| facts.resources.contains_key(name));
