@@ -19,9 +19,9 @@ pub(crate) fn adopt(old: Option<&VolumeRecord>, facts: &Facts) -> Result<VolumeR
     }
     let reports = || facts.clusters.keys().filter_map(|name| facts.report(name)).map(|(_, volumes)| volumes);
     let stored = old.map(|old| (old.holder_epoch, &old.holder));
-    let known = reports().map(|report| (report.holder_epoch, &report.holder)).chain(stored).max();
+    let newest_holder = reports().map(|report| (report.holder_epoch, &report.holder)).chain(stored).max();
     let mut record = VolumeRecord { incarnation: facts.incarnation, since_ms: facts.wall.0, ..VolumeRecord::default() };
-    match known.filter(|(epoch, _)| *epoch > 0) {
+    match newest_holder.filter(|(epoch, _)| *epoch > 0) {
         Some((_, holder)) => {
             record.holder.clone_from(holder);
             // Its nodes may hold leases that this store has never heard of.
@@ -38,7 +38,8 @@ pub(crate) fn adopt(old: Option<&VolumeRecord>, facts: &Facts) -> Result<VolumeR
             "the clusters have seen incarnation {newer} of the store, which is newer than this one; restore the store from its backup"
         ));
     }
-    record.epoch = reports().map(|report| report.epoch).chain(old.map(|old| old.epoch)).max().unwrap_or(0) + 1;
+    let known_epochs = reports().map(|report| report.epoch).chain(old.map(|old| old.epoch));
+    record.epoch = known_epochs.max().unwrap_or(0) + 1;
     record.holder_epoch = record.epoch;
     record.fence.configure(facts, &record.holder.clone());
     Ok(record)
@@ -54,13 +55,14 @@ fn first_holder(facts: &Facts) -> Result<String, String> {
     };
     let running = having(|report| report.replicas > 0 || report.running > 0);
     let with_data = having(|report| report.claims.iter().any(|claim| claim.bound));
-    match (&running[..], &with_data[..]) {
-        ([one], _) | ([], [one]) => Ok((*one).to_owned()),
-        ([], []) => {
+    let candidates = if running.is_empty() { with_data } else { running };
+    match candidates.as_slice() {
+        [one] => Ok((*one).to_owned()),
+        [] => {
             let first = facts.clusters.iter().find(|(_, cluster)| cluster.permitted && cluster.closed.is_none());
             first.map(|(name, _)| name.clone()).ok_or_else(|| "no cluster can run the workload".to_owned())
         }
-        ([], several) | (several, _) => Err(format!(
+        several => Err(format!(
             "it is not clear which of {} has the real data; run the workload there, and scale it to 0 in the others",
             several.join(" and ")
         )),

@@ -32,7 +32,9 @@ pub fn estimate(record: &VolumeRecord, facts: &Facts) -> Estimate {
     let settings = &facts.settings;
     let bytes = record.bytes();
     let copy = settings.copy_time(bytes).0;
-    if record.migration.as_ref().is_none_or(|migration| migration.loss_max_ms.is_none()) {
+    let is_failover = record.migration.as_ref().is_some_and(Migration::is_failover);
+    if !is_failover {
+        // Nothing can be written during the final backup and the restore.
         let write_pause = Millis(copy.saturating_mul(2));
         return Estimate { duration: settings.move_time(bytes), write_pause, loss: Millis(0) };
     }
@@ -61,8 +63,11 @@ pub fn failover_outlook(record: &VolumeRecord, facts: &Facts) -> Result<String, 
 /// bucket, if both clusters have a snapshot class.
 pub(crate) fn planned(record: &VolumeRecord, facts: &Facts, to: &str, cause: &Cause) -> Result<Migration, String> {
     let from = &record.holder;
-    let provider = |name: &str| facts.clusters.get(name).filter(|c| !c.snapshot_class.is_empty()).map(|c| &c.provider);
-    let snapshots = provider(from).is_some() && provider(from) == provider(to);
+    let snapshot_provider = |name: &str| {
+        let cluster = facts.clusters.get(name)?;
+        if cluster.snapshot_class.is_empty() { None } else { Some(&cluster.provider) }
+    };
+    let snapshots = snapshot_provider(from).is_some() && snapshot_provider(from) == snapshot_provider(to);
     check(record, facts, to, &record.claims, snapshots)?;
     let Some((_, source)) = facts.report(from) else {
         return Err(format!(

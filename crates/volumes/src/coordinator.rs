@@ -113,26 +113,26 @@ impl Coordinator {
             self.down.as_ref().is_some_and(|outage| facts.now >= outage.since + facts.settings.failover_after);
         // Advice from before the last move is outdated. And a failover loses writes, so advice to leave a holder that
         // is down is followed only after `failoverAfter`.
-        let advice = facts.advice.clone().filter(|advice| advice.from == record.holder);
-        let Some(advice) = advice.filter(|advice| advice.cause != Cause::Outage || is_lost) else {
+        let current_advice = facts.advice.clone().filter(|advice| advice.from == record.holder);
+        let Some(advice) = current_advice.filter(|advice| advice.cause != Cause::Outage || is_lost) else {
             let why = "the holder is down, and no other cluster may take over now; see `tidegate workloads`";
             draft.blocked = is_lost.then(|| why.to_owned());
             return draft.back_up();
         };
-        let pause = match advice.cause {
+        let retry_delay = match advice.cause {
             Cause::Outage => facts.settings.failover_after,
             Cause::Cost => facts.min_dwell.max(Millis(facts.ready_timeout.0 * 2)),
             _ => Millis(facts.ready_timeout.0 * 2),
         };
-        let recent = record.last.as_ref().filter(|last| facts.wall < Wall(last.ended_ms) + pause);
-        let dwells = record.moved_ms.is_some_and(|at| facts.wall < Wall(at) + facts.min_dwell);
+        let recent_attempt = record.last.as_ref().filter(|last| facts.wall < Wall(last.ended_ms) + retry_delay);
+        let is_within_dwell_time = record.moved_ms.is_some_and(|at| facts.wall < Wall(at) + facts.min_dwell);
         let is_optional = advice.cause == Cause::Cost;
-        if is_optional && dwells {
+        if is_optional && is_within_dwell_time {
             return draft.back_up();
         }
         // An attempt may stop the workload, so one that has failed is not repeated at once.
-        let result = match recent.and_then(|last| last.error.as_ref()) {
-            Some(error) => Err(format!("the last attempt failed, and is repeated after {pause}: {error}")),
+        let result = match recent_attempt.and_then(|last| last.error.as_ref()) {
+            Some(error) => Err(format!("the last attempt failed, and is repeated after {retry_delay}: {error}")),
             None => draft.follow(&advice.to, &advice.cause),
         };
         if let Err(why) = result {
@@ -157,7 +157,7 @@ impl Coordinator {
                 return Err(why);
             }
         }
-        let is_failover = migration.loss_max_ms.is_some();
+        let is_failover = migration.is_failover();
         let is_overdue = waited > facts.ready_timeout;
         match phase {
             Phase::Copying => {
@@ -218,7 +218,7 @@ impl Coordinator {
             return Err(format!("cluster {from} returned, so it continues without losing a write"));
         }
         // A failover never needs the source, and a planned move needs it only until the final backup is done.
-        let needs_source = migration.loss_max_ms.is_none() && phase < Phase::Restoring;
+        let needs_source = !migration.is_failover() && phase < Phase::Restoring;
         if needs_source && self.is_gone(from, facts) {
             return Err(format!("{from} stopped reporting"));
         }

@@ -60,9 +60,12 @@ impl<'a> Draft<'a> {
     /// Begins a migration to the advised cluster. If that is refused and the volumes have to leave, any other cluster
     /// will do. A move for cost pays only at the advised one. The error is that of the advised cluster.
     pub(crate) fn follow(&mut self, advised: &str, cause: &Cause) -> Result<(), String> {
-        let request = |to: &str| match (to.to_owned(), cause.clone()) {
-            (to, cause @ Cause::Outage) => Request::Failover { to, cause, accept_loss: None },
-            (to, cause) => Request::Move { to, cause },
+        let request = |to: &str| {
+            if *cause == Cause::Outage {
+                Request::Failover { to: to.to_owned(), cause: Cause::Outage, accept_loss: None }
+            } else {
+                Request::Move { to: to.to_owned(), cause: cause.clone() }
+            }
         };
         let Err(why) = self.request(&request(advised)) else { return Ok(()) };
         if *cause != Cause::Cost {
@@ -95,7 +98,8 @@ impl<'a> Draft<'a> {
                 };
             }
         };
-        let Migration { from, to, cause, loss_max_ms, .. } = self.next.migration.insert(migration).clone();
+        let Migration { from, to, cause, loss_max_ms, .. } = migration.clone();
+        self.next.migration = Some(migration);
         match loss_max_ms {
             Some(_) => self.stop_source(Phase::Fencing),
             // The first backup exists to shorten the pause in writes. The pods of a forbidden cluster are stopped
@@ -142,19 +146,19 @@ impl<'a> Draft<'a> {
         let Some(task) = &self.next.task else { return Ok(None) };
         let report = self.facts.report(cluster).and_then(|(_, report)| report.task.as_ref());
         let report = report.filter(|r| r.name == task.name);
-        let failed = format!("{what} {} in {cluster}", task.name);
+        let subject = format!("{what} {} in {cluster}", task.name);
         match report.map(|report| (report.state(), report)) {
-            Some((State::Failed, report)) => Err(format!("{failed} failed: {}", report.message)),
+            Some((State::Failed, report)) => Err(format!("{subject} failed: {}", report.message)),
             Some((State::Done, report)) => {
                 let is_copied = |wanted: &&Claim| report.claims.iter().any(|claim| claim.name == wanted.name);
                 match expected.iter().find(|claim| !is_copied(claim)) {
-                    Some(missing) => Err(format!("{failed} lacks claim {}", missing.name)),
+                    Some(missing) => Err(format!("{subject} lacks claim {}", missing.name)),
                     None => Ok(Some(report.claims.iter().map(Claim::from).collect())),
                 }
             }
             _ if self.facts.wall - Wall(task.since_ms) > self.facts.settings.copy_timeout => {
                 let state = report.map_or("the agent did not report it", |report| &report.message);
-                Err(format!("{failed} did not finish within `copyTimeout`: {state}"))
+                Err(format!("{subject} did not finish within `copyTimeout`: {state}"))
             }
             _ => Ok(None),
         }
@@ -166,8 +170,9 @@ impl<'a> Draft<'a> {
         // its data. So the backup must have the claims that are reported now, too.
         let reported = self.facts.report(holder).into_iter().flat_map(|(report, _)| &report.claims);
         let expected: Vec<Claim> = reported.map(Claim::from).chain(self.next.claims.clone()).collect();
-        let done = self.finished_task(holder, "backup", &expected)?.zip(self.next.task.clone());
-        Ok(done.map(|(claims, Task { name, bucket, since_ms })| Backup { name, bucket, point_ms: since_ms, claims }))
+        let Some(claims) = self.finished_task(holder, "backup", &expected)? else { return Ok(None) };
+        let Some(Task { name, bucket, since_ms }) = self.next.task.clone() else { return Ok(None) };
+        Ok(Some(Backup { name, bucket, point_ms: since_ms, claims }))
     }
 
     pub(crate) fn finished_restore(&self, migration: &Migration) -> Result<Option<Vec<Claim>>, String> {
@@ -195,20 +200,23 @@ impl<'a> Draft<'a> {
         // only once the backup is `readyTimeout` late.
         let is_overdue = facts.wall > Wall(self.next.next_backup_ms.max(self.next.since_ms)) + facts.ready_timeout;
         let unbound = self.next.claims.iter().find(|claim| !claim.bound);
-        let result = match (&self.next.task, forbidden) {
-            (_, Some(why)) if self.next.task.is_some() || self.next.backup_error.as_ref() != Some(&why) => Err(why),
-            (Some(_), _) => self.finished_backup(),
-            (None, None) if has_data && facts.wall.0 >= self.next.next_backup_ms && facts.report(&holder).is_some() => {
-                self.next.task = Some(self.new_task());
+        let is_running = self.next.task.is_some();
+        let is_due = has_data && facts.wall.0 >= self.next.next_backup_ms && facts.report(&holder).is_some();
+        let result = if let Some(why) = forbidden {
+            let is_recorded = self.next.backup_error.as_ref() == Some(&why);
+            if is_recorded && !is_running {
                 return;
             }
-            (None, None) => match unbound {
-                Some(Claim { name, .. }) if is_overdue => Err(format!(
-                    "claim {name} is not bound, so no backup can be taken; fix its pod, or delete the claim"
-                )),
-                _ => return,
-            },
-            (None, _) => return,
+            Err(why)
+        } else if is_running {
+            self.finished_backup()
+        } else if is_due {
+            self.next.task = Some(self.new_task());
+            return;
+        } else if is_overdue && let Some(Claim { name, .. }) = unbound {
+            Err(format!("claim {name} is not bound, so no backup can be taken; fix its pod, or delete the claim"))
+        } else {
+            return;
         };
         match result {
             Ok(None) => return,

@@ -146,11 +146,15 @@ impl VolumeRecord {
     /// The record without this session, or `None` if it has no such session.
     #[must_use]
     pub fn release(&self, request: &LeaseRequest) -> Option<Self> {
-        let mut next = self.clone();
         let is_own = request.cluster == self.holder && request.session != UNKNOWN_SESSIONS;
+        if !is_own || !self.fence.sessions.contains(&request.session) {
+            return None;
+        }
+        let mut next = self.clone();
+        next.fence.sessions.remove(&request.session);
         next.fence.outdated.remove(&request.session);
         next.fence.released.insert(node_of(&request.session).to_owned());
-        (is_own && next.fence.sessions.remove(&request.session)).then_some(next)
+        Some(next)
     }
 
     /// Whether no lease of an earlier epoch can be extended any more: a witness that counts has stored the current

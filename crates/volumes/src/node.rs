@@ -29,7 +29,8 @@ impl NodeLease {
     /// When the watchdog must begin to stop the writer, so that it has stopped before the lease ends.
     #[must_use]
     pub fn deadline(&self) -> Mono {
-        Mono(self.until.0.saturating_sub((Mono(0) + LeaseTimes::DEFAULT.watchdog).0))
+        let Mono(watchdog_nanos) = Mono(0) + LeaseTimes::DEFAULT.watchdog;
+        Mono(self.until.0.saturating_sub(watchdog_nanos))
     }
 
     /// Whether volumes may be mounted and written.

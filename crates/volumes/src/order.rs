@@ -38,7 +38,8 @@ fn task(record: &VolumeRecord, settings: &VolumeSettings, cluster: &str) -> Opti
         let backup = BackupTask { name, snapshots, keep_ms: settings.keep_for.0, timeout_ms };
         return (record.holder == cluster).then_some(Task::Backup(backup));
     }
-    let source = record.migration.as_ref().filter(|migration| migration.to == cluster)?.source.as_ref()?;
+    let incoming = record.migration.as_ref().filter(|migration| migration.to == cluster)?;
+    let source = incoming.source.as_ref()?;
     let backup = source.name.clone();
     let claims = source.claims.iter().map(Into::into).collect();
     Some(Task::Restore(RestoreTask { name, backup, snapshots, claims, timeout_ms }))

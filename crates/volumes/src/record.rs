@@ -168,6 +168,13 @@ pub struct Migration {
     pub copy_ms: u64,
 }
 
+impl Migration {
+    /// Whether it restores a backup without the source's help, and so may lose writes.
+    pub(crate) fn is_failover(&self) -> bool {
+        self.loss_max_ms.is_some()
+    }
+}
+
 /// A finished migration.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Outcome {
@@ -187,7 +194,7 @@ impl VolumeRecord {
     /// Whether Tidegate has stopped the holder's pods, or is waiting for their first start.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        let is_planned = self.migration.as_ref().is_some_and(|migration| migration.loss_max_ms.is_none());
+        let is_planned = self.migration.as_ref().is_some_and(|migration| !migration.is_failover());
         self.phase == Phase::Starting || (is_planned && (Phase::Stopping..Phase::Starting).contains(&self.phase))
     }
 

@@ -104,7 +104,8 @@ impl RecordStore<'_> {
             let stored = self.read().map_err(unavailable)?;
             let (answer, next) = change(stored.record.as_ref(), stored.incarnation)?;
             let Some(next) = next else { return Ok(answer) };
-            if self.write(&stored, next, None).map_err(unavailable)?.is_some() {
+            let written = self.write(&stored, next, None).map_err(unavailable)?;
+            if written.is_some() {
                 return Ok(answer);
             }
         }
