@@ -94,8 +94,10 @@ pub fn restore(input: impl Read, store: &dyn GlobalStore, now: Wall) -> Result<u
     }
     let backed_up = keys.remove(INCARNATION).map_or(0, |value| decode(&value).0);
     // A clock that was set back must not lower the incarnation.
-    let ticks = u64::try_from(reader.head().at.max(now).0).unwrap_or(0) / TICK_MS;
-    let next = Incarnation(ticks.max(backed_up.max(current.0) + 1));
+    let latest_time = reader.head().at.max(now);
+    let by_clock = u64::try_from(latest_time.0).unwrap_or(0) / TICK_MS;
+    let highest_known = backed_up.max(current.0);
+    let next = Incarnation(by_clock.max(highest_known + 1));
     commit(store, Txn::of(vec![Op::put(INCARNATION, next.0.to_be_bytes())]), current)?;
     for (key, value) in keys {
         let txn = Txn::of(vec![Op::put(key.clone(), value)]);

@@ -187,6 +187,7 @@ impl Lock {
     /// Sends a heartbeat if the lock is held, and otherwise takes it if it is free or its owner has gone silent. After
     /// an error, an earlier guard may still be valid.
     pub fn acquire(&mut self) -> Result<LockState, StoreError> {
+        // Rewriting the record without a change is the heartbeat.
         self.rewrite(|_| {})?;
         if self.held.is_none() {
             let found = self.read()?;
@@ -197,6 +198,7 @@ impl Lock {
         }
         match self.held.clone() {
             Some(Holding { guard, record }) => Ok(LockState::Held(guard, record)),
+            // The write failed, because the lock changed after it was read.
             None => Ok(LockState::Taken(self.observe()?)),
         }
     }
@@ -240,7 +242,7 @@ impl Lock {
     fn read(&mut self) -> Result<Observation, StoreError> {
         // A failed read restarts the wait, because the owner may not have reached the store either.
         let seen = self.seen.take();
-        let sent = (self.clock)();
+        let read_began = (self.clock)();
         let incarnation = incarnation(&*self.store)?;
         let row = self.store.get(&format!("{RECORDS}{}", self.name))?;
         let record = LockRecord::decode(&self.name, row.as_ref(), incarnation)?;
@@ -250,13 +252,15 @@ impl Lock {
             _ => (self.clock)(),
         };
         self.seen = Some(Sighting { modified, since });
-        let may_take = record.owner.is_none() || sent >= since + TAKEOVER_TIMEOUT;
+        let owner_is_silent = read_began >= since + TAKEOVER_TIMEOUT;
+        let may_take = record.owner.is_none() || owner_is_silent;
         Ok(Observation { record, modified, incarnation, may_take })
     }
 
     fn take(&mut self, found: Observation) -> Result<(), StoreError> {
         let Observation { record, modified, incarnation, .. } = found;
-        let token = record.token.max(incarnation.0.saturating_mul(TOKENS_PER_INCARNATION)) + 1;
+        let incarnation_floor = incarnation.0.saturating_mul(TOKENS_PER_INCARNATION);
+        let token = record.token.max(incarnation_floor) + 1;
         let record = LockRecord { owner: Some(self.owner.clone()), token, incarnation: incarnation.0, ..record };
         let ops = vec![record.put(&self.name), Op::put(self.token_key(), token.to_string())];
         let unchanged = modified.map_or(Condition::Absent, Condition::Modified);

@@ -33,7 +33,8 @@ impl GlobalStore for Over {
         self.0.get(key)
     }
     fn range(&self, prefix: &str) -> Result<Vec<(String, Row)>, StoreError> {
-        Ok(self.0.range(prefix)?.1)
+        let (_revision, rows) = self.0.range(prefix)?;
+        Ok(rows)
     }
     fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
         self.0.txn(txn)
