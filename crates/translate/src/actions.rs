@@ -41,7 +41,8 @@ pub(crate) fn matches(route: &FleetRoute, conditions: &Conditions) -> Vec<PathMa
     let options = &route.options;
     let prefix = route.prefix.clone();
     let url = options.redirect.as_ref().map(|redirect| &redirect.url).or(options.rewrite.as_ref());
-    let paths = match url.and_then(|url| url.prefix.clone()) {
+    let replacement = url.and_then(|url| url.prefix.clone());
+    let paths = match replacement {
         new if options.exact => vec![(PathSpecifier::Path(prefix), new)],
         None => vec![(PathSpecifier::Prefix(prefix), None)],
         Some(new) => {
@@ -67,13 +68,8 @@ pub(crate) fn matches(route: &FleetRoute, conditions: &Conditions) -> Vec<PathMa
 
 /// The Envoy routes for one of the [`matches()`] of `route`, whose requests belong to `class`. An Envoy route has one
 /// retry policy for all methods, so forwarding takes two: one for the safe methods, and one for the rest.
-pub(crate) fn routes(
-    fleet: &Fleet,
-    class: ClassIx,
-    route: &FleetRoute,
-    name: &str,
-    PathMatch { matched, new_prefix }: PathMatch,
-) -> Vec<Route> {
+pub(crate) fn routes(fleet: &Fleet, class: ClassIx, route: &FleetRoute, name: &str, path: PathMatch) -> Vec<Route> {
+    let PathMatch { matched, new_prefix } = path;
     let options = &route.options;
     let common = Route {
         metadata: tidegate([(metadata::CLASS, text(fleet.class_name(class)))]),

@@ -16,12 +16,13 @@ pub fn without_misplaced(fleet: &Fleet, resolved: &ResolvedHosts) -> (ResolvedHo
         return (usable, Vec::new());
     }
     let mut users: BTreeMap<IpAddr, Vec<&Endpoint>> = BTreeMap::new();
-    let mut named = Vec::new();
+    // Each address that a host name resolved to, with the endpoint and the name.
+    let mut resolutions = Vec::new();
     for endpoint in fleet.endpoints.iter().filter(|endpoint| !endpoint.is_discovered()) {
         let literal = endpoint.host.parse::<IpAddr>().ok();
         let host = endpoint.host.to_ascii_lowercase();
         let found = resolved.get(&host).into_iter().flatten().copied();
-        named.extend(found.clone().map(|address| (endpoint, host.clone(), address)));
+        resolutions.extend(found.clone().map(|address| (endpoint, host.clone(), address)));
         // Two endpoints in different countries that share an address can both lose it. If the ranges show which one is
         // wrong, that one is not counted as a user, so that the right one keeps the address.
         let plausible = found.filter(|address| fleet.range_violation(endpoint.region, *address).is_none());
@@ -30,7 +31,7 @@ pub fn without_misplaced(fleet: &Fleet, resolved: &ResolvedHosts) -> (ResolvedHo
         }
     }
     let mut alarms = BTreeSet::new();
-    for (endpoint, host, address) in named {
+    for (endpoint, host, address) in resolutions {
         let others = users.get(&address.to_canonical()).map_or(&[][..], Vec::as_slice);
         let violation = fleet.range_violation(endpoint.region, address);
         let Some(why) = violation.or_else(|| foreign_user(fleet, endpoint, address, others)) else { continue };
@@ -54,8 +55,8 @@ fn foreign_user(fleet: &Fleet, endpoint: &Endpoint, address: IpAddr, users: &[&E
     }
     let country = |endpoint: &Endpoint| fleet.regions[endpoint.region.at()].jurisdiction;
     // An address is one machine, whatever the port. The exception is loopback, where each port may be a tunnel.
-    let is_same = |other: &Endpoint| other.port == endpoint.port || !address.to_canonical().is_loopback();
-    let other = users.iter().find(|other| country(other) != country(endpoint) && is_same(other))?;
+    let is_same_machine = |other: &Endpoint| other.port == endpoint.port || !address.to_canonical().is_loopback();
+    let other = users.iter().find(|other| country(other) != country(endpoint) && is_same_machine(other))?;
     Some(format!("is also the address of endpoint {} in {}", other.name, country(other)))
 }
 

@@ -277,7 +277,9 @@ pub fn references(resources: &GroupResources) -> (Vec<String>, Vec<String>) {
     let by_eds = resources.clusters.iter().filter(|(_, cluster)| cluster.eds_cluster_config.is_some());
     let filters =
         resources.listeners.iter().flat_map(|(_, listener)| &listener.filter_chains).flat_map(|chain| &chain.filters);
-    (by_eds.map(|(name, _)| name.clone()).collect(), filters.filter_map(|filter| Some(with_rds(filter)?.1)).collect())
+    let assignment_names = by_eds.map(|(name, _)| name.clone()).collect();
+    let route_names = filters.filter_map(with_rds).map(|(_, name)| name).collect();
+    (assignment_names, route_names)
 }
 
 /// The connection manager in `filter` and the name of its routes, if it takes them from RDS.
@@ -291,10 +293,12 @@ fn with_rds(filter: &Filter) -> Option<(HttpConnectionManager, String)> {
     Some((manager, rds.route_config_name))
 }
 
+/// The clusters with their assignments and TLS files inline.
 fn clusters(resources: &GroupResources) -> DiscoveryResponse {
     response(resources.clusters.iter().map(|(name, cluster)| {
         let mut cluster = cluster.clone();
-        if cluster.eds_cluster_config.take().is_some() {
+        if cluster.eds_cluster_config.is_some() {
+            cluster.eds_cluster_config = None;
             cluster.cluster_discovery_type = Some(ClusterDiscoveryType::Type(DiscoveryType::Static as i32));
             cluster.load_assignment = resources.endpoints.iter().find(|(n, _)| n == name).map(|(_, a)| a.clone());
         }

@@ -38,6 +38,12 @@ const CONNECT_MS_MAX: u64 = 500;
 const CONNECT_MS_MIN: u64 = 100;
 /// Lower bound on the number of streams of one class that a proxy keeps open.
 const STREAMS_MIN: u64 = 10_000;
+/// The duration of a request that circuit breakers assume, to turn a rate into requests in flight.
+const SECONDS_PER_REQUEST: u64 = 2;
+/// Lower bound on a limit that is derived from capacity. It is Envoy's default.
+const IN_FLIGHT_MIN: u64 = 1_024;
+/// Lower bound on the limit of connections to one host.
+const HOST_CONNECTIONS_MIN: u64 = 256;
 
 /// Points on the hash ring of a class with session affinity. Shares then follow the weights to within about 1 %.
 const RING_SIZE: u64 = 16_384;
@@ -61,9 +67,12 @@ pub(crate) fn cluster(
     used: &mut SecretNames,
 ) -> Cluster {
     let service = &fleet.services[fleet.classes[class.at()].service.at()];
-    let mut verified = fleet.upstream_tls(class);
-    if let (Some(verified), Profile::Sidecar(sidecar)) = (&mut verified, profile) {
-        verified.client_certificate = sidecar.identity.clone().or(verified.client_certificate.take());
+    let mut upstream_tls = fleet.upstream_tls(class);
+    if let Some(settings) = &mut upstream_tls
+        && let Profile::Sidecar(sidecar) = profile
+        && let Some(identity) = &sidecar.identity
+    {
+        settings.client_certificate = Some(identity.clone());
     }
     let sticky = service.upstream.affinity.is_some();
     let basic = Cluster {
@@ -76,14 +85,14 @@ pub(crate) fn cluster(
     if let Profile::Grpc = profile {
         let same_server = Some(ConfigSourceSpecifier::Self_(SelfConfigSource::default()));
         let lrs_server = Some(ConfigSource { config_source_specifier: same_server, ..ConfigSource::default() });
-        return Cluster { lrs_server, transport_socket: verified.as_ref().map(tls::upstream_for_grpc), ..basic };
+        return Cluster { lrs_server, transport_socket: upstream_tls.as_ref().map(tls::upstream_for_grpc), ..basic };
     }
     let alpn: &[&str] = match service.upstream_protocol() {
         _ if service.listener.settings.tcp => &[],
         UpstreamProtocol::Http1 => &["http/1.1"],
         UpstreamProtocol::Http2 => &["h2"],
     };
-    let transport_socket = verified.map(|verified| tls::upstream(&verified, alpn, used));
+    let transport_socket = upstream_tls.map(|upstream_tls| tls::upstream(&upstream_tls, alpn, used));
     // No endpoint matches this socket. It names the TLS files directly, so that Envoy rejects the cluster if they are
     // unusable; see `crate::tls`.
     let file_check = transport_socket.iter().map(|socket| TransportSocketMatch {
@@ -176,7 +185,8 @@ pub(crate) fn permitted(fleet: &Fleet, class: ClassIx) -> Value {
 fn connect_ms(service: &Service) -> u64 {
     let timeouts = service.routes.iter().map(|r| r.per_try_timeout.0).filter(|ms| *ms > 0);
     let round_trips = if service.uses_upstream_tls() { 3 } else { 1 };
-    let default = round_trips * timeouts.min().unwrap_or(CONNECT_MS_MAX).clamp(CONNECT_MS_MIN, CONNECT_MS_MAX);
+    let shortest = timeouts.min().unwrap_or(CONNECT_MS_MAX);
+    let default = round_trips * shortest.clamp(CONNECT_MS_MIN, CONNECT_MS_MAX);
     service.upstream.connect_timeout.map_or(default, |time| time.0)
 }
 
@@ -226,13 +236,14 @@ fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBre
         track_remaining: true,
         ..Thresholds::default()
     };
-    let by_capacity = cluster_rps.saturating_mul(2).max(1024);
+    let by_capacity = cluster_rps.saturating_mul(SECONDS_PER_REQUEST).max(IN_FLIGHT_MIN);
     let streams = service.upstream.max_streams.map_or(by_capacity.max(STREAMS_MIN), u64::from);
     let requests = service.upstream.max_requests.map(u64::from);
     // TCP sessions always have the default priority.
     let default = if service.listener.settings.tcp { streams } else { requests.unwrap_or(by_capacity) };
     let mut all = vec![thresholds(RoutingPriority::Default, default)];
-    let mut host_connections = host_rps.saturating_mul(2).max(requests.unwrap_or(0).max(256));
+    let host_connections_min = requests.unwrap_or(0).max(HOST_CONNECTIONS_MIN);
+    let mut host_connections = host_rps.saturating_mul(SECONDS_PER_REQUEST).max(host_connections_min);
     if receives_streams(fleet, service) {
         all.push(thresholds(RoutingPriority::High, streams));
         // Envoy counts a host's connections across both priorities, and one host may hold every stream.
@@ -247,7 +258,10 @@ fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBre
 fn receives_streams(fleet: &Fleet, service: &Service) -> bool {
     fleet.services.iter().any(|source| {
         let mut streams = source.routes.iter().filter(|route| route.timeout.0 == 0);
-        streams.any(|route| *route.options.backend.as_ref().unwrap_or(&source.name) == service.name)
+        streams.any(|route| {
+            let destination = route.options.backend.as_ref().unwrap_or(&source.name);
+            *destination == service.name
+        })
     })
 }
 

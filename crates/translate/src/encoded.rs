@@ -116,18 +116,27 @@ impl Encoder {
         for profile in Profile::all(fleet) {
             let FleetResources { listeners, clusters, application, secrets } =
                 FleetResources::of(fleet, profile, &profile.frontends(fleet))?;
-            let others = application
-                .iter()
-                .map(|c| encode(&c.name, c))
-                .chain(secrets.iter().map(|name| encode(name, &tls::secret(name))));
-            let common: Vec<_> =
-                listeners.iter().map(|l| encode(&l.name, l)).chain(others).collect::<Result<_, _>>()?;
+            let mut common = Vec::new();
+            for listener in &listeners {
+                common.push(encode(&listener.name, listener)?);
+            }
+            if let Some(cluster) = &application {
+                common.push(encode(&cluster.name, cluster)?);
+            }
+            for name in &secrets {
+                common.push(encode(name, &tls::secret(name))?);
+            }
             self.encoded += clusters.len() + common.len();
-            let clusters = clusters
-                .iter()
-                .map(|(class, c)| Ok((*class, encode(&c.name, c)?)))
-                .collect::<Result<_, ResourceError>>()?;
-            profiles.push(ProfileCache { clusters, common, routes: vec![CachedRoutes::default(); fleet.groups.len()] });
+
+            let mut encoded_clusters = BTreeMap::new();
+            for (class, cluster) in &clusters {
+                encoded_clusters.insert(*class, encode(&cluster.name, cluster)?);
+            }
+            profiles.push(ProfileCache {
+                clusters: encoded_clusters,
+                common,
+                routes: vec![CachedRoutes::default(); fleet.groups.len()],
+            });
         }
         Ok(ResourceCache {
             fleet: fleet.revision,
@@ -151,33 +160,37 @@ impl Encoder {
         let classes: Vec<ClassIx> = (0..fleet.classes.len()).map(ClassIx::from).collect();
         let groups: Vec<GroupIx> = (0..fleet.groups.len()).map(GroupIx::from).collect();
         let outcomes: Vec<Vec<RouteOutcome>> =
-            groups.iter().map(|g| classes.iter().map(|c| serving(fleet, plan, *c, *g)).collect()).collect();
+            groups.iter().map(|g| classes.iter().map(|class| serving(fleet, plan, *class, *g)).collect()).collect();
         cache.evict_changed_endpoints(fleet, plan, resolved);
         cache.evict_changed_pools(fleet, &self.discovered);
-        let mut wanted: BTreeMap<(ClassIx, GroupIx), &ClassSplit> = BTreeMap::new();
+        let mut routed_splits: BTreeMap<(ClassIx, GroupIx), &ClassSplit> = BTreeMap::new();
         for group in &groups {
-            let routed = classes.iter().filter(|c| outcomes[group.at()][c.at()] == RouteOutcome::Routed);
-            wanted.extend(routed.filter_map(|c| Some(((*c, *group), plan.split(*c, *group)?))));
+            let routed = classes.iter().filter(|class| outcomes[group.at()][class.at()] == RouteOutcome::Routed);
+            routed_splits.extend(routed.filter_map(|class| Some(((*class, *group), plan.split(*class, *group)?))));
         }
-        self.encode_assignments(cache, fleet, plan, resolved, &wanted)?;
+        self.encode_assignments(cache, fleet, plan, resolved, &routed_splits)?;
         let mut all = Vec::new();
         for (profile, cached) in Profile::all(fleet).into_iter().zip(&mut cache.profiles) {
             for (&group, outcomes) in groups.iter().zip(&outcomes) {
-                let built = &mut cached.routes[group.at()];
-                let own: Vec<RouteOutcome> = cached.clusters.keys().map(|class| outcomes[class.at()]).collect();
-                if built.outcomes != own {
+                let cached_routes = &mut cached.routes[group.at()];
+                let profile_outcomes: Vec<RouteOutcome> =
+                    cached.clusters.keys().map(|class| outcomes[class.at()]).collect();
+                if cached_routes.outcomes != profile_outcomes {
                     let routes = routes::all(fleet, plan, group, profile, &profile.frontends(fleet));
                     self.encoded += routes.len();
-                    built.resources = routes.iter().map(|r| encode(&r.name, r)).collect::<Result<_, _>>()?;
-                    built.outcomes = own;
+                    cached_routes.resources = routes.iter().map(|r| encode(&r.name, r)).collect::<Result<_, _>>()?;
+                    cached_routes.outcomes = profile_outcomes;
                 }
                 let mut resources: Vec<Arc<Resource>> =
-                    built.resources.iter().chain(&cached.common).map(Arc::clone).collect();
-                for (class, cluster) in cached.clusters.iter().filter(|(c, _)| outcomes[c.at()] == RouteOutcome::Routed)
-                {
+                    cached_routes.resources.iter().chain(&cached.common).map(Arc::clone).collect();
+                for (class, cluster) in &cached.clusters {
+                    if outcomes[class.at()] != RouteOutcome::Routed {
+                        continue;
+                    }
                     resources.push(Arc::clone(cluster));
-                    resources
-                        .extend(cache.assignments.get(&(*class, group)).map(|cached| Arc::clone(&cached.resource)));
+                    if let Some(assignment) = cache.assignments.get(&(*class, group)) {
+                        resources.push(Arc::clone(&assignment.resource));
+                    }
                 }
                 all.push(EncodedGroup { group, suffix: profile.suffix(), resources });
             }

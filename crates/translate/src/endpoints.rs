@@ -110,7 +110,7 @@ impl EndpointsByRegion {
         let pools = self.pools.get(&(class, region)).map_or(&[][..], Vec::as_slice);
         // A gateway stands for many pods, so beside other hosts it is weighted by their number. If it is alone in its
         // region it gets no weight, so that a change of its pods causes no update.
-        let shared = pools.len() > 1 || !hosts.is_empty();
+        let has_several_sources = pools.len() > 1 || !hosts.is_empty();
         // While a service migrates to discovery, a listed endpoint is often the same load balancer that is discovered.
         // The listed one is dropped, so that the address appears once.
         let gateways = pools.iter().filter(|pool| pool.is_gateway).flat_map(|pool| &pool.addresses.all);
@@ -119,7 +119,8 @@ impl EndpointsByRegion {
             |host| !matches!(&host.host_identifier, Some(HostIdentifier::Endpoint(e)) if gateways.contains(&e.address)),
         );
         for Pool { addresses, is_gateway } in pools {
-            let weight = (shared && *is_gateway).then(|| (addresses.ready / addresses.all.len().max(1) as u32).max(1));
+            let pods_per_address = addresses.ready / addresses.all.len().max(1) as u32;
+            let weight = (has_several_sources && *is_gateway).then_some(pods_per_address.max(1));
             // Pods get no metadata: there are many, and their locality already names the country. The exception is an
             // access log, because Envoy can log only an endpoint's own metadata.
             let needs_metadata = *is_gateway || self.has_access_log;
@@ -150,8 +151,8 @@ fn addresses(
     // A dual-stack host would become two endpoints, with twice the weight and half of it unreachable from an edge
     // without IPv6. Every edge has IPv4. Envoy's `additional_addresses` could hold both, but DNS does not say which two
     // belong to one host, and `edge-proxy` tries only one.
-    let v4 = found.iter().any(IpAddr::is_ipv4);
-    let found: BTreeSet<_> = found.iter().filter(|a| a.is_ipv4() || !v4).collect();
+    let has_ipv4 = found.iter().any(IpAddr::is_ipv4);
+    let found: BTreeSet<_> = found.iter().filter(|a| a.is_ipv4() || !has_ipv4).collect();
     Ok(found.into_iter().map(|a| (a.to_string(), host.clone())).collect())
 }
 
@@ -159,21 +160,25 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, locations: &Endpoint
     let permitted = (0..fleet.regions.len()).map(RegionIx::from).filter(|region| fleet.permits(split.class, *region));
     let hosts = permitted.map(|region| (region, locations.hosts(fleet, split.class, region)));
     let mut hosts: BTreeMap<RegionIx, Vec<LbEndpoint>> = hosts.filter(|(_, hosts)| !hosts.is_empty()).collect();
-    let mut seen = BTreeSet::new();
+    let mut listed = BTreeSet::new();
     let mut priorities: Vec<Vec<(RegionIx, u32)>> = Vec::new();
     // Envoy passes `drop_overloads` to its workers only when hosts or weights change, and would otherwise keep dropping
     // the old share. So the weights are scaled by a factor derived from the shed share, which preserves their ratios.
     let shed_bps = if let Serving::Routed { shed } = split.serving { u32::from(shed.get()) } else { 0 };
     let factor = 1 + shed_bps;
-    let first: Vec<(RegionIx, u32)> =
+    let plan_weights: Vec<(RegionIx, u32)> =
         split.weights.iter().map(|w| (w.region, u32::from(w.share.get()) * factor)).collect();
     let rings = split.spill.iter().map(|ring| ring_weights(fleet, ring));
-    for ring in std::iter::once(first).chain(rings) {
-        let mut included: Vec<(RegionIx, u32)> = ring
-            .into_iter()
-            .filter(|(region, weight)| *weight > 0 && hosts.contains_key(region))
-            .filter(|(region, _)| seen.insert(*region))
-            .collect();
+    for ring in std::iter::once(plan_weights).chain(rings) {
+        // A region is listed only in the first priority that gives it a weight.
+        let mut included: Vec<(RegionIx, u32)> = Vec::new();
+        for (region, weight) in ring {
+            let is_usable = weight > 0 && hosts.contains_key(&region);
+            if is_usable && !listed.contains(&region) {
+                listed.insert(region);
+                included.push((region, weight));
+            }
+        }
         included.sort_unstable();
         // Envoy requires priorities without gaps, so a ring with no usable region takes no number.
         if !included.is_empty() {
@@ -181,7 +186,7 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, locations: &Endpoint
         }
     }
     let mut endpoints = Vec::new();
-    let last = priorities.len();
+    let draining_priority = priorities.len();
     for (priority, ring) in priorities.into_iter().enumerate() {
         for (region, weight) in ring {
             let hosts = hosts.remove(&region).unwrap_or_default();
@@ -193,7 +198,7 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, locations: &Endpoint
     }
     for (region, mut hosts) in hosts {
         hosts.iter_mut().for_each(|host| host.health_status = HealthStatus::Draining as i32);
-        endpoints.push(locality_endpoints(fleet, locations, region, last, hosts));
+        endpoints.push(locality_endpoints(fleet, locations, region, draining_priority, hosts));
     }
     let policy =
         Policy { drop_overloads: shed(shed_bps), overprovisioning_factor: uint(OVERPROVISIONING), ..Policy::default() };

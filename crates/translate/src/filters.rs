@@ -46,7 +46,11 @@ pub(crate) fn chain(services: &[&Service], own: &[EnvoyFilter]) -> Vec<HttpFilte
         disabled: true,
         ..http_filter(BUFFER, any(&Buffer { max_request_bytes: uint(1) }))
     });
-    own.iter().map(raw).chain(jwt(services)).chain(buffer).chain([http_filter(ROUTER, any(&router()))]).collect()
+    let mut filters: Vec<HttpFilter> = own.iter().map(raw).collect();
+    filters.extend(jwt(services));
+    filters.extend(buffer);
+    filters.push(http_filter(ROUTER, any(&router())));
+    filters
 }
 
 /// A router that removes reserved headers. It does so after routing, because one of them may be a class header.

@@ -60,6 +60,7 @@ impl<'a> Profile<'a> {
 }
 
 impl<'a> Frontend<'a> {
+    /// A frontend on loopback, still without a port, whose requests are all for `service`.
     fn single(name: String, service: ServiceIx, class: Option<ClassIx>) -> Self {
         let settings = ListenerSettings::default();
         let services = vec![service];
@@ -86,6 +87,7 @@ impl<'a> Frontend<'a> {
     }
 }
 
+/// One frontend for each listener name. Services that share a listener add their certificates to it.
 fn edge(fleet: &Fleet) -> Vec<Frontend<'_>> {
     let mut by_name = BTreeMap::new();
     for (i, service) in fleet.services.iter().enumerate() {
@@ -145,9 +147,8 @@ fn grpc(fleet: &Fleet) -> Vec<Frontend<'_>> {
     let mut targets: BTreeMap<String, BTreeMap<ServiceIx, Option<ClassIx>>> = BTreeMap::new();
     for (i, service) in fleet.services.iter().enumerate().filter(|(_, service)| supports_grpc_clients(fleet, service)) {
         let mut add = |name: String, class| targets.entry(name).or_default().insert(i.into(), class);
-        for name in
-            service.domains.iter().filter(|domain| !domain.contains('*')).cloned().chain([service.name.to_string()])
-        {
+        let exact_domains = service.domains.iter().filter(|domain| !domain.contains('*'));
+        for name in exact_domains.cloned().chain([service.name.to_string()]) {
             add(name, None);
         }
         for class in &service.classes {

@@ -67,8 +67,8 @@ pub(crate) fn all(
             && frontend.has_trusted_hops()
         {
             let manager = connection_manager(fleet, frontend, name.clone());
-            chains
-                .push(chain(http_filter(&HttpConnectionManager { xff_num_trusted_hops: 1, ..manager }), &hops.ranges));
+            let trusting_manager = HttpConnectionManager { xff_num_trusted_hops: 1, ..manager };
+            chains.push(chain(http_filter(&trusting_manager), &hops.ranges));
         }
         all.push(listener(name, address, *port, settings, chains)?);
         if let Some(port) = frontend.redirect_port() {
@@ -240,6 +240,7 @@ pub(crate) fn basic_manager(name: &str, routes: RouteSpecifier, settings: &Liste
 
 /// Adds `retry-after` and the reason to the bare 503 that Envoy returns for a request dropped by `drop_overloads`.
 fn shed_reply() -> ResponseMapper {
+    // `DO` is Envoy's response flag for such a drop.
     let flags = ResponseFlagFilter { flags: vec!["DO".to_owned()] };
     ResponseMapper {
         filter: Some(AccessLogFilter { filter_specifier: Some(FilterSpecifier::ResponseFlagFilter(flags)) }),

@@ -33,7 +33,9 @@ pub(crate) fn only_class(own: ClassHeader<'_>, all: &[ClassHeader<'_>]) -> Vec<H
         }
         // The own value contains the other, as `eu-de` does `eu`, so ruling out that substring would rule out the class
         // itself. Only the other value as a whole, and any list of values, can be ruled out.
-        matchers.push(not(value(name, MatchPattern::Exact(other.to_owned()), !own_value.eq_ignore_ascii_case(other))));
+        // If the two differ only in case, ignoring case would rule out the class too.
+        let ignore_case = !own_value.eq_ignore_ascii_case(other);
+        matchers.push(not(value(name, MatchPattern::Exact(other.to_owned()), ignore_case)));
         let no_list = not(value(name, MatchPattern::Contains(",".to_owned()), false));
         if !own_value.contains(',') && !matchers.contains(&no_list) {
             matchers.push(no_list);
@@ -78,8 +80,9 @@ pub(crate) fn malformed_hosts(own: &[String], listener: &BTreeSet<String>) -> Ve
     patterns.extend([MatchPattern::Prefix(".".to_owned()), MatchPattern::Suffix(".".to_owned())]);
     patterns.push(MatchPattern::Exact(String::new()));
     let is_more_specific = |domain: &&String| {
-        own.iter().any(|wildcard| covers(wildcard, domain))
-            && !own.iter().any(|mine| mine == *domain || covers(domain, mine))
+        let is_under_own_wildcard = own.iter().any(|wildcard| covers(wildcard, domain));
+        let includes_own_domain = own.iter().any(|mine| mine == *domain || covers(domain, mine));
+        is_under_own_wildcard && !includes_own_domain
     };
     for domain in listener.iter().filter(is_more_specific) {
         // Envoy removes one port before it matches hosts, so `domain:80` goes to its own virtual host. If such a host

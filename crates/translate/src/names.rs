@@ -73,14 +73,15 @@ impl EndpointAddressIndex {
     /// is left out, because its requests cannot be attributed.
     #[must_use]
     pub fn of(fleet: &Fleet, resolved: &ResolvedHosts) -> Self {
+        // `None` marks an address that several endpoints have.
         let mut by_service: BTreeMap<String, BTreeMap<SocketAddr, Option<EndpointIx>>> = BTreeMap::new();
-        for (i, e) in fleet.endpoints.iter().enumerate() {
-            let known = by_service.entry(fleet.services[e.service.at()].name.to_string()).or_default();
-            let literal: Option<IpAddr> = e.host.parse().ok();
-            let named = if literal.is_none() { resolved.get(&e.host.to_ascii_lowercase()) } else { None };
+        for (index, endpoint) in fleet.endpoints.iter().enumerate() {
+            let owners = by_service.entry(fleet.services[endpoint.service.at()].name.to_string()).or_default();
+            let literal: Option<IpAddr> = endpoint.host.parse().ok();
+            let named = if literal.is_none() { resolved.get(&endpoint.host.to_ascii_lowercase()) } else { None };
             for ip in literal.iter().chain(named.into_iter().flatten()) {
-                let owner = known.entry(SocketAddr::new(*ip, e.port)).or_insert(Some(i.into()));
-                if *owner != Some(EndpointIx::from(i)) {
+                let owner = owners.entry(SocketAddr::new(*ip, endpoint.port)).or_insert(Some(index.into()));
+                if *owner != Some(EndpointIx::from(index)) {
                     *owner = None;
                 }
             }

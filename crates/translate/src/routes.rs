@@ -163,6 +163,7 @@ impl Builder<'_> {
         &self.fleet.services[self.service.at()]
     }
 
+    /// One virtual host for the domains that select no class, and one for each that does.
     fn virtual_hosts(&self) -> Vec<VirtualHost> {
         let service = self.service();
         let by_host = class_hosts(self.fleet, self.service());
@@ -182,12 +183,16 @@ impl Builder<'_> {
             let typed_per_filter_config = filters::token_requirement(service).into_iter().collect();
             VirtualHost { name, domains, routes, typed_per_filter_config, ..VirtualHost::default() }
         };
-        let shared: Vec<String> =
-            domains(self.frontend, service).into_iter().filter(|d| !by_host.contains_key(d)).collect();
-        let shared = (!shared.is_empty()).then(|| host(service.name.to_string(), shared, None));
-        let own =
-            by_host.into_iter().map(|(name, class)| host(format!("{}@{name}", service.name), vec![name], Some(class)));
-        shared.into_iter().chain(own).collect()
+        let mut hosts = Vec::new();
+        let general_domains: Vec<String> =
+            domains(self.frontend, service).into_iter().filter(|domain| !by_host.contains_key(domain)).collect();
+        if !general_domains.is_empty() {
+            hosts.push(host(service.name.to_string(), general_domains, None));
+        }
+        for (domain, class) in by_host {
+            hosts.push(host(format!("{}@{domain}", service.name), vec![domain], Some(class)));
+        }
+        hosts
     }
 
     /// All routes for the requests that meet `conditions`, which belong to `class`.
@@ -205,9 +210,9 @@ impl Builder<'_> {
         let mut all = Vec::new();
         for (i, route) in routes.iter().enumerate() {
             let backend = route.options.backend.as_ref().and_then(|backend| fleet.service(backend));
-            let class = backend
-                .and_then(|backend| fleet.class_of(backend, fleet.classes[class.at()].name.as_str()))
-                .unwrap_or(class);
+            // A request that is passed to another service belongs to that service's class of the same name.
+            let class_name = fleet.classes[class.at()].name.as_str();
+            let class = backend.and_then(|backend| fleet.class_of(backend, class_name)).unwrap_or(class);
             let name = format!("{name}#{i}");
             for path in actions::matches(route, conditions) {
                 match self.unavailable(class, path.matched.clone(), &name) {

@@ -109,12 +109,12 @@ pub(crate) fn rules(
         combinations = combinations.iter().flat_map(|so_far| kind.iter().map(|choice| so_far.and(choice))).collect();
     }
 
-    let alone = |selected: Selected| move |matcher: HeaderMatcher| (Conditions::from(vec![matcher]), selected);
+    let rule_for = |selected: Selected| move |matcher: HeaderMatcher| (Conditions::from(vec![matcher]), selected);
     let prefixes: Vec<&str> = selectors.paths.iter().map(|(_, prefix)| *prefix).collect();
     let mut rules: Vec<_> =
-        matchers::ambiguous_paths(&prefixes).into_iter().map(alone(Selected::AmbiguousPath)).collect();
+        matchers::ambiguous_paths(&prefixes).into_iter().map(rule_for(Selected::AmbiguousPath)).collect();
     rules.extend(
-        matchers::misspelled_class_headers(&selectors.class_headers()).into_iter().map(alone(Selected::NoClass)),
+        matchers::misspelled_class_headers(&selectors.class_headers()).into_iter().map(rule_for(Selected::NoClass)),
     );
     let fallback = names::unmatched(fleet, service);
     for choice in combinations {
@@ -164,7 +164,8 @@ impl Selectors<'_> {
                 Conditions { headers: vec![matchers::single_token()], claims: vec![matchers::claim(name, value)] };
             Choice::new(conditions, Some(class), true)
         };
-        let no_token = Vec::from_iter((!self.claims.is_empty()).then(|| matchers::presence("authorization", false)));
+        let no_token =
+            if self.claims.is_empty() { Vec::new() } else { vec![matchers::presence("authorization", false)] };
         self.claims.iter().map(with).chain([Choice::new(no_token, None, false)]).collect()
     }
 
@@ -178,8 +179,9 @@ impl Selectors<'_> {
             return self.headers.iter().map(with).chain([absent]).collect();
         }
         // A service's classes all use one header name, so testing for the first is enough.
-        let present = all.first().map(|(name, _)| Choice::new(vec![matchers::presence(name, true)], None, false));
-        present.map(|choice| Choice { has_untrusted_header: true, ..choice }).into_iter().chain([absent]).collect()
+        let Some((name, _)) = all.first() else { return vec![absent] };
+        let present = Choice::new(vec![matchers::presence(name, true)], None, false);
+        vec![Choice { has_untrusted_header: true, ..present }, absent]
     }
 
     fn by_path(&self) -> Vec<Choice> {

@@ -53,7 +53,9 @@ impl Publisher {
     /// Sets the database routes published with every later plan. Returns true if they changed and the caller should
     /// publish again.
     pub fn route(&mut self, routes: Vec<DatabaseRoute>) -> bool {
-        std::mem::replace(&mut self.routes, routes) != self.routes
+        let changed = self.routes != routes;
+        self.routes = routes;
+        changed
     }
 
     /// The addresses of discovered pools.

@@ -149,8 +149,15 @@ fn name_matcher(name: &str) -> SubjectAltNameMatcher {
 }
 
 fn name_pattern(name: &str) -> StringMatcher {
-    let exact = || MatchPattern::Exact(name.parse::<IpAddr>().map_or_else(|_| name.to_owned(), |ip| ip.to_string()));
-    string_matcher(name.strip_suffix('*').map_or_else(exact, |prefix| MatchPattern::Prefix(prefix.to_owned())), false)
+    let pattern = if let Some(prefix) = name.strip_suffix('*') {
+        MatchPattern::Prefix(prefix.to_owned())
+    } else if let Ok(ip) = name.parse::<IpAddr>() {
+        // An address has several spellings, and this is the canonical one.
+        MatchPattern::Exact(ip.to_string())
+    } else {
+        MatchPattern::Exact(name.to_owned())
+    };
+    string_matcher(pattern, false)
 }
 
 fn socket(context: &impl Name) -> TransportSocket {
@@ -160,6 +167,7 @@ fn socket(context: &impl Name) -> TransportSocket {
     }
 }
 
+/// The SDS secret with this name, which spells out the paths of a key pair or of a CA bundle.
 pub(crate) fn secret(name: &str) -> Secret {
     let authorities =
         || secret::Type::ValidationContext(CertificateValidationContext { trusted_ca: ca(name), ..Default::default() });
