@@ -33,14 +33,18 @@ fn in_units(text: &str, unit_nanos: u128) -> Result<u64, DurationError> {
     exact.and_then(|nanos| u64::try_from(nanos / unit_nanos).ok()).ok_or_else(|| DurationError(text.to_owned()))
 }
 
+/// Adds up terms such as `1h` and `30min`. Each must have a smaller unit than the one before.
 fn nanos(mut text: &str) -> Option<u128> {
     let mut sum = 0_u128;
     let mut previous_unit = u128::MAX;
     loop {
-        let (number, rest) = text.split_at(text.find(char::is_alphabetic)?);
-        let (unit, rest) = rest.split_at(rest.find(|c: char| !c.is_alphabetic()).unwrap_or(rest.len()));
+        let number_end = text.find(char::is_alphabetic)?;
+        let (number, rest) = text.split_at(number_end);
+        let unit_end = rest.find(|c: char| !c.is_alphabetic()).unwrap_or(rest.len());
+        let (unit, rest) = rest.split_at(unit_end);
         let &(_, micros) = UNITS.iter().find(|(names, micros)| names.contains(&unit) && *micros < previous_unit)?;
-        sum = sum.checked_add(term_nanos(number.trim(), micros)?)?;
+        let term = term_nanos(number.trim(), micros)?;
+        sum = sum.checked_add(term)?;
         if rest.is_empty() {
             return Some(sum);
         }
@@ -49,14 +53,19 @@ fn nanos(mut text: &str) -> Option<u128> {
     }
 }
 
+/// A decimal `number` of units that are `micros` long, in nanoseconds. `None` unless that is a whole number.
 fn term_nanos(number: &str, micros: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    if ![whole, fraction].iter().all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit())) {
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
+    if !is_digits(whole) || !is_digits(fraction) {
         return None;
     }
     let fraction = fraction.trim_end_matches('0');
-    let divisor = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(micros * 1_000)?;
+    // To stay in integers, 1.25 is computed as 125 / 100.
+    let decimals = u32::try_from(fraction.len()).ok()?;
+    let divisor = 10_u128.checked_pow(decimals)?;
+    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let scaled = digits.checked_mul(micros * 1_000)?;
     scaled.is_multiple_of(divisor).then_some(scaled / divisor)
 }
 

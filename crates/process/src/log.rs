@@ -29,7 +29,8 @@ struct LogLines<W>(W);
 impl<W: Write> Write for LogLines<W> {
     /// The subscriber passes one whole event in each call.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let line = crate::terminal::escape(&String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event))) + "\n";
+        let text = String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event));
+        let line = crate::terminal::escape(&text) + "\n";
         let _ = self.0.write_all(line.as_bytes());
         Ok(event.len())
     }

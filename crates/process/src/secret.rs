@@ -24,7 +24,8 @@ pub fn read(path: &Path) -> Result<String, SecretError> {
     // Checking the open file, not the path, leaves no gap in which the file could be replaced.
     let file = File::open(path).map_err(unreadable)?;
     let metadata = file.metadata().map_err(unreadable)?;
-    if !is_private(metadata.mode(), metadata.uid() == 0 && is_own_group(metadata.gid().into())) {
+    let shared_by_root = metadata.uid() == 0 && is_own_group(metadata.gid().into());
+    if !is_private(metadata.mode(), shared_by_root) {
         return Err(SecretError::Exposed { path: path.to_owned(), mode: metadata.mode() & 0o777 });
     }
     text::read_limited(file, text::SIZE_MAX).and_then(|bytes| text::decode(&bytes)).map_err(unreadable)
@@ -34,7 +35,8 @@ pub fn read(path: &Path) -> Result<String, SecretError> {
 /// umask leaves by accident. As in PostgreSQL, it is allowed only if root shares the file with a group of this process.
 fn is_private(mode: u32, shared_by_root: bool) -> bool {
     let is_read_only = mode & 0o200 == 0;
-    let forbidden = if is_read_only || shared_by_root { 0o037 } else { 0o077 };
+    let group_may_read = is_read_only || shared_by_root;
+    let forbidden = if group_may_read { 0o037 } else { 0o077 };
     mode & forbidden == 0
 }
 

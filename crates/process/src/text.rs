@@ -21,7 +21,9 @@ pub fn read_lossy(path: &Path) -> io::Result<String> {
 /// Reads all of `file`, unless it has more than `limit` bytes, which must be whole MiB.
 pub fn read_limited(file: File, limit: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    if file.take(limit as u64 + 1).read_to_end(&mut bytes)? > limit {
+    // One byte beyond the limit shows that the file is too large.
+    let length = file.take(limit as u64 + 1).read_to_end(&mut bytes)?;
+    if length > limit {
         return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it exceeds the limit of {} MiB", limit >> 20)));
     }
     Ok(bytes)
