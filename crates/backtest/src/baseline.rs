@@ -1,4 +1,7 @@
 //! Baseline policies to compare the controller with. All except static-best see one tick at a time.
+//!
+//! A *layout* is a placement of the load, given as an index into [`Game::layouts`]. A *row* holds the cost of one tick
+//! in each layout. A *flap* is a move back to a region that was left within the last four hours.
 
 use crate::oracle::{Game, Hindsight, Hop, Oracle, Route, UNREACHABLE_COST};
 use tidegate_domain::Millis;
@@ -55,8 +58,11 @@ impl Baseline {
     #[must_use]
     pub fn route(self, game: &Game) -> Route {
         if self == Self::StaticBest {
-            let others = (0..game.open.len()).filter(|k| game.open[*k]).map(|k| vec![(0, k)]);
-            return [Vec::new()].into_iter().chain(others).min_by_key(|route| game.cost(route)).unwrap_or_default();
+            let stay_home = Route::new();
+            let open_layouts = (0..game.open.len()).filter(|layout| game.open[*layout]);
+            let move_at_once = open_layouts.map(|layout| vec![(0, layout)]);
+            let routes = std::iter::once(stay_home).chain(move_at_once);
+            return routes.min_by_key(|route| game.cost(route)).unwrap_or_default();
         }
         let mut player = Player::new(self, game);
         game.rows().for_each(|row| player.play(row));
@@ -156,7 +162,13 @@ impl<'a> Player<'a> {
         }
         if rule == Baseline::WorkFunction {
             memory = (0..memory.len())
-                .map(|k| if game.open[k] || k == game.home { game.moves[game.home][k] } else { UNREACHABLE_COST })
+                .map(|layout| {
+                    if game.open[layout] || layout == game.home {
+                        game.moves[game.home][layout]
+                    } else {
+                        UNREACHABLE_COST
+                    }
+                })
                 .collect();
         }
         Self { rule, tracker, memory, uniform: game.is_uniform() }
@@ -175,10 +187,10 @@ impl<'a> Player<'a> {
             Baseline::StaticHome | Baseline::StaticBest => None,
             Baseline::Greedy => self.cheapest(row),
             Baseline::Greedy20 => self.much_cheaper(row),
-            Baseline::Greedy20Dwell => self.much_cheaper(row).filter(|k| self.tracker.can_move(*k)),
-            Baseline::FourHour => {
-                self.cheapest(row).filter(|k| self.pays_in_four_hours(row, *k) && self.tracker.can_move(*k))
-            }
+            Baseline::Greedy20Dwell => self.much_cheaper(row).filter(|layout| self.tracker.can_move(*layout)),
+            Baseline::FourHour => self
+                .cheapest(row)
+                .filter(|layout| self.pays_in_four_hours(row, *layout) && self.tracker.can_move(*layout)),
             Baseline::RentOrBuy => self.rent_or_buy(row),
             Baseline::WorkFunction => self.work_function(row),
         };
@@ -190,17 +202,17 @@ impl<'a> Player<'a> {
     /// The open layouts other than the current one.
     fn others(&self) -> impl Iterator<Item = usize> {
         let open = &self.tracker.game.open;
-        (0..open.len()).filter(|k| *k != self.tracker.at && open[*k])
+        (0..open.len()).filter(|layout| *layout != self.tracker.at && open[*layout])
     }
 
     /// The cheapest layout, if it is cheaper than the current one.
     fn cheapest(&self, row: &[i128]) -> Option<usize> {
-        self.others().filter(|k| row[*k] < row[self.tracker.at]).min_by_key(|k| row[*k])
+        self.others().filter(|layout| row[*layout] < row[self.tracker.at]).min_by_key(|layout| row[*layout])
     }
 
     /// The cheapest layout, if it saves more than a fifth.
     fn much_cheaper(&self, row: &[i128]) -> Option<usize> {
-        self.cheapest(row).filter(|k| 5 * row[*k] < 4 * row[self.tracker.at])
+        self.cheapest(row).filter(|layout| 5 * row[*layout] < 4 * row[self.tracker.at])
     }
 
     fn pays_in_four_hours(&self, row: &[i128], to: usize) -> bool {
@@ -216,8 +228,10 @@ impl<'a> Player<'a> {
             *regret = (*regret + row[at] - cost).max(0);
         }
         let moves = &game.moves[at];
-        let paid_for = self.others().filter(|k| self.memory[*k] >= moves[*k].max(1) && self.tracker.can_move(*k));
-        let to = paid_for.min_by_key(|k| moves[*k] - self.memory[*k])?;
+        let paid_for = self
+            .others()
+            .filter(|layout| self.memory[*layout] >= moves[*layout].max(1) && self.tracker.can_move(*layout));
+        let to = paid_for.min_by_key(|layout| moves[*layout] - self.memory[*layout])?;
         self.memory.fill(0);
         Some(to)
     }
@@ -229,17 +243,19 @@ impl<'a> Player<'a> {
         for (total, cost) in work.iter_mut().zip(row) {
             *total += cost;
         }
-        let least = (0..row.len()).min_by_key(|k| work[*k]).unwrap_or(at);
-        for to in (0..row.len()).filter(|k| game.open[*k]) {
+        let least = (0..row.len()).min_by_key(|layout| work[*layout]).unwrap_or(at);
+        for to in (0..row.len()).filter(|layout| game.open[*layout]) {
             // If every move costs the same, the best source is the same for every target.
             let sources = if self.uniform { least..least + 1 } else { 0..row.len() };
             work[to] = sources.map(|from| work[from] + game.moves[from][to]).fold(work[to], i128::min);
         }
         let work = &self.memory;
-        let leads_here = |k: usize| work[k] + game.moves[k][at] <= work[at];
+        let leads_here = |layout: usize| work[layout] + game.moves[layout][at] <= work[at];
         // A free move is made only to a layout that is cheaper in this tick.
-        let is_worthwhile = |k: usize| game.moves[at][k] > 0 || row[k] < row[at];
-        let candidates = self.others().filter(|k| leads_here(*k) && is_worthwhile(*k) && self.tracker.can_move(*k));
-        candidates.min_by_key(|k| (work[*k], row[*k]))
+        let is_worthwhile = |layout: usize| game.moves[at][layout] > 0 || row[layout] < row[at];
+        let candidates = self
+            .others()
+            .filter(|layout| leads_here(*layout) && is_worthwhile(*layout) && self.tracker.can_move(*layout));
+        candidates.min_by_key(|layout| (work[*layout], row[*layout]))
     }
 }

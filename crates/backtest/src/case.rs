@@ -45,10 +45,11 @@ impl Case {
     /// An empty case starting on 2025-01-01. Round trips take 10 ms within an area and 100 ms between areas.
     #[must_use]
     pub fn new(fleet: Fleet, ticks: usize) -> Self {
-        let from = |at: RegionIx| {
-            fleet.regions.iter().map(|r| Millis(if r.area == fleet.regions[at.at()].area { 10 } else { 100 })).collect()
+        let rtts_from = |source: RegionIx| {
+            let area = fleet.regions[source.at()].area;
+            fleet.regions.iter().map(|region| Millis(if region.area == area { 10 } else { 100 })).collect()
         };
-        let rtts = fleet.vantages.iter().map(|v| from(v.region)).collect();
+        let rtts = fleet.vantages.iter().map(|vantage| rtts_from(vantage.region)).collect();
         let origin = Origin::default();
         let start = Wall(1_735_689_600_000);
         Self { origin, fleet: Arc::new(fleet), start, ticks, readings: Vec::new(), rtts, caveats: Vec::new() }
@@ -77,7 +78,8 @@ impl Case {
     #[must_use]
     pub fn shuffled_after(&self, time: Millis, seed: u64) -> Self {
         let mut other = self.clone();
-        let future = &mut other.readings[self.readings.partition_point(|r| r.available_at <= self.start + time)..];
+        let first_later = self.readings.partition_point(|r| r.available_at <= self.start + time);
+        let future = &mut other.readings[first_later..];
         let mut facts: Vec<FeedFact> = future.iter().map(|r| r.fact.clone()).collect();
         facts.shuffle(&mut seeded(seed));
         future.iter_mut().zip(facts).for_each(|(reading, fact)| reading.fact = fact);

@@ -144,30 +144,35 @@ impl Side {
 
 /// Replays the traces under both policies. Each uses the fleet from `options`, else its own, else the other's.
 pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> Result<PolicyDiff, BacktestError> {
-    let with = |own: &Policy, other: &Policy| Options {
+    let options_for = |own: &Policy, other: &Policy| Options {
         fleet: [&options.fleet, &own.fleet, &other.fleet].into_iter().find_map(Clone::clone),
         ..*options
     };
-    let before = with(old, new);
-    let after = with(new, old);
-    let (countries, other) = countries([old, new], before.fleet.iter().chain(&after.fleet));
+    let before = options_for(old, new);
+    let after = options_for(new, old);
+    let (countries, unnamed_country) = countries([old, new], before.fleet.iter().chain(&after.fleet));
     let mut diff = PolicyDiff { api_version: FORMAT, classes_made_up: before.fleet.is_none(), ..PolicyDiff::default() };
     diff.notes.extend(traces.notes.iter().cloned());
     let mut changed: BTreeMap<PermissionChange, BTreeSet<&str>> = BTreeMap::new();
     for (old_series, new_series) in series(traces, &before)?.iter().zip(&series(traces, &after)?) {
         let title = old_series.title;
         let pairs = old_series.recipes.par_iter().zip(&new_series.recipes);
-        let pairs = pairs.map(|(a, b)| Ok([side(&a(), old, &countries)?, side(&b(), new, &countries)?]));
+        let pairs = pairs.map(|(make_old_case, make_new_case)| {
+            let old_side = side(&make_old_case(), old, &countries)?;
+            let new_side = side(&make_new_case(), new, &countries)?;
+            Ok([old_side, new_side])
+        });
         for sides in pairs.collect::<Result<Vec<_>, BacktestError>>()? {
-            let Origin { trace, source, prices, .. } = &sides[0].origin;
+            let [old_side, new_side] = &sides;
+            let Origin { trace, source, prices, .. } = &old_side.origin;
             diff.replayed.insert(format!("{title}: {trace} ({source}; prices {prices})"));
             for query in sides.iter().flat_map(|side| side.outcomes.keys()) {
-                let was = sides[0].outcome(query);
-                let is = sides[1].outcome(query);
-                if was != is {
+                let old_outcome = old_side.outcome(query);
+                let new_outcome = new_side.outcome(query);
+                if old_outcome != new_outcome {
                     let change = PermissionChange {
-                        widens: is > was,
-                        overruled: was.max(is) != PolicyOutcome::Allowed,
+                        widens: new_outcome > old_outcome,
+                        overruled: old_outcome.max(new_outcome) != PolicyOutcome::Allowed,
                         class: query.class.clone(),
                         country: query.country,
                     };
@@ -181,7 +186,11 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
         let list = if widens { &mut diff.widened } else { &mut diff.narrowed };
         list.push(Permission {
             class,
-            country: if Some(country) == other { "any other country".to_owned() } else { country.to_string() },
+            country: if Some(country) == unnamed_country {
+                "any other country".to_owned()
+            } else {
+                country.to_string()
+            },
             kinds: kinds.into_iter().collect(),
             effective: !overruled,
         });
@@ -212,17 +221,18 @@ fn countries<'a>(
         }
     }
     // ISO 3166 gives no country a code that begins with X.
-    let other = ('A'..='Z').filter_map(|c| Jurisdiction::new(&format!("X{c}")).ok()).find(|code| !all.contains(code));
-    all.extend(other);
-    (all, other)
+    let mut unassigned = ('A'..='Z').filter_map(|c| Jurisdiction::new(&format!("X{c}")).ok());
+    let unnamed_country = unassigned.find(|code| !all.contains(code));
+    all.extend(unnamed_country);
+    (all, unnamed_country)
 }
 
 fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Result<Side, BacktestError> {
     let fleet = &case.fleet;
-    let done = replay(case, policy)?;
+    let replayed = replay(case, policy)?;
     let market = Market::of(case, |r| r.at);
     let mut steps = BTreeMap::new();
-    for ((class, group), path) in &done.paths {
+    for ((class, group), path) in &replayed.paths {
         let name = format!("{}@{}", fleet.class_name(*class), fleet.groups[group.at()].name);
         for step in path {
             let placement = match (shares_message(&step.weights, fleet), step.shed.get()) {
@@ -236,7 +246,7 @@ fn side(case: &Case, policy: &Policy, countries: &BTreeSet<Jurisdiction>) -> Res
         }
     }
     let bill = |subject: &MoveUnit| {
-        PathScorer { subject, rates: &subject.rates(&market), mask: &done.mask }.score(&subject.path(&done))
+        PathScorer { subject, rates: &subject.rates(&market), mask: &replayed.mask }.score(&subject.path(&replayed))
     };
     let score = MoveUnit::all(case, &market).iter().map(bill).reduce(|sum, one| sum.plus(&one)).unwrap_or_default();
     Ok(Side {

@@ -71,12 +71,18 @@ pub(crate) fn country(zone: &str) -> Jurisdiction {
 #[must_use]
 pub fn site(provider: &str, region: &str) -> (RegionName, Jurisdiction) {
     let region = name(region);
-    let begins = |start: &&str| {
-        let digit = |c: char| c.is_ascii_digit();
-        region.as_str().strip_prefix(*start).is_some_and(|rest| !(start.ends_with(digit) && rest.starts_with(digit)))
-    };
-    let known = COUNTRIES.iter().find(|(_, starts)| starts.iter().any(begins));
-    (RegionName { provider: name(provider), region }, country(known.map_or("ZZ", |found| found.0)))
+    let known = COUNTRIES.iter().find(|(_, prefixes)| prefixes.iter().any(|prefix| has_prefix(&region, prefix)));
+    let code = known.map_or("ZZ", |(code, _)| *code);
+    (RegionName { provider: name(provider), region }, country(code))
+}
+
+/// Whether the region's name starts with `prefix`. A prefix must not end in the middle of a number, or `europe-west1`
+/// (Belgium) would match `europe-west12` (Italy).
+fn has_prefix(region: &Name, prefix: &str) -> bool {
+    let Some(rest) = region.as_str().strip_prefix(prefix) else { return false };
+    let is_digit = |c: char| c.is_ascii_digit();
+    let splits_a_number = prefix.ends_with(is_digit) && rest.starts_with(is_digit);
+    !splits_a_number
 }
 
 /// A note for each site whose country is unknown, since rules about its real country would not apply.
@@ -93,21 +99,25 @@ pub fn synthetic(sites: &[(RegionName, Jurisdiction)], home: usize, migrations: 
     fleet.rules.share_cap = Bps::FULL;
     fleet.areas.push(Area { name: name("world"), rings: vec![vec![0.into()]] });
     fleet.groups.push(ClientGroup { name: name("clients"), area: 0.into(), jurisdiction: sites[home].1 });
-    let outside = ["outside-a", "outside-b"].map(|provider| site(provider, "vantage"));
-    for (at, (mut named, jurisdiction)) in sites.iter().cloned().chain(outside).enumerate() {
-        if fleet.region(&named).is_some() {
-            named.region = name(&format!("c{at}-{}", named.region));
+    let vantage_sites = ["outside-a", "outside-b"].map(|provider| site(provider, "vantage"));
+    for (at, (mut region_name, jurisdiction)) in sites.iter().cloned().chain(vantage_sites).enumerate() {
+        if fleet.region(&region_name).is_some() {
+            region_name.region = name(&format!("c{at}-{}", region_name.region));
         }
-        let provider = fleet.provider(&named.provider).unwrap_or_else(|| {
-            fleet.providers.push(Provider { name: named.provider.clone() });
+        let provider = fleet.provider(&region_name.provider).unwrap_or_else(|| {
+            fleet.providers.push(Provider { name: region_name.provider.clone() });
             (fleet.providers.len() - 1).into()
         });
         let vantage_only = at >= sites.len();
         if vantage_only {
-            fleet.vantages.push(Vantage { name: named.provider.clone(), region: at.into(), gossip: String::new() });
+            fleet.vantages.push(Vantage {
+                name: region_name.provider.clone(),
+                region: at.into(),
+                gossip: String::new(),
+            });
         }
         fleet.regions.push(Region {
-            name: named,
+            name: region_name,
             provider,
             jurisdiction,
             area: 0.into(),
@@ -130,17 +140,17 @@ pub fn synthetic(sites: &[(RegionName, Jurisdiction)], home: usize, migrations: 
 
 fn add_service(fleet: &mut Fleet, sites: usize, migration_cost: PicoDollars) {
     let at = fleet.services.len();
-    let called = format!("service-{}", at + 1);
+    let service_name = format!("service-{}", at + 1);
     let second = Millis(1_000);
     fleet.services.push(Service {
-        name: name(&called),
+        name: name(&service_name),
         listener: Listener {
             name: name("public"),
             address: "0.0.0.0".to_owned(),
             port: 443,
             settings: Default::default(),
         },
-        domains: vec![called.clone()],
+        domains: vec![service_name.clone()],
         routes: Vec::new(),
         classes: vec![at.into()],
         unmatched: Some(at.into()),
@@ -156,7 +166,7 @@ fn add_service(fleet: &mut Fleet, sites: usize, migration_cost: PicoDollars) {
         },
     });
     fleet.endpoints.extend((0..sites).map(|site| Endpoint {
-        name: name(&format!("{called}-{site}")),
+        name: name(&format!("{service_name}-{site}")),
         service: at.into(),
         region: site.into(),
         host: format!("{site}.invalid"),
@@ -166,7 +176,7 @@ fn add_service(fleet: &mut Fleet, sites: usize, migration_cost: PicoDollars) {
         name: name("any"),
         service: at.into(),
         permitted: Permitted::Anywhere,
-        matched_by: ClassMatch::Host(called),
+        matched_by: ClassMatch::Host(service_name),
         client_can_set: false,
         priority: 0,
         demand: vec![Demand { group: 0.into(), load: LOAD }],

@@ -19,8 +19,8 @@ impl Availability {
     #[must_use]
     pub fn generated(seed: u64, sites: usize, days: u64, tick: Millis) -> Self {
         let mut rng = seeded(seed);
-        let mut made = Self { name: format!("generated-{seed}"), generated: true, tick, sites: Vec::new() };
-        let ticks = made.ticks_of(days);
+        let mut trace = Self { name: format!("generated-{seed}"), generated: true, tick, sites: Vec::new() };
+        let ticks = trace.ticks_of(days);
         for site in 0..sites {
             let mut counts = Vec::new();
             let mut up = rng.random_bool(0.5);
@@ -28,14 +28,14 @@ impl Availability {
             while counts.len() < ticks {
                 let scale = 3.0 * if up { uptime_share } else { 1.0 - uptime_share };
                 let hours = scale * (rng.random_range(0.005..1.0_f64).powf(-0.8) - 1.0);
-                let spell = (hours * Millis::HOUR.0 as f64 / tick.0 as f64) as usize + 1;
-                counts.resize(ticks.min(counts.len() + spell), u32::from(up));
+                let period_ticks = (hours * Millis::HOUR.0 as f64 / tick.0 as f64) as usize + 1;
+                counts.resize(ticks.min(counts.len() + period_ticks), u32::from(up));
                 up = !up;
             }
             let name = format!("us-made-{}{}", site / 3 + 1, ["a", "b", "c"][site % 3]);
-            made.sites.push(SiteCounts { name, counts });
+            trace.sites.push(SiteCounts { name, counts });
         }
-        made
+        trace
     }
 }
 

@@ -6,7 +6,7 @@ use crate::summary::Row;
 use crate::tables::Table;
 
 /// Longer tables are folded.
-const OPEN_MAX: usize = 30;
+const UNFOLDED_ROWS_MAX: usize = 30;
 
 impl Report {
     /// The page, with the tables `first` above the studies.
@@ -40,7 +40,7 @@ fn table(table: &Table) -> String {
         let class = if bad { "bad" } else { highlight };
         format!("<tr class=\"{class}\">{}</tr>\n", cells("td", row))
     };
-    let open = if table.rows.len() <= OPEN_MAX { " open" } else { "" };
+    let open = if table.rows.len() <= UNFOLDED_ROWS_MAX { " open" } else { "" };
     let rows = table.rows.iter().map(row).collect::<String>();
     format!(
         "<details{open}><summary>{}</summary><table><tr>{}</tr>\n{rows}</table></details>\n",
@@ -57,19 +57,20 @@ fn study(study: &Study) -> String {
     let head = format!("<h2>{}</h2><p>{}</p>\n", escaped(&study.title), escaped(&study.notes().join(" ")));
     let rows = &study.rows;
     let coloured = plots::coloured(&study.rows);
-    let (Some((own, colour)), Some(timeline_data)) = (coloured.first(), &study.timeline) else { return head };
+    let Some((product, colour)) = coloured.first() else { return head };
+    let Some(timeline_data) = &study.timeline else { return head };
     let above = |ratio: f64| format!("{:.1} %", (ratio - 1.0) * 100.0);
     let days: f64 = study.cells.iter().map(|cell| cell.days).sum();
-    let excess_flaps = match (own.flaps_above_optimum, own.flaps_above_with_shares) {
+    let excess_flaps = match (product.flaps_above_optimum, product.flaps_above_with_shares) {
         (single, 0) => (single.to_string(), "more flaps than the optimum"),
         (single, split) => (format!("{single} + {split}"), "more flaps than the optimum: single-site + split"),
     };
     let figures = [
-        (above(own.ratio.mean), "above the optimum, mean"),
-        (above(own.ratio.worst), "in the worst case"),
-        (format!("{:.2}", f64::from(own.total.economic_moves) / days), "moves per class per day"),
+        (above(product.ratio.mean), "above the optimum, mean"),
+        (above(product.ratio.worst), "in the worst case"),
+        (format!("{:.2}", f64::from(product.total.economic_moves) / days), "moves per class per day"),
         excess_flaps,
-        (own.total.violations().to_string(), "violations"),
+        (product.total.violations().to_string(), "violations"),
     ];
     let figures = figures.map(|(figure, what)| format!("<div><b>{figure}</b>{what}</div>")).concat();
     let legend = coloured.iter().map(|(row, c)| {

@@ -17,18 +17,22 @@ const WHOLE: u64 = 10_000;
 
 /// The share that each region gains going from `from` to `to`.
 pub(crate) fn gains<'a>(from: &'a [Weight], to: &'a [Weight]) -> impl Iterator<Item = Weight> + 'a {
-    let had = |w: &Weight| from.iter().find(|f| f.region == w.region).map_or(Bps::ZERO, |f| f.share);
-    to.iter().map(move |w| Weight { share: w.share.saturating_sub(had(w)), ..*w }).filter(|w| w.share > Bps::ZERO)
+    let old_share = |new: &Weight| from.iter().find(|old| old.region == new.region).map_or(Bps::ZERO, |old| old.share);
+    let increases = to.iter().map(move |new| Weight { share: new.share.saturating_sub(old_share(new)), ..*new });
+    increases.filter(|increase| increase.share > Bps::ZERO)
 }
 
 /// Cost of a move. Each region's loss is distributed proportionally over the regions that gain.
 pub(crate) fn moving(subject: &MoveUnit, from: &[Weight], to: &[Weight]) -> CostTerms {
     let mut sum = CostTerms::default();
     let moved = gains(from, to).map(|w| u64::from(w.share.get())).sum();
-    for (lost, won) in gains(to, from).flat_map(|lost| gains(from, to).map(move |won| (lost, won))) {
-        let terms = subject.costing.moving(lost.region, won.region);
-        for term in CostTerm::ALL {
-            sum[term] += terms[term].share(lost.share).mul_div(u64::from(won.share.get()), moved);
+    // The losses of a move are the gains of its reverse.
+    for loss in gains(to, from) {
+        for gain in gains(from, to) {
+            let terms = subject.costing.moving(loss.region, gain.region);
+            for term in CostTerm::ALL {
+                sum[term] += terms[term].share(loss.share).mul_div(u64::from(gain.share.get()), moved);
+            }
         }
     }
     sum
@@ -50,13 +54,13 @@ pub(crate) fn game(subject: &MoveUnit, rates: &[Changes<Rate>], mask: &PolicyMas
     all.extend(permitted.iter().cloned().chain([home.to_vec()]));
     let layouts: Vec<Vec<Weight>> = all.into_iter().collect();
     let mut costs = vec![0; case.ticks * layouts.len()];
-    for (k, layout) in layouts.iter().enumerate() {
+    for (layout_index, layout) in layouts.iter().enumerate() {
         for weight in layout {
             // A rate applies from its first tick until the next rate's, so they are walked backwards.
             let mut end = case.ticks;
             for (first, rate) in rates[weight.region.at()].iter().rev() {
                 let cost = rate.cost.share(weight.share).0;
-                (*first..end).for_each(|tick| costs[tick * layouts.len() + k] += cost);
+                (*first..end).for_each(|tick| costs[tick * layouts.len() + layout_index] += cost);
                 end = *first;
             }
         }
@@ -87,7 +91,8 @@ fn layouts(subject: &MoveUnit, rates: &[Changes<Rate>], is_permitted: impl Fn(us
     // If some region cannot carry the load alone, count how often each mix is the cheapest after a change of rates.
     let mut mixes: BTreeMap<Vec<Weight>, usize> = BTreeMap::new();
     if alone.contains(&None) {
-        for tick in rates.iter().flatten().map(|(tick, _)| *tick).collect::<BTreeSet<_>>() {
+        let change_ticks: BTreeSet<usize> = rates.iter().flatten().map(|(tick, _)| *tick).collect();
+        for tick in change_ticks {
             regions.sort_by_cached_key(|r| (limits.ring(*r), value_at(&rates[*r], tick).cost, *r));
             if let Some(mix) = limits.fill(&regions, provider_cap) {
                 *mixes.entry(mix).or_default() += 1;
@@ -96,7 +101,8 @@ fn layouts(subject: &MoveUnit, rates: &[Changes<Rate>], is_permitted: impl Fn(us
     }
     let mut mixes: Vec<_> = mixes.into_iter().collect();
     mixes.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    mixes.into_iter().take(MIXES_MAX).map(|(mix, _)| mix).chain(alone.into_iter().flatten()).collect()
+    let commonest_mixes = mixes.into_iter().take(MIXES_MAX).map(|(mix, _)| mix);
+    commonest_mixes.chain(alone.into_iter().flatten()).collect()
 }
 
 /// The limits on where one unit can run. Regions are indexes, and shares are basis points of the unit's load.
@@ -157,9 +163,9 @@ impl RegionLimits<'_> {
 
 /// Converts a route to steps, as if it had been published.
 pub(crate) fn path(game: &Game, route: &Route) -> Vec<Step> {
-    let step = |(tick, k): &(usize, usize)| Step {
+    let step = |(tick, layout_index): &(usize, usize)| Step {
         at: game.time(*tick),
-        weights: game.layouts[*k].clone(),
+        weights: game.layouts[*layout_index].clone(),
         shed: Bps::ZERO,
         kind: MoveKind::Economic,
         continues: false,

@@ -10,12 +10,12 @@ use tidegate_domain::{
 };
 use tidegate_planner::cost::{CostModel, InstancePrice, accept_reading};
 
-/// A step function: each value applies from its tick on, and the first from tick 0.
+/// Pairs of a tick and a value, which form a step function: each value applies from its tick on, and the first from tick 0.
 pub(crate) type Changes<T> = Vec<(usize, T)>;
 
 /// The position of the value that applies in `tick`.
 pub(crate) fn index<T>(changes: &Changes<T>, tick: usize) -> usize {
-    changes.partition_point(|change| change.0 <= tick) - 1
+    changes.partition_point(|(first_tick, _)| *first_tick <= tick) - 1
 }
 
 pub(crate) fn value_at<T>(changes: &Changes<T>, tick: usize) -> &T {
@@ -23,7 +23,7 @@ pub(crate) fn value_at<T>(changes: &Changes<T>, tick: usize) -> &T {
 }
 
 fn push_if_changed<T: PartialEq>(changes: &mut Changes<T>, tick: usize, value: T) {
-    if changes.last().is_none_or(|last| last.1 != value) {
+    if changes.last().is_none_or(|(_, last_value)| *last_value != value) {
         changes.push((tick, value));
     }
 }
@@ -79,9 +79,10 @@ impl<'a> FeedState<'a> {
                 }
             }
             FeedFact::Eviction { endpoint } => {
-                let all = self.fleet.endpoints.iter().enumerate();
-                for (at, e) in all.filter(|(_, e)| e.name.as_str() == endpoint || e.host == *endpoint) {
-                    self.evicting.insert((e.region.at(), at), reading.fresh_until.min(now + Millis::HOUR));
+                for (at, known) in self.fleet.endpoints.iter().enumerate() {
+                    if known.name.as_str() == endpoint || known.host == *endpoint {
+                        self.evicting.insert((known.region.at(), at), reading.fresh_until.min(now + Millis::HOUR));
+                    }
                 }
             }
             FeedFact::Demand { class, group, load } => {
@@ -156,7 +157,8 @@ pub(crate) struct Rate {
     pub(crate) kilograms: f64,
 }
 
-/// Traffic that moves together: one split, or all splits of a single-site class.
+/// Traffic that moves together: one split (a class's traffic from one client group), or all splits of a single-site
+/// class.
 #[derive(Debug)]
 pub(crate) struct MoveUnit<'a> {
     pub(crate) case: &'a Case,
@@ -180,7 +182,8 @@ impl<'a> MoveUnit<'a> {
             };
             let loads: Vec<u64> = (0..fleet.groups.len()).map(|group| sum(group).div_ceil(case.ticks as u64)).collect();
             let busy: Vec<GroupIx> = (0..loads.len()).filter(|g| loads[*g] > 0).map(GroupIx::from).collect();
-            for groups in busy.chunks(if workload.single_site { usize::MAX } else { 1 }) {
+            let groups_per_unit = if workload.single_site { usize::MAX } else { 1 };
+            for groups in busy.chunks(groups_per_unit) {
                 let demand = MilliRps(groups.iter().map(|g| loads[g.at()]).sum());
                 let class_demand = MilliRps(loads.iter().sum());
                 let costing = CostModel { fleet, economics, workload, demand, class_demand };
@@ -213,9 +216,12 @@ impl<'a> MoveUnit<'a> {
             let near = tidegate_planner::health::probers_near(&self.case.fleet, *group);
             let mut rtts: Vec<Millis> = near.iter().map(|v| self.case.rtts[v.at()][region.at()]).collect();
             rtts.sort();
-            Some(class_of(*rtts.get(rtts.len() / 2)?).midpoint()?.0 * self.loads[group.at()])
+            let median = *rtts.get(rtts.len() / 2)?;
+            let reported = class_of(median).midpoint()?;
+            Some(reported.0 * self.loads[group.at()])
         };
-        Some(Millis(self.groups.iter().map(weighted_rtt).sum::<Option<u64>>()? / self.costing.demand.0))
+        let weighted_sum = self.groups.iter().map(weighted_rtt).sum::<Option<u64>>()?;
+        Some(Millis(weighted_sum / self.costing.demand.0))
     }
 
     /// The cost of a tick in each region, which changes with its price and with the demand.

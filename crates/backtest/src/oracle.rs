@@ -41,7 +41,7 @@ impl Game {
     pub fn uniform(sites: usize, migration: i128, tick: Millis) -> Self {
         Self {
             tick,
-            layouts: (0..sites).map(|k| vec![Weight { region: k.into(), share: Bps::FULL }]).collect(),
+            layouts: (0..sites).map(|layout| vec![Weight { region: layout.into(), share: Bps::FULL }]).collect(),
             home: 0,
             open: vec![true; sites],
             moves: (0..sites).map(|a| (0..sites).map(|b| if a == b { 0 } else { migration }).collect()).collect(),
@@ -61,7 +61,8 @@ impl Game {
         let mut sum = 0;
         let mut moves = route.iter().peekable();
         for (tick, row) in self.rows().enumerate() {
-            let to = moves.next_if(|next| next.0 == tick).map_or(at, |next| next.1);
+            let due_move = moves.next_if(|(move_tick, _)| *move_tick == tick);
+            let to = due_move.map_or(at, |(_, target)| *target);
             sum += self.moves[at][to] + row[to];
             at = to;
         }
@@ -87,6 +88,7 @@ impl Game {
     }
 }
 
+/// A move between two layouts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Hop {
     pub(crate) tick: usize,
@@ -131,7 +133,8 @@ impl Oracle {
         // cost nothing are appended until every such move has been counted.
         let nothing = vec![0; game.layouts.len()];
         (1..table.held.len()).for_each(|_| table.take(&nothing));
-        let mut route: Route = table.hops(table.last[table.least()]).map(|hop| (hop.tick, hop.to)).collect();
+        let last_move = table.last[table.cheapest_layout()];
+        let mut route: Route = table.hops(last_move).map(|hop| (hop.tick, hop.to)).collect();
         route.reverse();
         route
     }
@@ -178,25 +181,26 @@ pub(crate) struct Hindsight<'a> {
 
 impl<'a> Hindsight<'a> {
     pub(crate) fn new(game: &'a Game, oracle: Oracle) -> Self {
-        let n = game.layouts.len();
-        let hold = if oracle == Oracle::SameRules { game.dwell_time.0.div_ceil(game.tick.0).max(1) } else { 1 };
+        let layouts = game.layouts.len();
+        let dwell_ticks = if oracle == Oracle::SameRules { game.dwell_time.0.div_ceil(game.tick.0).max(1) } else { 1 };
         Self {
             game,
             oracle,
             uniform: oracle == Oracle::FreeMoves || game.is_uniform(),
             tick: 0,
-            best: (0..n).map(|k| if k == game.home { 0 } else { UNREACHABLE_COST }).collect(),
-            last: vec![None; n],
+            best: (0..layouts).map(|layout| if layout == game.home { 0 } else { UNREACHABLE_COST }).collect(),
+            last: vec![None; layouts],
             links: Vec::new(),
-            sums: vec![0; n],
-            held: vec![Vec::new(); hold as usize],
+            sums: vec![0; layouts],
+            held: vec![Vec::new(); dwell_ticks as usize],
         }
     }
 
-    fn least(&self) -> usize {
-        (0..self.best.len()).min_by_key(|k| self.best[*k]).unwrap_or_default()
+    fn cheapest_layout(&self) -> usize {
+        (0..self.best.len()).min_by_key(|layout| self.best[*layout]).unwrap_or_default()
     }
 
+    /// The moves of the path that ends with the link `last`, newest first.
     fn hops(&self, last: Option<usize>) -> impl Iterator<Item = Hop> {
         std::iter::successors(last, |at| self.links[*at].before).map(|at| self.links[at].hop)
     }
@@ -223,14 +227,14 @@ impl<'a> Hindsight<'a> {
     /// Finds the cheapest move to each layout in this tick, and holds it if it beats the path that is already there.
     fn hold_useful_moves(&mut self) {
         let layouts = self.best.len();
-        let least = self.least();
+        let cheapest_layout = self.cheapest_layout();
         let slot = self.tick % self.held.len();
         for to in 0..layouts {
             if !self.game.open[to] && self.oracle != Oracle::NoCompliance {
                 continue;
             }
             let from = if self.uniform {
-                least
+                cheapest_layout
             } else {
                 (0..layouts).min_by_key(|from| self.cost_via(*from, to)).unwrap_or(to)
             };

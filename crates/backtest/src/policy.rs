@@ -38,18 +38,19 @@ impl Policy {
     /// directory.
     pub fn read(path: &Path) -> Result<Self, BacktestError> {
         let name = path.display().to_string();
-        let unread = |at: &Path, e| {
+        let read_error = |at: &Path, e| {
             input_error(at.display(), e, "pass a Rego file, a directory of them, or a configuration directory")
         };
-        let ends = |file: &PathBuf, end: &str| file.to_string_lossy().to_ascii_lowercase().ends_with(end);
+        let has_suffix = |file: &PathBuf, end: &str| file.to_string_lossy().to_ascii_lowercase().ends_with(end);
         let mut files = vec![path.to_owned()];
         if path.is_dir() {
             files = list_files(path, &mut BTreeSet::new())?;
-            let yaml = |f: &PathBuf| ends(f, ".yaml") || ends(f, ".yml");
-            let rego = |f: &PathBuf| ends(f, ".rego");
+            let yaml = |f: &PathBuf| has_suffix(f, ".yaml") || has_suffix(f, ".yml");
+            let rego = |f: &PathBuf| has_suffix(f, ".rego");
             // The folder is a configuration if its shallowest file is YAML, because Rego lies beside or below that.
-            let highest = files.iter().filter(|f| yaml(f) || rego(f)).min_by_key(|f| (f.components().count(), rego(f)));
-            if highest.is_none_or(yaml) {
+            let shallowest =
+                files.iter().filter(|f| yaml(f) || rego(f)).min_by_key(|f| (f.components().count(), rego(f)));
+            if shallowest.is_none_or(yaml) {
                 let loaded = tidegate_config::load_dir(path)
                     .map_err(|diagnostics| input_error(&name, diagnostics, "fix the configuration"))?;
                 let policy = Self::of(&name, loaded.policy)?;
@@ -65,8 +66,8 @@ impl Policy {
         let mut tests = Vec::new();
         let root = if path.is_dir() { path } else { path.parent().unwrap_or(path) };
         for file in files {
-            let text = tidegate_process::text::read(&file).map_err(|e| unread(&file, e))?;
-            let kind = if ends(&file, "_test.rego") { &mut tests } else { &mut texts };
+            let text = tidegate_process::text::read(&file).map_err(|e| read_error(&file, e))?;
+            let kind = if has_suffix(&file, "_test.rego") { &mut tests } else { &mut texts };
             kind.push((file.strip_prefix(root).unwrap_or(&file).to_string_lossy().into_owned(), text));
         }
         Ok(Self { tests, ..Self::of(&name, texts)? })
@@ -90,12 +91,14 @@ impl Policy {
 
 /// All non-hidden files under a folder. `seen` prevents symlink loops.
 fn list_files(folder: &Path, seen: &mut BTreeSet<PathBuf>) -> Result<Vec<PathBuf>, BacktestError> {
-    let unread = |e| input_error(folder.display(), e, "make it readable");
+    let read_error = |e| input_error(folder.display(), e, "make it readable");
     let mut files = Vec::new();
-    if seen.insert(folder.canonicalize().map_err(unread)?) {
-        let shown =
-            folder.read_dir().map_err(unread)?.flatten().filter(|e| !e.file_name().to_string_lossy().starts_with('.'));
-        for path in shown.map(|entry| entry.path()).collect::<BTreeSet<_>>() {
+    let is_first_visit = seen.insert(folder.canonicalize().map_err(read_error)?);
+    if is_first_visit {
+        let entries = folder.read_dir().map_err(read_error)?.flatten();
+        let visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+        let sorted_paths: BTreeSet<PathBuf> = visible.map(|entry| entry.path()).collect();
+        for path in sorted_paths {
             files.extend(if path.is_dir() { list_files(&path, seen)? } else { vec![path] });
         }
     }

@@ -117,14 +117,15 @@ fn fleet_sites<'a>(
 /// once the zones have a price. It does not wait for a zone that appears much later.
 fn period(sites: &[Site], name: &str, caveats: &mut Vec<String>) -> RangeInclusive<Wall> {
     let zones = || sites.iter().flat_map(|site| &site.zones);
-    let firsts = || zones().filter_map(|(zone, changes)| Some((*zone, *changes.first_key_value()?.0)));
+    let first_price_times = || zones().filter_map(|(zone, changes)| changes.keys().next().map(|at| (*zone, *at)));
     let end = zones().filter_map(|(_, changes)| changes.keys().next_back().copied()).max().unwrap_or_default();
-    let earliest = firsts().map(|(_, at)| at).min().unwrap_or(end);
+    let earliest = first_price_times().map(|(_, at)| at).min().unwrap_or(end);
+    // Waiting for a zone may cost at most a week, and at most half of the history.
     let latest_start = earliest + Millis((7 * DAY.0).min((end - earliest).0 / 2));
-    let start = firsts().map(|(_, at)| at).filter(|at| *at <= latest_start).max().unwrap_or(earliest);
+    let start = first_price_times().map(|(_, at)| at).filter(|at| *at <= latest_start).max().unwrap_or(earliest);
     caveats.push(format!("{name}: prices from {} to {}.", format_millis(start.0), format_millis(end.0)));
-    if firsts().any(|(_, at)| at > start) {
-        let late = listed(firsts().filter(|(_, at)| *at > start).map(|(zone, _)| zone));
+    if first_price_times().any(|(_, at)| at > start) {
+        let late = listed(first_price_times().filter(|(_, at)| *at > start).map(|(zone, _)| zone));
         caveats.push(format!("{name}: zones that cost their list price until their first spot price: {late}."));
     }
     start..=end
@@ -135,8 +136,9 @@ fn prices(site: &Site, start: Wall) -> Vec<(Wall, FeedValue)> {
     let times: BTreeSet<Wall> =
         site.zones.iter().flat_map(|(_, changes)| changes.keys()).map(|at| start.max(*at)).collect();
     let mean = |at: Wall| {
-        let current = || site.zones.iter().filter_map(|(_, changes)| Some(*changes.range(..=at).next_back()?.1));
-        (at, FeedValue::Spot(current().sum::<PicoDollars>().mul_div(1, current().count() as u64)))
+        let latest_changes = || site.zones.iter().filter_map(|(_, changes)| changes.range(..=at).next_back());
+        let sum: PicoDollars = latest_changes().map(|(_, price)| *price).sum();
+        (at, FeedValue::Spot(sum.mul_div(1, latest_changes().count() as u64)))
     };
     times.into_iter().map(mean).collect()
 }
@@ -149,7 +151,8 @@ fn grid<'a>(
     period: &RangeInclusive<Wall>,
     caveats: &mut Vec<String>,
 ) -> Option<&'a Grid> {
-    let region = region_of(site.zones[0].0);
+    let (first_zone, _) = site.zones[0];
+    let region = region_of(first_zone);
     let own = US_GRIDS.iter().find(|(name, _)| *name == region).map_or(site.country.as_str(), |(_, zone)| zone);
     let in_country = || traces.grids.iter().find(|grid| fleets::country(&grid.zone) == site.country);
     let Some(grid) = traces.grids.iter().find(|grid| grid.zone == own).or_else(in_country) else {

@@ -9,14 +9,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 use tidegate_domain::{
-    Bps, CarbonMethod, FeedFact, FeedReading, FeedValue, Fleet, InstancePool, Millis, RegionName, Workload,
+    Bps, CarbonMethod, FeedFact, FeedReading, FeedValue, Fleet, InstancePool, Jurisdiction, Millis, RegionName,
+    Workload,
 };
 use tidegate_process::timestamp::format_millis;
 
 /// Lengths in days of a sweep's short runs, used in rotation.
 const SHORT_RUN_DAYS: [u64; 4] = [2, 4, 8, 16];
-/// Short runs per set of sites.
+/// Number of short runs that a sweep adds for each set of sites.
 const SHORT_RUNS_PER_SET: usize = 17;
+/// The full-cost fleet has four fixed zones, and up to this many more for which the traces have a carbon file.
+const EXTRA_ZONES_MAX: usize = 8;
+/// Round-trip time from Germany, the full-cost fleet's first zone, to a zone in the US, if no trace gives it.
+const DEFAULT_RTT_TO_US: Millis = Millis(150);
+/// The same, to any other zone.
+const DEFAULT_RTT: Millis = Millis(25);
 /// A leap year of minutes, and a week to spare.
 const TICKS_MAX: u64 = (366 + 7) * 1_440;
 
@@ -38,11 +45,12 @@ impl Default for Options {
     }
 }
 
-/// Synthetic prices: spot at three tenths of the list price, and up to 12 % more by the site's column.
+/// A model of synthetic prices. Spot costs three tenths of the list price at the site in the trace's first column. The
+/// price rises evenly from column to column, and is 12 % higher in the last.
 #[derive(Debug, Clone, Copy)]
 struct Prices {
     name: &'static str,
-    /// Sites differ by up to ±30 % instead.
+    /// Each site's price is drawn at random within ±30 %, instead of rising by column.
     widely_spread: bool,
     /// Interval between steps of a random walk.
     drift: Option<Millis>,
@@ -52,6 +60,7 @@ struct Prices {
 const BASE: Prices = Prices { name: "base", widely_spread: false, drift: None, carbon: false };
 const PRICES: [Prices; 7] = [
     BASE,
+    // The same model twice. Every case has its own seed, so the two draw different prices.
     Prices { name: "apart-1", widely_spread: true, ..BASE },
     Prices { name: "apart-2", widely_spread: true, ..BASE },
     Prices { name: "drift", drift: Some(Millis::HOUR), ..BASE },
@@ -91,18 +100,18 @@ pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series
         };
         all.push(Series { title, recipes: vec![Box::new(move || case.clone())] });
     }
-    let wholes = traces.availability.iter().map(|file| TraceSlice::whole(traces, file, options));
+    let whole_files = traces.availability.iter().map(|file| TraceSlice::whole(traces, file, options));
     if let Some(fleet) = &options.fleet {
         let title = match fleet.economics {
             Some(_) => "Your fleet on availability traces",
             None => "Your fleet with synthetic instances",
         };
-        let recipes = wholes.map(|slice| Box::new(move || slice.own(fleet)) as Recipe).collect();
+        let recipes = whole_files.map(|slice| Box::new(move || slice.user_fleet_case(fleet)) as Recipe).collect();
         all.push(Series { title, recipes });
     } else {
         all.push(Series { title: "Spot instances", recipes: spot(traces, options, &MIGRATIONS) });
-        let worlds = wholes.map(|slice| Box::new(move || slice.world()) as Recipe);
-        all.push(Series { title: "Full cost of a synthetic fleet", recipes: worlds.collect() });
+        let full_cost_recipes = whole_files.map(|slice| Box::new(move || slice.full_cost_case()) as Recipe);
+        all.push(Series { title: "Full cost of a synthetic fleet", recipes: full_cost_recipes.collect() });
     }
     all.retain(|series| !series.recipes.is_empty());
     Ok(all)
@@ -114,43 +123,56 @@ pub fn series<'a>(traces: &'a Traces, options: &'a Options) -> Result<Vec<Series
 pub fn spot<'a>(traces: &'a Traces, options: &Options, migrations: &'a [f64]) -> Vec<Recipe<'a>> {
     let mut rng = seeded(options.seed);
     let mut slices = Vec::new();
-    let mut turn = 0;
+    let price_models = if options.sweep { PRICES.len() } else { 1 };
+    let short_runs_per_set = if options.sweep { SHORT_RUNS_PER_SET } else { 0 };
+    let mut short_runs_made = 0;
     for file in &traces.availability {
         let run_lengths: Vec<usize> =
             SHORT_RUN_DAYS.iter().map(|days| file.ticks_of(*days)).filter(|ticks| *ticks < file.ticks()).collect();
-        for (name, columns) in sets(file) {
+        for (name, columns) in site_sets(file) {
             let whole = TraceSlice { name, columns, ..TraceSlice::whole(traces, file, options) };
-            for prices in PRICES.into_iter().take(if options.sweep { PRICES.len() } else { 1 }) {
+            for prices in PRICES.into_iter().take(price_models) {
                 slices.push(TraceSlice { prices, seed: rng.random(), ..whole.clone() });
             }
-            for run_length in run_lengths.iter().cycle().take(if options.sweep { SHORT_RUNS_PER_SET } else { 0 }) {
+            for run_length in run_lengths.iter().cycle().take(short_runs_per_set) {
                 let first = rng.random_range(0..=file.ticks() - run_length);
                 let home = rng.random_range(0..whole.columns.len());
-                let prices = PRICES[turn % PRICES.len()];
+                let prices = PRICES[short_runs_made % PRICES.len()];
                 let rows = first..first + run_length;
                 slices.push(TraceSlice { rows, home, prices, seed: rng.random(), ..whole.clone() });
-                turn += 1;
+                short_runs_made += 1;
             }
         }
     }
-    slices.into_iter().map(|slice| Box::new(move || slice.spot(migrations)) as Recipe).collect()
+    slices.into_iter().map(|slice| Box::new(move || slice.spot_case(migrations)) as Recipe).collect()
 }
 
-/// Site sets: all columns, then those of each instance type. With only one type, those of each region and every second
-/// column.
-fn sets(file: &Availability) -> Vec<(String, Vec<usize>)> {
+/// Splits a column's name into its region and instance type: `us-west-2` and `k80_1` for `us-west-2a-k80_1`. The region
+/// ends with the first digit, and the zone's letter follows. A name such as `us-central1-a` has an empty type.
+fn region_and_instance_type(name: &str) -> (&str, &str) {
+    let first_digit = name.find(|c: char| c.is_ascii_digit());
+    let (region, rest) = name.split_at(first_digit.map_or(name.len(), |at| at + 1));
+    match rest.trim_start_matches('-').split_once(['-', '_']) {
+        Some((_zone, instance_type)) => (region, instance_type),
+        None => (region, ""),
+    }
+}
+
+/// The sets of sites to replay, each as a name and its columns. The first set has all columns. A file with several
+/// instance types adds a set for each type. Any other file adds a set for each region, and one set made of the file's
+/// second, fourth, sixth and later even columns.
+fn site_sets(file: &Availability) -> Vec<(String, Vec<usize>)> {
     let mut regions = BTreeMap::<&str, Vec<usize>>::new();
     let mut types = BTreeMap::<&str, Vec<usize>>::new();
     for (column, SiteCounts { name, .. }) in file.sites.iter().enumerate() {
-        // `us-west-2a-k80_1`, `us-central1-a`: the region ends with the first digit, and a zone follows.
-        let (region, rest) = name.split_at(name.find(|c: char| c.is_ascii_digit()).map_or(name.len(), |at| at + 1));
+        let (region, instance_type) = region_and_instance_type(name);
         regions.entry(region).or_default().push(column);
-        let instance_type = rest.trim_start_matches('-').split_once(['-', '_']).map_or("", |parts| parts.1);
         types.entry(instance_type).or_default().push(column);
     }
     regions.insert("every second", (1..file.sites.len()).step_by(2).collect());
     let mut sets = vec![("all".to_owned(), (0..file.sites.len()).collect())];
-    for (name, columns) in if types.len() > 1 { types } else { regions } {
+    let subsets = if types.len() > 1 { types } else { regions };
+    for (name, columns) in subsets {
         if columns.len() > 1 && sets.iter().all(|(_, known)| *known != columns) {
             sets.push((name.to_owned(), columns));
         }
@@ -166,8 +188,10 @@ struct TraceSlice<'a> {
     name: String,
     columns: Vec<usize>,
     rows: Range<usize>,
+    /// The site at which every service starts, as a position in `columns`.
     home: usize,
     prices: Prices,
+    /// See [`Options::need`].
     need: u32,
     seed: u64,
 }
@@ -180,39 +204,48 @@ impl<'a> TraceSlice<'a> {
         Self { traces, file, name, columns, rows: 0..file.ticks(), home: 0, prices: BASE, need, seed }
     }
 
-    fn spot(&self, migrations: &[f64]) -> Case {
+    /// A case on a synthetic fleet with a site for each column, and a service for each of `migrations` (dollars).
+    fn spot_case(&self, migrations: &[f64]) -> Case {
         let provider = ["aws", "azure", "gcp"].into_iter().find(|p| self.file.name.starts_with(p)).unwrap_or("cloud");
         let sites: Vec<_> = self.columns.iter().map(|c| fleets::site(provider, &self.file.sites[*c].name)).collect();
         let mut fleet = fleets::synthetic(&sites, self.home, migrations, self.file.tick);
         let carbon_price = from_dollars(if self.prices.carbon { 1_000.0 } else { 0.0 });
         fleet.economics.iter_mut().for_each(|e| e.carbon_price = carbon_price);
-        let grid =
-            |at: usize| self.traces.grids.iter().cycle().nth(at).map_or_else(|| at.to_string(), |g| g.zone.clone());
-        self.with_readings(fleet, &(0..sites.len()).map(grid).collect::<Vec<_>>())
+        let zones: Vec<String> = (0..sites.len()).map(|site| self.zone_in_rotation(site)).collect();
+        self.with_readings(fleet, &zones)
     }
 
-    fn world(&self) -> Case {
+    /// The grid zone of a synthetic site. The recorded grids are assigned in rotation. If there are none, the site's
+    /// number serves as the zone's name, from which [`Grid::generated`] derives a grid.
+    fn zone_in_rotation(&self, site: usize) -> String {
+        let grids = &self.traces.grids;
+        if grids.is_empty() { site.to_string() } else { grids[site % grids.len()].zone.clone() }
+    }
+
+    /// A case on a synthetic fleet that spans several countries and pays every cost term.
+    fn full_cost_case(&self) -> Case {
         let mut zones = ["DE", "NL", "BE", "US-CAL-CISO"].map(str::to_owned).to_vec();
         let more: BTreeSet<_> =
             self.traces.grids.iter().map(|g| g.zone.clone()).filter(|zone| !zones.contains(zone)).collect();
-        zones.extend(more.into_iter().take(8));
+        zones.extend(more.into_iter().take(EXTRA_ZONES_MAX));
         let mut case = self.with_readings(fleets::synthetic_world(&zones, self.file.tick), &zones);
-        for (rtt, zone) in case.rtts.iter_mut().flat_map(|row| row.iter_mut().zip(&zones)) {
-            *rtt = self.traces.rtt(&zones[0], zone).unwrap_or(Millis(if zone.starts_with("US") { 150 } else { 25 }));
+        for vantage_rtts in &mut case.rtts {
+            for (rtt, zone) in vantage_rtts.iter_mut().zip(&zones) {
+                let default = if zone.starts_with("US") { DEFAULT_RTT_TO_US } else { DEFAULT_RTT };
+                *rtt = self.traces.rtt(&zones[0], zone).unwrap_or(default);
+            }
         }
         case
     }
 
-    /// Each pool uses the column named after its region, or else the next one in rotation.
-    fn own(&self, fleet: &Fleet) -> Case {
+    /// A case on the user's fleet. Each pool uses the column named after its region, or else the next one in rotation.
+    fn user_fleet_case(&self, fleet: &Fleet) -> Case {
         let mut economics =
             fleet.economics.clone().unwrap_or_else(|| fleets::synthetic_economics(fleet, self.file.tick));
         economics.tick = self.file.tick;
         let column_named_after = |pool: &InstancePool| {
-            self.file
-                .sites
-                .iter()
-                .position(|s| s.name.starts_with(fleet.regions[pool.region.at()].name.region.as_str()))
+            let region = fleet.regions[pool.region.at()].name.region.as_str();
+            self.file.sites.iter().position(|site| site.name.starts_with(region))
         };
         let pools = economics.pools.iter().zip(self.columns.iter().cycle());
         let columns = pools.map(|(pool, next)| column_named_after(pool).unwrap_or(*next)).collect();
@@ -236,24 +269,28 @@ impl<'a> TraceSlice<'a> {
     fn with_readings(&self, fleet: Fleet, zones: &[String]) -> Case {
         let mut case = Case::new(fleet, self.rows.len());
         let mut readings = Vec::new();
-        let mut generated = BTreeSet::new();
+        let mut has_generated_grid = false;
+        let mut has_recorded_grid = false;
         let mut rng = seeded(self.seed);
         let economics = case.economics();
 
         for (pool, column) in economics.pools.iter().zip(self.columns.iter().cycle()) {
             let grid = self.grid(&zones[pool.region.at()], economics.carbon_method);
-            generated.insert(grid.recorded_hours == 0);
+            has_generated_grid |= grid.recorded_hours == 0;
+            has_recorded_grid |= grid.recorded_hours > 0;
             let by_column = 1.0 + 0.12 * *column as f64 / (self.file.sites.len() - 1) as f64;
             let factor = if self.prices.widely_spread { rng.random_range(0.7..1.3) } else { by_column };
             let mut spot = dollars(pool.list_price) * SPOT * factor;
-            let mut observed = [None; 3];
+            // The spot price, availability and carbon value that were last reported. Only a change becomes a reading.
+            let mut last_signals: [Option<FeedValue>; 3] = [None; 3];
             for (tick, row) in self.rows.clone().enumerate() {
                 let hour = (case.time(row).0 / Millis::HOUR.0) as usize;
                 let carbon = grid.hours[hour % grid.hours.len()].reading(economics.carbon_method);
                 let available = FeedValue::Available(self.file.sites[*column].counts[row] >= self.need);
-                let now = [FeedValue::Spot(from_dollars(spot)), available, carbon];
-                for (observed, signal) in observed.iter_mut().zip(now) {
-                    if observed.replace(signal) != Some(signal) {
+                let signals = [FeedValue::Spot(from_dollars(spot)), available, carbon];
+                for (last_signal, signal) in last_signals.iter_mut().zip(signals) {
+                    if *last_signal != Some(signal) {
+                        *last_signal = Some(signal);
                         readings.push(case.reading(tick, pool.region, signal));
                     }
                 }
@@ -266,13 +303,15 @@ impl<'a> TraceSlice<'a> {
         }
         readings.sort_by_cached_key(|r| r.available_at);
         let source = |generated| if generated { "generated" } else { "recorded" };
+        let carbon =
+            if has_generated_grid && has_recorded_grid { "partly generated" } else { source(has_generated_grid) };
         case.origin = Origin {
             trace: self.file.name.clone(),
             sites: format!("{} ({})", self.name, economics.pools.len()),
             first_day: (case.time(self.rows.start).0 / DAY.0) as usize,
             source: source(self.file.generated),
             prices: format!("synthetic {}", self.prices.name),
-            carbon: if generated.len() > 1 { "partly generated" } else { source(generated.contains(&true)) },
+            carbon,
         };
         Case { readings, caveats: self.need_caveat().into_iter().collect(), ..case }
     }
@@ -311,7 +350,7 @@ pub(crate) fn recorded(
     traces: &Traces,
     name: &str,
     readings: Vec<FeedReading>,
-    own: Option<&Fleet>,
+    user_fleet: Option<&Fleet>,
 ) -> Result<Case, BacktestError> {
     let mut observed: BTreeMap<&RegionName, Vec<FeedValue>> = BTreeMap::new();
     for reading in &readings {
@@ -319,11 +358,15 @@ pub(crate) fn recorded(
             observed.entry(name).or_default().push(*signal);
         }
     }
-    if !observed.keys().any(|name| own.is_none_or(|fleet| fleet.region(name).is_some())) {
+    let has_usable_reading = match user_fleet {
+        Some(fleet) => observed.keys().any(|name| fleet.region(name).is_some()),
+        None => !observed.is_empty(),
+    };
+    if !has_usable_reading {
         let hint = "pass the configuration they were recorded under with --fleet";
         return Err(input_error(name, "no reading is for a region of the fleet", hint));
     }
-    let fleet = own.cloned().unwrap_or_else(|| fleet_from_readings(&observed));
+    let fleet = user_fleet.cloned().unwrap_or_else(|| fleet_from_readings(&observed));
     let Some(economics) = &fleet.economics else {
         let hint = "declare pools and workloads (docs/concepts/cost.md)";
         return Err(input_error("--fleet", "it has no Economics document, so readings have no effect", hint));
@@ -358,34 +401,42 @@ pub(crate) fn recorded(
         carbon,
     };
     let mut case = Case { origin, start, readings, ..Case::new(fleet, ticks as usize) };
-    if own.is_some() && !case.readings.iter().any(|r| matches!(r.fact, FeedFact::Demand { .. })) {
+    let is_demand = |reading: &FeedReading| matches!(reading.fact, FeedFact::Demand { .. });
+    if user_fleet.is_some() && !case.readings.iter().any(is_demand) {
         case.caveats.push("Demand is as configured: a history records demand from feeds, not from edges.".to_owned());
     }
     Ok(with_measured_rtts(case, traces))
 }
 
-/// A synthetic fleet of the regions in the readings. A list price is the median of the on-demand readings, or derived
-/// from spot. It determines which readings are accepted, so no single reading may set it.
+/// The country that a region's name suggests, whatever its provider.
+fn country_of(name: &RegionName) -> Jurisdiction {
+    let (_, country) = fleets::site(name.provider.as_str(), name.region.as_str());
+    country
+}
+
+/// A synthetic fleet of the regions in the readings.
+///
+/// The controller rejects a price that is implausibly far from its pool's list price. If one wrong reading became the
+/// list price, the correct ones would be rejected. The list price is therefore a median: of the on-demand readings, or
+/// else of the list prices that the spot readings imply.
 fn fleet_from_readings(observed: &BTreeMap<&RegionName, Vec<FeedValue>>) -> Fleet {
-    let sites: Vec<_> =
-        observed.keys().map(|name| ((*name).clone(), fleets::site("", name.region.as_str()).1)).collect();
+    let sites: Vec<_> = observed.keys().map(|name| ((*name).clone(), country_of(name))).collect();
     let mut fleet = fleets::synthetic(&sites, 0, &MIGRATIONS, Millis(300_000));
     let economics = fleet.economics.get_or_insert_default();
     for (pool, signals) in economics.pools.iter_mut().zip(observed.values()) {
-        let mut list = Vec::new();
-        let mut by_spot = Vec::new();
+        let mut on_demand = Vec::new();
+        let mut implied_by_spot = Vec::new();
+        // Each carbon reading overwrites the method. Going backwards leaves that of the pool's earliest reading.
         for signal in signals.iter().rev() {
             match *signal {
-                FeedValue::OnDemand(price) if price.0 > 0 => list.push(price),
-                FeedValue::Spot(price) if price.0 > 0 => by_spot.push(from_dollars(dollars(price) / SPOT)),
+                FeedValue::OnDemand(price) if price.0 > 0 => on_demand.push(price),
+                FeedValue::Spot(price) if price.0 > 0 => implied_by_spot.push(from_dollars(dollars(price) / SPOT)),
                 FeedValue::Carbon(_, method) => economics.carbon_method = method,
                 FeedValue::OnDemand(_) | FeedValue::Spot(_) | FeedValue::Available(_) => {}
             }
         }
-        let list = median(list);
-        let by_spot = median(by_spot);
-        pool.list_price = list.or(by_spot).unwrap_or(pool.list_price);
-        pool.spot_share = by_spot.map_or(Bps::ZERO, |_| Bps::FULL);
+        pool.spot_share = if implied_by_spot.is_empty() { Bps::ZERO } else { Bps::FULL };
+        pool.list_price = median(on_demand).or(median(implied_by_spot)).unwrap_or(pool.list_price);
     }
     fleet
 }

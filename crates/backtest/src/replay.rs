@@ -89,7 +89,7 @@ pub fn replay(case: &Case, policy: &Policy) -> Result<Replay, BacktestError> {
     Ok(runner.finish())
 }
 
-/// The RTT class that a prober would report.
+/// The RTT class that a prober would report: the number of bits in the milliseconds, up to 14.
 pub(crate) fn class_of(rtt: Millis) -> RttClass {
     RttClass((u64::BITS - rtt.0.leading_zeros()).min(14) as u8)
 }
@@ -126,19 +126,19 @@ impl<'a> ReplayRunner<'a> {
             rtt: fleet.endpoints.iter().map(|e| class_of(rtts[e.region.at()])).collect(),
             causes: Vec::new(),
         });
-        let early = fleet.rules.min_dwell.0.div_ceil(tick) + fleet.rules.up_after.0.div_ceil(tick) + 1;
+        let lead_ticks = fleet.rules.min_dwell.0.div_ceil(tick) + fleet.rules.up_after.0.div_ceil(tick) + 1;
         let mut runner = Self {
             case,
             controller: Controller::new(),
             reports: reports.collect(),
-            lead: early * tick,
+            lead: lead_ticks * tick,
             clock: 0,
             ramps: BTreeSet::new(),
             done: Replay { mask: outcome.mask, evaluations: outcome.decisions.len(), ..Replay::default() },
         };
         let candidate = Candidate { fleet: Arc::clone(fleet), bundle: Arc::clone(&policy.bundle), sources: Vec::new() };
         runner.step(0, Input::Loaded(Box::new(LoadedState::empty(candidate, "backtest"))));
-        (1..early).for_each(|n| runner.step(n * tick, Input::Tick));
+        (1..lead_ticks).for_each(|n| runner.step(n * tick, Input::Tick));
         Ok(runner)
     }
 
@@ -183,7 +183,7 @@ impl<'a> ReplayRunner<'a> {
                     let answer = WriteResult::Done { revision: end_revision + 1 };
                     effects.extend(self.controller.handle(Input::Stored { number, answer }, now));
                 } else if let Effect::Publish { plan, .. } = effect {
-                    self.follow(&plan);
+                    self.record_plan(&plan);
                 }
             }
             if effects.is_empty() {
@@ -204,7 +204,8 @@ impl<'a> ReplayRunner<'a> {
             self.controller.model().iter().flat_map(|m| &m.state.ramps).map(|r| (r.class, r.group, r.kind)).collect();
     }
 
-    fn follow(&mut self, plan: &Plan) {
+    /// Adds a step to the path of each split that the published plan changes.
+    fn record_plan(&mut self, plan: &Plan) {
         let model = self.controller.model();
         for split in &plan.splits {
             let shed = match split.serving {

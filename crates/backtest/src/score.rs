@@ -123,10 +123,12 @@ impl PathScorer<'_> {
         let objective = self.subject.costing.workload.rtt_max.unwrap_or(OBJECTIVE);
         let slow: Vec<bool> = (0..self.rates.len()).map(|r| self.subject.rtt(r.into()) > Some(objective)).collect();
         let mut score = Score { daily: vec![0.0; end.div_ceil(DAY.0) as usize], ..Score::default() };
-        for (step, until) in path.iter().zip(path.iter().skip(1).map(|next| next.at.0).chain([end])) {
-            let late: f64 = step.weights.iter().filter(|w| slow[w.region.at()]).map(|w| fraction(w.share)).sum();
-            score.slo_minutes +=
-                (fraction(step.shed) + (1.0 - fraction(step.shed)) * late) * (until - step.at.0) as f64 / 60e3;
+        let step_ends = path.iter().skip(1).map(|next| next.at.0).chain([end]);
+        for (step, until) in path.iter().zip(step_ends) {
+            let slow_share: f64 = step.weights.iter().filter(|w| slow[w.region.at()]).map(|w| fraction(w.share)).sum();
+            let shed_share = fraction(step.shed);
+            let shed_or_slow = shed_share + (1.0 - shed_share) * slow_share;
+            score.slo_minutes += shed_or_slow * (until - step.at.0) as f64 / 60e3;
             step.weights.iter().for_each(|w| self.stay(&mut score, *w, step.at.0, until));
         }
         score.unserved = u32::from(path.first().is_none_or(|step| step.weights.is_empty()));
@@ -163,32 +165,33 @@ impl PathScorer<'_> {
         let is_allowed = |w: &Weight, kind| {
             fleet.permits(class, w.region) && self.mask.allows(class, fleet.regions[w.region.at()].jurisdiction, kind)
         };
-        let is_forbidden =
-            |step: &Step| step.weights.iter().any(|w| !MoveKind::ALL.into_iter().any(|kind| is_allowed(w, kind)));
+        let is_ever_allowed = |w: &Weight| MoveKind::ALL.into_iter().any(|kind| is_allowed(w, kind));
+        let is_forbidden = |step: &Step| !step.weights.iter().all(is_ever_allowed);
         score.forbidden = u32::from(path.first().is_some_and(is_forbidden));
-        for (was, step) in path.iter().zip(path.iter().skip(1)) {
-            let won = || gains(&was.weights, &step.weights);
-            score.forbidden += u32::from(is_forbidden(step) || won().any(|w| !is_allowed(&w, step.kind)));
-            score.weight_variation += won().map(|w| fraction(w.share)).sum::<f64>();
+        for (previous, step) in path.iter().zip(path.iter().skip(1)) {
+            let gained = || gains(&previous.weights, &step.weights);
+            score.forbidden += u32::from(is_forbidden(step) || gained().any(|w| !is_allowed(&w, step.kind)));
+            score.weight_variation += gained().map(|w| fraction(w.share)).sum::<f64>();
             let frozen = fleet.rules.freeze.iter().any(|f| (f.from..f.until).contains(&(case.start + step.at)));
-            score.frozen += u32::from(frozen && step.kind == MoveKind::Economic && won().next().is_some());
+            score.frozen += u32::from(frozen && step.kind == MoveKind::Economic && gained().next().is_some());
         }
     }
 
     /// Counts moves, stays, flaps and moves within the dwell time. A whole ramp counts as one move.
     fn count_moves(&self, score: &mut Score, path: &[Step]) {
         let fleet = &self.subject.case.fleet;
-        let Some((mut was, steps)) = path.split_first() else { return };
-        let mut last_move_end = None;
+        let Some((mut previous, steps)) = path.split_first() else { return };
+        let mut last_move_end: Option<u64> = None;
         // By region: when an economic move last took weight from it.
         let mut left = vec![None; fleet.regions.len()];
         for ramp in steps.chunk_by(|_, next| next.continues) {
             let first = &ramp[0];
             let last = &ramp[ramp.len() - 1];
-            if was.weights == last.weights {
+            if previous.weights == last.weights {
                 continue;
             }
-            let stay_ms = last_move_end.replace(last.at.0).map(|then| first.at.0 - then);
+            let stay_ms = last_move_end.map(|then| first.at.0 - then);
+            last_move_end = Some(last.at.0);
             if let Some(stay_ms) = stay_ms {
                 score.stays[STAYS.partition_point(|end| end * 60_000 <= stay_ms)] += 1;
             }
@@ -197,12 +200,12 @@ impl PathScorer<'_> {
                 score.dwell_violations += u32::from(stay_ms.is_some_and(|stay_ms| stay_ms < fleet.rules.min_dwell.0));
                 let recently_left =
                     |w: Weight| left[w.region.at()].is_some_and(|then: u64| first.at.0 - then < FLAP_WINDOW.0);
-                score.flaps += u32::from(gains(&was.weights, &last.weights).any(recently_left));
-                gains(&last.weights, &was.weights).for_each(|w| left[w.region.at()] = Some(first.at.0));
+                score.flaps += u32::from(gains(&previous.weights, &last.weights).any(recently_left));
+                gains(&last.weights, &previous.weights).for_each(|w| left[w.region.at()] = Some(first.at.0));
             } else {
                 score.other_moves += 1;
             }
-            was = last;
+            previous = last;
         }
     }
 }

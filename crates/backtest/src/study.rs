@@ -240,7 +240,8 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Back
     let mut others = Vec::new();
     for opponent in against {
         if let Against::Policy(policy) = opponent {
-            others.push((opponent.player().0, replay(case, policy)?));
+            let (name, _) = opponent.player();
+            others.push((name, replay(case, policy)?));
         }
     }
     let market = Market::of(case, |r| r.at);
@@ -260,6 +261,8 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Back
     if case.economics().workloads.iter().any(|workload| workload.carbon_ceiling.is_some()) {
         caveats.insert("the optimum and the baselines ignore carbon ceilings".to_owned());
     }
+    // Synthetic fleets end with a service for each of the five migration costs. The third from last has the middle one.
+    let plotted_unit = subjects.get(subjects.len().saturating_sub(3));
     Ok(Study {
         policy_evaluations: own.evaluations + others.iter().map(|(_, other)| other.evaluations).sum::<usize>(),
         refused_plans: own.refused,
@@ -267,7 +270,7 @@ fn play(case: &Case, policy: &Policy, against: &[Against]) -> Result<Study, Back
         unserved: unserved.iter().map(MoveUnit::name).collect(),
         caveats,
         cells: subjects.par_iter().map(|subject| context.cell(subject)).collect(),
-        timeline: subjects.get(subjects.len().saturating_sub(3)).map(|subject| context.timeline(subject)),
+        timeline: plotted_unit.map(|subject| context.timeline(subject)),
         ..Study::default()
     })
 }
@@ -278,7 +281,9 @@ struct CaseContext<'a> {
     market: &'a Market,
     /// Prices as known at the time, if they differ, for baselines.
     known: Option<&'a Market>,
+    /// The controller's replay under the main policy.
     own: &'a Replay,
+    /// Its replays under other policies, with their player names.
     others: &'a [(String, Replay)],
     against: &'a [Against],
 }
@@ -291,13 +296,13 @@ impl CaseContext<'_> {
         let rates = subject.rates(self.market);
         let scorer = PathScorer { subject, rates: &rates, mask };
         let game = layouts::game(subject, &rates, mask, &path[0].weights);
-        let seen = self.known.map(|known| layouts::game(subject, &subject.rates(known), mask, &path[0].weights));
+        let known_game = self.known.map(|known| layouts::game(subject, &subject.rates(known), mask, &path[0].weights));
         let mut scores = BTreeMap::from([(PRODUCT.to_owned(), scorer.score(&path))]);
         scores.extend(self.others.iter().map(|(name, replay)| (name.clone(), scorer.score(&subject.path(replay)))));
         for opponent in self.against {
             if let Against::Baseline(rule) = opponent {
                 // Static-best chooses in hindsight, so it sees the actual prices.
-                let game = if *rule == Baseline::StaticBest { &game } else { seen.as_ref().unwrap_or(&game) };
+                let game = if *rule == Baseline::StaticBest { &game } else { known_game.as_ref().unwrap_or(&game) };
                 scores.insert(rule.name().to_owned(), scorer.score(&layouts::path(game, &rule.route(game))));
             }
         }

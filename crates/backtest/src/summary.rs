@@ -49,7 +49,8 @@ impl Spread {
 /// Nearest-rank quantile, in per mille. Sorts `values`.
 pub fn quantile(values: &mut [f64], per_mille: usize) -> Option<f64> {
     values.sort_by(f64::total_cmp);
-    values.get((values.len() * per_mille).div_ceil(1_000).checked_sub(1)?).copied()
+    let rank = (values.len() * per_mille).div_ceil(1_000);
+    values.get(rank.checked_sub(1)?).copied()
 }
 
 /// One player in all cells of a study.
@@ -142,7 +143,8 @@ fn dominates(a: [i64; 3], b: [i64; 3]) -> bool {
 }
 
 /// How often each day is drawn, by trace, resample and day: the circular block bootstrap of Politis and Romano (1992).
-/// Cells of one trace share their draws, or a thousand cells would count as a thousand independent months.
+/// Cells of one trace replay the same days. Drawn separately, a thousand cells would count as a thousand independent
+/// months and give too narrow an interval, so they share their draws.
 fn draws(cells: &[Cell]) -> BTreeMap<&str, Vec<Vec<f64>>> {
     let mut lengths = BTreeMap::<&str, usize>::new();
     let mut rng = seeded(0);

@@ -78,10 +78,11 @@ impl Traces {
     /// grids are comparable, then the latest year, and then hourly over daily values.
     fn choose_grids(&mut self) {
         let years: Vec<i32> = self.grids.iter().map(Grid::year).collect();
-        let priced =
-            median(self.spot_prices.values().flat_map(|zones| zones.values()).flat_map(|changes| changes.keys()));
+        let price_histories = self.spot_prices.values().flat_map(|zones| zones.values());
+        let change_times = price_histories.flat_map(|price_by_time| price_by_time.keys());
+        let median_price_time = median(change_times);
         self.grids.sort_by_cached_key(|grid| {
-            let covers_prices = priced.is_some_and(|at| (grid.start..grid.end()).contains(at));
+            let covers_prices = median_price_time.is_some_and(|at| (grid.start..grid.end()).contains(at));
             let files_of_year = years.iter().filter(|year| **year == grid.year()).count();
             (grid.zone.clone(), Reverse((covers_prices, files_of_year, grid.year(), grid.recorded_hours)))
         });
@@ -89,16 +90,19 @@ impl Traces {
         if years.is_empty() {
             return;
         }
-        let usage = match (self.availability.is_empty(), self.spot_prices.is_empty()) {
-            (false, _) => "assigned to synthetic spot sites in rotation",
-            (true, false) => "matched to regions",
-            (true, true) => "not used, because readings carry their own carbon values",
+        let usage = if !self.availability.is_empty() {
+            "assigned to synthetic spot sites in rotation"
+        } else if !self.spot_prices.is_empty() {
+            "matched to regions"
+        } else {
+            "not used, because readings carry their own carbon values"
         };
         let used: Vec<String> = self.grids.iter().map(|grid| format!("{} {}", grid.zone, grid.year())).collect();
         self.notes.push(format!("Grids, {usage}: {} ({} of {} files).", used.join(", "), used.len(), years.len()));
     }
 
-    /// Between two zones, or else the first zones of their countries.
+    /// The round-trip time between two zones. If the traces lack that pair, returns the first time that was read for any
+    /// pair of zones in the same two countries.
     pub(crate) fn rtt(&self, from: &str, to: &str) -> Option<Millis> {
         let same_country = |a: &str, b: &str| a.split('-').next() == b.split('-').next();
         let exact = self.rtts.iter().find(|rtt| rtt.from == from && rtt.to == to);
@@ -107,21 +111,24 @@ impl Traces {
     }
 
     fn add_availability(&mut self, table: &Table) -> Result<(), BacktestError> {
-        let Some(mut read) = availability::read(table, &mut self.notes)? else { return Ok(()) };
+        let Some(mut trace) = availability::read(table, &mut self.notes)? else { return Ok(()) };
         // Cases are distinguished by this name.
-        while self.availability.iter().any(|other| other.name == read.name) {
+        while self.availability.iter().any(|other| other.name == trace.name) {
             let folder = table.path.parent().and_then(Path::file_name).unwrap_or_default();
-            read.name += &format!(" in {}", folder.display());
+            trace.name += &format!(" in {}", folder.display());
         }
-        self.availability.push(read);
+        self.availability.push(trace);
         Ok(())
     }
 
     fn add_round_trips(&mut self, table: &Table) -> Result<(), BacktestError> {
         let origin = table.required("origin")?;
         let columns = table.matrix_columns(origin, &mut self.notes)?;
-        for (row, to) in table.rows.iter().flat_map(|row| columns.iter().map(move |to| (row, *to))) {
-            if !row.text(to).is_empty() {
+        for row in &table.rows {
+            for &to in &columns {
+                if row.text(to).is_empty() {
+                    continue;
+                }
                 let time = Millis(table.number(row, to)?.round() as u64);
                 self.rtts.push(RoundTrip {
                     from: row.text(origin).to_uppercase(),
@@ -132,6 +139,15 @@ impl Traces {
         }
         Ok(())
     }
+}
+
+/// The treatment of a file that is in no known format.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum IfUnknown {
+    /// The user named the file, or its extension says that it is a table.
+    Fail,
+    /// The file may be unrelated text. It is skipped, unless it looks like a provider's export.
+    Skip,
 }
 
 struct FolderReader<'a> {
@@ -163,36 +179,37 @@ impl FolderReader<'_> {
             return paths.iter().try_for_each(|below| self.visit(below, depth + 1));
         }
         match path.extension().unwrap_or_default().to_string_lossy().to_lowercase().as_str() {
-            _ if depth == 0 => self.read_file(path, true),
-            "csv" | "tsv" => self.read_file(path, true),
+            _ if depth == 0 => self.read_file(path, IfUnknown::Fail),
+            "csv" | "tsv" => self.read_file(path, IfUnknown::Fail),
             "xlsx" | "xls" | "ods" | "numbers" | "parquet" => self.skip(path, "save it as CSV"),
             "gz" | "zip" | "zst" | "xz" | "bz2" | "tar" | "tgz" => self.skip(path, "unpack it"),
             "json" | "jsonl" | "ndjson" | "txt" | "text" | "tab" | "out" | "log" | "yaml" | "yml" | ""
                 if path.is_file() =>
             {
-                self.read_file(path, false)
+                self.read_file(path, IfUnknown::Skip)
             }
             _ => self.skip(path, "not named .csv, .tsv, .json or .txt"),
         }
     }
 
-    /// A file in no known format is an error if it is `required`, and is skipped otherwise.
-    fn read_file(&mut self, path: &Path, required: bool) -> Result<(), BacktestError> {
+    fn read_file(&mut self, path: &Path, if_unknown: IfUnknown) -> Result<(), BacktestError> {
         let text = parse::read_text(path)?;
         let no_rows = || input_error(path.display(), "it has no rows", "export it again, or remove the file");
         let has_extension =
             |wanted: &str| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(wanted));
         let is_json = has_extension("json");
-        // Notes may quote the command that made an export.
+        // A damaged export must be an error, and is recognised by its field names. But a user's own text file may
+        // mention those too, by quoting the command that made an export, so a mention counts only in JSON or YAML.
         let is_export = |text: &str| {
             text.starts_with("SPOTPRICEHISTORY")
                 || ((is_json || has_extension("yaml")) && parse::mentions_a_format(text))
         };
         let Some((format, table)) = parse::table(path, &text)? else {
+            let may_skip = if_unknown == IfUnknown::Skip;
             return match text.trim() {
-                "" if required => Err(no_rows()),
-                "" => self.skip(path, "empty"),
-                text if !required && !is_export(text) => self.skip(path, "no known format"),
+                "" if may_skip => self.skip(path, "empty"),
+                "" => Err(no_rows()),
+                text if may_skip && !is_export(text) => self.skip(path, "no known format"),
                 text if text.contains('\0') => {
                     Err(input_error(path.display(), "it is not a text file", "unpack it, or save the workbook as CSV"))
                 }

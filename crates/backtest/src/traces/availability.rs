@@ -90,9 +90,9 @@ pub(super) fn read(table: &Table, notes: &mut Vec<String>) -> Result<Option<Avai
 }
 
 /// The median time between rows. Small sampling jitter is tolerated; a missing row is not, since it would shift all
-/// later ones.
+/// later ones. `rows` holds each row with its elapsed milliseconds, in that order.
 fn tick(table: &Table, rows: &[(u64, &Row)], column: usize, notes: &mut Vec<String>) -> Result<Millis, BacktestError> {
-    let gaps = || rows.windows(2).map(|pair| pair[1].0 - pair[0].0);
+    let gaps = || rows.iter().zip(rows.iter().skip(1)).map(|((earlier, _), (later, _))| later - earlier);
     let tick = median(gaps()).filter(|tick| (1_000..=DAY.0).contains(tick));
     let tick = tick.ok_or_else(|| table.cell_error(rows[1].1, column, "times between a second and a day apart"))?;
     if let Some(at) = gaps().position(|gap| gap.abs_diff(tick) > tick / 10) {

@@ -127,11 +127,13 @@ fn grid(
 ) -> Result<Grid, BacktestError> {
     rows.sort_by_key(|(at, _)| *at);
     let mut grid = Grid { zone, start: rows[0].0, recorded_hours: 0, hours: Vec::new() };
-    let mut previous = None;
+    let mut previous: Option<(Wall, Intensity)> = None;
     for (at, row) in &rows {
         let value =
             Intensity { direct: table.thousandths(row, direct)?, lifecycle: table.thousandths(row, lifecycle)? };
-        if previous.replace((*at, value)).is_some_and(|(then, other)| then == *at && other != value) {
+        let contradicts_previous = previous.is_some_and(|(then, other)| then == *at && other != value);
+        previous = Some((*at, value));
+        if contradicts_previous {
             return Err(table.cell_error(row, time, "one value for each time, but another row has a different one"));
         }
         let hour = ((*at - grid.start).0 / Millis::HOUR.0) as usize;

@@ -51,6 +51,7 @@ impl Format {
 pub(super) fn read_text(path: &Path) -> Result<String, BacktestError> {
     let bytes = std::fs::File::open(path).and_then(|file| text::read_limited(file, SIZE_MAX));
     let bytes = bytes.map_err(|e| input_error(path.display(), e, "pass a readable trace file, or a folder of them"))?;
+    // UTF-16 without a byte order mark is recognised by the zero bytes of its first two characters, if they are ASCII.
     let decoded = match bytes[..] {
         [1..=127, 0, 1..=127, 0, ..] => text::normalise(&encoding_rs::UTF_16LE.decode(&bytes).0),
         [0, 1..=127, 0, 1..=127, ..] => text::normalise(&encoding_rs::UTF_16BE.decode(&bytes).0),
@@ -82,7 +83,8 @@ fn reader(text: &str, delimiter: u8) -> csv::Reader<&[u8]> {
 
 /// The column names that a line gives: as a header, or as the first row of a price history that has no header.
 fn header(line: &str, delimiter: u8) -> Option<Vec<String>> {
-    let row = Row { number: 0, cells: reader(line, delimiter).records().next()?.ok()? };
+    let record = reader(line, delimiter).records().next()?;
+    let row = Row { number: 0, cells: record.ok()? };
     let names: Vec<String> = (0..row.cells.len()).map(|column| row.text(column).to_owned()).collect();
     if Format::of(&names).is_some() { Some(names) } else { spot_prices::infer_header(&row) }
 }
@@ -113,16 +115,18 @@ fn delimited<'a>(path: &'a Path, text: &str) -> Result<Option<Table<'a>>, Backte
         // The CSV reader places a record before the blank lines that precede it. They are added, or an error would name
         // the wrong line.
         let line = cells.position().map_or(0, |at| {
-            at.line() + body.bytes().skip(at.byte() as usize).take_while(|byte| *byte == b'\n').count() as u64
+            let blank_lines = body.bytes().skip(at.byte() as usize).take_while(|byte| *byte == b'\n').count();
+            at.line() + blank_lines as u64
         });
         let row = Row { number: skipped as u64 + line, cells };
-        let is_rule = row.cells.iter().all(|cell| cell.chars().all(|c| c.is_whitespace() || "+-".contains(c)));
+        let is_table_border = row.cells.iter().all(|cell| cell.chars().all(|c| c.is_whitespace() || "+-".contains(c)));
         // Concatenated files repeat the header.
         let is_header = table.header.iter().enumerate().all(|(at, name)| row.text(at).eq_ignore_ascii_case(name));
         // A spreadsheet's `#N/A` is a bad value, not a comment.
         let is_comment = row.text(0).starts_with("# ") || (row.text(0).starts_with('#') && row.text(1).is_empty());
         // The AWS CLI prints `None` for the page token when `--query` drops it.
-        if is_rule || is_header || is_comment || (row.cells.len() == 1 && row.text(0) == "None") {
+        let is_dropped_token = row.cells.len() == 1 && row.text(0) == "None";
+        if is_table_border || is_header || is_comment || is_dropped_token {
             continue;
         }
         table.has_next_page = row.text(0) == "NEXTTOKEN";
@@ -174,7 +178,9 @@ fn add_records(table: &mut Table, value: Value, inherited: &Map<String, Value>) 
         Value::Array(items) => return items.into_iter().for_each(|item| add_records(table, item, inherited)),
         Value::Object(mut fields) => {
             let is_list = |name: &&String| matches!(key(name).as_str(), "spotpricehistory" | "history" | "data");
-            if let Some(list) = fields.keys().find(is_list).cloned().and_then(|name| fields.remove(&name)) {
+            let list_name = fields.keys().find(is_list).cloned();
+            let list = list_name.and_then(|name| fields.remove(&name));
+            if let Some(list) = list {
                 table.has_next_page = fields.remove("NextToken").is_some_and(|token| !cell(&token).is_empty());
                 return add_records(table, list, &fields);
             }

@@ -70,7 +70,8 @@ pub(super) fn read(table: &Table, all: &mut SpotPrices, notes: &mut Vec<String>)
         let [instance_type, product] = optional.map(|column| column.map_or("", |column| row.text(column)));
         let zones = all.entry((instance_type.to_lowercase(), product.to_owned())).or_default();
         let changes = zones.entry(row.text(zone).to_lowercase()).or_default();
-        if changes.insert(at, dollars).is_some_and(|other| other != dollars) {
+        let replaced_price = changes.insert(at, dollars);
+        if replaced_price.is_some_and(|other| other != dollars) {
             let what = format!("another row gives {} a different price at the same time", row.text(zone));
             let hint = "keep the columns InstanceType and ProductDescription, and do not mix exports of two accounts";
             return Err(input_error(table.location(row), what, hint));
@@ -87,15 +88,15 @@ impl PriceFilter {
     /// Keeps the selected prices, and notes the products that the default leaves out.
     pub(super) fn apply(&self, all: &mut SpotPrices, notes: &mut Vec<String>) -> Result<(), BacktestError> {
         if let Some(wanted) = &self.instance_type {
-            retain(all, "--instance-type", wanted, |key| &key.0)?;
+            retain(all, "--instance-type", wanted, |(instance_type, _)| instance_type)?;
         }
-        let products: BTreeSet<String> = all.keys().map(|key| key.1.clone()).collect();
+        let products: BTreeSet<String> = all.keys().map(|(_, product)| product.clone()).collect();
         match (&self.product, products.iter().find(|product| product.starts_with(LINUX))) {
-            (Some(wanted), _) => retain(all, "--product", wanted, |key| &key.1),
+            (Some(wanted), _) => retain(all, "--product", wanted, |(_, product)| product),
             (None, Some(linux)) if products.len() > 1 => {
                 let others = listed(products.iter().filter(|product| *product != linux));
                 notes.push(format!("Spot prices are those of {linux}. Not used without --product: {others}."));
-                retain(all, "--product", linux, |key| &key.1)
+                retain(all, "--product", linux, |(_, product)| product)
             }
             (None, _) => Ok(()),
         }

@@ -128,8 +128,11 @@ impl<'a> Table<'a> {
 
     fn decimal_mark(&self) -> Option<char> {
         *self.decimal_mark.get_or_init(|| {
-            let shown = self.rows.iter().flat_map(|row| &row.cells).find_map(|cell| values::decimal_mark(cell.trim()));
-            self.delimiter.map_or(Some('.'), |_| shown)
+            let is_json = self.delimiter.is_none();
+            if is_json {
+                return Some('.');
+            }
+            self.rows.iter().flat_map(|row| &row.cells).find_map(|cell| values::decimal_mark(cell.trim()))
         })
     }
 

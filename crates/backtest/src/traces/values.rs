@@ -26,7 +26,9 @@ pub(super) fn decimal_mark(text: &str) -> Option<char> {
     let mark = text.chars().rfind(|c| MARKS.contains(c))?;
     let numeric = text.chars().all(|c| c.is_ascii_digit() || MARKS.contains(&c));
     let both = MARKS.iter().all(|mark| text.contains(*mark));
-    (numeric && text.matches(mark).count() == 1 && (both || !is_grouped(text, mark))).then_some(mark)
+    let occurs_once = text.matches(mark).count() == 1;
+    let could_group_thousands = !both && is_grouped(text, mark);
+    (numeric && occurs_once && !could_group_thousands).then_some(mark)
 }
 
 /// Parses a number. `file_mark` gives the file's decimal mark, and is called only if the number does not show it.
@@ -40,6 +42,7 @@ pub fn number(text: &str, file_mark: impl FnOnce() -> Option<char>) -> Result<f6
     let other = |mark: char| if mark == '.' { ',' } else { '.' };
     let mark = match decimal_mark(digits) {
         Some(mark) => mark,
+        // A mark that repeats, as in `1,234,567`, groups thousands.
         None if digits.matches(last).count() > 1 => other(last),
         None if !exponent.is_empty() || !is_grouped(digits, last) => last,
         None => file_mark().ok_or(ValueError::Ambiguous)?,
@@ -60,9 +63,11 @@ fn date_and_clock(text: &str) -> Option<([u32; 3], &str)> {
 
 /// Whether the day comes before the month, if this date shows it.
 pub fn is_day_first(text: &str) -> Option<bool> {
-    match date_and_clock(text)?.0 {
+    let (date, _) = date_and_clock(text)?;
+    match date {
         [13..=31, ..] => Some(true),
         [0..=12, 13..=31, _] => Some(false),
+        // A date with dots, such as `01.02.2025`, is taken to start with the day.
         [0..=12, ..] if text.split(' ').next()?.contains('.') => Some(true),
         _ => None,
     }
@@ -81,7 +86,12 @@ pub fn time(text: &str, day_first: impl FnOnce() -> Option<bool>) -> Result<Wall
         (_, ..1000) if text.contains('-') => return Err(ValueError::Ambiguous),
         _ => {
             let year = if third < 100 { 2000 + third } else { third };
-            let day_first = day_first().or((first == second).then_some(true)).ok_or(ValueError::Ambiguous)?;
+            let day_first = match day_first() {
+                Some(day_first) => day_first,
+                // Both orders give the same date.
+                None if first == second => true,
+                None => return Err(ValueError::Ambiguous),
+            };
             if day_first { (year, second, first) } else { (year, first, second) }
         }
     };
