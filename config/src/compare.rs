@@ -106,9 +106,8 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
     change.abandoned_workers = abandoned_workers(old, new);
     compare_jurisdictions(old, new, &mut change);
     all_keys(old, new, &mut change);
-    if !change.same
-        && change == (Change { same: false, endpoints_before: change.endpoints_before, ..Change::default() })
-    {
+    let nothing_listed = Change { same: change.same, endpoints_before: change.endpoints_before, ..Change::default() };
+    if !change.same && change == nothing_listed {
         // An empty result would look like no change. The facts cover every key, so only the order can differ.
         change.changes.push(format!("the order of declarations (revision {} -> {})", old.revision, new.revision));
     }
@@ -176,21 +175,21 @@ fn compare_requests(old: FleetService, new: FleetService, change: &mut Change) {
 
 /// The first sender whose class header only the new listener trusts. A listener without `trustedHops` trusts everyone.
 fn newly_trusted(old: &Service, new: &Service) -> Option<String> {
-    let was = old.listener.settings.trusted_hops.as_ref()?;
-    let Some(is) = &new.listener.settings.trusted_hops else { return Some("any client".to_owned()) };
-    let is_added = |range: &&IpNet| !was.ranges.iter().any(|known| known.contains(*range));
-    is.ranges.iter().find(is_added).map(ToString::to_string)
+    let old_hops = old.listener.settings.trusted_hops.as_ref()?;
+    let Some(new_hops) = &new.listener.settings.trusted_hops else { return Some("any client".to_owned()) };
+    let is_added = |range: &&IpNet| !old_hops.ranges.iter().any(|known| known.contains(*range));
+    new_hops.ranges.iter().find(is_added).map(ToString::to_string)
 }
 
 /// Compares the class of the requests that a sidecar sends to each service.
 fn compare_sidecars(old: &Fleet, new: &Fleet, change: &mut Change) {
-    for was in &old.sidecars {
-        let Some(is) = new.sidecars.iter().find(|is| is.name == was.name) else { continue };
-        for before in &was.outbound {
-            let Some(after) = is.outbound.iter().find(|after| after.port == before.port) else { continue };
+    for old_sidecar in &old.sidecars {
+        let Some(new_sidecar) = new.sidecars.iter().find(|sidecar| sidecar.name == old_sidecar.name) else { continue };
+        for before in &old_sidecar.outbound {
+            let Some(after) = new_sidecar.outbound.iter().find(|after| after.port == before.port) else { continue };
             let from = FleetService { fleet: old, service: &old.services[before.service.at()] };
             let to = FleetService { fleet: new, service: &new.services[after.service.at()] };
-            let requests = format!("sidecar {}: requests to port {}", is.name, after.port);
+            let requests = format!("sidecar {}: requests to port {}", new_sidecar.name, after.port);
             compare_treatment(&requests, &from.treatment(before.class), &to.treatment(after.class), change);
         }
     }
@@ -298,14 +297,17 @@ pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Diagnostic>> {
     if violations.is_empty() || yes_remove { Ok(()) } else { Err(violations) }
 }
 
+/// See [`Change::abandoned_workers`].
 fn abandoned_workers(old: &Fleet, new: &Fleet) -> Vec<String> {
     let remaining: BTreeSet<_> = new.pools().map(|(pool, _)| new.pool_key(pool)).collect();
     let removed = old.pools().map(|(pool, _)| pool).filter(|pool| {
         let worker = old.placement_of(*pool);
-        let runs_once = worker.per_pod().is_none() || worker.volumes.is_some();
-        let ran = runs_once && old.permits(worker.classes[0], old.cluster_of(*pool).region);
-        ran && !remaining.contains(&old.pool_key(*pool))
-            && new.kubernetes.placements.iter().any(|p| p.name == worker.name)
+        let runs_in_one_cluster = worker.per_pod().is_none() || worker.volumes.is_some();
+        if !runs_in_one_cluster || !old.permits(worker.classes[0], old.cluster_of(*pool).region) {
+            return false;
+        }
+        let is_cluster_removed = !remaining.contains(&old.pool_key(*pool));
+        is_cluster_removed && new.kubernetes.placements.iter().any(|placement| placement.name == worker.name)
     });
     removed.map(|pool| old.pool_name(pool)).collect()
 }

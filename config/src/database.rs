@@ -126,16 +126,23 @@ impl Database {
                 "correct spec.class",
             )];
         };
-        let error = |DatabaseMember { name: member, region, .. }: &DatabaseMember| match fleet.region(region.as_ref()?)
-        {
-            None => Some((format!("the region of {member} is not in the fleet"), "declare it, or correct the member")),
-            Some(region) if fleet.permits(class, region) => None,
-            Some(region) => {
-                let country = fleet.regions[region.at()].jurisdiction;
-                Some((format!("{member} is in {country}, where {name} is not permitted"), "remove it from the members"))
+        let mut errors = Vec::new();
+        for DatabaseMember { name: member, region, .. } in &self.members {
+            let Some(region_name) = region else { continue };
+            match fleet.region(region_name) {
+                None => {
+                    let what = format!("the region of {member} is not in the fleet");
+                    errors.push((what, "declare it, or correct the member"));
+                }
+                Some(region) if fleet.permits(class, region) => {}
+                Some(region) => {
+                    let country = fleet.regions[region.at()].jurisdiction;
+                    let what = format!("{member} is in {country}, where {name} is not permitted");
+                    errors.push((what, "remove it from the members"));
+                }
             }
-        };
-        self.members.iter().filter_map(error).collect()
+        }
+        errors
     }
 
     /// Checks that running programs can switch from `self` to `next`. The error says what to do instead.
@@ -143,7 +150,12 @@ impl Database {
         if (&self.name, self.engine) != (&next.name, next.engine) {
             return Err("the name and the engine of a database cannot change: declare a new database".to_owned());
         }
-        let differs = |old: &DatabaseMember, new: &DatabaseMember| (old.id == new.id) != (old.name == new.name);
+        // A member keeps both its name and its number, so two members must have both in common, or neither.
+        let differs = |old: &DatabaseMember, new: &DatabaseMember| {
+            let same_number = old.id == new.id;
+            let same_name = old.name == new.name;
+            same_number != same_name
+        };
         match self.members.iter().find(|old| next.members.iter().any(|new| differs(old, new))) {
             Some(old) => {
                 Err(format!("{} had the number {}: give a new member a new name and number", old.name, old.id.0))
@@ -237,7 +249,8 @@ pub fn load_databases(dir: &Path) -> Result<(Vec<Database>, Vec<Diagnostic>), Di
 /// Checks a server's directory of databases against the fleet.
 pub fn check_databases(dir: &Path, fleet: &Fleet) -> Result<(), Diagnostics> {
     let mut sink = Sink::default();
-    for database in load_databases(dir)?.0 {
+    let (databases, _warnings) = load_databases(dir)?;
+    for database in databases {
         for (what, hint) in database.residency_errors(fleet) {
             sink.file(&dir.display().to_string(), format!("database {}: {what}", database.name), hint);
         }
@@ -328,6 +341,12 @@ fn routes(spec: &Spec, src: &Src, sink: &mut Sink) -> DatabaseRoutes {
     routes
 }
 
+fn is_host_and_port(text: &str) -> bool {
+    let Some((host, port)) = text.rsplit_once(':') else { return false };
+    let is_host = !host.is_empty() && !host.contains(['/', '\'', ' ']);
+    is_host && port.parse::<u16>().is_ok_and(|port| port > 0)
+}
+
 fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database> {
     let mut named = |at: &At<String>, key: &str| {
         Name::new(&at.value).map_err(|e| sink.error(&src, at.line, key, e.to_string(), "choose another name")).ok()
@@ -364,9 +383,10 @@ fn lower(Doc { src, name, spec }: Doc<Spec>, sink: &mut Sink) -> Option<Database
             (replication.as_ref(), "spec.members.replication"),
             (reader.as_ref(), "spec.members.reader"),
         ];
-        for (at, key) in addresses.into_iter().filter_map(|(at, key)| Some((at?, key))) {
-            let port = at.value.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-            if port.is_none_or(|(host, port)| host.is_empty() || port == 0 || host.contains(['/', '\'', ' '])) {
+        for (at, key) in addresses {
+            if let Some(at) = at
+                && !is_host_and_port(&at.value)
+            {
                 sink.error(&src, at.line, key, format!("`{}` is not a valid address", at.value), "write HOST:PORT");
             }
         }
@@ -427,20 +447,23 @@ fn check_group(members: &[DatabaseMember], line: usize, src: &Src, sink: &mut Si
         let what = format!("a MySQL group has at most {GROUP_MAX} members, not {size}");
         sink.error(src, line, key, what, "remove some");
     }
-    let own_port = members.iter().filter(|member| member.replication != member.writer).count();
-    if own_port != 0 && own_port != size {
+    let with_replication_address = members.iter().filter(|member| member.replication != member.writer).count();
+    if with_replication_address != 0 && with_replication_address != size {
         sink.error(src, line, "spec.members.replication", "only some members have it", "set it on all, or on none");
     }
     let mut addresses = BTreeSet::new();
     for member in members {
-        let own = BTreeSet::from([&member.writer, &member.replication]);
-        for address in own.into_iter().filter(|address| !addresses.insert(*address)) {
-            sink.error(src, line, key, format!("two members have the address {address}"), "give each its own");
+        // One member may use the same address for both.
+        for address in BTreeSet::from([&member.writer, &member.replication]) {
+            let is_new = addresses.insert(address);
+            if !is_new {
+                sink.error(src, line, key, format!("two members have the address {address}"), "give each its own");
+            }
         }
     }
     let mut by_provider = BTreeMap::<String, usize>::new();
-    for region in members.iter().filter_map(|member| Some(member.region.as_ref()?.to_string())) {
-        *by_provider.entry(region.split('/').next().unwrap_or_default().to_owned()).or_default() += 1;
+    for region in members.iter().filter_map(|member| member.region.as_ref()) {
+        *by_provider.entry(region.provider.as_str().to_owned()).or_default() += 1;
     }
     for (provider, count) in by_provider.into_iter().filter(|(_, count)| count * 2 >= size) {
         let what = format!("{provider} holds {count} of {size} members, so losing it would stop the group");

@@ -4,6 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use tidegate_process::terminal::escape;
 
+/// The line of something that is not written in any file, or that concerns a whole file. Real lines start at 1.
+pub(crate) const NO_LINE: usize = 0;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
     /// The configuration is rejected.
@@ -93,7 +96,8 @@ impl Src {
         Self { file: file.into(), offset, entry: None }
     }
 
-    /// The path under which `key`, a path in a document of its own, is written here.
+    /// Translates a key path for a diagnostic. Checks name a key as in a stand-alone document, such as `spec.domains`.
+    /// In an entry of a Fleet document, the operator wrote it as `spec.services.shop.domains`.
     fn path_of(&self, key: &str) -> String {
         match (&self.entry, key.strip_prefix("spec")) {
             (Some(entry), Some(rest)) => format!("{entry}{rest}"),
@@ -111,7 +115,9 @@ pub(crate) struct Sink {
 }
 
 impl Sink {
+    /// Records a TLS file, and where the configuration names it.
     pub(crate) fn tls_file(&mut self, src: &Src, line: usize, key: &str, path: &str, key_path: Option<&str>) {
+        // The position has the form of a diagnostic, so an empty warning is added and then taken back.
         self.warn(src, line, key, "", "");
         let file = |position| TlsFile { path: path.to_owned(), key_path: key_path.map(str::to_owned), position };
         self.tls_files.extend(self.diagnostics.pop().map(file));
@@ -132,12 +138,12 @@ impl Sink {
         hint: &str,
     ) {
         let nowhere = Src::new("", 0);
-        let (src, line) = at.unwrap_or((&nowhere, 0));
+        let (src, line) = at.unwrap_or((&nowhere, NO_LINE));
         self.push(severity, src, line, key, what.into(), hint);
     }
     /// Adds an error about a whole file.
     pub(crate) fn file(&mut self, file: &str, what: impl Into<String>, hint: &str) {
-        self.push(Severity::Error, &Src::new(file, 0), 0, "", what.into(), hint);
+        self.push(Severity::Error, &Src::new(file, 0), NO_LINE, "", what.into(), hint);
     }
     /// Adds an error about a file or directory that cannot be read.
     pub(crate) fn unreadable(&mut self, path: &str, error: &std::io::Error) {
@@ -151,10 +157,10 @@ impl Sink {
     }
     /// Adds a warning about a file that is not part of the configuration.
     pub(crate) fn skipped(&mut self, file: &str, why: &str, hint: &str) {
-        self.warn(&Src::new(file, 0), 0, "", format!("not read, because {why}"), hint);
+        self.warn(&Src::new(file, 0), NO_LINE, "", format!("not read, because {why}"), hint);
     }
     fn push(&mut self, severity: Severity, src: &Src, line: usize, key: &str, what: String, hint: &str) {
-        let line = (line > 0).then_some(src.offset + line);
+        let line = (line != NO_LINE).then_some(src.offset + line);
         let file = src.file.to_string();
         let key = src.path_of(key);
         let hint = hint.to_owned();

@@ -90,6 +90,7 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Di
     for (path, text) in &documents {
         if text.len() > FILE_MAX_BYTES {
             sink.too_large(path, text.len() as u64);
+            // The file is not parsed, so it may declare any kind and any name. Empty strings stand for that.
             raw.broken.insert((String::new(), String::new()));
         } else if read::has_extension(path, "rego") {
             raw.texts.insert(path.clone(), tidegate_process::text::normalise(text));

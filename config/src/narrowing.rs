@@ -34,36 +34,40 @@ impl Narrowing {
     pub fn between(old: &Fleet, new: &Fleet, policy: bool) -> Option<Self> {
         let mut found = Self { policy, ..Self::default() };
         let permitted = |class: ClassIx| &new.classes[class.at()].permitted;
-        let is_stricter = |was: &Service, before: Option<ClassIx>, after: Option<ClassIx>| {
-            after.is_some_and(|after| {
-                before.map(|class| old.class_name(class)) != Some(new.class_name(after))
-                    && !permitted_for_request(old, was, before).is_within(permitted(after))
-            })
+        // Whether requests move from the class `before` to another class, `after`, that lacks one of its countries.
+        let is_stricter = |old_service: &Service, before: Option<ClassIx>, after: Option<ClassIx>| {
+            let Some(after) = after else { return false };
+            let is_same_class = before.is_some_and(|before| old.class_name(before) == new.class_name(after));
+            !is_same_class && !permitted_for_request(old, old_service, before).is_within(permitted(after))
         };
-        for is in &new.services {
-            let Some(service) = old.service(&is.name) else { continue };
-            let was = &old.services[service.at()];
-            for class in &is.classes {
+        for new_service in &new.services {
+            let Some(service) = old.service(&new_service.name) else { continue };
+            let old_service = &old.services[service.at()];
+            for class in &new_service.classes {
                 let before = old.class_of(service, new.classes[class.at()].name.as_str());
                 if before.is_some_and(|before| !old.classes[before.at()].permitted.is_within(permitted(*class))) {
-                    found.restricted.insert(is.name.to_string());
+                    found.restricted.insert(new_service.name.to_string());
                 }
             }
-            let selectors = [(old, was), (new, is)].into_iter().flat_map(|(fleet, service)| {
+            let selectors = [(old, old_service), (new, new_service)].into_iter().flat_map(|(fleet, service)| {
                 service.classes.iter().map(|class| Some(&fleet.classes[class.at()].matched_by))
             });
-            if selectors.chain([None]).any(|by| is_stricter(was, selected(old, was, by), selected(new, is, by))) {
-                found.reclassified.insert(is.name.to_string());
+            let gets_stricter_class = |selector| {
+                is_stricter(old_service, selected(old, old_service, selector), selected(new, new_service, selector))
+            };
+            // `None` stands for the requests that match no selector.
+            if selectors.chain([None]).any(gets_stricter_class) {
+                found.reclassified.insert(new_service.name.to_string());
             }
         }
-        for is in &new.sidecars {
-            let before = old.sidecars.iter().filter(|was| was.name == is.name).flat_map(|was| &was.outbound);
-            let mut ports = before.filter_map(|was| Some((was, is.outbound.iter().find(|is| is.port == was.port)?)));
-            if ports.any(|(before, after)| {
-                let was = &old.services[before.service.at()];
-                is_stricter(was, before.class.or(was.unmatched), after.class)
-            }) {
-                found.sidecars.insert(is.name.to_string());
+        for sidecar in &new.sidecars {
+            let old_sidecars = old.sidecars.iter().filter(|other| other.name == sidecar.name);
+            for before in old_sidecars.flat_map(|other| &other.outbound) {
+                let Some(after) = sidecar.outbound.iter().find(|after| after.port == before.port) else { continue };
+                let old_service = &old.services[before.service.at()];
+                if is_stricter(old_service, before.class.or(old_service.unmatched), after.class) {
+                    found.sidecars.insert(sidecar.name.to_string());
+                }
             }
         }
         (found != Self::default()).then_some(found)
@@ -75,26 +79,30 @@ impl Narrowing {
     pub fn apply(&self, old: Sources, new: Sources) -> Option<Loaded> {
         // A class normally keeps only the countries that both fleets permit. If it trades all of its usable countries
         // for others, that would leave it unserved, so a second attempt gives it the new countries at once.
+        let (new_fleet, _) = new;
         [false, true].into_iter().find_map(|may_widen| {
-            let loaded = load_documents(self.rewrite(old, new, may_widen)?).ok()?;
-            Self::between(&loaded.fleet, new.0, false).is_none().then_some(loaded)
+            let files = self.rewrite(old, new, may_widen)?;
+            let loaded = load_documents(files).ok()?;
+            let remaining_narrowing = Self::between(&loaded.fleet, new_fleet, false);
+            remaining_narrowing.is_none().then_some(loaded)
         })
     }
 
+    /// The old files as (path, text), with the narrowed documents and policy taken from the new ones.
     fn rewrite(&self, old: Sources, new: Sources, may_widen: bool) -> Option<Vec<(String, String)>> {
         let (old_fleet, old_files) = old;
         let (new_fleet, new_files) = new;
         let mut files = Vec::new();
-        let mut wanted = BTreeMap::new();
+        let mut new_documents = BTreeMap::new();
         for (path, bytes) in new_files {
             let text = String::from_utf8_lossy(bytes);
             if !is_policy_file(path) {
-                wanted.extend(documents(&text));
+                new_documents.extend(documents(&text));
             } else if self.policy {
                 files.push((path.clone(), text.into_owned()));
             }
         }
-        let policies = wanted.iter().filter(|((kind, _), _)| self.policy && kind == "Policy");
+        let policies = new_documents.iter().filter(|((kind, _), _)| self.policy && kind == "Policy");
         files.extend(policies.map(|((_, name), text)| (format!("policy-{name}.narrowed.yaml"), text.clone())));
         for (path, bytes) in old_files {
             let text = String::from_utf8_lossy(bytes).into_owned();
@@ -104,32 +112,33 @@ impl Narrowing {
                 }
                 continue;
             }
-            let mut kept = Vec::new();
+            let mut rewritten = Vec::new();
             for (id, text) in documents(&text) {
                 let kind = id.0.as_str();
                 let name = id.1.as_str();
+                // The keys to copy from the new document. A restricted service copies none: `restrict` edits it below.
                 let keys: &[&str] = match kind {
                     "Policy" if self.policy => continue,
                     "Sidecar" if self.sidecars.contains(name) => &["outbound"],
                     "Service" if self.reclassified.contains(name) => &["classes", "unmatched"],
                     "Service" if self.restricted.contains(name) => &[],
                     _ => {
-                        kept.push(text);
+                        rewritten.push(text);
                         continue;
                     }
                 };
                 let mut document = Node::parse(&text)?;
-                let source = Node::parse(wanted.get(&id)?)?;
+                let source = Node::parse(new_documents.get(&id)?)?;
                 let spec = document.get_mut("spec")?;
                 let source = source.get("spec")?;
                 keys.iter().for_each(|key| spec.set(key, source.get(key).cloned()));
                 if kind == "Service" {
                     restrict(spec, source, name, old_fleet, new_fleet, may_widen)?;
                 }
-                kept.push(document.to_document());
+                rewritten.push(document.to_document());
             }
-            if !kept.is_empty() {
-                files.push((path.clone(), kept.join("---\n")));
+            if !rewritten.is_empty() {
+                files.push((path.clone(), rewritten.join("---\n")));
             }
         }
         Some(files)
@@ -167,7 +176,9 @@ fn restrict(spec: &mut Node, source: &Node, service: &str, old: &Fleet, new: &Fl
     for class in classes {
         let name = class.get("name")?.text()?;
         let permitted = |fleet: &Fleet| {
-            let class = fleet.class_of(fleet.service(&tidegate_domain::Name::new(service).ok()?)?, name)?;
+            let service_name = tidegate_domain::Name::new(service).ok()?;
+            let service_index = fleet.service(&service_name)?;
+            let class = fleet.class_of(service_index, name)?;
             Some(fleet.classes[class.at()].permitted.clone())
         };
         let (Some(before), Some(after)) = (permitted(old), permitted(new)) else { continue };

@@ -48,7 +48,8 @@ pub(crate) fn file(name: &str, text: &str, raw: &mut Raw, sink: &mut Sink) {
     }
 }
 
-/// Splits at `---` and `...` in the first column, which YAML reserves for this even inside a block scalar.
+/// Splits at `---` and `...` in the first column, which YAML reserves for this even inside a block scalar. Returns each
+/// document with the number of lines before it.
 pub(crate) fn split(text: &str) -> Vec<(usize, String)> {
     let mut documents = Vec::new();
     let mut offset = 0;
@@ -60,6 +61,7 @@ pub(crate) fn split(text: &str) -> Vec<(usize, String)> {
         {
             documents.push((offset, std::mem::take(&mut current)));
             offset = i;
+            // Spaces replace the marker, so that the rest of its line keeps its columns.
             current.push_str("   ");
             current.push_str(rest);
         } else {
@@ -68,7 +70,8 @@ pub(crate) fn split(text: &str) -> Vec<(usize, String)> {
         current.push('\n');
     }
     documents.push((offset, current));
-    documents.retain(|(_, t)| t.lines().any(|l| !l.trim().is_empty() && !l.trim_start().starts_with(['#', '%'])));
+    let is_content = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with(['#', '%']);
+    documents.retain(|(_, text)| text.lines().any(is_content));
     documents
 }
 
@@ -82,7 +85,8 @@ pub(crate) fn top_level(text: &str, key: &str) -> Option<(usize, String)> {
     });
     in_first_column.or_else(|| {
         let document = Node::parse(text)?;
-        Some((document.get(key)?.at.0, document.get(key)?.text()?.to_owned()))
+        let node = document.get(key)?;
+        Some((node.line(), node.text()?.to_owned()))
     })
 }
 
@@ -106,17 +110,17 @@ fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
         }
     };
     if !parsed {
-        // Text copied from a web page has them, and they cannot be seen.
+        // Text copied from a web page can contain no-break spaces. They look like plain ones, so they are pointed out.
         if let Some(i) = text.lines().position(|line| line.contains(":\u{a0}") || line.starts_with('\u{a0}')) {
             sink.error(src, i + 1, "", "the line has a no-break space (U+00A0)", "replace it with a plain space");
         }
-        let kind = kind.map(|k| k.1).filter(|k| KINDS.contains(&k.as_str())).unwrap_or_default();
+        let kind = kind.map(|(_, kind)| kind).filter(|kind| KINDS.contains(&kind.as_str())).unwrap_or_default();
         let (line, name) = top_level(text, "name").unwrap_or_default();
         let has_endpoints = |document: Node| document.get("spec").is_some_and(|spec| spec.get("endpoints").is_some());
-        if kind == "Service" && !Node::parse(text).is_none_or(has_endpoints) {
-            raw.broken_without_endpoints.push((src.clone(), At { value: name.clone(), line }));
+        if kind == "Service" && Node::parse(text).is_some_and(|document| !has_endpoints(document)) {
+            raw.unparsed_services_without_endpoints.push((src.clone(), At { value: name.clone(), line }));
         }
-        // A Fleet may have declared any name of any kind.
+        // A Fleet may have declared any name of any kind, which an empty kind and name stand for.
         raw.broken.insert(if kind == "Fleet" { Default::default() } else { (kind, name) });
     }
 }
@@ -129,7 +133,7 @@ fn missing_kind(src: &Src, text: &str, has_version: bool, sink: &mut Sink) {
             None => sink.error(src, 1, "", "cannot parse the document", "write a mapping with unique, plain keys"),
         };
     };
-    let line = document.at.0;
+    let line = document.line();
     if !document.items().is_empty() {
         return sink.error(src, line, "", "the document is a list", "separate documents with a line of `---`");
     }
@@ -172,6 +176,7 @@ fn parse_kind(kind: &str, src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink)
 }
 
 /// Parses a document into `into`, or reports all of its structural errors. An omitted `spec` counts as empty.
+/// Returns whether the document is valid.
 pub(crate) fn take<S>(src: &Src, text: &str, into: &mut Vec<Doc<S>>, sink: &mut Sink) -> bool
 where
     S: DeserializeOwned + JsonSchema,
@@ -180,7 +185,15 @@ where
     let parsed = serde_saphyr::from_str::<Body<S>>(text).and_then(|Body { name, spec, .. }| {
         Ok(Doc { src: src.clone(), name, spec: spec.map_or_else(|| serde_saphyr::from_str("{}"), Ok)? })
     });
-    let Err(error) = parsed.map(|document| into.push(document)) else { return true };
+    let error = match parsed {
+        Ok(document) => {
+            into.push(document);
+            return true;
+        }
+        Err(error) => error,
+    };
+    // The typed parser stops at its first error, so the comparison with the schema reports them instead. That does not
+    // check values, so the parser's error is added if it is about a value at another key, or if nothing else was found.
     let document = Node::parse(text);
     let errors = document.as_ref().map(structure::check::<S>).unwrap_or_default();
     for error in &errors {
@@ -224,7 +237,8 @@ fn parser_error(src: &Src, error: &serde_saphyr::Error, key: &str, sink: &mut Si
             (format!("cannot parse: {first}"), "compare the document with schemas/tidegate-v1.json".to_owned())
         }
     };
-    sink.error(src, position(error).0, key, what, &hint);
+    let (line, _) = position(error);
+    sink.error(src, line, key, what, &hint);
 }
 
 /// Describes an expected Rust type in readable form.
@@ -240,9 +254,10 @@ fn describe_type(ty: &str, key: &str) -> String {
 
 /// Suggests the closest known name, or lists them if none is close.
 pub(crate) fn suggestion(given: &str, known: &[&str]) -> String {
-    let near = known.iter().map(|k| (distance(given, k), *k)).min();
-    match near {
-        Some((d, k)) if d <= 2.min(given.chars().count() / 2) => format!("did you mean `{k}`?"),
+    let closest = known.iter().map(|name| (distance(given, name), *name)).min();
+    let edits_max = 2.min(given.chars().count() / 2);
+    match closest {
+        Some((edits, name)) if edits <= edits_max => format!("did you mean `{name}`?"),
         None => "remove it".to_owned(),
         Some(_) if known.len() > KINDS.len() => "declare it, or correct the name".to_owned(),
         Some(_) => format!("use one of {}", known.iter().map(|k| format!("`{k}`")).collect::<Vec<_>>().join(", ")),
@@ -257,6 +272,7 @@ fn distance(a: &str, b: &str) -> usize {
         return usize::MAX;
     }
     let b: Vec<char> = b.chars().collect();
+    // Levenshtein's table, one row at a time. `corner` is the cell above and to the left of the one being filled.
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.chars().enumerate() {
         let mut corner = row[0];

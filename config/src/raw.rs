@@ -140,17 +140,18 @@ pub(crate) struct Raw {
     pub(crate) sidecars: Vec<Doc<SidecarSpec>>,
     pub(crate) control_planes: Vec<Doc<ControlPlaneSpec>>,
     pub(crate) cells: Vec<Doc<CellSpec>>,
-    /// (kind, name) of documents that failed to parse. References to them are not reported as dangling.
+    /// (kind, name) of documents that failed to parse. References to them are not reported as dangling. An empty kind or
+    /// name is unknown, and could be any.
     pub(crate) broken: BTreeSet<(String, String)>,
     /// Services that failed to parse and list no endpoints.
-    pub(crate) broken_without_endpoints: Vec<(Src, At<String>)>,
+    pub(crate) unparsed_services_without_endpoints: Vec<(Src, At<String>)>,
     /// Rego texts by path.
     pub(crate) texts: BTreeMap<String, String>,
 }
 
 impl Raw {
     /// Whether a document of `kind` may have failed to parse, which makes counts of that kind unreliable.
-    pub(crate) fn may_be_missing(&self, kind: &str) -> bool {
+    pub(crate) fn may_have_unparsed(&self, kind: &str) -> bool {
         self.broken.iter().any(|(k, _)| k == kind || k.is_empty())
     }
 }

@@ -1,6 +1,6 @@
 //! Reads a configuration directory, with limits on file count, depth and size. Every file is read or reported.
 
-use crate::diagnostic::{Diagnostic, Diagnostics, Sink};
+use crate::diagnostic::{Diagnostics, Sink};
 use crate::{FILE_MAX_BYTES, Loaded, load_documents};
 use std::fs::File;
 use std::path::Path;
@@ -29,13 +29,16 @@ pub fn load_dir(path: &Path) -> Result<Loaded, Diagnostics> {
     }
     // An unreadable file must not hide errors in the others.
     let loaded = (!documents.is_empty()).then(|| load_documents(documents));
-    let join = |first: Vec<Diagnostic>, more: Vec<Diagnostic>| Diagnostics { diagnostics: [first, more].concat() };
     match (sink.finish(), loaded) {
         (Ok(skipped), Some(Ok(loaded))) => {
             Ok(Loaded { warnings: [skipped.clone(), loaded.warnings].concat(), skipped, ..loaded })
         }
-        (Ok(first) | Err(Diagnostics { diagnostics: first }), more) => {
-            Err(join(first, more.and_then(Result::err).map(|more| more.diagnostics).unwrap_or_default()))
+        // Reading or validation failed. The diagnostics about files come first, and then those about their content.
+        (Ok(mut diagnostics) | Err(Diagnostics { mut diagnostics }), loaded) => {
+            if let Some(Err(invalid)) = loaded {
+                diagnostics.extend(invalid.diagnostics);
+            }
+            Err(Diagnostics { diagnostics })
         }
     }
 }
@@ -98,16 +101,23 @@ pub(crate) fn select(path: &Path, shown: &str, sink: &mut Sink) -> Option<String
     }
     let text = read(path, shown, sink)?;
     // Other JSON, such as a schema for the editor, may lie beside the documents.
-    let is_other = |json: serde_json::Value| {
-        let first = json.get(0).unwrap_or(&json);
-        !first["apiVersion"].as_str().map_or(first["kind"].is_string(), |version| version.starts_with("tidegate"))
-    };
-    if has_extension(shown, "json") && serde_json::from_str(&text).map_or(!text.contains("tidegate/"), is_other) {
+    if has_extension(shown, "json") && !is_tidegate_json(&text) {
         let why = format!("it has no `apiVersion: {}`", crate::API_VERSION);
         sink.skipped(shown, &why, "add that key, or move the file out of the directory");
         return None;
     }
     Some(text)
+}
+
+/// Whether a JSON file is meant as configuration. A broken document counts too, so that it gets an error and is not
+/// skipped.
+fn is_tidegate_json(text: &str) -> bool {
+    let Ok(json) = serde_json::from_str::<serde_json::Value>(text) else { return text.contains("tidegate/") };
+    let first = json.get(0).unwrap_or(&json);
+    match first["apiVersion"].as_str() {
+        Some(version) => version.starts_with("tidegate"),
+        None => first["kind"].is_string(),
+    }
 }
 
 /// Reads one text file.

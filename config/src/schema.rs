@@ -66,7 +66,10 @@ fn add_alias(spec: &mut Value, key: &str, old: &str) {
 
 fn document(kind: &str, spec: &Value, definitions: &Value) -> Value {
     let mut required = vec!["apiVersion", "kind", "name"];
-    required.extend(definitions[format!("{kind}Spec")].get("required").map(|_| "spec"));
+    let spec_has_required_keys = definitions[format!("{kind}Spec")].get("required").is_some();
+    if spec_has_required_keys {
+        required.push("spec");
+    }
     let part = "[a-z0-9][a-z0-9._-]{0,62}";
     let name = match kind {
         "Region" | "Pool" | "Workload" => format!("^{part}/{part}$"),

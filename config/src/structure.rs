@@ -46,7 +46,7 @@ struct Checker<'a> {
 
 impl Checker<'_> {
     fn report(&mut self, node: &Node, path: &str, what: impl Into<String>, hint: impl Into<String>) {
-        self.errors.push(KeyError { line: node.at.0, path: path.to_owned(), what: what.into(), hint: hint.into() });
+        self.errors.push(KeyError { line: node.line(), path: path.to_owned(), what: what.into(), hint: hint.into() });
     }
 
     fn node(&mut self, node: &Node, schema: &Json, path: &str) {
@@ -55,6 +55,7 @@ impl Checker<'_> {
             return self.node(node, &definitions[name], path);
         }
         let is_null = matches!(node.value, Value::Null);
+        // An optional key has the schema `anyOf: [VALUE, null]`.
         if let Some([value, null]) = schema["anyOf"].as_array().map(Vec::as_slice) {
             if null["type"] == "null" && !is_null {
                 self.node(node, value, path);

@@ -8,6 +8,9 @@ use std::rc::Rc;
 pub(crate) const NODES_MAX: usize = 250_000;
 pub(crate) const NESTING_MAX: usize = 64;
 
+/// The anchor id that the parser gives a node without an anchor.
+const NO_ANCHOR: usize = 0;
+
 #[derive(Debug, Clone)]
 pub(crate) struct Node {
     /// One-based line and column. For a value in a mapping, those of its key.
@@ -29,6 +32,11 @@ impl Node {
         let mut builder = Builder { events: Parser::new_from_str(text), anchors: BTreeMap::new(), nodes: 0 };
         let (event, start) = builder.next()?;
         builder.node(event, start, 0)
+    }
+
+    pub(crate) fn line(&self) -> usize {
+        let (line, _column) = self.at;
+        line
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&Self> {
@@ -108,6 +116,7 @@ impl<'a> Builder<'a> {
         }
     }
 
+    /// Adds to the number of nodes. `None` if the document has become too large.
     fn count(&mut self, nodes: usize) -> Option<()> {
         self.nodes += nodes;
         (self.nodes <= 4 * NODES_MAX).then_some(())
@@ -128,12 +137,16 @@ impl<'a> Builder<'a> {
             Event::SequenceStart(_, anchor, _) => (Value::List(self.children(depth)?), anchor),
             Event::MappingStart(_, anchor, _) => (mapping(self.children(depth)?)?, anchor),
             Event::Alias(anchor) => {
-                self.count(self.anchors.get(&anchor)?.1)?;
-                (self.anchors.get(&anchor)?.0.clone(), 0)
+                // The copy is counted before it is made, so that nested aliases cannot exhaust memory.
+                let (_, size) = self.anchors.get(&anchor)?;
+                let size = *size;
+                self.count(size)?;
+                let (value, _) = self.anchors.get(&anchor)?;
+                (value.clone(), NO_ANCHOR)
             }
             _ => return None,
         };
-        if anchor != 0 {
+        if anchor != NO_ANCHOR {
             let size = self.nodes - before;
             self.count(size)?;
             self.anchors.insert(anchor, (value.clone(), size));

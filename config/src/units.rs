@@ -20,6 +20,8 @@ const CARBON: Expected = "an intensity such as `350 g/kWh`, up to `2500 g/kWh`";
 const DAY: Expected = "a date such as `2026-09-20`";
 
 const DURATION_MAX_MS: u64 = 3660 * 24 * 3_600_000;
+/// Maximum size: 10,240 TB.
+const SIZE_MAX_BYTES: u64 = 10 << 50;
 /// Maximum load: 10⁹ requests per second.
 const LOAD_MAX_MILLI: u128 = 1_000_000_000_000;
 /// Maximum amount: 10⁹ dollars.
@@ -33,8 +35,9 @@ fn fixed(text: &str, decimals: u32) -> Option<u128> {
         return None;
     }
     let part = part.trim_end_matches('0');
-    let missing = decimals.checked_sub(u32::try_from(part.len()).ok()?)?;
-    let fraction = if part.is_empty() { 0 } else { part.parse::<u128>().ok()? * 10_u128.pow(missing) };
+    let given_decimals = u32::try_from(part.len()).ok()?;
+    let missing_decimals = decimals.checked_sub(given_decimals)?;
+    let fraction = if part.is_empty() { 0 } else { part.parse::<u128>().ok()? * 10_u128.pow(missing_decimals) };
     Some(whole.parse::<u128>().ok()? * 10_u128.pow(decimals) + fraction)
 }
 
@@ -80,8 +83,11 @@ pub(crate) fn size(text: &str) -> Result<u64, Expected> {
         "TB" | "TiB" => 40,
         _ => return Err(SIZE),
     };
-    let milli = fixed(number.trim(), 3).ok_or(SIZE)? << shift;
-    u64::try_from(milli / 1_000).ok().filter(|bytes| milli.is_multiple_of(1_000) && *bytes <= 10 << 50).ok_or(SIZE)
+    let thousandths = fixed(number.trim(), 3).ok_or(SIZE)? << shift;
+    if !thousandths.is_multiple_of(1_000) {
+        return Err(SIZE);
+    }
+    u64::try_from(thousandths / 1_000).ok().filter(|bytes| *bytes <= SIZE_MAX_BYTES).ok_or(SIZE)
 }
 
 /// Parses a size such as `10 TB` into whole GB.

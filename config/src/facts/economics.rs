@@ -131,6 +131,7 @@ fn intensity(mg: u64) -> String {
 
 /// Formats a size in the largest unit that divides it evenly.
 fn size(bytes: u64) -> String {
+    // Each unit is 2¹⁰ times the one before, so every ten trailing zero bits allow one step up.
     let steps = (bytes.max(1).trailing_zeros() / 10).min(4);
     format!("{} {}", bytes >> (10 * steps), ["B", "KB", "MB", "GB", "TB"][steps as usize])
 }

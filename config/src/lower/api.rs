@@ -36,7 +36,7 @@ pub(super) fn lower(
     };
     let unhealthy_after = count(unhealthy_after, "unhealthyAfter");
     let healthy_after = count(healthy_after, "healthyAfter");
-    let Some((host, port, kind)) = read(url, src, sink) else { return };
+    let Some((host, port, kind)) = parse_url(url, src, sink) else { return };
     let check = HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: None };
     built.fleet.apis.push(ProviderApi { provider, host, port, check });
 }
@@ -60,16 +60,18 @@ pub(super) fn time(
 }
 
 /// Splits `https://host:port/path` into its parts.
-fn read(url: &At<String>, src: &Src, sink: &mut Sink) -> Option<(String, u16, CheckKind)> {
+fn parse_url(url: &At<String>, src: &Src, sink: &mut Sink) -> Option<(String, u16, CheckKind)> {
     let mut reject = |what: String, hint: &str| {
         sink.error(src, url.line, URL, what, hint);
         None
     };
     let text = url.value.as_str();
-    let (tls, rest) = match (text.strip_prefix("https://"), text.strip_prefix("http://")) {
-        (Some(rest), _) => (true, rest),
-        (None, Some(rest)) => (false, rest),
-        (None, None) => return reject(format!("`{text}` is not a URL"), "write `https://host/path`"),
+    let (tls, rest) = if let Some(rest) = text.strip_prefix("https://") {
+        (true, rest)
+    } else if let Some(rest) = text.strip_prefix("http://") {
+        (false, rest)
+    } else {
+        return reject(format!("`{text}` is not a URL"), "write `https://host/path`");
     };
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let path = if path.is_empty() { "/" } else { path };
@@ -100,12 +102,12 @@ pub(super) fn check_detectable(raw: &Raw, built: &PartialFleet, sink: &mut Sink)
         let provider_of = |v: &tidegate_domain::Vantage| fleet.provider_of(v.region);
         let other_providers: BTreeSet<ProviderIx> =
             fleet.vantages.iter().map(provider_of).filter(|p| *p != api.provider).collect();
-        let spec = raw.providers.get(api.provider.at()).and_then(|d| Some((&d.src, d.spec.api_status.as_ref()?)));
         if other_providers.len() < 2
-            && let Some((src, spec)) = spec
+            && let Some(doc) = raw.providers.get(api.provider.at())
+            && let Some(spec) = &doc.spec.api_status
         {
             let what = "fewer than two other providers have vantages, so an outage of this API is never detected";
-            sink.warn(src, spec.line, "spec.apiStatus", what, "add a vantage in another provider");
+            sink.warn(&doc.src, spec.line, "spec.apiStatus", what, "add a vantage in another provider");
         }
     }
 }

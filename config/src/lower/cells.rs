@@ -47,24 +47,30 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &PartialFleet, sink: &mut
     let mut regions = Owners::new(docs);
     let mut groups = Owners::new(docs);
     let mut servers = Owners::new(docs);
-    let mut complete = !built.incomplete;
+    // A mistyped name would also leave its region or group in no cell. To report that mistake only once, coverage is
+    // checked only if every name resolves.
+    let mut all_resolved = !built.incomplete;
     for (cell, Doc { src, spec, .. }) in docs.iter().enumerate() {
         for provider in &spec.providers {
-            complete &= tables.providers.at(provider, src, "spec.providers", sink).is_some();
-            let own = fleet.regions.iter().enumerate().filter(|(_, r)| r.name.provider.as_str() == provider.value);
-            for (at, region) in own {
+            all_resolved &= tables.providers.at(provider, src, "spec.providers", sink).is_some();
+            let provider_regions =
+                fleet.regions.iter().enumerate().filter(|(_, r)| r.name.provider.as_str() == provider.value);
+            for (at, region) in provider_regions {
                 regions.claim(at, cell, &format!("region {}", region.name), provider.line, "spec.providers", sink);
             }
         }
-        for (names, table, owners, kind, key) in [
-            (&spec.regions, &tables.regions, &mut regions, "region", "spec.regions"),
-            (&spec.client_groups, &tables.groups, &mut groups, "client group", "spec.clientGroups"),
-        ] {
-            for name in names {
-                match table.at(name, src, key, sink) {
-                    Some(at) => owners.claim(at, cell, &format!("{kind} {}", name.value), name.line, key, sink),
-                    None => complete = false,
-                }
+        for region in &spec.regions {
+            let key = "spec.regions";
+            match tables.regions.at(region, src, key, sink) {
+                Some(at) => regions.claim(at, cell, &format!("region {}", region.value), region.line, key, sink),
+                None => all_resolved = false,
+            }
+        }
+        for group in &spec.client_groups {
+            let key = "spec.clientGroups";
+            match tables.groups.at(group, src, key, sink) {
+                Some(at) => groups.claim(at, cell, &format!("client group {}", group.value), group.line, key, sink),
+                None => all_resolved = false,
             }
         }
         if spec.servers.value.is_empty() {
@@ -87,7 +93,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &PartialFleet, sink: &mut
         servers: servers.of(at).collect(),
     };
     let cells: Vec<Cell> = docs.iter().enumerate().map(cell).collect();
-    if complete && !cells.is_empty() {
+    if all_resolved && !cells.is_empty() {
         check(raw, fleet, &cells, sink);
     }
     cells
@@ -97,10 +103,14 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &PartialFleet, sink: &mut
 fn server_url(text: &str) -> Option<String> {
     let url = text.strip_suffix('/').unwrap_or(text).to_ascii_lowercase();
     let address = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"))?;
-    let is_valid = host_port(address).is_some_and(|(host, _)| host.contains(':') == address.starts_with('['));
-    is_valid.then_some(url)
+    let (host, _) = host_port(address)?;
+    // `host_port` accepts any host with or without brackets. A URL needs them around an IPv6 address, and only there.
+    let is_ipv6 = host.contains(':');
+    let has_brackets = address.starts_with('[');
+    if is_ipv6 == has_brackets { Some(url) } else { None }
 }
 
+/// Checks that the cells cover all regions and client groups, have enough probers, and split no `oneSite` class.
 fn check(raw: &Raw, fleet: &Fleet, cells: &[Cell], sink: &mut Sink) {
     for (at, (doc, region)) in raw.regions.iter().zip(&fleet.regions).enumerate() {
         if !region.vantage_only && !cells.iter().any(|cell| cell.regions.contains(&at.into())) {

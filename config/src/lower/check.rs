@@ -35,11 +35,12 @@ pub(super) fn check_fleet(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     }
 }
 
-pub(super) fn error(position: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
-    sink.error(&position.src, position.line_of(sub), &format!("{}{sub}", position.key), what, hint);
+/// Reports an error at `nested_key` (such as `.port`) of the object at `position`.
+pub(super) fn error(position: &SourcePosition, nested_key: &str, what: String, hint: &str, sink: &mut Sink) {
+    sink.error(&position.src, position.line_of(nested_key), &format!("{}{nested_key}", position.key), what, hint);
 }
-pub(super) fn warn(position: &SourcePosition, sub: &str, what: String, hint: &str, sink: &mut Sink) {
-    sink.warn(&position.src, position.line_of(sub), &format!("{}{sub}", position.key), what, hint);
+pub(super) fn warn(position: &SourcePosition, nested_key: &str, what: String, hint: &str, sink: &mut Sink) {
+    sink.warn(&position.src, position.line_of(nested_key), &format!("{}{nested_key}", position.key), what, hint);
 }
 
 /// Warns about plain text that leaves a region, and about class selectors that a client can evade.
@@ -52,7 +53,8 @@ pub(super) fn exposures(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
         let is_served = |group: &&ClientGroup| {
             service.classes.iter().any(|c| fleet.classes[c.at()].permitted.contains(group.jurisdiction))
         };
-        if (regions.len() > 1 || fleet.groups.iter().filter(is_served).any(is_abroad)) && !service.uses_upstream_tls() {
+        let crosses_regions = regions.len() > 1 || fleet.groups.iter().filter(is_served).any(is_abroad);
+        if crosses_regions && !service.uses_upstream_tls() {
             let what = format!("traffic of `{}` crosses between regions in plain text", service.name);
             sink.warn(
                 &doc.src,
@@ -90,26 +92,37 @@ fn class_without_certificate<'a>(service: &Service, fleet: &'a Fleet) -> Option<
     by_certificate.any(|class| !fallback.permitted.is_within(&class.permitted)).then_some(fallback)
 }
 
+fn redirect_port(listener: &Listener) -> Option<u16> {
+    listener.settings.tls.as_ref().and_then(|tls| tls.redirect_port)
+}
+
+/// A port that both listeners would bind, counting their redirect ports.
+fn clashing_port(first: &Listener, second: &Listener) -> Option<u16> {
+    let is_wildcard = |listener: &Listener| matches!(listener.address.as_str(), "0.0.0.0" | "::");
+    let addresses_overlap = first.address == second.address || is_wildcard(first) || is_wildcard(second);
+    if !addresses_overlap {
+        return None;
+    }
+    let mut first_ports = std::iter::once(first.port).chain(redirect_port(first));
+    first_ports.find(|port| *port == second.port || Some(*port) == redirect_port(second))
+}
+
+/// Checks each pair of services. Listeners with different names must not clash, and those with the same name are one
+/// shared listener, so they must agree.
 fn listeners(built: &PartialFleet, sink: &mut Sink) {
     let services = &built.fleet.services;
-    let ports =
-        |listener: &Listener| [Some(listener.port), listener.settings.tls.as_ref().and_then(|tls| tls.redirect_port)];
     for (i, later) in services.iter().enumerate() {
         let second = &later.listener;
         let position = &built.listener_at[i];
-        if ports(second)[1] == Some(second.port) {
+        if redirect_port(second) == Some(second.port) {
             error(position, ".tls.redirectPort", "it is the listener's own port".to_owned(), "choose another", sink);
         }
         for earlier in &services[..i] {
             let first = &earlier.listener;
             let other = &earlier.name;
             let Listener { name, address, port, .. } = first;
-            let is_wildcard = |t: &str| matches!(t, "0.0.0.0" | "::");
-            let same_address = *address == second.address || is_wildcard(address) || is_wildcard(&second.address);
             if *name != second.name {
-                if let Some(port) =
-                    ports(first).into_iter().flatten().find(|port| same_address && ports(second).contains(&Some(*port)))
-                {
+                if let Some(port) = clashing_port(first, second) {
                     let what = format!("port {port} is already used by listener `{name}` of service `{other}`");
                     error(position, ".port", what, "use the same listener name to share it, or another port", sink);
                 }
@@ -156,7 +169,8 @@ fn residency(service_index: ServiceIx, service: &Service, backends: &Backends, b
             continue;
         }
         // An invalid share is stored as 0, and has its own error.
-        if (1..10_000).contains(&(providers.len() * usize::from(settings.provider_share_max.get()))) {
+        let total_bps = providers.len() * usize::from(settings.provider_share_max.get());
+        if (1..10_000).contains(&total_bps) {
             let share = settings.provider_share_max;
             let count = providers.len();
             let what = format!("{share} at each of {count} providers adds up to less than 100 %");
@@ -218,7 +232,7 @@ fn listens_at(listener: &Listener, endpoint: &Endpoint) -> bool {
 fn references(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     let networks: BTreeSet<_> = fleet.references.iter().map(|r| &r.network).collect();
-    if !raw.may_be_missing("Reference") && !fleet.references.is_empty() {
+    if !raw.may_have_unparsed("Reference") && !fleet.references.is_empty() {
         if fleet.references.len() < REFERENCES_MIN {
             let what = match fleet.references.len() {
                 1 => "1 reference is too few".to_owned(),
@@ -266,7 +280,8 @@ fn check_network_redundancy(built: &PartialFleet, sink: &mut Sink) {
     }
 }
 
-/// `config check` reports which losses the vantages can detect.
+/// Requires one vantage. Too few to detect an outage are no error, because `config check` reports which
+/// losses the vantages can detect.
 fn vantages(raw: &Raw, fleet: &Fleet, sink: &mut Sink) {
     if fleet.vantages.is_empty() {
         let hint = "declare a document of kind Vantage for each region, and run a health-prober there";
@@ -298,7 +313,9 @@ fn demand(built: &PartialFleet, sink: &mut Sink) {
 fn unreachable_host(class: &Class, fleet: &Fleet, position: &SourcePosition, sink: &mut Sink) {
     let ClassMatch::Host(host) = &class.matched_by else { return };
     let own = &fleet.services[class.service.at()];
-    let best = |s: &Service| s.domains.iter().filter(|d| covers(d, host)).map(|d| (!d.contains('*'), d.len())).max();
+    // An exact domain beats a wildcard, and a longer wildcard beats a shorter one.
+    let specificity = |domain: &String| (!domain.contains('*'), domain.len());
+    let best = |service: &Service| service.domains.iter().filter(|domain| covers(domain, host)).map(specificity).max();
     for other in fleet.services.iter().filter(|o| o.listener.name == own.listener.name && o.name != own.name) {
         if best(other) > best(own) {
             let what = format!("unreachable: service `{}` handles host `{host}` on the same listener", other.name);

@@ -77,13 +77,14 @@ pub(super) fn lower(
             if doc.spec.overlap.is_none() {
                 parsed.overlap = default_overlap(fleet, *class);
             }
+            // A workload with volumes runs in one cluster at a time, so a class that it serves has a single site.
             let mut with_volumes = fleet.kubernetes.placements.iter().filter(|p| p.volumes.is_some());
             parsed.single_site |= with_volumes.any(|p| p.per_pod().is_some() && p.classes.contains(class));
             if !built.incomplete {
                 check_contradictions(doc, &parsed, fleet, &mut SpecReader { src: &doc.src, sink });
             }
             economics.workloads.push(parsed);
-        } else if !raw.may_be_missing("Service") {
+        } else if !raw.may_have_unparsed("Service") {
             let hint = suggestion(&doc.name.value, &classes.keys().map(String::as_str).collect::<Vec<_>>());
             sink.error(&doc.src, doc.name.line, "name", format!("there is no class `{}`", doc.name.value), &hint);
         }
@@ -124,7 +125,7 @@ fn single_document<'a>(raw: &'a Raw, sink: &mut Sink) -> Option<&'a Doc<Economic
     let dependent = first(&raw.pools).or(first(&raw.workloads)).or(first(&raw.budgets)).or(first(&raw.tariffs));
     if let Some((src, line)) = dependent
         && raw.economics.is_empty()
-        && !raw.may_be_missing("Economics")
+        && !raw.may_have_unparsed("Economics")
     {
         let hint = format!("declare one with `spec: {{ tariffs: {} }}`", tariffs::TARIFF_EDITION);
         sink.error(src, line, "kind", "cost evaluation requires a document of kind Economics", &hint);
@@ -144,8 +145,8 @@ fn general(raw: &EconomicsSpec, spec: &mut SpecReader) -> Economics {
             spec.error(at, "hour", &format!("{hour} is out of range"), "write 6s to 1h");
         }
     }
-    // Forecasts are learned in quarter-hour steps.
     let tick = spec.optional(&raw.tick, units::duration, "tick").unwrap_or(Millis(hour.0 / 60));
+    // Forecasts are learned in quarter-hour steps, so a tick must not be longer than one.
     let limit = Millis(hour.0 / 4);
     if let Some(at) = &raw.tick
         && !(TICK_MIN..=limit).contains(&tick)
@@ -299,7 +300,9 @@ fn warn_missing_prices(doc: &Doc<EconomicsSpec>, economics: &Economics, fleet: &
     let evaluated = |class: &ClassIx, region| economics.workload(*class).is_some() && fleet.permits(*class, region);
     let classes = |endpoint: &Endpoint| &fleet.services[endpoint.service.at()].classes;
     let used = fleet.endpoints.iter().filter(|e| classes(e).iter().any(|c| evaluated(c, e.region)));
-    for region in used.map(|e| e.region).filter(|r| economics.pool(*r).is_none()).collect::<BTreeSet<_>>() {
+    let regions_without_pool: BTreeSet<RegionIx> =
+        used.map(|e| e.region).filter(|r| economics.pool(*r).is_none()).collect();
+    for region in regions_without_pool {
         let name = &fleet.regions[region.at()].name;
         let what = format!("`{name}` has no pool, so its `costPerMillion` is compared with other regions' full costs");
         warn(what, "declare a Pool with that name");

@@ -121,7 +121,9 @@ fn add_pools(index: PlacementIx, workload: &DeclaredPlacement, all: &[DeclaredPl
         };
         let forbidden = placement.classes.iter().any(|class| !fleet.permits(*class, cluster.region));
         let runs = workload.clusters.contains(&i);
-        if !runs && (!forbidden || all.iter().any(uses)) {
+        // In a cluster where another placement runs a Deployment of the same name, those pods are the other's.
+        let is_only_watched = forbidden && !all.iter().any(uses);
+        if !runs && !is_only_watched {
             continue;
         }
         let endpoint = (runs && placement.per_pod().is_some()).then(|| fleet.endpoints.len().into());
@@ -136,7 +138,12 @@ fn add_pools(index: PlacementIx, workload: &DeclaredPlacement, all: &[DeclaredPl
             });
             let src = workload.doc.src.clone();
             let line = workload.doc.name.line;
-            built.endpoint_at.push(SourcePosition { src, line, key: "spec.target".to_owned(), subs: Vec::new() });
+            built.endpoint_at.push(SourcePosition {
+                src,
+                line,
+                key: "spec.target".to_owned(),
+                nested_lines: Vec::new(),
+            });
         }
         fleet.kubernetes.pools.push(PodPool { placement: index, cluster: i.into(), endpoint });
     }
@@ -147,7 +154,8 @@ fn endpoint_name(text: &str) -> Name {
     Name::new(text).unwrap_or_else(|_| {
         let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
         let suffix: String = digest.as_ref()[..4].iter().map(|byte| format!("{byte:02x}")).collect();
-        Name::new(&format!("{}-{suffix}", text.chars().take(54).collect::<String>()))
-            .unwrap_or_else(|_| placeholder_name())
+        // With the hyphen and eight hex digits, this makes 63 characters, the limit for a name.
+        let start: String = text.chars().take(54).collect();
+        Name::new(&format!("{start}-{suffix}")).unwrap_or_else(|_| placeholder_name())
     })
 }

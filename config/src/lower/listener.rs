@@ -13,9 +13,14 @@ pub(super) fn lower(doc: &Doc<ServiceSpec>, built: &mut PartialFleet, sink: &mut
     let src = &doc.src;
     let spec = &doc.spec.listener;
     let address = ip_address(&spec.address, src, "spec.listener.address", sink);
-    let subs = [(".name", spec.name.line), (".address", spec.address.line), (".port", spec.port.line)];
-    let subs = subs.map(|(key, line)| (key.to_owned(), line)).to_vec();
-    built.listener_at.push(SourcePosition { src: src.clone(), line: spec.name.line, key: KEY.to_owned(), subs });
+    let nested_lines = [(".name", spec.name.line), (".address", spec.address.line), (".port", spec.port.line)];
+    let nested_lines = nested_lines.map(|(key, line)| (key.to_owned(), line)).to_vec();
+    built.listener_at.push(SourcePosition {
+        src: src.clone(),
+        line: spec.name.line,
+        key: KEY.to_owned(),
+        nested_lines,
+    });
     Listener {
         port: port(&spec.port, src, "spec.listener.port", sink),
         name: name(&spec.name, src, "spec.listener.name", sink),
@@ -46,7 +51,8 @@ fn settings(spec: &ListenerSpec, src: &Src, sink: &mut Sink) -> ListenerSettings
         sink.error(src, from.line, &key("proxyProtocol.from"), "nobody could connect", "list the load balancers");
     }
     let max_header_kib = spec.max_header_size.as_ref().map(|text| {
-        if units::size(&text.value.0).is_ok_and(|bytes| bytes % 1024 != 0 || !(1 << 10..=1 << 20).contains(&bytes)) {
+        let is_supported = |bytes: u64| bytes.is_multiple_of(1024) && (1..=1024).contains(&(bytes / 1024));
+        if units::size(&text.value.0).is_ok_and(|bytes| !is_supported(bytes)) {
             let what = format!("`{}` is not supported", text.value.0);
             sink.error(src, text.line, &key("maxHeaderSize"), what, "write a whole number of KB, from 1 KB to 1 MB");
         }

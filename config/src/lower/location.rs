@@ -22,7 +22,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
         }
         let prefix = format!("{}/", doc.name.value);
         let used = raw.regions.iter().any(|r| r.name.value.starts_with(&prefix));
-        if !used && !raw.may_be_missing("Region") {
+        if !used && !raw.may_have_unparsed("Region") {
             sink.warn(&doc.src, doc.name.line, "name", "the provider has no region", "declare one or remove it");
         }
     }
@@ -50,10 +50,10 @@ fn placeholder_country() -> Jurisdiction {
     Jurisdiction::new("ZZ").unwrap_or_else(|_| unreachable!("two upper-case letters"))
 }
 
-fn area(own: usize, doc: &Doc<AreaSpec>, tables: &Tables, sink: &mut Sink) -> Area {
+fn area(own_index: usize, doc: &Doc<AreaSpec>, tables: &Tables, sink: &mut Sink) -> Area {
     let src = &doc.src;
     let spec = &doc.spec.rings;
-    let mut seen: BTreeMap<usize, usize> = BTreeMap::new();
+    let mut ring_by_area: BTreeMap<usize, usize> = BTreeMap::new();
     let mut rings = Vec::new();
     for (i, ring) in spec.value.iter().enumerate() {
         let mut found = Vec::new();
@@ -64,7 +64,7 @@ fn area(own: usize, doc: &Doc<AreaSpec>, tables: &Tables, sink: &mut Sink) -> Ar
         for (j, entry) in ring.iter().enumerate() {
             let key = format!("spec.rings[{i}][{j}]");
             let Some(at) = tables.areas.at(entry, src, &key, sink) else { continue };
-            if let Some(before) = seen.insert(at, i) {
+            if let Some(before) = ring_by_area.insert(at, i) {
                 let what = format!("`{}` is already in ring {before}", entry.value);
                 sink.error(src, entry.line, &key, what, "keep it only in the nearest ring");
             } else {
@@ -74,7 +74,7 @@ fn area(own: usize, doc: &Doc<AreaSpec>, tables: &Tables, sink: &mut Sink) -> Ar
         found.sort();
         rings.push(found);
     }
-    if seen.get(&own) != Some(&0) {
+    if ring_by_area.get(&own_index) != Some(&0) {
         let what = format!("the first ring does not contain `{}` itself", doc.name.value);
         sink.error(src, spec.line, "spec.rings", what, &format!("start with the ring `[{}]`", doc.name.value));
     }
@@ -84,14 +84,14 @@ fn area(own: usize, doc: &Doc<AreaSpec>, tables: &Tables, sink: &mut Sink) -> Ar
 fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) -> Region {
     let src = &doc.src;
     let spec = &doc.spec;
-    let full = RegionName::new(&doc.name.value);
-    if let Err(error) = &full {
+    let region_name = RegionName::new(&doc.name.value);
+    if let Err(error) = &region_name {
         let what = format!("`{}` is not a valid region name", doc.name.value);
         sink.error(src, doc.name.line, "name", what, &format!("write {}", error.expected));
     }
     let find_provider =
         |name: &RegionName| tables.providers.find(name.provider.as_str(), src, doc.name.line, "name", sink);
-    let provider = full.as_ref().ok().and_then(find_provider);
+    let provider = region_name.as_ref().ok().and_then(find_provider);
     let area = tables.areas.at(&spec.area, src, "spec.area", sink);
     let code = country(&spec.jurisdiction, src, "spec.jurisdiction", sink);
     built.incomplete |= provider.is_none() || area.is_none() || code.is_none();
@@ -107,7 +107,7 @@ fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut PartialFleet, sink
         read
     });
     Region {
-        name: full.unwrap_or_else(|_| RegionName { provider: placeholder_name(), region: placeholder_name() }),
+        name: region_name.unwrap_or_else(|_| RegionName { provider: placeholder_name(), region: placeholder_name() }),
         provider: ProviderIx::from(provider.unwrap_or(0)),
         jurisdiction: code.unwrap_or_else(placeholder_country),
         area: AreaIx::from(area.unwrap_or(0)),
@@ -124,10 +124,10 @@ fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut PartialFleet, sink
 fn capacity_and_cost(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoDollars) {
     let src = &doc.src;
     let spec = &doc.spec;
-    let capacity = spec.capacity.as_ref().map(|t| (t.line, unit(t, units::load, src, "spec.capacity", sink)));
+    let capacity = spec.capacity.as_ref().map(|t| unit(t, units::load, src, "spec.capacity", sink));
     let cost = spec.cost_per_million.as_ref().map(|t| unit(t, units::money, src, "spec.costPerMillion", sink));
     let stated = [
-        ("spec.capacity", capacity.map(|c| c.0)),
+        ("spec.capacity", spec.capacity.as_ref().map(|t| t.line)),
         ("spec.costPerMillion", spec.cost_per_million.as_ref().map(|t| t.line)),
     ];
     for (key, line) in stated {
@@ -149,7 +149,7 @@ fn capacity_and_cost(doc: &Doc<RegionSpec>, sink: &mut Sink) -> (MilliRps, PicoD
         let hint = "set the region's capacity, or `vantageOnly: true`";
         sink.error(src, text.line, "spec.capacity", "a region with a capacity of 0 can serve no traffic", hint);
     }
-    (capacity.map_or(MilliRps(0), |c| c.1), cost.unwrap_or_default())
+    (capacity.unwrap_or(MilliRps(0)), cost.unwrap_or_default())
 }
 
 fn vantages(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) {
@@ -189,9 +189,9 @@ fn references(raw: &Raw, built: &mut PartialFleet, sink: &mut Sink) {
             address: spec.address.value.clone(),
             network: name(&spec.network, src, "spec.network", sink),
         });
-        let subs = vec![(".address".to_owned(), spec.address.line), (".network".to_owned(), spec.network.line)];
+        let nested_lines = vec![(".address".to_owned(), spec.address.line), (".network".to_owned(), spec.network.line)];
         let src = src.clone();
         let key = "spec".to_owned();
-        built.reference_at.push(SourcePosition { src, line: spec.address.line, key, subs });
+        built.reference_at.push(SourcePosition { src, line: spec.address.line, key, nested_lines });
     }
 }

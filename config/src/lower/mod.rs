@@ -53,8 +53,11 @@ impl Table {
         for (i, name) in names.enumerate() {
             by_name.entry(name).or_insert(i);
         }
-        let broken = raw.broken.iter().filter(|(k, _)| k == kind || k.is_empty()).map(|(_, n)| n.clone()).collect();
-        let has_unnamed_broken = raw.broken.iter().any(|(k, n)| (k.is_empty() || k == kind) && n.is_empty());
+        // An empty kind or name is one that could not be read.
+        let maybe_this_kind =
+            raw.broken.iter().filter(|(broken_kind, _)| broken_kind == kind || broken_kind.is_empty());
+        let broken: BTreeSet<String> = maybe_this_kind.map(|(_, name)| name.clone()).collect();
+        let has_unnamed_broken = broken.contains("");
         Self { kind, by_name, broken, has_unnamed_broken }
     }
     /// Returns the index of `name`, or reports an error.
@@ -71,6 +74,7 @@ impl Table {
         }
         None
     }
+    /// Like [`Self::find`], for a name that carries its line.
     fn at(&self, name: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> Option<usize> {
         self.find(&name.value, src, name.line, key, sink)
     }
@@ -108,15 +112,17 @@ pub(crate) struct SourcePosition {
     pub(crate) line: usize,
     pub(crate) key: String,
     /// Lines of nested keys, such as `(".match", 12)`. In block style each key has its own line.
-    pub(crate) subs: Vec<(String, usize)>,
+    pub(crate) nested_lines: Vec<(String, usize)>,
 }
 
 impl SourcePosition {
-    /// The line of the nested key `sub`, or of its nearest ancestor that has one.
-    fn line_of(&self, sub: &str) -> usize {
-        let above =
-            |key: &str| sub.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']));
-        let best = self.subs.iter().filter(|(key, _)| above(key)).max_by_key(|(key, _)| key.len());
+    /// The line of the nested key `nested_key`, or of its nearest ancestor that has one.
+    fn line_of(&self, nested_key: &str) -> usize {
+        let is_self_or_ancestor = |key: &str| {
+            nested_key.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+        };
+        let best =
+            self.nested_lines.iter().filter(|(key, _)| is_self_or_ancestor(key)).max_by_key(|(key, _)| key.len());
         best.map_or(self.line, |(_, line)| *line)
     }
 }
@@ -197,6 +203,7 @@ fn names<S>(docs: &[Doc<S>]) -> impl Iterator<Item = String> {
 /// Sorts by name, reporting and removing duplicates.
 fn sort<S>(docs: &mut Vec<Doc<S>>, kind: &str, sink: &mut Sink) {
     docs.sort_by_key(|d| (d.name.value.clone(), d.src.file.to_string(), d.src.offset));
+    // The name and the `file:line` of the last document that was not a duplicate.
     let mut first: Option<(String, String)> = None;
     docs.retain(|d| {
         let here = format!("{}:{}", d.src.file, d.src.offset + d.name.line);
@@ -242,7 +249,7 @@ fn bounds(raw: &Raw, sink: &mut Sink) {
         ("ClientGroup", raw.groups.len()),
     ];
     for (kind, count) in required {
-        if count == 0 && !raw.may_be_missing(kind) {
+        if count == 0 && !raw.may_have_unparsed(kind) {
             let fix = format!("declare at least one document of kind {kind}");
             sink.fleet_wide(Severity::Error, None, "", format!("the fleet has no {kind}"), &fix);
         }

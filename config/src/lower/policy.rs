@@ -1,6 +1,6 @@
 //! Resolves the Rego files that Policy documents name. Nothing is evaluated here.
 
-use crate::diagnostic::{Sink, Src};
+use crate::diagnostic::{NO_LINE, Sink, Src};
 use crate::raw::{At, Raw};
 use std::collections::BTreeSet;
 
@@ -20,17 +20,17 @@ pub(super) fn lower(raw: &Raw, sink: &mut Sink) -> Policy {
             let hint = "list a Rego file, or remove the document to use the built-in policy";
             sink.error(&doc.src, files.line, "spec.files", "the policy has no files", hint);
         }
-        take(&files.value, "spec.files", &doc.src, raw, &mut used, &mut policy.files, sink);
-        take(&doc.spec.tests, "spec.tests", &doc.src, raw, &mut used, &mut policy.tests, sink);
+        add_listed_files(&files.value, "spec.files", &doc.src, raw, &mut used, &mut policy.files, sink);
+        add_listed_files(&doc.spec.tests, "spec.tests", &doc.src, raw, &mut used, &mut policy.tests, sink);
     }
     for path in raw.texts.keys().filter(|p| !used.contains(*p)) {
-        if !raw.may_be_missing("Policy") {
+        if !raw.may_have_unparsed("Policy") {
             let src = Src::new(path.as_str(), 0);
             let hint = "list it under `spec.files` or `spec.tests` of a Policy document, or remove it";
-            sink.warn(&src, 0, "", "no Policy lists this file", hint);
+            sink.warn(&src, NO_LINE, "", "no Policy lists this file", hint);
         }
     }
-    if raw.policies.is_empty() && !raw.may_be_missing("Policy") {
+    if raw.policies.is_empty() && !raw.may_have_unparsed("Policy") {
         policy.files.push(("builtin/residency.rego".to_owned(), crate::DEFAULT_POLICY.to_owned()));
     }
     policy.files.sort();
@@ -38,7 +38,8 @@ pub(super) fn lower(raw: &Raw, sink: &mut Sink) -> Policy {
     policy
 }
 
-fn take(
+/// Adds the listed files to `into` and marks them as `used`. Reports a file that is missing or was listed before.
+fn add_listed_files(
     paths: &[At<String>],
     key: &str,
     src: &Src,

@@ -11,6 +11,10 @@ use tidegate_domain::{
     UrlChange,
 };
 
+/// Retries of a route that states none.
+pub(super) const DEFAULT_RETRIES: u8 = 2;
+/// Timeout of a route that states none.
+const DEFAULT_TIMEOUT: Millis = Millis(15_000);
 /// Maximum retries per request. The retry budget limits retries overall; this limits one client's wait.
 const RETRIES_MAX: u8 = 8;
 /// Largest `maxBodySize`. Proxies hold such bodies in memory.
@@ -50,7 +54,7 @@ fn route(spec: &RouteSpec, prefix: &str, src: &Src, route_key: &str, sink: &mut 
     let key = |name: &str| format!("{route_key}.{name}");
     let mut time =
         |text: &Option<At<_>>, name| text.as_ref().map(|t| unit(t, units::duration_or_none, src, &key(name), sink));
-    let timeout = time(&spec.timeout, "timeout").unwrap_or(Millis(15_000));
+    let timeout = time(&spec.timeout, "timeout").unwrap_or(DEFAULT_TIMEOUT);
     let per_try = time(&spec.per_try_timeout, "perTryTimeout").unwrap_or_default();
     if let Some(text) = &spec.per_try_timeout
         && timeout.0 > 0
@@ -63,7 +67,7 @@ fn route(spec: &RouteSpec, prefix: &str, src: &Src, route_key: &str, sink: &mut 
         let hint = format!("write at most {RETRIES_MAX}");
         sink.error(src, retries.line, &key("retries"), "this many retries can cause a retry storm", &hint);
     }
-    let retries = spec.retries.as_ref().map_or(2, |retries| retries.value);
+    let retries = spec.retries.as_ref().map_or(DEFAULT_RETRIES, |retries| retries.value);
     let options = options(spec, timeout, src, route_key, sink);
     Route { prefix: prefix.to_owned(), timeout, per_try_timeout: per_try, retries, options }
 }
@@ -212,17 +216,37 @@ struct Problem {
     hint: &'static str,
 }
 
+/// Whether rewriting the route's path could make a request look like one below `class_prefix`, which selects a class.
+fn rewrite_enters_prefix(fleet: &Fleet, service: &Service, route: &Route, class_prefix: &str) -> bool {
+    let Some(rewrite) = &route.options.rewrite else { return false };
+    let route_is_in_a_class = service.classes.iter().any(|class| match &fleet.classes[class.at()].matched_by {
+        ClassMatch::PathPrefix(prefix) => selectors::is_below(&route.prefix, prefix),
+        _ => false,
+    });
+    let replaces_class_prefix = |other: &Route| {
+        let replaces_prefix = other.options.rewrite.as_ref().is_some_and(|to| to.prefix.is_some());
+        replaces_prefix && other.prefix.trim_end_matches('/') == class_prefix
+    };
+    // After a replacement such as `/`, the client supplies the rest of the path, so it could spell the class's prefix.
+    // That is harmless only if the backend never sees that prefix on the class's own requests either.
+    let is_stripped = route_is_in_a_class && service.routes.iter().any(replaces_class_prefix);
+    let client_can_complete =
+        rewrite.prefix.as_ref().is_some_and(|new| class_prefix.starts_with(&new.to_ascii_lowercase()));
+    if client_can_complete && !is_stripped {
+        return true;
+    }
+    let starts_inside = selectors::is_below(&route.prefix, class_prefix);
+    let ends_inside = rewrite.prefix.iter().chain(&rewrite.path).any(|new| selectors::is_below(new, class_prefix));
+    ends_inside && !starts_inside
+}
+
+/// Finds a header edit or URL rewrite of `route` that changes what selects one of the service's classes.
 fn class_change(fleet: &Fleet, service: &Service, route: &Route) -> Option<Problem> {
     let RouteOptions { request_headers: HeaderEdits { remove, set, add }, rewrite, .. } = &route.options;
     let edited = || remove.iter().chain(set.iter().chain(add).map(|header| &header.name));
-    let classes = || service.classes.iter().map(|class| &fleet.classes[class.at()]);
-    let is_class_path = |path: &str| {
-        classes().any(
-            |class| matches!(&class.matched_by, ClassMatch::PathPrefix(prefix) if selectors::is_below(path, prefix)),
-        )
-    };
-    let UrlChange { hostname, prefix: new_prefix, path: new_path } = rewrite.clone().unwrap_or_default();
-    classes().find_map(|class| {
+    let mut classes = service.classes.iter().map(|class| &fleet.classes[class.at()]);
+    let new_host = rewrite.as_ref().and_then(|to| to.hostname.as_ref());
+    classes.find_map(|class| {
         let what = |how: &str| format!("{how} would change what selects class `{}`", class.name);
         match &class.matched_by {
             ClassMatch::Header { name, .. }
@@ -232,7 +256,7 @@ fn class_change(fleet: &Fleet, service: &Service, route: &Route) -> Option<Probl
                 Some(Problem { key: "requestHeaderModifier", what, hint: "edit only other headers" })
             }
             ClassMatch::Host(host)
-                if service.classes.len() > 1 && hostname.as_ref().is_some_and(|new| new.eq_ignore_ascii_case(host)) =>
+                if service.classes.len() > 1 && new_host.is_some_and(|new| new.eq_ignore_ascii_case(host)) =>
             {
                 Some(Problem {
                     key: "urlRewrite",
@@ -240,27 +264,16 @@ fn class_change(fleet: &Fleet, service: &Service, route: &Route) -> Option<Probl
                     hint: "rewrite to a host that selects no class",
                 })
             }
-            ClassMatch::PathPrefix(prefix) => {
-                // With the replacement `/`, the client supplies the rest of the path, so it could spell any prefix.
-                // That is harmless only if the backend never sees this class's own prefix either.
-                let is_stripped = is_class_path(&route.prefix)
-                    && service.routes.iter().any(|other| {
-                        other.prefix.trim_end_matches('/') == prefix
-                            && other.options.rewrite.as_ref().is_some_and(|to| to.prefix.is_some())
-                    });
-                let completes = |new: &String| prefix.starts_with(&new.to_ascii_lowercase()) && !is_stripped;
-                let enters =
-                    |new: &String| selectors::is_below(new, prefix) && !selectors::is_below(&route.prefix, prefix);
-                let changes =
-                    new_prefix.as_ref().is_some_and(completes) || new_prefix.iter().chain(&new_path).any(enters);
+            ClassMatch::PathPrefix(prefix) if rewrite_enters_prefix(fleet, service, route, prefix) => {
                 let hint = "rewrite to a path that cannot start with a class's prefix";
-                changes.then(|| Problem { key: "urlRewrite", what: what("this path"), hint })
+                Some(Problem { key: "urlRewrite", what: what("this path"), hint })
             }
             _ => None,
         }
     })
 }
 
+/// Checks a route's `backendRef`: the other service must exist, speak HTTP, and keep every request's residency.
 fn bad_backend(fleet: &Fleet, service: &Service, route: &Route) -> Option<Problem> {
     let name = route.options.backend.as_ref()?;
     let Some(target) = fleet.service(name).filter(|target| !fleet.services[target.at()].listener.settings.tcp) else {

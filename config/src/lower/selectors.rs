@@ -58,6 +58,7 @@ pub(super) fn lower(class: &ClassSpec, doc: &Doc<ServiceSpec>, key: &str, sink: 
         what,
         "set exactly one of `header`, `host`, `pathPrefix`, `clientCertificate` and `jwtClaim`",
     );
+    // A placeholder. The error above rejects the configuration.
     ClassMatch::Host(String::new())
 }
 
@@ -108,9 +109,9 @@ fn by_path(prefix: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> ClassM
 fn by_certificate(name: &At<String>, doc: &Doc<ServiceSpec>, key: &str, sink: &mut Sink) -> ClassMatch {
     let text = &name.value;
     let key = format!("{key}.clientCertificate");
-    if !is_uri_pattern(text) && !is_host(text.strip_prefix("*.").unwrap_or(text))
-        || text.parse::<std::net::IpAddr>().is_ok()
-    {
+    let is_name = is_uri_pattern(text) || is_host(text.strip_prefix("*.").unwrap_or(text));
+    let is_ip_address = text.parse::<std::net::IpAddr>().is_ok();
+    if !is_name || is_ip_address {
         let hint = "write a DNS name, which may start with `*.`, or a URI, which may end with `/*`";
         sink.error(&doc.src, name.line, &key, format!("`{text}` is not a name in a certificate"), hint);
     } else if doc.spec.listener.tls.as_ref().is_none_or(|tls| tls.value.client_validation.is_none()) {
@@ -144,6 +145,7 @@ pub(super) fn jwt(spec: &JwtSpec, src: &Src, sink: &mut Sink) -> JwtProvider {
             (Some("OKP"), Some("Ed25519")) => &["x"],
             _ => return false,
         };
+        // In a JSON Web Key, `d` is the private part.
         parts.iter().all(|part| key[part].is_string()) && key["d"].is_null()
     };
     if keys.is_empty() || !keys.iter().all(is_public) {
@@ -162,9 +164,9 @@ pub(super) fn check(service: &Service, built: &PartialFleet, sink: &mut Sink) {
     for (i, class) in service.classes.iter().enumerate() {
         let position = &built.class_at[class.at()];
         let own = selector(class);
-        if let Some((other, why)) =
-            service.classes[..i].iter().find_map(|other| Some((other, conflict(selector(other), own)?)))
-        {
+        let first_conflict =
+            service.classes[..i].iter().find_map(|other| conflict(selector(other), own).map(|why| (other, why)));
+        if let Some((other, why)) = first_conflict {
             let hint = "use one header or claim with different values, and names or paths that do not overlap";
             error(position, ".match", format!("class `{}` {why}", built.fleet.classes[other.at()].name), hint, sink);
         }
@@ -183,6 +185,7 @@ pub(super) fn check(service: &Service, built: &PartialFleet, sink: &mut Sink) {
             kinds.push(discriminant(own));
             let count =
                 service.classes.iter().filter(|other| discriminant(selector(other)) == discriminant(own)).count();
+            // A request matches one selector of this kind, or none of them.
             combinations = combinations.saturating_mul(count + 1);
             if kinds.len() > 1 && combinations > COMBINATIONS_MAX {
                 let what = format!("the service has more than {COMBINATIONS_MAX} combinations of selectors");
@@ -200,6 +203,7 @@ fn conflict(first: &ClassMatch, second: &ClassMatch) -> Option<&'static str> {
     let overlap = match (first, second) {
         (ClassMatch::All, _) | (_, ClassMatch::All) => false,
         _ if first == second => return Some("has the same match: this class is unreachable"),
+        // One header or claim has one value, but a request can carry two with different names.
         (ClassMatch::Header { name: a, .. }, ClassMatch::Header { name: b, .. })
         | (ClassMatch::Claim { name: a, .. }, ClassMatch::Claim { name: b, .. }) => a != b,
         (ClassMatch::ClientCertificate(a), ClassMatch::ClientCertificate(b)) => includes(a, b) || includes(b, a),

@@ -1,8 +1,11 @@
-//! Services: domains, health check, classes, endpoints.
+//! Converts Service documents to the fleet's services, with their domains, health check, classes and endpoints.
+//!
+//! Each problem is reported to the `sink` with its line, and a default takes the value's place so that the remaining
+//! checks still run. An [`At`] is a value with the line on which it was written.
 
 use super::text::{country, is_domain, is_host, port, unit};
 use super::{PartialFleet, SourcePosition, Tables, listener, name, routes, selectors, upstream, user_path};
-use crate::diagnostic::{Sink, Src};
+use crate::diagnostic::{NO_LINE, Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{
     At, ClassSpec, Doc, DurationText, EndpointSpec, GrpcSpec, HealthCheckSpec, HttpSpec, Raw, ServiceSpec, TcpSpec,
@@ -21,7 +24,9 @@ const UNHEALTHY_AFTER: u8 = 2;
 const HEALTHY_AFTER: u8 = 3;
 
 pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) {
-    for (src, name) in &raw.broken_without_endpoints {
+    // A service that failed to parse is not converted. Its lack of endpoints is still reported, so that the operator
+    // learns of both errors in one run.
+    for (src, name) in &raw.unparsed_services_without_endpoints {
         require_placement(raw, &name.value, src, name.line, sink);
     }
     for (i, doc) in raw.services.iter().enumerate() {
@@ -29,8 +34,8 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
         let src = &doc.src;
         let spec = &doc.spec;
         let listener = listener::lower(doc, built, sink);
-        let (domains, routes) = if listener.settings.tcp { tcp(doc, sink) } else { http_routing(doc, sink) };
-        let check = check(spec.health_check.as_ref(), src, sink);
+        let (domains, routes) = if listener.settings.tcp { tcp_routing(doc, sink) } else { http_routing(doc, sink) };
+        let check = health_check(spec.health_check.as_ref(), src, sink);
         let classes = classes(doc, at, tables, built, sink);
         let unmatched = unmatched(spec, &classes, src, built, sink);
         match spec.endpoints.as_ref().filter(|listed| !listed.value.is_empty()) {
@@ -54,10 +59,16 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
     }
 }
 
-/// Reports a service that lists no endpoints, unless a Placement provides them.
+/// Reports a service that lists no endpoints, unless a Placement provides them. A Placement that failed to parse may
+/// be the one that does, so nothing is reported then.
 fn require_placement(raw: &Raw, service: &str, src: &Src, line: usize, sink: &mut Sink) {
-    let placed = |name: &str| name.split_once('/').is_some_and(|(owner, _)| owner == service);
-    if !raw.may_be_missing("Placement") && !raw.placements.iter().any(|p| placed(&p.name.value)) {
+    if raw.may_have_unparsed("Placement") {
+        return;
+    }
+    // A Placement is named `service/class`.
+    let is_for_service = |name: &str| name.split_once('/').is_some_and(|(owner, _)| owner == service);
+    let has_placement = raw.placements.iter().any(|placement| is_for_service(&placement.name.value));
+    if !has_placement {
         let fix = "add endpoints, or a Placement for each class";
         sink.error(src, line, "spec.endpoints", "the service has no endpoints", fix);
     }
@@ -67,12 +78,15 @@ fn require_placement(raw: &Raw, service: &str, src: &Src, line: usize, sink: &mu
 fn http_routing(doc: &Doc<ServiceSpec>, sink: &mut Sink) -> (Vec<String>, Vec<Route>) {
     let routes = routes::lower(doc.spec.routes.as_ref(), &doc.src, sink);
     let Some(hosts) = &doc.spec.domains else { return (vec!["*".to_owned()], routes) };
-    domains(hosts, &doc.src, sink);
+    check_domains(hosts, &doc.src, sink);
     (hosts.value.iter().map(|domain| domain.value.clone()).collect(), routes)
 }
 
-/// A TCP service takes every connection to its listener, and its sessions have no timeout.
-fn tcp(doc: &Doc<ServiceSpec>, sink: &mut Sink) -> (Vec<String>, Vec<Route>) {
+/// The domains and routes of a TCP service, after reporting any key that applies only to HTTP.
+///
+/// TCP has no hosts or paths, but the fleet describes every service by domains and routes. A TCP service therefore gets
+/// one of each that matches everything. The route has the default retries and no timeout.
+fn tcp_routing(doc: &Doc<ServiceSpec>, sink: &mut Sink) -> (Vec<String>, Vec<Route>) {
     let spec = &doc.spec;
     let listener = &doc.spec.listener;
     let upstream = doc.spec.upstream.as_ref();
@@ -93,10 +107,11 @@ fn tcp(doc: &Doc<ServiceSpec>, sink: &mut Sink) -> (Vec<String>, Vec<Route>) {
         let hint = "remove it; a TCP service has one class, and each further class needs its own service and port";
         sink.error(&doc.src, listener.name.line, &format!("spec.{key}"), "this key applies only to HTTP", hint);
     }
-    (vec!["*".to_owned()], vec![Route { prefix: "/".to_owned(), retries: 2, ..Route::default() }])
+    let catch_all = Route { prefix: "/".to_owned(), retries: routes::DEFAULT_RETRIES, ..Route::default() };
+    (vec!["*".to_owned()], vec![catch_all])
 }
 
-fn domains(domains: &At<Vec<At<String>>>, src: &Src, sink: &mut Sink) {
+fn check_domains(domains: &At<Vec<At<String>>>, src: &Src, sink: &mut Sink) {
     if domains.value.is_empty() {
         let hint = "list at least one host, or `*` for all";
         sink.error(src, domains.line, "spec.domains", "a service without a domain gets no requests", hint);
@@ -113,20 +128,27 @@ fn domains(domains: &At<Vec<At<String>>>, src: &Src, sink: &mut Sink) {
     }
 }
 
+/// Parses an optional duration. Returns `None` if it is omitted, and also if it is invalid, which is reported.
+fn optional_duration(stated: Option<&At<DurationText>>, key: &str, src: &Src, sink: &mut Sink) -> Option<Millis> {
+    let stated = stated?;
+    let duration = unit(stated, units::duration, src, key, sink);
+    let is_valid = units::duration(&stated.value.0).is_ok();
+    is_valid.then_some(duration)
+}
+
 /// Returns the interval and timeout. Enforces the probers' limits: if one check breaks them, probers reject their whole
 /// target list.
 fn probe_timing(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> (Millis, Millis) {
-    let mut parse = |text: &Option<At<DurationText>>, key| {
-        let text = text.as_ref()?;
-        unit(text, |text| units::duration(text).map(Some), src, key, sink)
-    };
-    let stated_interval = parse(&spec.interval, "spec.healthCheck.interval");
-    let stated_timeout = parse(&spec.timeout, "spec.healthCheck.timeout");
+    let stated_interval = optional_duration(spec.interval.as_ref(), "spec.healthCheck.interval", src, sink);
+    let stated_timeout = optional_duration(spec.timeout.as_ref(), "spec.healthCheck.timeout", src, sink);
+    // The timeout may be at most twice the interval. If only one of them is stated, the plain default of the other
+    // could break that rule, so an omitted interval grows to half the timeout, and an omitted timeout shrinks to twice
+    // the interval.
     let half_timeout = Millis(stated_timeout.map_or(0, |timeout| timeout.0.div_ceil(2)));
     let interval = stated_interval.unwrap_or(half_timeout.clamp(INTERVAL, HealthCheck::INTERVAL_MAX));
     let timeout = stated_timeout.unwrap_or(TIMEOUT.min(Millis(interval.0 * 2)));
-    let interval_line = spec.interval.as_ref().map_or(0, |text| text.line);
-    let timeout_line = spec.timeout.as_ref().map_or(0, |text| text.line);
+    let interval_line = spec.interval.as_ref().map_or(NO_LINE, |text| text.line);
+    let timeout_line = spec.timeout.as_ref().map_or(NO_LINE, |text| text.line);
     if stated_interval.is_some_and(|t| t < HealthCheck::INTERVAL_MIN) {
         let hint = format!("write {} or more", HealthCheck::INTERVAL_MIN);
         let what = format!("an interval of {interval} would flood the endpoint with probes");
@@ -188,16 +210,17 @@ pub(super) fn host(stated: Option<&At<String>>, key: &str, src: &Src, sink: &mut
     stated.map(|host| host.value.clone())
 }
 
-fn check(stated: Option<&At<HealthCheckSpec>>, src: &Src, sink: &mut Sink) -> HealthCheck {
-    let default =
-        At { value: HealthCheckSpec { tcp: Some(At { value: TcpSpec {}, line: 0 }), ..Default::default() }, line: 0 };
+/// The service's health check. A service that states none gets a TCP check.
+fn health_check(stated: Option<&At<HealthCheckSpec>>, src: &Src, sink: &mut Sink) -> HealthCheck {
+    let tcp_check = At { value: TcpSpec {}, line: NO_LINE };
+    let default = At { value: HealthCheckSpec { tcp: Some(tcp_check), ..Default::default() }, line: NO_LINE };
     let At { value: spec, line } = stated.unwrap_or(&default);
-    let key = |k: &str| format!("spec.healthCheck.{k}");
+    let key = |field: &str| format!("spec.healthCheck.{field}");
     let (interval, timeout) = probe_timing(spec, src, sink);
-    let mut count = |stated: &Option<At<u8>>, k| {
+    let mut count = |stated: &Option<At<u8>>, field| {
         let count = stated.as_ref()?;
         if count.value == 0 {
-            sink.error(src, count.line, &key(k), "the count must not be 0", "write 1 or more");
+            sink.error(src, count.line, &key(field), "the count must not be 0", "write 1 or more");
         }
         Some(count.value)
     };
@@ -259,8 +282,8 @@ fn classes(
         }
         let class = class(spec, doc, service, &key, tables, built, sink);
         found.push(ClassIx::from(built.fleet.classes.len()));
-        let subs = class_lines(spec);
-        built.class_at.push(SourcePosition { src: src.clone(), line: spec.name.line, key, subs });
+        let nested_lines = class_lines(spec);
+        built.class_at.push(SourcePosition { src: src.clone(), line: spec.name.line, key, nested_lines });
         built.fleet.classes.push(class);
     }
     found
@@ -308,6 +331,7 @@ fn class(
     let header = spec.matched_by.as_ref().and_then(|selector| selector.value.header.as_ref());
     let client_can_set = match (&spec.client_can_set, header) {
         (Some(stated), _) => stated.value,
+        // With `trustedHops`, the listener accepts the header only from those hops, and not from a client.
         (None, Some(_)) if doc.spec.listener.trusted_hops.is_some() => false,
         (None, Some(header)) => {
             let hint = "set `clientCanSet`; use false only if something in front of the edge sets or strips the header";
@@ -397,7 +421,7 @@ fn endpoints(
     sink: &mut Sink,
 ) {
     let src = &doc.src;
-    let mut count = BTreeMap::<&str, usize>::new();
+    let mut count_by_region = BTreeMap::<&str, usize>::new();
     let mut declared: Vec<(Endpoint, SourcePosition)> = Vec::new();
     for (i, spec) in specs.value.iter().enumerate() {
         let key = format!("spec.endpoints[{i}]");
@@ -408,7 +432,8 @@ fn endpoints(
             sink.error(src, spec.host.line, &format!("{key}.host"), what, "write an IP address or a host name");
         }
         port(&spec.port, src, &format!("{key}.port"), sink);
-        let nth = count.entry(&spec.region.value).or_default();
+        // An endpoint without a name is numbered within its region.
+        let nth = count_by_region.entry(&spec.region.value).or_default();
         let text = spec.name.clone().unwrap_or_else(|| At {
             value: format!("{}-{}-{nth}", doc.name.value, spec.region.value.replace('/', "-")),
             line: spec.region.line,
@@ -418,12 +443,13 @@ fn endpoints(
         // An unknown region is already reported. Skip the endpoint so that later checks do not rely on it.
         let Some(region) = region.map(RegionIx::from) else { continue };
         let endpoint = Endpoint { name, service, region, host: spec.host.value.clone(), port: spec.port.value };
-        let subs = [(".region", spec.region.line), (".host", spec.host.line), (".port", spec.port.line)];
-        let mut subs = subs.map(|(key, line)| (key.to_owned(), line)).to_vec();
-        subs.extend(spec.name.as_ref().map(|n| (".name".to_owned(), n.line)));
-        declared.push((endpoint, SourcePosition { src: src.clone(), line: spec.region.line, key, subs }));
+        let nested_lines = [(".region", spec.region.line), (".host", spec.host.line), (".port", spec.port.line)];
+        let mut nested_lines = nested_lines.map(|(key, line)| (key.to_owned(), line)).to_vec();
+        nested_lines.extend(spec.name.as_ref().map(|n| (".name".to_owned(), n.line)));
+        declared.push((endpoint, SourcePosition { src: src.clone(), line: spec.region.line, key, nested_lines }));
     }
     let targets = built.fleet.targets();
+    // Only the service that crosses the limit is reported, and not every one after it.
     if targets <= HealthCheck::TARGETS_MAX && targets + declared.len() > HealthCheck::TARGETS_MAX {
         let what = format!(
             "a prober supports at most {} targets, counting all services' endpoints and provider APIs",
@@ -433,7 +459,7 @@ fn endpoints(
         sink.error(src, specs.line, "spec.endpoints", what, hint);
     }
     // Sort by region and name, so that file order does not affect target indexes.
-    declared.sort_by(|a, b| (a.0.region, &a.0.name, &a.0.host).cmp(&(b.0.region, &b.0.name, &b.0.host)));
+    declared.sort_by(|(a, _), (b, _)| (a.region, &a.name, &a.host).cmp(&(b.region, &b.name, &b.host)));
     for (endpoint, position) in declared {
         built.fleet.endpoints.push(endpoint);
         built.endpoint_at.push(position);

@@ -51,21 +51,21 @@ fn sidecar(doc: &Doc<SidecarSpec>, services: &Table, fleet: &Fleet, sink: &mut S
             sink.error(src, number.line, "spec", format!("port {} is used twice", number.value), "choose another port");
         }
     }
-    let mut called = Vec::new();
+    let mut outbound_ports = Vec::new();
     for (i, spec) in spec.outbound.iter().enumerate() {
         let key = format!("spec.outbound[{i}]");
         let service = services.at(&spec.service, src, &format!("{key}.service"), sink);
-        called.extend(service.map(|service| outbound(spec, service.into(), fleet, src, &key, sink)));
+        outbound_ports.extend(service.map(|service| outbound(spec, service.into(), fleet, src, &key, sink)));
     }
-    let served = spec.inbound.as_ref().and_then(|spec| {
+    let inbound_port = spec.inbound.as_ref().and_then(|spec| {
         let service = services.at(&spec.service, src, "spec.inbound.service", sink)?;
         Some(inbound(spec, service.into(), fleet, src, sink))
     });
     Sidecar {
         name: name(&doc.name, src, "name", sink),
         identity: spec.identity.as_ref().map(|pair| key_pair(pair, src, "spec.identity", sink)),
-        outbound: called,
-        inbound: served,
+        outbound: outbound_ports,
+        inbound: inbound_port,
         access_log: spec.access_log.as_ref().map(|path| file(path, src, "spec.accessLog", sink)),
     }
 }
@@ -143,7 +143,7 @@ fn filters(
     // A route may pass requests on to another service, whose classes can be stricter.
     let backends = service.routes.iter().filter_map(|route| fleet.service(route.options.backend.as_ref()?));
     let mut classes = service.classes.iter().chain(backends.flat_map(|backend| &fleet.services[backend.at()].classes));
-    let restricted = classes.find(|class| fleet.classes[class.at()].permitted != Permitted::Anywhere);
+    let restricted_class = classes.find(|class| fleet.classes[class.at()].permitted != Permitted::Anywhere);
     let filter = |(i, FilterSpec { name, typed_config }): (usize, &FilterSpec)| {
         let At { value: config, line } = typed_config;
         let key = format!("{key}.filters[{i}]");
@@ -159,7 +159,7 @@ fn filters(
         } else if kind.is_none_or(|kind| kind == "router") || name.value.is_empty() {
             let hint = format!("name it, and set `typedConfig.@type` to `{FILTER_TYPES}...`; Tidegate adds the router");
             sink.error(src, *line, &key, "this is not an Envoy HTTP filter that can be added", &hint);
-        } else if let Some(class) = restricted
+        } else if let Some(class) = restricted_class
             && kind.is_some_and(|kind| !LOCAL_FILTERS.contains(&kind))
         {
             let kind = kind.unwrap_or_default();

@@ -66,6 +66,7 @@ pub fn shipped_tariffs() -> Vec<TariffRow> {
     all.into_iter().flat_map(|name| rows(name, &documents(&table, &[name]), &mut sink)).collect()
 }
 
+/// The documents of a built-in edition, followed by those of all older ones. Empty if there is no such edition.
 fn shipped(edition: &str, sink: &mut Sink) -> Vec<Document> {
     let mut raw = Raw::default();
     for (_, text) in EDITIONS.iter().skip_while(|(name, _)| *name != edition) {
@@ -111,6 +112,7 @@ pub(super) fn lower(
             all.extend(rows);
         }
     }
+    // A fleet on an older edition is warned below if the newest one has a regional price that it would miss.
     let newest =
         if table.is_empty() || edition.value == TARIFF_EDITION { Vec::new() } else { shipped(TARIFF_EDITION, sink) };
     for (at, region) in fleet.regions.iter().enumerate().filter(|(_, region)| !region.vantage_only) {
@@ -144,7 +146,11 @@ fn check_names(docs: &[Document], tables: &Tables, sink: &mut Sink) {
         for (region, row) in &doc.spec.to_region {
             tables.regions.find(region, &doc.src, row.price.line, "spec.toRegion", sink);
         }
-        for name in names(doc).filter(|name| !seen.insert(name.value.clone())) {
+        for name in names(doc) {
+            let is_new = seen.insert(name.value.clone());
+            if is_new {
+                continue;
+            }
             let what = format!("`{}` is in two tariffs", name.value);
             sink.error(&doc.src, name.line, "spec.alsoFor", what, "remove it from one of them");
         }
@@ -185,14 +191,25 @@ fn declared_rows(spec: &TariffSpec) -> [Option<&RowSpec>; 9] {
 
 /// The rows for the provider or region `name`. Each item comes from the first of `docs` that sets it.
 fn rows(name: &str, docs: &[&Document], sink: &mut Sink) -> Vec<TariffRow> {
-    let first = |at: usize| docs.iter().find_map(|doc| Some((*doc, declared_rows(&doc.spec)[at]?)));
-    let items = ITEMS.iter().enumerate().filter_map(|(at, (item, unit))| Some(((*item).to_owned(), *unit, first(at)?)));
+    let mut all = Vec::new();
+    for (at, (item, unit)) in ITEMS.into_iter().enumerate() {
+        let first_declared = docs.iter().find_map(|doc| declared_rows(&doc.spec)[at].map(|raw| (*doc, raw)));
+        if let Some((doc, raw)) = first_declared {
+            all.push(row(name, doc, item.to_owned(), unit, raw, sink));
+        }
+    }
     // A price for the whole area replaces the prices to single regions in later documents.
     let end = docs.iter().position(|doc| doc.spec.same_area.is_some()).map_or(docs.len(), |at| at + 1);
-    let to_regions: BTreeMap<_, _> =
-        docs[..end].iter().rev().flat_map(|doc| doc.spec.to_region.iter().map(|(to, row)| (to, (*doc, row)))).collect();
-    let to_regions = to_regions.into_iter().map(|(to, declared)| (format!("toRegion.{to}"), "GB", declared));
-    items.chain(to_regions).map(|(item, unit, (doc, raw))| row(name, doc, item, unit, raw, sink)).collect()
+    let mut by_destination = BTreeMap::new();
+    for doc in &docs[..end] {
+        for (destination, raw) in &doc.spec.to_region {
+            by_destination.entry(destination).or_insert((*doc, raw));
+        }
+    }
+    for (destination, (doc, raw)) in by_destination {
+        all.push(row(name, doc, format!("toRegion.{destination}"), "GB", raw, sink));
+    }
+    all
 }
 
 fn row(name: &str, doc: &Document, item: String, unit: &'static str, raw: &RowSpec, sink: &mut Sink) -> TariffRow {

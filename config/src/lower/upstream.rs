@@ -52,9 +52,8 @@ pub(super) fn settings(spec: &UpstreamSpec, src: &Src, sink: &mut Sink) -> Upstr
 fn tls(spec: &At<UpstreamTlsSpec>, src: &Src, sink: &mut Sink) -> UpstreamTls {
     let At { value: spec, line } = spec;
     let key = |name: &str| format!("spec.upstream.tls.{name}");
-    for name in
-        spec.subject_alt_names.iter().filter(|name| !is_host(&name.value) && !selectors::is_uri_pattern(&name.value))
-    {
+    let is_valid_name = |name: &str| is_host(name) || selectors::is_uri_pattern(name);
+    for name in spec.subject_alt_names.iter().filter(|name| !is_valid_name(&name.value)) {
         let what = format!("`{}` is not a name in a certificate", name.value);
         sink.error(src, name.line, &key("subjectAltNames"), what, "write a DNS name, an IP address or a URI");
     }
@@ -102,7 +101,9 @@ pub(super) fn address_ranges(texts: &[At<String>], src: &Src, key: &str, sink: &
     for (i, text) in texts.iter().enumerate() {
         let key = format!("{key}[{i}]");
         match parse_range(&text.value) {
-            Some(range) if range == range.trunc() => drop(ranges.insert(range)),
+            Some(range) if range == range.trunc() => {
+                ranges.insert(range);
+            }
             Some(range) => {
                 let what = format!("`{range}` has address bits set beyond its prefix");
                 sink.error(src, text.line, &key, what, &format!("write `{}`", range.trunc()));
@@ -122,7 +123,8 @@ pub(super) fn check_tls_names(raw: &Raw, built: &PartialFleet, sink: &mut Sink) 
         if service.classes.iter().filter_map(|class| built.fleet.upstream_tls(*class)).any(|tls| tls.names.is_empty()) {
             let what = "the endpoints use TLS, but there is no name to verify, so every request would fail";
             let hint = "set `hostname` or `subjectAltNames`";
-            // A fleet that only implies TLS has always been accepted.
+            // Without `upstream.tls`, TLS is only implied. An error would reject such fleets, which are valid in
+            // `tidegate/v1`, so they get a warning.
             match doc.spec.upstream.as_ref().and_then(|upstream| upstream.tls.as_ref()) {
                 Some(stated) => sink.error(&doc.src, stated.line, "spec.upstream.tls", what, hint),
                 None => sink.warn(&doc.src, doc.name.line, "spec.upstream.tls", what, hint),

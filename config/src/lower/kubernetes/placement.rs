@@ -32,6 +32,7 @@ pub(super) fn read<'a>(
 ) -> Option<DeclaredPlacement<'a>> {
     let raw = &doc.spec;
     let fleet = &built.fleet;
+    // A Placement that serves traffic is named `service/class`. A worker takes no traffic, and has a plain name.
     let is_worker = raw.class.is_some() || (raw.replicas.is_some() && !doc.name.value.contains('/'));
     if is_worker {
         name(&doc.name, &doc.src, "name", sink);
@@ -121,7 +122,7 @@ fn class(doc: &Doc<PlacementSpec>, is_worker: bool, all: &Raw, fleet: &Fleet, si
     };
     let known: Vec<String> = (0..fleet.classes.len()).map(|class| fleet.class_name(class.into())).collect();
     let found = known.iter().position(|name| *name == text.value);
-    if found.is_none() && !all.may_be_missing("Service") {
+    if found.is_none() && !all.may_have_unparsed("Service") {
         let hint = suggestion(&text.value, &known.iter().map(String::as_str).collect::<Vec<_>>());
         sink.error(&doc.src, text.line, key, format!("there is no class `{}`", text.value), &hint);
     }
@@ -170,7 +171,8 @@ fn worker(doc: &Doc<PlacementSpec>, spec: &mut SpecReader) -> WorkloadRole {
         ("target.service", line(&raw.target.service)),
         ("target.port", line(&raw.target.port)),
     ];
-    for (key, line) in unused.into_iter().filter_map(|(key, line)| Some((key, line?))) {
+    for (key, line) in unused {
+        let Some(line) = line else { continue };
         let what = "does not apply to a worker, which takes no traffic and is sized by `replicas`";
         spec.sink.error(&doc.src, line, &format!("spec.{key}"), what, "remove it");
     }
@@ -206,7 +208,9 @@ fn permitted_clusters(
             let what = format!("{class} forbids the country of cluster `{}`, so it gets no pod", name.value);
             sink.warn(&doc.src, name.line, "spec.clusters", what, "remove the cluster from the list");
         }
-        found = &found & &indexes.into_iter().collect::<Option<BTreeSet<usize>>>()?;
+        // An unknown name has been reported above, and makes the whole placement invalid.
+        let listed_clusters = indexes.into_iter().collect::<Option<BTreeSet<usize>>>()?;
+        found.retain(|cluster| listed_clusters.contains(cluster));
     }
     if found.is_empty() && !built.incomplete {
         let what = format!("no cluster is permitted for {}", fleet.class_name(class));
@@ -272,7 +276,9 @@ fn conflict(first: &DeclaredPlacement, next: &DeclaredPlacement, fleet: &Fleet) 
             return Some((what, hint));
         }
     }
-    let same = first.clusters == next.clusters
-        && *a == Placement { name: a.name.clone(), classes: a.classes.clone(), ..b.clone() };
-    (!same).then(|| ("which has other settings".to_owned(), "give both Placements the same `spec`"))
+    let b_with_identity_of_a = Placement { name: a.name.clone(), classes: a.classes.clone(), ..b.clone() };
+    if first.clusters == next.clusters && *a == b_with_identity_of_a {
+        return None;
+    }
+    Some(("which has other settings".to_owned(), "give both Placements the same `spec`"))
 }

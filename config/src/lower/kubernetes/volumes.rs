@@ -110,7 +110,8 @@ pub(super) fn check(declared: &DeclaredPlacement, fleet: &Fleet, spec: &mut Spec
         ("moveWithin", line(&raw.move_within)),
         ("safeToRunTwice", line(&raw.safe_to_run_twice)),
     ];
-    for (key, line) in unused.into_iter().filter_map(|(key, line)| Some((key, line?))) {
+    for (key, line) in unused {
+        let Some(line) = line else { continue };
         let what = "does not apply with `volumes`, because the workload runs in one cluster at a time";
         spec.sink.error(spec.src, line, &format!("spec.{key}"), what, "remove it");
     }
@@ -148,7 +149,8 @@ fn check_clusters(
 ) {
     let class = declared.placement.classes[0];
     let forbidden = |regions: &[RegionIx]| {
-        let region = &fleet.regions[regions.iter().find(|region| !fleet.permits(class, **region))?.at()];
+        let first_forbidden = regions.iter().find(|region| !fleet.permits(class, **region))?;
+        let region = &fleet.regions[first_forbidden.at()];
         Some(format!("`{}` ({}), which {} forbids", region.name, region.jurisdiction, fleet.class_name(class)))
     };
     if let Some(place) = forbidden(&settings.backup_location.regions) {
