@@ -37,7 +37,10 @@ pub(crate) async fn drain(client: &Client, out: Output, args: &Drain) -> Result<
         print_answer(&answer);
     }
     let mut last = None;
-    let outcome = wait(client, answer.id, args, &progress.spinner(&format!("drain #{}", answer.id)), &mut last).await;
+    let status = progress.spinner(&format!("drain #{}", answer.id));
+    let outcome = wait(client, answer.id, args, &status, &mut last).await;
+    // Clears the status line before anything else is printed.
+    drop(status);
     if out == Output::Json {
         // Print one JSON document whatever the outcome. The last state shows the drain's progress.
         let done = outcome.is_ok();
@@ -127,7 +130,8 @@ async fn wait(
                 }
                 let done = drain.phase == "done";
                 *last = Some(drain);
-                // The first state seen may predate the drain taking effect.
+                // The first state seen may predate the drain taking effect, so `done` counts only if two polls in a row
+                // report it.
                 if done && done_before {
                     return Ok(());
                 }
@@ -171,6 +175,7 @@ fn target(d: &DrainState) -> String {
     d.service.as_ref().map_or_else(|| d.location.clone(), |service| format!("{} for {service}", d.location))
 }
 
+/// When the drain ends, and whether it is a break-glass.
 fn terms(d: &DrainState) -> String {
     let end = d.until_ms.map_or("restored".to_owned(), when);
     format!(" until {end}{}", if d.break_glass { ", break-glass" } else { "" })
@@ -254,10 +259,13 @@ pub(crate) async fn provider_api(client: &Client, out: Output, args: &ProviderAp
     if let Some((provider, _)) = args.provider.split_once('/') {
         return Err(Failure::usage("an API override applies to a provider, not a region", format!("use `{provider}`")));
     }
-    let value = match (args.impaired, args.healthy) {
-        (true, _) => "trouble",
-        (false, true) => "well",
-        (false, false) => "forget",
+    // The API's names for impaired, healthy and no override.
+    let value = if args.impaired {
+        "trouble"
+    } else if args.healthy {
+        "well"
+    } else {
+        "forget"
     };
     let request =
         ProviderApiRequest { state: value.to_owned(), for_ms: Some(args.for_ms), reason: args.reason.clone() };

@@ -110,8 +110,10 @@ impl ReplayArgs {
 pub(crate) fn backtest(out: Output, args: &Backtest) -> Result<u8, Failure> {
     let progress = Progress::new(out);
     let (traces, options) = args.replayed.load()?;
-    let policy =
-        args.policy.as_deref().or(args.replayed.fleet.as_deref()).map_or_else(Policy::shipped, Policy::read)?;
+    let policy = match args.policy.as_deref().or(args.replayed.fleet.as_deref()) {
+        Some(path) => Policy::read(path)?,
+        None => Policy::shipped()?,
+    };
     let named: Vec<Against> = args.against.iter().map(|word| Against::named(word)).collect::<Result<_, _>>()?;
     let against = if named.is_empty() { Against::baselines() } else { named };
     let options = Options { sweep: args.sweep, ..options };
@@ -123,8 +125,8 @@ pub(crate) fn backtest(out: Output, args: &Backtest) -> Result<u8, Failure> {
     // Write the HTML first, because the reader of stdout may exit early. Report a failure only after the text, so that
     // the results are not lost.
     let written = args.html.iter().try_for_each(|file| {
-        let unwritten = |e| Failure::new(format!("{}: {e}", file.display()), "pass a writable file to --html");
-        std::fs::write(file, report.html(&[])).map_err(unwritten)
+        let write_error = |e| Failure::new(format!("{}: {e}", file.display()), "pass a writable file to --html");
+        std::fs::write(file, report.html(&[])).map_err(write_error)
     });
     show(out, &report, |report| print_page(&report.to_string()))?;
     written?;
@@ -136,7 +138,9 @@ pub(crate) fn backtest(out: Output, args: &Backtest) -> Result<u8, Failure> {
 
 pub(crate) fn diff(out: Output, args: &PolicyDiff) -> Result<u8, Failure> {
     let (traces, options) = args.replayed.load()?;
-    let diff = tidegate_backtest::diff(&traces, &options, &Policy::read(&args.old)?, &Policy::read(&args.new)?)?;
+    let old = Policy::read(&args.old)?;
+    let new = Policy::read(&args.new)?;
+    let diff = tidegate_backtest::diff(&traces, &options, &old, &new)?;
     show(out, &diff, |diff| print_page(&diff.to_string()))?;
     Ok(if diff.is_empty() { 0 } else { PENDING })
 }

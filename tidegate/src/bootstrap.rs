@@ -84,7 +84,8 @@ pub(crate) async fn envoy(args: &BootstrapEnvoy, global: &Global) -> Result<u8, 
         Some(dir) => {
             let absolute =
                 std::path::absolute(dir).map_err(|e| Failure::usage(format!("--static {}: {e}", dir.display()), ""))?;
-            write(&absolute, &files(&fetch(args, identity).await?))?;
+            let resources = fetch(args, identity).await?;
+            write(&absolute, &files(&resources))?;
             Source::Files(absolute.display().to_string())
         }
         None => {
@@ -145,13 +146,13 @@ async fn fetch(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result
     });
     let (client, mut events, task) = AdsClient::spawn(config).map_err(|e| failed(&e))?;
     let mut received: Received = BTreeMap::new();
-    let mut last = "no server has answered yet".to_owned();
+    let mut last_error = "no server has answered yet".to_owned();
     let pulled = tokio::time::timeout(FETCH_TIMEOUT, async {
         while let Some(event) = events.recv().await {
             let update = match event {
                 ClientEvent::Update(update) => update,
                 ClientEvent::Disconnected { server, reason } => {
-                    last = format!("{server}: {}", explain_tls_error(&reason));
+                    last_error = format!("{server}: {}", explain_tls_error(&reason));
                     continue;
                 }
                 ClientEvent::Connected { .. } => continue,
@@ -160,6 +161,8 @@ async fn fetch(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result
             received.entry(kind).or_default().extend(update.added.into_iter().map(|a| (a.name, a.value.to_vec())));
             client.ack(&update.token).await.map_err(|e| failed(&e))?;
             let resources = decode(&received).map_err(|e| failed(&e))?;
+            // Clusters name their endpoint assignments, and listeners their routes. Those are subscribed to when their
+            // parents arrive, and the fetch is complete once all of them have been received.
             let (assignments, routes) = references(&resources);
             let mut is_complete = [TypeUrl::Cds, TypeUrl::Lds].iter().all(|kind| received.contains_key(kind));
             for (parent, child, names) in
@@ -179,7 +182,7 @@ async fn fetch(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result
     let outcome = pulled.await;
     drop(client);
     task.abort();
-    outcome.map_err(|_| failed(&last).with_code(TIMED_OUT))?
+    outcome.map_err(|_| failed(&last_error).with_code(TIMED_OUT))?
 }
 
 fn decode(received: &Received) -> Result<GroupResources, prost::DecodeError> {

@@ -139,10 +139,13 @@ pub(crate) async fn deny(client: &Client, out: Output, args: &Deny) -> Result<u8
         Some(deny) if args.wait => {
             let status = progress.spinner(&format!("deny {}", deny.id));
             let waited = timeout(Duration::from_millis(args.timeout), wait(client, deny, Some(&status))).await;
-            waited.unwrap_or_else(|_| Err(timed_out(deny, args.timeout))).map(|()| 0)
+            match waited {
+                Ok(enforced) => enforced.map(|()| 0),
+                Err(_) => Err(timed_out(deny, args.timeout)),
+            }
         }
         Some(deny) => {
-            // The deny is stored, however far it has spread.
+            // The deny is already stored, so the command succeeds even if the cells do not confirm it in time.
             let _ = timeout(BRIEF_WAIT, wait(client, deny, None)).await;
             Ok(0)
         }

@@ -31,6 +31,13 @@ pub(crate) struct Client {
     insecure_plaintext: bool,
 }
 
+/// A read may be repeated on another server after a timeout. A write may not, because it may have been applied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RequestKind {
+    Read,
+    Write,
+}
+
 /// The outcome of a request to one server.
 enum ServerOutcome {
     Answered(Response),
@@ -57,14 +64,15 @@ impl Client {
         Ok(Self { http, servers, token, insecure_plaintext: global.insecure_plaintext })
     }
 
-    /// Tries each server until one is reachable, then follows its redirect to the leader. If `reads` is set, a timeout
-    /// also moves on to the next server.
-    async fn send(&self, reads: bool, make: impl Fn(&str) -> RequestBuilder) -> Result<Response, Failure> {
+    /// Tries each server until one is reachable, then follows its redirect to the leader. For a read, a timeout also
+    /// moves on to the next server. `make` builds the request for a server's URL.
+    async fn send(&self, kind: RequestKind, make: impl Fn(&str) -> RequestBuilder) -> Result<Response, Failure> {
+        let is_read = kind == RequestKind::Read;
         let mut unreachable = None;
         let mut not_ready = None;
         let last = self.servers.len().saturating_sub(1);
         for (i, server) in self.servers.iter().enumerate() {
-            let read_timeout = reads.then_some(if i < last { FAILOVER_TIMEOUT } else { LAST_SERVER_TIMEOUT });
+            let read_timeout = is_read.then_some(if i < last { FAILOVER_TIMEOUT } else { LAST_SERVER_TIMEOUT });
             match self.request(server, read_timeout, &make).await? {
                 ServerOutcome::Answered(response) => return Ok(response),
                 ServerOutcome::Unreachable(failure) => unreachable = Some(failure),
@@ -72,7 +80,7 @@ impl Client {
                 ServerOutcome::Redirect(leader) => {
                     let leader = leader_url(&self.servers, server, leader.trim_end_matches('/'))?;
                     eprintln!("{server} is a follower; using {leader}");
-                    return match self.request(leader, reads.then_some(LAST_SERVER_TIMEOUT), &make).await? {
+                    return match self.request(leader, is_read.then_some(LAST_SERVER_TIMEOUT), &make).await? {
                         ServerOutcome::Answered(response) => Ok(response),
                         ServerOutcome::Unreachable(failure) | ServerOutcome::NotReady(failure) => Err(failure),
                         ServerOutcome::Redirect(_) => {
@@ -122,17 +130,19 @@ impl Client {
             Err(e) => {
                 let why = if e.is_connect() { "cannot connect" } else { "the request was interrupted" };
                 let causes = error_chain(&e);
-                let meaning = Some(explain_tls_error(&causes)).filter(|meaning| *meaning != causes);
-                let refused = untrusted.or(meaning);
+                // `explain_tls_error` returns any other error unchanged.
+                let explanation = explain_tls_error(&causes);
+                let tls_explanation = if explanation == causes { None } else { Some(explanation) };
+                let tls_refusal = untrusted.or(tls_explanation);
                 // An interrupted write may have been applied, so it is not retried elsewhere. A refused connection
                 // applied nothing.
-                let outcome_unknown = read_timeout.is_none() && !e.is_connect() && refused.is_none();
+                let outcome_unknown = read_timeout.is_none() && !e.is_connect() && tls_refusal.is_none();
                 let next = if outcome_unknown {
                     "the request may have been applied: check `tidegate audit` before retrying"
                 } else {
                     use_running_server
                 };
-                let why = refused.unwrap_or_else(|| format!("{why} ({causes})"));
+                let why = tls_refusal.unwrap_or_else(|| format!("{why} ({causes})"));
                 let failure = Failure::new(format!("server {server}: {why}"), next).retryable();
                 let try_next = e.is_connect() || read_timeout.is_some();
                 return if try_next { Ok(ServerOutcome::Unreachable(failure)) } else { Err(failure) };
@@ -163,14 +173,15 @@ impl Client {
 
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         let limit = Duration::from_secs(10);
-        let response = self.send(true, |server| self.http.get(format!("{server}{path}")).timeout(limit)).await?;
+        let response =
+            self.send(RequestKind::Read, |server| self.http.get(format!("{server}{path}")).timeout(limit)).await?;
         self.read(response).await
     }
 
     pub(crate) async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, Failure> {
         let limit = Duration::from_secs(30);
         let make = |server: &str| self.http.post(format!("{server}{path}")).timeout(limit).json(body);
-        let response = self.send(false, make).await?;
+        let response = self.send(RequestKind::Write, make).await?;
         self.read(response).await
     }
 
@@ -180,7 +191,7 @@ impl Client {
         path: &str,
         mut each: impl FnMut(&[u8]) -> std::io::Result<()>,
     ) -> Result<(), Failure> {
-        let response = self.send(true, |server| self.http.get(format!("{server}{path}"))).await?;
+        let response = self.send(RequestKind::Read, |server| self.http.get(format!("{server}{path}"))).await?;
         let mut stream = response.bytes_stream();
         while let Some(piece) = stream.next().await {
             let piece = piece.map_err(|e| {
@@ -196,7 +207,7 @@ impl Client {
 
     /// Passes each event to `each` until the stream ends. When following, any end of the stream is an interruption.
     pub(crate) async fn events(&self, path: &str, each: impl Fn(EventLine)) -> Result<(), Failure> {
-        let response = self.send(true, |server| self.http.get(format!("{server}{path}"))).await?;
+        let response = self.send(RequestKind::Read, |server| self.http.get(format!("{server}{path}"))).await?;
         let mut stream = response.bytes_stream();
         let mut rest = Vec::new();
         while let Some(part) = stream.next().await {
@@ -240,8 +251,10 @@ pub(crate) fn read_secret(path: &Path, what: &str, flag: &str) -> Result<String,
         SecretError::Unreadable { error, .. } => unusable(format!(": {error}"), format!("set it with {flag}")),
         SecretError::Exposed { .. } => unusable(" can be read by others".to_owned(), format!("chmod 600 {shown}")),
     })?;
-    let secret = Some(text.trim().to_owned()).filter(|secret| !secret.is_empty());
-    secret.ok_or_else(|| unusable(" is empty".to_owned(), "restore its content".to_owned()))
+    if text.trim().is_empty() {
+        return Err(unusable(" is empty".to_owned(), "restore its content".to_owned()));
+    }
+    Ok(text.trim().to_owned())
 }
 
 #[cfg(test)]

@@ -54,7 +54,10 @@ pub(crate) async fn config(
     match verb {
         ConfigVerb::Check { dir, databases } => check(client, out, dir, databases.as_deref()).await,
         &ConfigVerb::Reload { ref dir, yes_remove, accept_gap, skip_probes, dry_run, ref reason } => {
-            let documents = dir.as_deref().map(|dir| documents(&load(dir)?)).transpose()?.unwrap_or_default();
+            let documents = match dir {
+                Some(dir) => documents(&load(dir)?)?,
+                None => Vec::new(),
+            };
             let request =
                 ReloadRequest { documents, yes_remove, accept_gap, skip_probes, dry_run, reason: reason.clone() };
             let client = client()?;
@@ -63,7 +66,7 @@ pub(crate) async fn config(
             if done.changed && !dry_run {
                 cells::report_revision(&client, out, None).await;
             }
-            // A dry run has no pending change if the revision is already active.
+            // A dry run has no pending change if the revision is already active, which the server's message tells.
             let pending = dry_run && !done.messages.iter().any(|s| s.contains("hold already"));
             Ok(if pending { PENDING } else { 0 })
         }
@@ -161,12 +164,12 @@ async fn check(
     dir: &Path,
     databases: Option<&Path>,
 ) -> Result<u8, Failure> {
-    let mut failed = dir;
+    let mut dir_with_errors = dir;
     let mut loaded = load_for_proxies(dir);
     if let (Ok(Loaded { fleet, .. }), Some(databases)) = (&loaded, databases)
         && let Err(diagnostics) = check_databases(databases, fleet)
     {
-        failed = databases;
+        dir_with_errors = databases;
         loaded = Err(diagnostics);
     }
     let loaded = match (loaded, out) {
@@ -176,7 +179,7 @@ async fn check(
             let checked = CheckOutput { api_version: tidegate_api::VERSION, diagnostics, ..CheckOutput::default() };
             return print_json(&checked).and(Ok(1));
         }
-        (Err(diagnostics), Output::Table) => return Err(invalid_config(failed, &diagnostics)),
+        (Err(diagnostics), Output::Table) => return Err(invalid_config(dir_with_errors, &diagnostics)),
     };
     let fleet = &loaded.fleet;
     let outcome = bundle(&loaded)?.mask(fleet, None);

@@ -104,7 +104,7 @@ fn fill(global: &mut Global, context: &Context) -> Result<(), Failure> {
     global.token_file = global.token_file.take().or_else(|| path(&context.token_file));
     global.insecure_plaintext |= context.insecure_plaintext;
     let tls = &mut global.tls;
-    // A key belongs to its certificate.
+    // The context's key fits only the context's certificate, so it is not used with a certificate given explicitly.
     if tls.tls_cert.is_none() {
         tls.tls_cert = path(&context.tls_cert);
         tls.tls_key = tls.tls_key.take().or_else(|| path(&context.tls_key));
@@ -179,8 +179,9 @@ fn list(global: &Global) -> Result<u8, Failure> {
 /// Copies the flags that were given into `context`.
 fn set(context: &mut Context, global: &Global) -> Result<(), Failure> {
     if is_flag("server") {
-        let held = [("token_file", "--token-file", &context.token_file), ("tls_cert", "--tls-cert", &context.tls_cert)];
-        let omitted = held.into_iter().find(|(id, _, path)| path.is_some() && !is_flag(id));
+        let credentials =
+            [("token_file", "--token-file", &context.token_file), ("tls_cert", "--tls-cert", &context.tls_cert)];
+        let omitted = credentials.into_iter().find(|(id, _, path)| path.is_some() && !is_flag(id));
         if let Some((_, flag, _)) = omitted
             && !context.has_servers(&global.server)
         {

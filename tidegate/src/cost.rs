@@ -54,7 +54,10 @@ pub(crate) async fn cost(
         CostVerb::Feeds => show(out, &client()?.get("/v1/cost/feeds").await?, feeds),
         CostVerb::Tariffs { config: Some(dir), .. } => tariffs::print(out, &crate::config::load(dir)?.tariffs),
         CostVerb::Tariffs { shipped: true, .. } => tariffs::print(out, &tidegate_config::shipped_tariffs()),
-        CostVerb::Tariffs { .. } => tariffs::print(out, &crate::rollout::live(&client()?).await?.loaded.tariffs),
+        CostVerb::Tariffs { .. } => {
+            let active = crate::rollout::live(&client()?).await?;
+            tariffs::print(out, &active.loaded.tariffs)
+        }
         CostVerb::Export { dir, last } => export::export(&client()?, out, dir, *last).await,
     }
 }
@@ -140,11 +143,14 @@ fn report(all: &CostReport) {
 
 fn feeds(all: &CostFeeds) {
     let rows = all.feeds.iter().map(|f| {
-        let grade = match (f.polls, f.failing.len()) {
-            (0, _) => "unknown",
-            (_, 0) if f.warnings.is_empty() => "ok",
-            (_, 0) => "warning",
-            _ => "failed",
+        let grade = if f.polls == 0 {
+            "unknown"
+        } else if !f.failing.is_empty() {
+            "failed"
+        } else if !f.warnings.is_empty() {
+            "warning"
+        } else {
+            "ok"
         };
         let last = or_dash(f.success_age_ms, |ms| format!("{} ago", age(ms)));
         vec![f.name.clone(), f.kind.clone(), state(grade), last, format!("{} of {}", f.failures, f.polls)]

@@ -138,6 +138,7 @@ impl Session<'_> {
             dry_run: false,
             reason: "dev started with this directory".to_owned(),
         };
+        // `wait_until` repeats an attempt that returns `Err`. Any final answer, even a refusal, is therefore an `Ok`.
         let attempt = async || match client.post::<Done>("/v1/config/reload", &request).await {
             Err(failure) if failure.after == RetryAdvice::Retry => Err(failure.message),
             outcome => Ok(outcome),
@@ -188,7 +189,8 @@ impl Session<'_> {
         let edges: Edges = client.get("/v1/edges").await.map_err(|failure| failure.message)?;
         for edge in &self.layout.edges {
             let line = edges.edges.iter().find(|line| line.node == edge.group);
-            if line.is_none_or(|line| line.state != "synced") || !is_serving(&edge.admin.to_string()).await {
+            let is_synced = line.is_some_and(|line| line.state == "synced");
+            if !is_synced || !is_serving(&edge.admin.to_string()).await {
                 let error = line.and_then(|line| line.types.iter().find_map(|kind| kind.error.as_deref()));
                 return Err(format!("edge {} does not serve: {}", edge.group, error.unwrap_or("it has no routes")));
             }

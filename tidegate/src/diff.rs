@@ -52,7 +52,8 @@ fn mask(loaded: &Loaded) -> Result<PolicyMask, Failure> {
 /// The splits when everything is healthy and nothing is drained.
 fn steady(loaded: &Loaded) -> Result<Vec<SplitLine>, Failure> {
     let fleet = &loaded.fleet;
-    let plan = contingencies(fleet, &mask(loaded)?, &[Vec::new()]).pop().and_then(|c| c.plan);
+    let nothing_lost = [Vec::new()];
+    let plan = contingencies(fleet, &mask(loaded)?, &nothing_lost).pop().and_then(|c| c.plan);
     Ok(plan.map_or_else(Vec::new, |plan| render::splits(fleet, &plan)))
 }
 
@@ -65,9 +66,19 @@ fn weights(old: &Loaded, new: &Loaded) -> Result<Vec<WeightLine>, Failure> {
         let group = split.group.clone();
         WeightLine { class, group, before: before.cloned(), after: after.cloned() }
     };
-    let gone = before.iter().filter(|b| !after.iter().any(|a| same(a, b))).map(|b| line(b, Some(b), None));
-    let now = after.iter().map(|a| (a, before.iter().find(|b| same(a, b)))).filter(|(a, b)| *b != Some(*a));
-    Ok(gone.chain(now.map(|(a, b)| line(a, b, Some(a)))).collect())
+    let mut changed = Vec::new();
+    for old_split in &before {
+        if !after.iter().any(|new_split| same(new_split, old_split)) {
+            changed.push(line(old_split, Some(old_split), None));
+        }
+    }
+    for new_split in &after {
+        let old_split = before.iter().find(|old_split| same(new_split, old_split));
+        if old_split != Some(new_split) {
+            changed.push(line(new_split, old_split, Some(new_split)));
+        }
+    }
+    Ok(changed)
 }
 
 /// Compares `old` with `new`.
@@ -107,6 +118,7 @@ pub(crate) fn print(diff: &Diff) {
             }
         }
     }
+    // `widens` starts with the fleet's widenings, which are printed above. The rest are denials that the policy lifts.
     print_each(&format!("{}  ", state("WIDENS")), &diff.widens[diff.change.widenings.len()..]);
     if diff.policies[0] != diff.policies[1] {
         out!("  policy  bundle {} -> {}", short(&diff.policies[0]), short(&diff.policies[1]));
@@ -120,7 +132,9 @@ pub(crate) fn print(diff: &Diff) {
 
 /// Compares two directories without a server.
 pub(crate) fn offline(out: Output, old: &Path, new: &Path) -> Result<u8, Failure> {
-    report(out, &between(&load(old)?, &load(new)?)?)
+    let old = load(old)?;
+    let new = load(new)?;
+    report(out, &between(&old, &new)?)
 }
 
 pub(crate) fn report(out: Output, diff: &Diff) -> Result<u8, Failure> {

@@ -129,26 +129,26 @@ fn is_notable(verdict: &VerdictLine) -> bool {
 fn print_locations(locations: &[LocationLine]) {
     // Print one line, instead of identical rows, for a class that every listed region excludes for the same reason. The
     // list may hold only some regions, so the class may still be served elsewhere.
-    let barred = |p: &LocationLine| {
-        locations.iter().all(|q| {
-            (&q.class, &q.group) != (&p.class, &p.group) || (q.disposition == "excluded" && q.reasons == p.reasons)
-        })
+    let is_excluded_everywhere = |location: &LocationLine| {
+        let mut same_split =
+            locations.iter().filter(|other| other.class == location.class && other.group == location.group);
+        same_split.all(|other| other.disposition == "excluded" && other.reasons == location.reasons)
     };
     let mut printed: Vec<(&str, &str)> = Vec::new();
-    for p in locations.iter().filter(|p| barred(p)) {
-        if !printed.contains(&(&p.class, &p.group)) {
-            printed.push((&p.class, &p.group));
-            out!("  {} at {} is excluded: {}", p.class, p.group, p.reasons.join("; "));
+    for location in locations.iter().filter(|location| is_excluded_everywhere(location)) {
+        if !printed.contains(&(&location.class, &location.group)) {
+            printed.push((&location.class, &location.group));
+            out!("  {} at {} is excluded: {}", location.class, location.group, location.reasons.join("; "));
         }
     }
-    let rows = locations.iter().filter(|p| !barred(p)).map(|p| {
+    let rows = locations.iter().filter(|location| !is_excluded_everywhere(location)).map(|location| {
         vec![
-            p.class.clone(),
-            p.group.clone(),
-            format!("{} ({})", p.region, p.jurisdiction),
-            state(&p.disposition),
-            if p.share_bps == 0 { String::new() } else { percent(p.share_bps) },
-            p.reasons.join("; "),
+            location.class.clone(),
+            location.group.clone(),
+            format!("{} ({})", location.region, location.jurisdiction),
+            state(&location.disposition),
+            if location.share_bps == 0 { String::new() } else { percent(location.share_bps) },
+            location.reasons.join("; "),
         ]
     });
     out!("\n{}", table(&["CLASS", "CLIENTS", "REGION", "STATE", "SHARE", "WHY"], rows));

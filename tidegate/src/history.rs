@@ -63,9 +63,10 @@ pub(crate) async fn events(
     last: usize,
     denied: bool,
 ) -> Result<u8, Failure> {
-    let seen = Cell::new(0_u64);
-    let wanted = |event: &EventLine| {
-        seen.set(seen.get().max(event.sequence));
+    let last_sequence = Cell::new(0_u64);
+    // Records that the event was received, so that a stream can resume after it, and returns whether to print it.
+    let receive = |event: &EventLine| {
+        last_sequence.set(last_sequence.get().max(event.sequence));
         !denied || matches!(event.kind.as_str(), "refused" | "nacked")
     };
     let print_event = |event: &EventLine| match out {
@@ -75,12 +76,12 @@ pub(crate) async fn events(
         }
         Output::Table => out!("{}", line(event)),
     };
-    let mut first = format!("/v1/events?last={last}&follow={follow}");
+    let mut first_request = format!("/v1/events?last={last}&follow={follow}");
     if denied {
         // Denials are rare, so the latest ones may be far back in the journal.
         let newest = RefCell::new(VecDeque::new());
         let keep = |event: EventLine| {
-            if wanted(&event) {
+            if receive(&event) {
                 let mut newest = newest.borrow_mut();
                 newest.push_back(event);
                 let more = newest.len().saturating_sub(last);
@@ -89,21 +90,21 @@ pub(crate) async fn events(
         };
         client.events("/v1/events?from=0&denied=true", keep).await?;
         newest.into_inner().iter().for_each(print_event);
-        first = format!("/v1/events?follow=true&from={}&denied=true", seen.get());
+        first_request = format!("/v1/events?follow=true&from={}&denied=true", last_sequence.get());
     }
     let print = |event: EventLine| {
-        if wanted(&event) {
+        if receive(&event) {
             print_event(&event);
         }
     };
     if !follow {
         if !denied {
-            client.events(&first, print).await?;
+            client.events(&first_request, print).await?;
         }
         return Ok(0);
     }
     tokio::select! {
-        ended = follow_with_resume(client, first, denied, &seen, print) => ended.map(|()| 0),
+        ended = follow_with_resume(client, first_request, denied, &last_sequence, print) => ended.map(|()| 0),
         _ = tokio::signal::ctrl_c() => Ok(0),
     }
 }
@@ -114,26 +115,26 @@ async fn follow_with_resume(
     client: &Client,
     mut path: String,
     denied: bool,
-    seen: &Cell<u64>,
+    last_sequence: &Cell<u64>,
     print: impl Fn(EventLine),
 ) -> Result<(), Failure> {
     let mut ever_connected = false;
     let mut warned = false;
     loop {
-        let before = seen.get();
+        let before = last_sequence.get();
         let outcome = client.events(&path, &print).await;
-        let connected = seen.get() > before || outcome.is_ok();
+        let connected = last_sequence.get() > before || outcome.is_ok();
         ever_connected |= connected;
         match outcome {
             Err(failure) if !ever_connected || failure.after != RetryAdvice::Retry => return Err(failure),
             // Print once per outage, not once per second.
             _ if warned && !connected => {}
-            _ => eprintln!("tidegate: the stream was cut off after event {}; resuming from there", seen.get()),
+            _ => eprintln!("tidegate: the stream was cut off after event {}; resuming from there", last_sequence.get()),
         }
         warned = true;
         // Fetch missed events from the journal. If none were seen yet, repeat the original request.
-        if seen.get() > 0 {
-            path = format!("/v1/events?follow=true&from={}&denied={denied}", seen.get());
+        if last_sequence.get() > 0 {
+            path = format!("/v1/events?follow=true&from={}&denied={denied}", last_sequence.get());
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -142,10 +143,11 @@ async fn follow_with_resume(
 /// Describes an entry if it is an operator's action.
 fn operator_action(entry: &Entry) -> Option<EventLine> {
     let EntryBody::Event(event) = &entry.body else { return None };
-    (!RESERVED_SUBJECTS.contains(&event.subject.0.as_str())).then(|| {
-        let EventNotification { sequence, at, mono, decision, kind, about, by, text } = notification_from_entry(entry);
-        EventLine { sequence, at_ms: at.0, mono_ns: mono.0, kind: kind.to_owned(), decision, about, by, text }
-    })
+    if RESERVED_SUBJECTS.contains(&event.subject.0.as_str()) {
+        return None;
+    }
+    let EventNotification { sequence, at, mono, decision, kind, about, by, text } = notification_from_entry(entry);
+    Some(EventLine { sequence, at_ms: at.0, mono_ns: mono.0, kind: kind.to_owned(), decision, about, by, text })
 }
 
 fn audit_archive(path: &Path) -> Result<Audit, Failure> {
@@ -286,7 +288,7 @@ pub(crate) async fn replay(
     id: &str,
     source: &ArchiveArg,
 ) -> Result<u8, Failure> {
-    let wanted = (id != "all").then(|| decision_id(id)).transpose()?;
+    let wanted = if id == "all" { None } else { Some(decision_id(id)?) };
     let replays = match &source.archive {
         Some(path) => replay_archive(path, wanted)?,
         None => replay_on_server(&client()?, wanted).await?,

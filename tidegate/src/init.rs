@@ -77,9 +77,14 @@ pub(crate) async fn init(output: Output, args: &Init) -> Result<u8, Failure> {
     };
     let port = match args.port {
         Some(port) => port,
-        None => prompt.ask("Port of the edge", Some(&free_ports(FIRST_PORT, 1)?[0].to_string()), "--port", port)?,
+        None => {
+            let first_free = free_ports(FIRST_PORT, 1)?[0].to_string();
+            prompt.ask("Port of the edge", Some(&first_free), "--port", port)?
+        }
     };
-    let text = draft.render(port, &free_ports(port + 1, 2 * draft.regions.len())?);
+    // Each region needs one port for its backend and one for its prober.
+    let region_ports = free_ports(port + 1, 2 * draft.regions.len())?;
+    let text = draft.render(port, &region_ports);
     let loaded = tidegate_config::load_documents(vec![(FILE.to_owned(), text.clone())]);
     loaded.map_err(|errors| Failure::usage(format!("the fleet would be invalid:\n{errors}"), "nothing was written"))?;
     let path = args.dir.join(FILE);
@@ -107,7 +112,10 @@ fn from_answers(args: &Init, prompt: &mut Prompt) -> Result<Draft, Failure> {
 
 fn service(args: &Init, default: &str, prompt: &mut Prompt) -> Result<Name, Failure> {
     let parse = |text: &str| Name::new(text).map_err(|error| error.to_string());
-    args.service.clone().map_or_else(|| prompt.ask("Name of the service", Some(default), "--service NAME", parse), Ok)
+    match &args.service {
+        Some(name) => Ok(name.clone()),
+        None => prompt.ask("Name of the service", Some(default), "--service NAME", parse),
+    }
 }
 
 /// Finds each region's country. Residency depends on it, so only the regions in `known` have a default.
@@ -123,7 +131,7 @@ fn countries(
             let what = format!("--country names {region}, which is not one of the fleet's regions");
             return Err(Failure::usage(what, format!("use one of {}", all.join(", "))));
         }
-        if args.country.iter().any(|other| other.0 == *region && other.1 != *code) {
+        if args.country.iter().any(|(other_region, other_code)| other_region == region && other_code != code) {
             return Err(Failure::usage(format!("--country gives {region} two countries"), "keep one"));
         }
     }
@@ -185,8 +193,10 @@ fn http_path(text: &str) -> Result<String, String> {
 fn free_ports(first: u16, count: usize) -> Result<Vec<u16>, Failure> {
     let is_free = |at| TcpListener::bind(at).is_ok() && UdpSocket::bind(at).is_ok();
     let ports: Vec<u16> = (first..=u16::MAX).filter(|port| is_free((Ipv4Addr::LOCALHOST, *port))).take(count).collect();
-    let too_few = || Failure::new(format!("too few ports above {first} are free"), "pass a lower --port");
-    (ports.len() == count).then_some(ports).ok_or_else(too_few)
+    if ports.len() < count {
+        return Err(Failure::new(format!("too few ports above {first} are free"), "pass a lower --port"));
+    }
+    Ok(ports)
 }
 
 /// Refuses a directory with files that would be read together with the new one.
@@ -208,13 +218,26 @@ fn check_unused(dir: &Path) -> Result<(), Failure> {
 /// Writes all of the files or none, and replaces no file.
 fn create(dir: &Path, files: &[(&str, &str)]) -> Result<(), Failure> {
     let mut created = Vec::new();
-    let written = files.iter().try_for_each(|(name, text)| {
+    for (name, text) in files {
         let path = dir.join(name);
-        let file = fs::create_dir_all(path.parent().unwrap_or(dir)).and_then(|()| File::create_new(&path));
-        let file = file.inspect(|_| created.push(path.clone()));
-        file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(|error| unwritable(&path, &error))
-    });
-    written.inspect_err(|_| created.iter().for_each(|path| drop(fs::remove_file(path))))
+        if let Err(error) = create_file(&path, text, &mut created) {
+            for path in &created {
+                let _ = fs::remove_file(path);
+            }
+            return Err(unwritable(&path, &error));
+        }
+    }
+    Ok(())
+}
+
+/// Writes a new file. Its path is added to `created` as soon as it exists, even if writing to it then fails.
+fn create_file(path: &Path, text: &str, created: &mut Vec<PathBuf>) -> io::Result<()> {
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    let mut file = File::create_new(path)?;
+    created.push(path.to_owned());
+    file.write_all(text.as_bytes())
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> Failure {

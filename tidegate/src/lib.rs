@@ -49,6 +49,9 @@ use std::io::ErrorKind;
 use std::process::ExitCode;
 use std::time::Duration;
 
+/// Erases the terminal and moves the cursor to its top left corner.
+const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
+
 /// Parses the command line and runs the program.
 pub fn main() -> ExitCode {
     // Install one crypto provider for the whole program. The only possible error is that one is already installed.
@@ -84,7 +87,7 @@ async fn watch(cli: &Cli) -> Result<u8, Failure> {
     }
     loop {
         if ui::stdout_is_terminal() {
-            output::stdout("\x1b[2J\x1b[H");
+            output::stdout(CLEAR_SCREEN);
         }
         match run_once(cli).await {
             // A usage error will not go away on retry.

@@ -47,6 +47,8 @@ pub(crate) fn render(format: &str, arguments: fmt::Arguments<'_>) -> String {
     }
     impl fmt::Write for Pieces<'_> {
         fn write_str(&mut self, piece: &str) -> fmt::Result {
+            // The formatter writes the literal parts of the format string and the arguments as separate pieces. A piece
+            // that occurs in the format string is the command's own text, so its line breaks are kept.
             let is_own = piece.contains('\n') && self.format.contains(piece);
             self.written.write_str(&if is_own { layout(piece) } else { piece.to_owned() })
         }

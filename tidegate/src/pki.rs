@@ -146,27 +146,27 @@ fn rotate(out: Output, dir: &Path, files: &[PathBuf], all: bool, days: Option<u3
     };
     let renew_all = all || !files.is_empty();
     let mut renewed = Vec::new();
-    let mut rest = Vec::new();
-    let mut last = None;
+    let mut not_due = Vec::new();
+    let mut last_renewed = None;
     for (file, certificate) in &found {
         if !renew_all && !is_due(certificate, now) {
-            rest.push((file, certificate));
+            not_due.push((file, certificate));
             continue;
         }
         let new_certificate = issuer.renew(file, now, days)?;
         renewed.push(line(file, &new_certificate));
-        last = Some(new_certificate);
+        last_renewed = Some(new_certificate);
     }
     print(out, renewed)?;
-    if let Some(new_certificate) = &last {
+    if let Some(new_certificate) = &last_renewed {
         warn_if_capped_by_ca(&issuer, new_certificate);
     }
-    if let Some((file, certificate)) = rest.iter().min_by_key(|(_, certificate)| certificate.not_after) {
+    if let Some((file, certificate)) = not_due.iter().min_by_key(|(_, certificate)| certificate.not_after) {
         let file = file.display();
         let expiry = day(certificate.not_after);
-        eprintln!("certificates not due: {}; the first to expire is {file}, on {expiry}", rest.len());
+        eprintln!("certificates not due: {}; the first to expire is {file}, on {expiry}", not_due.len());
     }
-    if last.is_some() {
+    if last_renewed.is_some() {
         eprintln!(
             "next: copy each file to its host and `mv` it over the old one from the same directory. The program reloads it \
              within seconds and logs `certificate read`; no restart is needed."

@@ -212,7 +212,10 @@ pub(crate) async fn version(client: &Client, out: Output) -> Result<u8, Failure>
     }
     let reporting = members.members.iter().filter(|m| !m.version.is_empty());
     let probers: BTreeMap<String, String> = reporting.map(|m| (m.name.clone(), m.version.clone())).collect();
-    let own = |e: &EdgeLine| Some((e.node.clone(), e.agent.strip_prefix(OWN_EDGE)?.to_owned()));
+    let own = |edge: &EdgeLine| {
+        let version = edge.agent.strip_prefix(OWN_EDGE)?;
+        Some((edge.node.clone(), version.to_owned()))
+    };
     let edges: BTreeMap<String, String> = edges.edges.iter().filter_map(own).collect();
     let component = |(name, version): (String, String)| ComponentInfo { name, version, ahead: None };
     let all = [&servers, &probers, &edges].map(|all| all.clone().into_iter().map(component).collect::<Vec<_>>());
@@ -242,9 +245,11 @@ pub(crate) async fn edges(client: &Client, out: Output) -> Result<u8, Failure> {
             [identity, ["CDS", "EDS", "LDS", "RDS"].map(cell)].concat()
         });
         out!("{}", table(&["NODE", "GROUP", "AGENT", "SERVER", "CDS", "EDS", "LDS", "RDS"], rows));
-        for (edge, t) in e.edges.iter().flat_map(|edge| edge.types.iter().map(move |t| (edge, t))) {
-            if let (Some(generation), Some(message)) = (t.nacked, &t.error) {
-                out!("{} rejected {} of generation {generation}: {message}", edge.node, t.kind);
+        for edge in &e.edges {
+            for resource in &edge.types {
+                if let (Some(generation), Some(message)) = (resource.nacked, &resource.error) {
+                    out!("{} rejected {} of generation {generation}: {message}", edge.node, resource.kind);
+                }
             }
         }
         eprintln!("committed generation {} (@N is the generation that an edge last acknowledged)", e.generation);
@@ -272,16 +277,16 @@ pub(crate) async fn check(client: &Client, out: Output, wait_ms: Option<u64>) ->
     let deadline = wait_ms.map(|ms| tokio::time::Instant::now() + Duration::from_millis(ms));
     loop {
         let answer = client.get::<Checks>("/v1/checks").await;
-        let over = deadline.is_none_or(|d| tokio::time::Instant::now() >= d);
+        let is_last_attempt = deadline.is_none_or(|d| tokio::time::Instant::now() >= d);
         // Do not wait on a non-retryable error, such as a missing token.
         match answer {
             Ok(checks) if checks.checks.iter().all(|c| c.grade != "failed") => return show(out, &checks, print_checks),
-            Ok(checks) if over => {
+            Ok(checks) if is_last_attempt => {
                 show(out, &checks, print_checks)?;
                 return Ok(if wait_ms.is_some() { TIMED_OUT } else { 1 });
             }
             Err(failure) if wait_ms.is_none() || failure.after != RetryAdvice::Retry => return Err(failure),
-            Err(failure) if over => return Err(failure.with_code(TIMED_OUT)),
+            Err(failure) if is_last_attempt => return Err(failure.with_code(TIMED_OUT)),
             Ok(_) | Err(_) => tokio::time::sleep(CHECK_INTERVAL).await,
         }
     }

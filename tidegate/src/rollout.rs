@@ -78,9 +78,11 @@ async fn send(
     progress: Progress,
 ) -> Result<u8, Failure> {
     let ActiveConfig { revision: from, loaded: old } = live(client).await?;
-    // Released servers refuse the field, and never have a bundle.
+    // An older server refuses a request with `drop_bundle` set. It never has a bundle either, so the field is set only
+    // if there is one to drop.
     let drop_bundle = drop_bundle && old.has_bundle();
-    let mut diff = between(&old, &if drop_bundle { new } else { new.or_bundle_of(&old.policy) })?;
+    let new = if drop_bundle { new } else { new.or_bundle_of(&old.policy) };
+    let mut diff = between(&old, &new)?;
     if options.yes_remove {
         diff.refusals.clear();
     }
@@ -90,12 +92,12 @@ async fn send(
     if crate::output::stdout_error().is_some_and(|kind| kind != std::io::ErrorKind::BrokenPipe) {
         return Err(Failure::new("the changes could not be shown; nothing was sent", "fix the output and try again"));
     }
-    let ended = |rollout: Option<RolloutLine>| {
+    let print_result = |rollout: Option<RolloutLine>| {
         let applied = Applied { api_version: tidegate_api::VERSION, diff: &diff, rollout };
         show(out, &applied, |_| {})
     };
     if diff.same {
-        return ended(None);
+        return print_result(None);
     }
     let request = |dry_run| RolloutRequest {
         documents: documents.to_vec(),
@@ -117,12 +119,14 @@ async fn send(
     let preview = submit(true, "checking the configuration").await?;
     preview.messages.iter().for_each(|message| eprintln!("{message}"));
     if options.dry_run {
-        return ended(None).and(Ok(PENDING));
+        return print_result(None).and(Ok(PENDING));
     }
     if !options.yes {
         confirm()?;
-        // The server only compares revisions, which a policy-only change does not affect.
-        if !between(&old, &live(client).await?.loaded)?.same {
+        // Another configuration may have been applied during the prompt. The server detects that by its revision, which
+        // a change of only the policy does not affect, so the active configuration is compared again here.
+        let active = live(client).await?.loaded;
+        if !between(&old, &active)?.same {
             return Err(Failure::new(
                 "another configuration was applied concurrently; nothing was sent",
                 "review the new diff",
@@ -130,13 +134,13 @@ async fn send(
         }
     }
     let begun = submit(false, "starting the rollout").await?;
-    let news = begun.messages.iter().filter(|message| !preview.messages.contains(message));
-    news.for_each(|message| eprintln!("{message}"));
+    let new_messages = begun.messages.iter().filter(|message| !preview.messages.contains(message));
+    new_messages.for_each(|message| eprintln!("{message}"));
     if !begun.changed {
-        return ended(None);
+        return print_result(None);
     }
     let rollout = wait_for_rollout(client, begun.id, &progress.spinner("starting the rollout")).await?;
-    ended(Some(rollout.clone()))?;
+    print_result(Some(rollout.clone()))?;
     report_outcome(out, &rollout, begun.narrowed_to.as_deref())?;
     crate::cells::report_revision(client, out, Some(&rollout.to)).await;
     Ok(0)
@@ -242,7 +246,8 @@ pub(crate) async fn rollback(
     let old: Configuration = client.get(&format!("/v1/config/rollouts/{}/documents", wanted.id)).await?;
     let loaded = read(&old)?;
     // A revision is restored with the policy that it had.
-    send(client, out, loaded, &old.documents, options, true, progress).await
+    let drop_bundle = true;
+    send(client, out, loaded, &old.documents, options, drop_bundle, progress).await
 }
 
 /// Finds the latest rollout matching `wanted`, or by default the last applied one before the active one that had
@@ -252,7 +257,9 @@ fn earlier<'a>(all: &'a [RolloutLine], wanted: Option<&str>) -> Result<&'a Rollo
     if let Some(wanted) = wanted {
         let named = |r: &&RolloutLine| r.to == wanted || r.id.to_string() == wanted;
         let found = all.iter().rfind(named);
-        if all.iter().filter(named).any(|r| found.is_some_and(|newest| newest.documents != r.documents)) {
+        if let Some(newest) = found
+            && all.iter().filter(named).any(|other| other.documents != newest.documents)
+        {
             let ids: Vec<String> = all.iter().filter(named).map(|r| r.id.to_string()).collect();
             let what =
                 format!("revision {wanted} was sent with different files: use one of the IDs {}", ids.join(", "));
@@ -261,7 +268,10 @@ fn earlier<'a>(all: &'a [RolloutLine], wanted: Option<&str>) -> Result<&'a Rollo
         return found.ok_or_else(|| Failure::usage(format!("no configuration `{wanted}` was sent"), next));
     }
     let active = all.iter().find(|r| r.active);
-    let before =
-        |r: &&RolloutLine| active.is_some_and(|s| r.id < s.id && r.stage == "taken" && r.documents != s.documents);
+    // `taken` is the API's name for the stage of an applied rollout.
+    let before = |rollout: &&RolloutLine| {
+        let Some(active) = active else { return false };
+        rollout.id < active.id && rollout.stage == "taken" && rollout.documents != active.documents
+    };
     all.iter().rfind(before).ok_or_else(|| Failure::new("there is no earlier configuration to go back to", next))
 }

@@ -81,7 +81,8 @@ fn row(line: &VolumeLine) -> Vec<String> {
 fn size(bytes: u64) -> String {
     let power = (bytes.max(1).ilog2() / 10).min(4);
     let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
-    format!("{:.*} {unit}", usize::from(power > 0), bytes as f64 / (1_u64 << (10 * power)) as f64)
+    let amount = bytes as f64 / (1_u64 << (10 * power)) as f64;
+    if power == 0 { format!("{amount:.0} {unit}") } else { format!("{amount:.1} {unit}") }
 }
 
 fn describe(migration: &MigrationLine, phase: &str) -> String {
@@ -112,7 +113,10 @@ fn progress(migration: &MigrationLine, phase: &str) -> String {
     };
     let percent = migration.bytes_done.saturating_mul(100).checked_div(migration.bytes_total);
     let copied = percent.map(|percent| format!("{percent} % of {}", size(migration.bytes_total)));
-    copied.or(migration.progress.clone()).map_or(step.to_owned(), |detail| format!("{step} ({detail})"))
+    match copied.or(migration.progress.clone()) {
+        Some(detail) => format!("{step} ({detail})"),
+        None => step.to_owned(),
+    }
 }
 
 pub(crate) async fn migrate(client: &Client, out: Output, args: &Migrate) -> Result<u8, Failure> {
@@ -207,13 +211,14 @@ pub(crate) async fn pinned_claims(client: Result<Client, Failure>) -> Vec<String
             "no server answered, so claims were not checked; one on a local disk needs a standby instead".into(),
         ];
     };
-    let claims = found.volumes.iter().flat_map(|line| line.claims.iter().map(move |claim| (&line.name, claim)));
-    let pinned = claims.filter_map(|(name, claim)| {
-        Some(format!(
-            "{name} is pinned: claim {} {}, so it needs a standby instead",
-            claim.name,
-            claim.pinned.as_ref()?
-        ))
-    });
-    pinned.chain(found.pinned.clone()).collect()
+    let mut messages = Vec::new();
+    for VolumeLine { name, claims, .. } in &found.volumes {
+        for claim in claims {
+            if let Some(why) = &claim.pinned {
+                messages.push(format!("{name} is pinned: claim {} {why}, so it needs a standby instead", claim.name));
+            }
+        }
+    }
+    messages.extend(found.pinned);
+    messages
 }

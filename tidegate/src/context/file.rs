@@ -93,7 +93,7 @@ impl Contexts {
         let create = format!("create it with `tidegate context set {name} --server URL`");
         let hint = if known.is_empty() { create } else { format!("use one of {}, or {create}", known.join(", ")) };
         match self.contexts.get(name) {
-            // Its token must not go to the default server.
+            // Without a server, the command would fall back to the default one and send it this context's token.
             Some(context) if context.servers.is_empty() => {
                 Err(Failure::usage(format!("context `{name}` has no server"), "add one with `context set --server`"))
             }
@@ -119,11 +119,15 @@ impl Contexts {
 
 fn path() -> Option<PathBuf> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    variable("TIDEGATE_CONTEXTS_FILE").or_else(|| {
+    if let Some(explicit) = variable("TIDEGATE_CONTEXTS_FILE") {
+        return Some(explicit);
+    }
+    let config_home = match variable("XDG_CONFIG_HOME") {
         // The XDG specification declares a relative path invalid.
-        let home = variable("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
-        Some(home.or_else(|| Some(variable("HOME")?.join(".config")))?.join("tidegate/contexts.yaml"))
-    })
+        Some(path) if path.is_absolute() => path,
+        _ => variable("HOME")?.join(".config"),
+    };
+    Some(config_home.join("tidegate/contexts.yaml"))
 }
 
 /// Resolves a path that is written in the contexts file.
@@ -140,7 +144,7 @@ fn lock(path: &Path) -> io::Result<File> {
 /// Replaces a file atomically with one of mode 0600. The caller holds a lock that covers `path`.
 pub(crate) fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let temporary = path.with_added_extension("new");
-    // A leftover could have another mode.
+    // A file left by an interrupted write could have another mode, which opening it would keep.
     let _ = fs::remove_file(&temporary);
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
     file.write_all(text.as_bytes())?;

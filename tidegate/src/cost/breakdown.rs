@@ -43,8 +43,10 @@ fn print(breakdown: &CostBreakdown) {
     print_terms("HOURLY COST IF ALL RAN IN", &regions, |r| &r.hourly, &["CO2e", "DIFFERS MOST"], running);
     let limits = |r: &RegionCost| vec![or_dash(r.rtt_ms, age), percent(r.share_bps), percent(r.max_share_bps)];
     print_terms("COST TO MOVE ALL TO", &regions, |r| &r.moving, &["RTT", "SHARE", "MAX SHARE"], limits);
-    for (region, why) in regions.iter().filter_map(|r| Some((&r.region, r.barred.as_ref()?))) {
-        out!(" x {region}: {why}");
+    for RegionCost { region, barred, .. } in &regions {
+        if let Some(why) = barred {
+            out!(" x {region}: {why}");
+        }
     }
     match &breakdown.decision {
         Some(decision) if decision.outcome == "moves" => out!("moving: {}\n", decision.message),
@@ -63,10 +65,12 @@ fn print_terms(
 ) {
     let names: Vec<String> =
         regions.iter().take(1).flat_map(|r| &cost(r).terms).map(|t| t.term.to_uppercase()).collect();
-    let header = [&[title, "TOTAL"], &names.iter().map(String::as_str).collect::<Vec<_>>()[..], more].concat();
+    let mut header = vec![title, "TOTAL"];
+    header.extend(names.iter().map(String::as_str));
+    header.extend_from_slice(more);
     let rows = regions.iter().map(|r| {
         let name = format!("{} {}", if r.barred.is_some() { 'x' } else { '+' }, r.region);
-        let parts = cost(r).terms.iter().map(|t| or_dash(Some(t.micros).filter(|m| *m != 0), dollars));
+        let parts = cost(r).terms.iter().map(|t| if t.micros == 0 { "-".to_owned() } else { dollars(t.micros) });
         [name, dollars(cost(r).total_micros)].into_iter().chain(parts).chain(cells(r)).collect()
     });
     out!("{}", table(&header, rows));

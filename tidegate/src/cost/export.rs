@@ -38,11 +38,11 @@ pub(super) async fn export(client: &Client, out: Output, dir: &Path, last_ms: u6
     if let Some(existing) = files.iter().find(|file| file.path.exists()) {
         return Err(Failure::usage(format!("{} already exists", existing.path.display()), "use another directory"));
     }
-    let unwritten = |e: std::io::Error| Failure::new(format!("{}: {e}", dir.display()), "use a writable directory");
-    fs::create_dir_all(dir).map_err(unwritten)?;
+    let write_error = |e: std::io::Error| Failure::new(format!("{}: {e}", dir.display()), "use a writable directory");
+    fs::create_dir_all(dir).map_err(write_error)?;
     let spans = spans(now_ms(), last);
     for download in &mut files {
-        let mut file = File::create(&download.partial).map_err(unwritten)?;
+        let mut file = File::create(&download.partial).map_err(write_error)?;
         for (i, span) in spans.iter().enumerate() {
             let mut csv = Vec::new();
             client.download(&format!("/v1/cost/export/{}?{span}", download.name), |piece| csv.write_all(piece)).await?;
@@ -50,11 +50,11 @@ pub(super) async fn export(client: &Client, out: Output, dir: &Path, last_ms: u6
             let mut lines = csv.split_inclusive(|byte| *byte == b'\n');
             let header = lines.next().unwrap_or_default();
             let skipped = if i == 0 { 0 } else { header.len() };
-            file.write_all(&csv[skipped..]).map_err(unwritten)?;
+            file.write_all(&csv[skipped..]).map_err(write_error)?;
             download.rows += lines.count();
         }
     }
-    files.iter().try_for_each(|file| fs::rename(&file.partial, &file.path)).map_err(unwritten)?;
+    files.iter().try_for_each(|file| fs::rename(&file.partial, &file.path)).map_err(write_error)?;
     let [costs, readings] = &files;
     show(out, &json!({"api_version": tidegate_api::VERSION, "costs": costs.rows, "readings": readings.rows}), |_| {
         files.iter().for_each(|file| out!("{}: {} rows", file.path.display(), file.rows));

@@ -86,6 +86,7 @@ impl Children {
         let failed = |error: io::Error| Failure::new(format!("cannot start {}: {error}", role.program()), "");
         let own = env::current_exe().map_err(failed)?;
         let mut command = Command::new(&own);
+        // Each child starts through this program's `dev-exec`, which makes it die with this process (see `exec`).
         command.args(["dev-exec", &std::process::id().to_string(), "--"]);
         let log_name = if let (Role::Backend, Some(address)) = (role, address) {
             command.arg(own).arg(role.program());
@@ -95,7 +96,8 @@ impl Children {
             name.to_owned()
         };
         command.args(flags.iter().map(|(flag, value)| format!("{flag}={value}")));
-        // The shell's certificates and endpoints belong to another installation.
+        // Certificates and endpoints in the shell's variables belong to another installation, so the child does not
+        // inherit them.
         for (name, _) in env::vars_os() {
             if name.to_str().is_some_and(|name| name.starts_with("TIDEGATE_") && name != "TIDEGATE_LOG") {
                 command.env_remove(name);
@@ -190,6 +192,7 @@ pub(crate) fn exec(parent: i32, command: &[OsString]) -> Failure {
     if let Err(error) = nix::sys::prctl::set_pdeathsig(Signal::SIGKILL) {
         return Failure::new(format!("cannot tie this process to its parent: {error}"), "");
     }
+    // If the parent died before the request above, no signal will come.
     if getppid().as_raw() != parent {
         return Failure::new("the parent process has exited", "");
     }

@@ -48,7 +48,8 @@ impl Reservations {
 
     /// Gossip uses one port for both TCP and UDP.
     fn take_gossip(&mut self, address: SocketAddr) -> io::Result<SocketAddr> {
-        UdpSocket::bind(self.take(address)?)?.local_addr()
+        let tcp_address = self.take(address)?;
+        UdpSocket::bind(tcp_address)?.local_addr()
     }
 
     fn any(&mut self) -> Result<SocketAddr, Failure> {
@@ -64,7 +65,8 @@ impl Layout {
         let mut edges = Vec::new();
         for (i, group) in fleet.groups.iter().enumerate() {
             // Only one edge can have the configured ports.
-            let listeners = listeners(fleet, args.free_ports || i > 0, &mut ports)?;
+            let on_free_ports = args.free_ports || i > 0;
+            let listeners = listeners(fleet, on_free_ports, &mut ports)?;
             edges.push(Edge { group: group.name.to_string(), admin: ports.any()?, listeners });
         }
         let backends = if args.no_backends {

@@ -58,9 +58,11 @@ impl Report {
 
     pub(super) fn print(&self, session: &Session<'_>, splits: &Splits, context: Option<&DevContext>) {
         let rows = self.processes.iter().map(|ProcessLine { role, name, address, pid, .. }| {
-            let address = match self.listeners.get(name).filter(|all| *role == Role::Edge && all.len() > 1) {
-                Some(all) => all.iter().map(|(name, at)| format!("{at} ({name})")).collect::<Vec<_>>().join(", "),
-                None => address.map(|address| address.to_string()).unwrap_or_default(),
+            let address = match self.listeners.get(name) {
+                Some(all) if *role == Role::Edge && all.len() > 1 => {
+                    all.iter().map(|(name, at)| format!("{at} ({name})")).collect::<Vec<_>>().join(", ")
+                }
+                _ => address.map(|address| address.to_string()).unwrap_or_default(),
             };
             vec![role.program().to_owned(), name.clone(), address, pid.to_string()]
         });

@@ -117,7 +117,8 @@ impl State {
                 ..Context::default()
             };
             contexts.contexts.insert(name.clone(), context);
-            Ok(DevContext { current: contexts.current.get_or_insert_with(|| name.clone()).clone(), name })
+            let current = contexts.current.get_or_insert_with(|| name.clone()).clone();
+            Ok(DevContext { name, current })
         })
     }
 

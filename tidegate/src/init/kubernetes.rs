@@ -27,6 +27,7 @@ const PODS_PER_NODE: u32 = 110;
 const PODS_MAX: u32 = 1_000_000;
 const WORKLOADS_SHOWN: usize = 20;
 
+/// The objects read from one cluster.
 struct Survey<'a> {
     context: &'a str,
     nodes: Vec<Node>,
@@ -42,6 +43,7 @@ struct Workload {
 }
 
 pub(super) fn workload_name(text: &str) -> Result<String, String> {
+    // It has the same form as a region's name: two names with a slash between them.
     region_name(text).map(|_| text.to_owned()).map_err(|_| "write NAMESPACE/DEPLOYMENT, such as `shop/web`".to_owned())
 }
 
@@ -50,7 +52,7 @@ pub(super) async fn from_clusters(args: &Init, prompt: &mut Prompt) -> Result<Dr
     if contexts.iter().collect::<BTreeSet<_>>().len() < contexts.len() {
         return Err(Failure::usage("--from-kube-context names a context twice", "name each cluster once"));
     }
-    if ![0, contexts.len()].contains(&args.region.len()) {
+    if !args.region.is_empty() && args.region.len() != contexts.len() {
         let what = "the numbers of --region and --from-kube-context differ";
         return Err(Failure::usage(what, "give one region per context, in the same order, or none"));
     }
@@ -207,7 +209,9 @@ fn region(survey: &Survey<'_>, given: Option<&RegionName>, prompt: &mut Prompt) 
         return Err(Failure::new(what, "a cluster has one region and country; if that holds, name it with --region"));
     }
     let of_node = |node: &Node| {
-        let provider = match node.spec.as_ref()?.provider_id.as_ref()?.split_once("://")?.0 {
+        let provider_id = node.spec.as_ref()?.provider_id.as_ref()?;
+        let (scheme, _) = provider_id.split_once("://")?;
+        let provider = match scheme {
             "gce" => "gcp",
             "hcloud" => "hetzner",
             other => other,
@@ -224,7 +228,11 @@ fn region(survey: &Survey<'_>, given: Option<&RegionName>, prompt: &mut Prompt) 
 }
 
 fn pods_max(nodes: &[Node]) -> u32 {
-    let pods = |node: &Node| node.status.as_ref()?.allocatable.as_ref()?.get("pods")?.0.parse::<u32>().ok();
+    let pods = |node: &Node| {
+        let allocatable = node.status.as_ref()?.allocatable.as_ref()?;
+        let quantity = allocatable.get("pods")?;
+        quantity.0.parse::<u32>().ok()
+    };
     let total = nodes.iter().map(|node| pods(node).unwrap_or(PODS_PER_NODE)).fold(0, u32::saturating_add);
     if total == 0 { PODS_PER_NODE } else { total.min(PODS_MAX) }
 }
@@ -235,7 +243,8 @@ fn cluster_name(context: &str, others: &[Cluster]) -> String {
     let last = if last.starts_with("gke_") { last.rsplit('_').next().unwrap_or_default() } else { last };
     let name: String =
         last.chars().take(40).map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' }).collect();
-    let name = Some(name.trim_matches('-')).filter(|name| !name.is_empty()).unwrap_or("cluster");
+    let trimmed = name.trim_matches('-');
+    let name = if trimmed.is_empty() { "cluster" } else { trimmed };
     let mut names = std::iter::once(name.to_owned()).chain((2..others.len() + 2).map(|n| format!("{name}-{n}")));
     names.find(|name| others.iter().all(|other| other.name != *name)).unwrap_or_default()
 }

@@ -41,13 +41,16 @@ impl Prompt {
         loop {
             stderr(&resolve(&format!("{question}{shown}: ")));
             let mut line = Vec::new();
-            if !input.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
+            let bytes_read = input.read_until(b'\n', &mut line).unwrap_or(0);
+            if bytes_read == 0 {
                 stderr("\n");
                 let what = "the input ended before the last answer; nothing was written";
                 return Err(Failure::usage(what, "run it again, or pass --yes to take the defaults"));
             }
             let line = String::from_utf8_lossy(&line);
-            match Some(line.trim()).filter(|answer| !answer.is_empty()).or(default).map(&parse) {
+            let typed = line.trim();
+            let answer = if typed.is_empty() { default } else { Some(typed) };
+            match answer.map(&parse) {
                 Some(Ok(value)) => return Ok(value),
                 Some(Err(why)) => eprintln!("  {why}"),
                 None => eprintln!("  this question has no default"),

@@ -67,6 +67,7 @@ impl Draft {
             "  areas: { main: { rings: [[main]] } } # regions in one area count as equally near".into(),
             "  regions: # the cheapest healthy region is filled first; capacities and costs are examples".into(),
         ];
+        // The example costs are $0.20, $0.30 and so on, so that the regions fill in order of preference.
         lines.extend(self.regions.iter().zip(2..).map(|(Region { name, country }, tenths)| {
             let country = scalar(country);
             let cost = format!("${}.{}0", tenths / 10, tenths % 10);

@@ -84,7 +84,10 @@ impl Watcher {
     async fn check_access(&self, servers: &[Server<'_>]) -> Result<(), Failure> {
         let request = self.request(1, true);
         let checked = join_all(servers.iter().map(|server| server.send(&request))).await;
-        if checked.iter().all(|answer| answer.as_ref().is_err_and(|failure| failure.after != RetryAdvice::Retry)) {
+        // Only a refusal by every server ends the command. One that is unreachable now may accept a notice later.
+        let all_refused =
+            checked.iter().all(|answer| answer.as_ref().is_err_and(|failure| failure.after != RetryAdvice::Retry));
+        if all_refused {
             return checked.into_iter().try_for_each(|answer| answer.map(drop));
         }
         servers.iter().zip(checked).for_each(|(server, answer)| eprintln!("{}", server.describe(answer)));
@@ -93,9 +96,9 @@ impl Watcher {
 
     /// Adopts a poll's notice, and returns whether it is a withdrawal.
     fn adopt(&self, batch: &ReadingBatch) -> bool {
-        let lasts = batch.readings.iter().map(|r| (r.fresh_until - r.available_at).0).max().unwrap_or(0);
-        self.until.send_replace(Instant::now() + Duration::from_millis(lasts));
-        lasts == 0
+        let duration_ms = batch.readings.iter().map(|r| (r.fresh_until - r.available_at).0).max().unwrap_or(0);
+        self.until.send_replace(Instant::now() + Duration::from_millis(duration_ms));
+        duration_ms == 0
     }
 
     /// Follows the poller until it stops.
@@ -121,7 +124,11 @@ impl Watcher {
                 print_if_changed(&mut last, format!("the metadata service {state}"));
                 let report =
                     WatcherReport { clear: error.is_none() && !has_notice, error, ..self.report.borrow().clone() };
-                self.report.send_if_modified(|current| std::mem::replace(current, report) != *current);
+                self.report.send_if_modified(|current| {
+                    let has_changed = *current != report;
+                    *current = report;
+                    has_changed
+                });
             }
         }
     }
@@ -129,6 +136,7 @@ impl Watcher {
     /// Polls on a new connection, without waiting for the running poller.
     async fn poll_once(&self, feed: &[Feed]) {
         let (feeds, mut batches) = Feeds::start(feed);
+        // Completes once a poll has succeeded and found no notice.
         let found_nothing = async {
             while feeds.status().iter().all(|status| status.last_success.is_none() || status.readings > 0) {
                 sleep(Duration::from_millis(10)).await;

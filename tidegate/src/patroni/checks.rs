@@ -1,4 +1,6 @@
 //! Pure checks that find reasons to refuse a promotion in both clusters' state. Anything unknown is a refusal.
+//!
+//! Throughout, `old` is the primary cluster, which is to be demoted, and `new` is the standby cluster.
 
 use crate::patroni::PromoteRequest;
 use crate::patroni::rest::{ClusterView, Listed, Status};
@@ -79,7 +81,7 @@ pub(crate) fn newest_commit(leader: &Status) -> Option<Wall> {
 /// Returns all refusals that can be determined without waiting.
 pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRequest) -> Vec<PromotionCheckError> {
     let Some((_, leader)) = new.leader() else { return vec![PromotionCheckError::NoLeader(new.silent.clone())] };
-    // Patroni may make any member the leader later.
+    // Patroni may make any member the leader later, so every member must be in a permitted region.
     let misplaced = new.listed.iter().filter_map(|member| match member.tags[REGION].as_str() {
         None => Some(PromotionCheckError::RegionUnknown(member.name.clone())),
         Some(region) if request.permitted.contains(region) => None,
@@ -101,7 +103,8 @@ pub(crate) fn refusals(old: &ClusterView, new: &ClusterView, request: &PromoteRe
         let address = member.host.as_deref().zip(member.port);
         address.is_some_and(|(host, port)| source["host"] == host && source["port"] == port)
     };
-    // An interrupted run may have left it following the standby cluster.
+    // An interrupted run may have left the primary cluster following the standby cluster, which is fine. If it follows
+    // any other, that third cluster may accept writes.
     if old.is_standby() && !new.listed.iter().any(is_source) {
         all.push(PromotionCheckError::FollowsAnother);
     }
@@ -121,6 +124,7 @@ fn fence(old: &ClusterView, request: &PromoteRequest) -> Vec<PromotionCheckError
     }
     let unqueried: Vec<_> =
         old.listed.iter().filter(|m| old.answers.iter().all(|s| s.patroni.name != m.name)).collect();
+    // A silent address does not tell which member it belongs to, but accounts for one. Any more were not in --primary.
     if unqueried.len() > old.silent.len() {
         all.extend(unqueried.iter().map(|member| PromotionCheckError::NotQueried(member.name.clone())));
     }
@@ -149,10 +153,11 @@ pub(crate) fn lag(old: &ClusterView, new: &ClusterView, limit: Millis) -> Option
     if leader.timeline.is_none() || leader.timeline != timeline {
         return Some(PromotionCheckError::OtherTimeline);
     }
-    let Some((end, has)) = old.answers.iter().filter_map(Status::lsn).max().zip(leader.lsn()) else {
+    let primary_end = old.answers.iter().filter_map(Status::lsn).max();
+    let (Some(primary_end), Some(standby_end)) = (primary_end, leader.lsn()) else {
         return Some(PromotionCheckError::LagUnknown);
     };
-    (has < end).then(|| PromotionCheckError::Lagging(end - has, limit))
+    (standby_end < primary_end).then(|| PromotionCheckError::Lagging(primary_end - standby_end, limit))
 }
 
 /// Returns what is still missing to prove the demotion. The operator's attestation covers only members that were silent
@@ -165,8 +170,10 @@ pub(crate) fn missing_demotion_proof(
     if let Some(writer) = now.writer() {
         return Some(format!("{} still takes writes", writer.patroni.name));
     }
-    let is_back =
-        |was: &Status| now.answers.iter().any(|is| is.url == was.url && is.lsn() >= was.lsn() && is.timeline.is_some());
+    let is_back = |was: &Status| {
+        let mut same_member = now.answers.iter().filter(|status| status.url == was.url);
+        same_member.any(|status| status.lsn() >= was.lsn() && status.timeline.is_some())
+    };
     if let Some(away) = before.answers.iter().find(|was| was.lsn().is_some() && !is_back(was)) {
         return Some(format!("{} is not back in recovery", away.patroni.name));
     }

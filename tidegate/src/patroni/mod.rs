@@ -111,27 +111,27 @@ pub(crate) async fn promote(
             old = demote(primary, &old, &new, request).await.map_err(PromoteError::Demoting)?;
         }
         if lossless {
-            let held = caught_up(&old, standby, request.timeout).await;
-            new = held.map_err(|why| PromoteError::Demoting(why.into()))?;
+            let caught_up_view = caught_up(&old, standby, request.timeout).await;
+            new = caught_up_view.map_err(|why| PromoteError::Demoting(why.into()))?;
         }
         standby.set_standby(&new, &Value::Null).await.map_err(PromoteError::Promoting)?;
     }
-    let mut checked = new.leader().map(|(_, status)| status);
-    let mut leader = checked.map(|status| status.patroni.name.clone()).unwrap_or_default();
+    let mut checked_leader = new.leader().map(|(_, status)| status);
+    let mut leader = checked_leader.map(|status| status.patroni.name.clone()).unwrap_or_default();
     if !request.dry_run {
         let in_recovery = || anyhow!("all of its members are still in recovery");
         let writer = |view: ClusterView| view.writer().map(|w| w.patroni.name.clone()).ok_or_else(in_recovery);
         leader = until(standby, request.timeout, writer).await.map_err(PromoteError::Promoting)?;
     }
     // Patroni may have changed its leader at the last moment, and nothing is known about the new one.
-    checked = checked.filter(|status| new.is_standby() && status.patroni.name == leader);
-    lossless &= checked.is_some();
+    checked_leader = checked_leader.filter(|status| new.is_standby() && status.patroni.name == leader);
+    lossless &= checked_leader.is_some();
     let fence = if checks::unproven(&old).is_empty() { Fence::Demoted } else { Fence::Attested };
     Ok(Promotion {
         leader,
         fence_proof: new.is_standby().then_some(fence),
         bound_bytes: lossless.then_some(0),
-        safe_until_ms: if lossless { None } else { checked.and_then(checks::newest_commit).map(|at| at.0) },
+        safe_until_ms: if lossless { None } else { checked_leader.and_then(checks::newest_commit).map(|at| at.0) },
     })
 }
 
@@ -145,13 +145,20 @@ async fn demote(
     let address = new.leader().and_then(|(leader, _)| leader.host.as_ref().zip(leader.port));
     let (host, port) = address.ok_or_else(|| anyhow!("the standby leader has no address"))?;
     primary.set_standby(old, &json!({ "host": host, "port": port })).await?;
-    until(primary, request.timeout, |view| checks::missing_demotion_proof(old, &view, request).map_or(Ok(view), Err))
-        .await
-        .map_err(anyhow::Error::msg)
+    let accept_if_demoted = |view: ClusterView| match checks::missing_demotion_proof(old, &view, request) {
+        Some(missing) => Err(missing),
+        None => Ok(view),
+    };
+    until(primary, request.timeout, accept_if_demoted).await.map_err(anyhow::Error::msg)
 }
 
+/// Waits until the standby leader has all the WAL in `old`, and returns the view of the standby cluster that shows it.
 async fn caught_up(old: &ClusterView, standby: &Cluster, within: Millis) -> Result<ClusterView, PromotionCheckError> {
-    until(standby, within, |new| checks::lag(old, &new, within).map_or(Ok(new), Err)).await
+    let accept_if_caught_up = |new: ClusterView| match checks::lag(old, &new, within) {
+        Some(lag) => Err(lag),
+        None => Ok(new),
+    };
+    until(standby, within, accept_if_caught_up).await
 }
 
 /// Polls a cluster until `accept` returns `Ok`. After `within`, returns its last error.
