@@ -140,8 +140,8 @@ pub(crate) struct Raw {
     pub(crate) sidecars: Vec<Doc<SidecarSpec>>,
     pub(crate) control_planes: Vec<Doc<ControlPlaneSpec>>,
     pub(crate) cells: Vec<Doc<CellSpec>>,
-    /// (kind, name) of documents that failed to parse. References to them are not reported as dangling. An empty kind or
-    /// name is unknown, and could be any.
+    /// (kind, name) of documents that failed to parse. References to them are not reported as dangling. An empty kind
+    /// or name is unknown, and could be any.
     pub(crate) broken: BTreeSet<(String, String)>,
     /// Services that failed to parse and list no endpoints.
     pub(crate) unparsed_services_without_endpoints: Vec<(Src, At<String>)>,

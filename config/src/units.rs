@@ -83,7 +83,7 @@ pub(crate) fn size(text: &str) -> Result<u64, Expected> {
         "TB" | "TiB" => 40,
         _ => return Err(SIZE),
     };
-    let thousandths = fixed(number.trim(), 3).ok_or(SIZE)? << shift;
+    let thousandths: u128 = fixed(number.trim(), 3).ok_or(SIZE)? << shift;
     if !thousandths.is_multiple_of(1_000) {
         return Err(SIZE);
     }

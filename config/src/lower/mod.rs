@@ -116,7 +116,7 @@ pub(crate) struct SourcePosition {
 }
 
 impl SourcePosition {
-    /// The line of the nested key `nested_key`, or of its nearest ancestor that has one.
+    /// The line of `nested_key`, or of its nearest ancestor that has one.
     fn line_of(&self, nested_key: &str) -> usize {
         let is_self_or_ancestor = |key: &str| {
             nested_key.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))

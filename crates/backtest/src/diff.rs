@@ -162,7 +162,7 @@ pub fn diff(traces: &Traces, options: &Options, old: &Policy, new: &Policy) -> R
             let new_side = side(&make_new_case(), new, &countries)?;
             Ok([old_side, new_side])
         });
-        for sides in pairs.collect::<Result<Vec<_>, BacktestError>>()? {
+        for sides in pairs.collect::<Result<Vec<[Side; 2]>, BacktestError>>()? {
             let [old_side, new_side] = &sides;
             let Origin { trace, source, prices, .. } = &old_side.origin;
             diff.replayed.insert(format!("{title}: {trace} ({source}; prices {prices})"));

@@ -10,7 +10,8 @@ use tidegate_domain::{
 };
 use tidegate_planner::cost::{CostModel, InstancePrice, accept_reading};
 
-/// Pairs of a tick and a value, which form a step function: each value applies from its tick on, and the first from tick 0.
+/// Pairs of a tick and a value, which form a step function: each value applies from its tick on, and the first from
+/// tick 0.
 pub(crate) type Changes<T> = Vec<(usize, T)>;
 
 /// The position of the value that applies in `tick`.

@@ -101,8 +101,8 @@ impl Traces {
         self.notes.push(format!("Grids, {usage}: {} ({} of {} files).", used.join(", "), used.len(), years.len()));
     }
 
-    /// The round-trip time between two zones. If the traces lack that pair, returns the first time that was read for any
-    /// pair of zones in the same two countries.
+    /// The round-trip time between two zones. If the traces lack that pair, returns the first time that was read for
+    /// any pair of zones in the same two countries.
     pub(crate) fn rtt(&self, from: &str, to: &str) -> Option<Millis> {
         let same_country = |a: &str, b: &str| a.split('-').next() == b.split('-').next();
         let exact = self.rtts.iter().find(|rtt| rtt.from == from && rtt.to == to);
