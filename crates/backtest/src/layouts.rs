@@ -5,7 +5,7 @@
 //! it. That can only help the baselines and oracles, so it never flatters the controller.
 
 use crate::market::{Changes, MoveUnit, Rate, value_at};
-use crate::oracle::{Game, Route};
+use crate::oracle::{Game, Route, gains};
 use crate::replay::Step;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Bps, CostTerm, CostTerms, Fleet, MoveKind, PolicyMask, Weight};
@@ -14,13 +14,6 @@ use tidegate_domain::{Bps, CostTerm, CostTerms, Fleet, MoveKind, PolicyMask, Wei
 const MIXES_MAX: usize = 24;
 /// The whole load, in basis points.
 const WHOLE: u64 = 10_000;
-
-/// The share that each region gains going from `from` to `to`.
-pub(crate) fn gains<'a>(from: &'a [Weight], to: &'a [Weight]) -> impl Iterator<Item = Weight> + 'a {
-    let old_share = |new: &Weight| from.iter().find(|old| old.region == new.region).map_or(Bps::ZERO, |old| old.share);
-    let increases = to.iter().map(move |new| Weight { share: new.share.saturating_sub(old_share(new)), ..*new });
-    increases.filter(|increase| increase.share > Bps::ZERO)
-}
 
 /// Cost of a move. Each region's loss is distributed proportionally over the regions that gain.
 pub(crate) fn moving(subject: &MoveUnit, from: &[Weight], to: &[Weight]) -> CostTerms {

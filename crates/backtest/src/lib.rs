@@ -10,6 +10,7 @@
 
 pub mod baseline;
 pub mod case;
+mod cell;
 mod diff;
 pub mod fleets;
 mod generate;
@@ -19,7 +20,6 @@ mod market;
 pub mod oracle;
 mod plots;
 mod policy;
-mod price_history;
 pub mod recipe;
 pub mod replay;
 pub mod score;

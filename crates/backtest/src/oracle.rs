@@ -3,7 +3,6 @@
 //! In each tick, all costs are revealed, then a move may be made, then the tick is paid for. On a tie it stays put;
 //! among equal moves the first wins.
 
-use crate::layouts::gains;
 use std::ops::Range;
 use tidegate_domain::{Bps, Millis, Weight};
 use tidegate_planner::cost::FLAP_WINDOW;
@@ -86,6 +85,13 @@ impl Game {
         // The regions that a move left are those that the reverse move would gain.
         recent.any(|old| gaining(old.to, old.from).any(|left| gaining(new.from, new.to).any(|won| won == left)))
     }
+}
+
+/// The share that each region gains going from `from` to `to`.
+pub(crate) fn gains<'a>(from: &'a [Weight], to: &'a [Weight]) -> impl Iterator<Item = Weight> + 'a {
+    let old_share = |new: &Weight| from.iter().find(|old| old.region == new.region).map_or(Bps::ZERO, |old| old.share);
+    let increases = to.iter().map(move |new| Weight { share: new.share.saturating_sub(old_share(new)), ..*new });
+    increases.filter(|increase| increase.share > Bps::ZERO)
 }
 
 /// A move between two layouts.

@@ -1,9 +1,11 @@
 //! Builds cases from traces: which sites and days to combine, and synthetic prices where the traces have none.
 
+mod price_history;
+
 use crate::case::{Case, Origin};
 use crate::fleets::{self, MIGRATIONS, SPOT};
 use crate::traces::{Availability, Grid, SiteCounts, Traces};
-use crate::{BacktestError, DAY, dollars, from_dollars, input_error, median, price_history, seeded};
+use crate::{BacktestError, DAY, dollars, from_dollars, input_error, median, seeded};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,7 +1,8 @@
 //! Scores every player the same way: what a path of weights cost, and which rules it broke.
 
-use crate::layouts::{gains, moving};
+use crate::layouts::moving;
 use crate::market::{Changes, MoveUnit, Rate, index};
+use crate::oracle::gains;
 use crate::replay::Step;
 use crate::{DAY, dollars};
 use serde::{Serialize, Serializer};

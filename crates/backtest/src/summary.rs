@@ -1,7 +1,7 @@
 //! Summarises cells into one row per player: cost ratios, confidence intervals and Pareto dominance.
 
+use crate::cell::{Cell, PRODUCT};
 use crate::score::Score;
-use crate::study::{Cell, PRODUCT};
 use crate::{dollars, seeded};
 use rand::RngExt;
 use serde::Serialize;

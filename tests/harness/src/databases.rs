@@ -17,6 +17,7 @@ mod server;
 mod testbed;
 
 pub use crate::clock::now_ns;
+pub use crate::process::output;
 pub use database::{TestDatabase, TestDatabaseSpec};
 pub use evidence::WriteEvidence;
 pub use faults::stall_fsync;
@@ -28,26 +29,15 @@ pub use postgres::{Postgres, bin};
 pub use server::Server;
 pub use testbed::{DatabaseTestbed, Host};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use std::path::Path;
 use std::time::Duration;
 use tokio::process::Command;
-use tokio::time::timeout;
 
 /// Name of the test database.
 pub const DATABASE: &str = "payroll";
 /// Timeout for operations that take seconds on an idle host.
 pub const TIMEOUT: Duration = Duration::from_secs(90);
-
-/// Runs a command and returns its standard output. On failure, the error has its exit status and all its output.
-pub async fn output(command: &mut Command) -> Result<String> {
-    let shown = format!("{:?}", command.as_std());
-    let done = timeout(TIMEOUT * 2, command.kill_on_drop(true).output()).await.context(shown.clone())?;
-    let done = done.context(shown.clone())?;
-    let [out, err] = [&done.stdout, &done.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    ensure!(done.status.success(), "{shown}: {}\n{out}{err}", done.status);
-    Ok(out)
-}
 
 /// Issues a certificate and key from the testbed's CA into `file`.
 async fn certificate(testbed: &DatabaseTestbed, role: &str, name: &str, host: Host, file: &Path) -> Result<()> {

@@ -9,7 +9,6 @@ mod scrape;
 mod volumes;
 
 use crate::backend::{self, BASELINE_PROXY, BackendSpec};
-use crate::databases::output;
 use crate::demo::grpc;
 use crate::demo::tls::{Certificates, SIDECAR};
 use crate::envoy;
@@ -17,6 +16,7 @@ use crate::etcd::Etcd;
 use crate::fleet_dir::{self, FleetConfig};
 use crate::load::{LoadSpec, LoadTarget};
 use crate::network::{Interconnect, Network, Site, is_within};
+use crate::process::output;
 use crate::process::{Process, ProcessSpec};
 use crate::programs::{self, Secrets};
 use crate::raw::{AttemptCounts, AttemptsLine, LineWriter};

@@ -196,7 +196,7 @@ impl Etcd {
         let program = on_path("etcdctl").context("no `etcdctl` on PATH: run `cargo xtask setup`")?;
         let mut etcdctl = tokio::process::Command::new(program);
         etcdctl.env("ETCDCTL_API", "3").arg(format!("--endpoints={}", self.members[leader].client));
-        crate::databases::output(etcdctl.args(["move-leader", &format!("{:x}", id.parse::<u64>()?)])).await?;
+        crate::process::output(etcdctl.args(["move-leader", &format!("{:x}", id.parse::<u64>()?)])).await?;
         until_some("the member leads", ELECTION_TIMEOUT, || async { (self.leader().await.ok()? == i).then_some(()) })
             .await
     }

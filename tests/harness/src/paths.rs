@@ -1,6 +1,5 @@
 //! Locates a run's files, the programs of this build, and the tools that `cargo xtask setup` installs.
 
-use crate::process::ProcessSpec;
 use anyhow::{Context, Result, ensure};
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
@@ -76,12 +75,6 @@ impl Paths {
             command.env("TIDEGATE_TLS_CA", ca);
         }
         Ok(command)
-    }
-
-    /// A process at `site` that writes to the log called `name`.
-    pub(crate) fn process(&self, name: &str, site: &str, program: PathBuf, args: Vec<String>) -> ProcessSpec {
-        let log = self.log(name);
-        ProcessSpec { name: name.to_owned(), site: site.to_owned(), program, args, env: Vec::new(), log }
     }
 }
 

@@ -3,8 +3,9 @@
 
 use crate::ledger::Slot;
 use crate::network::Network;
+use crate::paths::Paths;
 use crate::wait::{until, until_every};
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs::OpenOptions;
@@ -16,6 +17,8 @@ use tokio::process::ChildStdin;
 
 /// Number of lines in [`Process::log_tail`].
 const TAIL_LINES: usize = 12;
+/// Time allowed for a command that takes seconds on an idle host.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Everything needed to start or restart a process.
 #[derive(Debug, Clone)]
@@ -29,6 +32,14 @@ pub(crate) struct ProcessSpec {
     pub env: Vec<(String, String)>,
     /// File that its output is appended to.
     pub log: PathBuf,
+}
+
+impl Paths {
+    /// A process at `site` that writes to the log called `name`.
+    pub(crate) fn process(&self, name: &str, site: &str, program: PathBuf, args: Vec<String>) -> ProcessSpec {
+        let log = self.log(name);
+        ProcessSpec { name: name.to_owned(), site: site.to_owned(), program, args, env: Vec::new(), log }
+    }
 }
 
 impl ProcessSpec {
@@ -190,6 +201,17 @@ impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.sigkill();
     }
+}
+
+/// Runs a command and returns its standard output. On failure, the error has its exit status and all its output.
+pub async fn output(command: &mut tokio::process::Command) -> Result<String> {
+    let shown = format!("{:?}", command.as_std());
+    let done =
+        tokio::time::timeout(COMMAND_TIMEOUT, command.kill_on_drop(true).output()).await.context(shown.clone())?;
+    let done = done.context(shown.clone())?;
+    let [out, err] = [&done.stdout, &done.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    ensure!(done.status.success(), "{shown}: {}\n{out}{err}", done.status);
+    Ok(out)
 }
 
 /// The name and the last log lines of each process, for diagnostics.

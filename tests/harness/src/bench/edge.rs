@@ -5,7 +5,7 @@ mod proxies;
 
 use super::testbed::{BODY, cpu_seconds, median_row, memory_mib, ratio_row};
 use super::{BenchOptions, BenchRunner};
-use crate::databases::output;
+use crate::process::output;
 use crate::schema::BenchRow;
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt};

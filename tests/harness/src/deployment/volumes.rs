@@ -1,8 +1,8 @@
 //! A deployment for the volume scenarios: mutual TLS between all components, and one edge without generated load.
 
 use super::TestDeployment;
-use crate::databases::output;
 use crate::kubernetes::Cluster;
+use crate::process::output;
 use crate::programs;
 use crate::server_api::ApiClient;
 use crate::timeline::Timeline;

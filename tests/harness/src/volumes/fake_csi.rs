@@ -148,14 +148,14 @@ async fn mount(source: &Path, target: &str) -> Result<()> {
     ensure!(source.is_dir(), "no volume {}", source.display());
     if !is_mounted(target)? {
         std::fs::create_dir_all(target)?;
-        crate::databases::output(Command::new("mount").arg("--bind").arg(source).arg(target)).await?;
+        crate::process::output(Command::new("mount").arg("--bind").arg(source).arg(target)).await?;
     }
     Ok(())
 }
 
 async fn unmount(target: &str) -> Result<()> {
     if is_mounted(target)? {
-        crate::databases::output(Command::new("umount").arg(target)).await?;
+        crate::process::output(Command::new("umount").arg(target)).await?;
         std::fs::remove_dir(target).context(target.to_owned())?;
     }
     Ok(())

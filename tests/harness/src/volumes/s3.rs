@@ -58,7 +58,7 @@ impl S3Server {
         let mut command = tokio::process::Command::new(&prefix[0]);
         command.args(&prefix[1..]).args(["sh", "-c", r#"echo "$1" | "$0" shell -master=127.0.0.1:9333"#]);
         // The shell keeps a history file in the temporary directory.
-        let printed = crate::databases::output(command.arg(program()?).arg(script).env("TMPDIR", &self.dir)).await?;
+        let printed = crate::process::output(command.arg(program()?).arg(script).env("TMPDIR", &self.dir)).await?;
         Ok(printed.contains("changing bucket"))
     }
 }

@@ -3,8 +3,8 @@
 
 use crate::bench::BenchRunner;
 use crate::bench::testbed::{BenchTestbed, GROUP, TIMEOUT, address};
-use crate::databases::output;
 use crate::process::Process;
+use crate::process::output;
 use crate::wait::until_some;
 use anyhow::{Context, Result};
 use serde_json::json;

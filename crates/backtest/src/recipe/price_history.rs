@@ -1,7 +1,7 @@
 //! Builds cases from AWS spot price history, together with the carbon and availability traces that match its zones.
 
+use super::{Options, Recipe, Series, recorded};
 use crate::case::Case;
-use crate::recipe::{Options, Recipe, Series, recorded};
 use crate::traces::{Grid, Traces, ZonePrices};
 use crate::{BacktestError, DAY, fleets, input_error, listed};
 use std::collections::{BTreeMap, BTreeSet};
