@@ -1,17 +1,18 @@
-//! `cargo xtask install`: builds optimised programs together, and copies them to where `cargo install` would put them.
+//! `cargo xtask install`: builds optimised programs together, and copies them to `~/.cargo/bin`.
 //!
 //! `cargo install` resolves the features of each program by itself, and so compiles most dependencies once per program.
 //! One build of all of them compiles each dependency once.
 
 use crate::package::PROGRAMS;
-use crate::run::target_dir;
 use crate::setup;
-use crate::shell::{root, run};
-use anyhow::{Context, Result};
+use crate::shell::command;
+use anyhow::{Context, Result, ensure};
 use clap::builder::PossibleValuesParser;
-use std::collections::BTreeSet;
+use serde_json::Value;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 const TUTORIAL_PROGRAMS: [&str; 4] = ["tidegate", "xds-server", "health-prober", "edge-proxy"];
 
@@ -35,20 +36,37 @@ pub(crate) fn install(options: &Options) -> Result<()> {
     check_writable(&bin).with_context(|| format!("cannot write to {}: choose another --root", bin.display()))?;
 
     setup::debian_packages(&["build-essential", "cmake"], false)?;
-    let mut build = vec!["build", "--release", "--locked"];
-    let programs: BTreeSet<&str> = options.programs.iter().map(String::as_str).collect();
-    for program in &programs {
-        build.extend(["--package", program]);
-    }
-    run("cargo", &build).context("the programs do not build")?;
-
-    copy_programs(&programs, &root().join(target_dir()).join("release"), &bin)?;
-    println!("installed in {}: {}", bin.display(), Vec::from_iter(programs).join(", "));
+    let programs = build(&options.programs)?;
+    copy_programs(&programs, &bin)?;
+    println!("installed in {}: {}", bin.display(), Vec::from_iter(programs.into_keys()).join(", "));
     let path = std::env::var_os("PATH").unwrap_or_default();
     if !std::env::split_paths(&path).any(|dir| dir == bin) {
         println!("that directory is not on your PATH: add it to run the programs by name");
     }
     Ok(())
+}
+
+/// Builds the programs, and returns the file of each. Cargo reports the files, because its configuration can move them.
+fn build(programs: &[String]) -> Result<BTreeMap<String, PathBuf>> {
+    let mut cargo = command("cargo", &["build", "--release", "--locked", "--message-format=json-render-diagnostics"]);
+    for program in programs {
+        cargo.args(["--package", program]);
+    }
+    let built = cargo.stderr(Stdio::inherit()).output().context("`cargo` could not be started")?;
+    ensure!(built.status.success(), "the programs do not build");
+    let mut files = BTreeMap::new();
+    for message in serde_json::Deserializer::from_slice(&built.stdout).into_iter::<Value>() {
+        let message = message?;
+        if let Some(name) = message["target"]["name"].as_str()
+            && let Some(file) = message["executable"].as_str()
+        {
+            files.insert(name.to_owned(), PathBuf::from(file));
+        }
+    }
+    for program in programs {
+        ensure!(files.contains_key(program), "cargo did not build {program}");
+    }
+    Ok(files)
 }
 
 fn cargo_home() -> Result<PathBuf> {
@@ -72,18 +90,18 @@ fn staging_path(dir: &Path, program: &str) -> PathBuf {
 
 /// Copies all programs beside their final names before it renames any. A full disk then leaves the old versions in place,
 /// and a program that is running can be replaced.
-fn copy_programs(programs: &BTreeSet<&str>, from: &Path, to: &Path) -> Result<()> {
-    let copied = programs.iter().try_for_each(|program| {
-        let copy = fs::copy(from.join(program), staging_path(to, program));
+fn copy_programs(programs: &BTreeMap<String, PathBuf>, to: &Path) -> Result<()> {
+    let copied = programs.iter().try_for_each(|(program, file)| {
+        let copy = fs::copy(file, staging_path(to, program));
         copy.map(drop).with_context(|| format!("cannot copy {program} to {}; nothing was installed", to.display()))
     });
     if copied.is_err() {
-        for program in programs {
+        for program in programs.keys() {
             let _ = fs::remove_file(staging_path(to, program));
         }
         return copied;
     }
-    for program in programs {
+    for program in programs.keys() {
         fs::rename(staging_path(to, program), to.join(program)).with_context(|| format!("cannot replace {program}"))?;
     }
     Ok(())
@@ -97,17 +115,17 @@ mod tests {
     fn programs_are_replaced_together_or_not_at_all() {
         let built = tempfile::tempdir().unwrap();
         let bin = tempfile::tempdir().unwrap();
-        let programs = BTreeSet::from(["a", "b"]);
+        let programs = BTreeMap::from(["a", "b"].map(|name| (name.to_owned(), built.path().join(name))));
         let installed = || fs::read_to_string(bin.path().join("a")).unwrap();
         fs::write(bin.path().join("a"), "old").unwrap();
         fs::write(built.path().join("a"), "new").unwrap();
 
-        let error = copy_programs(&programs, built.path(), bin.path()).unwrap_err();
+        let error = copy_programs(&programs, bin.path()).unwrap_err();
         assert!(error.to_string().contains("cannot copy b"), "{error}");
         assert_eq!((installed().as_str(), fs::read_dir(bin.path()).unwrap().count()), ("old", 1));
 
         fs::write(built.path().join("b"), "new").unwrap();
-        copy_programs(&programs, built.path(), bin.path()).unwrap();
+        copy_programs(&programs, bin.path()).unwrap();
         assert_eq!((installed().as_str(), fs::read_dir(bin.path()).unwrap().count()), ("new", 2));
     }
 }
