@@ -28,6 +28,7 @@ fn open(dir: &Path) -> Result<Embedded, StoreError> {
 /// The child process, which runs until killed. Each step stores a blob, commits one multi-key transaction, and prints
 /// the step once it is acknowledged.
 #[test]
+#[ignore = "started by the other tests of this file"]
 fn child() {
     let Ok(dir) = std::env::var(CHILD) else { return };
     let store = open(Path::new(&dir)).unwrap();
@@ -51,7 +52,7 @@ fn child() {
 fn run_and_kill(dir: &Path, acks: u64, spin: u64) -> u64 {
     let forks = without_forks();
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["process::child", "--exact", "--nocapture", "--test-threads=1"])
+        .args(["process::child", "--exact", "--ignored", "--nocapture", "--test-threads=1"])
         .env(CHILD, dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
