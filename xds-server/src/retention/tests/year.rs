@@ -67,7 +67,7 @@ fn embedded_store_stays_within_the_limit() -> Result<()> {
 }
 
 #[test]
-#[ignore = "takes minutes; see docs/concepts/storage.md"]
+#[ignore = "takes minutes; see docs/reference/benchmarks.md"]
 fn embedded_store_stays_within_the_limit_for_a_year() -> Result<()> {
     on_embedded(year()?)
 }
@@ -115,7 +115,7 @@ mod etcd {
     }
 
     #[test]
-    #[ignore = "takes minutes; see docs/concepts/storage.md"]
+    #[ignore = "takes minutes; see docs/reference/benchmarks.md"]
     fn etcd_store_stays_within_the_limit_for_a_year() -> Result<()> {
         on_etcd(year()?)
     }
