@@ -138,7 +138,8 @@ impl State {
     pub(crate) fn classify(&mut self, target: &Target, token: Option<Token>, node: &str) {
         let Some(mut mount) = self.mounts.remove(target) else { return };
         let session = token.as_ref().map(|token| self.open(token, node));
-        // A mount that has a session keeps it, and so its deadline, until `settle` finds the new one valid.
+        // A mount that is still managed keeps its session, and so its deadline, until `settle` finds the new one valid.
+        // One that has become unmanaged, and so has no token, loses its session at once.
         if session.is_none() || mount.session.is_none() {
             mount.session = session;
         }

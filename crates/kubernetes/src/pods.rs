@@ -126,7 +126,7 @@ pub(crate) struct PodCounts {
     revision: u64,
     pub(crate) total: u32,
     pub(crate) ready: u32,
-    /// Pods that are bound to a node, in any phase, including terminating ones. Reports call these `running`.
+    /// Pods that are bound to a node and have not finished, including terminating ones. Reports call these `running`.
     pub(crate) scheduled: u32,
     pub(crate) unschedulable: u32,
     pub(crate) terminating: u32,

@@ -1,8 +1,8 @@
 //! The `Store` implementation. Blocking calls run on a dedicated runtime, so that a busy caller delays no watch.
 //!
-//! A write that times out may still take effect later. Every transaction therefore also compares the version of one
-//! key, the *fence*. After a write with an unknown outcome, the next call first raises that version, which makes the
-//! late write fail.
+//! A write that times out may still take effect later. Transactions therefore also compare the version of one key, the
+//! *fence*. After a write with an unknown outcome, the next call first raises that version, which makes the late write
+//! fail. Blob puts and the format key are not fenced: they are written only if absent.
 
 use crate::blob_cache::BlobCache;
 use crate::convert::{Keys, end_of, row, signed, unsigned};
@@ -61,7 +61,7 @@ struct LastHealth {
 pub(crate) struct Inner {
     pub(crate) members: Members,
     pub(crate) keys: Keys,
-    /// Version of the fence as last seen. Every write compares it.
+    /// Version of the fence as last seen. Every fenced write compares it.
     fence: AtomicI64,
     /// The version that the fence must reach before any read, because a write under a lower one has an unknown outcome.
     required_fence: AtomicI64,

@@ -81,8 +81,8 @@ pub(crate) fn malformed_hosts(own: &[String], listener: &BTreeSet<String>) -> Ve
     patterns.push(MatchPattern::Exact(String::new()));
     let is_more_specific = |domain: &&String| {
         let is_under_own_wildcard = own.iter().any(|wildcard| covers(wildcard, domain));
-        let includes_own_domain = own.iter().any(|mine| mine == *domain || covers(domain, mine));
-        is_under_own_wildcard && !includes_own_domain
+        let includes_own_domain = || own.iter().any(|mine| mine == *domain || covers(domain, mine));
+        is_under_own_wildcard && !includes_own_domain()
     };
     for domain in listener.iter().filter(is_more_specific) {
         // Envoy removes one port before it matches hosts, so `domain:80` goes to its own virtual host. If such a host

@@ -144,7 +144,8 @@ fn lock(path: &Path) -> io::Result<File> {
 /// Replaces a file atomically with one of mode 0600. The caller holds a lock that covers `path`.
 pub(crate) fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let temporary = path.with_added_extension("new");
-    // A file left by an interrupted write could have another mode, which opening it would keep.
+    // Only a new file is sure to have mode 0600, so the open uses `create_new`. A file left by an interrupted write
+    // would make that fail.
     let _ = fs::remove_file(&temporary);
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
     file.write_all(text.as_bytes())?;

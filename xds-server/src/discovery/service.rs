@@ -98,7 +98,7 @@ impl Session {
                 Ok(()) = self.agents.volumes.changed() => self.model.mark_changed(),
                 changed = self.model.changed() => {
                     let latest = self.model.borrow_and_update().clone();
-                                        let (Ok(()), Some(model)) = (changed, latest) else { return Ok(None) };
+                    let (Ok(()), Some(model)) = (changed, latest) else { return Ok(None) };
                     let state = desired_state(&model, &self.agents.volumes.borrow(), &self.cluster);
                     let state = state.ok_or_else(|| unknown(&model, &self.cluster))?;
                     if self.sent.as_ref() != Some(&state) {

@@ -105,7 +105,7 @@ impl Verifier {
             return Err("its certificate is malformed or older than X.509 v3; issue a new one".to_owned());
         };
         // A self-signed certificate is usually marked as a CA, which chain building refuses for a server. So one that
-        // is itself in the CA file is trusted without a chain, and only its dates are checked.
+        // is itself in the CA file needs no chain. Its dates are checked here, and its name below.
         if authorities.certificates.contains(leaf) {
             files::check_dates(ca_file, leaf).map_err(|error| error.to_string())?;
         } else {
