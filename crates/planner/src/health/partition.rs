@@ -2,7 +2,7 @@
 //!
 //! A lost member says something about the path to that prober, never about a target, so no verdict follows.
 
-use tidegate_domain::{Fleet, Health, LostMember, Millis, Mono, Observations, Partition, RegionIx};
+use tidegate_domain::{Fleet, Health, LostMember, Millis, Mono, Observations, Partition};
 
 /// A single lost prober has probably died or is being upgraded. This many at once suggest a partition.
 const LOST_MIN: usize = 2;
@@ -11,8 +11,8 @@ const LOSS_SPREAD_MAX: Millis = Millis(10_000);
 /// Time allowed for the probers of a recovered region to rejoin gossip.
 const REJOIN_TIME: Millis = Millis(10_000);
 
-/// Returns the current partition, and the next time at which it could change without new input. `regions` are the
-/// current verdicts.
+/// Returns the current partition, and the next time at which it could change without new input. `regions` holds each
+/// region's verdict and when it last changed.
 pub(super) fn evaluate(
     fleet: &Fleet,
     view: &Observations,
@@ -21,23 +21,40 @@ pub(super) fn evaluate(
     now: Mono,
 ) -> (Option<Partition>, Option<Mono>) {
     let was_partitioned = |m: &LostMember| before.is_some_and(|p| p.lost.contains(&m.vantage));
-    let region_of = |m: &LostMember| fleet.vantages.get(m.vantage.at()).map(|v| v.region);
-    let is_healthy = |r: RegionIx| matches!(regions[r.at()].0, Health::Healthy | Health::Degraded);
-    let in_healthy_region = |m: &&LostMember| region_of(m).is_some_and(|r| is_healthy(r) && fleet.has_endpoints(r));
-    let is_overdue =
-        |m: &&LostMember| was_partitioned(m) || region_of(m).is_some_and(|r| regions[r.at()].1 + REJOIN_TIME <= now);
-    let unexplained = view.lost_members.iter().filter(in_healthy_region);
-    let (overdue, rejoining): (Vec<_>, Vec<_>) = unexplained.partition(is_overdue);
-    let wake = rejoining.iter().filter_map(|m| Some(regions[region_of(m)?.at()].1 + REJOIN_TIME)).min();
+    // The lost probers whose loss no outage of their region explains.
+    let mut overdue: Vec<&LostMember> = Vec::new();
+    let mut wake: Option<Mono> = None;
+    for member in &view.lost_members {
+        let Some(vantage) = fleet.vantages.get(member.vantage.at()) else { continue };
+        let (health, changed_at) = regions[vantage.region.at()];
+        // A region without endpoints is always Healthy, so its verdict does not show that it is alive.
+        let is_alive = matches!(health, Health::Healthy | Health::Degraded) && fleet.has_endpoints(vantage.region);
+        if !is_alive {
+            continue;
+        }
+        let rejoin_by = changed_at + REJOIN_TIME;
+        if was_partitioned(member) || rejoin_by <= now {
+            overdue.push(member);
+        } else {
+            wake = Some(wake.map_or(rejoin_by, |earliest| earliest.min(rejoin_by)));
+        }
+    }
     // INVARIANT: probers lost weeks apart are not a partition (test `probers_lost_one_by_one_are_not_a_partition`).
-    let near = |a: &LostMember, b: &LostMember| {
-        let earlier = a.since.min(b.since);
-        let later = a.since.max(b.since);
-        later.since(earlier) <= LOSS_SPREAD_MAX
-    };
-    let together = |m: &LostMember| was_partitioned(m) || overdue.iter().any(|o| o.vantage != m.vantage && near(o, m));
-    let mut lost: Vec<_> = overdue.iter().filter(|m| together(m)).map(|m| m.vantage).collect();
+    let mut lost = Vec::new();
+    for &member in &overdue {
+        // A prober that is already in the partition stays in it, even if those that were lost with it have returned.
+        if was_partitioned(member) || overdue.iter().any(|other| were_lost_together(member, other)) {
+            lost.push(member.vantage);
+        }
+    }
     lost.sort_unstable();
     let since = before.map_or(now, |p| p.since);
     ((lost.len() >= LOST_MIN).then_some(Partition { since, lost }), wake)
+}
+
+/// Whether these are two different probers that were lost within [`LOSS_SPREAD_MAX`] of each other.
+fn were_lost_together(one: &LostMember, other: &LostMember) -> bool {
+    let earlier = one.since.min(other.since);
+    let later = one.since.max(other.since);
+    one.vantage != other.vantage && later.since(earlier) <= LOSS_SPREAD_MAX
 }

@@ -13,7 +13,9 @@ pub fn unconfirmed_failures(
     now: Mono,
 ) -> BTreeSet<EndpointIx> {
     let is_eligible = |report: &&VantageReport| {
-        not_eligible(fleet, Some(report), now).is_none() && state.cut_off.iter().all(|c| c.vantage != report.vantage)
+        let reason_to_exclude = not_eligible(fleet, Some(report), now);
+        let is_cut_off = || state.cut_off.iter().any(|prober| prober.vantage == report.vantage);
+        reason_to_exclude.is_none() && !is_cut_off()
     };
     let eligible: Vec<&VantageReport> = reports.iter().flatten().filter(is_eligible).collect();
     let is_failing = |i: &usize| {

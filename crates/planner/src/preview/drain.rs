@@ -1,6 +1,9 @@
 //! Previews a drain before it is requested: its steps and final plan, or why it would be refused.
 //!
 //! Every refusal names the rule behind it and the remedy.
+//!
+//! A `split: usize` is the [`PlanningContext`]'s index of one class and client group. `cx.q` holds the planner's
+//! inputs.
 
 mod endpoint;
 
@@ -26,8 +29,8 @@ pub struct DrainStep {
 pub struct DrainPreview {
     /// The steps in order. Empty if the location carries no traffic.
     pub steps: Vec<DrainStep>,
-    /// The plan after the last step. Only a break-glass drain of a location that is not known to be alive may leave
-    /// weight there, where no other region can take it.
+    /// The plan after the last step. The drained location is normally empty in it. The exception is a break-glass drain
+    /// of a location that is not known to be alive: weight that no other region can take stays there.
     pub plan: Plan,
     pub report: CycleReport,
 }
@@ -96,35 +99,36 @@ pub fn drain_check(
     if state.plan.is_none() {
         return Err(DrainError::NoPlan);
     }
-    let mut without = view.clone();
+    let mut view_without_drain = view.clone();
     if let Scope::Endpoint(_) = drain.scope {
-        // A pause of safety moves would hide the overload that the drain causes.
-        without.intents.automation.safety = AutomationSwitch::On;
+        // A drained endpoint leaves routing at once, and safety moves take away the load that its region then cannot
+        // hold. The check looks for those moves. While they are paused it would find none, and miss the overload.
+        view_without_drain.intents.automation.safety = AutomationSwitch::On;
     }
-    let mut with = without.clone();
-    with.intents.drains.retain(|d| d.id != drain.id);
-    with.intents.drains.push(Drain { until: None, ..drain.clone() });
+    let mut view_with_drain = view_without_drain.clone();
+    view_with_drain.intents.drains.retain(|d| d.id != drain.id);
+    view_with_drain.intents.drains.push(Drain { until: None, ..drain.clone() });
     // A drain starts the pods that it needs, so the current pod count is no reason to refuse it.
     let health = &health::evaluate(fleet, mask, view, state, now);
     let assume = Assume::PodsStarted;
-    let without = PlanQuery { fleet, mask, state, view: &without, health, now, assume };
-    let with = PlanQuery { view: &with, ..without };
+    let query_without_drain = PlanQuery { fleet, mask, state, view: &view_without_drain, health, now, assume };
+    let query_with_drain = PlanQuery { view: &view_with_drain, ..query_without_drain };
     if let Scope::Endpoint(endpoint) = drain.scope {
-        return endpoint::check(without, with, drain, endpoint);
+        return endpoint::check(query_without_drain, query_with_drain, drain, endpoint);
     }
-    let cx = PlanningContext::build(with);
+    let cx = PlanningContext::build(query_with_drain);
     check_remaining_regions(&cx, drain)?;
     simulate(&cx, drain)
 }
 
-/// Runs cycles until the drained location is empty or nothing more can leave it.
+/// Runs planner cycles on a virtual clock until the drained location is empty, or fails when nothing more can leave it.
+/// A drain that is still advancing after [`STEPS_MAX`] cycles is accepted, with the steps so far.
 fn simulate(cx: &PlanningContext, drain: &Drain) -> Result<DrainPreview, DrainError> {
     let fleet = cx.q.fleet;
     let now = cx.q.now;
     let mut view = cx.q.view.clone();
     let mut state = cx.q.state.clone();
     let mut clock = now;
-    let must_be_empty = |s: &ClassSplit, r: RegionIx| must_empty(cx, drain, s.class.at() * cx.groups + s.group.at(), r);
     let mut preview = DrainPreview { steps: Vec::new(), plan: Plan::default(), report: CycleReport::default() };
     for _ in 0..STEPS_MAX {
         let out = plan_weights(PlanQuery { state: &state, view: &view, now: clock, ..cx.q });
@@ -141,29 +145,7 @@ fn simulate(cx: &PlanningContext, drain: &Drain) -> Result<DrainPreview, DrainEr
         state = out.state;
         preview.plan = plan;
         preview.report = out.report;
-        // A break-glass drain does not wait between steps, so it is planned again at once while anything moves.
-        let next = if drain.break_glass && !preview.report.moves.is_empty() {
-            clock + Millis(1)
-        } else {
-            let Some(Remainder { class, group, left_bps }) = largest_remainder(&preview.plan, must_be_empty) else {
-                break;
-            };
-            if !drain.break_glass
-                && let Some(reason) = blocker(fleet, &preview.report, class, group)
-            {
-                return Err(DrainError::Held { reason });
-            }
-            let stuck = |w: &Reason| matches!(w, Reason::Assertion { .. });
-            let split = preview.report.splits.iter().find(|s| (s.class, s.group) == (class, group));
-            let goes_on = !drain.break_glass && split.is_some_and(|s| !s.waits.iter().any(stuck));
-            match out.wake {
-                Some(wake) if goes_on && wake > clock => wake,
-                Some(_) | None => {
-                    let group = fleet.groups[group.at()].name.to_string();
-                    return Err(DrainError::DoesNotFit { class: fleet.class_name(class), group, left_bps });
-                }
-            }
-        };
+        let Some(next) = next_cycle_at(cx, drain, &preview, clock, out.wake)? else { break };
         let passed = next.since(clock).max(Millis(1));
         clock = clock + passed;
         view.wall = view.wall + passed;
@@ -171,8 +153,52 @@ fn simulate(cx: &PlanningContext, drain: &Drain) -> Result<DrainPreview, DrainEr
     Ok(preview)
 }
 
-/// Whether the drain is refused unless the split can leave the region. Break-glass moves what it can out of a location
-/// that is not known to be alive.
+/// When to run the next simulated cycle, after the one at `clock` that produced `preview` and asked to run again at
+/// `wake`. `None` if the drain is finished, and an error if it cannot finish.
+fn next_cycle_at(
+    cx: &PlanningContext,
+    drain: &Drain,
+    preview: &DrainPreview,
+    clock: Mono,
+    wake: Option<Mono>,
+) -> Result<Option<Mono>, DrainError> {
+    let fleet = cx.q.fleet;
+    // A break-glass drain does not wait between steps, so it is planned again at once while anything moves.
+    if drain.break_glass && !preview.report.moves.is_empty() {
+        return Ok(Some(clock + Millis(1)));
+    }
+    let must_be_empty = |split: &ClassSplit, region: RegionIx| {
+        let split_index = cx.splits_of(split.class).start + split.group.at();
+        must_empty(cx, drain, split_index, region)
+    };
+    let Some(Remainder { class, group, left_bps }) = largest_remainder(&preview.plan, must_be_empty) else {
+        return Ok(None);
+    };
+    // Weight is left. A break-glass drain has already moved all that it can, but a paced one may only be between steps.
+    if !drain.break_glass {
+        if let Some(reason) = blocker(fleet, &preview.report, class, group) {
+            return Err(DrainError::Held { reason });
+        }
+        if is_between_steps(&preview.report, class, group)
+            && let Some(wake) = wake
+            && wake > clock
+        {
+            return Ok(Some(wake));
+        }
+    }
+    let group = fleet.groups[group.at()].name.to_string();
+    Err(DrainError::DoesNotFit { class: fleet.class_name(class), group, left_bps })
+}
+
+/// Whether only pacing holds the split back. [`Reason::Assertion`] says instead that its next step would break a safety
+/// rule, typically because the other regions have no headroom. The preview takes that as final.
+fn is_between_steps(report: &CycleReport, class: ClassIx, group: GroupIx) -> bool {
+    let Some(split) = report.splits.iter().find(|s| (s.class, s.group) == (class, group)) else { return false };
+    !split.waits.iter().any(|wait| matches!(wait, Reason::Assertion { .. }))
+}
+
+/// Whether the drain must take all of the split's weight out of the region. That holds for every region that it covers,
+/// with one exception: break-glass moves only what it can out of a location that is not known to be alive.
 fn must_empty(cx: &PlanningContext, drain: &Drain, split: usize, region: RegionIx) -> bool {
     let alive = matches!(cx.location(split, region).status, LocationStatus::Healthy | LocationStatus::Degraded);
     drain.covers(cx.q.fleet, cx.service_of(split), region) && (alive || !drain.break_glass)
@@ -211,6 +237,7 @@ fn blocker(fleet: &Fleet, report: &CycleReport, class: ClassIx, group: GroupIx) 
 fn check_remaining_regions(cx: &PlanningContext, drain: &Drain) -> Result<(), DrainError> {
     let fleet = cx.q.fleet;
     let view = cx.q.view;
+    // `sequence` lists every split that is routed.
     for split in cx.sequence.iter().copied() {
         // A region that is dead or already drained is no loss.
         let is_lost = |r: RegionIx| {
@@ -249,24 +276,42 @@ fn check_remaining_regions(cx: &PlanningContext, drain: &Drain) -> Result<(), Dr
     Ok(())
 }
 
-/// Names the regions that could take the split's traffic, if probers see every one of them failing.
+/// Names the regions that could take the split's traffic, if probers see every one of them failing. This only chooses
+/// the message of a refusal: such regions have no Down verdict, so the operator needs to be told why they do not count.
 fn failing_alternatives(cx: &PlanningContext, split: usize) -> Option<String> {
     let PlanQuery { fleet, state, view, health, now, .. } = cx.q;
     let failing = health::unconfirmed_failures(fleet, state, &view.reports, now);
-    let is_failing = |r: &RegionIx| {
-        let mut endpoints =
-            cx.backends.members(fleet).filter(|(_, e, backend)| e.region == *r && *backend == cx.backend_of(split));
-        cx.failed_path(split, *r).is_some()
-            || endpoints.all(|(i, ..)| failing.contains(&i.into()) || health.endpoints[i].health == Health::Down)
-    };
-    let is_alternative = |r: &RegionIx| {
-        let location = cx.location(split, *r);
-        cx.is_candidate(split, *r)
-            && cx.may(split, *r, MoveKind::Voluntary)
-            && location.drain.is_none()
-            && (location.status != LocationStatus::Down || cx.is_cut(split, *r))
-    };
-    let others: Vec<RegionIx> = cx.all_regions().filter(is_alternative).collect();
-    let names: Vec<String> = others.iter().map(|r| fleet.regions[r.at()].name.to_string()).collect();
-    (!others.is_empty() && others.iter().all(is_failing)).then(|| names.join(", "))
+    let alternatives: Vec<RegionIx> = cx.all_regions().filter(|region| is_alternative(cx, split, *region)).collect();
+    if alternatives.is_empty() {
+        return None;
+    }
+    // A backend is the set of endpoints that serves a class: those of its placement, or else of its service.
+    let own_backend = cx.backend_of(split);
+    for &region in &alternatives {
+        // If the split's clients cannot reach the region, it fails for them whatever the state of its endpoints.
+        if cx.failed_path(split, region).is_some() {
+            continue;
+        }
+        for (index, endpoint, backend) in cx.backends.members(fleet) {
+            if endpoint.region != region || backend != own_backend {
+                continue;
+            }
+            let is_failing = failing.contains(&index.into()) || health.endpoints[index].health == Health::Down;
+            if !is_failing {
+                return None;
+            }
+        }
+    }
+    let names: Vec<String> = alternatives.iter().map(|r| fleet.regions[r.at()].name.to_string()).collect();
+    Some(names.join(", "))
+}
+
+/// Whether a drain could move the split's traffic to the region, if the region worked.
+fn is_alternative(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
+    let location = cx.location(split, region);
+    let can_have_weight = cx.is_candidate(split, region);
+    let accepts_voluntary_moves = cx.may(split, region, MoveKind::Voluntary);
+    // A region that only this split's clients cannot reach is Unreachable, not Down, so it counts.
+    let is_down = location.status == LocationStatus::Down;
+    can_have_weight && accepts_voluntary_moves && location.drain.is_none() && !is_down
 }
