@@ -42,26 +42,26 @@ struct WindowCounts {
 
 impl History {
     /// Records whether a probe failed and, if so, whether with an explicit error.
-    pub(crate) fn record(&mut self, failed: bool, explicit: bool) {
+    pub(crate) fn record(&mut self, failed: bool, is_explicit_error: bool) {
         self.bits = self.bits << 1 | u64::from(failed);
-        self.explicit = self.explicit << 1 | u64::from(failed && explicit);
+        self.explicit = self.explicit << 1 | u64::from(failed && is_explicit_error);
         self.known = (self.known + 1).min(u64::BITS);
-        let explicit = self.window(self.explicit, 0, WINDOW);
-        if self.answers_mostly() && explicit.failed >= INTERMITTENT_ENTER && explicit.runs > 1 {
+        let errors = self.window(self.explicit, 0, WINDOW);
+        if self.answers_often_enough() && errors.failed >= INTERMITTENT_ENTER && errors.runs > 1 {
             self.intermittent = true;
-        } else if explicit.known == WINDOW && explicit.failed <= INTERMITTENT_EXIT {
+        } else if errors.known == WINDOW && errors.failed <= INTERMITTENT_EXIT {
             self.intermittent = false;
         }
     }
 
-    /// Whether the target mostly answers but sometimes returns errors.
+    /// Whether the target answers some probes and returns errors for others.
     pub(crate) fn is_intermittent(&self) -> bool {
         self.intermittent
     }
 
     /// Whether the recent success rate is high enough for intermittent rather than failing.
-    pub(crate) fn answers_mostly(&self) -> bool {
-        self.window(self.bits, 0, WINDOW).mostly_succeeds()
+    pub(crate) fn answers_often_enough(&self) -> bool {
+        self.window(self.bits, 0, WINDOW).is_within_intermittent_rate()
     }
 
     /// Clears the intermittent flag when the target is marked failing, so it is reassessed on recovery.
@@ -69,16 +69,22 @@ impl History {
         self.intermittent = false;
     }
 
-    /// The streak length that marks the target failing: `after`, or more if the earlier failure rate makes such a
+    /// The streak length that marks the target failing: `configured`, or more if the earlier failure rate makes such a
     /// streak likely. One earlier outage, or too few results, does not raise it.
-    pub(crate) fn required_streak(&self, after: u8) -> u32 {
-        let streak = self.bits.trailing_ones();
-        let streak_over = |length| {
-            let before = self.window(self.bits, streak, length);
-            let outage = before.runs == 1 && before.failed >= u32::from(after);
-            if before.failed > 0 && before.mostly_succeeds() && !outage { before.unlikely_after() } else { 0 }
-        };
-        streak_over(WINDOW).max(streak_over(LONG_WINDOW)).max(u32::from(after))
+    pub(crate) fn required_streak(&self, configured: u8) -> u32 {
+        let configured = u32::from(configured);
+        let current_streak = self.bits.trailing_ones();
+        let mut required = configured;
+        for length in [WINDOW, LONG_WINDOW] {
+            // The results before the current streak give the rate at which this target usually fails.
+            let earlier = self.window(self.bits, current_streak, length);
+            let was_one_outage = earlier.runs == 1 && earlier.failed >= configured;
+            let has_failure_rate = earlier.failed > 0 && earlier.is_within_intermittent_rate();
+            if has_failure_rate && !was_one_outage {
+                required = required.max(earlier.shortest_unlikely_streak());
+            }
+        }
+        required
     }
 
     /// Counts over up to `length` results of `bits`, skipping the newest `skip`.
@@ -92,14 +98,14 @@ impl History {
 }
 
 impl WindowCounts {
-    /// Whether there are enough results and the failure rate is low enough.
-    fn mostly_succeeds(&self) -> bool {
+    /// Whether there are enough results and at most [`INTERMITTENT_MAX`] in [`WINDOW`] failed.
+    fn is_within_intermittent_rate(&self) -> bool {
         self.known >= KNOWN_MIN && self.failed * WINDOW <= self.known * INTERMITTENT_MAX
     }
 
     /// The shortest streak with probability below one in [`CHANCE`], assuming independent failures at this rate. One
     /// extra failure is added because the sample is small.
-    fn unlikely_after(&self) -> u32 {
+    fn shortest_unlikely_streak(&self) -> u32 {
         let failed = u64::from(self.failed) + 1;
         let known = u64::from(self.known) + 1;
         // In integers: (failed / known)^n < 1 / CHANCE.

@@ -473,7 +473,7 @@ impl Prober {
         let before = self.state(target);
         let tuning = self.tuning;
         let slot = &mut self.probe_set(kind).slots[target];
-        let too_far = opened.is_some_and(|opened| slot.reached(micros(opened), &tuning));
+        let too_far = opened.is_some_and(|opened| slot.record_connect(micros(opened), &tuning));
         if too_far && ended == ProbeResult::Timeout {
             return Effect::Skipped(kind, SkipReason::TooFar);
         }

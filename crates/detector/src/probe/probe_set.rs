@@ -50,9 +50,9 @@ impl ProbeSlot {
     pub(crate) fn is_late(&self) -> Option<bool> {
         self.tracker.is_late(self.check.as_ref()?)
     }
-    /// As [`TargetTracker::reached`].
-    pub(crate) fn reached(&mut self, opened_us: u64, tuning: &Tuning) -> bool {
-        self.check.as_ref().is_some_and(|check| self.tracker.reached(opened_us, check, tuning))
+    /// As [`TargetTracker::record_connect`].
+    pub(crate) fn record_connect(&mut self, opened_us: u64, tuning: &Tuning) -> bool {
+        self.check.as_ref().is_some_and(|check| self.tracker.record_connect(opened_us, check, tuning))
     }
     /// As [`TargetTracker::record_skipped`].
     pub(crate) fn record_skipped(&mut self) {

@@ -2,6 +2,12 @@
 //!
 //! Covers the streak rule, the round-trip baseline and the timeout derived from it. Slow answers and intermittent
 //! errors map to the same state.
+//!
+//! - A probe is *silent* if it timed out, and *slow* if its answer took over three times the baseline. Streaks of these
+//!   change the target's state.
+//! - A probe is *late* if it timed out or took somewhat longer than the baseline. That changes no state here. It serves
+//!   to detect a *stall*, in which most of a prober's targets are late at once (`ProbeSet::is_stalled`). The prober
+//!   then reports them as slow together, so that the first one to time out does not look like an outage.
 
 use crate::probe::history::History;
 use tidegate_domain::{CheckKind, HealthCheck, Millis, RttClass, TargetState};
@@ -44,6 +50,25 @@ const BASELINE_AFTER: u32 = 8;
 /// A failing target with this many consecutive failures had an outage, not intermittent errors.
 const OUTAGE_STREAK: u8 = 6;
 
+/// The speed of a moving average: each sample closes 1/`down` of the gap if it is lower, or 1/`up` if it is higher.
+#[derive(Debug, Clone, Copy)]
+struct Smoothing {
+    down: u64,
+    up: u64,
+}
+impl Smoothing {
+    fn towards(self, from: u64, to: u64) -> u64 {
+        if to < from { from - (from - to).div_ceil(self.down) } else { from + (to - from) / self.up }
+    }
+}
+
+/// For the normal response time and the network round trip.
+const BASELINE: Smoothing = Smoothing { down: 4, up: 32 };
+/// For the normal response time, after a slow answer.
+const BASELINE_WHEN_SLOW: Smoothing = Smoothing { down: 4, up: 2_048 };
+/// For the recent response time.
+const RECENT: Smoothing = Smoothing { down: 8, up: 8 };
+
 /// Tracks one target's state and latency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct TargetTracker {
@@ -54,7 +79,7 @@ pub(crate) struct TargetTracker {
     slow: u8,
     /// Consecutive probes that were answered and not slow.
     healthy: u8,
-    /// The latest probe timed out or is delayed.
+    /// The latest probe, which may still be in flight, is late.
     late: bool,
     /// Consecutive probes that could not be sent.
     skipped: u8,
@@ -79,24 +104,26 @@ impl TargetTracker {
         self.state == TargetState::Failing || self.history.is_intermittent()
     }
 
-    /// Whether the latest probe timed out or was delayed. `None` for a target without a result, and for one that has failed
-    /// for longer than it takes to be reported as failing.
+    /// Whether the latest probe is late, for stall detection. `None` leaves the target out of that count: it has no
+    /// result, or its failures have outlasted `unhealthy_after` probes. A stall then explains them no longer, and
+    /// counting the target would keep it reported as slow instead of failing.
     pub(crate) fn is_late(&self, check: &HealthCheck) -> Option<bool> {
         let is_recent = self.state != TargetState::Unseen && self.failed <= check.unhealthy_after;
         is_recent.then_some(self.late)
     }
 
-    /// Whether a probe took longer than usual. The threshold is below that for slowness, because it matters only when
-    /// most targets exceed it together.
-    fn is_delayed(&self, took_us: u64, tuning: &Tuning) -> bool {
+    /// Whether a probe that took this long is late. The allowance is small, because one late target has no effect: a
+    /// stall needs most of them to be late together.
+    fn exceeds_allowance(&self, took_us: u64, tuning: &Tuning) -> bool {
         let allowance = if self.samples < BASELINE_AFTER { tuning.margin.0 } else { tuning.slow_floor.0 / 2 };
         took_us > self.baseline_us + allowance * 1_000
     }
 
-    /// Notes that the probe in flight has taken this long so far. Targets have different timeouts, so a stall must show
-    /// before they expire.
+    /// Notes that the probe in flight has taken this long so far. Targets have different timeouts, so in a stall one
+    /// times out while the others are still waiting. They must already count as late then, or the prober would not
+    /// recognise the stall.
     pub(crate) fn record_wait(&mut self, waited: Millis, tuning: &Tuning) {
-        self.late |= self.is_delayed(waited.0.saturating_mul(1_000), tuning);
+        self.late |= self.exceeds_allowance(waited.0.saturating_mul(1_000), tuning);
     }
 
     /// Timeout for the next probe: three times the baseline plus the margin, capped at the check's timeout. It is
@@ -121,12 +148,12 @@ impl TargetTracker {
         trips * self.network_rtt_us / 1000
     }
 
-    /// Records how long a connection took to open. Returns true if the previous timeout was too short for this
-    /// distance, so the probe says nothing about the target.
-    pub(crate) fn reached(&mut self, opened_us: u64, check: &HealthCheck, tuning: &Tuning) -> bool {
+    /// Records how long a connection took to open. Returns true if the caller must discard the probe: this first
+    /// measurement shows that its timeout was too short for the distance, so it says nothing about the target.
+    pub(crate) fn record_connect(&mut self, opened_us: u64, check: &HealthCheck, tuning: &Tuning) -> bool {
         let previous_timeout = self.timeout(check, tuning);
         let first = self.network_rtt_us == 0;
-        self.network_rtt_us = if first { opened_us.max(1) } else { towards(self.network_rtt_us, opened_us, 4, 32) };
+        self.network_rtt_us = if first { opened_us.max(1) } else { BASELINE.towards(self.network_rtt_us, opened_us) };
         first && self.timeout(check, tuning) > previous_timeout
     }
 
@@ -140,12 +167,10 @@ impl TargetTracker {
         RttClass(u8::try_from(bits).unwrap_or(14).min(14))
     }
 
-    /// Records a result and returns true if the state changed. One answer makes an unseen target Ok, but failing always
-    /// takes a full streak, even at startup. For an intermittent target, a streak that its error rate explains does not
-    /// mark it failing, and the first answer after a short streak clears that state.
+    /// Records a result and returns true if the state changed.
     pub(crate) fn record(&mut self, outcome: Outcome, check: &HealthCheck, tuning: &Tuning) -> bool {
         self.late = match outcome {
-            Outcome::Answered { rtt_us } => self.is_delayed(rtt_us, tuning),
+            Outcome::Answered { rtt_us } => self.exceeds_allowance(rtt_us, tuning),
             Outcome::Failed => false,
             Outcome::Silent => true,
         };
@@ -162,25 +187,47 @@ impl TargetTracker {
         self.slow = extend(self.slow, slow || outcome == Outcome::Silent);
         self.healthy = extend(self.healthy, outcome.is_good() && !slow);
         self.skipped = 0;
-        self.history.record(!outcome.is_good(), outcome == Outcome::Failed);
+        let is_failure = !outcome.is_good();
+        let is_explicit_error = outcome == Outcome::Failed;
+        self.history.record(is_failure, is_explicit_error);
         let before = self.state;
-        let first = before == TargetState::Unseen;
+        self.update_state(outcome, check);
+        before != self.state
+    }
+
+    /// Applies the first row that holds, after the streaks and history have taken in `outcome`. If none does, the state
+    /// stays.
+    ///
+    /// | Condition | New state |
+    /// |---|---|
+    /// | `unhealthy_after` failures in a row, or more if the target's error rate makes that many likely | Failing |
+    /// | `unhealthy_after` slow or silent probes in a row, or intermittent errors | Slow |
+    /// | `healthy_after` timely answers in a row, or one if the target is unseen | Ok |
+    fn update_state(&mut self, outcome: Outcome, check: &HealthCheck) {
         let unhealthy_after = check.unhealthy_after.max(1);
         let healthy_after = check.healthy_after.max(1);
-        let intermittent = match before {
-            TargetState::Failing => outcome.is_good() && self.healthy < healthy_after && self.history.answers_mostly(),
-            _ => self.history.is_intermittent(),
-        };
-        let is_slow = self.slow >= unhealthy_after && (outcome.is_good() || before != TargetState::Failing);
         if u32::from(self.failed) >= self.history.required_streak(unhealthy_after) {
             self.state = TargetState::Failing;
             self.history.mark_failing();
-        } else if is_slow || intermittent {
+            return;
+        }
+        let has_slow_streak = self.slow >= unhealthy_after;
+        let has_healthy_streak = self.healthy >= healthy_after;
+        let is_degraded = if self.state == TargetState::Failing {
+            // Marking the target as failing cleared its intermittent flag, so the recent results are consulted. If they
+            // hold enough answers, the streak was only a run of intermittent errors, and one answer ends Failing.
+            let was_only_intermittent = !has_healthy_streak && self.history.answers_often_enough();
+            // Timeouts extend the slow streak too, but only an answer may improve a failing target to Slow.
+            outcome.is_good() && (has_slow_streak || was_only_intermittent)
+        } else {
+            has_slow_streak || self.history.is_intermittent()
+        };
+        let is_first_answer = self.state == TargetState::Unseen && self.healthy > 0;
+        if is_degraded {
             self.state = TargetState::Slow;
-        } else if self.healthy >= healthy_after || (first && self.healthy > 0) {
+        } else if has_healthy_streak || is_first_answer {
             self.state = TargetState::Ok;
         }
-        before != self.state
     }
 
     /// Records a probe that could not be sent. After `unhealthy_after` in a row the target becomes unseen, so a stale
@@ -221,13 +268,9 @@ impl TargetTracker {
             self.smooth_us = rtt_us;
         }
         self.samples = self.samples.saturating_add(1);
-        self.smooth_us = towards(self.smooth_us, rtt_us, 8, 8);
-        self.baseline_us = towards(self.baseline_us, rtt_us, 4, if slow { 2_048 } else { 32 });
+        self.smooth_us = RECENT.towards(self.smooth_us, rtt_us);
+        let smoothing = if slow { BASELINE_WHEN_SLOW } else { BASELINE };
+        self.baseline_us = smoothing.towards(self.baseline_us, rtt_us);
         slow
     }
-}
-
-/// Moves `from` towards `to` by 1/`down` of the gap when falling, or 1/`up` when rising.
-fn towards(from: u64, to: u64, down: u64, up: u64) -> u64 {
-    if to < from { from - (from - to).div_ceil(down) } else { from + (to - from) / up }
 }

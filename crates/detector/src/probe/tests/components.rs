@@ -66,7 +66,7 @@ fn timeout_allows_for_network_distance() {
     let http = |tls| tight(CheckKind::Http { path: "/up".to_owned(), tls, host: None });
     let far = |check: &HealthCheck, opened_us| {
         let mut tracker = TargetTracker::default();
-        (tracker.reached(opened_us, check, &tuning), tracker.timeout(check, &tuning))
+        (tracker.record_connect(opened_us, check, &tuning), tracker.timeout(check, &tuning))
     };
     // Two round trips of 210 ms leave no time in 400 ms; the margin is added to them.
     assert_eq!(far(&http(false), 210_000), (true, Millis(670)));
@@ -78,11 +78,11 @@ fn timeout_allows_for_network_distance() {
     // A target that moves further away is relearned even though its probes time out.
     let mut tracker = TargetTracker::default();
     let (check, mut probes) = (http(false), 0);
-    tracker.reached(1_000, &check, &tuning);
+    tracker.record_connect(1_000, &check, &tuning);
     (0..50).for_each(|_| _ = tracker.record(Outcome::Answered { rtt_us: 2_500 }, &check, &tuning));
     assert_eq!(tracker.timeout(&check, &tuning), Millis(257));
     while tracker.timeout(&check, &tuning) < Millis(430) {
-        assert!(!tracker.reached(210_000, &check, &tuning), "only the first probe is discarded");
+        assert!(!tracker.record_connect(210_000, &check, &tuning), "only the first probe is discarded");
         probes += 1;
         assert!(probes < 30, "not learned");
     }
