@@ -97,7 +97,7 @@ impl Session {
         }
         // Limit the wait if the client needs different content, or can safely be served without a confirmation.
         if self.freshness == (FreshnessCheck::Waiting { until_ms: None })
-            && (admitted.state().differs(request) || self.client_rejects_older())
+            && (admitted.state().client_has_other_content(request) || self.client_rejects_older())
         {
             self.freshness = FreshnessCheck::from_now(&self.shared);
         }
@@ -105,7 +105,7 @@ impl Session {
     }
 
     fn is_subscribed(&self, type_url: TypeUrl) -> bool {
-        self.admitted.as_ref().is_some_and(|admitted| admitted.state().subscribed(type_url).is_some())
+        self.admitted.as_ref().is_some_and(|admitted| admitted.state().is_subscribed(type_url))
     }
 
     fn admit(&self, request: &Request, now_ms: u64) -> Result<Admitted, StreamError> {
@@ -194,7 +194,7 @@ impl Session {
             if state.nack_lapsed(type_url) {
                 changed |= record.clear_nack();
             }
-            changed |= record.update_state(state.subscribed(type_url), state.synced(type_url));
+            changed |= record.update_state(state.is_wildcard(type_url), state.synced(type_url));
         }
         if changed {
             self.shared.statuses.changed();

@@ -2,12 +2,16 @@
 //! before break), one outstanding response per type, and request limits. It does no I/O or authentication, and the
 //! caller passes in the time. It works on differences, which [`SotwAdapter`] converts for a state-of-the-world stream.
 //!
+//! Clusters, endpoints and secrets are *dependencies*: listeners and routes refer to them. A response is *complete* if
+//! it leaves nothing of its publication unsent, whether for ordering or for size. A client is *synced* with a
+//! publication once it has accepted all of it.
+//!
 //! | Change | Sent when |
 //! |---|---|
-//! | CDS, EDS: new or changed | at once, CDS first |
+//! | CDS, EDS, SDS: new or changed | at once, CDS first |
 //! | LDS, RDS: new or changed | all CDS and first-time EDS are ACKed; held back if it names a rejected cluster |
 //! | LDS, RDS: removed | at once |
-//! | CDS, EDS: removed | LDS and RDS have nothing unsent, un-ACKed or rejected |
+//! | CDS, EDS, SDS: removed | LDS and RDS have nothing unsent, un-ACKed or rejected |
 //! | requested name does not exist | at once |
 //! | empty response to a new wildcard | it has no resources, at the point they could have been sent |
 
@@ -86,9 +90,9 @@ const NACK_RESOURCES_MAX: usize = 16;
 /// A publication that a client has accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Synced {
-    /// Its [`Published::tag`].
+    /// Its generation, as the publisher numbered it ([`Published::tag`]).
     pub tag: u64,
-    /// Its [`Published::seq`].
+    /// Its position among this process's publications ([`Published::seq`]).
     pub seq: u64,
 }
 
@@ -142,7 +146,8 @@ impl StreamState {
         let tables = published.snapshot.variants.get(variant).ok_or_else(|| no_variant(variant))?;
         self.published = Arc::clone(published);
         if self.variant != *variant {
-            // Earlier ACKs applied to a different variant.
+            // Earlier ACKs applied to a different variant. So will those of the responses in flight, which are marked
+            // incomplete so that they do not make the client count as synced.
             self.variant = variant.clone();
             self.synced = [None; TypeUrl::COUNT];
             for outstanding in self.subscriptions.iter_mut().flatten().filter_map(|s| s.outstanding.as_mut()) {
@@ -170,8 +175,8 @@ impl StreamState {
         let subscribes = match request {
             Request::Delta(request) => apply_delta(request, subscription, type_url, first),
             Request::Sotw(request) => {
-                // Some clients repeat their previous stream's nonce until the first response. Continuing after it keeps
-                // such a request from being taken for an ACK.
+                // Some clients repeat their previous stream's nonce until the first response. If this stream used the
+                // same number, such a request would be taken for an ACK, so its nonces start above that one.
                 let repeated_nonce = request.response_nonce.parse::<u32>().map_or(0, u64::from);
                 self.last_nonce = self.last_nonce.max(repeated_nonce);
                 let adapter = self.adapters[index].get_or_insert_with(|| Box::new(SotwAdapter::new(type_url, request)));
@@ -192,8 +197,9 @@ impl StreamState {
         self.published.seq
     }
 
-    /// Whether the client claims to hold a resource that differs from the published one.
-    pub(crate) fn differs(&self, request: &Request) -> bool {
+    /// Whether the client claims to hold a resource that differs from the published one. A session that is waiting to
+    /// confirm that its publication is current limits that wait for such a client, which needs other content.
+    pub(crate) fn client_has_other_content(&self, request: &Request) -> bool {
         let subscription = TypeUrl::parse(request.type_url()).and_then(|type_url| self.subscription(type_url));
         let Some(subscription) = subscription else { return false };
         match request {
@@ -235,7 +241,8 @@ impl StreamState {
             let message = clip(error, MESSAGE_BYTES_MAX).to_owned();
             let rejection = Arc::new(Rejection { message: message.clone(), at_ms: now_ms });
             // Envoy applies each cluster and listener of a response independently and reports all errors together. An
-            // error in an assignment or route configuration makes it skip the ones that follow.
+            // error in a resource of another type makes it skip the ones that follow, so those must be sent again.
+            // Clusters and listeners are exactly the full-state types.
             let resend_others = !type_url.full_state();
             subscription.reject(&outstanding, error, &rejection, resend_others);
             let resources = outstanding.entries.iter().take(NACK_RESOURCES_MAX);
@@ -257,6 +264,10 @@ impl StreamState {
     }
 
     /// The next response that may go out now, if any. Call until `None`.
+    ///
+    /// A state-of-the-world stream, which has an adapter, cannot name removed resources. For the *full-state* types,
+    /// CDS and LDS, each response lists every resource, and the client deletes those that are left out. For the other
+    /// types, a response lists only some resources, and a removal is never sent.
     pub fn next_response(&mut self, now_ms: u64) -> Option<Response> {
         for type_url in TypeUrl::ALL {
             let index = type_url.index();
@@ -266,16 +277,18 @@ impl StreamState {
             }
             let is_dependency = matches!(type_url, TypeUrl::Cds | TypeUrl::Eds | TypeUrl::Sds);
             let adapter = self.adapters[index].as_deref();
-            let full_state = adapter.is_some() && type_url.full_state();
+            let sends_full_state = adapter.is_some() && type_url.full_state();
+            let cannot_send_removals = adapter.is_some() && !type_url.full_state();
             let allowed = ResponseAllowance {
                 adds: is_dependency || self.dependencies_ready(),
                 removals: !is_dependency || self.dependants_done(now_ms),
-                // The client would delete whatever a part of the full state left out.
-                bytes_max: if full_state { usize::MAX } else { self.limits.response_bytes_max },
+                // A full state is never split by size, because the client would delete whatever one part left out.
+                bytes_max: if sends_full_state { usize::MAX } else { self.limits.response_bytes_max },
             };
+            // A listener or route that names a cluster which the client has rejected is held back.
             let rejected = if is_dependency { Vec::new() } else { self.rejected_clusters() };
             let subscription = self.subscriptions[index].as_mut()?;
-            if adapter.is_some() && !full_state {
+            if cannot_send_removals {
                 subscription.skip_removals();
             }
             let difference = subscription.difference(allowed, |resource| uses_any(resource, &rejected));
@@ -283,9 +296,14 @@ impl StreamState {
             // listener before that, and with `initial_fetch_timeout` 0 it waits forever.
             let first_response = subscription.is_unanswered() && allowed.adds && difference.complete;
             let due = first_response || !difference.adds.is_empty() || !difference.removed.is_empty();
-            if due && !adapter.is_some_and(|adapter| adapter.must_wait(subscription, &difference.adds)) {
-                return self.send(type_url, difference);
+            if due {
+                // A full state that lacks a held-back resource could make the client delete its copy.
+                let would_omit_resource = adapter.is_some_and(|sotw| sotw.must_wait(subscription, &difference.adds));
+                if !would_omit_resource {
+                    return self.send(type_url, difference);
+                }
             }
+            // A publication that changes nothing for this client gets no ACK, so it is recorded as synced here.
             if !subscription.pending() && !subscription.has_rejected() {
                 self.synced[index] = Some(Synced { tag: self.published.tag, seq: self.published.seq });
             }
@@ -325,7 +343,8 @@ impl StreamState {
         self.subscriptions[type_url.index()].as_ref()
     }
 
-    /// Whether the client has ACKed or NACKed everything that a listener or route may depend on.
+    /// Whether the client has ACKed or NACKed the clusters and endpoints that a listener or route may depend on.
+    /// Secrets are not waited for.
     fn dependencies_ready(&self) -> bool {
         let clusters_wait = self.subscription(TypeUrl::Cds).is_some_and(Subscription::has_unanswered_adds);
         // Endpoints the client already has change constantly (weights), so routes must not wait for those.
@@ -369,9 +388,13 @@ impl StreamState {
         self.synced[type_url.index()]
     }
 
-    /// `None` if the type is not subscribed; otherwise whether the subscription is a wildcard.
+    pub(crate) fn is_subscribed(&self, type_url: TypeUrl) -> bool {
+        self.subscription(type_url).is_some()
+    }
+
+    /// Whether the subscription to this type is a wildcard. `None` if there is no subscription.
     #[must_use]
-    pub fn subscribed(&self, type_url: TypeUrl) -> Option<bool> {
+    pub fn is_wildcard(&self, type_url: TypeUrl) -> Option<bool> {
         self.subscription(type_url).map(Subscription::is_wildcard)
     }
 
@@ -386,9 +409,12 @@ impl StreamState {
 
     /// The status of every subscribed name, in make-before-break order of the types.
     pub(crate) fn resources(&self) -> Vec<(TypeUrl, ResourceStatus)> {
-        let of_type =
-            |t| self.subscription(t).into_iter().flat_map(Subscription::statuses).map(move |status| (t, status));
-        TypeUrl::ALL.into_iter().flat_map(of_type).collect()
+        let mut all = Vec::new();
+        for type_url in TypeUrl::ALL {
+            let Some(subscription) = self.subscription(type_url) else { continue };
+            all.extend(subscription.statuses().into_iter().map(|status| (type_url, status)));
+        }
+        all
     }
 }
 
