@@ -43,13 +43,13 @@ impl Object {
 
 /// Collects the keys that have a value.
 #[derive(Default)]
-struct SetKeys {
+struct PresentKeys {
     keys: Keys,
     /// Put before each key.
     prefix: String,
 }
 
-impl SetKeys {
+impl PresentKeys {
     /// Puts all later keys under `prefix`, until the next call.
     fn under(&mut self, prefix: &str) -> &mut Self {
         self.prefix = format!("{prefix}.");
@@ -263,7 +263,7 @@ fn region(region: &Region, fleet: &Fleet) -> Object {
         ("costPerMillion", money(*cost_per_million)),
         ("vantageOnly", vantage_only.to_string()),
     ]);
-    let mut set = SetKeys::default();
+    let mut set = PresentKeys::default();
     set.list("addressRanges", address_ranges);
     Object { name: format!("Region {name}"), binary_keys, text_keys: set.keys }
 }
@@ -272,7 +272,7 @@ fn service(service: &Service, fleet: &Fleet) -> Object {
     let Service { name, listener, domains, routes, classes, unmatched, check, upstream, jwt } = service;
     let Listener { name: listener_name, address, port, settings } = listener;
     let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path } = check;
-    let mut set = SetKeys::default();
+    let mut set = PresentKeys::default();
     proxies::listener(settings, set.under("listener"));
     proxies::upstream(upstream, set.under("upstream"));
     if let Some(jwt) = jwt {

@@ -21,6 +21,8 @@ use tidegate_xds::TypeUrl;
 use tidegate_xds::client::{AdsClientState, NodeIdentity};
 
 const GROUP: &str = "edge-de";
+/// The time of every pick.
+const NOW_MS: u64 = 0;
 
 /// The first byte selects the input type: 0 cluster, 1 assignment, 2 listener, 3 routes, 4 server response, 5 last
 /// known good file, 6 that file's body.
@@ -41,7 +43,11 @@ pub fn model(data: &[u8]) -> bool {
 fn cluster(name: &str, data: &[u8]) -> bool {
     let Ok(spec) = model::cluster(name, data) else { return false };
     assert_eq!(spec.name, name);
-    assert!(!spec.connect_timeout.is_zero() && !spec.assignment.is_empty() || name.is_empty());
+    // The assignment's name defaults to the cluster's, so a nameless cluster may have none.
+    if !name.is_empty() {
+        assert!(!spec.connect_timeout.is_zero(), "a zero timeout is replaced by the default");
+        assert!(!spec.assignment.is_empty(), "the cluster names its assignment");
+    }
     assert!(spec.ejection.as_ref().is_none_or(|e| e.max_duration >= e.base && !e.interval.is_zero()));
     assert!(spec.permitted.is_none() || !spec.permits(""), "an empty jurisdiction is permitted only if all are");
     true
@@ -78,14 +84,20 @@ fn picks_are_permitted(name: &str, permitted: Option<BTreeSet<String>>, assignme
     let spec = Arc::new(spec);
     let cluster =
         Cluster::build(Arc::clone(&spec), assignment, None, &SharedHealth::default(), &metrics, Default::default());
-    let _ = (cluster.should_shed(), cluster.wanted_bps());
+    // Any result is valid. These are called only to see that they do not panic.
+    let _ = cluster.should_shed();
+    let _ = cluster.wanted_bps();
     let mut tried = TriedUpstreams::default();
     for _ in 0..8 {
-        let Ok((locality, host)) = cluster.pick(&tried, 0) else { continue };
-        let locality = &cluster.localities[locality];
+        let Ok((locality_index, host)) = cluster.pick(&tried, NOW_MS) else { continue };
+        let locality = &cluster.localities[locality_index];
         assert!(spec.permits(&locality.jurisdiction), "{} in {}", host.address, locality.jurisdiction);
-        let sent = |l: &&model::Locality| *l.region == *locality.region && l.priority == locality.priority;
-        assert!(assignment.localities.iter().filter(sent).any(|l| l.endpoints.contains(&host.address)));
+        let is_picked_locality =
+            |l: &&model::Locality| *l.region == *locality.region && l.priority == locality.priority;
+        // A locality's `endpoints` leave out the draining ones.
+        let is_listed =
+            assignment.localities.iter().filter(is_picked_locality).any(|l| l.endpoints.contains(&host.address));
+        assert!(is_listed, "{} is draining or was never assigned", host.address);
         tried.hosts.push(host.address);
         tried.providers.push(Arc::clone(&locality.provider));
     }
@@ -127,14 +139,18 @@ fn response(data: &[u8]) -> bool {
         client.subscribe(type_url, &["*".to_owned()]);
     }
     client.on_connected();
-    let Some(update) = client.on_response(response, true) else { return false };
+    let keep_content = true;
+    let Some(update) = client.on_response(response, keep_content) else { return false };
     let added = &update.added;
     let change = State::default().validate(update.token.type_url, added, &update.removed);
     let refused: BTreeSet<String> = change.refused.keys().cloned().collect();
     let clean = refused.is_empty();
     client.nack_partial(&update.token, &refused, "no".to_owned());
-    let known = client.known(update.token.type_url);
-    assert!(known.is_none_or(|known| known.keys().all(|name| added.iter().any(|r| r.name == *name))));
+    if let Some(accepted) = client.known(update.token.type_url) {
+        for name in accepted.keys() {
+            assert!(added.iter().any(|resource| resource.name == *name), "`{name}` is accepted but was never sent");
+        }
+    }
     clean && !added.is_empty()
 }
 
@@ -156,8 +172,8 @@ fn restored(saved: &SavedState) -> bool {
     let table = shared.table.load();
     for slot in table.clusters.values() {
         let cluster = slot.load();
-        if let Ok((locality, _)) = cluster.pick(&TriedUpstreams::default(), 0) {
-            assert!(cluster.spec.permits(&cluster.localities[locality].jurisdiction));
+        if let Ok((locality_index, _)) = cluster.pick(&TriedUpstreams::default(), NOW_MS) {
+            assert!(cluster.spec.permits(&cluster.localities[locality_index].jurisdiction));
         }
     }
     let resaved = state.save(&saved.group, &saved.server, saved.generation);

@@ -66,8 +66,8 @@ fn print_status(status: &BundleStatus, with_files: bool) {
         None => out!("active   the configuration's own policy"),
     }
     print_each(&format!("{} ", state("failed")), &status.error);
-    let Some(OfferedBundle { id, revision, state, reasons, files }) = &status.offered else { return };
-    out!("{state:8} bundle {}, revision `{revision}`", short(id));
+    let Some(OfferedBundle { id, revision, state: offer_state, reasons, files }) = &status.offered else { return };
+    out!("{offer_state:8} bundle {}, revision `{revision}`", short(id));
     print_each("  ", reasons);
     if with_files {
         for file in files {
@@ -75,7 +75,7 @@ fn print_status(status: &BundleStatus, with_files: bool) {
             print_page(&file.text);
         }
     }
-    if state == "waiting" {
+    if offer_state == "waiting" {
         out!("\nan admin can run: tidegate bundle approve {id} --reason WHY");
     }
 }
@@ -86,11 +86,14 @@ async fn approve(client: &Client, out: Output, args: &Approve) -> Result<u8, Fai
     let begun: RolloutBegun = client.post("/v1/bundle/approve", &request).await?;
     if !begun.changed {
         show(out, &begun, |begun| print_each("", &begun.messages))?;
+        // No rollout began: either the bundle is already active, or this is a dry run that found changes. Only the
+        // server's message tells the two apart.
         let is_active = begun.messages.iter().any(|message| message.starts_with("nothing to change"));
         return Ok(if is_active { 0 } else { PENDING });
     }
     begun.messages.iter().for_each(|message| eprintln!("{message}"));
     let rollout = wait_for_rollout(client, begun.id, &Progress::new(out).spinner("starting the rollout")).await?;
+    // This prints only JSON output. The text for a terminal comes from `report_outcome`.
     show(out, &rollout, |_| {})?;
     report_outcome(out, &rollout, None)?;
     crate::cells::report_revision(client, out, Some(&rollout.to)).await;

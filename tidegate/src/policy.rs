@@ -1,5 +1,5 @@
-//! `policy check`: compiles the policy, runs its tests and lists every denial, including those that the permitted sets
-//! also require.
+//! `policy check`: compiles the policy, runs its tests and lists every move that it denies. That includes moves which
+//! the configuration's permitted sets forbid anyway.
 
 use crate::args::{Output, PolicyVerb};
 use crate::config::load;
@@ -13,7 +13,7 @@ use tidegate_controller::policy::{Bundle, run_tests};
 struct PolicyCheckOutput {
     api_version: &'static str,
     bundle: String,
-    /// Name, whether it passed, and the failure. Each is an array in JSON.
+    /// `(name, passed, failure)`. It is a tuple because each test is an array in the JSON output.
     tests: Vec<(String, bool, String)>,
     denials: Vec<String>,
     /// Moves that the policy allows but the configuration forbids. The configuration wins.
@@ -40,7 +40,8 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
     let loaded = load(dir)?;
     let bundle = Bundle::compile(loaded.policy.clone()).map_err(Failure::invalid_policy)?;
     let tests = run_tests(&bundle, &loaded.policy_tests).map_err(Failure::invalid_policy)?;
-    let outcome = bundle.mask(&loaded.fleet, None);
+    let previous_mask = None;
+    let outcome = bundle.mask(&loaded.fleet, previous_mask);
     let denials = outcome.decisions.iter().filter(|d| !d.answer.allow);
     let denials = denials
         .map(|d| format!("{} may not go to {} for {}: {}", d.class, d.country, move_phrase(d.kind), d.answer.reason));
@@ -58,8 +59,8 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
     };
     let failed = checked.tests.iter().any(|(_, passed, _)| !passed) || !checked.errors.is_empty();
     show(out, &checked, |c| {
-        for (name, passed, what) in &c.tests {
-            out!("{} {name} {what}", state(if *passed { "ok" } else { "failed" }));
+        for (name, passed, failure) in &c.tests {
+            out!("{} {name} {failure}", state(if *passed { "ok" } else { "failed" }));
         }
         print_marked("failed", &c.errors);
         print_each("- ", &c.denials);

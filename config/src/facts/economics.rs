@@ -1,6 +1,6 @@
 //! Describes cost and carbon settings.
 
-use super::{Object, SetKeys, keys, listed, money, region_names, time};
+use super::{Object, PresentKeys, keys, listed, money, region_names, time};
 use tidegate_domain::{Budget, Economics, Fleet, InstancePool, PriceTier, Tariff, Workload};
 
 /// Sorted by name, which is the order in which the revision hashes them.
@@ -13,7 +13,7 @@ pub(super) fn objects(economics: &Economics, fleet: &Fleet) -> Vec<Object> {
         ("carbonPrice", money(*carbon_price)),
         ("carbonMethod", carbon_method.as_str().to_owned()),
     ]);
-    let mut set = SetKeys::default();
+    let mut set = PresentKeys::default();
     set.time("paybackWindow", *payback_window);
     let mut all = vec![Object { name: "Economics".to_owned(), binary_keys, text_keys: set.keys }];
     for InstancePool { region, list_price, spot_share, spare, watts, carbon } in pools {
@@ -65,7 +65,7 @@ fn tariff(tariff: &Tariff, fleet: &Fleet) -> Object {
         ("snapshot", money(*snapshot_per_gb)),
     ]);
     let region = region.map(|region| &fleet.regions[region.at()].name);
-    let mut set = SetKeys::default();
+    let mut set = PresentKeys::default();
     set.value("region", region).value("betweenZones", between_zones.map(money));
     for (to, price) in to_regions {
         set.value(&format!("toRegion.{}", fleet.regions[to.at()].name), Some(money(*price)));
@@ -115,7 +115,7 @@ fn workload(workload: &Workload, fleet: &Fleet) -> Object {
         ("rttMax", or_none(*rtt_max, time)),
         ("rttMeanMax", or_none(*rtt_mean_max, time)),
     ]);
-    let mut set = SetKeys::default();
+    let mut set = PresentKeys::default();
     set.value("betweenZones", (*zone_bytes > 0).then(|| size(*zone_bytes)));
     set.value("carbonCeiling", carbon_ceiling.map(intensity));
     Object { name: format!("Workload {}", fleet.class_name(*class)), binary_keys, text_keys: set.keys }

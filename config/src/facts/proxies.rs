@@ -1,14 +1,16 @@
-//! The optional settings of proxies, where they are set: listeners, routes, connections to endpoints, tokens and
-//! sidecars. The revision hashes these texts, so they must not change.
+//! Writes the optional settings of proxies as key/value texts: listeners, routes, connections to endpoints, tokens and
+//! sidecars. A setting without a value gives no key. The revision hashes these texts, so they must not change.
+//!
+//! `keys.under(prefix)` puts all later keys under `prefix`, across statements, until the next call replaces it.
 
-use super::{Object, SetKeys, listed};
+use super::{Object, PresentKeys, listed};
 use tidegate_domain::{
     Affinity, EnvoyFilter, Fleet, Header, HeaderEdits, JwtProvider, KeyPairFiles, ListenerSettings, ListenerTls,
     Redirect, RouteOptions, Sidecar, SidecarInbound, SidecarOutbound, TrustedHops, UpstreamProtocol, UpstreamSettings,
     UpstreamTls, UrlChange,
 };
 
-impl SetKeys {
+impl PresentKeys {
     fn headers(&mut self, key: &str, headers: &[Header]) -> &mut Self {
         self.numbered(key, headers.iter().map(|Header { name, value }| format!("{name}: {value}")))
     }
@@ -31,12 +33,12 @@ fn key_pair(KeyPairFiles { certificate_file, key_file }: &KeyPairFiles) -> Strin
     format!("{certificate_file} | {key_file}")
 }
 
-pub(super) fn jwt(JwtProvider { issuer, audiences, jwks }: &JwtProvider, keys: &mut SetKeys) {
+pub(super) fn jwt(JwtProvider { issuer, audiences, jwks }: &JwtProvider, keys: &mut PresentKeys) {
     keys.value("issuer", Some(issuer)).value("jwks", Some(jwks));
     keys.numbered("audiences", audiences.iter().cloned());
 }
 
-pub(super) fn listener(settings: &ListenerSettings, keys: &mut SetKeys) {
+pub(super) fn listener(settings: &ListenerSettings, keys: &mut PresentKeys) {
     let ListenerSettings {
         tcp,
         tls,
@@ -62,7 +64,7 @@ pub(super) fn listener(settings: &ListenerSettings, keys: &mut SetKeys) {
     }
 }
 
-pub(super) fn upstream(settings: &UpstreamSettings, keys: &mut SetKeys) {
+pub(super) fn upstream(settings: &UpstreamSettings, keys: &mut PresentKeys) {
     let UpstreamSettings {
         protocol,
         idle_timeout,
@@ -95,7 +97,7 @@ pub(super) fn upstream(settings: &UpstreamSettings, keys: &mut SetKeys) {
     }
 }
 
-pub(super) fn route(options: &RouteOptions, key: &str, keys: &mut SetKeys) {
+pub(super) fn route(options: &RouteOptions, key: &str, keys: &mut PresentKeys) {
     let RouteOptions {
         exact,
         methods,
@@ -120,7 +122,7 @@ pub(super) fn route(options: &RouteOptions, key: &str, keys: &mut SetKeys) {
 }
 
 pub(super) fn sidecar(Sidecar { name, identity, outbound, inbound, access_log }: &Sidecar, fleet: &Fleet) -> Object {
-    let mut keys = SetKeys::default();
+    let mut keys = PresentKeys::default();
     keys.value("identity", identity.as_ref().map(key_pair)).value("accessLog", access_log.as_ref());
     for (i, SidecarOutbound { service, port, class, filters }) in outbound.iter().enumerate() {
         keys.under(&format!("outbound[{i}]")).value("service", Some(&fleet.services[service.at()].name));

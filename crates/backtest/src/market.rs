@@ -15,12 +15,12 @@ use tidegate_planner::cost::{CostModel, InstancePrice, accept_reading};
 pub(crate) type Changes<T> = Vec<(usize, T)>;
 
 /// The position of the value that applies in `tick`.
-pub(crate) fn index<T>(changes: &Changes<T>, tick: usize) -> usize {
+pub(crate) fn position_at<T>(changes: &Changes<T>, tick: usize) -> usize {
     changes.partition_point(|(first_tick, _)| *first_tick <= tick) - 1
 }
 
 pub(crate) fn value_at<T>(changes: &Changes<T>, tick: usize) -> &T {
-    &changes[index(changes, tick)].1
+    &changes[position_at(changes, tick)].1
 }
 
 fn push_if_changed<T: PartialEq>(changes: &mut Changes<T>, tick: usize, value: T) {

@@ -1,7 +1,10 @@
 //! Scores every player the same way: what a path of weights cost, and which rules it broke.
+//!
+//! A *player* is the controller, a baseline policy or an oracle. Its *path* is the sequence of weights that it chose,
+//! each with the time from which it applied. A *case* is the fleet and the period that are replayed.
 
 use crate::layouts::moving;
-use crate::market::{Changes, MoveUnit, Rate, index};
+use crate::market::{Changes, MoveUnit, Rate, position_at};
 use crate::oracle::gains;
 use crate::replay::Step;
 use crate::{DAY, dollars};
@@ -70,6 +73,7 @@ impl Score {
     pub fn billed(&self) -> f64 {
         CostTerm::ALL.into_iter().zip(self.terms).filter(|(term, _)| term.is_billed()).map(|(_, cost)| cost).sum()
     }
+    /// The sum of two scores. It has no `daily` costs, because each score counts days from the start of its own case.
     pub(crate) fn plus(self, other: &Self) -> Self {
         Self {
             cost: self.cost + other.cost,
@@ -101,7 +105,9 @@ fn fraction(share: Bps) -> f64 {
 
 /// Scores paths against actual prices and the residency rules.
 pub(crate) struct PathScorer<'a> {
+    /// The traffic that the paths place: the splits of one class that move together.
     pub(crate) subject: &'a MoveUnit<'a>,
+    /// By region: what serving that traffic there costs, over time.
     pub(crate) rates: &'a [Changes<Rate>],
     pub(crate) mask: &'a PolicyMask,
 }
@@ -109,20 +115,21 @@ pub(crate) struct PathScorer<'a> {
 impl PathScorer<'_> {
     /// Scores a path, including its migration costs.
     pub(crate) fn score(&self, path: &[Step]) -> Score {
-        let mut score = self.running(path);
+        let mut score = self.score_without_migration(path);
         for pair in path.windows(2) {
-            let terms = moving(self.subject, &pair[0].weights, &pair[1].weights);
-            score.pay(pair[1].at.0, terms.total(), CostTerm::ALL.map(|term| dollars(terms[term])));
+            let migration = moving(self.subject, &pair[0].weights, &pair[1].weights);
+            score.pay(pair[1].at.0, migration.total(), CostTerm::ALL.map(|term| dollars(migration[term])));
         }
         score
     }
 
     /// Scores a path without its migration costs.
-    pub(crate) fn running(&self, path: &[Step]) -> Score {
+    pub(crate) fn score_without_migration(&self, path: &[Step]) -> Score {
         let case = self.subject.case;
         let end = case.time(case.ticks).0;
         let objective = self.subject.costing.workload.rtt_max.unwrap_or(OBJECTIVE);
-        let slow: Vec<bool> = (0..self.rates.len()).map(|r| self.subject.rtt(r.into()) > Some(objective)).collect();
+        let is_slow = |region: usize| self.subject.rtt(region.into()).is_some_and(|rtt| rtt > objective);
+        let slow: Vec<bool> = (0..self.rates.len()).map(is_slow).collect();
         let mut score = Score { daily: vec![0.0; end.div_ceil(DAY.0) as usize], ..Score::default() };
         let step_ends = path.iter().skip(1).map(|next| next.at.0).chain([end]);
         for (step, until) in path.iter().zip(step_ends) {
@@ -143,11 +150,11 @@ impl PathScorer<'_> {
         let rates = &self.rates[weight.region.at()];
         let tick = self.subject.case.time(1).0;
         while from < until {
-            let at = index(rates, (from / tick) as usize);
-            let next_rate = rates.get(at + 1).map_or(until, |(first_tick, _)| *first_tick as u64 * tick);
+            let position = position_at(rates, (from / tick) as usize);
+            let (_first_tick, rate) = &rates[position];
+            let rate_ends = rates.get(position + 1).map_or(until, |(first_tick, _)| *first_tick as u64 * tick);
             let next_day = (from / DAY.0 + 1) * DAY.0;
-            let to = until.min(next_rate).min(next_day);
-            let rate = &rates[at].1;
+            let to = until.min(rate_ends).min(next_day);
             let ticks = fraction(weight.share) * (to - from) as f64 / tick as f64;
             // Players cut the same stay at different times, and rounding each piece would give them different bills.
             // The difference of two rounded totals since the start adds up to the same, wherever the cuts are.
@@ -202,7 +209,10 @@ impl PathScorer<'_> {
                 let recently_left =
                     |w: Weight| left[w.region.at()].is_some_and(|then: u64| first.at.0 - then < FLAP_WINDOW.0);
                 score.flaps += u32::from(gains(&previous.weights, &last.weights).any(recently_left));
-                gains(&last.weights, &previous.weights).for_each(|w| left[w.region.at()] = Some(first.at.0));
+                // The losses of a move are the gains of its reverse.
+                for loss in gains(&last.weights, &previous.weights) {
+                    left[loss.region.at()] = Some(first.at.0);
+                }
             } else {
                 score.other_moves += 1;
             }

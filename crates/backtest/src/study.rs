@@ -272,7 +272,8 @@ impl CaseContext<'_> {
         }
         for oracle in Oracle::ALL {
             let path = layouts::path(&game, &oracle.route(&game));
-            let score = if oracle == Oracle::FreeMoves { scorer.running(&path) } else { scorer.score(&path) };
+            let score =
+                if oracle == Oracle::FreeMoves { scorer.score_without_migration(&path) } else { scorer.score(&path) };
             scores.insert(oracle.name().to_owned(), score);
         }
         let migration = dollars(case.fleet.classes[subject.class().at()].migration_cost);

@@ -19,7 +19,8 @@ pub struct Sidecar {
 pub struct SidecarOutbound {
     pub service: ServiceIx,
     pub port: u16,
-    /// The class of requests that select no stricter one.
+    /// The default class of requests on this port. A request can select only a stricter class, one whose permitted set
+    /// lies within this one's.
     pub class: Option<ClassIx>,
     pub filters: Vec<EnvoyFilter>,
 }

@@ -44,7 +44,7 @@ pub(crate) struct FeedSubject {
     /// An instance type, or the prefix of its SKU descriptions.
     pub(crate) machine: String,
     pub(crate) zones: Vec<String>,
-    /// Thousandths of cores and of GiB.
+    /// The instance's `[cores, GiB of memory]`, each in thousandths.
     pub(crate) size: [u64; 2],
 }
 
@@ -86,12 +86,12 @@ pub struct SettingsError(pub Vec<String>);
 
 impl Settings {
     /// Reads and validates a settings file. Paths in it are relative to its directory. Key files are not read,
-    /// because a missing key must not stop the server.
+    /// because a missing API key must not stop the server.
     pub fn load(file: &Path) -> Result<Self, SettingsError> {
         let refuse = |what: String| SettingsError(vec![format!("{}:{what}", file.display())]);
         let text =
             tidegate_process::text::read(file).map_err(|e| refuse(format!(" {e}: name a file of the kind Signals")))?;
-        // Omit the snippet, because the offending line may contain a key.
+        // Omit the snippet, because the offending line may contain a secret API key.
         let raw: RawFile = serde_saphyr::from_str(&text).map_err(|error| {
             let error = error.without_snippet();
             let line = error.location().map_or(1, |at| at.line());
@@ -125,7 +125,7 @@ impl Feed {
         let FeedDefaults { url: default_url, every, fresh_for, timeout, per_minute } = kind.defaults();
         let subject = FeedSubject {
             name: plain_token(endpoint).map_err(|e| refuse("endpoint", e.0))?,
-            url: address(url.or(default_url).unwrap_or_default(), false).map_err(|e| refuse("url", e.0))?,
+            url: address(url.or(default_url).unwrap_or_default(), ApiKey::NotSent).map_err(|e| refuse("url", e.0))?,
             provider_key: String::new(),
             machine: String::new(),
             zones: Vec::new(),
@@ -237,6 +237,14 @@ struct RawRemote {
     tenant: Option<Text>,
 }
 
+/// A field of a feed, and whether the feed's kind allows or requires it.
+struct FieldRule<'a> {
+    text: &'a Option<Text>,
+    field: &'static str,
+    is_allowed: bool,
+    is_required: bool,
+}
+
 struct SettingsValidator<'a> {
     file: &'a Path,
     /// Key path of the item being checked.
@@ -291,10 +299,9 @@ impl SettingsValidator<'_> {
                     format!("{} carbon cannot be compared with {}: keep one method", method.as_str(), first.as_str());
                 self.report(&raw.kind, "kind", &what);
             }
-            let with_key = raw.key_file.is_some() || feed.kind.has_default_credentials();
-            let url = self.take(&raw.url, "url", |text| {
-                address(&text.replace("{region}", "region"), with_key).map(|_| text.to_owned())
-            });
+            let has_credentials = raw.key_file.is_some() || feed.kind.has_default_credentials();
+            let api_key = if has_credentials { ApiKey::Sent } else { ApiKey::NotSent };
+            let url = self.take(&raw.url, "url", |text| url_template(text, api_key));
             for (nth, subject) in raw.subjects.iter().enumerate() {
                 self.key_path = format!("spec.feeds[{at}].subjects[{nth}].");
                 let Some(parsed) = self.subject(feed.kind, url.as_deref(), subject) else { continue };
@@ -328,17 +335,20 @@ impl SettingsValidator<'_> {
             FeedKind::named(t).ok_or_else(|| ValueError(format!("`{t}` is not a feed kind: use one of {kinds}")))
         })?;
         let defaults = kind.defaults();
-        for (text, field, is_allowed, is_required) in [
-            (
-                &raw.key_file,
-                "keyFile",
-                kind.takes_key(),
-                matches!(kind, FeedKind::ElectricityMaps | FeedKind::WattTime),
-            ),
-            (&raw.url, "url", true, defaults.url.is_none()),
-            (&raw.tenant, "tenant", kind.is_prometheus(), false),
-            (&raw.method, "method", kind == FeedKind::ElectricityMaps, false),
-        ] {
+        let needs_key_file = matches!(kind, FeedKind::ElectricityMaps | FeedKind::WattTime);
+        let has_method = kind == FeedKind::ElectricityMaps;
+        let rules = [
+            FieldRule {
+                text: &raw.key_file,
+                field: "keyFile",
+                is_allowed: kind.takes_key(),
+                is_required: needs_key_file,
+            },
+            FieldRule { text: &raw.url, field: "url", is_allowed: true, is_required: defaults.url.is_none() },
+            FieldRule { text: &raw.tenant, field: "tenant", is_allowed: kind.is_prometheus(), is_required: false },
+            FieldRule { text: &raw.method, field: "method", is_allowed: has_method, is_required: false },
+        ];
+        for FieldRule { text, field, is_allowed, is_required } in rules {
             match text {
                 Some(text) if !is_allowed => {
                     self.report(text, field, &format!("{} does not use this key: remove it", kind.as_str()))
@@ -379,13 +389,17 @@ impl SettingsValidator<'_> {
         Some(Feed { name, kind, access, every, fresh_for, direct: direct == Some(true), subjects: Vec::new() })
     }
 
+    /// Validates one subject of a feed. Each kind allows its own keys, so most of the values read here are absent.
     fn subject(&mut self, kind: FeedKind, feed_url: Option<&str>, at: &Spanned<RawSubject>) -> Option<FeedSubject> {
         let raw = &at.value;
         let (required, optional) = kind.keys();
         for (key, given) in raw.keys() {
+            if optional.contains(&key) {
+                continue;
+            }
             let is_missing = !given && required.contains(&key);
             let is_unexpected = given && !required.contains(&key);
-            if (is_missing || is_unexpected) && !optional.contains(&key) {
+            if is_missing || is_unexpected {
                 let fix = if given { "remove" } else { "add" };
                 self.report(at, key, &format!("a subject of {} has {}: {fix} it", kind.as_str(), required.join(", ")));
             }
@@ -401,12 +415,14 @@ impl SettingsValidator<'_> {
         let grid = self.take(&raw.grid, "grid", plain_token);
         let query = raw.query.as_ref().map(|query| query.value.clone());
         let default_key = region.as_ref().map(|name| name.region.to_string());
+        // No kind allows more than one of `providerRegion`, `grid` and `query`. Without any, the region's name is used.
         let provider_key = provider_region.or(grid).or(query).or(default_key).unwrap_or_default();
         let machine = self.take(&raw.machine, "machine", plain_token).or(raw.sku.as_ref().map(|sku| sku.value.clone()));
         let cores = self.take(&raw.cores, "cores", amount).unwrap_or(0);
         let gib = self.take(&raw.gib, "gib", amount).unwrap_or(0);
-        let subject_url = self.take(&raw.url, "url", |text| address(text, false));
+        let subject_url = self.take(&raw.url, "url", |text| address(text, ApiKey::NotSent));
         let endpoint = self.take(&raw.endpoint, "endpoint", plain_token);
+        // Likewise, each kind names its subjects in one way: by endpoint, by class and group, or by region.
         let name = endpoint.or(demand).or(region.map(|name| name.to_string()))?;
         for what in kind.provides() {
             if let Some(line) = self.declared.insert((name.clone(), what), at.referenced.line()) {
@@ -417,7 +433,7 @@ impl SettingsValidator<'_> {
             Some(url) => url,
             None => {
                 let template = feed_url.or(kind.defaults().url)?;
-                let parsed = address(&template.replace("{region}", &provider_key), false);
+                let parsed = address(&template.replace("{region}", &provider_key), ApiKey::NotSent);
                 parsed.map_err(|what| self.report(at, "url", &what.0)).ok()?
             }
         };
@@ -441,7 +457,8 @@ impl SettingsValidator<'_> {
             timeout: Duration::from_secs(30),
             per_minute: 6000,
         };
-        let parse_url = |text: &str| address(text, access.key_file.is_some());
+        let api_key = if access.key_file.is_some() { ApiKey::Sent } else { ApiKey::NotSent };
+        let parse_url = |text: &str| address(text, api_key);
         let write = self.take(&remote.write_url, "writeUrl", parse_url);
         let query = self.take(&remote.query_url, "queryUrl", parse_url);
         let settings = PrometheusSettings { name: name.into(), write: write?, query: query?, access };
@@ -488,15 +505,28 @@ fn size(text: &str) -> Result<u64, ValueError> {
     bytes.ok_or_else(|| ValueError(format!("`{text}` is not a valid size: write it as 512MiB or 4GiB")))
 }
 
-/// A rejected URL is not quoted in the error, because it may contain a key.
-fn address(text: &str, with_key: bool) -> Result<Url, ValueError> {
+/// Whether requests to a URL carry an API key, which must not cross the network in plain text.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ApiKey {
+    Sent,
+    NotSent,
+}
+
+/// A rejected URL is not quoted in the error, because it may contain a secret API key.
+fn address(text: &str, api_key: ApiKey) -> Result<Url, ValueError> {
     let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url.ok_or_else(|| ValueError("this is not a valid URL: write it as https://host/path".to_owned()))?;
     if !url.username().is_empty() || url.password().is_some() || url.query().is_some() {
         return Err(ValueError("a URL must not contain a user, password or query: a key goes into keyFile".to_owned()));
     }
-    if with_key && url.scheme() == "http" && !is_loopback(&url) {
+    if api_key == ApiKey::Sent && url.scheme() == "http" && !is_loopback(&url) {
         return Err(ValueError("the key would cross the network in plain text: use https".to_owned()));
     }
     Ok(url)
+}
+
+/// Accepts a feed's URL, in which each subject later fills in `{region}`. A sample value is filled in to validate it.
+fn url_template(text: &str, api_key: ApiKey) -> Result<String, ValueError> {
+    address(&text.replace("{region}", "region"), api_key)?;
+    Ok(text.to_owned())
 }

@@ -49,8 +49,9 @@ impl ComponentRole {
         }
     }
 
-    /// Whether this role accepts connections, so that its certificate needs host names. A cluster's witness needs none,
-    /// because its callers check the cluster's name.
+    /// Whether callers connect to this role and verify its host name, so that its certificate needs host names. A
+    /// cluster's agent also accepts connections, as a witness of volume leases. It does not count here, because its
+    /// callers check the cluster's name instead.
     #[must_use]
     pub fn accepts_connections(self) -> bool {
         matches!(self, Self::Server | Self::Agent)
@@ -150,13 +151,16 @@ impl FromStr for RoleMapping {
         let (component, id) = text.split_once('=').ok_or_else(|| RoleError(format!("`{text}` has no `=`: {form}")))?;
         let (role, name) = component.split_once('/').map_or((component, None), |(role, name)| (role, Some(name)));
         let role = role.parse()?;
-        let name = name.map(|name| ComponentId::new(role, name)).transpose()?.map(|component| component.name);
+        if let Some(name) = name {
+            // Only validates the name.
+            ComponentId::new(role, name)?;
+        }
         let (id, is_prefix) = id.strip_suffix('*').map_or((id, false), |id| (id, true));
         // Without a complete trust domain, a pattern would match everybody.
         if domain_of(id).is_none() || !id[SCHEME.len()..].contains('/') {
             return Err(RoleError(format!("`{id}` is not a SPIFFE id with a trust domain and a path: {form}")));
         }
-        Ok(Self { role, name, id: id.to_owned(), is_prefix })
+        Ok(Self { role, name: name.map(str::to_owned), id: id.to_owned(), is_prefix })
     }
 }
 
@@ -214,13 +218,15 @@ impl Roles {
 
     /// Server id patterns for Envoy: (text, whether it is a prefix).
     pub(crate) fn servers(&self) -> Vec<(String, bool)> {
-        let mapped =
-            self.mapped.iter().filter(|m| m.role == ComponentRole::Server).map(|m| (m.id.clone(), m.is_prefix));
-        let ours = self
-            .domain
-            .iter()
-            .map(|domain| (format!("{SCHEME}{domain}/{PRODUCT_SEGMENT}/{}/", ComponentRole::Server), true));
-        ours.chain(mapped).collect()
+        let mut patterns = Vec::new();
+        if let Some(domain) = &self.domain {
+            // Any server of our own trust domain, whatever its name.
+            let is_prefix = true;
+            patterns.push((format!("{SCHEME}{domain}/{PRODUCT_SEGMENT}/{}/", ComponentRole::Server), is_prefix));
+        }
+        let mapped = self.mapped.iter().filter(|mapping| mapping.role == ComponentRole::Server);
+        patterns.extend(mapped.map(|mapping| (mapping.id.clone(), mapping.is_prefix)));
+        patterns
     }
 }
 

@@ -212,7 +212,7 @@ pub trait Store: fmt::Debug + Send + Sync {
     fn get(&self, key: &str) -> Result<Option<Row>, StoreError>;
     /// Reads up to [`OPS_MAX`] keys at one revision, in the given order.
     fn get_all(&self, keys: &[&str]) -> Result<Vec<Option<Row>>, StoreError>;
-    /// Returns the keys that begin with `prefix`, in order, and the revision of the read.
+    /// Returns the revision of the read, and then each key that begins with `prefix` with its row, in key order.
     fn range(&self, prefix: &str) -> Result<(u64, Vec<(String, Row)>), StoreError>;
     /// Compares and writes atomically.
     fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError>;
@@ -231,7 +231,9 @@ pub trait Store: fmt::Debug + Send + Sync {
     fn get_blobs(&self, hashes: &[BlobHash]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
         hashes.iter().map(|hash| self.get_blob(*hash)).collect()
     }
-    /// Deletes unreferenced blobs, each atomically with the compares, and returns how many it deleted.
+    /// Deletes these blobs and returns how many it deleted. The store does not track references: the caller finds the
+    /// blobs that nothing refers to, and passes compares in `when` that fail if that may have changed. A blob is
+    /// deleted only if they hold at that moment. Otherwise it stays, which is not an error.
     fn remove_blobs(&self, hashes: &[BlobHash], when: &[Compare]) -> Result<u64, StoreError>;
     /// Returns a point-in-time view of the whole store, valid while it is held.
     fn snapshot(&self) -> Result<Box<dyn Snapshot>, StoreError>;

@@ -47,14 +47,18 @@ pub(crate) fn coordinator_input(
             }
             _ => false,
         };
+        // `NOWHERE` is a valid code, so no member is dropped here. `current_input` pairs them up by position.
+        let jurisdiction = country.or_else(|| Jurisdiction::new(NOWHERE).ok())?;
+        // Without a configured load, every member must count as large enough. The load below is then 0, which a
+        // capacity of 0 covers.
+        let capacity = if database.load.is_some() { member.capacity } else { Some(MilliRps(0)) };
         Some(MemberInfo {
             id: member.id,
-            jurisdiction: country.or_else(|| Jurisdiction::new(NOWHERE).ok())?,
+            jurisdiction,
             permitted,
             promotable: member.promote,
             health: region.map_or(Health::Unknown, |region| region_health(fleet, verdicts, region)),
-            // Without a configured load, every member has enough capacity.
-            capacity: database.load.map_or(Some(MilliRps(0)), |_| member.capacity),
+            capacity,
         })
     });
     let load = Some(database.load.unwrap_or_default());

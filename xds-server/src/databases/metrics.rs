@@ -12,24 +12,28 @@ pub(crate) fn page(all: &[(Arc<Database>, DatabaseSnapshot)]) -> prometheus::Res
         let made = GaugeVec::new(Opts::new(name, help), labels)?;
         registry.register(Box::new(made.clone())).map(|()| made)
     };
-    let count = |name, help| gauge(name, help, &[]).map(|made| made.with_label_values::<&str>(&[]));
-    let down = count("down", "Databases that are not accepting writes.")?;
-    let at_risk = count("at_risk", "Databases that one more failure would take down.")?;
+    let unlabelled_gauge = |name: &str, help: &str| {
+        let no_labels: &[&str] = &[];
+        gauge(name, help, no_labels).map(|family| family.with_label_values(no_labels))
+    };
+    let down = unlabelled_gauge("down", "Databases that are not accepting writes.")?;
+    let at_risk = unlabelled_gauge("at_risk", "Databases that one more failure would take down.")?;
     let epoch = gauge("epoch", "The database's current epoch.", &["database"])?;
     let phase = gauge("phase", "1 for the database's current failover phase.", &["database", "phase"])?;
     let role = gauge("role", "1 for the role that the member last reported.", &["database", "member", "role"])?;
     let lag =
         gauge("lag_seconds", "Age of the latest write that the standby is known to have.", &["database", "member"])?;
     for (database, snapshot) in all {
-        let line = render::line(database, snapshot);
+        let summary = render::line(database, snapshot);
         down.add(f64::from(risks::outage(database, snapshot).is_some()));
-        at_risk.add(f64::from(!line.risks.is_empty()));
-        epoch.with_label_values(&[&line.name]).set(line.epoch as f64);
-        phase.with_label_values(&[&line.name, &line.phase]).set(1.0);
-        for member in &line.members {
-            role.with_label_values(&[&line.name, &member.name, &member.runs]).set(1.0);
+        at_risk.add(f64::from(!summary.risks.is_empty()));
+        epoch.with_label_values(&[&summary.name]).set(summary.epoch as f64);
+        phase.with_label_values(&[&summary.name, &summary.phase]).set(1.0);
+        for member in &summary.members {
+            let reported_role = &member.runs;
+            role.with_label_values(&[&summary.name, &member.name, reported_role]).set(1.0);
             if let Some(ms) = member.lag_ms {
-                lag.with_label_values(&[&line.name, &member.name]).set(ms as f64 / 1000.0);
+                lag.with_label_values(&[&summary.name, &member.name]).set(ms as f64 / 1000.0);
             }
         }
     }

@@ -42,15 +42,22 @@ impl Retention {
         Ok(segment)
     }
 
-    /// Returns the verified page after the entry `after`. A missing or damaged file is a break in the chain, and the
-    /// next page continues after it.
+    /// Returns the verified page after the entry `after`. A missing or damaged archive file is reported in the page as
+    /// a break in the hash chain, and the next page continues after it. Any other I/O error fails the call.
     pub(crate) fn verified_page(&self, store: &dyn Store, after: u64, limit: usize) -> Result<VerifiedPage> {
         let cut = state::cut(store)?;
+        // A page is verified from the link (sequence number and hash) of the entry before it. At the cut that entry is
+        // pruned from the store, so the link that the cut recorded is used.
         if after == cut.link.sequence {
             return Ok(history::verified_page_from(store, after, Some(cut.link), limit)?);
         }
-        let chain = if after < cut.link.sequence { self.archive.chain(cut)? } else { Vec::new() };
-        let Some(span) = chain.into_iter().find(|span| after < span.last.link.sequence) else {
+        let archived_span = if after < cut.link.sequence {
+            let spans = self.archive.chain(cut)?;
+            spans.into_iter().find(|span| after < span.last.link.sequence)
+        } else {
+            None
+        };
+        let Some(span) = archived_span else {
             return Ok(history::verified_page(store, after, limit)?);
         };
         let (entries, chain_error) = match self.read(span) {
@@ -68,8 +75,11 @@ impl Retention {
     /// The archived segment that holds the first decision after the ID `after`, or `None` if that is not pruned.
     fn segment_after(&self, store: &dyn Store, after: u64) -> Result<Option<Arc<Segment>>> {
         let cut = state::cut(store)?;
-        let chain = if after < cut.decision { self.archive.chain(cut)? } else { Vec::new() };
-        let Some(span) = chain.into_iter().find(|span| after < span.last.decision) else { return Ok(None) };
+        if after >= cut.decision {
+            return Ok(None);
+        }
+        let spans = self.archive.chain(cut)?;
+        let Some(span) = spans.into_iter().find(|span| after < span.last.decision) else { return Ok(None) };
         Ok(Some(self.read(span)?))
     }
 
@@ -88,8 +98,8 @@ impl Retention {
     /// Finds a decision in the store, or else in the archive.
     pub(crate) fn decision<'a>(&self, store: &'a dyn Store, id: u64) -> Result<Option<(Decision, BlobSource<'a>)>> {
         let stored = history::decision(store, id)?;
-        // The store has a pruned decision while live state refers to it, and until it is collected. That copy is used
-        // if the archive cannot be read.
+        // A decision from before the cut can be in both places: the store keeps it while live state refers to it, and
+        // then until garbage collection deletes it. The store's copy is used if the archive cannot be read.
         let archived = match self.segment_after(store, id.saturating_sub(1)) {
             Err(_) if stored.is_some() => None,
             archived => archived?,

@@ -24,8 +24,12 @@ pub(super) fn build(staging: &Staging) -> Result<String> {
         ("@MAINTAINER@", format!("{name} <{email}>")),
         ("@DATE@", staging.date("--rfc-email")?),
         ("@LIBRARIES@", library_dependencies(staging)?),
-        ("@UNITS@", staging.add_units("deb/usr", "/usr/bin")?.join(" ")),
     ];
+    // The systemd units are written into the package's tree, and start the programs from where it installs them.
+    let staged_prefix = "deb/usr";
+    let installed_bin = "/usr/bin";
+    let unit_names = staging.add_units(staged_prefix, installed_bin)?;
+    values.push(("@UNITS@", unit_names.join(" ")));
 
     // The copyright file refers to Debian's own copy of the licence.
     fs::remove_file(staging.dir.join(DOC).join("LICENSE"))?;
@@ -66,7 +70,9 @@ fn library_dependencies(staging: &Staging) -> Result<String> {
     // dpkg-shlibdeps runs only in a source package.
     staging.write("debian/control", "Source: tidegate\n\nPackage: tidegate\nArchitecture: any\n")?;
     let programs = PROGRAMS.map(|name| format!("usr/bin/{name}"));
-    let found = staging.run("dpkg-shlibdeps", &[&["-O"], &programs.each_ref().map(String::as_str)[..]].concat())?;
+    let mut args = vec!["-O"];
+    args.extend(programs.iter().map(String::as_str));
+    let found = staging.run("dpkg-shlibdeps", &args)?;
     let depends = found.lines().find_map(|line| line.strip_prefix("shlibs:Depends="));
     Ok(depends.context("dpkg-shlibdeps found no libraries: build the programs for glibc")?.to_owned())
 }

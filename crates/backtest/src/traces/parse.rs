@@ -33,6 +33,7 @@ impl Format {
         }
         let keys: Vec<String> = header.iter().map(|name| key(name)).collect();
         let has = |name: &str| keys.iter().any(|key| key == name);
+        // A column that identifies each format, as `key` spells it: `at_ms` is `atms`, and `elapsed_s` is `elapseds`.
         let by_column = [
             ("billedcost", Self::Costs),
             ("spotprice", Self::SpotPrices),
@@ -65,7 +66,8 @@ pub(super) fn read_text(path: &Path) -> Result<String, BacktestError> {
 pub(super) fn table<'a>(path: &'a Path, text: &str) -> Result<Option<(Format, Table<'a>)>, BacktestError> {
     let table = if text.trim_start().starts_with(['{', '[']) { json(path, text)? } else { delimited(path, text)? };
     let Some(mut table) = table else { return Ok(None) };
-    // `--query` can rename the columns of a price history.
+    // The AWS CLI's `--query` option can rename the columns of a price history. So the usual names are inferred from
+    // the values in the first row, and each that the header lacks replaces the name of its column.
     if matches!(Format::of(&table.header), None | Some(Format::SpotPrices)) {
         let inferred = table.rows.first().and_then(spot_prices::infer_header).unwrap_or_default();
         for (column, name) in inferred.into_iter().enumerate().take(table.header.len()) {
@@ -112,8 +114,8 @@ fn delimited<'a>(path: &'a Path, text: &str) -> Result<Option<Table<'a>>, Backte
     let mut table = Table::new(path, header, Some(delimiter));
     for cells in reader(body, delimiter).records() {
         let cells = cells.map_err(|e| table.error(e, "save it as CSV"))?;
-        // The CSV reader places a record before the blank lines that precede it. They are added, or an error would name
-        // the wrong line.
+        // If blank lines precede a record, the CSV reader gives the first of them as its position. An error would then
+        // name the wrong line, so their number is added to the line number.
         let line = cells.position().map_or(0, |at| {
             let blank_lines = body.bytes().skip(at.byte() as usize).take_while(|byte| *byte == b'\n').count();
             at.line() + blank_lines as u64
@@ -129,11 +131,13 @@ fn delimited<'a>(path: &'a Path, text: &str) -> Result<Option<Table<'a>>, Backte
         if is_table_border || is_header || is_comment || is_dropped_token {
             continue;
         }
-        table.has_next_page = row.text(0) == "NEXTTOKEN";
+        // Each page but the last ends with a token. In concatenated pages, only the final row says if one is missing.
+        let is_page_token = row.text(0) == "NEXTTOKEN";
+        table.has_next_page = is_page_token;
         if (table.header.len()..row.cells.len()).any(|column| !row.text(column).is_empty()) {
             return Err(table.width_error(&row));
         }
-        if !table.has_next_page {
+        if !is_page_token {
             table.rows.push(row);
         }
     }
@@ -175,7 +179,13 @@ fn add_records(table: &mut Table, value: Value, inherited: &Map<String, Value>) 
     let cells: Vec<String> = match value {
         // `--query 'SpotPriceHistory[].[…]'` gives rows without names.
         Value::Array(items) if items.iter().any(Value::is_string) => items.iter().map(cell).collect(),
-        Value::Array(items) => return items.into_iter().for_each(|item| add_records(table, item, inherited)),
+        // Any other array is a list of records, not a row.
+        Value::Array(items) => {
+            for item in items {
+                add_records(table, item, inherited);
+            }
+            return;
+        }
         Value::Object(mut fields) => {
             let is_list = |name: &&String| matches!(key(name).as_str(), "spotpricehistory" | "history" | "data");
             let list_name = fields.keys().find(is_list).cloned();

@@ -20,7 +20,8 @@ pub enum DiscardReason {
     Absurd,
 }
 
-/// A report with a lower incarnation is accepted once the previous incarnation has been silent for this long.
+/// A prober's incarnation is the start time of its process, by its own clock. A report with a lower one than the stored
+/// report's is accepted once the stored one is this old.
 const REPLACED_AFTER: Millis = Millis(30_000);
 
 /// Maps the previous revision's target indexes to the current ones.
@@ -44,7 +45,9 @@ impl TargetMapping {
         });
         let apis = old.apis.iter().map(|api| {
             let provider = new.provider(&old.providers[api.provider.at()].name)?;
-            let at = new.apis.iter().position(|successor| ProviderApi { provider, ..api.clone() } == *successor)?;
+            let reindexed = ProviderApi { provider, ..api.clone() };
+            let at = new.apis.iter().position(|successor| *successor == reindexed)?;
+            // In a report, the provider APIs come after all endpoints.
             Some(new.endpoints.len() + at)
         });
         Self { revision: old.revision, to_new: to_new.chain(apis).collect() }
@@ -94,7 +97,8 @@ impl Reports {
         self.newest = old.map_or_else(|| vec![None; new.vantages.len()], |old| self.reindexed(old, new));
         // A deny changes a cell's fleet without a new revision. Probers may still report on the revision before, so the
         // mapping from that one is kept.
-        if new.local_cell.is_none() || old.is_none_or(|old| old.revision != new.revision) {
+        let keeps_mapping = new.local_cell.is_some() && old.is_some_and(|old| old.revision == new.revision);
+        if !keeps_mapping {
             self.previous_mapping = old.map(|old| TargetMapping::between(old, new));
         }
         self.onsets.reset(new, &self.newest);
@@ -131,14 +135,15 @@ impl Reports {
     fn insert(&mut self, fleet: &Fleet, report: IncomingReport, arrived: Mono) -> Result<bool, DiscardReason> {
         let vantage =
             Name::new(&report.vantage).ok().and_then(|n| fleet.vantage(&n)).ok_or(DiscardReason::UnknownVantage)?;
-        // After a long silence, a lower incarnation means a replacement host whose clock is behind, not a stale report.
-        let is_current = |stored: &&VantageReport| {
-            stored.incarnation == report.incarnation || arrived.since(stored.arrived) < REPLACED_AFTER
-        };
-        if let Some(stored) = self.newest[vantage.at()].as_ref().filter(is_current)
-            && (stored.incarnation, stored.sequence) >= (report.incarnation, report.sequence)
-        {
-            return Err(DiscardReason::Old);
+        if let Some(stored) = &self.newest[vantage.at()] {
+            let is_newer = (report.incarnation, report.sequence) > (stored.incarnation, stored.sequence);
+            // After a long silence, a lower incarnation means a replacement host whose clock is behind, not a stale
+            // report.
+            let is_replacement =
+                report.incarnation != stored.incarnation && arrived.since(stored.arrived) >= REPLACED_AFTER;
+            if !is_newer && !is_replacement {
+                return Err(DiscardReason::Old);
+            }
         }
         let count = fleet.targets();
         let (targets, rtt, causes) = if report.revision == fleet.revision.short() {
@@ -157,8 +162,9 @@ impl Reports {
         if fleet.references.is_empty() && self.newest[vantage.at()].as_ref().is_some_and(was_silent) {
             self.returned.insert(report.vantage.clone(), arrived);
         }
-        let has_old_failures = self.returned.get(&report.vantage).is_some_and(|at| arrived < *at + max_age)
-            && causes.iter().any(|(_, cause)| cause.is_timeout());
+        let has_just_returned = self.returned.get(&report.vantage).is_some_and(|at| arrived < *at + max_age);
+        // Only timeouts are suspect, since they are what a prober sees while its packets are being lost.
+        let has_old_failures = has_just_returned && causes.iter().any(|(_, cause)| cause.is_timeout());
         let report = VantageReport {
             vantage,
             incarnation: report.incarnation,

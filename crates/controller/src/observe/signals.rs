@@ -1,5 +1,7 @@
 //! Tracks whether each edge's latest requests to a service in a region succeeded, and what the health query reports.
 //!
+//! The health query is an operator's PromQL query (`--health-query`) whose result names failing regions and services.
+//!
 //! Unlike the statistics in `window`, these signals need no minimum number of requests and react within one report. They
 //! only confirm or contradict a prober.
 
@@ -11,6 +13,9 @@ use tidegate_domain::{
 };
 
 type Site = (RegionIx, ServiceIx);
+
+/// The upper bound on successes when an edge does not count them. Sums saturate, so they stay at this value.
+const SUCCESSES_UNKNOWN: u64 = u64::MAX;
 
 /// One edge's latest requests to one site.
 #[derive(Debug, Clone, Copy, Default)]
@@ -28,7 +33,7 @@ struct Counts {
     issued: u64,
     errors: u64,
     open: u64,
-    /// An upper bound on the successes.
+    /// An upper bound on the successes, or [`SUCCESSES_UNKNOWN`].
     successful: u64,
 }
 
@@ -36,8 +41,12 @@ impl Outcome {
     /// The outcome after one more report.
     fn next(self, counts: Counts, now: Mono) -> Self {
         let Counts { issued, errors, open, successful } = counts;
+        // Requests that were open at the last report or issued since, and are not open any more.
         let finished = issued.saturating_add(self.open).saturating_sub(open);
+        // A request that its client abandoned finishes without an error, so the count of successes is a limit too.
         let succeeded = finished.saturating_sub(errors).min(successful);
+        // Hanging requests show only in `issued`, and those from an earlier report only among the results. The larger
+        // number misses neither kind.
         let attempts = issued.max(succeeded.saturating_add(errors));
         let succeeding = succeeded > attempts / 2;
         let failed_at = match attempts {
@@ -92,7 +101,7 @@ impl Signals {
             sum.open = sum.open.saturating_add(load.open);
             // Envoy counts no successes for TCP sessions.
             let successful = if fleet.services[service.at()].listener.settings.tcp { None } else { load.successful };
-            sum.successful = sum.successful.saturating_add(successful.unwrap_or(u64::MAX));
+            sum.successful = sum.successful.saturating_add(successful.unwrap_or(SUCCESSES_UNKNOWN));
         }
         let previous = |site: &Site| before.get(site).copied().unwrap_or_default();
         let sites = counts.into_iter().map(|(site, counts)| (site, previous(&site).next(counts, now)));
@@ -122,21 +131,24 @@ impl Signals {
             return Vec::new();
         }
         // By site and group: the edges that fail, less those that succeed. The health query has no group.
-        let mut balance: BTreeMap<(Site, Option<GroupIx>), i32> = BTreeMap::new();
+        let mut net_failing_edges: BTreeMap<(Site, Option<GroupIx>), i32> = BTreeMap::new();
         for edge in self.edges.values().filter(|edge| now <= edge.at + TrafficStats::FRESH) {
             for (site, outcome) in edge.sites.iter().filter(|(site, _)| suspects.contains(site)) {
-                if outcome.succeeding || outcome.is_failing() {
-                    *balance.entry((*site, Some(edge.group))).or_default() += if outcome.succeeding { -1 } else { 1 };
+                let key = (*site, Some(edge.group));
+                if outcome.is_failing() {
+                    *net_failing_edges.entry(key).or_default() += 1;
+                } else if outcome.succeeding {
+                    *net_failing_edges.entry(key).or_default() -= 1;
                 }
             }
         }
         if !self.queried.is_empty() && now <= self.queried_at + TrafficStats::WINDOW {
             for site in suspects.iter().filter(|site| self.fails_query(fleet, **site)) {
-                balance.insert((*site, None), 1);
+                net_failing_edges.insert((*site, None), 1);
             }
         }
-        let mut signals = Vec::with_capacity(balance.len());
-        for ((site, group), net_failing) in balance {
+        let mut signals = Vec::with_capacity(net_failing_edges.len());
+        for ((site, group), net_failing) in net_failing_edges {
             let (region, service) = site;
             signals.push(SiteSignal { region, service, group, failing: net_failing > 0 });
         }
@@ -168,12 +180,15 @@ mod tests {
     use super::*;
     use tidegate_domain::Millis;
 
-    /// The signal after reports of (issued, errors, open), one second apart.
+    /// Whether the edge is failing after reports of (issued, errors, open), one second apart. `None` if it gives no
+    /// signal either way.
     fn failing_after(reports: &[(u64, u64, u64)]) -> Option<bool> {
-        let step = |outcome: Outcome, (second, &(issued, errors, open)): (u64, &(u64, u64, u64))| {
-            outcome.next(Counts { issued, errors, open, successful: u64::MAX }, Mono(0) + Millis(second * 1_000))
-        };
-        let outcome = (1..).zip(reports).fold(Outcome::default(), step);
+        let mut outcome = Outcome::default();
+        let mut now = Mono(0);
+        for &(issued, errors, open) in reports {
+            now = now + Millis(1_000);
+            outcome = outcome.next(Counts { issued, errors, open, successful: SUCCESSES_UNKNOWN }, now);
+        }
         (outcome.succeeding || outcome.is_failing()).then_some(outcome.is_failing())
     }
 

@@ -8,6 +8,9 @@ use crate::storage::outbox::Outbox;
 use tidegate_domain::{Fleet, Wall};
 use tidegate_store::record::EventKind;
 
+/// The ID in the reply to a command that starts neither a drain nor a rollout.
+const NO_ID: u64 = 0;
+
 /// Records the invitation without changing the plan. The I/O task creates the token.
 pub(crate) fn request_invite(
     fleet: &Fleet,
@@ -25,12 +28,13 @@ pub(crate) fn request_invite(
     };
     let message = format!("the token lets one prober join as {vantage}, once");
     out.note(now, &requester.by, &requester.reason, EventKind::ProberInvited { vantage, until });
-    Ok(CommandAction::Reply(CommandReply::applied(0, vec![message])))
+    Ok(CommandAction::Reply(CommandReply::applied(NO_ID, vec![message])))
 }
 
 /// Journals a command that the caller carries out once it is stored.
 pub(crate) fn journal_command(cx: Context, requester: &Requester, event: EventKind) -> CommandAction {
     let events = vec![requester.event(event)];
-    // Include the unchanged intents, because only a change with intents is answered after its write.
+    // The caller must not act before the event is stored, and only a command that sets the intents (the operators'
+    // drains, pauses and other overrides) is answered after its write. So this sets them to their current value.
     CommandAction::set_intents(cx.current.intents.clone(), events, CommandReply::unchanged(Vec::new()))
 }

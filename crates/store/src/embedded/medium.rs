@@ -25,7 +25,8 @@ pub trait Medium: fmt::Debug + Send {
     fn open(&mut self) -> io::Result<Backend>;
     /// Size of the database in bytes.
     fn size(&self) -> io::Result<u64>;
-    /// Fills the reserve up to `bytes`, allocated on disk. Never shrinks it on a full disk.
+    /// Grows or shrinks the reserve to `bytes`, allocated on disk. If the disk is too full to grow it, it keeps the
+    /// space that it has.
     fn fill_reserve(&mut self, bytes: u64) -> io::Result<()>;
     /// Shrinks the reserve to `to` bytes, freeing the rest.
     fn cut_reserve(&mut self, to: u64) -> io::Result<()>;
@@ -193,7 +194,8 @@ impl Medium for Files {
         std::fs::metadata(self.reserve()).map_or(0, |m| m.len())
     }
     fn record_revision(&mut self, revision: u64) {
-        // A failure is not fatal. If an old copy is put back, only the edges will then detect it.
+        // A failure is not fatal, but the server may then not recognise an old copy that is put back. Edges still
+        // would, because that copy's plans have lower generations than the ones that they hold.
         let _ = replace(&self.newest(), format!("{revision}\n").as_bytes());
     }
     fn recorded_revision(&self) -> Result<u64, StoreError> {
