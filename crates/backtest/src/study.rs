@@ -8,7 +8,7 @@ use crate::market::{Market, MoveUnit};
 use crate::oracle::Oracle;
 use crate::recipe::{Options, Recipe, Series, series};
 use crate::replay::{Replay, Step, replay};
-use crate::score::{PathScorer, Score};
+use crate::score::PathScorer;
 use crate::summary::{Role, Row, summarise};
 use crate::{BacktestError, DAY, FORMAT, Policy, Traces, dollars, fleets, input_error, layouts};
 use rayon::prelude::*;
