@@ -234,11 +234,13 @@ pub(crate) fn seaweedfs() -> Result<()> {
 }
 
 pub(crate) fn protoc() -> Result<()> {
-    if succeeds("protoc", &["--version"]) {
+    // Debian packages the standard `.proto` files apart from the compiler.
+    let imports = ["--descriptor_set_out=/dev/null", "google/protobuf/descriptor.proto"];
+    if succeeds("protoc", &imports) {
         return Ok(());
     }
-    eprintln!("missing: protoc (Debian package protobuf-compiler): release 0.1.0 needs it to build");
-    apt(&["protobuf-compiler"])
+    eprintln!("missing: protoc (Debian packages protobuf-compiler, libprotobuf-dev): release 0.1.0 needs it to build");
+    apt(&["protobuf-compiler", "libprotobuf-dev"])
 }
 
 pub(crate) fn cargo_deny() -> Result<()> {
