@@ -44,10 +44,15 @@ pub(crate) const DATABASE_REGIONS: [Region; 3] = [
     Region { name: "azure/westeurope", jurisdiction: "NL" },
 ];
 
+/// The probers that run: one in the region that fails, and one elsewhere in each cloud. Every probe is a full mTLS
+/// handshake, and with the example's eight probers those took a third of the scenario's processor time.
+const VANTAGES: [&str; 4] = ["aws-1", "aws-2", "azure-1", "gcp-1"];
+
 /// The example `payroll-kubernetes`, without its prices.
 pub(crate) fn fleet() -> Result<FleetConfig> {
     let files = [("places.yaml", LOCATIONS), ("service.yaml", SERVICE), ("kubernetes.yaml", KUBERNETES)];
     let mut config = fleet_dir::example_with(&files)?;
+    config.fleet.vantages.retain(|vantage| VANTAGES.contains(&vantage.name.as_str()));
     config.policy.push(("kubernetes.yaml".to_owned(), KUBERNETES.to_owned()));
     Ok(FleetConfig { keep_demand: true, ..config })
 }
