@@ -14,9 +14,9 @@ const FUZZING: &str = "edge-proxy/fuzzing,health-prober/fuzzing,replica-agent/fu
 
 pub(crate) fn ci() -> Result<()> {
     timed("formatting", || run("cargo", &["fmt", "--all", "--", "--check"]))?;
-    timed("setup", || setup::setup(Purpose::Tests, false))?;
+    timed("system packages", || setup::system_packages(Purpose::Tests, false))?;
     timed("tidy", tidy::tidy)?;
-    timed("clippy", clippy)?;
+    timed("clippy and setup", clippy_during_setup)?;
     timed("rustdoc", rustdoc)?;
     timed("tsc and eslint", || run("npm", &["run", "--silent", "--prefix", "console", "check"]))?;
     timed("the build", test::build)?;
@@ -29,6 +29,16 @@ fn timed(name: &str, step: impl FnOnce() -> Result<()>) -> Result<()> {
     step()?;
     eprintln!("ci: {name} passed in {} s", began.elapsed().as_secs());
     Ok(())
+}
+
+/// The rest of the setup mostly waits for downloads, so it runs beside the longest lint.
+fn clippy_during_setup() -> Result<()> {
+    std::thread::scope(|scope| {
+        let installing = scope.spawn(|| setup::setup(Purpose::Tests, false));
+        let linted = clippy();
+        let installed = installing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        linted.and(installed)
+    })
 }
 
 /// Lints all targets, which include the slow suites and the benchmarks.
