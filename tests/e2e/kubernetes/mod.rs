@@ -1,7 +1,7 @@
 //! Tests against two real control planes with fake nodes, the shipped RBAC and the shipped admission policy.
 //!
 //! The cases in `fleet` run all of Tidegate. The others run `cluster-agent` against fake servers. A control plane is
-//! expensive, so all cases share the two: each has its own namespace, and they run concurrently.
+//! expensive, so the cases of a test share the two: each has its own namespace, and they run concurrently.
 //! `TIDEGATE_CASES=text,text` runs only the cases, and groups of cases, whose names contain one of the texts.
 
 /// Runs the cases concurrently, and reports every failure.
@@ -63,6 +63,12 @@ async fn agent_alone(a: &Cluster, b: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn agent_discovers_and_scales_workloads_within_its_permissions() -> Result<()> {
+    let Some((a, b)) = Cluster::start_two().await? else { return Ok(()) };
+    concurrently!(agent_alone(&a, &b))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn workloads_move_and_survive_faults() -> Result<()> {
     let Some((mut a, b)) = Cluster::start_two().await? else { return Ok(()) };
     let shared = concurrently!(
@@ -72,18 +78,17 @@ async fn workloads_move_and_survive_faults() -> Result<()> {
         fleet::outages::outage_sheds_by_priority([&a, &b]),
         fleet::outages::restarted_server_keeps_the_addresses_of_an_absent_agent([&a, &b]),
     );
-    let agent = concurrently!(agent_alone(&a, &b));
     // These disturb a whole cluster.
     let last = concurrently!(
         fleet::outages::api_outage_changes_nothing(&mut a, &b, Duration::from_secs(20)),
         faults::missing_cluster_role_hides_only_headroom(&b),
         faults::hundred_thousand_endpoints_fit_in_memory(&b),
     );
-    shared.and(agent).and(last)
+    shared.and(last)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes three minutes; the default test has the same case with an outage of 20 s"]
+#[ignore = "takes three minutes; another test has the same case with an outage of 20 s"]
 async fn api_outage_of_two_minutes_changes_nothing() -> Result<()> {
     let Some((mut a, b)) = Cluster::start_two().await? else { return Ok(()) };
     fleet::outages::api_outage_changes_nothing(&mut a, &b, Duration::from_mins(2)).await

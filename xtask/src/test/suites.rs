@@ -55,7 +55,7 @@ const SUITES: &[Suite] = &[
         package: END_TO_END,
         modules: &["databases"],
         also_by_default: &[
-            "databases::failover::paused_primary_resumes_as_standby",
+            "databases::routes::loss_of_region_and_primary_appears_in_one_report",
             "databases::mysql::group_obeys_lag_residency_and_errant_checks_and_survives_a_total_outage",
         ],
     },
@@ -67,7 +67,7 @@ const SUITES: &[Suite] = &[
         also_by_default: &[
             "kubernetes::helm::bad_values_are_refused_with_their_cause",
             "kubernetes::helm::charts_pass_lint_and_programs_accept_their_flags",
-            "kubernetes::workloads_move_and_survive_faults",
+            "kubernetes::agent_discovers_and_scales_workloads_within_its_permissions",
         ],
     },
     Suite {
