@@ -9,6 +9,7 @@ use crate::setup::{self, Purpose};
 use anyhow::{Context, Result, ensure};
 use nextest::Nextest;
 use report::Report;
+use std::io::Write;
 use suites::Selection;
 
 #[derive(Debug, Default, clap::Args)]
@@ -61,7 +62,8 @@ pub(crate) fn test(options: &Options) -> Result<()> {
     }
     let run = nextest.run(&selection.filterset(), filter, runnable.len())?;
     let report = Report::new(&run.junit, &ignored)?;
-    println!("{report}");
+    // A reader that has gone away, such as `head`, must not change the result of the tests.
+    let _ = writeln!(std::io::stdout(), "{report}");
     ensure!(run.status.success(), "the tests failed");
     let finished = report.finished();
     ensure!(finished == runnable.len(), "{} tests were selected, but {finished} ran", runnable.len());

@@ -5,7 +5,7 @@ use crate::shell::{command, output, root};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
@@ -104,12 +104,17 @@ fn show_progress(log: impl BufRead, count: usize) -> Result<()> {
         if status.starts_with("PASS [") {
             finished += 1;
         } else if !status.starts_with("Summary [") {
-            eprintln!("{line}");
+            print_log(&line);
         }
         if last_shown.elapsed() >= PROGRESS_INTERVAL {
-            eprintln!("{finished} of {count} tests are done after {} s", began.elapsed().as_secs());
+            print_log(&format!("{finished} of {count} tests are done after {} s", began.elapsed().as_secs()));
             last_shown = Instant::now();
         }
     }
     Ok(())
+}
+
+/// Prints to standard error. `eprintln!` would panic if the reader has gone away, and leave nextest running.
+fn print_log(line: &str) {
+    let _ = writeln!(std::io::stderr(), "{line}");
 }
