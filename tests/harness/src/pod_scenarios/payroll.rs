@@ -45,7 +45,7 @@ pub(crate) const DATABASE_REGIONS: [Region; 3] = [
 ];
 
 /// The probers that run: one in the region that fails, and one elsewhere in each cloud. Every probe is a full mTLS
-/// handshake, and with the example's eight probers those took a third of the scenario's processor time.
+/// handshake. With the example's eight, probers and backends take over a quarter of the scenario's processor time.
 const VANTAGES: [&str; 4] = ["aws-1", "aws-2", "azure-1", "gcp-1"];
 
 /// The example `payroll-kubernetes`, without its prices.
