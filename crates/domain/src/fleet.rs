@@ -2,6 +2,7 @@
 
 use crate::cell::Cell;
 use crate::economics::Economics;
+use crate::edge::Ingress;
 use crate::ids::{
     AreaIx, ClassIx, GroupIx, Jurisdiction, Name, ProviderIx, RegionIx, RegionName, Revision, ServiceIx, VantageIx,
 };
@@ -40,6 +41,8 @@ pub struct Fleet {
     pub references: Vec<ReferenceHost>,
     /// Client groups: edges that get the same splits.
     pub groups: Vec<ClientGroup>,
+    /// Edges, and the DNS names that lead to them.
+    pub ingress: Ingress,
     pub rules: SafetyRules,
     /// Cost and carbon settings. If `None`, every class is routed by rings and `cost_per_million`.
     pub economics: Option<Economics>,
@@ -63,10 +66,10 @@ pub struct ControlPlane {
 }
 
 impl Fleet {
-    /// Number of targets in a vantage report: the endpoints, then the provider APIs.
+    /// Number of targets in a vantage report: the endpoints, the provider APIs, then the edges' addresses.
     #[must_use]
     pub fn targets(&self) -> usize {
-        self.endpoints.len() + self.apis.len()
+        self.first_edge_target() + self.ingress.target_count()
     }
     /// Whether the cost model decides where the class runs.
     #[must_use]

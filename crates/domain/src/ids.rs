@@ -146,4 +146,8 @@ index! {
     PlacementIx(u32);
     /// Position in [`crate::Kubernetes::pools`].
     PoolIx(u32);
+    /// Position in [`crate::Ingress::edges`].
+    EdgeIx(u16);
+    /// Position in [`crate::Ingress::names`].
+    DnsNameIx(u16);
 }

@@ -1,7 +1,7 @@
 //! Operator intents. An intent is only an input: the planning cycle decides whether and how to satisfy it.
 
 use crate::fleet::Fleet;
-use crate::ids::{EndpointIx, ProviderIx, RegionIx, ServiceIx};
+use crate::ids::{DnsNameIx, EdgeIx, EndpointIx, ProviderIx, RegionIx, ServiceIx};
 use crate::observation::Observations;
 use crate::time::{Millis, Wall};
 use crate::verdict::Subject;
@@ -19,6 +19,8 @@ pub enum Scope {
     Region(RegionIx),
     /// One endpoint. Its region keeps serving from the others.
     Endpoint(EndpointIx),
+    /// One client group. DNS names stop leading to it.
+    Edge(EdgeIx),
 }
 
 impl Scope {
@@ -36,31 +38,41 @@ impl Scope {
                 Self::Provider(_) => false,
                 Self::Region(region) => self.covers(fleet, region),
                 Self::Endpoint(endpoint) => self.covers(fleet, fleet.endpoints[endpoint.at()].region),
+                Self::Edge(edge) => {
+                    fleet.ingress.edges[edge.at()].region.is_some_and(|region| self.covers(fleet, region))
+                }
             }
     }
 
-    /// The name that commands accept: `aws`, `aws/us-east-1` or `endpoint:web-1`.
+    /// The name that commands accept: `aws`, `aws/us-east-1`, `endpoint:web-1` or `group:edge-de`.
     #[must_use]
     pub fn name(self, fleet: &Fleet) -> String {
-        let prefix = if matches!(self, Self::Endpoint(_)) { Self::ENDPOINT_PREFIX } else { "" };
-        format!("{prefix}{}", fleet.subject_name(self.into()))
+        match self {
+            Self::Provider(provider) => fleet.providers[provider.at()].name.to_string(),
+            Self::Region(region) => fleet.regions[region.at()].name.to_string(),
+            Self::Endpoint(endpoint) => format!("{}{}", Self::ENDPOINT_PREFIX, fleet.endpoints[endpoint.at()].name),
+            Self::Edge(edge) => format!("{}{}", Self::GROUP_PREFIX, fleet.ingress.edges[edge.at()].group),
+        }
+    }
+
+    /// The target as the subject of a verdict. `None` for an edge, which has an [`crate::EdgeVerdict`] instead.
+    #[must_use]
+    pub fn subject(self) -> Option<Subject> {
+        match self {
+            Self::Provider(provider) => Some(Subject::Provider(provider)),
+            Self::Region(region) => Some(Subject::Region(region)),
+            Self::Endpoint(endpoint) => Some(Subject::Endpoint(endpoint)),
+            Self::Edge(_) => None,
+        }
     }
 
     /// Tells an endpoint's name from a provider's.
     pub const ENDPOINT_PREFIX: &str = "endpoint:";
+    /// Tells a client group's name from a provider's.
+    pub const GROUP_PREFIX: &str = "group:";
 }
 
-impl From<Scope> for Subject {
-    fn from(scope: Scope) -> Self {
-        match scope {
-            Scope::Provider(p) => Self::Provider(p),
-            Scope::Region(r) => Self::Region(r),
-            Scope::Endpoint(e) => Self::Endpoint(e),
-        }
-    }
-}
-
-/// One operator's request to move all traffic away from a provider, region or endpoint.
+/// One operator's request to move all traffic away from a provider, region, endpoint or client group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Drain {
     /// Unique and increasing.
@@ -92,6 +104,15 @@ impl Drain {
     #[must_use]
     pub fn covers(&self, fleet: &Fleet, service: ServiceIx, region: RegionIx) -> bool {
         self.scope.covers(fleet, region) && self.service.is_none_or(|only| only == service)
+    }
+
+    /// Whether the drain takes `edge` away from the DNS name. A drain that is limited to a service does so only if the
+    /// name serves no other service, because DNS cannot move a part of a name's clients.
+    #[must_use]
+    pub fn covers_edge(&self, fleet: &Fleet, name: DnsNameIx, edge: EdgeIx) -> bool {
+        let classes = &fleet.ingress.names[name.at()].classes;
+        let is_only_service = |service| classes.iter().all(|class| fleet.classes[class.at()].service == service);
+        self.scope.contains(fleet, Scope::Edge(edge)) && self.service.is_none_or(is_only_service)
     }
 }
 

@@ -11,6 +11,8 @@ pub mod cost;
 pub mod cost_state;
 pub mod database;
 pub mod economics;
+pub mod edge;
+pub mod edge_plan;
 pub mod fleet;
 pub mod ids;
 pub mod intent;
@@ -49,13 +51,20 @@ pub use database::{
     MemberId, MemberSet, PrimarySample, SyncMode, WalPosition,
 };
 pub use economics::{Budget, CarbonMethod, Economics, GB, InstancePool, PriceTier, Tariff, Workload};
+pub use edge::{
+    ALIVE_PATH, AreaLocations, ClassDemand, DnsName, DnsServer, DnsZone, Edge, EdgeLocation, EdgeTarget, EdgeWeight,
+    Ingress, PublicAddress, SERVE_PATH,
+};
+pub use edge_plan::{
+    DnsPlan, EarlierDemand, EdgeShare, EdgeState, EdgeStatus, EdgeVerdict, NamePlan, NameStep, PlannedDemand,
+};
 pub use fleet::{
     Area, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck,
     Permitted, Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service, UserPath, Vantage,
 };
 pub use ids::{
-    AreaIx, ClassIx, ClusterIx, EndpointIx, GroupIx, Jurisdiction, Name, NameError, PlacementIx, PoolIx, ProviderIx,
-    RegionIx, RegionName, Revision, ServiceIx, VantageIx,
+    AreaIx, ClassIx, ClusterIx, DnsNameIx, EdgeIx, EndpointIx, GroupIx, Jurisdiction, Name, NameError, PlacementIx,
+    PoolIx, ProviderIx, RegionIx, RegionName, Revision, ServiceIx, VantageIx,
 };
 pub use intent::{ApiOverride, Automation, AutomationSwitch, Drain, Intents, Principal, Restore, Scope};
 pub use ipnet::IpNet;

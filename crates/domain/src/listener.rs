@@ -30,6 +30,9 @@ pub struct ListenerSettings {
     pub max_header_kib: Option<u32>,
     pub headers_timeout: Option<Millis>,
     pub idle_timeout: Option<Millis>,
+    /// A port on which edges answer only the health URLs, in plain HTTP. A listener needs one if probers and DNS
+    /// providers cannot send it a request: it relays TCP, or requires a client certificate or the PROXY protocol.
+    pub health_port: Option<u16>,
 }
 
 /// The gateways whose class header and `X-Forwarded-*` headers are trusted.

@@ -131,7 +131,7 @@ pub struct VantageReport {
     /// Arrival time at this server, by the server's clock. Set only once.
     pub arrived: Mono,
     pub local_health: VantageHealth,
-    /// Indexed by target: the endpoints, then the provider APIs. Targets beyond the end of the list are unseen.
+    /// Indexed by target: endpoints, provider APIs, then edges. Targets beyond the end of the list are unseen.
     pub targets: Vec<TargetState>,
     /// Indexed like `targets`.
     pub rtt: Vec<RttClass>,

@@ -1,5 +1,6 @@
 //! The routing plan: the weights of every class for every client group.
 
+use crate::edge_plan::DnsPlan;
 use crate::ids::{ClassIx, EndpointIx, GroupIx, PoolIx, RegionIx, Revision};
 use crate::pods::Replicas;
 use crate::units::Bps;
@@ -76,6 +77,7 @@ pub struct Plan {
     /// Sorted by class, then group. The splits keep the share that their demand needs, so that pods are still started
     /// for that demand, and so that it applies again when load reports stop.
     pub measured_shed: Vec<MeasuredShed>,
+    pub dns: DnsPlan,
 }
 impl Plan {
     /// The plan that proxies enforce: its splits shed what [`Self::measured_shed`] says.

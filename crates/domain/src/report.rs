@@ -2,7 +2,9 @@
 //! `explain` and the API all use the same `Reason`.
 
 use crate::cost::CostDecision;
-use crate::ids::{ClassIx, ClusterIx, GroupIx, Jurisdiction, PoolIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
+use crate::ids::{
+    ClassIx, ClusterIx, DnsNameIx, EdgeIx, GroupIx, Jurisdiction, PoolIx, ProviderIx, RegionIx, ServiceIx, VantageIx,
+};
 use crate::mask::MoveKind;
 use crate::pods::{PoolProblem, PoolReport};
 use crate::time::Millis;
@@ -178,6 +180,12 @@ pub enum Alarm {
     ClusterUnreachable { cluster: ClusterIx, api_error: String },
     /// A workload has a problem in a cluster.
     Workload { pool: PoolIx, problem: PoolProblem },
+    /// An edge that a DNS name lists is Down.
+    EdgeDown { edge: EdgeIx },
+    /// No permitted edge of the name is usable, so it answers with those that it has (fail open within residency).
+    NameFailsOpen { name: DnsNameIx },
+    /// Every edge of the name is forbidden, so it has no answer.
+    NameForbidden { name: DnsNameIx },
     /// The plan linter found a violation, so the previous plan stays active.
     PlanRefused { violation: String },
 }

@@ -1,5 +1,6 @@
 //! The planner's state between cycles, and the complete input and output of a cycle, which is the unit of replay.
 
+use crate::edge_plan::{EdgeState, EdgeVerdict};
 use crate::fleet::Fleet;
 use crate::ids::{ClassIx, EndpointIx, GroupIx, RegionIx, ServiceIx};
 use crate::mask::{MoveKind, PolicyMask};
@@ -192,6 +193,7 @@ pub struct PlannerState {
     pub low_visibility: Vec<LowVisibility>,
     /// Indexed by pool.
     pub pools: Vec<PoolState>,
+    pub edges: EdgeState,
 }
 
 /// The input of a planning cycle. A replay starts from its encoded form.
@@ -214,6 +216,8 @@ pub struct CycleOutput {
     pub state: PlannerState,
     /// Verdicts: providers, regions, endpoints, each in index order.
     pub verdicts: Vec<Verdict>,
+    /// One for each edge that is probed, in index order.
+    pub edge_verdicts: Vec<EdgeVerdict>,
     pub report: CycleReport,
     /// The earliest time at which a cycle on the same observations could give a different result. `None` if only new
     /// input can.

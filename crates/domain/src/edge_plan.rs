@@ -1,0 +1,146 @@
+//! The part of a plan that sends clients to edges, and the planner's state and verdicts behind it.
+
+use crate::ids::{ClassIx, DnsNameIx, EdgeIx, GroupIx};
+use crate::state::EndpointHealth;
+use crate::time::Mono;
+use crate::units::{Bps, MilliRps};
+use crate::verdict::{Health, Vote};
+
+/// Where each DNS name leads. Empty in a fleet without edges.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct DnsPlan {
+    /// Sorted by name. A plan remapped to another fleet may lack some names.
+    pub names: Vec<NamePlan>,
+    /// Positions in [`crate::Ingress::targets`] of addresses that answers omit, because they are Down while their edge
+    /// has a live one. Sorted.
+    pub excluded_targets: Vec<u32>,
+    /// Edges that keep serving, but ask their clients to reconnect, so that those resolve their name again. Sorted.
+    pub recycling: Vec<EdgeIx>,
+    /// The demand planned for groups that have taken over or lost clients. It replaces their own. Sorted by class and
+    /// group.
+    pub demand: Vec<PlannedDemand>,
+}
+
+/// The edges of one DNS name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamePlan {
+    pub name: DnsNameIx,
+    /// One for each edge in the name's tiers, sorted by edge. The shares sum to 10,000, unless every edge is forbidden.
+    pub edges: Vec<EdgeShare>,
+}
+
+/// An edge's part in the answers for one name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EdgeShare {
+    pub edge: EdgeIx,
+    pub status: EdgeStatus,
+    /// Always zero if the edge is forbidden. An edge with another unusable status has a share while a drain is in
+    /// progress, or if the name has no usable edge.
+    pub share: Bps,
+}
+
+/// Whether a name can use an edge. If several reasons apply, the last one in this list is given.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum EdgeStatus {
+    /// With no share, it is held in reserve.
+    Usable,
+    /// It has nowhere to route one of the name's classes, while another edge has.
+    NoRoute,
+    Drained,
+    Down,
+    /// One of the name's classes may not enter its country.
+    Forbidden,
+}
+
+/// The demand for which a class is planned at a client group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PlannedDemand {
+    pub class: ClassIx,
+    pub group: GroupIx,
+    pub load: MilliRps,
+    /// The part of `load` that comes from withdrawn edges.
+    pub inherited: MilliRps,
+}
+
+impl EdgeStatus {
+    /// The value in the API.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Usable => "usable",
+            Self::NoRoute => "no-route",
+            Self::Drained => "drained",
+            Self::Down => "down",
+            Self::Forbidden => "forbidden",
+        }
+    }
+}
+
+impl EdgeShare {
+    /// Whether the edge's health URL for this name answers 200: it has a share, or is held in reserve.
+    #[must_use]
+    pub fn is_offered(&self) -> bool {
+        self.share > Bps::ZERO || self.status == EdgeStatus::Usable
+    }
+}
+
+impl NamePlan {
+    #[must_use]
+    pub fn edge(&self, edge: EdgeIx) -> Option<&EdgeShare> {
+        self.edges.iter().find(|share| share.edge == edge)
+    }
+}
+
+impl DnsPlan {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    #[must_use]
+    pub fn name(&self, name: DnsNameIx) -> Option<&NamePlan> {
+        self.names.iter().find(|plan| plan.name == name)
+    }
+}
+
+/// What the planner remembers about edges between cycles.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct EdgeState {
+    /// Indexed like [`crate::Ingress::targets`].
+    pub targets: Vec<EndpointHealth>,
+    /// The last voluntary step of each name, sorted by name.
+    pub steps: Vec<NameStep>,
+    /// The demand that groups had before clients moved between them, sorted by class and group. Without it, the clients
+    /// that have arrived at a receiver would be counted both as measured and as inherited.
+    pub earlier_demand: Vec<EarlierDemand>,
+}
+
+/// When a drain or a failback last changed a name's shares.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NameStep {
+    pub name: DnsNameIx,
+    pub at: Mono,
+}
+
+/// The demand of a class at a client group while every edge had its configured share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EarlierDemand {
+    pub class: ClassIx,
+    pub group: GroupIx,
+    pub load: MilliRps,
+}
+
+/// A verdict on a probed edge. It is Down if all its addresses are. It never counts towards a verdict on a region.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EdgeVerdict {
+    pub edge: EdgeIx,
+    pub health: Health,
+    /// When the verdict last changed, by the server's monotonic clock.
+    pub since: Mono,
+    /// Number of eligible voters.
+    pub eligible: u16,
+    /// Number of eligible voters that agree with `health`.
+    pub agreeing: u16,
+    /// One per voter, sorted by vantage. Empty while the edge is Healthy.
+    pub votes: Vec<Vote>,
+}
