@@ -21,5 +21,6 @@ pub(crate) mod sample;
 pub(crate) mod signals;
 pub(crate) mod solver;
 pub(crate) mod sorted;
+pub(crate) mod streaks;
 pub(crate) mod wants;
 pub(crate) mod window;

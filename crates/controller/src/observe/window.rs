@@ -8,12 +8,13 @@ use crate::observe::config_diff::AffectedRequests;
 use crate::observe::names::NameIndex;
 use crate::observe::outliers::{self, EndpointTotals, OutlierSplit};
 use crate::observe::sample::{RequestCounts, Site};
+use crate::observe::streaks::FailureStreaks;
 use crate::observe::{canary, sorted};
 use crate::protocol::input::{ClassLoad, LoadEvent};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::slice;
 use tidegate_domain::{
-    ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, PassiveFailure, TrafficStats,
+    ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, PassiveFailure, RegionIx, TrafficStats,
 };
 use tidegate_planner::canary::RequestStats;
 
@@ -98,6 +99,7 @@ impl WindowTotals {
 pub(crate) struct Edge {
     group: GroupIx,
     reports: VecDeque<Report>,
+    streaks: FailureStreaks,
 }
 
 impl Edge {
@@ -216,7 +218,8 @@ impl TrafficWindow {
             |load: &ClassLoad| Some((names.class(&load.class)?, canary::request_stats(slice::from_ref(load))));
         let late = classes.iter().any(|class| class.interval > LATE);
         let classes = sorted::folded(classes.iter().filter_map(by_class).collect(), RequestStats::append);
-        let known = self.edges.entry(edge.clone()).or_insert_with(|| Edge { group, reports: VecDeque::new() });
+        let new_edge = || Edge { group, reports: VecDeque::new(), streaks: FailureStreaks::default() };
+        let known = self.edges.entry(edge.clone()).or_insert_with(new_edge);
         known.group = group;
         // A stalled edge times out on responses that were waiting for it, and then sends its backlog in one burst.
         // Neither says anything about a region, so errors and latencies are dropped from a late report and the next.
@@ -228,6 +231,7 @@ impl TrafficWindow {
                 *counts = counts.successes();
             }
         }
+        known.streaks.record(&sites, now);
         known.reports.push_back(Report { at: now, late, stats, classes, sites, endpoints });
         if known.reports.len() > REPORTS_MAX {
             known.reports.pop_front();
@@ -325,8 +329,45 @@ impl TrafficWindow {
             sums.retain(|(site, _), _| !split_sites.contains_key(site));
             sums.extend(split_sites.into_values().flatten().map(|t| (((t.service, t.region), t.group), t)));
         }
+        for row in self.streak_traffic(&sums, now) {
+            let key = ((row.service, row.region), row.group);
+            let mut sum = sums.remove(&key);
+            accumulate(&mut sum, Some(row));
+            sums.extend(sum.map(|sum| (key, sum)));
+        }
         outlier_rows.sort_unstable();
         (sums.into_values().collect(), outlier_rows)
+    }
+
+    /// Returns a row for each edge that sends a site too few requests to be in `measured`, and sees them all fail.
+    ///
+    /// Among many edges a few see several failures in a row by chance, so a site is left out if any edge has a success
+    /// there. It is also left out if no other region is measured, since the requests may then fail everywhere.
+    fn streak_traffic(&self, measured: &BTreeMap<(Site, GroupIx), TrafficStats>, now: Mono) -> Vec<TrafficStats> {
+        let in_window = |edge: &Edge, site: Site| edge.totals(RowSelector::Rest(site, &[]), now).sum;
+        let mut rows: BTreeMap<Site, Vec<TrafficStats>> = BTreeMap::new();
+        for edge in self.edges.values() {
+            for (site, sum) in edge.streaks.lasting(now) {
+                if in_window(edge, site).issued >= TrafficStats::SAMPLES_MIN {
+                    continue;
+                }
+                let (service, region) = site;
+                let totals = WindowTotals { sum, ..WindowTotals::default() };
+                let row = edge_traffic((edge.group, service, region), &totals, None, 1, now);
+                rows.entry(site).or_default().extend(row);
+            }
+        }
+        let has_success = |site: Site| {
+            let mut counts = self.edges.values().map(|edge| in_window(edge, site));
+            counts.any(|sum| sum.issued > sum.errors)
+        };
+        let has_measured_sibling = |(service, region): Site| {
+            let first_key = ((service, RegionIx(0)), GroupIx(0));
+            let later_rows = measured.range(first_key..).map(|(_, row)| row);
+            later_rows.take_while(|row| row.service == service).any(|row| row.region != region)
+        };
+        rows.retain(|site, _| has_measured_sibling(*site) && !has_success(*site));
+        rows.into_values().flatten().collect()
     }
 
     /// Sums traffic per site and group.

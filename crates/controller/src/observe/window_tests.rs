@@ -73,6 +73,67 @@ fn recent_error_run_overrides_the_window_once_it_has_lasted() {
     assert_eq!(measure(&[(9, 9), (0, 0), (0, 0)], 6_000), (0, 0, 18));
 }
 
+/// Some requests of one edge to [`REGION`], in one report.
+#[derive(Clone, Copy)]
+struct Sent {
+    edge: &'static str,
+    second: u64,
+    issued: u64,
+    errors: u64,
+}
+
+/// The edges `a` and `b` eject two endpoints in the first second, and try them again after 5 s and 15 s.
+fn ejection_and_retries() -> Vec<Sent> {
+    let of_edge = |edge: &'static str| {
+        let retry = |second: u64| Sent { edge, second, issued: 2, errors: 2 };
+        [Sent { edge, second: 0, issued: 200, errors: 6 }, retry(5), retry(15)]
+    };
+    [of_edge("a"), of_edge("b")].concat()
+}
+
+/// The row of [`REGION`] after `last_second`. Each second, each edge also has `elsewhere` successes in another region.
+fn row_after(sent: &[Sent], elsewhere: u64, last_second: u64) -> Option<TrafficStats> {
+    let fleet = fleet();
+    let mut regions = fleet.regions.iter().map(|region| region.name.to_string());
+    let sibling = regions.find(|name| name != REGION).unwrap();
+    let mut window = TrafficWindow::default();
+    for second in 0..=last_second {
+        for edge in ["a", "b", "c"] {
+            let own = sent.iter().filter(|sent| sent.edge == edge && sent.second == second);
+            let mut loads: Vec<RegionLoad> = own.map(|sent| region_load(REGION, sent.issued, sent.errors)).collect();
+            loads.push(region_load(&sibling, elsewhere, 0));
+            let classes = loads.into_iter().map(|load| class_load("payroll/eu", load)).collect();
+            record(&mut window, &fleet, &reported(edge, 1, classes), second * 1_000);
+        }
+        window.expire(at(second * 1_000));
+    }
+    let (traffic, _) = window.traffic(at(last_second * 1_000));
+    traffic.into_iter().find(|row| fleet.regions[row.region.at()].name.to_string() == REGION)
+}
+
+#[test]
+fn ejected_site_that_fails_every_retry_is_failing() {
+    let sent = ejection_and_retries();
+    assert_eq!(row_after(&sent, 100, 9), None, "it has failed only one retry");
+    let row = row_after(&sent, 100, 15).unwrap();
+    assert_eq!((row.edges, row.failing, row.issued, row.errors), (2, 2, 8, 8));
+    assert_eq!(row_after(&sent, 100, 20), Some(row));
+    assert_eq!(row_after(&sent, 100, 21), None, "its last failure has left the window");
+}
+
+#[test]
+fn few_failures_count_only_if_they_are_unbroken_and_the_site_is_to_blame() {
+    let with = |more: Sent| [ejection_and_retries(), vec![more]].concat();
+    let success = |edge: &'static str, second: u64| with(Sent { edge, second, issued: 1, errors: 0 });
+    assert_eq!(row_after(&success("a", 7), 100, 15).unwrap().edges, 1, "a success ends that edge's streak");
+    assert_eq!(row_after(&success("c", 14), 100, 15), None, "another edge gets a response");
+    assert_eq!(row_after(&ejection_and_retries(), 1, 15), None, "no other region is measured");
+    let much_later = with(Sent { edge: "a", second: 76, issued: 3, errors: 3 });
+    assert_eq!(row_after(&much_later, 100, 76), None, "the earlier failures are forgotten");
+    let many = with(Sent { edge: "a", second: 15, issued: 20, errors: 20 });
+    assert_eq!(row_after(&many, 100, 15).unwrap().edges, 2, "an edge with enough requests counts once");
+}
+
 /// An edge that has ejected a site or fallen silent counts as getting no responses there, whatever it got just before.
 #[test]
 fn answered_depends_only_on_the_newest_report() {
