@@ -4,7 +4,7 @@ use super::{standby, workers};
 use crate::context::PlanningContext;
 use crate::context::pods::{Need, Supply, WorkloadStatus};
 use crate::context::supply::pods_for;
-use tidegate_domain::{PlacementIx, Plan, PoolIx, RegionIx, WorkloadRole};
+use tidegate_domain::{PlacementIx, Plan, PoolIx, PoolStatus, RegionIx, WorkloadRole};
 
 #[derive(Debug)]
 pub(super) struct Needs {
@@ -48,8 +48,8 @@ impl Needs {
             let is_dead = |split: usize, region: RegionIx| cx.location(split, region).living == 0;
             let is_dead_or_drained =
                 |split: usize, region: RegionIx| is_dead(split, region) || cx.location(split, region).drain.is_some();
-            let awaits_load = |need: Need| need.planned > need.serving;
-            let moving = cx.q.fleet.pools_of(index).any(|pool| awaits_load(needs.pools[pool.at()]));
+            let is_receiver = |pool: PoolIx| awaits_load(needs.pools[pool.at()], &cx.pods.supply[pool.at()]);
+            let moving = cx.q.fleet.pools_of(index).any(is_receiver);
             needs.workloads.push(WorkloadStatus {
                 unserved: strands_load(cx, plan, index, is_dead),
                 moving,
@@ -80,6 +80,15 @@ impl Needs {
             self.pools[pool.at()] = Need { serving: serving[i], planned, with_standby, short: missing > 0 };
         }
     }
+}
+
+/// Whether the pool is to get more load than it has, so that the pods that it replaces must stay.
+fn awaits_load(need: Need, supply: &Supply) -> bool {
+    // The goal adds no load to a pool without a current report. If that pool has taken over some load and was starting
+    // more pods, its move is interrupted, not finished.
+    let was_starting = supply.wanted.is_some_and(|wanted| wanted > supply.observed.ready);
+    let is_interrupted = supply.fixed == Some(PoolStatus::Unreachable) && need.serving > 0 && was_starting;
+    need.planned > need.serving || is_interrupted
 }
 
 /// Whether `plan` sheds requests of the workload, or sends some to a region that `is_unusable` for their split.

@@ -156,6 +156,24 @@ fn drain_scales_up_then_shifts_then_scales_down_in_steps() {
 }
 
 #[test]
+fn source_keeps_its_pods_while_the_receiver_of_a_move_is_silent() {
+    let world = &mut settled(&[(EU, "scaledBy: tidegate\n  clusters: [aws-de, gcp-nl]")]).0;
+    world.deployment("eu", "gcp-nl").broken_image = true;
+    world.drain("aws").unwrap();
+    assert!(world.run_until(15, |w| w.deployment("eu", "gcp-nl").pods.len() == 40).is_some());
+    // A quarter of the new pods become ready.
+    world.deployment("eu", "gcp-nl").pods[..10].fill(0);
+    assert!(world.run_until(20, |w| w.rps(0, GCP) >= 90).is_some());
+    world.agent_down("gcp-nl", true);
+    world.run(60);
+    assert_eq!(world.replicas("eu"), [40, 0, 40, 0]);
+    assert_eq!(world.status("shop/eu in aws-de"), PoolStatus::AwaitingMove);
+    world.deployment("eu", "gcp-nl").pods.fill(0);
+    world.agent_down("gcp-nl", false);
+    assert!(world.run_until(200, |w| w.replicas("eu") == [0, 0, 40, 0]).is_some());
+}
+
+#[test]
 fn cheaper_region_gets_pods_before_traffic() {
     let world = &mut settled(&[]).0;
     world.reconfigure(&[("$0.38", "$0.10")]).unwrap();
