@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// Sends requests at a steady rate until stopped.
 #[derive(Debug)]
@@ -42,7 +42,9 @@ impl Load {
                 let outcome = request.send().await;
                 if !outcome.as_ref().is_ok_and(|response| response.status() == 200) {
                     shared.failed.fetch_add(1, Ordering::Relaxed);
-                    shared.first_failure.get_or_init(|| format!("request {number}: {outcome:?}"));
+                    // The journal's times have the same form.
+                    let at_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+                    shared.first_failure.get_or_init(|| format!("request {number} at {at_ms}: {outcome:?}"));
                 }
             }
         });

@@ -33,7 +33,7 @@ pub(super) async fn missing_objects_block_a_drain_until_deployed(fleet: &Fleet, 
     workload.until_no_problem().await?;
     workload.drain().await?;
     workload.until_moved_to(B).await?;
-    load.expect_no_failure().await
+    workload.expect_no_failure(load).await
 }
 
 pub(super) async fn missing_patch_permission_shows_before_any_write(
@@ -82,7 +82,7 @@ pub(super) async fn unschedulable_pods_get_no_traffic(fleet: &Fleet, clusters: [
     clusters[B].existing(PENDING.name).create(&[deployment("cache", 1)]).await?;
     workload.until_moved_to(B).await?;
     workload.until_no_problem().await?;
-    load.expect_no_failure().await
+    workload.expect_no_failure(load).await
 }
 
 pub(super) async fn broken_image_abandons_the_move(fleet: &Fleet, clusters: [&Cluster; 2]) -> Result<()> {
@@ -98,7 +98,7 @@ pub(super) async fn broken_image_abandons_the_move(fleet: &Fleet, clusters: [&Cl
     workload.until("the broken pods are removed", |view| view.has(B, 0)).await?;
     workload.holds(REACTION_TIME, "the source serves", |view| view.served_by(A)).await?;
     ensure!(requests(&receiver) == 0);
-    load.expect_no_failure().await
+    workload.expect_no_failure(load).await
 }
 
 pub(super) async fn stale_term_writes_nothing(fleet: &Fleet, clusters: [&Cluster; 2]) -> Result<()> {
@@ -114,7 +114,7 @@ pub(super) async fn stale_term_writes_nothing(fleet: &Fleet, clusters: [&Cluster
     workload.holds(REACTION_TIME, "nothing is written", unwritten).await?;
     clusters[B].existing(FENCED.name).kubectl("annotate deployment/api tidegate/term-").await?;
     workload.until_moved_to(B).await?;
-    load.expect_no_failure().await
+    workload.expect_no_failure(load).await
 }
 
 pub(super) async fn no_ready_pod_moves_nothing_while_probes_succeed(
@@ -132,5 +132,5 @@ pub(super) async fn no_ready_pod_moves_nothing_while_probes_succeed(
     workload.holds(REACTION_TIME, "nothing moves", |view| intact(view) && view.has(B, 0)).await?;
     ns.kubectl(&format!("annotate pods --all {}-", FakeNodes::UNREADY_ANNOTATION)).await?;
     workload.until_no_problem().await?;
-    load.expect_no_failure().await
+    workload.expect_no_failure(load).await
 }

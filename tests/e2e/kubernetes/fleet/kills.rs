@@ -52,7 +52,7 @@ pub(crate) async fn move_survives_kills_at_each_step(clusters: [&Cluster; 2]) ->
     let (written, term) = (source.get("deployment/api").await?, fleet.status().await?.term);
     ensure!(written["metadata"]["annotations"]["tidegate/term"] == term.to_string().as_str(), "term {term}: {written}");
     fleet.workload(SPEC).until_no_problem().await?;
-    load.expect_no_failure().await?;
+    fleet.workload(SPEC).expect_no_failure(load).await?;
     fleet.check_journal().await
 }
 

@@ -59,7 +59,7 @@ pub(super) async fn drain_and_restore_move_pods_and_a_worker(fleet: &Fleet, clus
     fleet.tidegate("restore one --service moving --reason test").await?;
     workload.until_moved_to(A).await?;
     until_workers([3, 0]).await?;
-    load.expect_no_failure().await
+    workload.expect_no_failure(load).await
 }
 
 pub(crate) async fn envoy_follows_pods_through_churn_and_a_move(clusters: [&Cluster; 2]) -> Result<()> {
@@ -104,6 +104,6 @@ pub(crate) async fn envoy_follows_pods_through_churn_and_a_move(clusters: [&Clus
     let load = workload.load();
     workload.drain().await?;
     workload.until_moved_to(B).await?;
-    load.expect_no_failure().await?;
+    workload.expect_no_failure(load).await?;
     fleet.check_journal().await
 }

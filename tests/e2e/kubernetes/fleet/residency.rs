@@ -30,7 +30,7 @@ pub(super) async fn stray_pods_get_an_alarm_and_no_traffic(fleet: &Fleet, cluste
     ensure!(requests(&forbidden) == 0);
     ns.kubectl("scale deployment api --replicas=0").await?;
     workload.until_no_problem().await?;
-    load.expect_no_failure().await
+    workload.expect_no_failure(load).await
 }
 
 /// Half of the traffic is in each cluster, and each has standby pods for the other's.
@@ -58,5 +58,5 @@ pub(super) async fn narrowing_empties_the_cluster(fleet: &Fleet, clusters: [&Clu
     let received = requests(&narrowed);
     ensure!(workload.successes_of_50().await? == 50 && requests(&narrowed) == received);
     workload.until_no_problem().await?;
-    load.expect_no_failure().await
+    workload.expect_no_failure(load).await
 }

@@ -248,6 +248,11 @@ impl Workload<'_> {
         Load::repeat(self.request("/"), REQUEST_INTERVAL)
     }
 
+    /// Stops `load`. If a request failed, the error also has the workload's journal entries.
+    pub(super) async fn expect_no_failure(self, load: Load) -> Result<()> {
+        self.with_journal(load.expect_no_failure().await).await
+    }
+
     /// The number of 50 consecutive requests that succeed.
     pub(super) async fn successes_of_50(self) -> Result<u32> {
         let (mut successes, mut ticks) = (0, tokio::time::interval(REQUEST_INTERVAL));
