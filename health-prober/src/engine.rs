@@ -3,7 +3,7 @@
 
 use crate::local_errors::AddressFamilies;
 use crate::metrics::Metrics;
-use crate::probe::{Connectors, ProbeRequest, TimedResult, backend_settings, probe};
+use crate::probe::{Connectors, ProbeRequest, TimedResult, backend_settings, connectors, probe};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +27,20 @@ fn time_until_step(deadline: Mono, now: Mono) -> Duration {
     let step_ns = STEP.0 * 1_000_000;
     let wake_ns = deadline.0.div_ceil(step_ns) * step_ns;
     Duration::from_nanos(wake_ns.saturating_sub(now.0))
+}
+
+/// Returns a task that probes the latest of `lists` until it is dropped, for a program that probes without gossip.
+///
+/// `report` is called after every change, and four times a second without one. Its states are indexed like the list
+/// with the same revision.
+pub fn probe_lists(
+    lists: watch::Receiver<Option<Arc<ProbeList>>>,
+    report: Box<dyn FnMut(OwnReport) + Send>,
+) -> anyhow::Result<impl Future<Output = ()> + Send> {
+    let sinks = EngineSinks { report, lateness: Box::new(|_| {}) };
+    let metrics = Arc::new(Metrics::new()?);
+    let engine = Engine::new(Clock::start(), Tuning::default(), metrics, connectors()?, sinks);
+    Ok(engine.run(lists))
 }
 
 /// Callbacks for reports and start lateness.

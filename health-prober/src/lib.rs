@@ -20,3 +20,5 @@ mod probe;
 mod targets;
 #[cfg(test)]
 mod tests;
+
+pub use engine::probe_lists;

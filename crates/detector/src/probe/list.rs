@@ -36,7 +36,10 @@ impl ProbeList {
 /// The host of a target whose addresses are discovered. It is never looked up.
 pub(crate) const DISCOVERED_HOST: &str = "discovered.invalid";
 
-/// One endpoint to be probed.
+/// Starts the name of an edge's target. No endpoint has a slash in its name.
+pub(crate) const EDGE_PREFIX: &str = "edge/";
+
+/// One endpoint, provider API or address of an edge to be probed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     pub endpoint: String,
@@ -52,6 +55,14 @@ pub struct Target {
     pub sample: Vec<SocketAddr>,
     /// If `None`, a probe with TLS accepts any certificate.
     pub tls: Option<v1::VerifiedTls>,
+}
+
+impl Target {
+    /// Whether it is an address of an edge.
+    #[must_use]
+    pub fn is_edge(&self) -> bool {
+        self.endpoint.starts_with(EDGE_PREFIX)
+    }
 }
 
 /// A host outside the fleet.

@@ -207,7 +207,7 @@ pub struct Prober {
     list: Arc<ProbeList>,
     /// Incremented per list, so results for an earlier list are dropped. 0 before the first.
     list_number: u64,
-    /// The shortest interval among assigned targets.
+    /// The shortest interval among assigned targets other than edges.
     round: Millis,
     health: ProbeSet,
     user_path: ProbeSet,

@@ -32,6 +32,8 @@ impl ProbeKind {
 pub(crate) struct ProbeSlot {
     /// `None` if the target gets no probes of this kind.
     check: Option<HealthCheck>,
+    /// The target is an address of an edge.
+    is_edge: bool,
     pub(crate) tracker: TargetTracker,
     /// When the probe in flight started.
     pub(crate) running: Option<Mono>,
@@ -89,16 +91,23 @@ impl ProbeSet {
             let before = by_name.get(target.endpoint.as_str()).copied();
             let before = before.filter(|i| is_same(kind, &old.targets[*i], target) && check == self.slots[*i].check);
             let tracker = before.map_or_else(TargetTracker::default, |i| self.slots[i].tracker);
-            ProbeSlot { check, tracker, running: None, probes: 0, cause: before.and_then(|i| self.slots[i].cause) }
+            let cause = before.and_then(|i| self.slots[i].cause);
+            ProbeSlot { check, is_edge: target.is_edge(), tracker, running: None, probes: 0, cause }
         };
         let slots: Vec<ProbeSlot> = new.targets.iter().map(slot).collect();
         let intervals: Vec<Option<Millis>> = slots.iter().map(|s| s.check.as_ref().map(|c| c.interval)).collect();
         Self { schedule: Schedule::new(&intervals, now), slots }
     }
 
-    /// The shortest interval among probed targets.
+    /// The targets from which the vantage draws conclusions about itself. Edges are left out: all addresses of an edge
+    /// fail together, and in a small fleet they outnumber the endpoints, so one dead edge would look like a stall.
+    fn without_edges(&self) -> impl Iterator<Item = &ProbeSlot> {
+        self.slots.iter().filter(|slot| !slot.is_edge)
+    }
+
+    /// The shortest interval among probed targets other than edges.
     pub(crate) fn shortest_interval(&self) -> Option<Millis> {
-        self.slots.iter().filter_map(|slot| slot.check.as_ref()).map(|check| check.interval).min()
+        self.without_edges().filter_map(|slot| slot.check.as_ref()).map(|check| check.interval).min()
     }
 
     /// Records how long each probe in flight has taken so far.
@@ -114,7 +123,7 @@ impl ProbeSet {
     pub(crate) fn is_stalled(&self) -> bool {
         let mut answering = 0_usize;
         let mut late = 0_usize;
-        for is_late in self.slots.iter().filter_map(ProbeSlot::is_late) {
+        for is_late in self.without_edges().filter_map(ProbeSlot::is_late) {
             answering += 1;
             late += usize::from(is_late);
         }

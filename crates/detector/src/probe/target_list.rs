@@ -1,7 +1,7 @@
 //! Builds the target list that servers send to a vantage. [`crate::probe::ProbeList`] is the receiving side.
 
-use crate::probe::list::DISCOVERED_HOST;
-use tidegate_domain::{CheckKind, ClassIx, Discovered, Fleet, Millis, ProviderApi};
+use crate::probe::list::{DISCOVERED_HOST, EDGE_PREFIX};
+use tidegate_domain::{CheckKind, ClassIx, Discovered, EdgeTarget, Fleet, Millis, ProviderApi};
 use tidegate_proto::v1::{
     Check, GrpcCheck, HttpCheck, ReferenceHost, Target, TargetList, TcpCheck, UserPath, VerifiedTls, check,
 };
@@ -18,8 +18,9 @@ pub struct Assignment {
     pub apis: Vec<bool>,
 }
 
-/// Builds one vantage's list: the endpoints, then the provider APIs, named `api/PROVIDER` (which no endpoint can be).
-/// `servers` are gossip addresses in addition to the vantages'.
+/// Builds one vantage's list: the endpoints, the provider APIs, named `api/PROVIDER` (which no endpoint can be), and
+/// the edges' addresses, named `edge/GROUP/HOST`. Every vantage probes every edge. `servers` are gossip addresses in
+/// addition to the vantages'.
 #[must_use]
 pub fn build_target_list(
     fleet: &Fleet,
@@ -62,10 +63,14 @@ pub fn build_target_list(
         let name = format!("api/{}", fleet.providers[provider.at()].name);
         target(name, host, *port, check, None, is_set(&assignment.apis, i))
     });
+    let edges = fleet.ingress.targets().into_iter().map(|EdgeTarget { edge, host, public }| {
+        let name = format!("{EDGE_PREFIX}{}/{host}", fleet.ingress.edges[edge.at()].group);
+        target(name, &host, public.port, &public.check, None, true)
+    });
     TargetList {
         format: FORMAT,
         revision: fleet.revision.0.to_vec(),
-        targets: endpoints.into_iter().chain(apis).collect(),
+        targets: endpoints.into_iter().chain(apis).chain(edges).collect(),
         references: references.collect(),
         peers: peers.collect(),
     }
