@@ -110,6 +110,9 @@ fn issue(out: Output, args: &PkiIssue) -> Result<(), Failure> {
         ComponentRole::Prober => {
             format!("health-prober --name {} {files} --server https://HOST:8401 ...", component.name)
         }
+        ComponentRole::Dns => {
+            format!("dns-server --name {} {files} --server https://HOST:8401 --listen ADDRESS:53 ...", component.name)
+        }
         ComponentRole::Edge => format!(
             "edge-proxy --group {0} {files} --server https://HOST:8401 ...\n  \
              or, for an Envoy: tidegate bootstrap envoy --group {0} {files} --node NODE --xds HOST:8401 > envoy.json",

@@ -31,10 +31,13 @@ pub enum ComponentRole {
     Agent,
     /// The `cluster-agent` of a Kubernetes cluster; named as the cluster is.
     Cluster,
+    /// A `dns-server`; named as in the `servers` of its zones.
+    Dns,
 }
 
 impl ComponentRole {
-    pub const ALL: [Self; 6] = [Self::Server, Self::Prober, Self::Edge, Self::Operator, Self::Agent, Self::Cluster];
+    pub const ALL: [Self; 7] =
+        [Self::Server, Self::Prober, Self::Edge, Self::Operator, Self::Agent, Self::Cluster, Self::Dns];
 
     /// The role's name in an id.
     #[must_use]
@@ -46,6 +49,7 @@ impl ComponentRole {
             Self::Operator => "operator",
             Self::Agent => "agent",
             Self::Cluster => "cluster",
+            Self::Dns => "dns",
         }
     }
 
@@ -66,6 +70,7 @@ impl ComponentRole {
             Self::Operator => "`tidegate pki issue operator NAME`",
             Self::Agent => "`tidegate pki issue agent DATABASE.MEMBER --san HOST`",
             Self::Cluster => "`tidegate pki issue cluster NAME`",
+            Self::Dns => "`tidegate pki issue dns NAME`",
         }
     }
 }
@@ -81,7 +86,7 @@ impl FromStr for ComponentRole {
     fn from_str(text: &str) -> Result<Self, RoleError> {
         let known = Self::ALL.into_iter().find(|role| role.as_str() == text);
         known.ok_or_else(|| {
-            RoleError(format!("`{text}` is not a role: write server, prober, edge, operator, agent or cluster"))
+            RoleError(format!("`{text}` is not a role: write server, prober, edge, operator, agent, cluster or dns"))
         })
     }
 }
