@@ -13,7 +13,7 @@ pub struct Status {
     /// `ok`, `degraded`, `outage` or `alarm`. An unhealthy store or a missing leader also gives `alarm`.
     pub summary: String,
     /// Everything that is down or degraded, providers first: `provider aws`, `region aws/us-east-1`,
-    /// `place payroll in aws/us-east-1`.
+    /// `place payroll in aws/us-east-1`, `edge edge-de`.
     #[serde(rename = "unwell")]
     pub unhealthy: Vec<UnhealthySubject>,
     /// The newest committed decision.
@@ -66,6 +66,9 @@ pub struct Status {
     /// One-line summary of feeds, prices, budgets and eviction notices; absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<String>,
+    /// One-line summary of DNS names and DNS servers; absent if the fleet has no names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns: Option<String>,
 }
 
 /// An open freeze window.
@@ -154,7 +157,7 @@ pub struct DecisionLine {
 pub struct Verdicts {
     /// `tidegate/v1`.
     pub api_version: String,
-    /// Verdicts on providers, regions and endpoints.
+    /// Verdicts on providers, regions and endpoints, and on edges that are not healthy.
     pub verdicts: Vec<VerdictLine>,
     /// Other findings: isolated probers, gossip partitions, impaired provider APIs, regions that some clients cannot
     /// reach, and locations where the edges' requests fail.
@@ -180,7 +183,7 @@ pub struct FindingLine {
 /// One verdict with its votes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VerdictLine {
-    /// `provider`, `region` or `endpoint`.
+    /// `provider`, `region`, `endpoint` or `edge`.
     pub kind: String,
     /// Name of the subject.
     pub name: String,
@@ -386,6 +389,9 @@ pub struct WhatIf {
     pub before: Vec<SplitLine>,
     /// Splits after the loss, in the same order; empty if there is no plan and the weights would not change.
     pub after: Vec<SplitLine>,
+    /// The DNS names whose answers would change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<crate::NameChange>,
     /// Traffic that would go unserved and limits that would be exceeded; empty if the loss is covered.
     pub gaps: Vec<String>,
     /// The pods that would have to start before `after` is reached.

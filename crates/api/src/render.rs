@@ -1,6 +1,8 @@
 //! Converts domain values (verdicts, votes, shares, splits, switches) to their API form, so that the server and other
 //! readers of a plan use the same wording.
 
+pub mod dns;
+
 use crate::SwitchState;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
@@ -48,6 +50,8 @@ pub fn plain_label(name: &str) -> &str {
         "trying" => "canary starting",
         "watched" => "canary running",
         "taken" => "applied",
+        "failing-open" => "failing open",
+        "no-route" => "no route",
         other => other,
     }
 }
@@ -61,6 +65,7 @@ pub fn finding_messages(findings: &[Finding]) -> Vec<String> {
 /// Renders a verdict as of `now`. `reports` are the reports it was based on.
 #[must_use]
 pub fn verdict(fleet: &Fleet, v: &Verdict, reports: &[Option<VantageReport>], now: Mono) -> crate::VerdictLine {
+    let failure = |report: &VantageReport| cause(fleet, v.subject, report);
     crate::VerdictLine {
         kind: v.subject.kind().to_owned(),
         name: fleet.subject_name(v.subject),
@@ -70,7 +75,7 @@ pub fn verdict(fleet: &Fleet, v: &Verdict, reports: &[Option<VantageReport>], no
         eligible: v.eligible,
         agreeing: v.agreeing,
         agreeing_providers: v.agreeing_providers,
-        votes: v.votes.iter().map(|vote| vote_line(fleet, v.subject, vote, reports)).collect(),
+        votes: v.votes.iter().map(|vote| vote_line(fleet, vote, reports, failure)).collect(),
     }
 }
 
@@ -186,11 +191,17 @@ pub fn vote_name(kind: VoteKind) -> &'static str {
     }
 }
 
-fn vote_line(fleet: &Fleet, subject: Subject, vote: &Vote, reports: &[Option<VantageReport>]) -> crate::VoteLine {
+/// Renders a vote. `cause` finds the reason for a failure in the voter's report.
+fn vote_line(
+    fleet: &Fleet,
+    vote: &Vote,
+    reports: &[Option<VantageReport>],
+    cause: impl Fn(&VantageReport) -> Option<ProbeFailure>,
+) -> crate::VoteLine {
     let vantage = &fleet.vantages[vote.vantage.at()];
     let report = reports.get(vote.vantage.at()).and_then(Option::as_ref);
     let failing_now = vote.kind == VoteKind::Down || vote.kind.is_gray();
-    let failure = if failing_now { report.and_then(|report| cause(fleet, subject, report)) } else { None };
+    let failure = if failing_now { report.and_then(cause) } else { None };
     crate::VoteLine {
         vantage: vantage.name.to_string(),
         location: fleet.regions[vantage.region.at()].name.to_string(),
@@ -274,6 +285,7 @@ pub fn what_if(
     gaps: Vec<String>,
 ) -> crate::WhatIf {
     let lines = |plan: Option<&Plan>| plan.map_or_else(Vec::new, |p| splits(fleet, p));
+    let names = before.zip(after).map(|(before, after)| dns::changes(fleet, before, after)).unwrap_or_default();
     let before = lines(before);
     let after = lines(after);
     crate::WhatIf {
@@ -281,6 +293,7 @@ pub fn what_if(
         lost: lost.to_vec(),
         before,
         after,
+        names,
         gaps,
         ..Default::default()
     }
@@ -497,6 +510,9 @@ pub fn alarm_kind(alarm: &Alarm) -> &'static str {
         Alarm::FailureFollowed { .. } => "problem_followed",
         Alarm::ClusterUnreachable { .. } => "cluster_unreachable",
         Alarm::Workload { .. } => "workload",
+        Alarm::EdgeDown { .. } => "edge_down",
+        Alarm::NameFailsOpen { .. } => "name_fails_open",
+        Alarm::NameForbidden { .. } => "name_forbidden",
         Alarm::PlanRefused { .. } => "plan_refused",
     }
 }

@@ -12,7 +12,7 @@ pub const REASON_MAX_BYTES: usize = 1_024;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DrainRequest {
-    /// Provider, region or endpoint, such as `aws`, `aws/us-east-1` or `endpoint:web-1`.
+    /// Provider, region, endpoint or client group, such as `aws`, `aws/us-east-1`, `endpoint:web-1` or `group:edge-de`.
     #[serde(rename = "place")]
     pub location: String,
     /// Limit the drain to this service.
@@ -65,7 +65,7 @@ pub struct JoinToken {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
-    /// Provider, region or endpoint, such as `aws`, `aws/us-east-1` or `endpoint:web-1`.
+    /// Provider, region, endpoint or client group, such as `aws`, `aws/us-east-1`, `endpoint:web-1` or `group:edge-de`.
     #[serde(rename = "place")]
     pub location: String,
     /// Limit the restore to this service.
@@ -95,6 +95,9 @@ pub struct DrainAnswer {
     pub steps: Vec<String>,
     /// Shares before the first step and after the last.
     pub splits: Vec<SplitChange>,
+    /// The DNS names whose answers change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<crate::NameChange>,
     /// Whether anything was changed.
     pub changed: bool,
 }
@@ -115,7 +118,7 @@ pub struct SplitChange {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrainState {
     pub id: u64,
-    /// Provider, region or endpoint, such as `aws/us-east-1` or `endpoint:web-1`.
+    /// Provider, region, endpoint or client group, such as `aws/us-east-1`, `endpoint:web-1` or `group:edge-de`.
     #[serde(rename = "place")]
     pub location: String,
     /// The service that the drain is limited to, if any.
@@ -133,6 +136,9 @@ pub struct DrainState {
     pub break_glass: bool,
     /// Shares that the location still receives, by class and group.
     pub left: Vec<crate::ClassShare>,
+    /// Shares of DNS answers that the drained client groups still have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub names_left: Vec<crate::NameShare>,
     /// Edges that have not acknowledged the newest generation.
     pub edges_behind: Vec<String>,
     /// Request rate that edges still send there, in thousandths of a request per second; null if no edge reports load.

@@ -18,7 +18,7 @@ fn refusal(code: Code) -> Reply {
 
 fn answer() -> DrainAnswer {
     let steps = vec!["aws leaves payroll/eu at edge-de in 2 steps".to_owned()];
-    DrainAnswer { api_version: VERSION.to_owned(), id: 7, steps, splits: Vec::new(), changed: true }
+    DrainAnswer { api_version: VERSION.to_owned(), id: 7, steps, changed: true, ..Default::default() }
 }
 
 fn drain(phase: &str) -> DrainState {
