@@ -85,10 +85,11 @@ impl<M, T: Wire<M>> Wire<M> for Arc<T> {
 /// Implements [`Wire`] for structs whose message has one field for each of theirs.
 ///
 /// `grace as grace_ms` gives the message's name for a field. The fields after `;` are decoded with [`required`].
+/// A function in square brackets after the fields validates the decoded value.
 macro_rules! mirror {
     ($($name:ident => $msg:path {
         $($field:ident $(as $wire_name:ident)?),* $(; $($nested:ident),*)?
-    })*) => {$(
+    } $([$validate:path])?)*) => {$(
         impl $crate::record::codec::Wire<$msg> for $name {
             fn to_wire(&self) -> $msg {
                 use $crate::record::codec::Wire;
@@ -99,10 +100,12 @@ macro_rules! mirror {
             fn from_wire(_: &'static str, msg: $msg) -> Result<Self, $crate::record::codec::RecordError> {
                 use $crate::record::codec;
                 let $msg { $($($wire_name:)? $field,)* $($($nested,)*)? } = msg;
-                Ok(Self {
+                let value = Self {
                     $($field: codec::parse(concat!(stringify!($name), ".", stringify!($field)), $field)?,)*
                     $($($nested: codec::required(concat!(stringify!($name), ".", stringify!($nested)), $nested)?,)*)?
-                })
+                };
+                $($validate(&value)?;)?
+                Ok(value)
             }
         }
     )*};
@@ -124,6 +127,18 @@ macro_rules! values {
     )*};
 }
 pub(crate) use values;
+
+/// Encodes a default value as an unset field, so that a fleet which does not use it keeps its bytes.
+macro_rules! unset_if_default {
+    ($($name:ident),*) => {
+        $crate::record::codec::values! { $(
+            $name => Option<tidegate_proto::record::$name>,
+            |v| (*v != Self::default()).then(|| $crate::record::codec::Wire::to_wire(v)),
+            |field, v| v.map_or_else(|| Ok(Self::default()), |v| $crate::record::codec::parse(field, v));
+        )* }
+    };
+}
+pub(crate) use unset_if_default;
 
 /// A value that is stored on its own, with its own variant in the envelope. [`record!`] implements it.
 pub(crate) trait TopLevel: Sized {

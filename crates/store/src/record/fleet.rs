@@ -1,6 +1,7 @@
 //! Encodes the fleet.
 
 use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, values};
+use crate::record::edge::validate_ingress;
 use tidegate_domain::{
     Area, Cell, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow,
     HealthCheck, Millis, Permitted, Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service, UserPath,
@@ -14,7 +15,7 @@ record! {
 
 mirror! {
     Fleet => w::Fleet { revision, providers, areas, regions, services, classes, endpoints, vantages, references, groups,
-        apis, economics, kubernetes, sidecars, control_plane, cells, local_cell; rules }
+        apis, economics, kubernetes, sidecars, control_plane, cells, local_cell, ingress; rules } [validate_ingress]
     Cell => w::Cell { name, groups, regions, servers }
     ControlPlane => w::ControlPlane { servers, store }
     ProviderApi => w::ProviderApi { provider, host, port; check }

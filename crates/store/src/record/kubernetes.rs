@@ -1,6 +1,6 @@
 //! Encodes clusters, placements and pod counts.
 
-use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, required, values};
+use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, required, unset_if_default, values};
 use tidegate_domain::{
     BackupLocation, ClassIx, Cluster, ClusterObservation, ClusterStorage, DeploymentName, Kubernetes, Mono,
     ObjectStore, PicoDollars, Placement, PodPool, PodView, PoolObservation, PoolProblem, PoolReport, PoolState,
@@ -44,14 +44,9 @@ values! {
     (RegionIx, PicoDollars) => w::RegionPrice,
         |(region, price)| w::RegionPrice { region: region.to_wire(), price: price.to_wire() },
         |field, v| Ok((parse(field, v.region)?, parse(field, v.price)?));
-    // These are omitted while empty, so that the records of a fleet that does not use them keep their bytes.
-    ClusterStorage => Option<w::ClusterStorage>, |v| (*v != Self::default()).then(|| v.to_wire()),
-        |field, v| v.map_or_else(|| Ok(Self::default()), |v| parse(field, v));
-    Kubernetes => Option<w::Kubernetes>, |v| (*v != Self::default()).then(|| v.to_wire()),
-        |field, v| v.map_or_else(|| Ok(Self::default()), |v| parse(field, v));
-    PodView => Option<w::PodView>, |v| (*v != Self::default()).then(|| v.to_wire()),
-        |field, v| v.map_or_else(|| Ok(Self::default()), |v| parse(field, v));
 }
+
+unset_if_default!(ClusterStorage, Kubernetes, PodView);
 
 fn variant_at<T: Copy>(field: Field, all: &[T], number: u32) -> Result<T, RecordError> {
     all.get(number as usize).copied().ok_or_else(|| bad(field, number))

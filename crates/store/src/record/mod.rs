@@ -11,6 +11,7 @@ mod codec;
 mod cost;
 mod database;
 mod describe;
+mod edge;
 mod fleet;
 mod input;
 mod journal;

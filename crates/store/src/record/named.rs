@@ -50,7 +50,7 @@ pub struct NamedRestore {
     pub service: Option<Name>,
     pub at: Wall,
 }
-/// A provider, region or endpoint by name.
+/// A provider, region, endpoint or client group by name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Location {
     /// `aws`.
@@ -59,12 +59,17 @@ pub enum Location {
     Region(RegionName),
     /// `endpoint:web-1`.
     Endpoint(Name),
+    /// `group:edge-de`.
+    Group(Name),
 }
 impl Location {
-    /// Parses `aws`, `aws/us-east-1` or `endpoint:web-1`.
+    /// Parses `aws`, `aws/us-east-1`, `endpoint:web-1` or `group:edge-de`.
     pub fn new(text: &str) -> Result<Self, tidegate_domain::NameError> {
         if let Some(endpoint) = text.strip_prefix(Scope::ENDPOINT_PREFIX) {
             return Name::new(endpoint).map(Self::Endpoint);
+        }
+        if let Some(group) = text.strip_prefix(Scope::GROUP_PREFIX) {
+            return Name::new(group).map(Self::Group);
         }
         if text.contains('/') { RegionName::new(text).map(Self::Region) } else { Name::new(text).map(Self::Provider) }
     }
@@ -78,6 +83,7 @@ impl Location {
             Self::Endpoint(name) => {
                 fleet.endpoints.iter().position(|e| e.name == *name).map(|e| Scope::Endpoint(e.into()))
             }
+            Self::Group(name) => fleet.ingress.edge(name.as_str()).map(Scope::Edge),
         }
     }
 }
@@ -87,6 +93,7 @@ impl std::fmt::Display for Location {
             Self::Provider(name) => name.fmt(f),
             Self::Region(name) => name.fmt(f),
             Self::Endpoint(name) => write!(f, "{}{name}", Scope::ENDPOINT_PREFIX),
+            Self::Group(name) => write!(f, "{}{name}", Scope::GROUP_PREFIX),
         }
     }
 }
@@ -110,6 +117,7 @@ impl NamedIntents {
             Scope::Provider(p) => fleet.providers.get(p.at()).map(|p| Location::Provider(p.name.clone())),
             Scope::Region(r) => fleet.regions.get(r.at()).map(|r| Location::Region(r.name.clone())),
             Scope::Endpoint(e) => fleet.endpoints.get(e.at()).map(|e| Location::Endpoint(e.name.clone())),
+            Scope::Edge(e) => fleet.ingress.edges.get(e.at()).map(|e| Location::Group(e.group.clone())),
         };
         // `Some(None)` stands for all services, and `None` for a service that the fleet does not have.
         let service_name = |ix: Option<ServiceIx>| match ix {

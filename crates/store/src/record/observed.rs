@@ -254,6 +254,7 @@ impl Wire<w::Scope> for Scope {
             Self::Provider(provider) => w::scope::Kind::Provider(provider.to_wire()),
             Self::Region(region) => w::scope::Kind::Region(region.to_wire()),
             Self::Endpoint(endpoint) => w::scope::Kind::Endpoint(endpoint.to_wire()),
+            Self::Edge(edge) => w::scope::Kind::Edge(edge.to_wire()),
         };
         w::Scope { kind: Some(kind) }
     }
@@ -262,6 +263,7 @@ impl Wire<w::Scope> for Scope {
             w::scope::Kind::Provider(provider) => Self::Provider(parse("Scope.provider", provider)?),
             w::scope::Kind::Region(region) => Self::Region(parse("Scope.region", region)?),
             w::scope::Kind::Endpoint(endpoint) => Self::Endpoint(parse("Scope.endpoint", endpoint)?),
+            w::scope::Kind::Edge(edge) => Self::Edge(parse("Scope.edge", edge)?),
         })
     }
 }

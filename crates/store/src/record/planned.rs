@@ -19,12 +19,12 @@ record! {
 }
 
 mirror! {
-    Plan => w::Plan { fleet, splits, excluded_endpoints, replicas, measured_shed }
+    Plan => w::Plan { fleet, splits, excluded_endpoints, replicas, measured_shed, dns }
     MeasuredShed => w::MeasuredShed { class, group, shed as shed_bps }
     ClassSplit => w::ClassSplit { class, group, weights, spill; serving }
     PlannerState => w::State { endpoints, regions, providers, recent_downs, plan, before_downs, ramps, moved, forced,
         returning, displaced, lowered, reversals, cut_off, paths, passive_failures, outliers, apis, partition,
-        suspected_paths, low_visibility, diversions, followed_failures, slowdowns, ended_paths, pools }
+        suspected_paths, low_visibility, diversions, followed_failures, slowdowns, ended_paths, pools, edges }
     CutOffProber => w::CutOff { vantage, since, healthy_since; cause }
     Partition => w::Partition { since, lost }
     ApiImpairment => w::ApiImpairment { provider, since; cause }
@@ -47,7 +47,7 @@ mirror! {
     Vote => w::Vote { vantage, kind, age as age_ms }
     Verdict => w::Verdict { health, since, voters, eligible, agreeing, agreeing_providers, votes; subject }
     CycleInput => w::CycleInput { now; fleet, mask, state, view }
-    CycleOutput => w::CycleOutput { verdicts, wake; state, report }
+    CycleOutput => w::CycleOutput { verdicts, edge_verdicts, wake; state, report }
 }
 
 values! {

@@ -1,6 +1,6 @@
 //! Encodes the parts of the fleet that configure proxies: listeners, routes, upstream settings and sidecars.
 
-use crate::record::codec::{mirror, parse, values};
+use crate::record::codec::{mirror, unset_if_default};
 use tidegate_domain::{
     Affinity, EnvoyFilter, Header, HeaderEdits, JwtProvider, KeyPairFiles, Listener, ListenerSettings, ListenerTls,
     Redirect, Route, RouteOptions, Sidecar, SidecarInbound, SidecarOutbound, TrustedHops, UpstreamSettings,
@@ -11,7 +11,7 @@ use tidegate_proto::record as w;
 mirror! {
     Listener => w::Listener { name, address, port, settings }
     ListenerSettings => w::ListenerSettings { tcp, tls, trusted_hops, proxy_protocol_from, access_log, max_header_kib,
-        headers_timeout as headers_timeout_ms, idle_timeout as idle_timeout_ms }
+        headers_timeout as headers_timeout_ms, idle_timeout as idle_timeout_ms, health_port }
     ListenerTls => w::ListenerTls { certificates, client_ca_file, client_certificate_optional, redirect_port }
     TrustedHops => w::TrustedHops { ranges }
     KeyPairFiles => w::KeyPairFiles { certificate_file, key_file }
@@ -35,11 +35,4 @@ mirror! {
     EnvoyFilter => w::EnvoyFilter { name, type_url, config }
 }
 
-/// Encodes a default value as an unset field, so that a fleet which does not use it keeps its bytes.
-macro_rules! unset_if_default {
-    ($($name:ident),*) => {
-        values! { $($name => Option<w::$name>, |v| (*v != Self::default()).then(|| v.to_wire()),
-            |field, v| v.map_or_else(|| Ok(Self::default()), |v| parse(field, v));)* }
-    };
-}
 unset_if_default!(ListenerSettings, RouteOptions, UpstreamSettings);

@@ -183,6 +183,9 @@ impl Wire<w::Alarm> for Alarm {
             Self::Workload { pool, problem } => {
                 Kind::Workload(w::WorkloadAlarm { pool: pool.0, problem: Some(problem.to_wire()) })
             }
+            Self::EdgeDown { edge } => Kind::EdgeDown(edge.to_wire()),
+            Self::NameFailsOpen { name } => Kind::NameFailsOpen(name.to_wire()),
+            Self::NameForbidden { name } => Kind::NameForbidden(name.to_wire()),
             Self::PlanRefused { violation } => Kind::PlanRefused(violation.clone()),
         };
         w::Alarm { kind: Some(kind) }
@@ -209,6 +212,9 @@ impl Wire<w::Alarm> for Alarm {
             Kind::Workload(w::WorkloadAlarm { pool, problem }) => {
                 Self::Workload { pool: parse("Alarm.pool", pool)?, problem: required("Alarm.problem", problem)? }
             }
+            Kind::EdgeDown(edge) => Self::EdgeDown { edge: parse("Alarm.edge", edge)? },
+            Kind::NameFailsOpen(name) => Self::NameFailsOpen { name: parse("Alarm.name", name)? },
+            Kind::NameForbidden(name) => Self::NameForbidden { name: parse("Alarm.name", name)? },
             Kind::PlanRefused(violation) => Self::PlanRefused { violation },
         })
     }

@@ -2,11 +2,12 @@
 
 use crate::record::blob::BlobHash;
 use crate::record::codec::{Field, RecordError, Wire, bad, parse, values};
+use std::net::IpAddr;
 use tidegate_domain::{
-    AreaIx, Bps, CarbonMethod, ClassIx, ClusterIx, EndpointIx, Epoch, GroupIx, Health, Incarnation, IpNet,
-    Jurisdiction, MilliRps, Millis, Mono, MoveBasis, MoveKind, Name, PicoDollars, PlacementIx, PoolIx, Principal,
-    ProviderIx, RampPhase, RegionIx, RegionName, Revision, RolloutStage, ServiceIx, UpstreamProtocol, VantageIx,
-    VoteKind, Wall,
+    AreaIx, Bps, CarbonMethod, ClassIx, ClusterIx, DnsNameIx, EdgeIx, EdgeStatus, EndpointIx, Epoch, GroupIx, Health,
+    Incarnation, IpNet, Jurisdiction, MilliRps, Millis, Mono, MoveBasis, MoveKind, Name, PicoDollars, PlacementIx,
+    PoolIx, Principal, ProviderIx, RampPhase, RegionIx, RegionName, Revision, RolloutStage, ServiceIx,
+    UpstreamProtocol, VantageIx, VoteKind, Wall,
 };
 use tidegate_proto::record as w;
 
@@ -23,6 +24,7 @@ values! {
     PicoDollars => Vec<u8>, |v| v.0.to_be_bytes().to_vec(),
         |field, v| exact_bytes(field, &v).map(i128::from_be_bytes).map(Self);
     Bps => u32, |v| u32::from(v.get()), |field, v| Self::new(parse(field, v)?).map_err(|_| bad(field, v));
+    IpAddr => String, |v| v.to_string(), |field, v| v.parse().map_err(|e| bad(field, e));
     IpNet => String, |v| v.to_string(), |field, v| v.parse().map_err(|e| bad(field, e));
     Name => String, |v| v.to_string(), |field, v| Self::new(&v).map_err(|e| bad(field, e));
     RegionName => String, |v| v.to_string(), |field, v| Self::new(&v).map_err(|e| bad(field, e));
@@ -41,7 +43,7 @@ macro_rules! newtypes {
 }
 newtypes! {
     AreaIx, ClassIx, ClusterIx, EndpointIx, GroupIx, PlacementIx, PoolIx => u32;
-    ProviderIx, RegionIx, ServiceIx, VantageIx => u32;
+    DnsNameIx, EdgeIx, ProviderIx, RegionIx, ServiceIx, VantageIx => u32;
     Epoch, Incarnation, MilliRps, Millis, Mono => u64;
     Wall => i64;
     Principal => String;
@@ -70,6 +72,7 @@ enums! {
     VoteKind { Up, Slow, Down, Unseen, Stale, CutOff, Unreliable, OtherRevision, UserPath, Isolated }
     MoveBasis { Forecast, Overflow, RegretLimit, Free, Limits, CarbonCeiling }
     CarbonMethod { AverageLifecycle, AverageDirect, Marginal }
+    EdgeStatus { Usable, NoRoute, Drained, Down, Forbidden }
     RampPhase { Settling, Held }
     UpstreamProtocol { Http1, Http2 }
     RolloutStage { CanarySent, CanaryRunning, Complete, RolledBack }

@@ -1,6 +1,7 @@
 //! Tests that records round-trip, that non-canonical bytes are rejected, and that formats do not change unnoticed.
 
 mod corpus;
+mod edge;
 #[path = "../../../../../fuzz/replay.rs"]
 mod replay;
 mod values;
@@ -70,6 +71,8 @@ round_trips! {
     kubernetes_fleet: kubernetes_fleet, encode_fleet, decode_fleet;
     kubernetes_view: kubernetes_view, encode_view, decode_view;
     kubernetes_output: kubernetes_output, encode_cycle_output, decode_cycle_output;
+    edge_fleet: edge_fleet, encode_fleet, decode_fleet;
+    edge_output: edge_output, encode_cycle_output, decode_cycle_output;
     cell_input: cell_input, encode_cycle_input, decode_cycle_input;
     cell_entry: cell_entry, encode_entry, decode_entry;
     cost_state: saved_cost_state, encode_cost_state, decode_cost_state;

@@ -105,6 +105,6 @@ impl Draw {
             ..CycleReport::default()
         };
         let state = PlannerState { plan: Some(plan), pools: vec![pool], ..PlannerState::default() };
-        CycleOutput { state, verdicts: Vec::new(), report, wake: None }
+        CycleOutput { state, verdicts: Vec::new(), edge_verdicts: Vec::new(), report, wake: None }
     }
 }

@@ -2,6 +2,7 @@
 
 mod cost;
 mod database;
+mod edge;
 mod kubernetes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -218,6 +219,7 @@ impl Draw {
                 check: d.check(),
             }),
             kubernetes: Default::default(),
+            ingress: Ingress::default(),
             sidecars: Vec::new(),
             control_plane: None,
             cells: Vec::new(),
@@ -343,6 +345,7 @@ impl Draw {
             excluded_endpoints: self.list(Draw::endpoint),
             measured_shed: Vec::new(),
             replicas: Vec::new(),
+            dns: DnsPlan::default(),
         }
     }
     fn impaired_api(&mut self) -> ApiImpairment {
@@ -596,6 +599,7 @@ impl Draw {
         CycleOutput {
             state: self.state(),
             verdicts: self.list(Draw::verdict),
+            edge_verdicts: Vec::new(),
             report: self.report(),
             wake: self.some(Draw::mono),
         }

@@ -1,0 +1,102 @@
+//! Encodes edges, DNS names and zones, and the parts of a plan and of the planner's state that refer to them.
+
+use crate::record::codec::{Field, RecordError, Wire, bad, mirror, parse, unset_if_default};
+use tidegate_domain::{
+    AreaLocations, ClassDemand, DnsName, DnsPlan, DnsServer, DnsZone, EarlierDemand, Edge, EdgeLocation, EdgeShare,
+    EdgeState, EdgeVerdict, EdgeWeight, Fleet, Ingress, NamePlan, NameStep, PlannedDemand, PublicAddress,
+};
+use tidegate_proto::record as w;
+
+mirror! {
+    Ingress => w::Ingress { edges, names, zones }
+    Edge => w::Edge { group, area, jurisdiction, region, public, demand }
+    PublicAddress => w::PublicAddress { port; location, check }
+    ClassDemand => w::ClassDemand { class, load as load_mrps }
+    DnsName => w::DnsName { name, host, ttl as ttl_ms, classes, lists_classes, tiers }
+    EdgeWeight => w::EdgeWeight { edge, weight }
+    DnsZone => w::DnsZone { name, hostmaster, servers, geography }
+    DnsServer => w::DnsServer { name, host, addresses, region }
+    AreaLocations => w::AreaLocations { area, continents, countries }
+    DnsPlan => w::DnsPlan { names, excluded_targets, recycling, demand }
+    NamePlan => w::NamePlan { name, edges }
+    EdgeShare => w::EdgeShare { edge, status, share as share_bps }
+    PlannedDemand => w::PlannedDemand { class, group, load as load_mrps, inherited as inherited_mrps }
+    EdgeState => w::EdgeState { targets, steps, earlier_demand }
+    NameStep => w::NameStep { name, at }
+    EarlierDemand => w::EarlierDemand { class, group, load as load_mrps }
+    EdgeVerdict => w::EdgeVerdict { edge, health, since, eligible, agreeing, votes }
+}
+
+unset_if_default!(Ingress, DnsPlan, EdgeState);
+
+impl Wire<w::public_address::Location> for EdgeLocation {
+    fn to_wire(&self) -> w::public_address::Location {
+        use w::public_address::Location;
+        match self {
+            Self::Addresses(addresses) => Location::Addresses(w::IpAddresses { addresses: addresses.to_wire() }),
+            Self::Hostname(hostname) => Location::Hostname(hostname.clone()),
+        }
+    }
+    fn from_wire(field: Field, msg: w::public_address::Location) -> Result<Self, RecordError> {
+        use w::public_address::Location;
+        match msg {
+            Location::Addresses(list) if list.addresses.is_empty() => Err(bad(field, "no address")),
+            Location::Addresses(list) => Ok(Self::Addresses(parse(field, list.addresses)?)),
+            Location::Hostname(hostname) => Ok(Self::Hostname(hostname)),
+        }
+    }
+}
+
+impl Wire<w::EdgeTier> for Vec<EdgeWeight> {
+    fn to_wire(&self) -> w::EdgeTier {
+        w::EdgeTier { members: self.iter().map(Wire::to_wire).collect() }
+    }
+    fn from_wire(field: Field, w::EdgeTier { members }: w::EdgeTier) -> Result<Self, RecordError> {
+        if members.is_empty() {
+            return Err(bad(field, "an empty tier"));
+        }
+        parse(field, members)
+    }
+}
+
+/// Checks that every index in the fleet's ingress refers to something in that fleet.
+pub(super) fn validate_ingress(fleet: &Fleet) -> Result<(), RecordError> {
+    let Ingress { edges, names, zones } = &fleet.ingress;
+    for edge in edges {
+        validate_index("Edge.area", edge.area.at(), &fleet.areas)?;
+        if let Some(region) = edge.region {
+            validate_index("Edge.region", region.at(), &fleet.regions)?;
+        }
+        for demand in &edge.demand {
+            validate_index("Edge.demand", demand.class.at(), &fleet.classes)?;
+        }
+    }
+    for name in names {
+        // Without a class, no country would be forbidden.
+        if name.classes.is_empty() {
+            return Err(bad("DnsName.classes", "no class"));
+        }
+        for class in &name.classes {
+            validate_index("DnsName.classes", class.at(), &fleet.classes)?;
+        }
+        for edge in name.edges() {
+            validate_index("DnsName.tiers", edge.at(), edges)?;
+        }
+    }
+    for zone in zones {
+        for region in zone.servers.iter().filter_map(|server| server.region) {
+            validate_index("DnsServer.region", region.at(), &fleet.regions)?;
+        }
+        for locations in &zone.geography {
+            validate_index("DnsZone.geography", locations.area.at(), &fleet.areas)?;
+        }
+    }
+    Ok(())
+}
+
+fn validate_index<T>(field: Field, index: usize, list: &[T]) -> Result<(), RecordError> {
+    if index < list.len() {
+        return Ok(());
+    }
+    Err(bad(field, format_args!("the index {index}, but the fleet has only {}", list.len())))
+}
