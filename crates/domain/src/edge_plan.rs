@@ -35,7 +35,7 @@ pub struct EdgeShare {
     pub edge: EdgeIx,
     pub status: EdgeStatus,
     /// Always zero if the edge is forbidden. An edge with another unusable status has a share while a drain is in
-    /// progress, or if the name has no usable edge.
+    /// progress, while safety moves are paused, or if the name has no usable edge.
     pub share: Bps,
 }
 
@@ -60,6 +60,11 @@ pub struct PlannedDemand {
     pub load: MilliRps,
     /// The part of `load` that comes from withdrawn edges.
     pub inherited: MilliRps,
+    /// The group's demand before clients began to move. Without it, the clients that have arrived at a receiver would be
+    /// counted both as measured and as inherited. It is part of the plan so that a new leader knows it too.
+    pub earlier: MilliRps,
+    /// The load that was measured at that time, or `earlier` if none was.
+    pub earlier_load: MilliRps,
 }
 
 impl EdgeStatus {
@@ -108,26 +113,15 @@ impl DnsPlan {
 pub struct EdgeState {
     /// Indexed like [`crate::Ingress::targets`].
     pub targets: Vec<EndpointHealth>,
-    /// The last voluntary step of each name, sorted by name.
+    /// The last change of each name, sorted by name.
     pub steps: Vec<NameStep>,
-    /// The demand that groups had before clients moved between them, sorted by class and group. Without it, the clients
-    /// that have arrived at a receiver would be counted both as measured and as inherited.
-    pub earlier_demand: Vec<EarlierDemand>,
 }
 
-/// When a drain or a failback last changed a name's shares.
+/// When a name's shares last changed, or when this server first planned the name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NameStep {
     pub name: DnsNameIx,
     pub at: Mono,
-}
-
-/// The demand of a class at a client group while every edge had its configured share.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EarlierDemand {
-    pub class: ClassIx,
-    pub group: GroupIx,
-    pub load: MilliRps,
 }
 
 /// A verdict on a probed edge. It is Down if all its addresses are. It never counts towards a verdict on a region.

@@ -55,9 +55,7 @@ pub use edge::{
     ALIVE_PATH, AreaLocations, ClassDemand, DnsName, DnsServer, DnsZone, Edge, EdgeLocation, EdgeTarget, EdgeWeight,
     Ingress, PublicAddress, SERVE_PATH,
 };
-pub use edge_plan::{
-    DnsPlan, EarlierDemand, EdgeShare, EdgeState, EdgeStatus, EdgeVerdict, NamePlan, NameStep, PlannedDemand,
-};
+pub use edge_plan::{DnsPlan, EdgeShare, EdgeState, EdgeStatus, EdgeVerdict, NamePlan, NameStep, PlannedDemand};
 pub use fleet::{
     Area, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck,
     Permitted, Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service, UserPath, Vantage,
@@ -87,7 +85,7 @@ pub use pods::{
 };
 pub use promotion::{DataLoss, FenceProof, PromotionDecision};
 pub use redirect::RedirectOutcome;
-pub use report::{Alarm, CycleReport, Disposition, Move, Reason, Reasons, RegionReport, SplitReport};
+pub use report::{Alarm, CycleReport, Disposition, Move, NameWait, Reason, Reasons, RegionReport, SplitReport};
 pub use rollout::RolloutStage;
 pub use route::{Header, HeaderEdits, JwtProvider, Redirect, Route, RouteOptions, UrlChange};
 pub use sidecar::{EnvoyFilter, Sidecar, SidecarInbound, SidecarOutbound};

@@ -143,6 +143,13 @@ pub struct SplitReport {
     pub waits: Vec<Reason>,
 }
 
+/// The reason that a name's shares have not reached their goal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NameWait {
+    pub name: DnsNameIx,
+    pub reason: Reason,
+}
+
 /// One change to a split.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
@@ -201,4 +208,6 @@ pub struct CycleReport {
     pub alarms: Vec<Alarm>,
     /// Indexed by pool.
     pub pools: Vec<PoolReport>,
+    /// Sorted by name, at most one each.
+    pub name_waits: Vec<NameWait>,
 }
