@@ -75,6 +75,8 @@ pub mod request {
     pub const CLIENT_NAMES_HEADER: &str = "x-tidegate-client-names";
     /// The pattern of a route that replaces the whole path.
     pub const WHOLE_PATH: &str = "^.+$";
+    /// Starts the name of every route of a withdrawn edge. A request on such a route ends its client's connection.
+    pub const RECYCLING_ROUTE_PREFIX: &str = "recycle:";
 }
 
 /// The Envoy extensions that the edge implements too.

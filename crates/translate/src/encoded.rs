@@ -1,11 +1,12 @@
 //! Caches encoded resources between plans, so unchanged ones are not encoded or hashed again.
 //!
 //! The cache is reset when the fleet changes, by a revision or a deny. Clusters and listeners are built once per fleet;
-//! routes when a class's outcome for the group changes; an assignment when its split, its service's removed endpoints or
-//! their addresses change. Groups with identical resources share them.
+//! routes when a class's outcome for the group or the group's part in DNS changes; an assignment when its split, its
+//! service's removed endpoints or their addresses change. Groups with identical resources share them.
 
 use crate::endpoints::{self, EndpointsByRegion};
 use crate::frontends::Profile;
+use crate::health::PublicEdge;
 use crate::{FleetResources, ResolvedHosts, RouteOutcome, TranslateError, names, routes, serving, tls};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -76,10 +77,11 @@ struct CachedAssignment {
     resource: Arc<Resource>,
 }
 
-/// A group's encoded route configurations, which are valid while its classes have the same outcomes.
+/// A group's encoded route configurations, which are valid while `outcomes` and `edge` are the same.
 #[derive(Debug, Clone, Default)]
 struct CachedRoutes {
     outcomes: Vec<RouteOutcome>,
+    edge: Option<PublicEdge>,
     resources: Vec<Arc<Resource>>,
 }
 
@@ -175,11 +177,13 @@ impl Encoder {
                 let cached_routes = &mut cached.routes[group.at()];
                 let profile_outcomes: Vec<RouteOutcome> =
                     cached.clusters.keys().map(|class| outcomes[class.at()]).collect();
-                if cached_routes.outcomes != profile_outcomes {
+                let edge = PublicEdge::of(fleet, plan, group, profile);
+                if cached_routes.outcomes != profile_outcomes || cached_routes.edge != edge {
                     let routes = routes::all(fleet, plan, group, profile, &profile.frontends(fleet));
                     self.encoded += routes.len();
                     cached_routes.resources = routes.iter().map(|r| encode(&r.name, r)).collect::<Result<_, _>>()?;
                     cached_routes.outcomes = profile_outcomes;
+                    cached_routes.edge = edge;
                 }
                 let mut resources: Vec<Arc<Resource>> =
                     cached_routes.resources.iter().chain(&cached.common).map(Arc::clone).collect();

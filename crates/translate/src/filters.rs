@@ -1,4 +1,5 @@
-//! Envoy's HTTP filters and other extensions: the router, token verification, body limits and access logs.
+//! Envoy's HTTP filters and other extensions: the router, token verification, body limits, connection recycling and
+//! access logs.
 
 use crate::values::{any, string_matcher, uint};
 use envoy_types::pb::envoy::config::accesslog::v3::{AccessLog, access_log};
@@ -21,7 +22,7 @@ use envoy_types::pb::google::protobuf::Any;
 use serde_json::json;
 use tidegate_domain::{EnvoyFilter, JwtProvider, Service};
 use tidegate_proto::extensions::{ACCESS_LOG_TYPE, BUFFER, CLAIMS, CLIENT_NAMES, JWT, JWT_TYPE, ROUTER};
-use tidegate_proto::request::{CLIENT_NAMES_HEADER, RESERVED_HEADER_PREFIXES};
+use tidegate_proto::request::{CLIENT_NAMES_HEADER, RECYCLING_ROUTE_PREFIX, RESERVED_HEADER_PREFIXES};
 use tidegate_xds::typed_struct;
 
 pub(crate) fn http_filter(name: &str, config: Any) -> HttpFilter {
@@ -51,6 +52,26 @@ pub(crate) fn chain(services: &[&Service], own: &[EnvoyFilter]) -> Vec<HttpFilte
     filters.extend(buffer);
     filters.push(http_filter(ROUTER, any(&router())));
     filters
+}
+
+/// Ends the client's connection after a request on a route that is marked for it: with `Connection: close` on HTTP/1,
+/// and with GOAWAY on HTTP/2. No route setting does that, and Envoy removes a `Connection` header that a route adds.
+///
+/// Envoy selects a filter by its type and ignores its name. Released versions of `edge-proxy` reject a listener that has
+/// a filter with an unknown name, so this one has the router's. They would also reject a route that enables a filter,
+/// so it runs for every request and reads the mark from the route's name.
+pub(crate) fn recycling() -> HttpFilter {
+    let script = format!(
+        r#"function envoy_on_request(request)
+  local stream = request:streamInfo()
+  if stream:routeName():find("^{RECYCLING_ROUTE_PREFIX}") then
+    stream:drainConnectionUponCompletion()
+  end
+end
+"#
+    );
+    let config = json!({ "default_source_code": { "inline_string": script } });
+    http_filter(ROUTER, typed_struct::encode("type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua", &config))
 }
 
 /// A router that removes reserved headers. It does so after routing, because one of them may be a class header.

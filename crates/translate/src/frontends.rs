@@ -32,6 +32,9 @@ pub(crate) struct Frontend<'a> {
     /// A class that every request selects.
     pub(crate) class: Option<ClassIx>,
     pub(crate) filters: &'a [EnvoyFilter],
+    /// It is an edge's listener, and some client group has a public address. All groups share their listeners, so this
+    /// does not depend on the group.
+    pub(crate) is_public: bool,
 }
 
 impl<'a> Profile<'a> {
@@ -64,7 +67,17 @@ impl<'a> Frontend<'a> {
     fn single(name: String, service: ServiceIx, class: Option<ClassIx>) -> Self {
         let settings = ListenerSettings::default();
         let services = vec![service];
-        Self { name, address: "127.0.0.1", port: 0, settings, services, any_host: true, class, filters: &[] }
+        Self {
+            name,
+            address: "127.0.0.1",
+            port: 0,
+            settings,
+            services,
+            any_host: true,
+            class,
+            filters: &[],
+            is_public: false,
+        }
     }
 
     /// The classes that its requests can belong to, including those of the services that its routes pass requests to.
@@ -89,6 +102,7 @@ impl<'a> Frontend<'a> {
 
 /// One frontend for each listener name. Services that share a listener add their certificates to it.
 fn edge(fleet: &Fleet) -> Vec<Frontend<'_>> {
+    let is_public = fleet.ingress.edges.iter().any(|edge| edge.public.is_some());
     let mut by_name = BTreeMap::new();
     for (i, service) in fleet.services.iter().enumerate() {
         let Listener { name, address, port, settings } = &service.listener;
@@ -98,6 +112,7 @@ fn edge(fleet: &Fleet) -> Vec<Frontend<'_>> {
             settings: settings.clone(),
             services: Vec::new(),
             any_host: false,
+            is_public,
             ..Frontend::single(name.to_string(), i.into(), None)
         });
         frontend.services.push(i.into());

@@ -5,8 +5,8 @@
 //! content hash can serve as the version.
 //!
 //! Envoy warms a changed cluster again and drains a changed listener, which a new plan must not cause. So clusters and
-//! listeners depend only on the fleet; routes on the fleet and the [`tidegate_domain::Serving`] variant; and
-//! assignments on weights, spill rings, shed share and removed endpoints.
+//! listeners depend only on the fleet; routes on the fleet, the [`tidegate_domain::Serving`] variant and
+//! [`Plan::dns`]; and assignments on weights, spill rings, shed share and removed endpoints.
 
 mod actions;
 pub mod addresses;
@@ -17,6 +17,7 @@ mod encoded;
 mod endpoints;
 mod filters;
 mod frontends;
+mod health;
 pub mod hosts;
 mod inbound;
 mod listeners;

@@ -34,7 +34,7 @@ use tidegate_proto::{extensions, metadata, secrets};
 pub(crate) const HTTP_CONNECTION_MANAGER: &str = "envoy.filters.network.http_connection_manager";
 pub(crate) const HTTP_ALPN: &[&str] = &["h2", "http/1.1"];
 
-/// The listener of each frontend, and those of their redirect ports.
+/// The listener of each frontend, and those of their redirect and health ports.
 pub(crate) fn all(
     fleet: &Fleet,
     frontends: &[Frontend<'_>],
@@ -72,14 +72,30 @@ pub(crate) fn all(
         }
         all.push(listener(name, address, *port, settings, chains)?);
         if let Some(port) = frontend.redirect_port() {
-            let name = names::redirect_listener(name);
-            let filters = vec![http_filter(&basic_manager(&name, rds(name.clone()), settings))];
-            let chain =
-                FilterChain { filters, filter_chain_match: chain_match(settings, &[]), ..FilterChain::default() };
-            all.push(listener(&name, address, port, settings, vec![chain])?);
+            all.push(plain_listener(frontend, &names::redirect_listener(name), port, settings)?);
+        }
+        if let Some(port) = settings.health_port {
+            // Health checkers connect directly, so the listener's PROXY protocol must not apply.
+            all.push(plain_listener(frontend, &names::health_listener(name), port, &ListenerSettings::default())?);
         }
     }
     Ok(all)
+}
+
+/// A listener without TLS on another `port` of the frontend's address. Its routes have the same `name`.
+fn plain_listener(
+    frontend: &Frontend<'_>,
+    name: &str,
+    port: u16,
+    settings: &ListenerSettings,
+) -> Result<Listener, TranslateError> {
+    let manager = HttpConnectionManager {
+        http_protocol_options: http1_options(frontend.is_public),
+        ..basic_manager(name, rds(name.to_owned()), settings)
+    };
+    let filters = vec![http_filter(&manager)];
+    let chain = FilterChain { filters, filter_chain_match: chain_match(settings, &[]), ..FilterChain::default() };
+    listener(name, frontend.address, port, settings, vec![chain])
 }
 
 /// The listener that a gRPC client asks for when it dials the frontend's name.
@@ -196,11 +212,27 @@ fn connection_manager(fleet: &Fleet, frontend: &Frontend<'_>, routes: String) ->
     let services: Vec<&Service> = frontend.services.iter().map(|service| &fleet.services[service.at()]).collect();
     let mut classes = services.iter().flat_map(|service| &service.classes).map(|class| &fleet.classes[class.at()]);
     let by_certificate = classes.any(|class| matches!(class.matched_by, ClassMatch::ClientCertificate(_)));
+    let mut http_filters = filters::chain(&services, frontend.filters);
+    if frontend.is_public {
+        // It comes first, because a later filter may answer the request.
+        http_filters.insert(0, filters::recycling());
+    }
     HttpConnectionManager {
-        http_filters: filters::chain(&services, frontend.filters),
+        http_filters,
+        http_protocol_options: http1_options(frontend.is_public),
         early_header_mutation_extensions: Vec::from_iter(by_certificate.then(filters::client_names)),
         ..basic_manager(&frontend.name, rds(routes), &frontend.settings)
     }
+}
+
+/// Without a default host, Envoy refuses an HTTP/1.0 request that has none before it looks for a route.
+fn http1_options(has_default_host: bool) -> Option<Http1ProtocolOptions> {
+    let default_host = if has_default_host { names::MISSING_HOST } else { "" };
+    Some(Http1ProtocolOptions {
+        accept_http_10: true,
+        default_host_for_http_10: default_host.to_owned(),
+        ..Http1ProtocolOptions::default()
+    })
 }
 
 /// Limits clients that send their headers or their TLS handshake slowly. Bodies and streams are limited by their route.
@@ -220,7 +252,7 @@ pub(crate) fn basic_manager(name: &str, routes: RouteSpecifier, settings: &Liste
         stat_prefix: name.to_owned(),
         route_specifier: Some(routes),
         http_filters: filters::chain(&[], &[]),
-        http_protocol_options: Some(Http1ProtocolOptions { accept_http_10: true, ..Http1ProtocolOptions::default() }),
+        http_protocol_options: http1_options(false),
         common_http_protocol_options: idle,
         server_name: "tidegate".to_owned(),
         use_remote_address: yes,

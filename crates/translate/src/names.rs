@@ -5,6 +5,7 @@
 //! | Listener and route configuration | `public` | `listener` in the configuration. A TCP listener has no routes |
 //! | Route configuration | `public/untrusted` | Listener with `trustedHops`. It serves all other clients |
 //! | Listener and route configuration | `public/redirect` | `redirectPort` |
+//! | Listener and route configuration | `public/health` | `healthPort` |
 //! | Cluster and endpoint assignment | `payroll/eu` | Class |
 //! | Secret | `file-cert:CERTIFICATE\|KEY`, `file-ca:PATH` | Key pair or CA bundle |
 //! | Listener and route configuration | `outbound/SERVICE-PORT` | Outbound port of a sidecar |
@@ -39,6 +40,14 @@ pub(crate) fn untrusted_routes(listener: &str) -> String {
 pub(crate) fn redirect_listener(listener: &str) -> String {
     format!("{listener}/redirect")
 }
+
+/// The listener that serves only the health URLs for `listener`, and its route configuration.
+pub(crate) fn health_listener(listener: &str) -> String {
+    format!("{listener}/health")
+}
+
+/// The host that a public edge assumes for an HTTP/1.0 request without one, as some health checkers send.
+pub(crate) const MISSING_HOST: &str = "missing-host.invalid";
 
 /// Follows a client group's name and a slash in the name of the snapshot variant for gRPC clients.
 pub const GRPC: &str = "grpc";

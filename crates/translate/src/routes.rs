@@ -4,6 +4,7 @@
 //! is forwarded unless its name is reserved (`x-tidegate-*`) or it comes from an untrusted client.
 
 use crate::frontends::{Frontend, Profile};
+use crate::health::PublicEdge;
 use crate::selection::{self, Conditions, Selected};
 use crate::values::{header, inline, text, tidegate};
 use crate::{RouteOutcome, actions, filters, matchers, names, serving};
@@ -16,6 +17,7 @@ use tidegate_domain::{
     ClassIx, ClassMatch, Fleet, GroupIx, Permitted, Plan, Redirect, RedirectOutcome, Route as FleetRoute, Service,
     ServiceIx,
 };
+use tidegate_proto::request::RECYCLING_ROUTE_PREFIX;
 use tidegate_proto::{metadata, refusal as refusal_header};
 
 const REMOVED_SELECTOR: &str = "`Connection` must not name a header that selects the residency class";
@@ -71,37 +73,32 @@ pub(crate) fn all(
     profile: Profile<'_>,
     frontends: &[Frontend<'_>],
 ) -> Vec<RouteConfiguration> {
+    let edge = PublicEdge::of(fleet, plan, group, profile);
+    let health_routes = edge.as_ref().map(PublicEdge::health_routes).unwrap_or_default();
+    let recycles = edge.is_some_and(|edge| edge.recycles);
     let mut all = Vec::new();
-    for frontend in frontends.iter().filter(|frontend| !frontend.settings.tcp) {
-        let services = || frontend.services.iter().map(|service| &fleet.services[service.at()]);
-        let hosts = |service| domains(frontend, service).into_iter().chain(class_hosts(fleet, service).into_keys());
-        let listener_domains = &services().flat_map(hosts).collect();
-        let selectors = frontend.classes(fleet).into_iter().map(|class| &fleet.classes[class.at()].matched_by);
-        let class_headers: BTreeSet<&String> = selectors
-            .filter_map(|by| if let ClassMatch::Header { name, .. } = by { Some(name) } else { None })
-            .collect();
-        let build = |name: String, trusted: bool| {
-            let builder = |&service| Builder { fleet, plan, group, frontend, service, trusted, listener_domains };
-            let removed = if trusted { Vec::new() } else { class_headers.iter().map(ToString::to_string).collect() };
-            RouteConfiguration {
-                name,
-                virtual_hosts: frontend.services.iter().flat_map(|service| builder(service).virtual_hosts()).collect(),
-                // Clients may put the port into the host, and `example.org:8080` must select the same class as
-                // `example.org`.
-                ignore_port_in_host_matching: true,
-                request_headers_to_remove: removed,
-                ..RouteConfiguration::default()
+    for frontend in frontends {
+        let with_health = |mut config: RouteConfiguration| {
+            if frontend.is_public {
+                add_health_routes(&mut config, &health_routes);
             }
+            config
         };
-        let declares_hops = frontend.settings.trusted_hops.is_some();
-        if !declares_hops || frontend.has_trusted_hops() {
-            all.push(build(frontend.name.clone(), true));
+        if !frontend.settings.tcp {
+            for config in service_routes(fleet, plan, group, frontend) {
+                let mut config = with_health(config);
+                if recycles {
+                    mark_for_recycling(&mut config);
+                }
+                all.push(config);
+            }
+            if let Some(port) = frontend.redirect_port() {
+                all.push(with_health(redirect_to_https(frontend, port)));
+            }
         }
-        if declares_hops {
-            all.push(build(names::untrusted_routes(&frontend.name), false));
-        }
-        if let Some(port) = frontend.redirect_port() {
-            all.push(redirect_to_https(frontend, port));
+        if frontend.settings.health_port.is_some() {
+            let name = names::health_listener(&frontend.name);
+            all.push(with_health(RouteConfiguration { name, ..RouteConfiguration::default() }));
         }
     }
     if let Profile::Grpc = profile {
@@ -118,6 +115,66 @@ pub(crate) fn all(
         }
     }
     all
+}
+
+/// The routes to a frontend's services: for the clients that may set a class header, for the others, or both.
+fn service_routes(fleet: &Fleet, plan: &Plan, group: GroupIx, frontend: &Frontend<'_>) -> Vec<RouteConfiguration> {
+    let services = || frontend.services.iter().map(|service| &fleet.services[service.at()]);
+    let hosts = |service| domains(frontend, service).into_iter().chain(class_hosts(fleet, service).into_keys());
+    let listener_domains = &services().flat_map(hosts).collect();
+    let selectors = frontend.classes(fleet).into_iter().map(|class| &fleet.classes[class.at()].matched_by);
+    let class_headers: BTreeSet<&String> =
+        selectors.filter_map(|by| if let ClassMatch::Header { name, .. } = by { Some(name) } else { None }).collect();
+    let build = |name: String, trusted: bool| {
+        let builder = |&service| Builder { fleet, plan, group, frontend, service, trusted, listener_domains };
+        let removed = if trusted { Vec::new() } else { class_headers.iter().map(ToString::to_string).collect() };
+        RouteConfiguration {
+            name,
+            virtual_hosts: frontend.services.iter().flat_map(|service| builder(service).virtual_hosts()).collect(),
+            // Clients may put the port into the host, and `example.org:8080` must select the same class as
+            // `example.org`.
+            ignore_port_in_host_matching: true,
+            request_headers_to_remove: removed,
+            ..RouteConfiguration::default()
+        }
+    };
+    let mut configs = Vec::new();
+    let declares_hops = frontend.settings.trusted_hops.is_some();
+    if !declares_hops || frontend.has_trusted_hops() {
+        configs.push(build(frontend.name.clone(), true));
+    }
+    if declares_hops {
+        configs.push(build(names::untrusted_routes(&frontend.name), false));
+    }
+    configs
+}
+
+/// Serves `health_routes` at every host, also at hosts that no service has.
+fn add_health_routes(config: &mut RouteConfiguration, health_routes: &[Route]) {
+    let virtual_host = |name: &str, domain: &str, routes: Vec<Route>| VirtualHost {
+        name: name.to_owned(),
+        domains: vec![domain.to_owned()],
+        routes,
+        ..VirtualHost::default()
+    };
+    let has_wildcard = config.virtual_hosts.iter().flat_map(|host| &host.domains).any(|domain| domain == "*");
+    if !has_wildcard {
+        config.virtual_hosts.push(virtual_host("@any", "*", Vec::new()));
+    }
+    // The listener's default host is only for the health URLs. A service with a wildcard must not get such a request.
+    let reply = Reply { status: 400, reason: Refusal::Malformed, message: "the host is missing".to_owned() };
+    let refusal = reply.into_route(any_path(&Conditions::default()), "host");
+    config.virtual_hosts.push(virtual_host("@missing", names::MISSING_HOST, vec![refusal]));
+    for host in &mut config.virtual_hosts {
+        host.routes = [health_routes, host.routes.as_slice()].concat();
+    }
+}
+
+/// Makes proxies end each client's connection after its next request. See [`filters::recycling`].
+fn mark_for_recycling(config: &mut RouteConfiguration) {
+    for route in config.virtual_hosts.iter_mut().flat_map(|host| &mut host.routes) {
+        route.name.insert_str(0, RECYCLING_ROUTE_PREFIX);
+    }
 }
 
 fn redirect_to_https(frontend: &Frontend<'_>, from: u16) -> RouteConfiguration {
@@ -152,6 +209,24 @@ struct Reply {
     status: u32,
     reason: Refusal,
     message: String,
+}
+
+impl Reply {
+    fn into_route(self, matched: RouteMatch, name: &str) -> Route {
+        let Self { status, reason, message } = self;
+        let response = DirectResponseAction {
+            status,
+            body: inline(format!("{status}: {message}.\n")),
+            ..DirectResponseAction::default()
+        };
+        Route {
+            name: format!("{name}!{}", reason.as_str()),
+            r#match: Some(matched),
+            response_headers_to_add: reason.headers(),
+            action: Some(Action::DirectResponse(response)),
+            ..Route::default()
+        }
+    }
 }
 
 /// Builds one service's routes.
@@ -297,20 +372,8 @@ impl Builder<'_> {
     }
 
     fn refusal(&self, class: Option<ClassIx>, matched: RouteMatch, name: &str, reply: Reply) -> Route {
-        let Reply { status, reason, message } = reply;
-        let response = DirectResponseAction {
-            status,
-            body: inline(format!("{status}: {message}.\n")),
-            ..DirectResponseAction::default()
-        };
-        Route {
-            name: format!("{name}!{}", reason.as_str()),
-            r#match: Some(matched),
-            metadata: class.and_then(|class| tidegate([(metadata::CLASS, text(self.fleet.class_name(class)))])),
-            response_headers_to_add: reason.headers(),
-            action: Some(Action::DirectResponse(response)),
-            ..Route::default()
-        }
+        let metadata = class.and_then(|class| tidegate([(metadata::CLASS, text(self.fleet.class_name(class)))]));
+        Route { metadata, ..reply.into_route(matched, name) }
     }
 }
 

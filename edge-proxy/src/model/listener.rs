@@ -80,6 +80,8 @@ pub(crate) struct HttpSettings {
     pub(crate) idle_timeout: Duration,
     /// Largest request line and headers, in bytes.
     pub(crate) head_max: usize,
+    /// The host of an HTTP/1.0 request that names none. If `None`, such a request is refused.
+    pub(crate) default_host: Option<String>,
     /// By the name with which a virtual host requires it.
     pub(crate) token_verifiers: BTreeMap<String, TokenVerifier>,
 }
@@ -261,8 +263,8 @@ fn connection_manager(chain: &FilterChain) -> Result<(HttpConnectionManager, Str
     // The fields from `stat_prefix` on are allowed but not read. Tidegate always sends the same values for them, and
     // the edge has that behaviour built in.
     only_fields!(&manager; route_specifier, request_headers_timeout, http_filters, common_http_protocol_options,
-        max_request_headers_kb, access_log, early_header_mutation_extensions, stat_prefix, server_name,
-        http_protocol_options, use_remote_address, xff_num_trusted_hops, internal_address_config, generate_request_id,
+        max_request_headers_kb, access_log, early_header_mutation_extensions, http_protocol_options, stat_prefix,
+        server_name, use_remote_address, xff_num_trusted_hops, internal_address_config, generate_request_id,
         preserve_external_request_id, normalize_path, strip_trailing_host_dot, local_reply_config)?;
     Ok((manager, rds.route_config_name))
 }
@@ -276,12 +278,14 @@ fn http(
     only_fields!(&common; idle_timeout)?;
     let limit = |time| duration(time).filter(|limit| !limit.is_zero()).unwrap_or(IDLE_DEFAULT);
     let jwt = manager.http_filters.iter().find(|filter| filter.name == extensions::JWT);
+    let default_host = manager.http_protocol_options.as_ref().map(|options| options.default_host_for_http_10.clone());
     Ok(HttpSettings {
         routes,
         trusted,
         headers_timeout: limit(manager.request_headers_timeout.as_ref()),
         idle_timeout: limit(common.idle_timeout.as_ref()),
         head_max: manager.max_request_headers_kb.map_or(60, |kib| kib.value.min(1024)) as usize * 1024,
+        default_host: default_host.filter(|host| !host.is_empty()),
         token_verifiers: jwt.map(token_verifiers).transpose()?.unwrap_or_default(),
     })
 }

@@ -27,7 +27,8 @@ use regex::bytes::Regex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_proto::{extensions, metadata};
+use tidegate_proto::request::RECYCLING_ROUTE_PREFIX;
+use tidegate_proto::{extensions, metadata, refusal};
 
 /// Failures that trigger a retry. In addition, only safe methods are ever sent twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -68,6 +69,14 @@ pub(crate) struct DirectResponse {
     pub(crate) status: u16,
     pub(crate) headers: Vec<(http::HeaderName, http::HeaderValue)>,
     pub(crate) body: bytes::Bytes,
+}
+
+impl DirectResponse {
+    /// Why the request is refused. `None` for the response of a health URL.
+    pub(crate) fn refusal(&self) -> Option<&str> {
+        let (_, reason) = self.headers.iter().find(|(name, _)| name == refusal::HEADER)?;
+        reason.to_str().ok()
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -153,6 +162,8 @@ pub(crate) struct RouteTable {
     suffixes: Vec<(String, usize)>,
     any: Option<usize>,
     ignore_port: bool,
+    /// Whether each request ends its client's connection. The control plane marks either all routes or none.
+    pub(crate) recycles: bool,
 }
 
 impl RouteTable {
@@ -270,6 +281,7 @@ pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Invali
                 return refused(format!("routes `{name}`: domain `{domain}` is listed twice"));
             }
         }
+        table.recycles |= host.routes.iter().any(|route| route.name.starts_with(RECYCLING_ROUTE_PREFIX));
         let routes = host.routes.iter().map(|r| parser.route(r).map_err(|e| in_route(name, &r.name, &e)));
         let token_verifier = match filter_config::<PerRouteConfig>(&host.typed_per_filter_config, extensions::JWT)? {
             None => None,

@@ -56,7 +56,7 @@ impl Drain {
 
 /// Serves requests until the connection ends.
 pub(crate) async fn serve(client: Client, mut transport: Box<Transport>, drain: DrainSignals) {
-    let DrainSignals { mut stopping, close_idle } = drain;
+    let DrainSignals { stopping, close_idle } = drain;
     let mut close_idle = pin!(close_idle.cancelled());
     let mut idle = pin!(sleep(FIRST_REQUEST_MAX.min(client.accepted.idle_timeout)));
     let mut buffer = BytesMut::new();
@@ -70,11 +70,8 @@ pub(crate) async fn serve(client: Client, mut transport: Box<Transport>, drain: 
         }
     }
     if buffer.starts_with(HTTP2_PREFACE) {
-        // Pingora sends GOAWAY when the value changes, so it must also notice a change that has already happened.
-        if *stopping.borrow_and_update() {
-            stopping.mark_changed();
-        }
-        Arc::new(client).process_new(Box::new(transport.into_http2(buffer.freeze())), &stopping).await;
+        let stream = Box::new(transport.into_http2(buffer.freeze()));
+        Box::pin(serve_http2(client, stream, stopping)).await;
         return;
     }
     let mut stream: Stream = transport;
@@ -95,6 +92,22 @@ pub(crate) async fn serve(client: Client, mut transport: Box<Transport>, drain: 
         stream = next;
         buffer = pipelined.unwrap_or_default();
     }
+}
+
+/// Serves streams until the connection ends. Both a drain and a request on a recycling route start a GOAWAY.
+async fn serve_http2(mut client: Client, stream: Stream, mut stopping: watch::Receiver<bool>) {
+    let (go_away, going_away) = watch::channel(false);
+    client.go_away = Some(go_away.clone());
+    let client = Arc::new(client);
+    let mut serving = client.process_new(stream, &going_away);
+    let drain_starts = async { drop(stopping.wait_for(|is_stopping| *is_stopping).await) };
+    tokio::select! {
+        biased;
+        () = drain_starts => {}
+        _ = &mut serving => return,
+    }
+    go_away.send_replace(true);
+    serving.await;
 }
 
 /// Serves the request that starts with `buffer`. Returns the connection if another may follow.

@@ -40,6 +40,8 @@ pub(crate) struct Client {
     accepted: Arc<HttpSettings>,
     peer: Peer,
     options: HttpServerOptions,
+    /// Set on an HTTP/2 connection. Pingora sends GOAWAY when the value changes.
+    go_away: Option<watch::Sender<bool>>,
 }
 
 /// A response that the edge sends because it cannot forward a request.
@@ -98,7 +100,7 @@ impl Client {
     ) -> Self {
         let mut options = HttpServerOptions::default();
         options.h2_idle_timeout = Some(accepted.idle_timeout);
-        Self { shared, listener, accepted, peer, options }
+        Self { shared, listener, accepted, peer, options, go_away: None }
     }
 
     /// The listener's latest settings. If it has become a TCP listener, this connection is about to be closed.
@@ -129,7 +131,11 @@ impl Client {
         let (ending, destination) = self.act(&mut session, &action, class.unwrap_or("-"), trusted).await;
         // A 100 Continue is not the request's response.
         let status = session.response_written().map(|head| head.status.as_u16()).filter(|status| *status != 100);
-        self.shared.metrics.answered(class.unwrap_or("-"), status.unwrap_or(0));
+        // A withdrawn edge answers its health URL with 503, which must not look like failing traffic.
+        let is_health_check = matches!(&action, Ok(Action::Direct(response)) if response.refusal().is_none());
+        if !is_health_check {
+            self.shared.metrics.answered(class.unwrap_or("-"), status.unwrap_or(0));
+        }
         // A WebSocket is logged when it opens, since it may stay open for days.
         if let Some((path, began, client)) = log {
             let entry = access_log::entry(began, &listener.name, &client, class, destination.as_ref());
@@ -168,8 +174,9 @@ impl Client {
                 }
             }
             Ok(Action::Direct(response)) => {
-                let reason = response.headers.iter().find(|(name, _)| name == refusal::HEADER);
-                self.count_refusal(class, reason.and_then(|(_, reason)| reason.to_str().ok()).unwrap_or("direct"));
+                if let Some(reason) = response.refusal() {
+                    self.count_refusal(class, reason);
+                }
                 DirectResponse::clone(response)
             }
             Ok(Action::Redirect(to)) => self.redirect(session, to, trusted),
@@ -179,11 +186,15 @@ impl Client {
     }
 
     fn route(&self, session: &mut ServerSession, settings: &HttpSettings, routes: &str) -> Result<Action, LocalReply> {
-        request::normalise(session).inspect_err(|_| session.set_keepalive(None))?;
+        request::normalise(session, settings.default_host.as_deref()).inspect_err(|_| session.set_keepalive(None))?;
         let table = self.shared.table.load();
-        let head = session.req_header();
         let no_route = || LocalReply::refusal(404, "no-route", "no route has this host");
-        let host = table.routes.get(routes).and_then(|routes| routes.host(request::host(head))).ok_or_else(no_route)?;
+        let routes = table.routes.get(routes).ok_or_else(no_route)?;
+        if routes.recycles {
+            self.recycle(session);
+        }
+        let head = session.req_header();
+        let host = routes.host(request::host(head)).ok_or_else(no_route)?;
         let verifier = host.token_verifier.as_ref().and_then(|name| settings.token_verifiers.get(name));
         let claims = match verifier {
             Some(verifier) => request::claims(head, verifier)?,
@@ -230,6 +241,16 @@ impl Client {
             session.write_response_body(if is_head { Bytes::new() } else { response.body.clone() }, true).await
         };
         if write.await.is_ok() { Ending::Complete } else { Ending::Aborted }
+    }
+
+    /// Ends the connection once its open requests are answered, so that the client resolves the edge's name again.
+    fn recycle(&self, session: &mut ServerSession) {
+        match &self.go_away {
+            Some(go_away) => {
+                go_away.send_replace(true);
+            }
+            None => session.set_keepalive(None),
+        }
     }
 
     /// Makes the next response say `Connection: close` if the edge is shutting down.

@@ -5,7 +5,7 @@ use crate::accept::Peer;
 use crate::jwt::TokenVerifier;
 use crate::model::RequestHeaders;
 use http::uri::Authority;
-use http::{Method, header};
+use http::{Method, Version, header};
 use pingora::http::RequestHeader;
 use pingora::http::authority::{RawTargetAuthority, raw_target_authority};
 use pingora::protocols::http::ServerSession;
@@ -13,7 +13,8 @@ use serde_json::Value;
 use tidegate_proto::request::CLIENT_NAMES_HEADER;
 
 /// Rejects an ambiguous request. Any other gets an origin-form target, a normalised path and one `Host` header.
-pub(super) fn normalise(session: &mut ServerSession) -> Result<(), LocalReply> {
+/// `default_host` is for an HTTP/1.0 request without a host.
+pub(super) fn normalise(session: &mut ServerSession, default_host: Option<&str>) -> Result<(), LocalReply> {
     check_framing(session)?;
     let head = session.req_header_mut();
     if head.method == Method::CONNECT {
@@ -26,10 +27,13 @@ pub(super) fn normalise(session: &mut ServerSession) -> Result<(), LocalReply> {
             (head.uri.authority().map(|authority| authority.as_str().as_bytes()), head.raw_path())
         }
     };
+    let may_omit_host = head.version == Version::HTTP_10 && !head.headers.contains_key(header::HOST);
+    let default_host = if may_omit_host { default_host.map(str::as_bytes) } else { None };
+    let authority = authority.or(default_host);
     let requested_host = authority.or(head.headers.get(header::HOST).map(|host| host.as_bytes()));
     let requested_host = requested_host.and_then(|host| Authority::try_from(host).ok());
     let requested_host = requested_host.ok_or_else(|| LocalReply::malformed("the host is missing or malformed"))?;
-    // The `Host` header is rewritten if it ends in a dot, or if the URL named the host.
+    // The `Host` header is rewritten if it ends in a dot, or if the host came from elsewhere.
     let new_host =
         without_trailing_dot(requested_host.as_str()).or_else(|| authority.map(|_| requested_host.to_string()));
     let (path, query) = target.split_at(target.iter().position(|byte| *byte == b'?').unwrap_or(target.len()));

@@ -1,0 +1,73 @@
+//! The health URLs of a public edge, which probers and DNS providers request.
+//!
+//! They are direct responses, so they never reach a cluster: they are not shed, they appear in no load report, and they
+//! keep their last value while no server is reachable.
+
+use crate::frontends::Profile;
+use crate::values::{header, inline};
+use envoy_types::pb::envoy::config::route::v3::{
+    DirectResponseAction, Route, RouteMatch, route::Action, route_match::PathSpecifier,
+};
+use tidegate_domain::{ALIVE_PATH, EdgeShare, Fleet, GroupIx, Name, Plan, SERVE_PATH};
+
+/// A public edge forwards no path that starts with this.
+const RESERVED_PREFIX: &str = "/.tidegate/";
+
+/// Everything in [`Plan::dns`] that a client group's routes depend on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct PublicEdge {
+    group: Name,
+    /// The DNS names for which a provider should give out this edge.
+    offered_names: Vec<String>,
+    /// Whether its clients are asked to reconnect.
+    pub(crate) recycles: bool,
+}
+
+impl PublicEdge {
+    /// `None` for sidecars and gRPC clients, and for a group without a public address.
+    pub(crate) fn of(fleet: &Fleet, plan: &Plan, group: GroupIx, profile: Profile<'_>) -> Option<Self> {
+        let Profile::Edge = profile else { return None };
+        let edge = fleet.edge_of(group)?;
+        fleet.ingress.edges[edge.at()].public.as_ref()?;
+        let mut offered_names = Vec::new();
+        for name_plan in &plan.dns.names {
+            let is_offered = name_plan.edge(edge).is_some_and(EdgeShare::is_offered);
+            // A deny can forbid the edge's country before the next plan is made.
+            if is_offered && fleet.is_eligible(name_plan.name, edge) {
+                offered_names.push(fleet.ingress.names[name_plan.name.at()].name.clone());
+            }
+        }
+        let recycles = plan.dns.recycling.contains(&edge);
+        Some(Self { group: fleet.groups[group.at()].name.clone(), offered_names, recycles })
+    }
+
+    /// The routes that come first in every virtual host.
+    pub(crate) fn health_routes(&self) -> Vec<Route> {
+        let group = self.group.as_str();
+        let mut routes = vec![
+            response(PathSpecifier::Path(ALIVE_PATH.to_owned()), 200, group),
+            response(PathSpecifier::Path(format!("{ALIVE_PATH}/{group}")), 200, group),
+        ];
+        for name in &self.offered_names {
+            routes.push(response(PathSpecifier::Path(format!("{SERVE_PATH}/{name}")), 200, group));
+        }
+        let withdrawn = format!("503: client group `{group}` is not offered for this name.");
+        routes.push(response(PathSpecifier::Prefix(format!("{SERVE_PATH}/")), 503, &withdrawn));
+        let unknown = format!("404: client group `{group}` has no such health URL.");
+        routes.push(response(PathSpecifier::Prefix(RESERVED_PREFIX.to_owned()), 404, &unknown));
+        routes
+    }
+}
+
+fn response(path: PathSpecifier, status: u32, line: &str) -> Route {
+    let response =
+        DirectResponseAction { status, body: inline(format!("{line}\n")), ..DirectResponseAction::default() };
+    Route {
+        name: "!health".to_owned(),
+        r#match: Some(RouteMatch { path_specifier: Some(path), ..RouteMatch::default() }),
+        // A cache in front of the edge would keep reporting it as healthy.
+        response_headers_to_add: vec![header("cache-control", "no-store")],
+        action: Some(Action::DirectResponse(response)),
+        ..Route::default()
+    }
+}
