@@ -5,13 +5,15 @@ use crate::cells::{CellEdges, ConfigurationLoader};
 use crate::cluster::{HostResolver, Peers};
 use crate::databases::RouteExchange;
 use crate::discovery::Discovery;
+use crate::dns::DnsPeers;
 use crate::start;
 use crate::volumes::WorkloadReports;
 use prometheus::IntCounter;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_controller::{Candidate, ConnectedEdges};
 use tidegate_domain::{Fleet, PoolKey};
-use tidegate_proto::v1::{PeerRoute, WorkloadReport};
+use tidegate_proto::v1::{PeerDnsServer, PeerRoute, WorkloadReport};
 use tidegate_translate::hosts::hosts;
 use tidegate_xds::server::NodeStatus;
 
@@ -30,12 +32,34 @@ impl CellEdges for Peers {
         self.nodes().into_iter().map(|(_, node)| node).collect()
     }
 
+    fn dns_servers(&self) -> BTreeMap<String, u64> {
+        self.dns_generations()
+    }
+
     fn connected_edges(&self) -> ConnectedEdges {
         self.connected()
     }
 
     fn have_acknowledged(&self, generation: u64) -> bool {
         self.progress(generation).is_complete()
+    }
+}
+
+impl DnsPeers for Peers {
+    fn report(&self, servers: Vec<PeerDnsServer>) {
+        self.set_dns_servers(servers);
+    }
+
+    fn reported(&self) -> Vec<(String, PeerDnsServer)> {
+        self.dns_servers_elsewhere()
+    }
+
+    fn is_behind(&self) -> bool {
+        *Peers::is_behind(self).borrow()
+    }
+
+    fn latest_published(&self) -> u64 {
+        Peers::latest_published(self)
     }
 }
 

@@ -6,6 +6,7 @@ use crate::cluster::{Events, HostResolver, Peers, ServerContext, refusal};
 use crate::cost::Market;
 use crate::databases::{DatabaseDependencies, Databases};
 use crate::discovery::Discovery;
+use crate::dns::{DnsDependencies, DnsServers};
 use crate::flags::Serve;
 use crate::global::GlobalStoreHealth;
 use crate::health_query::HealthQueryStatus;
@@ -91,6 +92,8 @@ pub(crate) struct App {
     pub(crate) protection: Protection,
     /// The reports of cluster agents.
     pub(crate) discovery: Arc<Discovery>,
+    /// The feed of `dns-server`.
+    pub(crate) dns: Arc<DnsServers>,
     /// The probers that try new targets before a configuration is committed.
     pub(crate) preflight: Arc<Preflight>,
     /// The files of earlier reloads.
@@ -139,13 +142,16 @@ impl App {
             store: Arc::clone(&store),
             model: model.clone(),
         });
+        let me = flags.me(identity.clone());
+        let peers = Arc::new(Peers::new(me, Arc::clone(&store), engine.clone(), clock::system_now));
+        let dns = DnsServers::new(DnsDependencies {
+            server_name: flags.name.clone(),
+            model: model.clone(),
+            peers: Arc::clone(&peers) as _,
+        });
         Self {
-            peers: Arc::new(Peers::new(
-                flags.me(identity.clone()),
-                Arc::clone(&store),
-                engine.clone(),
-                clock::system_now,
-            )),
+            peers,
+            dns: Arc::new(dns),
             paging: Arc::new(Paging::new(&flags.name, &flags.paging, clock::now)),
             names: Arc::new(HostResolver::new(Arc::clone(&store), clock::now)),
             retention: Arc::new(Retention::new(flags.archive_dir())),

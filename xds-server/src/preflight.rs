@@ -58,10 +58,13 @@ pub(crate) fn changed_targets(old: &Fleet, new: &Fleet, discovered: &Discovered)
     changed.collect()
 }
 
-/// The targets of a prober that is assigned everything.
+/// The targets of a prober that is assigned everything. Edges are left out: a proxy answers its probe only once it has
+/// the configuration, so a new edge would always fail.
 fn all_targets(fleet: &Fleet, discovered: &Discovered) -> Vec<Target> {
     let all = Assignment { regions: vec![true; fleet.regions.len()], apis: vec![true; fleet.apis.len()] };
-    build_target_list(fleet, &all, &[], discovered).targets
+    let mut targets = build_target_list(fleet, &all, &[], discovered).targets;
+    targets.truncate(fleet.first_edge_target());
+    targets
 }
 
 /// The result of probing, as one line per target.

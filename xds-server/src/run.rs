@@ -267,6 +267,7 @@ async fn grpc(
         .add_service(app.cells.service())
         .add_service(ClusterAgentsServer::new(agents))
         .add_service(app.volumes.service())
+        .add_service(app.dns.service())
         .add_service(ProberFeedServer::new(probers))
         .add_service(ProberPreflightServer::new(preflight))
         .serve_with_incoming_shutdown(incoming, ending.cancelled_owned())
@@ -423,6 +424,7 @@ impl Loop {
         }
         if let Some(model) = model {
             self.unacked = model.decision.as_ref().is_some_and(|d| d.acked.is_none());
+            self.app.peers.set_lost_groups(model.lost_groups());
             let model = Arc::new(model);
             self.app.publish_model(Some(Arc::clone(&model)));
             self.app.discovery.announce(&model);
@@ -515,10 +517,11 @@ impl Loop {
         self.writes.spawn_blocking(move || call(&*store));
     }
 
-    /// Publishes a new plan to all edges, which ends any canary.
+    /// Publishes a new plan to all edges and DNS servers, which ends any canary.
     fn replace_publication(&mut self, new: CurrentPublication) {
         let new_revision = self.current.as_ref().is_none_or(|s| s.fleet.revision != new.fleet.revision);
         self.groups.set(&new.fleet);
+        self.app.dns.publish(&new.fleet, &new.plan, new.generation);
         self.current = Some(new);
         self.canary = None;
         if new_revision {

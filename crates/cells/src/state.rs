@@ -40,6 +40,9 @@ pub struct Acknowledged {
     /// The drains that are done.
     pub drains: BTreeSet<u64>,
     pub missing_edges: Vec<String>,
+    /// Resolvers may still give out a DNS answer that the plan has withdrawn. Quota is returned meanwhile, because it
+    /// depends only on the edges, but no new configuration or deny is confirmed.
+    pub has_cached_answers: bool,
 }
 
 /// The leader's observations, under the stored state's configuration.
@@ -358,13 +361,17 @@ impl CellState {
 
     /// Records that the edges follow the stored configuration and denies, if they have acknowledged them.
     fn confirm(&mut self, acknowledged: Option<&Acknowledged>) {
-        let Acknowledged { drains, missing_edges } = match acknowledged {
+        let Acknowledged { drains, missing_edges, has_cached_answers } = match acknowledged {
             Some(acknowledged) => acknowledged.clone(),
             None if self.rules.has(Rule::ConfirmAfterAck) => return,
             None => Acknowledged::default(),
         };
-        let denies = self.denies().map(|(id, ..)| id.to_owned()).collect();
-        self.own.confirmed = Confirmed { revised: self.head.revised, denies, drains, missing_edges };
+        self.own.confirmed.drains = drains;
+        self.own.confirmed.missing_edges = missing_edges;
+        if !has_cached_answers {
+            self.own.confirmed.revised = self.head.revised;
+            self.own.confirmed.denies = self.denies().map(|(id, ..)| id.to_owned()).collect();
+        }
     }
 
     /// Takes in the shared set and the newer reports that gossip has brought.

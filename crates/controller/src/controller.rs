@@ -162,8 +162,9 @@ impl Controller {
             if self.schedule.due(now)
                 && let Some(live) = &self.current.live
             {
-                self.observed.refresh(&live.fleet, &self.current.state.passive_failures, now.mono);
+                self.observed.refresh(&live.fleet, &self.current.state, now.mono);
             }
+            self.observed.note_acknowledged(self.decisions.generation, now.mono);
             self.election.run_election(&self.observed.reports, &self.schedule, &mut self.out, now);
             self.update_costs(now);
             self.advance(now);
@@ -213,8 +214,10 @@ impl Controller {
             term: self.election.term,
             is_leader: self.is_leader(),
             leader: self.leader(),
+            active_term: self.election.active_term(&self.observed.reports, &self.schedule),
             state: Arc::clone(&self.current.state),
             verdicts: Arc::clone(&self.findings.verdicts),
+            edge_verdicts: Arc::clone(&self.findings.edges.verdicts),
             report: Arc::clone(&self.findings.report),
             reports: Arc::new(self.observed.reports.newest.clone()),
             edge_measurements: Arc::clone(&self.findings.edge_measurements),

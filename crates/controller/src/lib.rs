@@ -16,6 +16,7 @@ mod storage;
 pub use controller::Controller;
 pub use observe::cells::{CELL_REACHABLE_WITHIN, region_resource};
 pub use observe::economy::Economy;
+pub use observe::edge_drains::RemainingShare;
 pub use observe::endpoints::{AddressChange, AddressSet};
 pub use observe::loads::{ConnectedEdges, DrainPhase, DrainProgress, Loads};
 pub use observe::reports::DiscardReason;
@@ -32,7 +33,7 @@ pub use protocol::input::{
 };
 pub use state::cell_pods::{replicas_to_run, scaling_term, sync_layouts};
 pub use state::decisions::LastDecision;
-pub use state::model::{AlarmLine, CellSnapshot, EdgeMeasurements, Model};
+pub use state::model::{ActiveTerm, AlarmLine, CellSnapshot, EdgeMeasurements, Model};
 pub use state::stages;
 pub use state::what_if::{ForecastMove, PriceChange, WhatIf, WhatIfForecast};
 pub use storage::journal::notification_from_entry;

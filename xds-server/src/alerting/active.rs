@@ -5,7 +5,7 @@ use crate::runtime::Problem;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use tidegate_controller::{Model, Now, StoreState};
-use tidegate_domain::{Alarm, Fleet, Health, Millis, PathFrom, ProblemKind, ServiceIx, Subject};
+use tidegate_domain::{Alarm, DnsNameIx, Fleet, Health, Millis, PathFrom, ProblemKind, ServiceIx, Subject};
 
 /// A server with no cycle for this long is silent. Matches the rule `TidegateServerSilent`.
 const SILENT: Millis = Millis(15_000);
@@ -120,6 +120,7 @@ pub(crate) fn alarm(fleet: &Fleet, alarm: &Alarm) -> (&'static str, Vec<(&'stati
     let class_label = |class| ("class", fleet.class_name(class));
     let label = |key, name: &dyn Display| (key, name.to_string());
     let service_label = |service: ServiceIx| vec![label("service", &fleet.services[service.at()].name)];
+    let name_label = |name: DnsNameIx| vec![label("name", &fleet.ingress.names[name.at()].name)];
     match alarm {
         Alarm::AllDown { class } => ("TidegateAllDown", vec![class_label(*class)]),
         Alarm::NoRegion { class } => ("TidegateNoPlace", vec![class_label(*class)]),
@@ -150,6 +151,9 @@ pub(crate) fn alarm(fleet: &Fleet, alarm: &Alarm) -> (&'static str, Vec<(&'stati
             ];
             (if forbidden { "TidegateForbiddenPods" } else { "TidegateWorkloadProblem" }, labels)
         }
+        Alarm::EdgeDown { edge } => ("TidegateEdgeDown", vec![label("group", &fleet.ingress.edges[edge.at()].group)]),
+        Alarm::NameFailsOpen { name } => ("TidegateNameFailsOpen", name_label(*name)),
+        Alarm::NameForbidden { name } => ("TidegateNameForbidden", name_label(*name)),
         Alarm::PlanRefused { violation: _ } => ("TidegatePlanRefused", vec![]),
     }
 }

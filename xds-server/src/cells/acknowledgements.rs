@@ -1,11 +1,12 @@
 //! Finds out when all of this cell's edges have acknowledged the published generation.
 //!
 //! A cell confirms a revision, a deny or a drain only then. An edge keeps routing when it loses its server, so an edge
-//! that is merely absent may still use the old routes, and the constants below say how long it is waited for.
+//! that is merely absent may still use the old routes, and the constants below say how long it is waited for. The DNS
+//! servers that follow this cell are treated like its edges.
 
 use super::Cells;
 use crate::runtime::{clock, progress_interval};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_cells::Acknowledged;
@@ -29,6 +30,8 @@ const LISTED_MAX: usize = 20;
 pub(crate) trait CellEdges: Send + Sync {
     /// The state of each edge's xDS stream.
     fn streams(&self) -> Vec<NodeStatus>;
+    /// The generation that each connected DNS server has acknowledged, by a name that no edge has.
+    fn dns_servers(&self) -> BTreeMap<String, u64>;
     /// The edges' names, and the servers whose edges are unknown because they are unreachable.
     fn connected_edges(&self) -> ConnectedEdges;
     fn have_acknowledged(&self, generation: u64) -> bool;
@@ -37,6 +40,8 @@ pub(crate) trait CellEdges: Send + Sync {
 /// An edge when it was last connected.
 #[derive(Debug)]
 struct LastSeen {
+    /// Its client group. A DNS server has none.
+    group: Option<String>,
     /// The generation that it had acknowledged.
     acked: u64,
     at: Mono,
@@ -47,13 +52,24 @@ struct LastSeen {
 struct Edges(BTreeMap<String, LastSeen>);
 
 impl Edges {
-    /// Records the `connected` edges, each with the generation that it has acknowledged. Returns the edges that have
-    /// vanished without acknowledging `generation`, or `None` while any edge is awaited.
-    fn missing(&mut self, connected: Vec<(String, u64)>, generation: u64, now: Mono) -> Option<Vec<String>> {
-        self.0.extend(connected.into_iter().map(|(edge, acked)| (edge, LastSeen { acked, at: now })));
+    /// Records the edges and DNS servers that are connected.
+    fn record(&mut self, cell_edges: &dyn CellEdges, now: Mono) {
+        for stream in cell_edges.streams() {
+            let seen = LastSeen { group: Some(stream.node.region.clone()), acked: acked_generation(&stream), at: now };
+            self.0.insert(stream.node.id.clone(), seen);
+        }
+        for (name, acked) in cell_edges.dns_servers() {
+            self.0.insert(name, LastSeen { group: None, acked, at: now });
+        }
+    }
+
+    /// Returns the edges that have vanished without acknowledging `generation`, or `None` while any edge is awaited.
+    /// Those of `lost_groups` are not moving to another server, so they are listed at once.
+    fn missing(&mut self, generation: u64, lost_groups: &BTreeSet<String>, now: Mono) -> Option<Vec<String>> {
         self.0.retain(|_, seen| now.since(seen.at) < LISTED_FOR);
         let behind = self.0.iter().filter(|(_, seen)| seen.acked < generation);
-        if behind.clone().any(|(_, seen)| now.since(seen.at) < RECONNECT_TIME) {
+        let is_lost = |seen: &LastSeen| seen.group.as_ref().is_some_and(|group| lost_groups.contains(group));
+        if behind.clone().any(|(_, seen)| now.since(seen.at) < RECONNECT_TIME && !is_lost(seen)) {
             return None;
         }
         Some(behind.map(|(edge, _)| edge.clone()).take(LISTED_MAX).collect())
@@ -75,14 +91,17 @@ pub(super) async fn watch(cells: Arc<Cells>, engine: Engine, cell_edges: Arc<dyn
         if model.fleet.cells.is_empty() {
             continue;
         }
-        let streams = cell_edges.streams();
-        let acked = streams.iter().map(|stream| (stream.node.id.clone(), acked_generation(stream)));
-        let missing = edges.missing(acked.collect(), model.generation, now);
+        edges.record(&*cell_edges, now);
+        let missing = edges.missing(model.generation, model.lost_groups(), now);
         let connected = cell_edges.connected_edges();
         // After an outage of this server, all of its edges may be backing off while they still use old routes. So if
         // it has served before and has seen none yet, they get the longer time to return.
-        let expects_edges = has_served && edges.0.is_empty() && !model.fleet.groups.is_empty();
-        let connect_time = if expects_edges { RECONNECT_TIME } else { CONNECT_TIME };
+        let has_seen_edge = edges.0.values().any(|seen| seen.group.is_some());
+        let has_seen_dns_server = edges.0.values().any(|seen| seen.group.is_none());
+        let expects_edges = !has_seen_edge && !model.fleet.groups.is_empty();
+        let expects_dns_servers = !has_seen_dns_server && !model.fleet.ingress.zones.is_empty();
+        let is_expecting = has_served && (expects_edges || expects_dns_servers);
+        let connect_time = if is_expecting { RECONNECT_TIME } else { CONNECT_TIME };
         let is_complete = now.since(started) >= connect_time
             && connected.unreachable_servers.is_empty()
             && engine.tag() == Some(model.generation)
@@ -90,7 +109,7 @@ pub(super) async fn watch(cells: Arc<Cells>, engine: Engine, cell_edges: Arc<dyn
         let acknowledged = match missing {
             Some(missing_edges) if is_complete => {
                 let drains = finished_drains(&model, &connected, now).collect();
-                Some((model.generation, Acknowledged { drains, missing_edges }))
+                Some((model.generation, Acknowledged { drains, missing_edges, ..Acknowledged::default() }))
             }
             _ => None,
         };
@@ -118,15 +137,66 @@ fn finished_drains(model: &Model, connected: &ConnectedEdges, now: Mono) -> impl
 mod tests {
     use super::*;
 
+    fn at(ms: u64) -> Mono {
+        Mono(0) + Millis(ms)
+    }
+
+    /// Records an edge that is the only one of its group, and is named like it.
+    fn see(edges: &mut Edges, name: &str, acked: u64, at: Mono) {
+        edges.0.insert(name.to_owned(), LastSeen { group: Some(name.to_owned()), acked, at });
+    }
+
     #[test]
     fn vanished_edge_is_awaited_then_named_then_forgotten() {
         let mut edges = Edges::default();
-        let at = |ms| Mono(0) + Millis(ms);
-        let connected = |acked: &[(&str, u64)]| acked.iter().map(|(edge, at)| ((*edge).to_owned(), *at)).collect();
-        assert_eq!(edges.missing(connected(&[("a", 1), ("b", 1)]), 1, at(0)), Some(vec![]));
-        assert_eq!(edges.missing(connected(&[("a", 2)]), 2, at(14_000)), None);
-        assert_eq!(edges.missing(connected(&[("a", 2)]), 2, at(15_000)), Some(vec!["b".to_owned()]));
-        assert_eq!(edges.missing(connected(&[("a", 2)]), 3, at(60_000)), None, "a connected edge is always awaited");
-        assert_eq!(edges.missing(connected(&[("a", 3)]), 3, at(600_000)), Some(vec![]));
+        let none_lost = BTreeSet::new();
+        see(&mut edges, "a", 1, at(0));
+        see(&mut edges, "b", 1, at(0));
+        assert_eq!(edges.missing(1, &none_lost, at(0)), Some(vec![]));
+        see(&mut edges, "a", 2, at(14_000));
+        assert_eq!(edges.missing(2, &none_lost, at(14_000)), None);
+        assert_eq!(edges.missing(2, &none_lost, at(15_000)), Some(vec!["b".to_owned()]));
+        see(&mut edges, "a", 2, at(60_000));
+        assert_eq!(edges.missing(3, &none_lost, at(60_000)), None, "a connected edge is always awaited");
+        see(&mut edges, "a", 3, at(600_000));
+        assert_eq!(edges.missing(3, &none_lost, at(600_000)), Some(vec![]));
+    }
+
+    #[test]
+    fn edge_of_a_lost_group_is_named_without_a_wait() {
+        let mut edges = Edges::default();
+        see(&mut edges, "a", 2, at(0));
+        see(&mut edges, "b", 1, at(0));
+        let lost = BTreeSet::from(["b".to_owned()]);
+        assert_eq!(edges.missing(2, &lost, at(0)), Some(vec!["b".to_owned()]));
+    }
+
+    /// A cell with no edge, and one DNS server that has acknowledged this generation.
+    struct OneDnsServer(u64);
+
+    impl CellEdges for OneDnsServer {
+        fn streams(&self) -> Vec<NodeStatus> {
+            Vec::new()
+        }
+        fn dns_servers(&self) -> BTreeMap<String, u64> {
+            BTreeMap::from([("dns-server ns1".to_owned(), self.0)])
+        }
+        fn connected_edges(&self) -> ConnectedEdges {
+            ConnectedEdges::default()
+        }
+        fn have_acknowledged(&self, generation: u64) -> bool {
+            self.0 >= generation
+        }
+    }
+
+    #[test]
+    fn dns_server_is_awaited_and_named_like_an_edge() {
+        let mut edges = Edges::default();
+        let none_lost = BTreeSet::new();
+        edges.record(&OneDnsServer(1), at(0));
+        assert_eq!(edges.missing(2, &none_lost, at(0)), None);
+        assert_eq!(edges.missing(2, &none_lost, at(15_000)), Some(vec!["dns-server ns1".to_owned()]));
+        edges.record(&OneDnsServer(2), at(16_000));
+        assert_eq!(edges.missing(2, &none_lost, at(16_000)), Some(vec![]));
     }
 }

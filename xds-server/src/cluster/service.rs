@@ -29,7 +29,7 @@ use tidegate_domain::Wall;
 use tidegate_identity::{ComponentRole, Identity, expect, is_local_address};
 use tidegate_proto::v1::server_news_client::ServerNewsClient;
 use tidegate_proto::v1::server_news_server::{ServerNews, ServerNewsServer};
-use tidegate_proto::v1::{PeerRoute, ServerRow, UpdatesReply, UpdatesRequest};
+use tidegate_proto::v1::{PeerDnsServer, PeerRoute, ServerRow, UpdatesReply, UpdatesRequest};
 use tidegate_store::{Condition, Op, Store, StoreError, Txn};
 use tidegate_xds::server::{Engine, FreshnessBound, LagDetector, NodeStatus, PeerInfo, Progress};
 use tokio::sync::{mpsc, watch};
@@ -77,6 +77,8 @@ pub struct Peers {
     clock: fn() -> Now,
     updates: Mutex<OwnUpdates>,
     others: Mutex<PeerTable>,
+    /// See [`tidegate_controller::Model::lost_groups`].
+    lost_groups: Mutex<BTreeSet<String>>,
     /// Handshakes from probers.
     pub handshakes: Arc<ProberHandshakes>,
     behind: Mutex<LagDetector>,
@@ -122,6 +124,7 @@ impl Peers {
             engine,
             clock,
             others: Mutex::default(),
+            lost_groups: Mutex::default(),
             handshakes: Arc::default(),
             behind: Mutex::default(),
             is_behind: watch::Sender::new(false),
@@ -159,6 +162,46 @@ impl Peers {
         lock(&self.others).routes((self.clock)().mono)
     }
 
+    /// Sets the DNS servers that are connected to this server. Call it whenever one connects, answers or leaves.
+    pub fn set_dns_servers(&self, streams: Vec<PeerDnsServer>) {
+        lock(&self.updates).log.dns_servers = streams;
+    }
+
+    /// The DNS servers that are connected to reachable servers, with each server's name.
+    #[must_use]
+    pub fn dns_servers_elsewhere(&self) -> Vec<(String, PeerDnsServer)> {
+        lock(&self.others).dns_servers((self.clock)().mono)
+    }
+
+    /// The generation that each connected DNS server has acknowledged, by `dns-server NAME`. It has a stream to
+    /// each server that it knows, and the newest acknowledgement counts.
+    #[must_use]
+    pub fn dns_generations(&self) -> BTreeMap<String, u64> {
+        let mut streams = lock(&self.updates).log.dns_servers.clone();
+        streams.extend(self.dns_servers_elsewhere().into_iter().map(|(_, stream)| stream));
+        let mut generations: BTreeMap<String, u64> = BTreeMap::new();
+        for stream in streams {
+            let acked = generations.entry(format!("dns-server {}", stream.name)).or_default();
+            *acked = stream.generation.max(*acked);
+        }
+        generations
+    }
+
+    /// Sets the client groups whose edges are not waited for.
+    pub fn set_lost_groups(&self, groups: &BTreeSet<String>) {
+        lock(&self.lost_groups).clone_from(groups);
+    }
+
+    /// The edges of lost groups. Their streams look open until a keepalive fails.
+    fn lost_edges(&self) -> BTreeSet<String> {
+        let groups = lock(&self.lost_groups).clone();
+        if groups.is_empty() {
+            return BTreeSet::new();
+        }
+        let lost = self.nodes().into_iter().filter(|(_, n)| groups.contains(&n.node.region));
+        lost.map(|(_, n)| n.node.id.clone()).collect()
+    }
+
     /// All edge streams at reachable servers, with each server's name; this server's first.
     #[must_use]
     pub fn nodes(&self) -> Vec<(String, NodeStatus)> {
@@ -184,10 +227,11 @@ impl Peers {
         self.engine.connected() + lock(&self.others).count((self.clock)().mono)
     }
 
-    /// The connected edges and the unreachable servers.
+    /// The connected edges, except those of lost groups, and the unreachable servers.
     #[must_use]
     pub fn connected(&self) -> ConnectedEdges {
-        let edges = self.nodes().into_iter().map(|(_, n)| n.node.id.clone()).collect();
+        let lost = self.lost_edges();
+        let edges = self.nodes().into_iter().map(|(_, n)| n.node.id.clone()).filter(|id| !lost.contains(id)).collect();
         ConnectedEdges { edges, unreachable_servers: lock(&self.others).unreachable((self.clock)().mono) }
     }
 
@@ -217,10 +261,17 @@ impl Peers {
         has_all.then_some(CanaryEdgeState::Acked)
     }
 
-    /// Acknowledgement progress of a generation across this and all reachable servers.
+    /// Acknowledgement progress of a generation across this and all reachable servers. DNS servers are waited for like
+    /// edges, but are not counted as edges. The edges of lost groups are not waited for.
     #[must_use]
     pub fn progress(&self, generation: u64) -> Progress {
-        lock(&self.others).progress(self.engine.acked_by_all(generation), generation, (self.clock)().mono)
+        let own = self.engine.acked_by_all(generation);
+        let mut progress = lock(&self.others).progress(own, generation, (self.clock)().mono);
+        let lost = self.lost_edges();
+        progress.outstanding.retain(|edge| !lost.contains(edge));
+        let behind = self.dns_generations().into_iter().filter(|(_, acked)| *acked < generation);
+        progress.outstanding.extend(behind.map(|(name, _)| name));
+        progress
     }
 
     /// Redirects edges while other servers serve a newer generation that does not arrive here.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tidegate_api::ServerLine;
 use tidegate_controller::{Input, Now};
 use tidegate_domain::{Millis, Mono, Wall};
-use tidegate_proto::v1::{PeerEdge, PeerRoute, ServerRow, UpdatesReply, UpdatesRequest};
+use tidegate_proto::v1::{PeerDnsServer, PeerEdge, PeerRoute, ServerRow, UpdatesReply, UpdatesRequest};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{NodeStatus, Progress};
 
@@ -50,6 +50,7 @@ struct PeerState {
     edges: BTreeMap<u64, (Mono, PeerEdge)>,
     generation: u64,
     routes: Vec<PeerRoute>,
+    dns_servers: Vec<PeerDnsServer>,
     /// When it last served the same generation as this server.
     in_sync_at: Mono,
     clock_offset: Option<ClockOffset>,
@@ -189,6 +190,7 @@ impl PeerTable {
         }
         other.last_seen = Some(now.mono);
         other.routes = response.routes;
+        other.dns_servers = response.dns_servers;
         let recovered = !std::mem::take(&mut other.why_not).is_empty();
         Ok(PeerUpdate { inputs, more: response.more, recovered })
     }
@@ -221,6 +223,13 @@ impl PeerTable {
     pub(crate) fn routes(&self, now: Mono) -> Vec<(String, PeerRoute)> {
         self.reachable(now)
             .flat_map(|(name, peer)| peer.routes.iter().map(|route| (name.clone(), route.clone())))
+            .collect()
+    }
+
+    /// The DNS servers of reachable servers, with each server's name.
+    pub(crate) fn dns_servers(&self, now: Mono) -> Vec<(String, PeerDnsServer)> {
+        self.reachable(now)
+            .flat_map(|(name, peer)| peer.dns_servers.iter().map(|stream| (name.clone(), stream.clone())))
             .collect()
     }
 

@@ -7,7 +7,7 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_controller::{LoadEvent, Now};
 use tidegate_domain::{Millis, Mono, Revision};
-use tidegate_proto::v1::{PeerEdge, PeerRoute, UpdatesReply, UpdatesRequest};
+use tidegate_proto::v1::{PeerDnsServer, PeerEdge, PeerRoute, UpdatesReply, UpdatesRequest};
 use tidegate_xds::server::NodeStatus;
 
 /// Retention of load reports: the longest window in which they are counted.
@@ -49,6 +49,8 @@ pub(crate) struct UpdateLog {
     forgotten: u64,
     /// The database routes served here.
     pub(crate) routes: Vec<PeerRoute>,
+    /// The DNS servers connected here.
+    pub(crate) dns_servers: Vec<PeerDnsServer>,
 }
 
 impl UpdateLog {
@@ -120,6 +122,7 @@ impl UpdateLog {
             generation,
             edges: edges.collect(),
             routes: self.routes.clone(),
+            dns_servers: self.dns_servers.clone(),
             ..UpdatesReply::default()
         };
         let first = self.entries.partition_point(|entry| entry.number <= after);

@@ -101,6 +101,13 @@ impl Demand {
         }
     }
 
+    /// Drops the levels of a group at once, instead of letting them fall after a delay.
+    pub(crate) fn forget_group(&mut self, lost: GroupIx) {
+        for pairs in [&mut self.pairs, &mut self.loads] {
+            pairs.retain(|(_, group), _| *group != lost);
+        }
+    }
+
     /// Notes for each group whether all its edges report their load now.
     pub(crate) fn note_reporting(&mut self, groups: &BTreeMap<GroupIx, bool>, now: Mono) {
         self.started.get_or_insert(now);

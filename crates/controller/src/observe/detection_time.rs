@@ -6,8 +6,8 @@
 use crate::protocol::effect::DetectionLatency;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    EndpointIx, Fleet, Health, Mono, Observations, PassiveFailure, PathFrom, PlannerState, ProviderIx, RegionIx,
-    ServiceIx, Subject, TargetState, TrafficStats, VantageIx, VantageReport, Verdict, VoteKind,
+    EdgeVerdict, EndpointIx, Fleet, Health, Mono, Observations, PassiveFailure, PathFrom, PlannerState, ProviderIx,
+    RegionIx, ServiceIx, Subject, TargetState, TrafficStats, VantageIx, VantageReport, Verdict, VoteKind,
 };
 use tidegate_planner::health::{REGION_DOWN_PERCENT, assigned, not_eligible, probers_near};
 
@@ -162,6 +162,22 @@ impl FailureOnsets {
         let found = health_label(verdict.health)?;
         let after = verdict.since.since(self.agreed(fleet, verdict)?);
         Some(DetectionLatency { kind: subject.kind(), found, by: "probers", after })
+    }
+
+    /// Returns the time from when vantages in two providers saw all addresses of a client group fail, until its verdict.
+    pub(crate) fn edge_latency(&self, fleet: &Fleet, verdict: &EdgeVerdict) -> Option<DetectionLatency> {
+        let targets = fleet.ingress.target_range(verdict.edge);
+        let mut first: BTreeMap<ProviderIx, Mono> = BTreeMap::new();
+        for vote in verdict.votes.iter().filter(|vote| vote.kind == VoteKind::Down) {
+            let onset = |target| self.of_endpoint(vote.vantage, fleet.first_edge_target() + target, Health::Down);
+            let Some(since) = nth_earliest(targets.clone().filter_map(onset).collect(), targets.len()) else {
+                continue;
+            };
+            let provider = fleet.provider_of(fleet.vantages[vote.vantage.at()].region);
+            first.entry(provider).and_modify(|f| *f = since.min(*f)).or_insert(since);
+        }
+        let agreed = nth_earliest(first.into_values().collect(), 2)?;
+        Some(DetectionLatency { kind: "group", found: "down", by: "probers", after: verdict.since.since(agreed) })
     }
 
     /// Returns the detection latencies of edge findings and failed paths.

@@ -5,12 +5,14 @@
 //! were ejected or it is no longer permitted, its open requests become invisible. The drain then waits for the longest
 //! route timeout, or for the grace period if a route has no timeout.
 
+use crate::observe::edge_drains::{DrainedLoad, DrainedNames, GroupLoad, RemainingShare};
 use crate::observe::names::NameIndex;
 use crate::protocol::input::{ClassLoad, LoadEvent};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
-    Bps, ClassIx, Drain, EndpointIx, Fleet, GroupIx, Millis, Mono, Plan, PodView, RegionIx, Scope, ServiceIx, Serving,
+    Bps, ClassIx, Drain, EdgeIx, EndpointIx, Fleet, GroupIx, Millis, Mono, Name, Plan, PodView, RegionIx, Scope,
+    ServiceIx, Serving,
 };
 
 /// An edge whose latest report is older counts as silent. Reports are requested every second.
@@ -111,6 +113,10 @@ pub struct Loads {
     listed: Arc<Listed>,
     /// When all edges acknowledged a plan with no weight in the location, by drain id. Reset by a restart.
     emptied: BTreeMap<u64, Mono>,
+    /// The highest load of each drained client group, by drain id and group. Reset by a restart.
+    pub(crate) peaks: BTreeMap<(u64, Name), GroupLoad>,
+    /// The client groups that are Down and report no load.
+    lost_groups: BTreeSet<String>,
 }
 
 /// The load of one location.
@@ -177,6 +183,66 @@ impl Loads {
             && self.edges.values().all(|e| now.since(e.last_seen) < EDGE_TTL)
     }
 
+    pub(crate) fn lost_groups(&self) -> &BTreeSet<String> {
+        &self.lost_groups
+    }
+
+    pub(crate) fn set_lost_groups(&mut self, groups: BTreeSet<String>) {
+        self.lost_groups = groups;
+    }
+
+    /// The load that a group's edges report, for one service or all. `None` if none of them reports.
+    pub(crate) fn group_load(&self, group: &str, service: Option<&Name>, now: Mono) -> Option<GroupLoad> {
+        let prefix = service.map_or(String::new(), |service| format!("{service}/"));
+        let mut total = None;
+        for edge in self.edges.values().filter(|edge| edge.group == group && edge.fresh(now)) {
+            let rows = edge.rows.iter().filter(|((class, _), _)| class.starts_with(&prefix));
+            let loads = rows.map(|(_, row)| GroupLoad { milli_rps: row.milli_rps(), open: row.open });
+            total = Some(loads.fold(total.unwrap_or_default(), GroupLoad::plus));
+        }
+        total
+    }
+
+    /// The load of the groups that clients are to leave. Omits those that are lost, or that report to another cell.
+    fn drained_loads(
+        &self,
+        fleet: &Fleet,
+        drain: &Drain,
+        names: &DrainedNames,
+        now: Mono,
+    ) -> BTreeMap<EdgeIx, DrainedLoad> {
+        let service = drain.service.map(|service| &fleet.services[service.at()].name);
+        let mut loads = BTreeMap::new();
+        for edge in names.leaving.keys().copied() {
+            let group = &fleet.ingress.edges[edge.at()].group;
+            if fleet.group_of(edge).is_none() || self.lost_groups.contains(group.as_str()) {
+                continue;
+            }
+            let present = self.group_load(group.as_str(), service, now);
+            let earlier = self.peaks.get(&(drain.id, group.clone())).copied().unwrap_or_default();
+            loads.insert(edge, DrainedLoad { present, peak: earlier.peak(present.unwrap_or_default()) });
+        }
+        loads
+    }
+
+    /// [`Self::peaks`] with the present load taken in, and without the drains that have ended.
+    pub(crate) fn raised_peaks(
+        &self,
+        fleet: &Fleet,
+        plan: &Plan,
+        drains: &[Drain],
+        now: Mono,
+    ) -> BTreeMap<(u64, Name), GroupLoad> {
+        let mut peaks = BTreeMap::new();
+        for drain in drains {
+            let names = DrainedNames::of(fleet, plan, drain);
+            for (edge, load) in self.drained_loads(fleet, drain, &names, now) {
+                peaks.insert((drain.id, fleet.ingress.edges[edge.at()].group.clone()), load.peak);
+            }
+        }
+        peaks
+    }
+
     /// When all edges had stopped routing to the drain's location.
     fn emptied(&self, drain: u64) -> Option<Mono> {
         self.emptied.get(&drain).copied()
@@ -231,7 +297,8 @@ impl Loads {
         all
     }
 
-    /// For each client group that has or had edges: whether they all report their load.
+    /// For each client group that has or had edges: whether they all report their load. The load of a lost group is
+    /// known to be zero, so it counts as reported.
     pub(crate) fn reporting_groups(&self, names: &NameIndex, now: Mono) -> BTreeMap<GroupIx, bool> {
         /// The edges of one group. Rates are in thousandths of a request per second.
         #[derive(Default)]
@@ -258,7 +325,10 @@ impl Loads {
         // Sidecars come and go all the time, so a group still counts as measured if the edges that it lost carried at
         // most an eighth of the rate that the others report.
         let is_measured = |group: &Group| !group.stalled && group.measured.is_some_and(|rate| group.lost <= rate / 8);
-        groups.iter().map(|(index, group)| (*index, is_measured(group))).collect()
+        let mut reporting: BTreeMap<GroupIx, bool> =
+            groups.iter().map(|(index, group)| (*index, is_measured(group))).collect();
+        reporting.extend(self.lost_groups.iter().filter_map(|group| Some((names.group(group)?, true))));
+        reporting
     }
 
     /// Adds to `view` which groups are measured and which regions are in use, before pods are removed.
@@ -272,7 +342,8 @@ impl Loads {
         let groups = self.reporting_groups(names, now);
         (view.measured_groups, view.silent_groups) = groups.keys().partition(|group| groups[*group]);
         let mut uses: BTreeMap<&ClassRegion, RegionUse> = BTreeMap::new();
-        for edge in self.edges.values().filter(|edge| now.since(edge.last_seen) < LAST_USE) {
+        let may_route = |edge: &Edge| now.since(edge.last_seen) < LAST_USE && !self.lost_groups.contains(&edge.group);
+        for edge in self.edges.values().filter(|edge| may_route(edge)) {
             for (key, row) in &edge.rows {
                 let used = uses.entry(key).or_default();
                 used.receiving |= row.issued > 0;
@@ -371,11 +442,12 @@ fn inside(fleet: &Fleet, drain: &Drain, region: RegionIx) -> bool {
     [Scope::Region(region), Scope::Provider(fleet.provider_of(region))].contains(&drain.scope)
 }
 
-/// Whether the plan has no weight in the drain's location.
+/// Whether the plan has no weight in the drain's location, and no DNS name has yet to leave it.
 pub(crate) fn has_no_weight(fleet: &Fleet, plan: &Plan, drain: &Drain) -> bool {
     let splits = plan.splits.iter().filter(|s| covers_class(fleet, drain, s.class));
     let mut weights = splits.flat_map(|split| &split.weights);
-    !weights.any(|weight| reaches(fleet, plan, drain, weight.region))
+    let has_weight = weights.any(|weight| reaches(fleet, plan, drain, weight.region));
+    !has_weight && DrainedNames::of(fleet, plan, drain).moving.is_empty()
 }
 
 /// Whether weight on a region sends requests to the drain's target.
@@ -383,6 +455,7 @@ fn reaches(fleet: &Fleet, plan: &Plan, drain: &Drain, region: RegionIx) -> bool 
     match drain.scope {
         Scope::Endpoint(e) => fleet.endpoints[e.at()].region == region && !plan.excluded_endpoints.contains(&e),
         Scope::Provider(_) | Scope::Region(_) => inside(fleet, drain, region),
+        Scope::Edge(_) => false,
     }
 }
 
@@ -393,7 +466,7 @@ fn endpoint_progress(fleet: &Fleet, drain: &Drain, spent: Millis) -> DrainProgre
         0 => (DrainPhase::Done, Vec::new()),
         left => (DrainPhase::Emptying, vec![format!("requests that were open there have {left} s left to finish")]),
     };
-    DrainProgress { phase, left: Vec::new(), milli_rps: None, open: None, waits }
+    DrainProgress { phase, left: Vec::new(), names_left: Vec::new(), milli_rps: None, open: None, waits }
 }
 
 /// Returns a predicate for the published names that a drain covers.
@@ -452,21 +525,25 @@ fn emptying(
     let causes = causes.iter().filter(|(_, names)| !names.is_empty());
     let mut waits: Vec<String> = causes.map(|(cause, names)| format!("{cause} {}", names.join(", "))).collect();
     let pending = !waits.is_empty() || observed.milli_rps > 0 || observed.open > 0;
-    let spent = now.since(since).0;
-    let done = !pending || spent >= grace.0;
-    if pending && done {
-        waits.push(format!("the {} s grace period has passed; open requests may be cut off", grace.0.div_ceil(1000)));
-    } else if pending {
-        waits.push(format!("the grace period for open requests ends in {} s", (grace.0 - spent).div_ceil(1000)));
+    let spent = now.since(since);
+    if pending {
+        waits.push(grace_message(spent, grace));
     }
-    Emptying { done, open, waits }
+    Emptying { done: !pending || spent >= grace, open, waits }
+}
+
+fn grace_message(spent: Millis, grace: Millis) -> String {
+    if spent >= grace {
+        return format!("the {} s grace period has passed; open requests may be cut off", grace.0.div_ceil(1000));
+    }
+    format!("the grace period for open requests ends in {} s", (grace.0 - spent.0).div_ceil(1000))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DrainPhase {
-    /// The location still has weight.
+    /// The location still has weight, or a share of a DNS name.
     Stepping,
-    /// The weight is zero, but not all edges have acknowledged that plan.
+    /// The weight is zero, but not all edges and DNS servers have acknowledged that plan.
     Acking,
     /// No edge routes there any more. Open requests are finishing.
     Emptying,
@@ -479,6 +556,8 @@ pub struct DrainProgress {
     pub phase: DrainPhase,
     /// Remaining weight: class, group and share.
     pub left: Vec<(ClassIx, GroupIx, Bps)>,
+    /// Remaining shares of DNS names. `waits` describes them too.
+    pub names_left: Vec<RemainingShare>,
     /// New requests per second in thousandths; none where no edge reports.
     pub milli_rps: Option<u64>,
     /// In-flight requests; none where no edge reports.
@@ -496,6 +575,62 @@ pub struct ConnectedEdges {
 }
 
 pub(crate) fn progress(
+    loads: &Loads,
+    fleet: &Fleet,
+    plan: Option<&Plan>,
+    drain: &Drain,
+    connected: &ConnectedEdges,
+    now: Mono,
+) -> DrainProgress {
+    let names = plan.map(|plan| DrainedNames::of(fleet, plan, drain)).unwrap_or_default();
+    let group_loads = loads.drained_loads(fleet, drain, &names, now);
+    let mut progress = match drain.scope {
+        Scope::Edge(edge) => {
+            let load = group_loads.get(&edge).and_then(|load| load.present);
+            let phase = if loads.emptied(drain.id).is_some() { DrainPhase::Done } else { DrainPhase::Acking };
+            DrainProgress {
+                phase,
+                left: Vec::new(),
+                names_left: Vec::new(),
+                milli_rps: load.map(|load| load.milli_rps),
+                open: load.map(|load| load.open),
+                waits: Vec::new(),
+            }
+        }
+        Scope::Provider(_) | Scope::Region(_) | Scope::Endpoint(_) => {
+            backend_progress(loads, fleet, plan, drain, connected, now)
+        }
+    };
+    if !names.moving.is_empty() {
+        progress.phase = DrainPhase::Stepping;
+        progress.waits = names.moving_messages(fleet);
+    } else if let Some(since) = loads.emptied(drain.id) {
+        let spent = now.since(since);
+        let client_waits = names.client_waits(fleet, &group_loads, spent);
+        progress.wait_for_clients(client_waits, spent, drain.grace);
+    }
+    progress.waits.extend(names.staying_messages(fleet));
+    DrainProgress { names_left: names.moving, ..progress }
+}
+
+impl DrainProgress {
+    /// Keeps the drain from being done while its groups may have clients, at most until the grace period ends.
+    fn wait_for_clients(&mut self, client_waits: Vec<String>, spent: Millis, grace: Millis) {
+        if client_waits.is_empty() {
+            return;
+        }
+        let grace_line = grace_message(spent, grace);
+        self.waits.retain(|line| *line != grace_line);
+        self.waits.extend(client_waits);
+        self.waits.push(grace_line);
+        if self.phase == DrainPhase::Done && spent < grace {
+            self.phase = DrainPhase::Emptying;
+        }
+    }
+}
+
+/// Progress in moving requests off the drain's endpoints.
+fn backend_progress(
     loads: &Loads,
     fleet: &Fleet,
     plan: Option<&Plan>,
@@ -533,7 +668,7 @@ pub(crate) fn progress(
     // There is data if some edge reports the location, or did so until it stopped listing it.
     let reported = observed.reporting > 0 || !observed.unlisted.is_empty();
     let milli_rps = reported.then_some(observed.milli_rps);
-    DrainProgress { phase, left, milli_rps, open: reported.then_some(open), waits }
+    DrainProgress { phase, left, names_left: Vec::new(), milli_rps, open: reported.then_some(open), waits }
 }
 
 fn covers_class(fleet: &Fleet, drain: &Drain, class: ClassIx) -> bool {

@@ -8,6 +8,7 @@ pub(crate) mod config_diff;
 pub(crate) mod demand;
 pub(crate) mod detection_time;
 pub(crate) mod economy;
+pub(crate) mod edge_drains;
 pub(crate) mod endpoints;
 #[cfg(test)]
 mod fixtures;
@@ -17,6 +18,7 @@ pub(crate) mod names;
 pub(crate) mod observations;
 pub(crate) mod outliers;
 pub(crate) mod reports;
+pub(crate) mod resolver_caches;
 pub(crate) mod sample;
 pub(crate) mod signals;
 pub(crate) mod solver;

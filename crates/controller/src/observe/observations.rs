@@ -8,11 +8,15 @@ use crate::observe::loads::{self, Loads};
 use crate::observe::members::Members;
 use crate::observe::names::NameIndex;
 use crate::observe::reports::Reports;
+use crate::observe::resolver_caches::ResolverCaches;
 use crate::observe::signals::{self, Signals};
 use crate::observe::window::TrafficWindow;
 use crate::protocol::input::{ClassLoad, Now};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use tidegate_domain::{AvailableReading, Fleet, Intents, Mono, Observations, PassiveFailure, Plan, PodView};
+use tidegate_domain::{
+    AvailableReading, EdgeIx, Fleet, Health, Intents, Mono, Observations, Plan, PlannerState, PodView,
+};
 use tidegate_store::record::SavedCostState;
 
 /// The latest data from probers, edges, feeds and cluster agents, indexed by the current fleet.
@@ -32,6 +36,7 @@ pub(crate) struct Observers {
     /// Gossip members reachable from this server.
     pub(crate) members: Members,
     pub(crate) cells: CellObservations,
+    pub(crate) resolver_caches: ResolverCaches,
 }
 
 impl Observers {
@@ -40,6 +45,7 @@ impl Observers {
         self.names = NameIndex::of(new);
         self.reports.reindex(old, new);
         self.signals = Signals::default();
+        self.resolver_caches.switch_fleet(old, new);
         if let Some(old) = old {
             self.demand.reindex(old, new);
             self.economy = Arc::new(self.economy.reindexed(old, new));
@@ -48,13 +54,39 @@ impl Observers {
     }
 
     /// Brings the time-dependent observations up to date before a cycle.
-    pub(crate) fn refresh(&mut self, fleet: &Fleet, failures: &[PassiveFailure], now: Mono) {
+    pub(crate) fn refresh(&mut self, fleet: &Fleet, state: &PlannerState, now: Mono) {
         self.clusters.expect(fleet, now);
+        self.note_lost_groups(fleet, state, now);
         self.demand.settle(fleet, now);
         self.demand.note_reporting(&self.loads.reporting_groups(&self.names, now), now);
         self.window.expire(now);
         self.signals.expire(now);
-        self.window.learn(failures, now);
+        self.window.learn(&state.passive_failures, now);
+    }
+
+    /// Finds the client groups that are Down and silent, and drops their demand. The planner has given it to the groups
+    /// that take over. A group that still reports has clients, whatever the probers see.
+    fn note_lost_groups(&mut self, fleet: &Fleet, state: &PlannerState, now: Mono) {
+        let mut lost = BTreeSet::new();
+        for (index, edge) in fleet.ingress.edges.iter().enumerate() {
+            let group = edge.group.as_str();
+            if is_down(fleet, state, index.into())
+                && let Some(own) = self.names.group(group)
+                && self.loads.group_load(group, None, now).is_none()
+            {
+                self.demand.forget_group(own);
+                lost.insert(group.to_owned());
+            }
+        }
+        if lost != *self.loads.lost_groups() {
+            Arc::make_mut(&mut self.loads).set_lost_groups(lost);
+        }
+    }
+
+    /// Lets resolvers' caches expire once this cell's edges and DNS servers have acknowledged `generation`.
+    pub(crate) fn note_acknowledged(&mut self, generation: u64, now: Mono) {
+        let is_acknowledged = self.cells.acknowledged.as_ref().is_some_and(|(acked, _)| *acked == generation);
+        self.resolver_caches.update(is_acknowledged, now);
     }
 
     /// Records an edge's requests as signals. Returns whether they newly fail while a prober reports a failure, which
@@ -111,6 +143,10 @@ impl Observers {
         if !self.loads.is_up_to_date(&drains, acked, now.mono) {
             Arc::make_mut(&mut self.loads).note_drains(&drains, acked, now.mono);
         }
+        let peaks = self.loads.raised_peaks(fleet, plan, &intents.drains, now.mono);
+        if peaks != self.loads.peaks {
+            Arc::make_mut(&mut self.loads).peaks = peaks;
+        }
     }
 
     /// Builds the planner's current view with the given intents.
@@ -150,4 +186,10 @@ impl Observers {
         self.loads.describe_use(&self.names, now.mono, &mut view);
         view
     }
+}
+
+/// Whether the edge is probed, and all its addresses are Down.
+fn is_down(fleet: &Fleet, state: &PlannerState, edge: EdgeIx) -> bool {
+    let targets = state.edges.targets.get(fleet.ingress.target_range(edge)).unwrap_or_default();
+    !targets.is_empty() && targets.iter().all(|target| target.health == Health::Down)
 }

@@ -4,7 +4,8 @@ use crate::observe::detection_time::FailureOnsets;
 use crate::protocol::input::IncomingReport;
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    Fleet, Millis, Mono, Name, ProviderApi, Revision, RttClass, TargetState, VantageHealth, VantageIx, VantageReport,
+    EdgeTarget, Fleet, Millis, Mono, Name, ProviderApi, Revision, RttClass, TargetState, VantageHealth, VantageIx,
+    VantageReport,
 };
 
 /// Why a report was discarded. The variant names are values of a metric label.
@@ -28,7 +29,7 @@ const REPLACED_AFTER: Millis = Millis(30_000);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TargetMapping {
     revision: Revision,
-    /// New index by old target index. `None` if the endpoint is gone or has moved, or the API probe changed.
+    /// New index by old target index. `None` if the endpoint or edge is gone or has moved, or the API probe changed.
     to_new: Vec<Option<usize>>,
 }
 
@@ -50,7 +51,15 @@ impl TargetMapping {
             // In a report, the provider APIs come after all endpoints.
             Some(new.endpoints.len() + at)
         });
-        Self { revision: old.revision, to_new: to_new.chain(apis).collect() }
+        let new_edge_targets = new.ingress.targets();
+        let edges = old.ingress.targets().into_iter().map(|target| {
+            let edge = new.ingress.edge(old.ingress.edges[target.edge.at()].group.as_str())?;
+            let is_same = |successor: &EdgeTarget| {
+                successor.edge == edge && successor.host == target.host && successor.public.port == target.public.port
+            };
+            Some(new.first_edge_target() + new_edge_targets.iter().position(is_same)?)
+        });
+        Self { revision: old.revision, to_new: to_new.chain(apis).chain(edges).collect() }
     }
 
     /// Maps a list of (target index, value), dropping the targets that are gone.

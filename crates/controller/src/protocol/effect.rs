@@ -109,8 +109,8 @@ pub struct LeaderClaim {
 /// Detection latency of one failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DetectionLatency {
-    /// `provider`, `region`, `endpoint`, `place` (a service in a region) or `path` (a region unreachable from one
-    /// side).
+    /// `provider`, `region`, `endpoint`, `place` (a service in a region), `path` (a region unreachable from one side)
+    /// or `group` (a client group).
     pub kind: &'static str,
     /// `down` or `gray`.
     pub found: &'static str,

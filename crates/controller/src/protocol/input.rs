@@ -261,7 +261,7 @@ pub enum CellInput {
     GlobalStore {
         answers: bool,
     },
-    /// The generation that all edges of this cell have acknowledged, if they have.
+    /// The generation that all edges and DNS servers of this cell have acknowledged, if they have.
     Acknowledged(Option<(u64, Acknowledged)>),
     Layouts {
         /// By worker. `None` if they cannot be read.
@@ -273,7 +273,7 @@ pub enum CellInput {
 /// A request to drain a location. Once accepted, it is stored as a [`tidegate_domain::Drain`].
 #[derive(Debug, Clone, Default)]
 pub struct DrainCommand {
-    /// `aws`, `aws/us-east-1` or an endpoint.
+    /// `aws`, `aws/us-east-1`, an endpoint, or `group:` and a client group.
     pub location: String,
     /// Drain only this service.
     pub service: Option<String>,
@@ -289,7 +289,7 @@ pub struct DrainCommand {
 /// A request to end drains of a location.
 #[derive(Debug, Clone, Default)]
 pub struct RestoreCommand {
-    /// `aws`, `aws/us-east-1` or an endpoint.
+    /// `aws`, `aws/us-east-1`, an endpoint, or `group:` and a client group.
     pub location: String,
     /// Restore only this service.
     pub service: Option<String>,

@@ -22,7 +22,7 @@ use crate::storage::outbox::Outbox;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_cells::global::GlobalError;
-use tidegate_cells::{Author, CellState, Facts, Head, Phase, codec};
+use tidegate_cells::{Acknowledged, Author, CellState, Facts, Head, Phase, codec};
 use tidegate_domain::{AutomationSwitch, CycleReport, Intents, Millis, Mono, PlannerState};
 use tidegate_store::record::{Event, EventKind, NamedIntents};
 
@@ -175,7 +175,8 @@ impl CellSync {
         // canary's edge runs a plan of its own, so nothing counts as acknowledged while there is one.
         let acknowledged = match &observed.acknowledged {
             Some((generation, acknowledged)) if *generation == cx.decisions.generation && !has_canary => {
-                Some(acknowledged.clone())
+                let has_cached_answers = cx.observed.resolver_caches.may_hold_withdrawn_answers();
+                Some(Acknowledged { has_cached_answers, ..acknowledged.clone() })
             }
             Some(_) | None => None,
         };

@@ -2,7 +2,9 @@
 
 use crate::state::change::StateChange;
 use crate::state::decisions::Decisions;
-use tidegate_domain::{Alarm, Bps, CycleInput, CycleOutput, MoveKind, Plan, PlannerState, Serving};
+use tidegate_domain::{
+    Alarm, Bps, CycleInput, CycleOutput, EdgeShare, EdgeState, EdgeStatus, MoveKind, Plan, PlannerState, Serving,
+};
 
 /// The effect of a cycle on the plan.
 #[derive(Debug, Clone, Copy)]
@@ -22,8 +24,10 @@ impl Urgency {
         let unpublished = decisions.published.is_none();
         let moved = output.state.plan != input.state.plan || change.config_change.is_some() || unpublished;
         let moves = &output.report.moves;
-        let observation_driven = moves.is_empty() && change.intents.is_none() && !only_scales_down(input, output);
-        let urgent = unpublished || observation_driven || moves.iter().any(|m| m.kind == MoveKind::Safety);
+        let is_voluntary = only_scales_down(input, output) || only_shifts_names(input, output);
+        let observation_driven = moves.is_empty() && change.intents.is_none() && !is_voluntary;
+        let has_safety_move = moves.iter().any(|m| m.kind == MoveKind::Safety) || withdraws_an_edge(input, output);
+        let urgent = unpublished || observation_driven || has_safety_move;
         // Another cell may be waiting for quota from this one to make a safety move, and gets only stored answers. So a
         // change of the cell's state may use the reserve too.
         let needs_reserve = (moved && urgent) || change.cell.is_some();
@@ -37,12 +41,36 @@ impl Urgency {
 fn only_scales_down(input: &CycleInput, output: &CycleOutput) -> bool {
     let (Some(old), Some(new)) = (&input.state.plan, &output.state.plan) else { return false };
     let lower = new.replicas != old.replicas && new.replicas.iter().all(|r| old.replicas_of(r.pool) >= Some(r.count));
-    lower && (&old.splits, &old.excluded_endpoints) == (&new.splits, &new.excluded_endpoints)
+    lower && (&old.splits, &old.excluded_endpoints, &old.dns) == (&new.splits, &new.excluded_endpoints, &new.dns)
+}
+
+/// Whether the new plan differs from the old one only in its DNS part, and changes the shares of a name, as a step of a
+/// drain or a failback does.
+fn only_shifts_names(input: &CycleInput, output: &CycleOutput) -> bool {
+    let (Some(old), Some(new)) = (&input.state.plan, &output.state.plan) else { return false };
+    old.dns.names != new.dns.names && Plan { dns: old.dns.clone(), ..new.clone() } == *old
+}
+
+/// Whether the new plan takes clients off an edge or an address that cannot serve them.
+fn withdraws_an_edge(input: &CycleInput, output: &CycleOutput) -> bool {
+    let (Some(old), Some(new)) = (&input.state.plan, &output.state.plan) else { return false };
+    let excludes_address = new.dns.excluded_targets.iter().any(|target| !old.dns.excluded_targets.contains(target));
+    let is_withdrawn = |before: &EdgeShare, after: &EdgeShare| match after.status {
+        EdgeStatus::NoRoute | EdgeStatus::Down | EdgeStatus::Forbidden => {
+            after.share < before.share || (before.is_offered() && !after.is_offered())
+        }
+        EdgeStatus::Usable | EdgeStatus::Drained => false,
+    };
+    let withdraws_edge = new.dns.names.iter().any(|name| {
+        let Some(old_name) = old.dns.name(name.name) else { return false };
+        name.edges.iter().any(|after| old_name.edge(after.edge).is_some_and(|before| is_withdrawn(before, after)))
+    });
+    excludes_address || withdraws_edge
 }
 
 /// Keeps the output's observations but restores the previous weights.
 pub(crate) fn with_previous_weights(input: &CycleInput, output: CycleOutput) -> CycleOutput {
-    let CycleOutput { state, verdicts, mut report, wake } = output;
+    let CycleOutput { state, verdicts, edge_verdicts, mut report, wake } = output;
     let before = &input.state;
     let state = PlannerState {
         plan: before.plan.clone(),
@@ -53,10 +81,11 @@ pub(crate) fn with_previous_weights(input: &CycleInput, output: CycleOutput) -> 
         displaced: before.displaced.clone(),
         lowered: before.lowered.clone(),
         reversals: before.reversals.clone(),
+        edges: EdgeState { steps: before.edges.steps.clone(), ..state.edges },
         ..state
     };
     report.moves.clear();
-    CycleOutput { state, verdicts, report, wake }
+    CycleOutput { state, verdicts, edge_verdicts, report, wake }
 }
 
 /// Keeps the previous plan if the new one differs only in shedding by demand where the load is not known.

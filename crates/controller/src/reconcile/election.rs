@@ -7,6 +7,7 @@
 use crate::observe::reports::Reports;
 use crate::protocol::effect::{Denial, DenialKind, Effect, LeaderClaim, ServerIdentity};
 use crate::protocol::input::{CampaignResult, LoadedState, Now, StoreState, WriteResult};
+use crate::state::model::ActiveTerm;
 use crate::state::schedule::Schedule;
 use crate::storage::outbox::Outbox;
 use tidegate_domain::{Millis, Mono};
@@ -26,6 +27,11 @@ const LEADER_EXPIRY: Millis = Millis(5_000);
 const OVERDUE: Millis = Millis(2 * ELECTION_TIMEOUT.0);
 /// Retry delay for an unanswered takeover attempt. Reading all persisted state can be slow.
 const CAMPAIGN_TIMEOUT: Millis = Millis(10_000);
+
+/// A follower knows that the leader is alive for this long after it has seen a heartbeat.
+const SEEN_ALIVE_FOR: Millis = Millis(2 * HEARTBEAT_INTERVAL.0);
+/// A leader that runs no cycle for this long is not planning.
+const CYCLE_OVERDUE: Millis = Millis(2_000);
 
 /// A prober reports every second, and counts as silent after missing two reports.
 const PROBER_SILENCE: Millis = Millis(2_000);
@@ -55,6 +61,8 @@ enum ElectionRole {
         stepping_down: bool,
         /// Its last heartbeat went unanswered.
         unanswered: bool,
+        /// When it won, or sent the last heartbeat that was stored.
+        confirmed: Mono,
     },
 }
 
@@ -141,6 +149,22 @@ impl Election {
         }
     }
 
+    /// The term of a leader that hears its probers and holds its store, if this server knows of one.
+    pub(crate) fn active_term(&self, reports: &Reports, schedule: &Schedule) -> Option<ActiveTerm> {
+        let next_cycle_by = schedule.cycled + CYCLE_OVERDUE;
+        let until = match &self.role {
+            ElectionRole::Follower { me, observed, .. } => {
+                let leader = observed.leader(me, schedule.cycled).filter(|leader| !leader.stepping_down)?;
+                return Some(ActiveTerm { term: leader.term, until: observed.at + SEEN_ALIVE_FOR });
+            }
+            ElectionRole::Leader { confirmed, .. } => next_cycle_by.min(*confirmed + ELECTION_TIMEOUT),
+            ElectionRole::Standalone => next_cycle_by,
+        };
+        let last_cycle = Now { mono: schedule.cycled, wall: schedule.cycled_at };
+        let is_planning = !self.stopped && Self::has_prober_reports(reports, last_cycle);
+        is_planning.then_some(ActiveTerm { term: self.term, until })
+    }
+
     fn row(&self, me: &ServerIdentity, stepping_down: bool, schedule: &Schedule) -> LeaderRow {
         let ServerIdentity { name, api } = me.clone();
         LeaderRow { term: self.term, heartbeat: schedule.cycles, name, api, stepping_down }
@@ -203,7 +227,7 @@ impl Election {
                 let claim = LeaderClaim { row: silent.then_some(revision), above: self.term_seen };
                 out.push(Effect::Campaign { claim, me: me.clone() });
             }
-            ElectionRole::Leader { me, next, in_flight, grace_until, stepping_down, unanswered } => {
+            ElectionRole::Leader { me, next, in_flight, grace_until, stepping_down, unanswered, .. } => {
                 let awaits_answer = in_flight.is_some_and(|sent| now.mono.since(sent.at) < OVERDUE);
                 if awaits_answer || *next > now.mono {
                     return;
@@ -270,6 +294,7 @@ impl Election {
                     grace_until,
                     stepping_down: false,
                     unanswered: false,
+                    confirmed: now.mono,
                 };
                 return Some(Takeover { name, term, loaded });
             }
@@ -285,12 +310,15 @@ impl Election {
 
     /// Handles a heartbeat's result. Returns false if this server is no longer the leader.
     pub(crate) fn on_heartbeat_result(&mut self, number: u64, answer: &WriteResult) -> bool {
-        let ElectionRole::Leader { in_flight, next, unanswered, .. } = &mut self.role else { return false };
+        let ElectionRole::Leader { in_flight, next, unanswered, confirmed, .. } = &mut self.role else { return false };
         let store_answered = !matches!(answer, WriteResult::Unavailable { .. });
         if store_answered {
             *unanswered = false;
         }
         let finished = in_flight.take_if(|heartbeat| heartbeat.number == number);
+        if let (WriteResult::Done { .. }, Some(heartbeat)) = (answer, finished) {
+            *confirmed = heartbeat.at;
+        }
         if !store_answered && let Some(heartbeat) = finished {
             *next = (heartbeat.at + OVERDUE).max(*next);
         }

@@ -3,14 +3,15 @@
 use crate::observe::detection_time::FailureOnsets;
 use crate::protocol::effect::Effect;
 use crate::protocol::input::Now;
+use crate::reconcile::edge_findings::{Announcer, EdgeFindings};
 use crate::state::current::Current;
 use crate::state::model::{AlarmLine, EdgeMeasurements};
 use crate::storage::outbox::Outbox;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
-    CycleOutput, CycleReport, EndpointIx, Finding, Fleet, Health, Mono, Observations, PlannerState, PodView, Subject,
-    Verdict,
+    CycleOutput, CycleReport, EdgeState, EndpointIx, Finding, Fleet, Health, Mono, Observations, PlannerState, PodView,
+    Subject, Verdict,
 };
 use tidegate_store::record::EventKind;
 
@@ -18,6 +19,7 @@ use tidegate_store::record::EventKind;
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) verdicts: Arc<Vec<Verdict>>,
+    pub(crate) edges: EdgeFindings,
     pub(crate) report: Arc<CycleReport>,
     pub(crate) alarms: Vec<AlarmLine>,
     pub(crate) edge_measurements: Arc<EdgeMeasurements>,
@@ -47,6 +49,7 @@ impl Findings {
             providers.chain(regions).chain(endpoints).map(named).collect()
         };
         self.pods = Arc::default();
+        self.edges.verdicts = Arc::default();
         let new_subjects = by_name(new);
         let carry_over = |(name, old_subject): (String, Subject)| {
             let new_subject = *new_subjects.get(&name)?;
@@ -92,7 +95,7 @@ impl Findings {
         now: Now,
     ) {
         let Some(live) = current.live.clone() else { return };
-        let CycleOutput { state, verdicts, report, .. } = output;
+        let CycleOutput { state, verdicts, edge_verdicts, report, .. } = output;
         let found = tidegate_planner::why::findings(&state, &live.fleet);
         // A verdict that equals the last cycle's is skipped, unless the indexes have changed or all are announced
         // again.
@@ -119,6 +122,11 @@ impl Findings {
         }
         out.extend(onsets.other_latencies(&live.fleet, &current.state, &state).into_iter().map(Effect::Detected));
         self.update_findings(&found, decision, out, now);
+        let mut announcer = Announcer { out, decision, repeats: self.reannounce, now };
+        self.edges.adopt_verdicts(edge_verdicts, &live.fleet, onsets, &mut announcer);
+        if let Some(plan) = &state.plan {
+            self.edges.adopt_names(plan, &live.fleet, &mut announcer);
+        }
         self.update_alarms(&live.fleet, &current.intents.drains, &report, out, now);
         self.reannounce = false;
         current.state = Arc::new(state);
@@ -196,9 +204,11 @@ impl Findings {
             pools: planned.pools,
             lowered: planned.lowered,
             reversals: planned.reversals,
+            edges: EdgeState { targets: observed.edges.targets.clone(), ..planned.edges },
             ..observed.clone()
         };
-        CycleOutput { state, verdicts: (*self.verdicts).clone(), report: (*self.report).clone(), wake }
+        let edge_verdicts = (*self.edges.verdicts).clone();
+        CycleOutput { state, verdicts: (*self.verdicts).clone(), edge_verdicts, report: (*self.report).clone(), wake }
     }
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod cell_requests;
 pub(crate) mod committer;
 pub(crate) mod cycle;
 pub(crate) mod drains;
+pub(crate) mod edge_findings;
 pub(crate) mod election;
 pub(crate) mod findings;
 pub(crate) mod overrides;

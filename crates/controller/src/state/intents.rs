@@ -2,9 +2,9 @@
 
 use crate::protocol::effect::{Denial, DenialKind};
 use crate::storage::journal::event;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Alarm, Automation, AutomationSwitch, Drain, Fleet, Intents, Millis, MoveKind, Name, Principal, ProviderIx,
+    Alarm, Automation, AutomationSwitch, Drain, EdgeIx, Fleet, Intents, Millis, MoveKind, Name, Principal, ProviderIx,
     RegionName, Restore, Scope, ServiceIx, Wall,
 };
 use tidegate_store::record::{Event, EventKind, Location};
@@ -52,12 +52,19 @@ pub(crate) fn target(
         found.ok_or_else(|| Denial::unknown_name("service", name, fleet.services.iter().map(|s| &s.name)))
     });
     let service = service.transpose()?;
+    if let Some(group) = location.strip_prefix(Scope::GROUP_PREFIX) {
+        return Ok((Scope::Edge(edge(fleet, group)?), service));
+    }
     let unknown = match scope(fleet, location) {
         Ok(scope) => return Ok((scope, service)),
         Err(unknown) => unknown,
     };
     let name = location.strip_prefix(Scope::ENDPOINT_PREFIX).unwrap_or(location);
     let Some((index, endpoint)) = fleet.endpoints.iter().enumerate().find(|(_, e)| e.name.as_str() == name) else {
+        if fleet.ingress.edge(location).is_some() {
+            let remedy = format!("write a client group as {}{location}", Scope::GROUP_PREFIX);
+            return Err(Denial { remedy, ..unknown });
+        }
         let remedy = format!("{}; or an endpoint from `tidegate verdicts --all`", unknown.remedy);
         return Err(Denial { remedy, ..unknown });
     };
@@ -75,6 +82,20 @@ pub(crate) fn target(
     Ok((Scope::Endpoint(index.into()), Some(endpoint.service)))
 }
 
+/// Resolves the name of a client group, in any cell.
+fn edge(fleet: &Fleet, group: &str) -> Result<EdgeIx, Denial> {
+    if let Some(edge) = fleet.ingress.edge(group) {
+        return Ok(edge);
+    }
+    let own = fleet.groups.iter().map(|group| &group.name);
+    let known: BTreeSet<&Name> = own.chain(fleet.cells.iter().flat_map(|cell| &cell.groups)).collect();
+    if !known.iter().any(|name| name.as_str() == group) {
+        return Err(Denial::unknown_name("client group", group, known.into_iter()));
+    }
+    let why = format!("client group {group} has no public address, so no DNS name leads to it");
+    Err(Denial::new(DenialKind::BadRequest, why, "give it `addresses` or a `hostname`, and list it in a DnsName"))
+}
+
 /// The end of a drain or pause that lasts for `duration`.
 pub(crate) fn expiry_time(duration: Option<Millis>, wall: Wall) -> Result<Option<Wall>, Denial> {
     if duration.is_some_and(|duration| duration == Millis(0) || duration > DURATION_MAX) {
@@ -85,10 +106,11 @@ pub(crate) fn expiry_time(duration: Option<Millis>, wall: Wall) -> Result<Option
 }
 
 /// Whether a restore applies to the drain: it must name the same location or the region's provider, and the same
-/// service or all services. A host under maintenance stays drained when its region is restored.
+/// service or all services. A host or client group under maintenance stays drained when its region is restored.
 pub(crate) fn ended_by(fleet: &Fleet, drain: &Drain, scope: Scope, service: Option<ServiceIx>) -> bool {
     match drain.scope {
         Scope::Endpoint(_) => drain.scope == scope,
+        Scope::Edge(_) => drain.scope == scope && (service.is_none() || service == drain.service),
         Scope::Provider(_) | Scope::Region(_) => {
             scope.contains(fleet, drain.scope) && (service.is_none() || service == drain.service)
         }

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_cells::{CellState, Phase};
 use tidegate_domain::{
-    Alarm, CellView, ClassIx, CycleReport, Disposition, Drain, EndpointTraffic, Finding, Fleet, GroupIx, Intents,
-    LostMember, MilliRps, Mono, Plan, PlannerState, PodView, PolicyMask, Reason, Serving, SplitReport, TrafficStats,
-    VantageReport, Verdict, VoteKind, Wall,
+    Alarm, CellView, ClassIx, CycleReport, Disposition, Drain, EdgeVerdict, EndpointTraffic, Finding, Fleet, GroupIx,
+    Intents, LostMember, MilliRps, Mono, Plan, PlannerState, PodView, PolicyMask, Reason, Serving, SplitReport,
+    TrafficStats, VantageReport, Verdict, VoteKind, Wall,
 };
 use tidegate_store::record::{LeaderRow, Rollout};
 
@@ -49,6 +49,14 @@ pub struct CellSnapshot {
     pub agreeing: BTreeSet<String>,
 }
 
+/// The term of a leader that is planning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ActiveTerm {
+    pub term: u64,
+    /// Without a newer sign of life, the leader counts as absent from this time.
+    pub until: Mono,
+}
+
 /// Everything that the operator API shows.
 #[derive(Debug, Clone)]
 pub struct Model {
@@ -68,9 +76,13 @@ pub struct Model {
     pub is_leader: bool,
     /// The current leader. `None` if this server is standalone or has seen no leader for some seconds.
     pub leader: Option<LeaderRow>,
+    /// Read it through [`Self::planning_term`].
+    pub active_term: Option<ActiveTerm>,
     pub state: Arc<PlannerState>,
     /// Verdicts of the last cycle.
     pub verdicts: Arc<Vec<Verdict>>,
+    /// Verdicts of the last cycle on the edges that are probed, in index order.
+    pub edge_verdicts: Arc<Vec<EdgeVerdict>>,
     /// Explanation of the last cycle.
     pub report: Arc<CycleReport>,
     /// Vantage reports as read by the last cycle.
@@ -122,6 +134,16 @@ impl Model {
         self.is_leader && self.cell.as_ref().is_none_or(is_informed)
     }
 
+    /// The leader's term, if a leader could commit a plan for a failure that began now. Otherwise DNS servers must rely
+    /// on their own probes, so this ends within a second or two of a leader's death, and sooner than [`Self::leader`].
+    #[must_use]
+    pub fn planning_term(&self, now: Mono) -> Option<u64> {
+        let active = self.active_term?;
+        let can_write = matches!(self.store, StoreState::Healthy | StoreState::Full { .. });
+        let may_publish = self.cell.as_ref().is_none_or(|cell| cell.state.may_publish());
+        (now < active.until && can_write && may_publish).then_some(active.term)
+    }
+
     /// Whether this server knows that there is no leader. It cannot know while the store is unreachable.
     #[must_use]
     pub fn is_leaderless(&self) -> bool {
@@ -149,9 +171,15 @@ impl Model {
     pub fn drain_progress(&self, drain: &Drain, connected: &ConnectedEdges, now: Mono) -> DrainProgress {
         let mut progress = loads::progress(&self.loads, &self.fleet, self.plan.as_deref(), drain, connected, now);
         if progress.phase == DrainPhase::Stepping {
-            progress.waits = self.non_cost_waits();
+            progress.waits.extend(self.non_cost_waits());
         }
         progress
+    }
+
+    /// The client groups that are Down and report no load. They have no measured demand, and nothing waits for them.
+    #[must_use]
+    pub fn lost_groups(&self) -> &BTreeSet<String> {
+        self.loads.lost_groups()
     }
 
     /// Returns the next expiry time of each kind of override: `drain`, `safety_pause`, `economic_pause`, `ramp_abort`

@@ -151,7 +151,11 @@ impl Model {
     }
 
     fn lost(&self, lose: &[String]) -> Result<Vec<Subject>, Denial> {
-        lose.iter().map(|location| intents::scope(&self.fleet, location).map(Subject::from)).collect()
+        let mut lost = Vec::new();
+        for location in lose {
+            lost.extend(intents::scope(&self.fleet, location)?.subject());
+        }
+        Ok(lost)
     }
 
     fn immediate_effect(&self, input: &CycleInput, lost: &[Subject]) -> Result<WhatIf, Denial> {

@@ -1,0 +1,53 @@
+//! Tracks whether resolvers may still give out an answer that the configuration, the policy or a deny has withdrawn.
+//!
+//! A resolver keeps an answer for its TTL, so a narrowing is in force only one TTL after the DNS servers have it.
+
+use tidegate_domain::{DnsNameIx, Fleet, Millis, Mono};
+
+#[derive(Debug, Default)]
+pub(crate) struct ResolverCaches {
+    /// The longest TTL of the withdrawn answers that may be cached. `None` if there are none.
+    ttl: Option<Millis>,
+    /// When the edges and DNS servers first acknowledged a plan without those answers.
+    acknowledged: Option<Mono>,
+}
+
+impl ResolverCaches {
+    /// Notes the answers that `new` takes away. A server that has just started does not know which were given before, so
+    /// it assumes that every name has lost one.
+    pub(crate) fn switch_fleet(&mut self, old: Option<&Fleet>, new: &Fleet) {
+        let names = old.unwrap_or(new).ingress.names.iter().enumerate();
+        let narrowed = names.filter(|(name, _)| old.is_none_or(|old| loses_an_edge(old, (*name).into(), new)));
+        let Some(ttl) = narrowed.map(|(_, name)| name.ttl).max() else { return };
+        self.ttl = self.ttl.max(Some(ttl));
+        self.acknowledged = None;
+    }
+
+    /// Advances the wait. `is_acknowledged` is whether all edges and DNS servers hold the newest plan.
+    pub(crate) fn update(&mut self, is_acknowledged: bool, now: Mono) {
+        let Some(ttl) = self.ttl else { return };
+        if is_acknowledged {
+            self.acknowledged.get_or_insert(now);
+        }
+        if self.acknowledged.is_some_and(|at| at + ttl <= now) {
+            *self = Self::default();
+        }
+    }
+
+    pub(crate) fn may_hold_withdrawn_answers(&self) -> bool {
+        self.ttl.is_some()
+    }
+}
+
+/// Whether `name` may lead to some edge in `old` to which it may not lead in `new`.
+fn loses_an_edge(old: &Fleet, name: DnsNameIx, new: &Fleet) -> bool {
+    let before = &old.ingress.names[name.at()];
+    let Some(new_name) = new.ingress.name(&before.name) else { return true };
+    let is_kept = |group: &str| {
+        let Some(edge) = new.ingress.edge(group) else { return false };
+        let is_listed = new.ingress.names[new_name.at()].edges().any(|listed| listed == edge);
+        is_listed && new.is_eligible(new_name, edge)
+    };
+    let mut eligible = before.edges().filter(|edge| old.is_eligible(name, *edge));
+    eligible.any(|edge| !is_kept(old.ingress.edges[edge.at()].group.as_str()))
+}
