@@ -242,6 +242,7 @@ pub fn replays(
     Ok(count)
 }
 
+pub mod answers;
 pub mod limits;
 pub mod paced;
 pub mod terms;

@@ -173,6 +173,9 @@ impl World {
         let mut counts = Counts::new();
         for (i, edge) in edges.iter_mut().enumerate() {
             let Some(plan) = self.used_by(i) else { continue };
+            if fleet.edge_of(self.edges.ids[i].group).is_some_and(|public| !self.is_edge_alive(public)) {
+                continue;
+            }
             if faults::is_frozen(&self.faults) {
                 edge.missed += 1;
                 continue;
@@ -211,7 +214,7 @@ impl World {
     ) -> Option<ClassLoad> {
         let Serving::Routed { shed } = split.serving else { return None };
         let seconds = 1 + edge.missed;
-        let demand = fleet.demand(split.class, split.group).0 * seconds / self.edges.ids[edge.number].peers;
+        let demand = self.arriving_demand(plan, split.class, split.group) * seconds / self.edges.ids[edge.number].peers;
         let dropped = shed.of(demand) / 1_000;
         let (mut regions, first_row) = (BTreeMap::<RegionIx, RegionLoad>::new(), edge.rows.len());
         for weight in &split.weights {

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tidegate_detector::probe::ProbeKind;
-use tidegate_domain::{EndpointIx, Fleet, GroupIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
+use tidegate_domain::{EdgeIx, EndpointIx, Fleet, GroupIx, ProviderIx, RegionIx, Scope, ServiceIx, VantageIx};
 
 /// The target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub(crate) enum FaultTarget {
     /// All endpoints of one service in a region.
     Service(ServiceIx, RegionIx),
     Vantage(VantageIx),
+    /// All proxies of a client group.
+    Edge(EdgeIx),
     /// All servers, where there are several.
     Server,
     /// One server of several.
@@ -221,8 +223,10 @@ fn resolve_target(fault: &Fault, fleet: &Fleet, servers: usize, rng: &mut StdRng
             let service = fleet.services.iter().position(|s| s.name.as_str() == service)?;
             Some(FaultTarget::Service(service.into(), region_named(fleet, region)?))
         };
+        let edge = name.strip_prefix(Scope::GROUP_PREFIX).and_then(|group| fleet.ingress.edge(group));
         location_named(fleet, name)
             .or_else(service)
+            .or_else(|| edge.map(FaultTarget::Edge))
             .or_else(|| vantage.map(|i| FaultTarget::Vantage(i.into())))
             .or_else(|| endpoint.map(|i| FaultTarget::Endpoint(i.into())))
     };
@@ -241,9 +245,9 @@ fn resolve_target(fault: &Fault, fleet: &Fleet, servers: usize, rng: &mut StdRng
         name => match server_named(name, servers).filter(|_| several).or_else(|| named(name)) {
             Some(found) => found,
             None => bail!(
-                "`of: {name}` is not in the fleet: name a provider, region, vantage, endpoint or `SERVICE in REGION`, \
-                 or write any-provider, any-region, any-endpoint, any-vantage, server or everything; with `servers`, \
-                 also server-1 and so on, any-server, driver or driver-provider"
+                "`of: {name}` is not in the fleet: name a provider, region, vantage, endpoint, `group:NAME` or \
+                 `SERVICE in REGION`, or write any-provider, any-region, any-endpoint, any-vantage, server or \
+                 everything; with `servers`, also server-1 and so on, any-server, driver or driver-provider"
             ),
         },
     };
@@ -259,6 +263,7 @@ fn fits(fault: &Fault, found: FaultTarget, fleet: &Fleet) -> Result<()> {
     let location = matches!(found, FaultTarget::Provider(_) | FaultTarget::Region(_));
     let fits = match what {
         FaultKind::Down | FaultKind::Cut if found == FaultTarget::LeaderProvider => true,
+        FaultKind::Down if matches!(found, FaultTarget::Edge(_)) => true,
         FaultKind::Down | FaultKind::Slow | FaultKind::Errors | FaultKind::Lies => {
             location || matches!(found, FaultTarget::Endpoint(_) | FaultTarget::Service(..))
         }
@@ -287,7 +292,7 @@ impl FaultTarget {
             Self::Provider(p) => fleet.provider_of(region) == p,
             Self::Region(r) => r == region,
             Self::Everything | Self::LeaderProvider => true,
-            Self::Endpoint(_) | Self::Service(..) | Self::Vantage(_) => false,
+            Self::Endpoint(_) | Self::Service(..) | Self::Vantage(_) | Self::Edge(_) => false,
             Self::Server | Self::OneServer(_) | Self::Leader => false,
         }
     }
@@ -315,7 +320,7 @@ impl FaultTarget {
                 let location = server.map_or_else(|| fleet.vantages[process].region, |server| servers[server]);
                 self.has_region(fleet, location)
             }
-            Self::Endpoint(_) | Self::Service(..) => false,
+            Self::Endpoint(_) | Self::Service(..) | Self::Edge(_) => false,
         }
     }
     pub(crate) fn name(self, fleet: &Fleet) -> String {
@@ -325,6 +330,7 @@ impl FaultTarget {
             Self::Endpoint(e) => fleet.endpoints[e.at()].name.to_string(),
             Self::Service(s, r) => format!("{} in {}", fleet.services[s.at()].name, fleet.regions[r.at()].name),
             Self::Vantage(v) => fleet.vantages[v.at()].name.to_string(),
+            Self::Edge(edge) => Scope::Edge(edge).name(fleet),
             Self::Server => "the server".to_owned(),
             Self::OneServer(server) => format!("server-{}", server + 1),
             Self::Leader => "the leader".to_owned(),
@@ -414,6 +420,19 @@ pub(crate) fn backend(faults: &[PlannedFault], fleet: &Fleet, endpoint: Endpoint
         }
     }
     Backend::Serves { times, error_ppm }
+}
+
+/// How an edge handles a connection. It shares the fate of its region's hosts, but not the errors of the backends there.
+pub(crate) fn edge(faults: &[PlannedFault], fleet: &Fleet, edge: EdgeIx) -> Backend {
+    let is_own = |f: &&PlannedFault| f.active && f.target == FaultTarget::Edge(edge);
+    let region = fleet.ingress.edges[edge.at()].region;
+    let host = region.map_or(HostState::Runs, |region| host_state(faults, fleet, region));
+    match (faults.iter().find(is_own).map(|f| f.how), host) {
+        (Some(FailureMode::Refuse | FailureMode::Any), _) | (_, HostState::Gone) => Backend::Refuses,
+        (Some(FailureMode::Hang | FailureMode::BlackHole), _) | (_, HostState::Frozen) => Backend::Hangs,
+        (Some(FailureMode::Err), HostState::Runs) => Backend::Errors,
+        (None, HostState::Runs) => Backend::Serves { times: 1, error_ppm: 0 },
+    }
 }
 
 /// How a provider's API handles a connection. It is outside all regions, so no other fault affects it.

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
-use tidegate_simulator::fleets::{self, GeneratedCase};
+use tidegate_simulator::fleets::{self, Generator};
 use tidegate_simulator::run::{self, AggregateFailure, Outcome};
 use tidegate_simulator::scenario::Scenario;
 use tidegate_simulator::{LEGEND, SHIPPED, coverage, databases, kubernetes, model};
@@ -72,8 +72,10 @@ fn chosen(name: &str) -> Result<Vec<PathBuf>> {
     }
     let files = [built_in(SHIPPED)?, built_in(DATABASES)?].concat();
     let stems = files.iter().filter_map(|file| file.file_stem()?.to_str());
-    let names: Vec<&str> =
-        stems.chain([fleets::NAME]).chain(kubernetes::SCENARIOS.iter().map(|scenario| scenario.name)).collect();
+    let names: Vec<&str> = stems
+        .chain([fleets::NAME, fleets::WITH_EDGES])
+        .chain(kubernetes::SCENARIOS.iter().map(|scenario| scenario.name))
+        .collect();
     bail!("no file or scenario named `{name}`; built-in scenarios: {}", names.join(", "))
 }
 
@@ -171,27 +173,28 @@ fn run_workloads(cli: &Cli, scenario: &kubernetes::Scenario, out: &mut impl Writ
     Ok(writeln!(out, "{runs} runs, {replayed} decisions replayed, in {seconds} s: {verdict}")?)
 }
 
-fn run_fleets(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
+fn run_fleets(cli: &Cli, generate: Generator, out: &mut impl Write, held: &mut bool) -> Result<()> {
     let (began, seeds) = (Instant::now(), seed_range(cli.seeds.as_ref(), 1));
-    let first = GeneratedCase::new(seeds.start);
-    let outcomes = if cli.trace { vec![first.run(true)] } else { fleets::run_all(&seeds.collect::<Vec<_>>()) };
+    let first = generate(seeds.start);
+    let outcomes =
+        if cli.trace { vec![first.run(true)] } else { fleets::run_all(generate, &seeds.collect::<Vec<_>>()) };
     *held = holds(&[], &outcomes);
     for outcome in outcomes.iter().filter(|_| cli.trace) {
         writeln!(out, "{}---\n{}\n{LEGEND}\n", first.configuration()?, first.describe())?;
         writeln!(out, "{}\ntrace {}", outcome.lines.join("\n"), hex(&outcome.hash))?;
     }
-    writeln!(out, "{}", run::line(fleets::NAME, &outcomes))?;
-    print_fleet_failures(out, &outcomes)?;
+    writeln!(out, "{}", run::line(&cli.scenario, &outcomes))?;
+    print_fleet_failures(out, &cli.scenario, generate, &outcomes)?;
     let verdict = if *held { "everything held" } else { "BROKEN" };
     Ok(writeln!(out, "{} fleets in {} s: {verdict}", outcomes.len(), began.elapsed().as_secs())?)
 }
 
-fn print_fleet_failures(out: &mut impl Write, outcomes: &[Outcome]) -> io::Result<()> {
+fn print_fleet_failures(out: &mut impl Write, name: &str, generate: Generator, outcomes: &[Outcome]) -> io::Result<()> {
     for outcome in outcomes.iter().filter(|o| !o.broken.is_empty()).take(DETAILED_FAILURES) {
-        writeln!(out, "  seed {} of `{}`:", outcome.seed, fleets::NAME)?;
+        writeln!(out, "  seed {} of `{name}`:", outcome.seed)?;
         outcome.broken.iter().try_for_each(|failure| writeln!(out, "    {failure}"))?;
-        GeneratedCase::new(outcome.seed).describe().lines().try_for_each(|line| writeln!(out, "      {line}"))?;
-        writeln!(out, "    {}", run::rerun_hint(fleets::NAME, outcome.seed))?;
+        generate(outcome.seed).describe().lines().try_for_each(|line| writeln!(out, "      {line}"))?;
+        writeln!(out, "    {}", run::rerun_hint(name, outcome.seed))?;
     }
     fleets::violations_by_kind(outcomes).iter().try_for_each(|line| writeln!(out, "  {line}"))
 }
@@ -202,8 +205,8 @@ fn hex(hash: &[u8]) -> String {
 
 /// Runs the requested scenarios. `held` tracks whether all checks have passed so far.
 fn simulate(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
-    if cli.scenario == fleets::NAME {
-        return run_fleets(cli, out, held);
+    if let Some(generate) = fleets::generator(&cli.scenario) {
+        return run_fleets(cli, generate, out, held);
     }
     if let Some(scenario) = kubernetes::SCENARIOS.iter().find(|scenario| scenario.name == cli.scenario) {
         return run_workloads(cli, scenario, out, held);
@@ -273,7 +276,9 @@ fn list(out: &mut impl Write) -> Result<()> {
         let alone = if scenario.spec.alone { " (runs only when named, not with `all`)" } else { "" };
         writeln!(out, "{:<22} {}{alone}", scenario.name, scenario.spec.about)?;
     }
-    writeln!(out, "{:<22} {} (runs only when named, not with `all`)", fleets::NAME, fleets::ABOUT)?;
+    for (name, about) in [(fleets::NAME, fleets::ABOUT), (fleets::WITH_EDGES, fleets::ABOUT_WITH_EDGES)] {
+        writeln!(out, "{name:<22} {about} (runs only when named, not with `all`)")?;
+    }
     for scenario in kubernetes::SCENARIOS {
         writeln!(out, "{:<22} {} (runs only when named, not with `all`)", scenario.name, scenario.about)?;
     }
@@ -328,7 +333,13 @@ mod tests {
     fn failing_generated_seed_prints_its_fleet_and_faults() {
         let broken = vec!["12.000 s: failover: late".to_owned()];
         let mut out = Vec::new();
-        print_fleet_failures(&mut out, &[Outcome { seed: 7, broken, ..Outcome::default() }]).unwrap();
+        print_fleet_failures(
+            &mut out,
+            fleets::NAME,
+            fleets::GeneratedCase::new,
+            &[Outcome { seed: 7, broken, ..Outcome::default() }],
+        )
+        .unwrap();
         let output = String::from_utf8(out).unwrap();
         for fragment in ["failover: late", "p1/r1 in ", "s1: endpoints", "- { at: ", "--scenario fleets --seeds 7..8"] {
             assert!(output.contains(fragment), "{fragment}: {output}");

@@ -2,6 +2,7 @@
 
 use crate::bandwidth::ByteRate;
 use crate::coverage;
+pub use crate::dns::DnsCounts;
 pub use crate::monitor::Detection;
 use crate::panics::catch_panic;
 use crate::scenario::{FleetSource, Scenario};
@@ -77,6 +78,7 @@ pub struct Outcome {
     pub after_loss: Option<ByteRate>,
     /// How often each fault-dependent expectation was exercised, by its key in the file.
     pub exercised: Vec<(&'static str, u64)>,
+    pub dns: DnsCounts,
     /// Violated invariants and unmet expectations.
     pub broken: Vec<String>,
     /// The trace, if requested.
@@ -176,6 +178,7 @@ pub(crate) fn outcome(scenario: &Scenario, world: &mut World, seed: u64) -> Outc
         steady: world.bytes.steady(),
         after_loss: world.bytes.after_loss(),
         exercised: coverage::exercise_counts(&scenario.spec.expect, monitor, &world.bytes),
+        dns: world.dns_counts(),
         broken,
         hash: world.trace.hash(),
         lines: world.trace.lines(),
@@ -321,6 +324,12 @@ pub fn line(name: &str, outcomes: &[Outcome]) -> String {
     times(&mut out, "degraded or unreachable locations, until traffic was reduced", reductions);
     times(&mut out, "API outages, until detected", found(|o| &o.apis));
     times(&mut out, "leader losses, until a new leader", found_all(|o| &o.leader_changes));
+    let answers = sum(|o| o.dns.answers);
+    if answers > 0 {
+        out +=
+            &format!("\n    {answers} DNS answers checked, {} of them without a leader", sum(|o| o.dns.by_own_probes));
+    }
+    times(&mut out, "periods with a dead edge in a name's answers", found_all(|o| &o.dns.dead_edge_periods));
     let late = sum(|o| o.late_writes);
     if late > 0 {
         out += &format!("\n    {late} writes arrived under an old term");

@@ -6,6 +6,7 @@
 use crate::bandwidth::BandwidthMeter;
 use crate::burst_loss::exponential;
 use crate::clock::Clock;
+use crate::dns::Dns;
 use crate::edges::Edges;
 use crate::faults::{self, Backend, PlannedFault};
 use crate::monitor::Monitor;
@@ -135,6 +136,7 @@ pub(crate) struct World {
     pub(crate) stalled: u64,
     pub(crate) bytes: BandwidthMeter,
     pub(crate) edges: Edges,
+    pub(crate) dns: Dns,
     /// Process index of the first server. There are no servers in gossip-only runs.
     server_at: usize,
     pub(crate) rng: StdRng,
@@ -189,6 +191,7 @@ impl World {
             stalled: 0,
             bytes: BandwidthMeter::new(addresses.len(), &faults),
             edges,
+            dns: Dns::new(&fleet),
             server_at: fleet.vantages.len(),
             faults,
             rng,
@@ -357,6 +360,7 @@ impl World {
                 self.push(self.now + SECOND, WorldEvent::Second);
                 self.bytes.end_second(self.now);
                 self.traffic();
+                self.query_dns_servers()?;
                 self.feed_members()?;
                 (0..self.servers.len()).for_each(|server| self.findings(server));
                 self.check_outcomes();
@@ -539,6 +543,14 @@ impl World {
             Some(endpoint) => {
                 let latency = self.network.exchange(process, endpoint.region, self.now);
                 (latency, faults::backend(&self.faults, &self.fleet, target, kind))
+            }
+            None if target.at() >= self.fleet.first_edge_target() => {
+                let edge = self.fleet.ingress.targets()[target.at() - self.fleet.first_edge_target()].edge;
+                let latency = match self.fleet.ingress.edges[edge.at()].region {
+                    Some(region) => self.network.exchange(process, region, self.now),
+                    None => self.network.outside(process, self.now),
+                };
+                (latency, faults::edge(&self.faults, &self.fleet, edge))
             }
             // Provider APIs follow the endpoints in the target list.
             None => {

@@ -6,10 +6,16 @@ use tidegate_domain::{Alarm, ClassIx, ClassSplit, Endpoint, Fleet, GroupIx, Plan
 /// Headroom below this, in basis points of a split's demand, is rounding error.
 const ROUNDING: u64 = 150;
 
-/// The load a split sends to a region at declared demand, in milli-requests per second.
-fn load(fleet: &Fleet, split: &ClassSplit, region: RegionIx) -> u64 {
+/// The declared demand of a split, or what the plan expects there after clients have moved between edges.
+pub(super) fn demand(fleet: &Fleet, plan: &Plan, split: &ClassSplit) -> u64 {
+    let moved = plan.dns.demand.iter().find(|moved| (moved.class, moved.group) == (split.class, split.group));
+    moved.map_or_else(|| fleet.demand(split.class, split.group).0, |moved| moved.load.0)
+}
+
+/// The load a split sends to a region at that demand, in milli-requests per second.
+fn load(fleet: &Fleet, plan: &Plan, split: &ClassSplit, region: RegionIx) -> u64 {
     let shed = if let Serving::Routed { shed } = split.serving { u64::from(shed.get()) } else { 0 };
-    split.share(region).of(fleet.demand(split.class, split.group).0 * (10_000 - shed) / 10_000)
+    split.share(region).of(demand(fleet, plan, split) * (10_000 - shed) / 10_000)
 }
 
 /// The capacity that `load` of a class takes in a region. A removed endpoint takes its share of the capacity with it.
@@ -26,7 +32,7 @@ pub(super) fn capacity_used(fleet: &Fleet, plan: &Plan, (class, region): (ClassI
 /// Load and limit per region, over all splits.
 fn loads(fleet: &Fleet, plan: &Plan) -> Vec<(u64, u64)> {
     let load_and_limit = |(r, region): (usize, &tidegate_domain::Region)| {
-        let carried = plan.splits.iter().map(|s| load(fleet, s, r.into())).sum();
+        let carried = plan.splits.iter().map(|s| load(fleet, plan, s, r.into())).sum();
         (carried, region.safe_utilisation.of(region.capacity.0))
     };
     fleet.regions.iter().enumerate().map(load_and_limit).collect()
@@ -61,11 +67,11 @@ pub fn within_shares(
     };
     let loads = loads(fleet, after);
     let used = |r: RegionIx| -> u64 {
-        after.splits.iter().map(|s| capacity_used(fleet, after, (s.class, r), load(fleet, s, r))).sum()
+        after.splits.iter().map(|s| capacity_used(fleet, after, (s.class, r), load(fleet, after, s, r))).sum()
     };
     for new in &after.splits {
-        let (max, demand) =
-            (u64::from(fleet.classes[new.class.at()].provider_share_max.get()), fleet.demand(new.class, new.group).0);
+        let max = u64::from(fleet.classes[new.class.at()].provider_share_max.get());
+        let demand = demand(fleet, after, new);
         let gains = |p: &ProviderIx| {
             let had = before.split(new.class, new.group).map_or(0, |old| share(old, *p));
             share(new, *p) > max.max(had)

@@ -72,7 +72,7 @@ fn is_forced(input: &CycleInput, found: &PlannerState, (before, after): (&Plan, 
     };
     let demand = |s: &ClassSplit| {
         let measured = input.view.measured_demand.iter().find(|m| (m.0, m.1) == (s.class, s.group));
-        measured.map_or(0, |m| m.2.0).max(fleet.demand(s.class, s.group).0)
+        measured.map_or(0, |m| m.2.0).max(super::limits::demand(fleet, after, s))
     };
     let is_over = |r: RegionIx| {
         // In ten-thousandths of a milli-request per second.

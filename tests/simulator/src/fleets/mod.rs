@@ -14,7 +14,11 @@
 //!
 //! Every seed expects `failoverWithin: 4s`, `settledWithin: 30s`, and no false page, false region verdict or wrong
 //! prediction.
+//!
+//! The scenario `fleets-with-edges` draws the same fleets, and adds up to two reserve groups, a region and addresses for
+//! each group, a DNS name for each service and two DNS servers. Edges die with their regions and alone.
 
+mod ingress;
 mod schedule;
 #[cfg(test)]
 mod tests;
@@ -23,6 +27,7 @@ mod topology;
 use crate::run::{self, Outcome};
 use crate::scenario::{FleetSource, Scenario};
 use anyhow::Result;
+use ingress::Ingress;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
@@ -32,6 +37,10 @@ use topology::Topology;
 /// The scenario's name on the command line.
 pub const NAME: &str = "fleets";
 pub const ABOUT: &str = "Each seed generates a fleet of 1 to 4 providers, with outages, shared stalls or flapping";
+pub const WITH_EDGES: &str = "fleets-with-edges";
+pub const ABOUT_WITH_EDGES: &str = "The same fleets with DNS names, whose edges, DNS servers and server die too";
+/// Tells the fleets' random numbers from those of their runs.
+const SEED_MASK: u64 = 0x0066_6c65_6574;
 /// Maximum seeds listed for each kind of violation.
 const LISTED_SEEDS: usize = 12;
 
@@ -44,6 +53,7 @@ fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
 pub struct GeneratedCase {
     seed: u64,
     topology: Topology,
+    ingress: Option<Ingress>,
     /// The text of the scenario file, without the key `fleet`.
     scenario: String,
 }
@@ -51,9 +61,20 @@ pub struct GeneratedCase {
 impl GeneratedCase {
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        let mut rng = StdRng::seed_from_u64(seed ^ 0x0066_6c65_6574);
+        let mut rng = StdRng::seed_from_u64(seed ^ SEED_MASK);
         let topology = Topology::draw(&mut rng);
-        Self { seed, scenario: schedule::scenario(&mut rng, &topology), topology }
+        Self { seed, scenario: schedule::scenario(&mut rng, &topology), topology, ingress: None }
+    }
+
+    #[must_use]
+    pub fn with_edges(seed: u64) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed ^ SEED_MASK);
+        let mut topology = Topology::draw(&mut rng);
+        for _ in 0..rng.random_range(0..=2) {
+            topology.add_reserve_group(&mut rng);
+        }
+        let ingress = Some(Ingress::draw(&mut rng, &topology));
+        Self { seed, scenario: schedule::scenario_with_edges(&mut rng, &topology), topology, ingress }
     }
 
     /// A summary of the fleet, followed by the scenario file.
@@ -64,7 +85,7 @@ impl GeneratedCase {
 
     /// The fleet's configuration file.
     pub fn configuration(&self) -> Result<String> {
-        Ok(self.topology.configuration()?)
+        Ok(self.topology.configuration(self.ingress.as_ref())?)
     }
 
     fn try_run(&self, trace_lines: bool) -> Result<Outcome> {
@@ -85,10 +106,23 @@ impl GeneratedCase {
     }
 }
 
+/// Draws the case for a seed.
+pub type Generator = fn(u64) -> GeneratedCase;
+
+/// The generator of the scenario with this name.
+#[must_use]
+pub fn generator(scenario: &str) -> Option<Generator> {
+    match scenario {
+        NAME => Some(GeneratedCase::new),
+        WITH_EDGES => Some(GeneratedCase::with_edges),
+        _ => None,
+    }
+}
+
 /// Runs these seeds on all cores and returns the outcomes in seed order.
 #[must_use]
-pub fn run_all(seeds: &[u64]) -> Vec<Outcome> {
-    run::on_all_cores(seeds, |seed| GeneratedCase::new(seed).run(false))
+pub fn run_all(generate: Generator, seeds: &[u64]) -> Vec<Outcome> {
+    run::on_all_cores(seeds, |seed| generate(seed).run(false))
 }
 
 /// One line for each kind of violation, with its first seeds.

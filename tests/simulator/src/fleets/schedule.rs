@@ -102,6 +102,23 @@ impl Schedule<'_> {
         }
     }
 
+    /// Kills some edges without their regions, sometimes all of them. In one run of four the server dies for good.
+    fn add_edge_faults(&mut self) {
+        let share = pick(self.rng, &[0.0, 0.3, 0.3, 1.0]);
+        for group in 1..=self.topology.groups.len() {
+            if self.rng.random_bool(share) {
+                let at = STARTUP + self.rng.random_range(1_000..15_000);
+                let lasts = pick(self.rng, &[3_000, 10_000, PERMANENT]);
+                let how = pick(self.rng, &MODES);
+                self.add(at, lasts, &format!("what: down, of: \"group:g{group}\", how: {how}"));
+            }
+        }
+        if self.rng.random_bool(0.25) {
+            let at = STARTUP + self.rng.random_range(500..15_000);
+            self.add(at, PERMANENT, "what: crash, of: server");
+        }
+    }
+
     fn draw(&mut self) {
         let first = STARTUP + self.rng.random_range(1_000..3_000);
         let gap = self.rng.random_range(0..15_000);
@@ -133,7 +150,23 @@ impl Schedule<'_> {
 pub(super) fn scenario(rng: &mut StdRng, topology: &Topology) -> String {
     let mut schedule = Schedule { rng, topology, faults: Vec::new(), lost: Vec::new(), last_event: 0 };
     schedule.draw();
-    let Schedule { faults, last_event, .. } = schedule;
+    let expect = format!(
+        "failoverWithin: 4s, falsePages: 0, falseRegionVerdicts: 0, settledWithin: {SETTLED_WITHIN}ms, \
+         wrongPredictions: 0"
+    );
+    scenario_file(schedule, &expect)
+}
+
+/// Like [`scenario`], for a fleet with edges. No failover time is expected, because the server may die.
+pub(super) fn scenario_with_edges(rng: &mut StdRng, topology: &Topology) -> String {
+    let mut schedule = Schedule { rng, topology, faults: Vec::new(), lost: Vec::new(), last_event: 0 };
+    schedule.draw();
+    schedule.add_edge_faults();
+    scenario_file(schedule, "falseRegionVerdicts: 0")
+}
+
+fn scenario_file(schedule: Schedule<'_>, expect: &str) -> String {
+    let Schedule { rng, topology, faults, last_event, .. } = schedule;
     // Every run outlasts the longest deadline for a failover. One in three also shows whether the plan settles.
     let lasts = last_event + pick(rng, &[18_000, 18_000, SETTLED_WITHIN + 12_000]);
     let proxies: Vec<String> = topology.groups.iter().zip(1..).map(|(g, n)| format!("g{n}: {}", g.proxies)).collect();
@@ -141,8 +174,7 @@ pub(super) fn scenario(rng: &mut StdRng, topology: &Topology) -> String {
     format!(
         "apiVersion: tidegate/v1\nkind: Scenario\nname: fleets\nspec:\n  about: generated\n  lasts: {lasts}ms\n  \
          settles: {STARTUP}ms\n  server: {}\n  proxies: {{ {} }}\n  retries: true\n  network: {{ delay: {delay}, \
-         jitter: 1ms, loss: {loss} % }}\n  faults:\n{}  expect: {{ failoverWithin: 4s, falsePages: 0, \
-         falseRegionVerdicts: 0, settledWithin: {SETTLED_WITHIN}ms, wrongPredictions: 0 }}\n",
+         jitter: 1ms, loss: {loss} % }}\n  faults:\n{}  expect: {{ {expect} }}\n",
         topology.server_region(),
         proxies.join(", "),
         faults.concat(),

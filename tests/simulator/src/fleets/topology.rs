@@ -1,5 +1,6 @@
 //! Draws a fleet's topology and writes it as configuration. Most fleets are small, as real ones are.
 
+use super::ingress::Ingress;
 use super::pick;
 use crate::generated_fleet::document;
 use rand::RngExt;
@@ -15,7 +16,7 @@ pub(super) struct Region {
     pub(super) provider: usize,
     /// `p1/r2`.
     pub(super) name: String,
-    country: &'static str,
+    pub(super) country: &'static str,
     probers: u32,
     /// In requests per second.
     capacity: u64,
@@ -24,7 +25,7 @@ pub(super) struct Region {
 
 #[derive(Debug)]
 pub(super) struct Group {
-    country: &'static str,
+    pub(super) country: &'static str,
     pub(super) proxies: u32,
 }
 
@@ -55,6 +56,12 @@ pub(super) struct Topology {
     references: bool,
     /// The index of the server's region. `None` if it runs at the outside site.
     pub(super) server: Option<usize>,
+}
+
+impl Service {
+    pub(super) fn permits_every_class(&self, country: &str) -> bool {
+        self.classes.iter().all(|class| class.permitted.is_empty() || class.permitted.contains(&country))
+    }
 }
 
 fn area(country: &str) -> &'static str {
@@ -130,12 +137,18 @@ impl Topology {
         Self { providers, regions, groups, services, outside_probers, references: rng.random_bool(0.5), server }
     }
 
+    /// Adds a client group that has no demand of its own.
+    pub(super) fn add_reserve_group(&mut self, rng: &mut StdRng) {
+        let country = self.regions[rng.random_range(0..self.regions.len())].country;
+        self.groups.push(Group { country, proxies: rng.random_range(1..=3) });
+    }
+
     pub(super) fn server_region(&self) -> &str {
         self.server.map_or(OUTSIDE, |region| &self.regions[region].name)
     }
 
     /// The configuration as one YAML file.
-    pub(super) fn configuration(&self) -> Result<String, fmt::Error> {
+    pub(super) fn configuration(&self, ingress: Option<&Ingress>) -> Result<String, fmt::Error> {
         let mut out = String::new();
         // Short runs would never reach the default delay of the alarm for an unknown region.
         document(&mut out, "Rules", "rules", "{ unknownAlarm: 15s }")?;
@@ -162,8 +175,13 @@ impl Topology {
             let spec = format!("{{ address: \"10.3.{n}.1:9000\", network: network-{n} }}");
             document(&mut out, "Reference", &format!("reference-{n}"), &spec)?;
         }
-        for (group, n) in self.groups.iter().zip(1..) {
-            document(&mut out, "ClientGroup", &format!("g{n}"), &format!("{{ {} }}", location(group.country)))?;
+        for (index, group) in self.groups.iter().enumerate() {
+            let edge_keys = ingress.map(|ingress| ingress.group_keys(self, index)).unwrap_or_default();
+            let spec = format!("{{ {}{edge_keys} }}", location(group.country));
+            document(&mut out, "ClientGroup", &format!("g{}", index + 1), &spec)?;
+        }
+        if let Some(ingress) = ingress {
+            ingress.write_documents(self, &mut out)?;
         }
         for (service, n) in self.services.iter().zip(1..) {
             document(&mut out, "Service", &format!("s{n}"), &self.service_spec(service, n)?)?;

@@ -69,13 +69,23 @@ fn every_scenario_holds_for_one_seed() {
 fn generated_fleets_hold() {
     let found_a_bug =
         [56, 77, 91, 102, 146, 172, 247, 264, 358, 393, 1230, 1344, 1594, 2521, 2648, 2697, 3298, 4550, 5313, 6061];
-    let outcomes = fleets::run_all(&(0..24).chain(found_a_bug).collect::<Vec<_>>());
+    let outcomes = fleets::run_all(GeneratedCase::new, &(0..24).chain(found_a_bug).collect::<Vec<_>>());
     for Outcome { seed, broken, .. } in &outcomes {
         assert!(broken.is_empty(), "seed {seed}: {broken:#?}\n{}", GeneratedCase::new(*seed).describe());
     }
     let failovers = outcomes.iter().flat_map(|o| &o.failovers).filter(|f| f.found.is_some()).count();
     let predictions: u64 = outcomes.iter().map(|o| o.predictions).sum();
     assert!(failovers >= 10 && predictions >= 10, "{failovers} failovers, {predictions} predictions");
+}
+
+#[test]
+fn generated_fleets_with_edges_hold() {
+    let outcomes = fleets::run_all(GeneratedCase::with_edges, &(0..16).collect::<Vec<_>>());
+    for Outcome { seed, broken, .. } in &outcomes {
+        assert!(broken.is_empty(), "seed {seed}: {broken:#?}\n{}", GeneratedCase::with_edges(*seed).describe());
+    }
+    assert!(outcomes.iter().any(|o| o.dns.by_own_probes > 0), "no DNS server was ever without a leader");
+    assert!(outcomes.iter().any(|o| !o.dns.dead_edge_periods.is_empty()), "no edge in use died");
 }
 
 /// Seeds that found a bug no other test covers.
