@@ -3,9 +3,11 @@
 //! Events in this process are counted as they happen. All other series are rebuilt from one snapshot per scrape, so
 //! concurrent scrapes never see partial updates.
 
+mod dns;
 mod kubernetes;
 
 use crate::cells::problems::ProblemKind;
+use crate::dns::DnsConnection;
 use crate::runtime::{Problem, clock};
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
@@ -59,6 +61,8 @@ pub(crate) struct ScrapeInputs<'a> {
     /// All live servers and probers.
     pub(crate) components: &'a [ComponentInfo],
     pub(crate) cell_problems: &'a [Problem],
+    /// The DNS servers that are connected to any server.
+    pub(crate) dns_servers: &'a [DnsConnection],
 }
 
 fn registry() -> anyhow::Result<Registry> {
@@ -174,7 +178,10 @@ impl Metrics {
             counts(&make, model)?;
             overrides(&make, model)?;
             observations(&make, model)?;
-            splits(&make, model)?;
+            let dropped_splits = splits(&make, model)?;
+            let dropped_names = dns::export(&make, model, inputs.dns_servers)?;
+            let dropped = dropped_splits + dropped_names;
+            make.gauge("series_dropped", "Label sets not exported because there are too many.", dropped)?;
             kubernetes::export(&make, model)?;
             let behind = inputs.engine.acked_by_all(model.generation).outstanding.len();
             make.gauge("edges_behind", "xDS clients that have not acknowledged the committed generation.", behind)?;
@@ -350,8 +357,8 @@ fn endpoints(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Exports the traffic split of every client group.
-fn splits(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
+/// Exports the traffic split of every client group. Returns the number of label sets that it omits.
+fn splits(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<i64> {
     let fleet = &model.fleet;
     let help = "Share of a class per region and client group.";
     let shares = make.vec("split_share_basis_points", help, &["class", "group", "region"])?;
@@ -379,5 +386,5 @@ fn splits(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
             shares.with_label_values(&[class.as_str(), group, region.as_str()]).set(i64::from(weight.share.get()));
         }
     }
-    make.gauge("series_dropped", "Label sets not exported because there are too many.", dropped)
+    Ok(dropped)
 }
