@@ -5,15 +5,18 @@ use crate::client::Client;
 use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT};
 use crate::output::stdout_error;
 use crate::ui::progress::{Progress, StatusLine};
-use crate::ui::{age, out, percent, print_each, print_json, print_marked, shares, show, table, when};
+use crate::ui::{
+    age, out, percent, print_each, print_json, print_marked, print_name_changes, shares, show, table, when,
+};
 use clap::ValueEnum;
 use serde::Serialize;
 use std::time::Duration;
 use tidegate_api::render::plain_label;
 use tidegate_api::{
     AutomationRequest, ClassShare, Done, DrainAnswer, DrainRequest, DrainState, Drains, JoinToken, JoinTokenRequest,
-    ProviderApiRequest, RampRequest, RestoreRequest,
+    NameShare, ProviderApiRequest, RampRequest, RestoreRequest,
 };
+use tidegate_domain::Scope;
 use tokio::time::Instant;
 
 pub(crate) async fn drain(client: &Client, out: Output, args: &Drain) -> Result<u8, Failure> {
@@ -69,6 +72,9 @@ pub(crate) async fn restore(client: &Client, out: Output, args: &Restore) -> Res
     };
     let answer: DrainAnswer = client.post("/v1/restores", &request).await?;
     show(out, &answer, print_answer)?;
+    if answer.changed && args.location.starts_with(Scope::GROUP_PREFIX) {
+        eprintln!("its clients have not returned yet; watch its share with `tidegate dns -w`");
+    }
     // A restore always changes something: it allows traffic to return, whether or not a drain is active.
     Ok(if args.dry_run { PENDING } else { 0 })
 }
@@ -80,6 +86,7 @@ fn print_answer(answer: &DrainAnswer) {
     if !answer.splits.is_empty() {
         out!("{}", table(&["CLASS", "CLIENTS", "NOW", "AFTERWARDS"], rows));
     }
+    print_name_changes(&answer.names, "NOW", "AFTERWARDS");
     if answer.id != 0 {
         eprintln!("drain #{}; watch its progress with `tidegate drains -w`", answer.id);
     } else if !answer.changed {
@@ -95,7 +102,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 enum Printed {
     Nothing,
     ServerUnreachable,
-    Progress { phase: String, left: Vec<ClassShare>, edges_behind: usize, in_progress: Option<u64> },
+    Progress {
+        phase: String,
+        left: Vec<ClassShare>,
+        names_left: Vec<NameShare>,
+        edges_behind: usize,
+        in_progress: Option<u64>,
+    },
 }
 
 /// Waits until the drain is done, printing progress to stderr. Retries while the server is unreachable or starting,
@@ -120,6 +133,7 @@ async fn wait(
                 let progress = Printed::Progress {
                     phase: drain.phase.clone(),
                     left: drain.left.clone(),
+                    names_left: drain.names_left.clone(),
                     edges_behind: drain.edges_behind.len(),
                     in_progress: drain.in_progress,
                 };

@@ -1,5 +1,7 @@
 //! The command tree: every command and flag with its help text.
 
+pub(crate) mod dns;
+
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -76,6 +78,11 @@ pub(crate) enum Verb {
     Members,
     /// List edges with the generations they acknowledged and any rejection errors.
     Edges,
+    /// Show where each DNS name leads, the health of the edges, and the DNS servers.
+    Dns {
+        #[command(subcommand)]
+        verb: Option<dns::DnsVerb>,
+    },
     /// List Kubernetes clusters with agent status, pods and free capacity.
     Clusters,
     /// List workloads by cluster with desired and ready pods, and any problems.
@@ -112,12 +119,12 @@ pub(crate) enum Verb {
     /// Show each client group's traffic shares by class and region.
     Splits,
     /// Explain a `service NAME`, `provider NAME`, `region PROVIDER/REGION`, `endpoint NAME`, `workload NAME`,
-    /// `database NAME`, `decision ID`, `runbook NAME` or error code.
+    /// `database NAME`, `name DNS-NAME`, `decision ID`, `runbook NAME` or error code.
     Explain {
-        /// `service`, `provider`, `region`, `endpoint`, `workload`, `database`, `decision`, `runbook`, an error code
-        /// such as TG-2001, or a runbook path from an alert.
+        /// `service`, `provider`, `region`, `endpoint`, `workload`, `database`, `name`, `decision`, `runbook`, an error
+        /// code such as TG-2001, or a runbook path from an alert.
         about: String,
-        /// Name or ID of the subject.
+        /// Name or ID of the subject. A DNS name can also be given by its host.
         name: Option<String>,
     },
     /// Preview the effect of losing a provider or region, or of a price change.
@@ -140,9 +147,10 @@ pub(crate) enum Verb {
     /// Manage eviction notices, which take traffic off an instance before its provider reclaims it.
     #[command(subcommand)]
     Notice(crate::notice::NoticeVerb),
-    /// Move traffic off a provider, region or endpoint, in steps limited by the share cap.
+    /// Move traffic off a provider, region, endpoint or client group, in steps limited by the share cap.
     Drain(Drain),
-    /// End your drains of a provider, region or endpoint. Traffic returns in steps unless another drain remains.
+    /// End your drains of a provider, region, endpoint or client group. Traffic returns in steps unless another drain
+    /// remains.
     Restore(Restore),
     /// List active drains and their progress.
     Drains,
@@ -218,11 +226,13 @@ pub(crate) enum Verb {
     /// Create and rotate certificates, if you have no PKI of your own.
     #[command(subcommand)]
     Pki(PkiVerb),
-    /// Run health checks on the running system.
+    /// Run health checks on the running system. If the fleet has DNS names, also check where their hosts lead.
     Check {
         /// Retry until no check fails, for at most this long, such as `60s`. Warnings do not count.
         #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
         wait: Option<u64>,
+        #[command(flatten)]
+        dns: dns::DnsCheck,
     },
     /// Save servers and credentials under a name, and switch between them.
     #[command(subcommand)]
@@ -287,8 +297,8 @@ fn accepted_loss(text: &str) -> Result<AcceptedLoss, DurationError> {
 
 #[derive(Debug, Args)]
 pub(crate) struct Drain {
-    /// Provider, region or endpoint, such as `aws`, `aws/us-east-1` or `web-1`. Write `endpoint:NAME` if a provider has
-    /// the same name.
+    /// Provider, region, endpoint or client group, such as `aws`, `aws/us-east-1`, `web-1` or `group:edge-de`. Write
+    /// `endpoint:NAME` if a provider has the same name.
     pub(crate) location: String,
     /// Drain only this service instead of all.
     #[arg(long)]
@@ -319,8 +329,8 @@ pub(crate) struct Drain {
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// Provider, region or endpoint, such as `aws`, `aws/us-east-1` or `web-1`. Write `endpoint:NAME` if a provider has
-    /// the same name.
+    /// Provider, region, endpoint or client group, such as `aws`, `aws/us-east-1`, `web-1` or `group:edge-de`. Write
+    /// `endpoint:NAME` if a provider has the same name.
     pub(crate) location: String,
     /// Restore only this service instead of all.
     #[arg(long)]
@@ -672,11 +682,12 @@ pub(crate) enum CaRotationStep {
 
 #[derive(Debug, Args)]
 pub(crate) struct PkiIssue {
-    /// Certificate role: `server` for an xds-server, `prober`, `edge` for a client group's Envoys and edge-proxies, or
-    /// `operator` for a user or program that runs this command.
+    /// Certificate role: `server` for an xds-server, `prober`, `edge` for a client group's Envoys and edge-proxies,
+    /// `dns` for a dns-server, or `operator` for a user or program that runs this command.
     #[arg(value_name = "ROLE", value_parser = PossibleValuesParser::new(ComponentRole::ALL.map(ComponentRole::as_str)).try_map(|word| word.parse::<ComponentRole>()))]
     pub(crate) role: ComponentRole,
-    /// Certificate name. For a prober, its vantage; for an edge, its client group.
+    /// Certificate name. For a prober, its vantage; for an edge, its client group; for a dns-server, its name in the
+    /// DnsZone.
     pub(crate) name: String,
     /// Host name or IP address that clients use to reach the server. Repeatable. Loopback names are always included.
     #[arg(long, value_name = "HOST")]

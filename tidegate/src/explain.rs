@@ -23,7 +23,8 @@ pub(crate) async fn explain(
         return runbooks::print(out, runbook);
     }
     let form = "use `explain service NAME`, `explain provider NAME`, `explain region PROVIDER/REGION`, `explain endpoint NAME`, \
-                `explain workload NAME`, `explain database NAME`, `explain decision ID`, `explain runbook NAME` or `explain TG-2001`";
+                `explain workload NAME`, `explain database NAME`, `explain name DNS-NAME`, `explain decision ID`, \
+                `explain runbook NAME` or `explain TG-2001`";
     let Some(name) = name else { return Err(Failure::usage(format!("`explain {about}` needs a name"), form)) };
     match about {
         "service" | "provider" | "endpoint" => {

@@ -11,12 +11,14 @@ mod args;
 mod backtest;
 mod bootstrap;
 mod cells;
+mod check;
 mod client;
 mod config;
 mod context;
 mod cost;
 mod dev;
 mod diff;
+mod dns;
 mod explain;
 mod failure;
 mod history;
@@ -110,6 +112,7 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         | Verb::Verdicts { .. }
         | Verb::Members
         | Verb::Edges
+        | Verb::Dns { .. }
         | Verb::Replicas { .. }
         | Verb::Locks
         | Verb::Cells
@@ -173,6 +176,7 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Verdicts { all } => reads::verdicts(&client()?, out, *all).await,
         Verb::Members => reads::members(&client()?, out).await,
         Verb::Edges => reads::edges(&client()?, out).await,
+        Verb::Dns { verb } => dns::dns(client, out, verb.as_ref()).await,
         Verb::Replicas { database } => replicas::replicas(&client()?, out, database.as_deref()).await,
         Verb::Switchover { common, to } => promote::switchover(&client()?, out, common, to).await,
         Verb::Promote(args) => promote::promote(&client()?, out, args).await,
@@ -185,6 +189,7 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Volumes => volumes::volumes(&client()?, out).await,
         Verb::Migrate(args) => volumes::migrate(&client()?, out, args).await,
         Verb::Splits => reads::splits(&client()?, out).await,
+        Verb::Explain { about, name: Some(name) } if about == "name" => dns::explain(client, out, name).await,
         Verb::Explain { about, name } => explain::explain(client, out, about, name.as_deref()).await,
         Verb::Plan { config: Some(dir), lose, .. } => plan::offline(dir, lose, out),
         Verb::Plan { config: None, lose, price } => plan::live(&client()?, lose, price, out).await,
@@ -214,7 +219,7 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Bootstrap(args::BootstrapVerb::Grpc(args)) => bootstrap::grpc(args, &cli.global),
         Verb::Patroni(verb) => patroni::command::patroni(&cli.global, verb).await,
         Verb::Pki(verb) => pki::pki(out, verb),
-        Verb::Check { wait } => reads::check(&client()?, out, *wait).await,
+        Verb::Check { wait, dns } => check::check(&client()?, out, *wait, dns).await,
         Verb::Version => reads::version(&client()?, out).await,
         Verb::Completions { shell } => {
             let mut script = Vec::new();

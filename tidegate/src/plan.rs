@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::config::{bundle, load};
 use crate::cost::dollars;
 use crate::failure::{Failure, UNSAFE};
-use crate::ui::{out, percent, print_each, print_marked, shares, show, state, table};
+use crate::ui::{out, percent, print_each, print_marked, print_name_changes, shares, show, state, table};
 use std::path::Path;
 use tidegate_api::{CostOutlook, LaterMove, PodStartLine, SplitLine, WhatIf, render};
 use tidegate_domain::{Fleet, Name, RegionName, Subject};
@@ -93,6 +93,7 @@ fn print(planned: &WhatIf, before_heading: &str) {
     let header =
         if planned.lost.is_empty() { "AFTERWARDS".to_owned() } else { format!("WITHOUT {}", planned.lost.join(", ")) };
     out!("{}", table(&["CLASS", "CLIENTS", before_heading, &header], rows));
+    print_name_changes(&planned.names, before_heading, &header);
     for start in &planned.pod_starts {
         out!("{} {start}", state(if start.fits { "ok" } else { "warning" }));
     }

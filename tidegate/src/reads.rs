@@ -1,17 +1,16 @@
-//! Read-only commands: `status`, `verdicts`, `members`, `edges`, `splits` and `check`.
+//! Read-only commands: `status`, `verdicts`, `members`, `edges` and `splits`.
 
 use crate::actions::drain_title;
 use crate::args::Output;
 use crate::client::Client;
-use crate::failure::{Failure, RetryAdvice, TIMED_OUT};
+use crate::failure::Failure;
 use crate::ui::{age, out, percent, shares, show, state, table, when};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::time::Duration;
 use tidegate_api::render::plain_label;
 use tidegate_api::skew::{ComponentInfo, versions, versions_summary};
 use tidegate_api::{
-    Checks, EdgeLine, Edges, FreezeState, Members, ServerLine, Splits, Status, SwitchState, VerdictLine, Verdicts,
+    EdgeLine, Edges, FreezeState, Members, ServerLine, Splits, Status, SwitchState, VerdictLine, Verdicts, VoteLine,
 };
 
 pub(crate) async fn status(client: &Client, out: Output) -> Result<u8, Failure> {
@@ -42,9 +41,12 @@ fn print_status(s: &Status) {
     }
     out!("automation   safety {} · economic {}", switch(&s.automation_safety), switch(&s.automation_economic));
     out!("waiting for  {}", listed(&s.waits, "nothing"));
-    out!("unprotected  {}", listed(&s.unprotected, "nothing: there is a plan for losing any one provider or region"));
+    let scope = if s.dns.is_some() { "with the edges in it" } else { "if the edges survive" };
+    let protected = format!("nothing: there is a plan for losing any one provider or region, {scope}");
+    out!("unprotected  {}", listed(&s.unprotected, &protected));
     out!("alarms       {}", listed(&s.alarms, "none"));
     out!("edges        {} of {} acknowledged generation {}", s.edges_acked, s.edges, s.generation);
+    print_section("dns", s.dns.clone());
     let eligible = s.vantages_eligible;
     let configured = s.vantages_configured;
     let cycle = age(s.last_cycle_age_ms);
@@ -127,13 +129,17 @@ fn agreeing(v: &VerdictLine) -> String {
 }
 
 pub(crate) fn print_votes(verdict: &VerdictLine) {
-    let votes = verdict.votes.iter().map(|v| {
+    print_vote_lines(&format!("{} {}", verdict.kind, verdict.name), &verdict.votes);
+}
+
+pub(crate) fn print_vote_lines(subject: &str, votes: &[VoteLine]) {
+    let described = votes.iter().map(|v| {
         let why = v.why.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
         let when = v.age_ms.map_or("(no report)".to_owned(), |ms| format!("{} ago", age(ms)));
         format!("{} ({}) {}{why} {when}", v.vantage, v.location, v.vote)
     });
-    if !verdict.votes.is_empty() {
-        out!("votes on {} {}: {}", verdict.kind, verdict.name, votes.collect::<Vec<_>>().join(" · "));
+    if !votes.is_empty() {
+        out!("votes on {subject}: {}", described.collect::<Vec<_>>().join(" · "));
     }
 }
 
@@ -271,86 +277,4 @@ pub(crate) async fn splits(client: &Client, out: Output) -> Result<u8, Failure> 
         out!("{}", table(&["CLASS", "CLIENTS", "SERVED", "SHARES"], rows));
         eprintln!("generation {}", s.generation);
     })
-}
-
-pub(crate) async fn check(client: &Client, out: Output, wait_ms: Option<u64>) -> Result<u8, Failure> {
-    let deadline = wait_ms.map(|ms| tokio::time::Instant::now() + Duration::from_millis(ms));
-    loop {
-        let answer = client.get::<Checks>("/v1/checks").await;
-        let is_last_attempt = deadline.is_none_or(|d| tokio::time::Instant::now() >= d);
-        // Do not wait on a non-retryable error, such as a missing token.
-        match answer {
-            Ok(checks) if checks.checks.iter().all(|c| c.grade != "failed") => return show(out, &checks, print_checks),
-            Ok(checks) if is_last_attempt => {
-                show(out, &checks, print_checks)?;
-                return Ok(if wait_ms.is_some() { TIMED_OUT } else { 1 });
-            }
-            Err(failure) if wait_ms.is_none() || failure.after != RetryAdvice::Retry => return Err(failure),
-            Err(failure) if is_last_attempt => return Err(failure.with_code(TIMED_OUT)),
-            Ok(_) | Err(_) => tokio::time::sleep(CHECK_INTERVAL).await,
-        }
-    }
-}
-
-/// Interval between attempts of `check --wait`.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-
-fn print_checks(checks: &Checks) {
-    let rows = checks.checks.iter().map(|c| {
-        let help = if c.grade == "ok" { "" } else { help(&c.name) };
-        vec![state(&c.grade), title(&c.name).to_owned(), c.found.clone(), c.hint.clone(), help.to_owned()]
-    });
-    out!("{}", table(&["", "CHECK", "FOUND", "WHAT TO DO", "READ MORE"], rows));
-}
-
-/// The label of a check in the table. Its name in JSON output is fixed.
-fn title(check: &str) -> &str {
-    match check {
-        "vantages vote" => "probers can vote",
-        "no place is gray" => "no gray failure",
-        "every place is reached from everywhere" => "no network path has failed",
-        "the gossip is whole" => "gossip is not partitioned",
-        "the server's certificate lasts" => "the server's certificate is valid",
-        "the store keeps writes" => "the store accepts writes",
-        "one server drives" => "a leader is elected",
-        "the servers hear each other" => "the servers reach each other",
-        "automation acts" => "automation is on",
-        "edges hold the committed plan" => "edges have acknowledged the plan",
-        "no problem follows the traffic" => "no failure recurred where traffic was moved",
-        "no alarm stands" => "no alarm is active",
-        "the configuration directory is what runs" => "the configuration directory matches the active revision",
-        other => other,
-    }
-}
-
-/// The page to read for a check. Unknown checks from a newer server get the runbook index.
-fn help(check: &str) -> &'static str {
-    match check {
-        "a plan is committed" => "docs/runbooks/plan-refused.md",
-        "vantages vote" => "docs/runbooks/prober-not-eligible.md",
-        "edges are connected" => "docs/reference/envoy.md",
-        "edges hold the committed plan" | "no edge refuses a resource" => "docs/runbooks/nack.md",
-        "every single loss would be detected" | "the health query works" => "docs/concepts/detection.md",
-        "nothing is down" => "docs/runbooks/provider-down.md",
-        "no place is gray" => "docs/runbooks/gray.md",
-        "every place is reached from everywhere" => "docs/runbooks/path-failure.md",
-        "the providers' APIs answer" => "docs/runbooks/api-trouble.md",
-        "the gossip is whole" => "docs/runbooks/gossip-cut.md",
-        "no problem follows the traffic" => "docs/runbooks/problem-followed.md",
-        "automation acts" => "docs/runbooks/automation-off.md",
-        "the server's certificate lasts" => "docs/runbooks/certificates.md",
-        "alerts reach the Alertmanagers" => "docs/runbooks/paging.md",
-        "the store keeps writes" => "docs/runbooks/store-full.md",
-        "history is archived and pruned" => "docs/runbooks/archive.md",
-        "one server drives" => "docs/runbooks/no-driver.md",
-        "the servers hear each other" => "docs/runbooks/server-unheard.md",
-        "the clocks agree" => "docs/runbooks/clock-skew.md",
-        "servers and probers are of one version" => "docs/runbooks/mixed-versions.md",
-        "volumes can fail over" => "docs/runbooks/volume-at-risk.md",
-        "databases can fail over" => "docs/runbooks/database-at-risk.md",
-        "every single loss has a plan" | "the configuration directory is what runs" => {
-            "docs/reference/configuration.md"
-        }
-        _ => "docs/runbooks/README.md",
-    }
 }

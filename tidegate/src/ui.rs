@@ -10,8 +10,8 @@ use comfy_table::{Cell, Color, ContentArrangement, Table, presets};
 use serde::Serialize;
 use std::fmt;
 use std::io::IsTerminal;
-use tidegate_api::RegionShare;
 use tidegate_api::render::plain_label;
+use tidegate_api::{GroupShare, NameChange, RegionShare};
 use time::OffsetDateTime;
 
 pub(crate) use crate::output::lines;
@@ -92,6 +92,9 @@ fn painted(word: &str, colours: bool) -> String {
             ("+", GREEN)
         }
         "degraded" | "warning" | "stale" | "suspect" | "unknown" | "slow" | "idle" => ("!", YELLOW),
+        "usable" => ("+", GREEN),
+        "drained" | "no-route" | "disconnected" | "unplanned" => ("!", YELLOW),
+        "forbidden" | "failing-open" => ("x", RED),
         "not sent" | "unheard" => ("!", YELLOW),
         "down" | "failed" | "nacked" | "outage" | "alarm" | "off" | "excluded" | "silent" => ("x", RED),
         "rolled back" | "stalled" | "blocked" | "unreachable" | "api unreachable" | "agent unreachable" => ("x", RED),
@@ -134,6 +137,23 @@ pub(crate) fn percent(bps: u16) -> String {
 /// Formats weights as `aws/us-east-1 60 % · gcp/europe-west4 40 %`.
 pub(crate) fn shares(weights: &[RegionShare]) -> String {
     weights.iter().map(|w| format!("{} {}", w.region, percent(w.share_bps))).collect::<Vec<_>>().join(" · ")
+}
+
+/// Prints the DNS names whose answers change, if there are any.
+pub(crate) fn print_name_changes(changes: &[NameChange], before_heading: &str, after_heading: &str) {
+    if changes.is_empty() {
+        return;
+    }
+    let row = |change: &NameChange| vec![change.name.clone(), answers(&change.before), answers(&change.after)];
+    out!("{}", table(&["DNS NAME", before_heading, after_heading], changes.iter().map(row)));
+}
+
+/// Formats a name's answers as `edge-de 60 % · edge-nl 40 %`.
+fn answers(shares: &[GroupShare]) -> String {
+    if shares.is_empty() {
+        return "no answer".to_owned();
+    }
+    shares.iter().map(|share| format!("{} {}", share.group, percent(share.share_bps))).collect::<Vec<_>>().join(" · ")
 }
 
 /// The first 12 digits of a hash.

@@ -1,10 +1,23 @@
 //! Graded checks for `tidegate check`, each with a hint. Computed only from the status and [`CheckInputs`], without I/O.
 
 use crate::skew::{ComponentInfo, max_clock_skew, versions, versions_summary};
-use crate::{CheckLine, Checks, LeaderStatus, ServerLine, Status, UnhealthySubject};
+use crate::{CheckLine, Dns, DnsServerLine, LeaderStatus, ServerLine, Status, UnhealthySubject};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// Maximum tolerated clock skew in milliseconds.
 pub const MAX_CLOCK_SKEW_MS: u64 = 500;
+
+/// `GET /v1/checks`: the results shown by `tidegate check`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Checks {
+    /// `tidegate/v1`.
+    pub api_version: String,
+    pub checks: Vec<CheckLine>,
+    /// The hosts and zones, for a client to check by DNS queries of its own; absent if the fleet has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns: Option<Dns>,
+}
 
 /// An Alertmanager that the server sends alerts to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +55,8 @@ pub struct CheckInputs {
     pub unwatched_losses: Vec<String>,
     /// The fleet says where its servers and store run.
     pub control_plane_declared: bool,
+    /// `None` if the fleet has neither DNS names nor zones.
+    pub dns: Option<Dns>,
 }
 
 #[must_use]
@@ -56,7 +71,22 @@ pub fn checks(status: &Status, inputs: &CheckInputs) -> Checks {
     checks.push(servers(&inputs.servers));
     checks.extend(skew_checks(&inputs.components));
     checks.extend(inputs.cost.iter().cloned());
-    Checks { api_version: crate::VERSION.to_owned(), checks }
+    checks.extend(inputs.dns.as_ref().and_then(|dns| dns_servers(&dns.servers)));
+    Checks { api_version: crate::VERSION.to_owned(), checks, dns: inputs.dns.clone() }
+}
+
+/// Checks that every DNS server has acknowledged its current table.
+fn dns_servers(servers: &[DnsServerLine]) -> Option<CheckLine> {
+    if servers.is_empty() {
+        return None;
+    }
+    let behind = servers.iter().filter(|server| server.state != "synced");
+    let behind: Vec<String> = behind.map(|server| format!("{} is {}", server.name, server.state)).collect();
+    let is_rejected = servers.iter().any(|server| server.state == "nacked");
+    let grade = if is_rejected { "failed" } else { graded(!behind.is_empty(), "warning") };
+    let found = if behind.is_empty() { format!("{0} of {0}", servers.len()) } else { behind.join(", ") };
+    let hint = "run `tidegate dns` for details; such a server answers from the last table that it accepted";
+    Some(line("DNS servers have the committed plan", grade, found, hint))
 }
 
 fn line(name: &str, grade: &str, found: String, hint: &str) -> CheckLine {
@@ -341,6 +371,16 @@ mod tests {
         assert_eq!(count("down", 1), ("warning".to_owned(), Some("2".to_owned())));
         assert_eq!(count("down", 0), ("warning".to_owned(), Some("1".to_owned())));
         assert_eq!(count("degraded", 0), ("ok".to_owned(), Some("0".to_owned())));
+    }
+
+    #[test]
+    fn dns_server_that_is_behind_warns_and_one_that_rejects_fails() {
+        let grade = |state: &str| {
+            let server = DnsServerLine { state: state.to_owned(), ..DnsServerLine::default() };
+            dns_servers(&[server]).unwrap().grade
+        };
+        assert_eq!(["synced", "stale", "disconnected", "nacked"].map(grade), ["ok", "warning", "warning", "failed"]);
+        assert_eq!(dns_servers(&[]), None);
     }
 
     #[test]

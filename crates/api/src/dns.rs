@@ -37,6 +37,9 @@ pub struct DnsNameLine {
     pub state: String,
     /// Its edges, tier by tier.
     pub edges: Vec<NameEdgeLine>,
+    /// All edges to which it must not lead, including those that it does not list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forbidden_groups: Vec<String>,
 }
 
 /// An edge's part in the answers for one name.
@@ -80,7 +83,7 @@ pub struct PublicEdgeLine {
     pub health: String,
     /// Time in this state, in milliseconds.
     pub for_ms: u64,
-    /// Summary of the votes, such as `5 of 6 eligible probers agree`.
+    /// Summary of the votes, such as `seen by 5 of 6 eligible probers`.
     pub evidence: String,
     /// Individual votes; absent while it is healthy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -129,9 +132,11 @@ pub struct DnsServerLine {
     /// `synced` if it has acknowledged the current table, `stale` if it has not, `nacked` if it has refused it, or
     /// `disconnected`. With cells, an instance that follows another cell is `disconnected` here.
     pub state: String,
-    /// The server that it is connected to; absent if it is disconnected.
+    /// The servers that it is connected to.
+    pub connected_to: Vec<String>,
+    /// Program version; absent if it is disconnected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub server: Option<String>,
+    pub version: Option<String>,
     /// The generation that it last acknowledged; absent if none is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acked_generation: Option<u64>,
@@ -146,43 +151,14 @@ pub struct NameExplanation {
     /// `tidegate/v1`.
     pub api_version: String,
     pub name: DnsNameLine,
-    /// Who answers for the name, and the alarms and drains that concern it.
+    /// Who answers for the name, the reasons for its shares, and the alarms and drains that concern it.
     pub messages: Vec<String>,
-    /// One for each of `name.edges`, in the same order.
-    pub reasons: Vec<String>,
     /// The name's edges, with their verdicts.
     pub edges: Vec<PublicEdgeLine>,
     /// The instances of `dns-server` that answer for it.
     pub servers: Vec<DnsServerLine>,
     /// Recent events about the name and its edges, oldest first.
     pub recent_events: Vec<EventLine>,
-}
-
-/// How the answers for one name change.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct NameChange {
-    pub name: String,
-    pub before: Vec<GroupShare>,
-    /// Empty if the name would have no answer.
-    pub after: Vec<GroupShare>,
-}
-
-/// A client group and its share of a name's answers.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct GroupShare {
-    pub group: String,
-    /// Share in basis points.
-    pub share_bps: u16,
-}
-
-/// The share of a name's answers that a drained client group still has.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct NameShare {
-    pub name: String,
-    /// Client group.
-    pub group: String,
-    /// Share in basis points.
-    pub share_bps: u16,
 }
 
 impl Dns {

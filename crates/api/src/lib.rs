@@ -29,6 +29,7 @@ pub mod write;
 
 pub use bundle::*;
 pub use cells::*;
+pub use checks::Checks;
 pub use cost::*;
 pub use databases::*;
 pub use dns::*;

@@ -391,7 +391,7 @@ pub struct WhatIf {
     pub after: Vec<SplitLine>,
     /// The DNS names whose answers would change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub names: Vec<crate::NameChange>,
+    pub names: Vec<NameChange>,
     /// Traffic that would go unserved and limits that would be exceeded; empty if the loss is covered.
     pub gaps: Vec<String>,
     /// The pods that would have to start before `after` is reached.
@@ -406,6 +406,23 @@ pub struct WhatIf {
     /// Cost moves that would follow; absent if no class is evaluated for cost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<crate::CostOutlook>,
+}
+
+/// How the answers for one name change.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NameChange {
+    pub name: String,
+    pub before: Vec<GroupShare>,
+    /// Empty if the name would have no answer.
+    pub after: Vec<GroupShare>,
+}
+
+/// A client group and its share of a name's answers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GroupShare {
+    pub group: String,
+    /// Share in basis points.
+    pub share_bps: u16,
 }
 
 /// `GET /v1/explain/service/{name}`, `/v1/explain/provider/{name}`, `/v1/explain/region/{provider}/{region}`,
@@ -543,14 +560,6 @@ pub struct Audit {
     /// The `after` value for the next page; absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
-}
-
-/// `GET /v1/checks`: the results shown by `tidegate check`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Checks {
-    /// `tidegate/v1`.
-    pub api_version: String,
-    pub checks: Vec<CheckLine>,
 }
 
 /// One check.

@@ -123,7 +123,15 @@ pub fn recent_events(fleet: &Fleet, about: Subject, events: &[crate::EventLine])
         let is_below = label.strip_prefix(name.as_str()).is_some_and(|rest| rest.starts_with('/'));
         label == name || (is_below && matches!(about, Subject::Provider(_)))
     };
-    let newest_first = events.iter().rev().filter(|e| e.about.split([' ', ':']).any(inside));
+    latest_events(events, |event| event.about.split([' ', ':']).any(inside))
+}
+
+/// The latest of the events that `is_wanted` selects, oldest first.
+pub fn latest_events(
+    events: &[crate::EventLine],
+    is_wanted: impl Fn(&crate::EventLine) -> bool,
+) -> Vec<crate::EventLine> {
+    let newest_first = events.iter().rev().filter(|event| is_wanted(event));
     let mut found: Vec<_> = newest_first.take(RECENT_EVENTS_MAX).cloned().collect();
     found.reverse();
     found

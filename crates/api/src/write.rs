@@ -138,7 +138,7 @@ pub struct DrainState {
     pub left: Vec<crate::ClassShare>,
     /// Shares of DNS answers that the drained client groups still have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub names_left: Vec<crate::NameShare>,
+    pub names_left: Vec<NameShare>,
     /// Edges that have not acknowledged the newest generation.
     pub edges_behind: Vec<String>,
     /// Request rate that edges still send there, in thousandths of a request per second; null if no edge reports load.
@@ -149,6 +149,16 @@ pub struct DrainState {
     pub waits: Vec<String>,
     /// `stepping` (lowering weights), `acking` (waiting for edges), `emptying` (waiting for open requests) or `done`.
     pub phase: String,
+}
+
+/// The share of a name's answers that a drained client group still has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NameShare {
+    pub name: String,
+    /// Client group.
+    pub group: String,
+    /// Share in basis points.
+    pub share_bps: u16,
 }
 
 /// `GET /v1/drains`.

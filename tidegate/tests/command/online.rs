@@ -201,7 +201,7 @@ fn check_wait_retries_only_transient_failures() {
     let checks = |grade: &str| {
         let hint = "`tidegate members` says why each does not vote".into();
         let line = CheckLine { name: "vantages vote".into(), grade: grade.into(), found: "3 of 8".into(), hint };
-        json(&Checks { api_version: VERSION.to_owned(), checks: vec![line] })
+        json(&Checks { api_version: VERSION.to_owned(), checks: vec![line], dns: None })
     };
     let (server, _) = start(move |n, _| match n {
         0 => Reply::Nothing,

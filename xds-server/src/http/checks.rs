@@ -24,6 +24,8 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     let services = outages::unreachable_services(&model).into_iter().filter(|(r, _)| !regions.contains(r)).count();
     let directory = directory(&app, &model).await;
     let nodes = app.peers.nodes();
+    let ingress = &model.fleet.ingress;
+    let uses_dns = !ingress.names.is_empty() || !ingress.zones.is_empty();
     let inputs = api::checks::CheckInputs {
         planned: model.plan.is_some(),
         edges_rejecting: nodes.iter().filter(|(_, n)| n.types.iter().any(|t| t.nacked.is_some())).count(),
@@ -37,6 +39,7 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
         unhandled_losses: unhandled_losses(&model.whole_fleet).collect(),
         unwatched_losses,
         control_plane_declared: model.fleet.control_plane.is_some() || !model.fleet.cells.is_empty(),
+        dns: uses_dns.then(|| super::dns::snapshot(&app, &model)),
     };
     let mut checks = api::checks::checks(&status, &inputs);
     checks.checks.extend(app.retention.warning());

@@ -18,6 +18,7 @@ use std::future::ready;
 use std::sync::Arc;
 use tidegate_api as api;
 use tidegate_api::render;
+use tidegate_api::render::dns::EdgeEvidence;
 use tidegate_api::tokens::{RESERVED_SUBJECTS, hex};
 use tidegate_api::{ApiError, Code, EventLine};
 use tidegate_controller::history;
@@ -253,6 +254,8 @@ pub(super) async fn decision(
         render::locations(&input.fleet, &output.report, |_, _| true, tidegate_planner::why::reason_message);
     let verdict = |v| render::verdict(&input.fleet, v, &input.view.reports, input.now);
     detail.verdicts = output.verdicts.iter().map(verdict).collect();
+    let evidence = EdgeEvidence { verdicts: &output.edge_verdicts, reports: &input.view.reports, now: input.now };
+    detail.verdicts.extend(render::dns::unhealthy_verdicts(&input.fleet, evidence));
     let model = app.model()?;
     // The time to acknowledgement is known only for the latest decision.
     let last = model.decision.as_ref().filter(|l| l.id == id);

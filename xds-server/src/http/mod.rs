@@ -6,6 +6,7 @@ mod cells;
 mod checks;
 mod console;
 mod cost;
+mod dns;
 mod extract;
 mod fleet;
 mod history;
@@ -87,6 +88,7 @@ pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
         reads::verdicts,
         reads::members,
         reads::edges,
+        dns::dns,
         reads::databases, locks::locks, kubernetes::clusters, kubernetes::workloads,
         volumes::volumes,
         volumes::migrate,
@@ -105,6 +107,7 @@ pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
         reads::explain_provider,
         reads::explain_region,
         reads::explain_endpoint,
+        dns::explain_name,
         cost::explain,
         cost::report,
         cost::feeds,
@@ -151,6 +154,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/verdicts", get(reads::verdicts))
         .route("/v1/members", get(reads::members))
         .route("/v1/edges", get(reads::edges))
+        .route("/v1/dns", get(dns::dns))
         .route("/v1/databases", get(reads::databases))
         .route("/v1/databases/{name}/orders", post(writes::database))
         .route("/v1/locks", get(locks::locks))
@@ -173,6 +177,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/v1/explain/provider/{name}", get(reads::explain_provider))
         .route("/v1/explain/region/{provider}/{region}", get(reads::explain_region))
         .route("/v1/explain/endpoint/{name}", get(reads::explain_endpoint))
+        .route("/v1/explain/name/{name}", get(dns::explain_name))
         .route("/v1/cost/explain/{service}", get(cost::explain))
         .route("/v1/cost/report", get(cost::report))
         .route("/v1/cost/feeds", get(cost::feeds))
@@ -232,6 +237,7 @@ async fn metrics(app: Shared) -> Result<String, HttpError> {
         gossip: &app.gossip.load_full(),
         servers: &app.peers.lines(""),
         components: &app.peers.components(),
+        dns_servers: &app.dns.connections(),
         cell_problems: &model.map(|model| app.cells.problems(model)).unwrap_or_default(),
     });
     let pages = [

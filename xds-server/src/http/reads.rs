@@ -30,7 +30,10 @@ pub(super) async fn status(_: Caller, app: Shared, query: QueryParams<StatusQuer
 #[utoipa::path(get, path = "/v1/verdicts", responses((status = 200, body = api::Verdicts)))]
 pub(super) async fn verdicts(_: Caller, app: Shared) -> JsonResult<api::Verdicts> {
     let model = app.model()?;
-    Ok(Json(api_render::verdicts(&model.fleet, &model.verdicts, &model.reports, &model.findings(), clock::mono())))
+    let fleet = &model.fleet;
+    let mut verdicts = api_render::verdicts(fleet, &model.verdicts, &model.reports, &model.findings(), clock::mono());
+    verdicts.verdicts.extend(api_render::dns::unhealthy_verdicts(fleet, super::dns::evidence(&model)));
+    Ok(Json(verdicts))
 }
 
 #[utoipa::path(get, path = "/v1/members", responses((status = 200, body = api::Members)))]
@@ -144,13 +147,13 @@ async fn explain_subject(app: &Arc<App>, kind: &str, name: &str) -> JsonResult<a
     let describe = |v: &Verdict| format!("it is {}: {}", v.health.as_str(), v.evidence(fleet, &model.findings()));
     let mut messages = vec![verdict.map_or_else(|| "it has no endpoints, so there is no verdict".to_owned(), describe)];
     messages.extend(fleet_messages(&model));
-    let drains = model.intents.drains.iter().filter(|d| api_render::concerns(fleet, about, d.scope.into()));
+    let is_relevant = |subject: Subject| api_render::concerns(fleet, about, subject);
+    let drains = model.intents.drains.iter().filter(|d| d.scope.subject().is_some_and(is_relevant));
     messages.extend(drains.map(|d| format!("drain #{} of {} by {}: {}", d.id, d.scope.name(fleet), d.by.0, d.reason)));
     let changes = |v| tidegate_planner::why::would_change(v, &model.state, fleet, now);
     let would_change = verdict.map(changes).unwrap_or_default();
     let recent_events = api_render::recent_events(fleet, about, &super::history::newest(app).await);
-    let concerns = |a: Subject| api_render::concerns(fleet, about, a);
-    let explanation = explanation(&model, format!("{kind} {name}"), messages, locations, concerns);
+    let explanation = explanation(&model, format!("{kind} {name}"), messages, locations, is_relevant);
     Ok(Json(api::Explanation { would_change, recent_events, ..explanation }))
 }
 

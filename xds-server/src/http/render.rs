@@ -34,11 +34,16 @@ pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> 
     let wall = clock::wall();
     let mut unhealthy = render::unhealthy(fleet, &model.verdicts, &model.findings(), now);
     unhealthy.extend(outages::failing_endpoints(model, now));
+    let dns = super::dns::snapshot(app, model);
+    unhealthy.extend(render::dns::unhealthy_edges(&dns));
     let progress = app.peers.progress(model.generation);
-    let edges = u32::try_from(progress.acked + progress.outstanding.len()).unwrap_or(u32::MAX);
+    // DNS servers acknowledge plans too, but `dns` counts them.
+    let edges_behind = progress.outstanding.iter().filter(|name| !name.starts_with("dns-server ")).count();
+    let edges = u32::try_from(progress.acked + edges_behind).unwrap_or(u32::MAX);
     let is_location_down =
         model.verdicts.iter().any(|v| !matches!(v.subject, Subject::Endpoint(_)) && v.health == Health::Down);
-    let has_outage = is_location_down || !outages::unreachable_regions(model).is_empty();
+    let is_edge_down = model.edge_verdicts.iter().any(|verdict| verdict.health == Health::Down);
+    let has_outage = is_location_down || is_edge_down || !outages::unreachable_regions(model).is_empty();
     let unresolved = app.unresolved.load();
     let mut alarms: Vec<String> = model.alarms.iter().map(|a| a.text.clone()).collect();
     alarms.extend(unresolved.iter().cloned());
@@ -90,6 +95,7 @@ pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> 
         store: store(&model.store),
         last_cycle_age_ms: now.since(model.cycled).0,
         cost: app.market.status(model),
+        dns: render::dns::summary(&dns),
     }
 }
 
@@ -115,7 +121,7 @@ pub(super) fn decision_line(model: &Model) -> Option<api::DecisionLine> {
 
 pub(super) fn drain(app: &App, model: &Model, drain: &Drain) -> api::DrainState {
     let fleet = &model.fleet;
-    let DrainProgress { phase, left, milli_rps, open, mut waits } =
+    let DrainProgress { phase, left, names_left, milli_rps, open, mut waits } =
         model.drain_progress(drain, &app.peers.connected(), clock::mono());
     // A drain that is done here is not reported as done while another cell is still working on it.
     let elsewhere = Snapshot::of(model).map(|cells| cells.drain_waits(drain.id)).unwrap_or_default();
@@ -125,6 +131,11 @@ pub(super) fn drain(app: &App, model: &Model, drain: &Drain) -> api::DrainState 
         class: fleet.class_name(class),
         group: fleet.groups[group.at()].name.to_string(),
         share_bps: share.get(),
+    });
+    let names_left = names_left.iter().map(|remaining| api::NameShare {
+        name: fleet.ingress.names[remaining.name.at()].name.clone(),
+        group: fleet.ingress.edges[remaining.edge.at()].group.to_string(),
+        share_bps: remaining.share.get(),
     });
     let phase = match phase {
         DrainPhase::Stepping => "stepping",
@@ -142,6 +153,7 @@ pub(super) fn drain(app: &App, model: &Model, drain: &Drain) -> api::DrainState 
         grace_ms: drain.grace.0,
         break_glass: drain.break_glass,
         left: left.collect(),
+        names_left: names_left.collect(),
         edges_behind: app.peers.progress(model.generation).outstanding,
         new_requests_milli_rps: milli_rps,
         in_progress: open,

@@ -100,8 +100,13 @@ async fn submit_drain_or_restore(
     let model = app.model()?;
     let write = AuditedWrite::new(app, caller, role, command.description(), reason).await?;
     let CommandReply { id, messages, plans, changed } = write.submit(command).await?;
-    let splits = plans.map(|(before, after)| api_render::changes(&model.fleet, &before, &after)).unwrap_or_default();
-    Ok(Json(api::DrainAnswer { api_version: api::VERSION.to_owned(), id, steps: messages, splits, changed }))
+    let api_version = api::VERSION.to_owned();
+    let mut answer = api::DrainAnswer { api_version, id, steps: messages, changed, ..api::DrainAnswer::default() };
+    if let Some((before, after)) = plans {
+        answer.splits = api_render::changes(&model.fleet, &before, &after);
+        answer.names = api_render::dns::changes(&model.fleet, &before, &after);
+    }
+    Ok(Json(answer))
 }
 
 #[utoipa::path(post, path = "/v1/drains", request_body = api::DrainRequest, responses((status = 200, body = api::DrainAnswer)))]

@@ -54,6 +54,7 @@ fn name_line(fleet: &Fleet, name: DnsNameIx, plan: Option<&DnsPlan>) -> DnsNameL
     } else {
         "ok"
     };
+    let forbidden = (0..fleet.ingress.edges.len()).map(EdgeIx::from).filter(|edge| !fleet.is_eligible(name, *edge));
     DnsNameLine {
         name: configured.name.clone(),
         host: configured.host.clone(),
@@ -62,6 +63,7 @@ fn name_line(fleet: &Fleet, name: DnsNameIx, plan: Option<&DnsPlan>) -> DnsNameL
         classes: configured.classes.iter().map(|class| fleet.class_name(*class)).collect(),
         state: state.to_owned(),
         edges,
+        forbidden_groups: forbidden.map(|edge| fleet.ingress.edges[edge.at()].group.to_string()).collect(),
     }
 }
 
