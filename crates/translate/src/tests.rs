@@ -12,6 +12,7 @@ mod empty;
 mod encoded;
 mod envoy;
 mod fixture;
+mod health;
 mod hosts;
 mod live;
 mod requests;

@@ -8,3 +8,4 @@ mod control;
 mod databases;
 mod lifecycle;
 mod requests;
+mod withdrawal;

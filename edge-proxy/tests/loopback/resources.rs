@@ -6,8 +6,8 @@ use envoy_types::pb::envoy::config::cluster::v3::{
     cluster::{ClusterDiscoveryType, DiscoveryType, EdsClusterConfig},
 };
 use envoy_types::pb::envoy::config::core::v3::{
-    Address, DataSource, HeaderValue, HeaderValueOption, HealthStatus, Locality, Metadata, SocketAddress, address,
-    data_source, socket_address,
+    Address, DataSource, HeaderValue, HeaderValueOption, HealthStatus, Http1ProtocolOptions, Locality, Metadata,
+    SocketAddress, address, data_source, socket_address,
 };
 use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterLoadAssignment, Endpoint, LbEndpoint, LocalityLbEndpoints,
@@ -164,6 +164,12 @@ pub(crate) fn assignment(name: &str, localities: &[TestLocality], shed_bps: u32)
 }
 
 pub(crate) fn listener(name: &str, address: SocketAddr) -> Listener {
+    listener_with_default_host(name, address, "")
+}
+
+/// `default_host` is for HTTP/1.0 requests without a host. Empty means none.
+pub(crate) fn listener_with_default_host(name: &str, address: SocketAddr, default_host: &str) -> Listener {
+    let http1 = Http1ProtocolOptions { default_host_for_http_10: default_host.to_owned(), ..Default::default() };
     let router = HttpFilter {
         name: "envoy.filters.http.router".to_owned(),
         config_type: Some(http_filter::ConfigType::TypedConfig(any(&Router::default()))),
@@ -172,6 +178,7 @@ pub(crate) fn listener(name: &str, address: SocketAddr) -> Listener {
     let manager = HttpConnectionManager {
         route_specifier: Some(RouteSpecifier::Rds(Rds { config_source: None, route_config_name: name.to_owned() })),
         http_filters: vec![router],
+        http_protocol_options: Some(http1),
         ..HttpConnectionManager::default()
     };
     let filter = Filter {

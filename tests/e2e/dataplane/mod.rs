@@ -14,6 +14,7 @@ mod routes;
 mod selectors;
 mod sidecars;
 mod tls;
+mod withdrawal;
 
 use anyhow::{Context, Result, ensure};
 use echo::Echo;

@@ -1,6 +1,7 @@
 //! Prober tests, run in virtual time.
 
 mod components;
+mod edges;
 mod intermittent;
 mod lists;
 mod machine;

@@ -2,8 +2,9 @@
 
 use crate::probe::{Assignment, ProbeList, build_target_list, skipped_peers};
 use tidegate_domain::{
-    CheckKind, Endpoint, Fleet, HealthCheck, Listener, Millis, Name, Provider, ProviderApi, ProviderIx, ReferenceHost,
-    RegionIx, Revision, Service, ServiceIx, UserPath, Vantage,
+    AreaIx, CheckKind, Edge, EdgeLocation, Endpoint, Fleet, HealthCheck, Jurisdiction, Listener, Millis, Name,
+    Provider, ProviderApi, ProviderIx, PublicAddress, ReferenceHost, RegionIx, Revision, Service, ServiceIx, UserPath,
+    Vantage,
 };
 use tidegate_proto::v1;
 
@@ -165,6 +166,37 @@ fn providers_apis_follow_the_endpoints() {
     assert_eq!(apis, [("api/aws", "api.aws.example", false), ("api/gcp", "api.gcp.example", true)]);
     let sent = CheckKind::Http { path: "/ping".to_owned(), tls: true, host: Some("api.gcp.example".to_owned()) };
     assert_eq!(list.targets.last().unwrap().check.kind, sent);
+}
+
+#[test]
+fn edges_follow_the_apis_and_every_vantage_probes_them() {
+    let mut fleet = fleet();
+    let kind = CheckKind::Http { path: "/.tidegate/alive/de".to_owned(), tls: true, host: None };
+    let check = HealthCheck { kind, ..fleet.apis[0].check.clone() };
+    let edge = |group: &str, location: Option<EdgeLocation>| Edge {
+        group: name(group),
+        area: AreaIx(0),
+        jurisdiction: Jurisdiction::new("DE").unwrap(),
+        region: None,
+        public: location.map(|location| PublicAddress { location, port: 443, check: check.clone() }),
+        demand: Vec::new(),
+    };
+    let addresses = vec!["192.0.2.10".parse().unwrap(), "2001:db8::10".parse().unwrap()];
+    fleet.ingress.edges = vec![
+        edge("de", Some(EdgeLocation::Addresses(addresses))),
+        edge("inside", None),
+        edge("nl", Some(EdgeLocation::Hostname("lb.example".to_owned()))),
+    ];
+    let wire = build_target_list(&fleet, &Assignment::default(), &[], &Default::default());
+    let list = ProbeList::try_from(&wire).unwrap();
+    assert_eq!(list.targets.len(), fleet.targets());
+    let (others, edges) = list.targets.split_at(fleet.first_edge_target());
+    assert!(others.iter().all(|target| !target.is_edge() && !target.assigned));
+    assert!(edges.iter().all(|target| target.is_edge() && target.assigned && target.port == 443));
+    let names: Vec<&str> = edges.iter().map(|target| target.endpoint.as_str()).collect();
+    assert_eq!(names, ["edge/de/192.0.2.10", "edge/de/2001:db8::10", "edge/nl/lb.example"]);
+    let hosts: Vec<&str> = edges.iter().map(|target| target.host.as_str()).collect();
+    assert_eq!(hosts, ["192.0.2.10", "2001:db8::10", "lb.example"]);
 }
 
 #[test]
