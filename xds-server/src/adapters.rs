@@ -51,15 +51,15 @@ impl DnsPeers for Peers {
     }
 
     fn reported(&self) -> Vec<(String, PeerDnsServer)> {
-        self.dns_servers_elsewhere()
+        self.dns_streams()
     }
 
-    fn is_behind(&self) -> bool {
-        *Peers::is_behind(self).borrow()
+    fn newest_generation(&self) -> u64 {
+        self.latest_published()
     }
 
-    fn latest_published(&self) -> u64 {
-        Peers::latest_published(self)
+    fn lag_persists(&self) -> bool {
+        *self.is_behind().borrow()
     }
 }
 

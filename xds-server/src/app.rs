@@ -144,11 +144,7 @@ impl App {
         });
         let me = flags.me(identity.clone());
         let peers = Arc::new(Peers::new(me, Arc::clone(&store), engine.clone(), clock::system_now));
-        let dns = DnsServers::new(DnsDependencies {
-            server_name: flags.name.clone(),
-            model: model.clone(),
-            peers: Arc::clone(&peers) as _,
-        });
+        let dns = DnsServers::new(DnsDependencies { model: model.clone(), peers: Arc::clone(&peers) as _ });
         Self {
             peers,
             dns: Arc::new(dns),

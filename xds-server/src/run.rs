@@ -381,7 +381,8 @@ impl Loop {
         let latest = Instant::now() + Duration::from_secs(1);
         let to_instant = |at: Mono| Instant::now() + Duration::from_nanos(at.0.saturating_sub(clock::mono().0));
         let controller = self.controller.next_deadline().map_or(latest, to_instant);
-        let awaits_acks = self.canary.is_some() || (self.unacked && self.app.peers.edges() > 0);
+        let has_subscribers = || self.app.peers.edges() > 0 || !self.app.peers.dns_generations().is_empty();
+        let awaits_acks = self.canary.is_some() || (self.unacked && has_subscribers());
         let ack_poll = if awaits_acks { Instant::now() + ACK_POLL_INTERVAL } else { latest };
         let rediscover = if self.app.discovery.is_dirty() { self.rediscover_at } else { latest };
         controller.min(self.resolve_at).min(latest).min(ack_poll).min(rediscover)

@@ -7,14 +7,16 @@ use tidegate_domain::{ClassIx, GroupIx, RegionIx, Serving};
 
 pub(crate) struct Shares<'a> {
     model: &'a Model,
-    /// Demand in thousandths of a request per second, where it exceeds the declared one.
+    /// Demand in thousandths of a request per second, where it is measured or inherited instead of declared.
     measured: BTreeMap<(ClassIx, GroupIx), u64>,
 }
 
 impl<'a> Shares<'a> {
     pub(crate) fn new(model: &'a Model) -> Self {
         let measured = model.edge_measurements.demand.iter().map(|(class, group, rate)| ((*class, *group), rate.0));
-        Self { model, measured: measured.collect() }
+        let planned = model.plan.iter().flat_map(|plan| &plan.dns.demand);
+        let inherited = planned.map(|demand| ((demand.class, demand.group), demand.load.0));
+        Self { model, measured: measured.chain(inherited).collect() }
     }
 
     /// The shares of the served traffic of `classes`, at one client group or at all.

@@ -523,6 +523,7 @@ async fn scrape_is_consistent_and_counters_are_typed() -> Result<()> {
                 servers,
                 components,
                 cell_problems: &[],
+                dns_servers: &[],
             };
             let others = app.paging.page() + &app.databases.page() + &app.market.page(model);
             let others = others + &app.volumes.page(model) + &app.opa.page(model);

@@ -167,22 +167,22 @@ impl Peers {
         lock(&self.updates).log.dns_servers = streams;
     }
 
-    /// The DNS servers that are connected to reachable servers, with each server's name.
+    /// The DNS servers that are connected to this and all reachable servers, with each server's name.
     #[must_use]
-    pub fn dns_servers_elsewhere(&self) -> Vec<(String, PeerDnsServer)> {
-        lock(&self.others).dns_servers((self.clock)().mono)
+    pub fn dns_streams(&self) -> Vec<(String, PeerDnsServer)> {
+        let own = lock(&self.updates).log.dns_servers.clone();
+        let elsewhere = lock(&self.others).dns_servers((self.clock)().mono);
+        own.into_iter().map(|stream| (self.me.name.clone(), stream)).chain(elsewhere).collect()
     }
 
     /// The generation that each connected DNS server has acknowledged, by `dns-server NAME`. It has a stream to
     /// each server that it knows, and the newest acknowledgement counts.
     #[must_use]
     pub fn dns_generations(&self) -> BTreeMap<String, u64> {
-        let mut streams = lock(&self.updates).log.dns_servers.clone();
-        streams.extend(self.dns_servers_elsewhere().into_iter().map(|(_, stream)| stream));
         let mut generations: BTreeMap<String, u64> = BTreeMap::new();
-        for stream in streams {
+        for (_, stream) in self.dns_streams() {
             let acked = generations.entry(format!("dns-server {}", stream.name)).or_default();
-            *acked = stream.generation.max(*acked);
+            *acked = stream.acked.max(*acked);
         }
         generations
     }

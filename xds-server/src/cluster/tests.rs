@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tidegate_api::tokens::hex;
 use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, Input, LoadEvent, Now, RegionLoad, keys};
 use tidegate_domain::{EndpointIx, Millis, Mono, Revision, Wall};
-use tidegate_proto::v1::{ServerRow, UpdatesReply, UpdatesRequest};
+use tidegate_proto::v1::{PeerDnsServer, ServerRow, UpdatesReply, UpdatesRequest};
 use tidegate_store::{Memory, Store};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{GenerationAge, NackStatus, NodeInfo, NodeStatus, PeerInfo, Progress, TypeStatus, Variant};
@@ -182,6 +182,17 @@ fn large_response_is_split_without_duplicates() {
         (seen, parts, more) = (seen + update.inputs.len(), parts + 1, update.more);
     }
     assert!(seen == 9_000 && parts > 1, "{seen} in {parts}");
+}
+
+#[test]
+fn dns_servers_of_a_reachable_server_are_known() {
+    let mut updates = UpdateLog::new("server-2".to_owned(), 1);
+    let mut others = peer_table();
+    let stream = PeerDnsServer { name: "ns1".to_owned(), ..PeerDnsServer::default() };
+    updates.dns_servers = vec![stream.clone()];
+    poll(&mut others, &mut updates, 0);
+    assert_eq!(others.dns_servers(at(0).mono), [("server-2".to_owned(), stream)]);
+    assert!(others.dns_servers(at(2_000).mono).is_empty());
 }
 
 #[test]

@@ -6,7 +6,6 @@ use crate::protocol::input::{CampaignResult, Now, StoreState, WriteResult};
 use crate::reconcile::election::Takeover;
 use crate::reconcile::transaction::PendingWrite;
 use std::sync::Arc;
-use tidegate_domain::NameStep;
 use tidegate_store::record::EventKind;
 
 impl Controller {
@@ -35,8 +34,6 @@ impl Controller {
         let state = Arc::make_mut(&mut self.current.state);
         state.moved = just_moved.clone();
         state.forced = just_moved;
-        let names = state.plan.iter().flat_map(|plan| &plan.dns.names);
-        state.edges.steps = names.map(|planned| NameStep { name: planned.name, at: now.mono }).collect();
         self.schedule.mark_dirty();
     }
 

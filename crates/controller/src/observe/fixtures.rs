@@ -8,6 +8,12 @@ pub(super) fn fleet() -> Fleet {
     tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet
 }
 
+/// A fleet whose one DNS name leads to `edge-de` and `edge-nl`, with a TTL of five seconds.
+pub(super) fn fleet_with_name() -> Fleet {
+    let text = include_str!("../../tests/controller/edges/fleet.yaml");
+    tidegate_config::load_documents(vec![("fleet.yaml".to_owned(), text.to_owned())]).unwrap().fleet
+}
+
 pub(super) fn at(ms: u64) -> Mono {
     Mono(1_000_000_000_000) + Millis(ms)
 }

@@ -244,3 +244,23 @@ fn group_is_not_measured_while_a_large_part_of_its_proxies_is_disconnected() {
         assert_eq!(view.measured_groups.len(), usize::from(measured), "{lost} lost, at {at} s");
     }
 }
+
+#[test]
+fn lost_group_holds_back_no_removal_of_pods() {
+    let names = NameIndex::of(&fleet());
+    let group = names.group("edge-de").unwrap();
+    let mut loads = Loads::default();
+    loads.set_plan(&fleet(), &Plan::default());
+    record_report(&mut loads, 1, vec![class_load("payroll/eu", region_load("aws/eu-central-1", 50, 0))], Mono(S));
+    let view = |loads: &Loads| {
+        let mut view = PodView::default();
+        loads.describe_use(&names, Mono(10 * S), &mut view);
+        view
+    };
+    assert_eq!(view(&loads).silent_groups, [group]);
+    assert_eq!(view(&loads).receiving.len(), 1, "a silent edge may still be routing");
+
+    loads.set_lost_groups(BTreeSet::from(["edge-de".to_owned()]));
+    assert_eq!(view(&loads).measured_groups, [group]);
+    assert!(view(&loads).receiving.is_empty());
+}

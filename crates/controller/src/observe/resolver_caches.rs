@@ -51,3 +51,37 @@ fn loses_an_edge(old: &Fleet, name: DnsNameIx, new: &Fleet) -> bool {
     let mut eligible = before.edges().filter(|edge| old.is_eligible(name, *edge));
     eligible.any(|edge| !is_kept(old.ingress.edges[edge.at()].group.as_str()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observe::fixtures::{at, fleet, fleet_with_name};
+    use tidegate_domain::{Deny, Jurisdiction, PolicyMask};
+
+    #[test]
+    fn denied_edge_may_be_cached_until_one_ttl_after_the_acknowledgement() {
+        let open = fleet_with_name();
+        let deny = Deny { country: Jurisdiction::new("NL").unwrap(), scope: None };
+        let denied = open.restricted(&PolicyMask::default(), &[deny]);
+        let mut caches = ResolverCaches::default();
+        caches.switch_fleet(Some(&denied), &open);
+        assert!(!caches.may_hold_withdrawn_answers(), "a widening takes no answer away");
+
+        caches.switch_fleet(Some(&open), &denied);
+        caches.update(false, at(60_000));
+        caches.update(true, at(61_000));
+        caches.update(false, at(65_999));
+        assert!(caches.may_hold_withdrawn_answers());
+        caches.update(false, at(66_000));
+        assert!(!caches.may_hold_withdrawn_answers(), "later plans do not restart the wait");
+    }
+
+    #[test]
+    fn new_server_waits_only_in_a_fleet_with_names() {
+        let mut caches = ResolverCaches::default();
+        caches.switch_fleet(None, &fleet());
+        assert!(!caches.may_hold_withdrawn_answers());
+        caches.switch_fleet(None, &fleet_with_name());
+        assert!(caches.may_hold_withdrawn_answers());
+    }
+}

@@ -166,8 +166,7 @@ impl WantInputs<'_> {
         let is_up = |endpoint: usize| planner.endpoints.get(endpoint).is_none_or(|e| e.health != Health::Down);
         let hosted = backends.members(fleet).filter(|(endpoint, ..)| is_up(*endpoint));
         let hosted: BTreeSet<(usize, RegionIx)> = hosted.map(|(_, e, backend)| (backend, e.region)).collect();
-        let measured: BTreeMap<(ClassIx, GroupIx), u64> =
-            view.measured_demand.iter().map(|(class, group, load)| ((*class, *group), load.0)).collect();
+        let demands = tidegate_planner::planned_demand(fleet, planner, view);
         let mut splits = Vec::new();
         for class in (0..fleet.classes.len()).map(ClassIx::from) {
             let backend = backends.of_class(class);
@@ -178,7 +177,7 @@ impl WantInputs<'_> {
                 let mut usable: Vec<(usize, RegionIx)> =
                     usable.map(|region| (fleet.ring(group, region), region)).collect();
                 usable.sort_unstable();
-                let demand = fleet.demand(class, group).0.max(measured.get(&(class, group)).copied().unwrap_or(0));
+                let demand = demands.get(&(class, group)).map_or(0, |load| load.0);
                 splits.push(self.split(class, group, backend, demand, usable));
             }
         }

@@ -108,9 +108,10 @@ pub(crate) fn keep_measured_shed(input: &CycleInput, output: &mut CycleOutput) {
     });
 }
 
-/// Whether the measured load can have had an effect on the output: it only moves load between pods and lowers shedding.
+/// Whether the measured load can have had an effect on the output: it only moves load between pods, lowers shedding,
+/// and is inherited with a group's clients.
 pub(crate) fn depends_on_load(input: &CycleInput, output: &CycleOutput) -> bool {
     let mut splits = output.state.plan.iter().flat_map(|plan| &plan.splits);
     let sheds = splits.any(|split| matches!(split.serving, Serving::Routed { shed } if shed > Bps::ZERO));
-    sheds || !input.fleet.kubernetes.placements.is_empty()
+    sheds || !input.fleet.kubernetes.placements.is_empty() || !input.fleet.ingress.names.is_empty()
 }

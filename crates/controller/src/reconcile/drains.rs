@@ -10,8 +10,8 @@ use crate::state::intents::{self, REASON_MAX, SUBJECT_MAX};
 use crate::storage::journal::clip;
 use std::sync::Arc;
 use tidegate_domain::{
-    Bps, Drain, Endpoint, Fleet, Health, Intents, Name, Observations, Plan, PlannerState, Principal, Scope, ServiceIx,
-    TargetState, Wall,
+    Bps, Drain, EndpointHealth, Fleet, Health, Intents, Name, Observations, Plan, PlannerState, Principal, RegionIx,
+    Scope, ServiceIx, TargetState, Wall,
 };
 use tidegate_planner::{DrainError, DrainPreview};
 use tidegate_store::record::{EventKind, Location};
@@ -94,9 +94,10 @@ fn admit(cx: Context, live: &ActiveConfig, drain: &mut Drain, now: Now) -> Resul
     let view = cx.view(&cx.current.intents, now);
     let check = |drain: &Drain| tidegate_planner::drain_check(fleet, &live.mask, state, &view, drain, now.mono);
     let is_dead = appears_dead(fleet, state, &view, drain, now);
+    let moves_nothing = |preview: &DrainPreview| preview.steps.is_empty() && preview.dns_steps.is_empty();
     let mut messages = Vec::new();
     let preview = match check(drain) {
-        Ok(preview) if drain.break_glass || !is_dead || preview.steps.is_empty() => preview,
+        Ok(preview) if drain.break_glass || !is_dead || moves_nothing(&preview) => preview,
         Err(refusal) if drain.break_glass => return Err(unsafe_drain(&refusal, "")),
         // Break-glass would only send the traffic to regions that fail.
         Err(refusal @ DrainError::OthersFailing { .. }) if !is_dead => return Err(unsafe_drain(&refusal, "")),
@@ -116,22 +117,48 @@ fn admit(cx: Context, live: &ActiveConfig, drain: &mut Drain, now: Now) -> Resul
     Ok((messages, preview.plan))
 }
 
-/// Whether the drain's endpoints have failed: none is known to be alive, and those that a prober sees are down or
+/// A probed address that a drain covers.
+struct DrainedTarget {
+    /// Its position in a vantage report.
+    index: usize,
+    region: Option<RegionIx>,
+    health: Health,
+}
+
+/// The addresses of the client group that the drain names, or else the endpoints that it covers.
+fn drained_targets(fleet: &Fleet, state: &PlannerState, drain: &Drain) -> Vec<DrainedTarget> {
+    let health = |verdict: Option<&EndpointHealth>| verdict.map_or(Health::Unknown, |verdict| verdict.health);
+    if let Scope::Edge(edge) = drain.scope {
+        let address = |at: usize| DrainedTarget {
+            index: fleet.first_edge_target() + at,
+            region: fleet.ingress.edges[edge.at()].region,
+            health: health(state.edges.targets.get(at)),
+        };
+        return fleet.ingress.target_range(edge).map(address).collect();
+    }
+    let mut targets = Vec::new();
+    for (index, endpoint) in fleet.endpoints.iter().enumerate() {
+        if drain.scope == Scope::Endpoint(index.into()) || drain.covers(fleet, endpoint.service, endpoint.region) {
+            let region = Some(endpoint.region);
+            targets.push(DrainedTarget { index, region, health: health(state.endpoints.get(index)) });
+        }
+    }
+    targets
+}
+
+/// Whether the drain's targets have failed: none is known to be alive, and those that a prober sees are down or
 /// failing. One prober suffices, because an operator has asked for the move. Silence alone does not.
 fn appears_dead(fleet: &Fleet, state: &PlannerState, view: &Observations, drain: &Drain, now: Now) -> bool {
     let recent_reports =
         || view.reports.iter().flatten().filter(|report| now.mono.since(report.arrived) <= fleet.rules.report_max_age);
     let is_seen_as =
         |index: usize, target: TargetState| recent_reports().any(|report| report.targets.get(index) == Some(&target));
-    let is_drained = |(index, endpoint): &(usize, &Endpoint)| {
-        drain.scope == Scope::Endpoint((*index).into()) || drain.covers(fleet, endpoint.service, endpoint.region)
-    };
     let mut any_failed = false;
-    for (index, endpoint) in fleet.endpoints.iter().enumerate().filter(is_drained) {
+    for DrainedTarget { index, region, health } in drained_targets(fleet, state, drain) {
         let is_reached_from_outside = recent_reports()
-            .filter(|report| fleet.vantages[report.vantage.at()].region != endpoint.region)
+            .filter(|report| Some(fleet.vantages[report.vantage.at()].region) != region)
             .any(|report| report.targets.get(index) == Some(&TargetState::Ok));
-        match state.endpoints.get(index).map_or(Health::Unknown, |verdict| verdict.health) {
+        match health {
             Health::Down => any_failed = true,
             Health::Unknown if is_reached_from_outside => return false,
             Health::Unknown if is_seen_as(index, TargetState::Failing) => any_failed = true,
@@ -204,6 +231,7 @@ fn outlook(fleet: &Fleet, intents: &Intents, scope: Scope, partly: bool, wall: W
         (Scope::Endpoint(_), _) => String::new(),
         (_, Some(freeze)) => format!("; it refills only after the freeze window ends, in {}", freeze.until - wall),
         (_, None) if ramps_held => "; it refills only after ramps are resumed".to_owned(),
+        (Scope::Edge(_), None) => "; its DNS names return to it in steps".to_owned(),
         (_, None) => "; it refills in steps and skips the dwell time".to_owned(),
     };
     format!("{location} may receive traffic again once it is healthy{how}")
@@ -230,7 +258,7 @@ fn describe(fleet: &Fleet, drain: &Drain, wall: Wall) -> String {
 /// The target by name, for the journal.
 fn names(fleet: &Fleet, scope: Scope, service: Option<ServiceIx>) -> Result<(Location, Option<Name>), Denial> {
     let invalid =
-        |error| Denial::new(DenialKind::BadRequest, format!("{error}"), "name a provider, region or endpoint");
+        |error| Denial::new(DenialKind::BadRequest, format!("{error}"), "name a provider, region, endpoint or group");
     let location = Location::new(&scope.name(fleet)).map_err(invalid)?;
     Ok((location, service.map(|s| fleet.services[s.at()].name.clone())))
 }
@@ -250,6 +278,10 @@ fn steps(preview: &DrainPreview, fleet: &Fleet, drain: &Drain) -> Vec<String> {
         let moves: Vec<String> = step.moves.iter().map(|made| describe_move(fleet, made)).collect();
         messages.push(format!("step {} after {}: {}", index + 1, step.after, moves.join(", ")));
     }
+    for (index, step) in preview.dns_steps.iter().enumerate() {
+        messages.push(format!("DNS step {} after {}: {}", index + 1, step.after, step.message));
+    }
+    messages.extend(preview.dns_notes.iter().cloned());
     for split in &preview.plan.splits {
         let service = fleet.classes[split.class.at()].service;
         let inside = split.weights.iter().filter(|w| drain.covers(fleet, service, w.region));
@@ -262,10 +294,16 @@ fn steps(preview: &DrainPreview, fleet: &Fleet, drain: &Drain) -> Vec<String> {
             ));
         }
     }
-    if let Scope::Endpoint(_) = drain.scope {
-        messages.insert(0, format!("{location} leaves routing at once"));
-    } else if messages.is_empty() {
-        messages.push(format!("{location} carries no traffic now; the drain keeps it empty"));
+    match drain.scope {
+        Scope::Endpoint(_) => messages.insert(0, format!("{location} leaves routing at once")),
+        Scope::Edge(_) if messages.is_empty() => {
+            messages.push(format!("no DNS name leads to {location} now; the drain keeps it so"));
+        }
+        Scope::Edge(_) => messages.push(format!("{location} keeps serving the clients that still reach it")),
+        Scope::Provider(_) | Scope::Region(_) if messages.is_empty() => {
+            messages.push(format!("{location} carries no traffic now; the drain keeps it empty"));
+        }
+        Scope::Provider(_) | Scope::Region(_) => {}
     }
     messages
 }

@@ -57,7 +57,7 @@ impl EdgeFindings {
             }
             if from != to || (announcer.repeats && to != Health::Healthy) {
                 let subject = Scope::Edge(verdict.edge).name(fleet);
-                let evidence = format!("{} vantages eligible, {} agree", verdict.eligible, verdict.agreeing);
+                let evidence = tidegate_planner::why::edge_verdict_message(verdict);
                 let kind = EventKind::VerdictChanged { subject, from, to, evidence };
                 announcer.out.note_of(announcer.now, "electorate", Some(announcer.decision), kind);
             }

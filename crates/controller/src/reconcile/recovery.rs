@@ -8,9 +8,7 @@ use crate::state::current::Current;
 use crate::state::decisions::{Decisions, LastDecision};
 use crate::storage::persist;
 use std::sync::Arc;
-use tidegate_domain::{
-    ClassIx, EdgeState, Fleet, Mono, NameStep, PidState, Plan, PlannerState, PolicyMask, Ramp, RampPhase,
-};
+use tidegate_domain::{ClassIx, EdgeState, Fleet, PidState, Plan, PlannerState, PolicyMask, Ramp, RampPhase};
 use tidegate_store::record::{BlobHash, CommittedPlan, CommittedRamp, Decision, NamedIntents, Rollout};
 
 /// Chooses the configuration to run, given the root hash of the stored documents. A wiped store has none. The active
@@ -136,24 +134,9 @@ fn merge_committed(
             forced[class.at()] = observed.forced.get(class.at()).copied().unwrap_or(Some(now.mono));
         }
     }
-    let steps = plan.as_ref().map_or_else(Vec::new, |plan| name_steps(&observed, plan, now.mono));
-    let edges = EdgeState { steps, ..observed.edges };
+    // A DNS name without a recorded step waits in full before its next one.
+    let edges = EdgeState { steps: Vec::new(), ..observed.edges };
     PlannerState { plan, returning, displaced, ramps, moved, forced, edges, ..observed }
-}
-
-/// The last step of each DNS name. One whose shares this server has not seen before may have changed just now.
-fn name_steps(observed: &PlannerState, committed: &Plan, now: Mono) -> Vec<NameStep> {
-    let seen = observed.plan.as_ref().filter(|seen| seen.fleet == committed.fleet);
-    let mut steps = Vec::new();
-    for planned in &committed.dns.names {
-        let name = planned.name;
-        if seen.and_then(|seen| seen.dns.name(name)) == Some(planned) {
-            steps.extend(observed.edges.steps.iter().copied().find(|step| step.name == name));
-        } else {
-            steps.push(NameStep { name, at: now });
-        }
-    }
-    steps
 }
 
 /// Whether a class has the same splits in both plans.

@@ -193,7 +193,15 @@ fn canary_edge(
     }
     let stats = |edge: &str| cx.observed.window.request_stats(edge, now.mono);
     let untried = |edge: &str| unexercised(cx, changed, edge, now).len();
-    canary::choose(old, new, named.as_deref(), edges, stats, untried).cloned()
+    // Clients are leaving these edges, and the fall in their traffic would roll the canary back.
+    let recycling = cx.current.state.plan.as_ref().map_or(&[][..], |plan| plan.dns.recycling.as_slice());
+    let is_losing_clients =
+        |edge: &ConnectedEdge| old.ingress.edge(&edge.group).is_some_and(|e| recycling.contains(&e));
+    let mut candidates = edges.clone();
+    if named.is_none() && !edges.iter().all(is_losing_clients) {
+        candidates.retain(|edge| !is_losing_clients(edge));
+    }
+    canary::choose(old, new, named.as_deref(), &candidates, stats, untried).cloned()
 }
 
 /// Returns the changes that a canary on `edge` would not exercise.

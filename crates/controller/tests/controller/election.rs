@@ -1,6 +1,7 @@
 //! Tests leader election among servers that may be killed, paused or cut off from the store at any moment. Store, write
 //! and read code is the production code. Only time and the store connections are simulated.
 
+use crate::edges;
 use crate::world::store::SimulatedStore;
 use crate::world::*;
 use proptest::prelude::*;
@@ -242,7 +243,10 @@ impl ServerCluster {
             let down = |e: &Endpoint| Some(fleet.provider_of(e.region)) == self.dead;
             let seen_down = self.clock >= self.dead_since + 700;
             let see = |e| if down(e) && seen_down { TargetState::Failing } else { TargetState::Ok };
-            let report = vantage_report(&fleet, v, self.clock, fleet.endpoints.iter().map(see).collect());
+            let mut states: Vec<TargetState> = fleet.endpoints.iter().map(see).collect();
+            let is_in_dead_cloud = |edge: &Edge| edge.region.is_some_and(|r| Some(fleet.provider_of(r)) == self.dead);
+            append_edges(&fleet, &mut states, |edge| seen_down && is_in_dead_cloud(edge));
+            let report = vantage_report(&fleet, v, self.clock, states);
             for i in 0..SERVERS {
                 if self.servers[i].alive && !self.without_reports.contains(&i) {
                     self.send(i, 40, Input::Report(report.clone()));
@@ -321,6 +325,32 @@ fn settled() -> ServerCluster {
     assert_eq!((cluster.leaders().len(), cluster.terms), (1, 1), "a live leader is not replaced");
     assert!(cluster.servers.iter().all(|s| s.generation > 0 && s.generation == cluster.servers[0].generation));
     cluster
+}
+
+#[test]
+fn withdrawn_edge_reaches_followers_and_outlives_the_leader() {
+    let mut cluster = ServerCluster::new(edges::shop(&[]));
+    cluster.run(15_000);
+    let is_withdrawn = |cluster: &ServerCluster, i: usize| {
+        let model = cluster.model(i);
+        let is_published = cluster.servers[i].generation == model.generation;
+        is_published && edges::answer(&model.fleet, &model.plan.unwrap(), "edge-de").share == Bps::ZERO
+    };
+    cluster.kill_provider(cluster.provider("one"));
+    cluster.until(5_000, "every server publishes it", |cluster| (0..SERVERS).all(|i| is_withdrawn(cluster, i)));
+
+    let first = cluster.leaders()[0];
+    let follower = (first + 1) % SERVERS;
+    let planning_term = |cluster: &ServerCluster| cluster.model(follower).planning_term(cluster.now(follower).mono);
+    assert_eq!(planning_term(&cluster), Some(cluster.term));
+    cluster.kill(first);
+    cluster.until(1_200, "the follower stops relying on the leader", |cluster| planning_term(cluster).is_none());
+    cluster.until(5_000, "another server leads", |cluster| cluster.leaders().len() == 1);
+    for _ in 0..100 {
+        cluster.run(100);
+        assert!(is_withdrawn(&cluster, cluster.leaders()[0]));
+    }
+    assert_eq!(planning_term(&cluster), Some(cluster.term));
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod demand;
 mod detection;
 mod drains;
 mod economy;
+mod edges;
 mod election;
 mod findings;
 mod random;

@@ -22,7 +22,7 @@ pub fn generation_is_monotonic(last: Option<u64>, next: u64) -> Result<(), Strin
     }
 }
 
-/// I6: no weight or spill outside the permitted set, and nothing for a group in a forbidden jurisdiction.
+/// I6: no weight or spill outside the permitted set, and no route or DNS answer for a group in a forbidden country.
 pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
     for split in &plan.splits {
         let regions = split.weights.iter().map(|w| w.region).chain(split.spill.iter().flatten().copied());
@@ -31,6 +31,11 @@ pub fn permitted(fleet: &Fleet, plan: &Plan) -> Result<(), String> {
                 let (class, location) = (fleet.class_name(split.class), &fleet.regions[region.at()].name);
                 return Err(format!("I6: {class} at {location} for {}", fleet.groups[split.group.at()].name));
             }
+        }
+    }
+    for planned in &plan.dns.names {
+        if planned.edges.iter().any(|edge| edge.is_offered() && !fleet.is_eligible(planned.name, edge.edge)) {
+            return Err(format!("I6: {} leads to a forbidden edge", fleet.ingress.names[planned.name.at()].name));
         }
     }
     Ok(())

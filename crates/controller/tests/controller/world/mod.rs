@@ -20,7 +20,11 @@ const PROBE_MS: u64 = 500;
 
 /// Loads the example configuration with these text replacements.
 pub fn payroll(changes: &[(&str, &str)]) -> Candidate {
-    let mut documents = tidegate_config::example_payroll();
+    candidate(tidegate_config::example_payroll(), changes)
+}
+
+/// Loads the documents with these text replacements.
+pub fn candidate(mut documents: Vec<(String, String)>, changes: &[(&str, &str)]) -> Candidate {
     for (from, to) in changes {
         let mut hits = 0;
         for (_, text) in &mut documents {
@@ -71,6 +75,8 @@ pub struct World {
     pub dead: BTreeSet<RegionIx>,
     /// Single endpoints that fail.
     pub gone: BTreeSet<EndpointIx>,
+    /// Client groups whose public addresses fail.
+    pub dead_groups: BTreeSet<String>,
     /// How long a probe of a dead endpoint takes to fail: 0 refused, 400 hung or black-holed.
     pub fail_ms: u64,
     /// A misconfigured health check: every endpoint fails for every prober.
@@ -304,7 +310,12 @@ impl World {
     /// Returns the current report of prober `v`.
     pub fn report(&self, v: usize) -> IncomingReport {
         let Prober { targets, sequence } = &self.probers[v];
-        vantage_report(&self.candidate.fleet, v, *sequence, targets.iter().map(|target| target.state).collect())
+        let fleet = &self.candidate.fleet;
+        let mut states: Vec<TargetState> = targets.iter().map(|target| target.state).collect();
+        append_edges(fleet, &mut states, |edge| {
+            self.dead_groups.contains(edge.group.as_str()) || edge.region.is_some_and(|r| self.dead.contains(&r))
+        });
+        vantage_report(fleet, v, *sequence, states)
     }
 
     /// A prober dies with its whole provider.
@@ -411,6 +422,15 @@ impl World {
 pub fn provider_weight(fleet: &Fleet, plan: &Plan, provider: ProviderIx) -> u32 {
     let weights = plan.splits.iter().flat_map(|s| &s.weights).filter(|w| fleet.provider_of(w.region) == provider);
     weights.map(|w| u32::from(w.share.get())).sum()
+}
+
+/// Adds the states of the edges' addresses to those of the endpoints. Provider APIs stay unseen.
+pub fn append_edges(fleet: &Fleet, states: &mut Vec<TargetState>, is_dead: impl Fn(&Edge) -> bool) {
+    for (index, target) in fleet.ingress.targets().iter().enumerate() {
+        states.resize(fleet.first_edge_target() + index, TargetState::default());
+        let edge = &fleet.ingress.edges[target.edge.at()];
+        states.push(if is_dead(edge) { TargetState::Failing } else { TargetState::Ok });
+    }
 }
 
 /// A report from a healthy prober.
