@@ -10,7 +10,7 @@ use crate::state::intents;
 use crate::state::model::Model;
 use std::sync::Arc;
 use tidegate_domain::{
-    AcceptedValue, CostBreakdown, CostDecision, CycleInput, Economics, InstancePool, Millis, Move, Observations,
+    AcceptedValue, Bps, CostBreakdown, CostDecision, CycleInput, Economics, InstancePool, Millis, Move, Observations,
     PicoDollars, Plan, PodStart, Quote, Reason, RegionIx, Scope, ServiceIx, Subject, Wall,
 };
 use tidegate_planner::Contingency;
@@ -174,7 +174,10 @@ impl Model {
             lost.contains(&Subject::Region(r)) || lost.contains(&Subject::Provider(self.fleet.provider_of(r)))
         };
         let mut weights = plan.iter().flat_map(|plan| &plan.splits).flat_map(|split| &split.weights);
-        let stranded = weights.any(|weight| is_lost(weight.region));
+        let answers = plan.iter().flat_map(|plan| &plan.dns.names).flat_map(|name| &name.edges);
+        let answered = answers.filter(|answer| answer.share > Bps::ZERO);
+        let mut edge_regions = answered.filter_map(|answer| self.fleet.ingress.edges[answer.edge.at()].region);
+        let stranded = weights.any(|weight| is_lost(weight.region)) || edge_regions.any(is_lost);
         if stranded && !self.intents.automation.safety.is_on(input.view.wall) {
             let remedy = "run `tidegate automation resume --reason \"...\"`";
             gaps.push(format!("safety automation is paused, so the traffic would stay there; {remedy}"));
