@@ -196,7 +196,7 @@ fn regional_tariff_prices_zones_and_single_destinations() {
     let (economics, demand) = (fleet.economics.as_ref().unwrap(), MilliRps(1_024_000));
     let model = CostModel { fleet: &fleet, economics, workload, demand, class_demand: demand };
     let price = tidegate_planner::cost::InstancePrice::of(economics, &economics.pools[0], &Quote::default());
-    let hourly = model.hourly(AWS, Some(&price), None);
+    let hourly = model.hourly(AWS, Some(&price), None, &[]);
     assert_eq!((hourly[CostTerm::Egress], hourly[CostTerm::Replication]), (cents(7_200), cents(10)));
     assert_eq!([AZURE, GCP].map(|to| model.moving(AWS, to)[CostTerm::Egress]), [cents(100), cents(900)]);
 }
