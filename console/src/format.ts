@@ -48,6 +48,7 @@ const LABELS: Record<string, string> = {
   acking: "waiting for proxies",
   emptying: "waiting for open requests",
   nacked: "rejected",
+  "no-route": "no route",
   acked: "acknowledged",
 };
 export const label = (state: string) => LABELS[state] ?? state.replaceAll("_", " ");

@@ -1,8 +1,10 @@
-// The map. The configuration gives only a region's country, so the regions of a country share one marker.
+// The map. The configuration gives only a region's country, so the regions and edges of a country share one
+// marker.
 import { geoPath } from "d3-geo";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { feature } from "topojson-client";
 import type { Api } from "./api";
+import { answersOf } from "./dns";
 import { country, label, percent } from "./format";
 import { fit, nearest, placeLabels, type Box, type Point } from "./map-layout";
 import { Empty, toneOf, useWidth, type Tone } from "./ui";
@@ -12,15 +14,23 @@ interface World {
   centres: Record<string, Point>;
   topology: Topology;
 }
+interface Edge {
+  group: string;
+  health: string;
+  /** The DNS names that lead to it. */
+  names: string[];
+}
 interface Site {
   code: string;
   regions: Api["RegionLine"][];
+  edges: Edge[];
   /** The number of selected classes that may not be served in this country. */
   forbidden: number;
 }
 
 const HEIGHT = 460;
 const ROWS_MAX = 5;
+const EDGES_MAX = 3;
 const ROW_HEIGHT = 19;
 let cachedWorld: World | undefined;
 
@@ -37,10 +47,23 @@ function useWorld() {
   return world;
 }
 
-function sitesOf(traffic: Api["Regions"]): Site[] {
-  return [...new Set(traffic.regions.map((region) => region.jurisdiction))].map((code) => {
+/** The edges in a country, unhealthy ones first. */
+function edgesIn(code: string, dns?: Api["Dns"]): Edge[] {
+  if (!dns) return [];
+  return dns.edges
+    .filter((edge) => edge.jurisdiction === code)
+    .map(({ group, health }) => ({ group, health, names: answersOf(dns, group).map(({ name }) => name) }))
+    .sort((a, b) => Number(a.health === "healthy") - Number(b.health === "healthy"));
+}
+
+/** Each edge takes two rows of a label, whatever leads to it, so that a failover does not move the labels. */
+const edgeRows = (edges: Edge[]) => 2 * Math.min(edges.length, EDGES_MAX) + Number(edges.length > EDGES_MAX);
+
+function sitesOf(traffic: Api["Regions"], dns?: Api["Dns"]): Site[] {
+  const codes = [...traffic.regions, ...(dns?.edges ?? [])].map(({ jurisdiction }) => jurisdiction);
+  return [...new Set(codes)].map((code) => {
     const regions = traffic.regions.filter((region) => region.jurisdiction === code);
-    return { code, regions, forbidden: regions[0]?.forbidden_classes ?? 0 };
+    return { code, regions, edges: edgesIn(code, dns), forbidden: regions[0]?.forbidden_classes ?? 0 };
   });
 }
 
@@ -58,21 +81,35 @@ function layOut(world: World, sites: Site[], traffic: Api["Regions"], width: num
   // A code that is not on the map is drawn in its centre, as a label without a marker.
   const point = (code: string): Point =>
     (world.centres[code] && projection(world.centres[code])) ?? [width / 2, HEIGHT / 2];
-  const sizes = sites.map(({ code, regions, forbidden }) => ({
+  const sizes = sites.map(({ code, regions, edges, forbidden }) => ({
     at: point(code),
-    width: Math.min(250, Math.max(176, 78 + 6.3 * Math.max(...regions.map(({ name }) => name.length)))),
-    height: 14 + ROW_HEIGHT * (1 + Math.min(regions.length, ROWS_MAX) + Math.sign(forbidden)),
+    width: Math.min(250, Math.max(176, 78 + 6.3 * Math.max(0, ...regions.map(({ name }) => name.length)))),
+    height: 14 + ROW_HEIGHT * (1 + Math.min(regions.length, ROWS_MAX) + edgeRows(edges) + Math.sign(forbidden)),
   }));
   return { outlines, point, boxes: placeLabels(sizes, width, HEIGHT) };
 }
 
-function siteTone({ regions }: Site): Tone {
-  const tones = regions.map((region) => toneOf(region.health));
+function siteTone({ regions, edges }: Site): Tone {
+  const tones = [...regions, ...edges].map(({ health }) => toneOf(health));
   return tones.includes("bad") ? "bad" : tones.includes("warn") ? "warn" : tones.includes("good") ? "good" : "plain";
 }
 
+function EdgeRows({ edge: { group, health, names } }: { edge: Edge }) {
+  const more = names.length > 1 ? ` and ${names.length - 1} more` : "";
+  return (
+    <>
+      <div class={toneOf(health)} title={`Edge ${group}: ${label(health)}`}>
+        <i class="dot edge" />
+        <span>{group}</span>
+        <b>{label(health)}</b>
+      </div>
+      <small title={names.join("\n")}>{names[0] ? names[0] + more : "In no DNS answer"}</small>
+    </>
+  );
+}
+
 function Label({ site, box, classes }: { site: Site; box: Box; classes: number }) {
-  const { regions, forbidden } = site;
+  const { regions, edges, forbidden } = site;
   const unhealthyFirst = regions.toSorted((a, b) => Number(a.health === "healthy") - Number(b.health === "healthy"));
   const shown = regions.length > ROWS_MAX ? unhealthyFirst.slice(0, ROWS_MAX - 1) : regions;
   return (
@@ -89,6 +126,10 @@ function Label({ site, box, classes }: { site: Site; box: Box; classes: number }
         </div>
       ))}
       {shown.length < regions.length && <small>and {regions.length - shown.length} more</small>}
+      {edges.slice(0, EDGES_MAX).map((edge) => (
+        <EdgeRows edge={edge} />
+      ))}
+      {edges.length > EDGES_MAX && <small>and {edges.length - EDGES_MAX} more</small>}
       {forbidden > 0 && (
         <small>{forbidden === classes ? "Forbidden" : `Forbidden for ${forbidden} of ${classes} classes`}</small>
       )}
@@ -99,6 +140,7 @@ function Label({ site, box, classes }: { site: Site; box: Box; classes: number }
 function Marker({ site, at: [x, y], forbidden }: { site: Site; at: Point; forbidden: boolean }) {
   const share = site.regions.reduce((sum, region) => sum + region.share_bps, 0);
   const lines = site.regions.map(({ name, health, share_bps }) => `${name}: ${label(health)}, ${percent(share_bps)}`);
+  lines.push(...site.edges.map(({ group, health }) => `Edge ${group}: ${label(health)}`));
   return (
     <g class={`marker ${siteTone(site)} ${forbidden ? "forbidden" : ""}`} transform={`translate(${x} ${y})`}>
       <title>{[country(site.code), ...lines].join("\n")}</title>
@@ -127,17 +169,19 @@ function flows(traffic: Api["Regions"], sites: Site[], point: (code: string) => 
   );
 }
 
-export function RegionMap({ traffic }: { traffic: Api["Regions"] }) {
-  const [world, [element, width], sites] = [useWorld(), useWidth(), sitesOf(traffic)];
+export function RegionMap({ traffic, dns }: { traffic: Api["Regions"]; dns?: Api["Dns"] }) {
+  const [world, [element, width], sites] = [useWorld(), useWidth(), sitesOf(traffic, dns)];
   const shape = JSON.stringify([
     sites.map(({ code, regions, forbidden }) => [code, regions.map(({ name }) => name), forbidden > 0]),
+    sites.map(({ edges }) => edges.length),
     traffic.groups.map((group) => group.jurisdiction),
   ]);
   const layout = useMemo(() => world && width > 0 && layOut(world, sites, traffic, width), [world, width, shape]);
   const site = (code: string) => sites.find((s) => s.code === code);
   const isForbidden = (code: string) =>
     traffic.classes > 0 && (traffic.permitted?.includes(code) === false || site(code)?.forbidden === traffic.classes);
-  const fill = (code: string) => (isForbidden(code) ? "forbidden" : site(code) || traffic.permitted ? "permitted" : "");
+  const isPermitted = (code: string) => Boolean(site(code)?.regions.length || traffic.permitted);
+  const fill = (code: string) => (isForbidden(code) ? "forbidden" : isPermitted(code) ? "permitted" : "");
   return (
     <div class="map" ref={element} style={{ height: `${HEIGHT}px` }}>
       {!layout && <Empty title="Loading the map…" />}
@@ -175,7 +219,7 @@ export function RegionMap({ traffic }: { traffic: Api["Regions"] }) {
   );
 }
 
-export function MapLegend() {
+export function MapLegend({ hasEdges }: { hasEdges: boolean }) {
   return (
     <footer class="legend">
       <span class="good">
@@ -187,6 +231,11 @@ export function MapLegend() {
       <span class="bad">
         <i class="dot" /> Down
       </span>
+      {hasEdges && (
+        <span class="plain">
+          <i class="dot edge" /> Edge
+        </span>
+      )}
       <span>
         <i class="key forbidden" /> Forbidden
       </span>

@@ -13,6 +13,8 @@ const TONES: [Tone, string[]][] = [
   ["bad", ["down", "outage", "alarm", "unreachable", "blocked", "stalled", "refused", "nacked", "shedding"]],
   ["warn", ["degraded", "unknown", "unheard", "in trouble", "erring", "cut", "failing", "slow", "paused", "verdict"]],
   ["warn", ["fencing", "promoting", "routing", "rebuilding", "stepping", "acking", "emptying", "starting"]],
+  ["good", ["synced"]],
+  ["warn", ["stale", "disconnected", "no-route"]],
   ["info", ["primary", "drained", "drain", "decision", "config"]],
 ];
 export const toneOf = (state: string): Tone => TONES.find(([, states]) => states.includes(state))?.[0] ?? "plain";

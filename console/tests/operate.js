@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { activate, api, card, connection, inject, run, server, token } from "./browser.js";
+import { mapShowsEdgesAndTheNamesThatLeadToThem } from "./edges.js";
 import { volumesAreShownOnlyIfThereAreAny, volumesShowTheirStateWithTheBlockedFirst } from "./volumes.js";
 
 const REASON = `-it's <script>alert(1)</script> <img src=x> "$HOME" \`pwd\``;
@@ -185,6 +186,7 @@ await run(
   viewerSignsInAndIsRefusedADrain,
   linkSignsInAndLeavesNoTokenInTheAddress,
   mapShowsForbiddenCountriesInBothThemes,
+  mapShowsEdgesAndTheNamesThatLeadToThem,
   everyViewShowsACommandThatTheCliAccepts,
   volumesAreShownOnlyIfThereAreAny,
   volumesShowTheirStateWithTheBlockedFirst,

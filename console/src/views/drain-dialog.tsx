@@ -1,6 +1,7 @@
 // Drains and restores. Only a request that was previewed exactly as it stands can be confirmed.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { asRequestError, request, type Api, type RequestError } from "../api";
+import { describeChange } from "../dns";
 import { locations, useFleet } from "../fleet";
 import { capital, command } from "../format";
 import { reloadAll } from "../live";
@@ -67,7 +68,8 @@ function Inputs({ action, fields, onChange }: { action: string; fields: Fields; 
   return (
     <div class="fields">
       <label>
-        Location <input {...bind("place")} required list="locations" placeholder="Provider, region or endpoint" />
+        Location{" "}
+        <input {...bind("place")} required list="locations" placeholder="Provider, region, endpoint or group:NAME" />
       </label>
       <datalist id="locations">
         {locations(regions).map((name) => (
@@ -109,6 +111,7 @@ function Result({ action, outcome: { answer, error, dryRun } }: { action: string
     <>
       <Notice tone={dryRun ? "info" : "good"} title={dryRun ? "Preview. Nothing has changed yet." : done} />
       <List items={answer?.steps ?? []} size={4} />
+      {dryRun && <List items={answer?.names?.map(describeChange) ?? []} size={4} />}
       {dryRun && answer?.splits.length ? <Table rows={answer.splits} columns={COLUMNS} size={4} /> : null}
     </>
   );

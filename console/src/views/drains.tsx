@@ -51,7 +51,7 @@ export function Drains() {
           <Table rows={drains} columns={COLUMNS} id={(drain) => drain.id} />
         ) : (
           <Empty title="Nothing is drained">
-            A drain moves traffic off a provider, region or endpoint in safe steps.
+            A drain moves traffic off a provider, region, endpoint or client group in safe steps.
           </Empty>
         )}
       </Card>

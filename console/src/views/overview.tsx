@@ -24,6 +24,7 @@ import {
 } from "../ui";
 import { denyTitle } from "./cells";
 import { DrainButton } from "./drain-dialog";
+import { Edges } from "./edges";
 
 const PICKER_SERVICES = 30;
 
@@ -128,11 +129,13 @@ function gap(text: string) {
 function Unprotected() {
   return (
     <Loaded live={useLive<Api["Status"]>("status")}>
-      {({ unprotected }) =>
+      {({ unprotected, dns }) =>
         unprotected.length ? (
           <List items={unprotected.map(gap)} size={20} />
         ) : (
-          <Empty title="Nothing">The fleet can lose any one provider or region.</Empty>
+          <Empty title="Nothing">
+            The fleet can lose any one provider or region, {dns ? "with the edges in it" : "if the edges survive"}.
+          </Empty>
         )
       }
     </Loaded>
@@ -191,14 +194,15 @@ export function Overview() {
   const { status, cells } = useFleet();
   const selected = useStore(route).query.get("traffic") ?? "";
   const traffic = useLive<Api["Regions"]>(withQuery("regions", { traffic: selected }));
+  const dns = useLive<Api["Dns"]>("dns");
   const wrong = problems(status, cells.data?.denies ?? []);
   return (
     <Page title="Overview" command={command(["status"])}>
       <Tiles />
       <div class="overview">
         <Card title="Traffic by region" tools={<TrafficPicker traffic={selected} />}>
-          <Loaded live={traffic}>{(data) => <RegionMap traffic={data} />}</Loaded>
-          <MapLegend />
+          <Loaded live={traffic}>{(data) => <RegionMap traffic={data} dns={dns.data} />}</Loaded>
+          <MapLegend hasEdges={Boolean(dns.data?.edges.length)} />
         </Card>
         <div class="column">
           <Card
@@ -219,6 +223,7 @@ export function Overview() {
       <Card title="Regions" tools={<span class="muted">{selected || "All traffic"}</span>}>
         <Loaded live={traffic}>{(data) => <RegionTable traffic={data} />}</Loaded>
       </Card>
+      {dns.data?.edges.length ? <Loaded live={dns}>{(data) => <Edges dns={data} />}</Loaded> : null}
       <Card title="Decisions and overrides">
         <List items={activity(status)} />
       </Card>

@@ -1,5 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import { asRequestError, request, type Api, type RequestError } from "../api";
+import { describeChange } from "../dns";
 import { locations, useFleet } from "../fleet";
 import { capital, command, counted, duration, money, time } from "../format";
 import { useLive } from "../live";
@@ -87,6 +88,11 @@ function Plan({ plan, at }: { plan: Api["WhatIf"]; at: number }) {
           </Tile>
         </div>
       )}
+      {plan.names?.length ? (
+        <Card title="DNS answers that would change">
+          <List items={plan.names.map(describeChange)} />
+        </Card>
+      ) : null}
       <Changes plan={plan} />
       {pod_starts?.length ? (
         <Card title="Pods that would start">
