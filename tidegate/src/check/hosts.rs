@@ -158,7 +158,8 @@ fn check_edge(name: &DnsNameLine, edge: &PublicEdgeLine, findings: &mut Findings
 
 fn report_unknown(dns: &Dns, name: &DnsNameLine, unknown: &[IpAddr], findings: &mut Findings) {
     let found = format!("leads to {}, which is no declared edge", joined(unknown));
-    let mut listed = name.edges.iter().filter_map(|edge| dns.edge(&edge.group));
+    let permitted = name.edges.iter().filter(|edge| edge.forbidden_class.is_none());
+    let mut listed = permitted.filter_map(|edge| dns.edge(&edge.group));
     // An alias record gives a load balancer's addresses without its name, and those can differ from query to query.
     if name.zone.is_none() && listed.any(|edge| edge.hostname.is_some()) {
         let hint = "delete the record, unless it is an alias of a listed load balancer whose addresses vary";
