@@ -2,8 +2,8 @@
 #
 # The severity `page` needs an immediate response, and `ticket` can wait until morning.
 # `runbook` is a path in the Tidegate repository.
-# Every metric here is exported by `xds-server` (/metrics of the operator API), `health-prober` (--metrics) or
-# `edge-proxy` (--admin).
+# Every metric here is exported by `xds-server` (/metrics of the operator API), `health-prober` or `dns-server`
+# (--metrics), or `edge-proxy` (--admin).
 groups:
   - name: tidegate-control
     rules:
@@ -576,6 +576,77 @@ groups:
           summary: A database would not survive another failure
           description: "It is still serving. `tidegate replicas` shows the database and what is missing."
           runbook: docs/runbooks/database-at-risk.md
+  - name: tidegate-dns
+    rules:
+      - alert: TidegateEdgeDown
+        expr: tidegate_group_health{health="down"} == 1
+        labels: { severity: page }
+        annotations:
+          summary: "The client group {{ $labels.group }} is down"
+          description: Probers cannot reach its public addresses. Each DNS name that has another usable group leads there instead.
+          runbook: docs/runbooks/edge-down.md
+      - alert: TidegateNameFailsOpen
+        expr: tidegate_alarms{kind="name_fails_open"} > 0
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $value }} DNS names have no usable edge"
+          description: They lead to their permitted edges although none is usable, so their clients may get no response.
+          runbook: docs/runbooks/name-fails-open.md
+      - alert: TidegateNameForbidden
+        expr: tidegate_alarms{kind="name_forbidden"} > 0
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $value }} DNS names have no permitted edge"
+          description: dns-server gives no address for them. A DNS provider may still give out the forbidden edges.
+          runbook: docs/runbooks/name-forbidden.md
+      - alert: TidegateDnsServerSilent
+        # A DNS server follows one cell, so the servers of other cells report it as not connected.
+        expr: max by (dns_server) (tidegate_dns_server_connected) == 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "The DNS server {{ $labels.dns_server }} is connected to no server"
+          description: If it is running, it answers from its saved table. Drains and residency changes do not reach it.
+          runbook: docs/runbooks/dns-server-silent.md
+      - alert: TidegateDnsServerBehind
+        expr: max by (dns_server) (tidegate_dns_server_behind) == 1
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "The DNS server {{ $labels.dns_server }} has not accepted the committed plan"
+          description: It answers from an older table. `tidegate dns` shows its error.
+          runbook: docs/runbooks/dns-server-silent.md
+      - alert: TidegateDnsServerNoTable
+        expr: tidegate_dns_table_loaded == 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: "The DNS server {{ $labels.instance }} has no table"
+          description: It answers every query with SERVFAIL, so resolvers depend on the zone's other servers.
+          runbook: docs/runbooks/dns-server-no-table.md
+      - alert: TidegateDnsTableNotSaved
+        expr: increase(tidegate_dns_save_failures_total[10m]) > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "The DNS server {{ $labels.instance }} cannot save its table"
+          description: If it restarts without a server, it will have an older table or none.
+          runbook: docs/runbooks/dns-server-no-table.md
+      - alert: TidegateDnsServerNoLeader
+        expr: tidegate_dns_own_probes_in_use == 1
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The DNS server {{ $labels.instance }} hears of no leader"
+          description: It chooses among the permitted edges by its own probes, without a quorum. No pods are started for the clients that it moves.
+          runbook: docs/runbooks/dns-server-no-leader.md
+      - alert: TidegateDnsGeographyMissing
+        expr: tidegate_dns_geography_missing == 1
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The DNS server {{ $labels.instance }} has no geography file"
+          description: A zone has `geography`, but this server's answers ignore the client's location. Start it with --geography.
+          runbook: docs/how-to/dns-server.md
   - name: tidegate-volumes
     rules:
       - alert: TidegateVolumeBlocked

@@ -1237,3 +1237,149 @@ tests:
               summary: "A workload's volumes could not fail over, or have a copy in a forbidden place"
               description: 'It is still serving. `tidegate volumes` shows what is missing.'
               runbook: 'docs/runbooks/volume-at-risk.md'
+  - name: TidegateEdgeDown fires
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_group_health{instance="s1",group="edge-de",health="down"}', values: '0x24 1x120' }
+      - { series: 'tidegate_group_health{instance="s1",group="edge-nl",health="down"}', values: '0x144' }
+      - { series: 'tidegate_group_health{instance="s1",group="edge-nl",health="healthy"}', values: '1x144' }
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: TidegateEdgeDown
+      - eval_time: 10m
+        alertname: TidegateEdgeDown
+        exp_alerts:
+          - exp_labels: { instance: "s1", group: "edge-de", health: "down", severity: "page" }
+            exp_annotations:
+              summary: "The client group edge-de is down"
+              description: "Probers cannot reach its public addresses. Each DNS name that has another usable group leads there instead."
+              runbook: 'docs/runbooks/edge-down.md'
+  - name: TidegateNameFailsOpen fires
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_alarms{instance="s1",kind="name_fails_open"}', values: '_x25 2x120' }
+      - { series: 'tidegate_alarms{instance="s1",kind="edge_down"}', values: '1x144' }
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: TidegateNameFailsOpen
+      - eval_time: 10m
+        alertname: TidegateNameFailsOpen
+        exp_alerts:
+          - exp_labels: { instance: "s1", kind: "name_fails_open", severity: "page" }
+            exp_annotations:
+              summary: "2 DNS names have no usable edge"
+              description: "They lead to their permitted edges although none is usable, so their clients may get no response."
+              runbook: 'docs/runbooks/name-fails-open.md'
+  - name: TidegateNameForbidden fires
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_alarms{instance="s1",kind="name_forbidden"}', values: '_x25 2x120' }
+      - { series: 'tidegate_alarms{instance="s1",kind="edge_down"}', values: '1x144' }
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: TidegateNameForbidden
+      - eval_time: 10m
+        alertname: TidegateNameForbidden
+        exp_alerts:
+          - exp_labels: { instance: "s1", kind: "name_forbidden", severity: "page" }
+            exp_annotations:
+              summary: "2 DNS names have no permitted edge"
+              description: "dns-server gives no address for them. A DNS provider may still give out the forbidden edges."
+              runbook: 'docs/runbooks/name-forbidden.md'
+  - name: TidegateDnsServerSilent fires, and not for a brief problem
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_dns_server_connected{instance="s1",dns_server="dns-aws"}', values: '1x24 0x120' }
+      - { series: 'tidegate_dns_server_connected{instance="s1",dns_server="dns-gcp"}', values: '0x144' }
+      - { series: 'tidegate_dns_server_connected{instance="other-cell",dns_server="dns-gcp"}', values: '1x144' }
+    alert_rule_test:
+      - eval_time: 150s
+        alertname: TidegateDnsServerSilent
+      - eval_time: 10m
+        alertname: TidegateDnsServerSilent
+        exp_alerts:
+          - exp_labels: { dns_server: "dns-aws", severity: "page" }
+            exp_annotations:
+              summary: "The DNS server dns-aws is connected to no server"
+              description: "If it is running, it answers from its saved table. Drains and residency changes do not reach it."
+              runbook: 'docs/runbooks/dns-server-silent.md'
+  - name: TidegateDnsServerBehind fires, and not for a brief problem
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_dns_server_behind{instance="s1",dns_server="dns-aws"}', values: '0x24 1x120' }
+      - { series: 'tidegate_dns_server_behind{instance="s1",dns_server="dns-gcp"}', values: '0x144' }
+    alert_rule_test:
+      - eval_time: 140s
+        alertname: TidegateDnsServerBehind
+      - eval_time: 10m
+        alertname: TidegateDnsServerBehind
+        exp_alerts:
+          - exp_labels: { dns_server: "dns-aws", severity: "page" }
+            exp_annotations:
+              summary: "The DNS server dns-aws has not accepted the committed plan"
+              description: "It answers from an older table. `tidegate dns` shows its error."
+              runbook: 'docs/runbooks/dns-server-silent.md'
+  - name: TidegateDnsServerNoTable fires, and not for a brief problem
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_dns_table_loaded{instance="d1"}', values: '1x24 0x120' }
+      - { series: 'tidegate_dns_table_loaded{instance="d2"}', values: '1x144' }
+    alert_rule_test:
+      - eval_time: 150s
+        alertname: TidegateDnsServerNoTable
+      - eval_time: 10m
+        alertname: TidegateDnsServerNoTable
+        exp_alerts:
+          - exp_labels: { instance: "d1", severity: "page" }
+            exp_annotations:
+              summary: "The DNS server d1 has no table"
+              description: "It answers every query with SERVFAIL, so resolvers depend on the zone's other servers."
+              runbook: 'docs/runbooks/dns-server-no-table.md'
+  - name: TidegateDnsTableNotSaved fires
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_dns_save_failures_total{instance="d1"}', values: '0x24 1x120' }
+      - { series: 'tidegate_dns_save_failures_total{instance="d2"}', values: '3x144' }
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: TidegateDnsTableNotSaved
+      - eval_time: 10m
+        alertname: TidegateDnsTableNotSaved
+        exp_alerts:
+          - exp_labels: { instance: "d1", severity: "ticket" }
+            exp_annotations:
+              summary: "The DNS server d1 cannot save its table"
+              description: "If it restarts without a server, it will have an older table or none."
+              runbook: 'docs/runbooks/dns-server-no-table.md'
+  - name: TidegateDnsServerNoLeader fires, and not for a brief problem
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_dns_own_probes_in_use{instance="d1"}', values: '0x24 1x120' }
+      - { series: 'tidegate_dns_own_probes_in_use{instance="d2"}', values: '0x144' }
+    alert_rule_test:
+      - eval_time: 150s
+        alertname: TidegateDnsServerNoLeader
+      - eval_time: 10m
+        alertname: TidegateDnsServerNoLeader
+        exp_alerts:
+          - exp_labels: { instance: "d1", severity: "ticket" }
+            exp_annotations:
+              summary: "The DNS server d1 hears of no leader"
+              description: "It chooses among the permitted edges by its own probes, without a quorum. No pods are started for the clients that it moves."
+              runbook: 'docs/runbooks/dns-server-no-leader.md'
+  - name: TidegateDnsGeographyMissing fires, and not for a brief problem
+    interval: 5s
+    input_series:
+      - { series: 'tidegate_dns_geography_missing{instance="d1"}', values: '0x24 1x120' }
+      - { series: 'tidegate_dns_geography_missing{instance="d2"}', values: '0x144' }
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: TidegateDnsGeographyMissing
+      - eval_time: 10m
+        alertname: TidegateDnsGeographyMissing
+        exp_alerts:
+          - exp_labels: { instance: "d1", severity: "ticket" }
+            exp_annotations:
+              summary: "The DNS server d1 has no geography file"
+              description: "A zone has `geography`, but this server's answers ignore the client's location. Start it with --geography."
+              runbook: 'docs/how-to/dns-server.md'

@@ -11,8 +11,16 @@ use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-pub(crate) const PROGRAMS: [&str; 7] =
-    ["tidegate", "xds-server", "health-prober", "edge-proxy", "cluster-agent", "csi-gate", "replica-agent"];
+pub(crate) const PROGRAMS: [&str; 8] = [
+    "tidegate",
+    "xds-server",
+    "health-prober",
+    "edge-proxy",
+    "dns-server",
+    "cluster-agent",
+    "csi-gate",
+    "replica-agent",
+];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The directories that are installed in `share/tidegate`.
 const SHARED: [&str; 11] = [

@@ -13,6 +13,7 @@ group: ""
 # Required: the xDS URL of every server, such as https://tidegate-server.tidegate.svc:8401.
 servers: []
 # Required: the fleet's listeners to expose, each with the port that clients use, such as { name: public, port: 443 }.
+# A listener's healthPort is named like public/health, and its redirect port like public/redirect.
 listeners: []
 tls:
   # The client group's certificate. Keys: tls.crt, tls.key and ca.crt.

@@ -15,6 +15,8 @@ use tokio::process::Command;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const CHARTS: [&str; 3] = ["tidegate-server", "tidegate-agent", "tidegate-edge"];
+/// Its pods need a fleet with a zone, so it is rendered and validated, but not installed with the others.
+const DNS_CHART: &str = "tidegate-dns";
 /// The library chart, to which each of the others has a symbolic link.
 const LIBRARY: &str = "tidegate-common";
 const NAMESPACE: &str = "tidegate";
@@ -67,7 +69,10 @@ impl Helm {
             "group": "edge", "servers": servers, "listeners": [{"name": "public", "port": 80}], "service": service,
             "replicas": 1, "shutdownDelaySeconds": 1, "extraSecrets": ["tidegate-edge-tls"],
         });
-        for (chart, mut values) in CHARTS.into_iter().zip([server, agent, edge]) {
+        let geography = json!({"volume": {"persistentVolumeClaim": {"claimName": "geoip"}}});
+        let dns = json!({"name": "dns-aws", "servers": servers, "geography": geography});
+        let charts = CHARTS.into_iter().chain([DNS_CHART]);
+        for (chart, mut values) in charts.zip([server, agent, edge, dns]) {
             values["image"] = json!({"repository": "tidegate", "pullPolicy": "Never"});
             fs::write(self.dir.join(format!("{chart}.json")), values.to_string())?;
         }
@@ -113,7 +118,7 @@ async fn charts_pass_lint_and_programs_accept_their_flags() -> Result<()> {
     helm.write_values(NOWHERE)?;
     let read = |chart: &str, file: &str| fs::read_to_string(format!("{ROOT}/deploy/helm/{chart}/{file}"));
     let mut rendered = helm.release("template", CHARTS[0], ON_ETCD).await?;
-    for chart in CHARTS {
+    for chart in CHARTS.into_iter().chain([DNS_CHART]) {
         helm.run(&format!("lint --strict CHARTS/{chart} -f {chart}.json")).await?;
         rendered += &helm.release("template", chart, "--set tls.roles={server=spiffe://corp.example/server}").await?;
         let link = fs::read_link(format!("{ROOT}/deploy/helm/{chart}/charts/{LIBRARY}"));
@@ -127,7 +132,8 @@ async fn charts_pass_lint_and_programs_accept_their_flags() -> Result<()> {
     ensure!(read(LIBRARY, "Chart.yaml")?.contains(&version), "{LIBRARY}/Chart.yaml must have{version}");
     let rendered = rendered.replace("$(POD_IP)", &NOWHERE.to_string()).replace("$(POD_NAME)", "pod-0");
     let containers: Vec<&str> = rendered.split("command: [/usr/bin/").skip(1).collect();
-    ensure!(containers.len() == PODS + 1, "{rendered}");
+    // The others are the server on etcd and the DNS server.
+    ensure!(containers.len() == PODS + 2, "{rendered}");
     for container in containers {
         let (name, rest) = container.split_once(']').context("no command")?;
         let lines = rest.lines().map(str::trim).take_while(|line| *line != "ports:");
@@ -160,6 +166,7 @@ async fn bad_values_are_refused_with_their_cause() -> Result<()> {
         (agent, "probers[0].gossip=prober.example:1", "/probers/0/gossip"),
         (agent, "probers[1].name=aws-1", "aws-1 repeats a name"),
         (agent, "namespaces.observed={payroll}", "both scaled and observed"),
+        (DNS_CHART, "name=", "set name"),
         (edge, "servers=null", "set servers"),
         (edge, "listeners=null", "set listeners"),
         (edge, "listeners[1].name=other,listeners[1].port=8080", "8080 is already in use"),
@@ -193,7 +200,10 @@ async fn life_cycle(helm: &mut Helm, plane: &ControlPlane, fleet: Option<&RealFl
     let namespace = |metadata: &str| format!("---\napiVersion: v1\nkind: Namespace\nmetadata: {{{metadata}}}\n");
     plane.apply(&(namespace(&format!("name: {NAMESPACE}, labels: {labels}")) + &namespace("name: payroll"))).await?;
     let on_etcd = helm.release("template", CHARTS[0], ON_ETCD).await?;
-    plane.kubectl_with_input(&["create", "--dry-run=server", "--warnings-as-errors", "-f", "-"], &on_etcd).await?;
+    let dns = helm.release("template", DNS_CHART, "").await?;
+    for objects in [on_etcd, dns] {
+        plane.kubectl_with_input(&["create", "--dry-run=server", "--warnings-as-errors", "-f", "-"], &objects).await?;
+    }
     if let Some(fleet) = fleet {
         fleet.create_prerequisites().await?;
     }

@@ -1,0 +1,88 @@
+{{- $name := include "tidegate.name" . }}
+{{- $component := list . "dns" -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "tidegate.metadata" (list . $name) | nindent 2 }}
+spec:
+  serviceName: {{ $name }}
+  replicas: {{ .Values.replicas }}
+  # A pod without a table is not ready, and must not hold back one that has a saved table.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      {{- include "tidegate.componentSelector" $component | nindent 6 }}
+  template:
+    metadata:
+      {{- include "tidegate.podMetadata" $component | nindent 6 }}
+    spec:
+      {{- include "tidegate.podSpec" $component | nindent 6 }}
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: {{ add .Values.shutdownDelaySeconds 5 }}
+      containers:
+        - name: dns
+          {{- include "tidegate.container" . | nindent 10 }}
+          command: [/usr/bin/dns-server]
+          args:
+            - --name={{ required "set name to this DNS server's name in its DnsZones" .Values.name }}
+            {{- include "tidegate.serverArgs" . | trim | nindent 12 }}
+            {{- /* dns-server refuses a wildcard address, and the container may not bind ports below 1024. */}}
+            - --listen=$(POD_IP):8053
+            - --state-dir=/var/lib/tidegate/dns
+            - --metrics=0.0.0.0:8430
+            {{- if .Values.geography.volume }}
+            - {{ printf "--geography=/etc/tidegate/geography/%s" .Values.geography.file | quote }}
+            {{- end }}
+            {{- include "tidegate.commonArgs" . | nindent 12 }}
+            {{- range .Values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          ports:
+            - { name: dns-udp, containerPort: 8053, protocol: UDP }
+            - { name: dns-tcp, containerPort: 8053, protocol: TCP }
+            - { name: metrics, containerPort: 8430 }
+          {{- include "tidegate.probes" (list "metrics" "HTTP" "/readyz") | nindent 10 }}
+          {{- with .Values.shutdownDelaySeconds }}
+          lifecycle:
+            preStop: { sleep: { seconds: {{ . }} } }
+          {{- end }}
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            - { name: state, mountPath: /var/lib/tidegate }
+            {{- if .Values.geography.volume }}
+            - { name: geography, mountPath: /etc/tidegate/geography, readOnly: true }
+            {{- end }}
+            {{- include "tidegate.commonMounts" . | nindent 12 }}
+      volumes:
+        {{- with .Values.geography.volume }}
+        - {{ merge (dict "name" "geography") . | toJson }}
+        {{- end }}
+        {{- include "tidegate.commonVolumes" (list . .Values.tls.secretName) | nindent 8 }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: state
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ quote .Values.persistence.size }} }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "tidegate.metadata" (list . $name) | nindent 2 }}
+  annotations: {{ toJson .Values.service.annotations }}
+spec:
+  {{- $defaults := eq .Values.service.type "ClusterIP" | ternary (dict) (dict "externalTrafficPolicy" "Local") }}
+  {{- merge (omit .Values.service "annotations") $defaults | toYaml | nindent 2 }}
+  selector:
+    {{- include "tidegate.componentSelector" $component | nindent 4 }}
+  ports:
+    - { name: dns-udp, port: 53, targetPort: dns-udp, protocol: UDP }
+    - { name: dns-tcp, port: 53, targetPort: dns-tcp, protocol: TCP }
+---
+{{ include "tidegate.disruptionBudget" $component }}
