@@ -2,8 +2,8 @@
 
 use crate::record::codec::{Field, RecordError, Wire, bad, mirror, parse, unset_if_default};
 use tidegate_domain::{
-    AreaLocations, ClassDemand, DnsName, DnsPlan, DnsServer, DnsZone, EarlierDemand, Edge, EdgeLocation, EdgeShare,
-    EdgeState, EdgeVerdict, EdgeWeight, Fleet, Ingress, NamePlan, NameStep, PlannedDemand, PublicAddress,
+    AreaLocations, ClassDemand, DnsName, DnsPlan, DnsServer, DnsZone, Edge, EdgeLocation, EdgeShare, EdgeState,
+    EdgeVerdict, EdgeWeight, Fleet, Ingress, NamePlan, NameStep, NameWait, PlannedDemand, PublicAddress,
 };
 use tidegate_proto::record as w;
 
@@ -20,10 +20,11 @@ mirror! {
     DnsPlan => w::DnsPlan { names, excluded_targets, recycling, demand }
     NamePlan => w::NamePlan { name, edges }
     EdgeShare => w::EdgeShare { edge, status, share as share_bps }
-    PlannedDemand => w::PlannedDemand { class, group, load as load_mrps, inherited as inherited_mrps }
-    EdgeState => w::EdgeState { targets, steps, earlier_demand }
+    PlannedDemand => w::PlannedDemand { class, group, load as load_mrps, inherited as inherited_mrps,
+        earlier as earlier_mrps, earlier_load as earlier_load_mrps }
+    EdgeState => w::EdgeState { targets, steps }
     NameStep => w::NameStep { name, at }
-    EarlierDemand => w::EarlierDemand { class, group, load as load_mrps }
+    NameWait => w::NameWait { name; reason }
     EdgeVerdict => w::EdgeVerdict { edge, health, since, eligible, agreeing, votes }
 }
 

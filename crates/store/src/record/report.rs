@@ -12,7 +12,7 @@ record! {
 }
 
 mirror! {
-    CycleReport => w::Report { splits, moves, alarms, pools }
+    CycleReport => w::Report { splits, moves, alarms, pools, name_waits }
     SplitReport => w::SplitReport { class, group, regions, waits }
     RegionReport => w::RegionReport { region, reasons; disposition }
     Move => w::Move { class, group, kind, share as share_bps; cause }

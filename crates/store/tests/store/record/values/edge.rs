@@ -93,6 +93,8 @@ impl Draw {
                 group: d.group(),
                 load: MilliRps(d.u64()),
                 inherited: MilliRps(d.u64()),
+                earlier: MilliRps(d.u64()),
+                earlier_load: MilliRps(d.u64()),
             }),
         }
     }
@@ -105,11 +107,6 @@ impl Draw {
                 recoveries: 0,
             }),
             steps: self.list(|d| NameStep { name: DnsNameIx(d.u16()), at: d.mono() }),
-            earlier_demand: self.list(|d| EarlierDemand {
-                class: d.class(),
-                group: d.group(),
-                load: MilliRps(d.u64()),
-            }),
         }
     }
     fn edge_verdict(&mut self) -> EdgeVerdict {
@@ -130,7 +127,8 @@ impl Draw {
             Alarm::NameFailsOpen { name: DnsNameIx(self.u16()) },
             Alarm::NameForbidden { name: DnsNameIx(self.u16()) },
         ];
-        let report = CycleReport { alarms, ..CycleReport::default() };
+        let name_waits = self.list(|d| NameWait { name: DnsNameIx(d.u16()), reason: d.reason() });
+        let report = CycleReport { alarms, name_waits, ..CycleReport::default() };
         CycleOutput { state, verdicts: Vec::new(), edge_verdicts: self.list(Draw::edge_verdict), report, wake: None }
     }
 }

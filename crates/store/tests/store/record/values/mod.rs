@@ -585,6 +585,7 @@ impl Draw {
                 _ => Alarm::PlanRefused { violation: d.text() },
             }),
             pools: Vec::new(),
+            name_waits: Vec::new(),
         }
     }
     pub(crate) fn input(&mut self) -> CycleInput {
