@@ -8,7 +8,7 @@ use tidegate_domain::{
     Bps, ClassIx, CostTerm, FeedFact, FeedReading, Fleet, GroupIx, MilliRps, Millis, PicoDollars, Quote, RegionIx,
     Wall, Weight, Workload, apportion,
 };
-use tidegate_planner::cost::{CostModel, InstancePrice, accept_reading};
+use tidegate_planner::cost::{CostModel, EdgeLoad, InstancePrice, accept_reading};
 
 /// Pairs of a tick and a value, which form a step function: each value applies from its tick on, and the first from
 /// tick 0.
@@ -248,7 +248,9 @@ impl<'a> MoveUnit<'a> {
         let class_demand = MilliRps((0..self.loads.len()).map(|g| load(g.into())).sum());
         let costing = CostModel { demand, class_demand, ..self.costing };
         let price = value_at(&market.prices[region.at()], tick).as_ref();
-        let hourly = costing.hourly(region, price, rtt);
+        let edge_load = |group: &GroupIx| EdgeLoad::of(costing.fleet, *group, MilliRps(load(*group)));
+        let edges: Vec<EdgeLoad> = self.groups.iter().filter_map(edge_load).collect();
+        let hourly = costing.hourly(region, price, rtt, &edges);
         Rate {
             cost: hourly.total().over(span),
             terms: CostTerm::ALL.map(|term| dollars(hourly[term]) * hours),

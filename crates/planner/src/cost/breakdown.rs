@@ -25,7 +25,7 @@ fn breakdown(evaluator: &CostContext, costs: &CostState, subject: &CostSubject) 
     let model = &subject.model;
     let first = subject.splits[0];
     let feasible = Feasible::of(evaluator, subject);
-    let hourly = |r: RegionIx| model.hourly(r, evaluator.prices[r.at()].as_ref(), evaluator.rtt(subject, r));
+    let hourly = |r: RegionIx| evaluator.hourly(subject, r);
     let current = mean(subject, hourly);
     let line = |region: RegionIx| CostLine {
         region,

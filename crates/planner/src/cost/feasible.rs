@@ -77,6 +77,8 @@ pub(super) struct CostSubject<'a> {
     /// Never empty.
     pub(super) splits: Vec<usize>,
     pub(super) model: super::CostModel<'a>,
+    /// One for each split whose client group declares its region.
+    pub(super) edges: Vec<super::EdgeLoad>,
     pub(super) current: Vec<Weight>,
 }
 

@@ -21,12 +21,14 @@ mod model;
 mod moves;
 mod padding;
 mod prices;
+#[cfg(test)]
+mod tests;
 mod tick;
 mod veto;
 mod work_function;
 
 pub use feasible::{LayoutProblem, LayoutProposal, LinearConstraint};
-pub use model::CostModel;
+pub use model::{CostModel, EdgeLoad};
 pub use moves::FLAP_WINDOW;
 
 pub use breakdown::breakdowns;
@@ -34,13 +36,13 @@ pub use prices::{InstancePrice, accept_reading};
 pub use veto::{MovePolicy, ProposedMove, RegionFacts};
 
 use crate::context::pods::{Assume, Load};
-use crate::context::{PlanQuery, PlanningContext, SplitMode};
+use crate::context::{PlanQuery, PlanningContext, SplitMode, active_demand};
 use crate::draft::ledger::{self, Ledger, weights};
 use crate::health::{self, HealthAssessment};
 use feasible::CostSubject;
 use std::borrow::Cow;
 use tidegate_domain::{
-    CostDecision, CostState, Economics, Fleet, GroupIx, MilliRps, Millis, Mono, Observations, PicoDollars,
+    CostDecision, CostState, CostTerms, Economics, Fleet, GroupIx, MilliRps, Millis, Mono, Observations, PicoDollars,
     PlannerState, PolicyMask, Quote, RegionIx, RttClass, VolumeSite, Wall, Weight, Workload,
 };
 
@@ -111,7 +113,9 @@ impl<'a> CostContext<'a> {
         let assessment = HealthAssessment::from_state(state);
         // A move starts the pods that it needs, so a region is not ruled out for having too few ready ones now.
         let assume = Assume::PodsStarted;
-        let cx = PlanningContext::build(PlanQuery { fleet, mask, state, view, health: &assessment, now, assume });
+        let demand = active_demand(state);
+        let query = PlanQuery { fleet, mask, state, view, health: &assessment, now, assume, demand };
+        let cx = PlanningContext::build(query);
         let mut prices = vec![None; cx.regions];
         let mut spare = vec![0; cx.regions];
         for pool in &economics.pools {
@@ -147,6 +151,7 @@ impl<'a> CostContext<'a> {
                 demand: self.demand(splits),
                 class_demand,
             },
+            edges: self.edge_loads(splits),
             current: self.current_weights(splits),
         };
         let together = if workload.single_site { all.len().max(1) } else { 1 };
@@ -155,6 +160,18 @@ impl<'a> CostContext<'a> {
 
     fn demand(&self, splits: &[usize]) -> MilliRps {
         MilliRps(splits.iter().fold(0, |sum, s| self.cx.demand[*s].saturating_add(sum)))
+    }
+
+    fn edge_loads(&self, splits: &[usize]) -> Vec<EdgeLoad> {
+        let cx = self.cx;
+        let edge_load = |split: &usize| EdgeLoad::of(cx.q.fleet, cx.group_of(*split), MilliRps(cx.demand[*split]));
+        splits.iter().filter_map(edge_load).collect()
+    }
+
+    /// The cost of an hour of the subject's whole load in `region`.
+    fn hourly(&self, subject: &CostSubject, region: RegionIx) -> CostTerms {
+        let price = self.prices[region.at()].as_ref();
+        subject.model.hourly(region, price, self.rtt(subject, region), &subject.edges)
     }
 
     /// The active weights of one split, or those of several combined in proportion to their demand.

@@ -6,7 +6,7 @@
 //! | Term | Per hour | Per move |
 //! |---|---|---|
 //! | Compute | Instances needed (demand ÷ `perInstance`) × the price of the region's mix of on-demand, spot and spare instances | |
-//! | Egress | Responses, at the month's volume tier, and traffic between zones | Copying the stored data (`volume`), at the rate between the two regions |
+//! | Egress | Responses to the edge's region and from there to clients, at the month's volume tier, and traffic between zones | Copying the stored data (`volume`), at the rate between the two regions |
 //! | NAT | Bytes, gateway and public addresses | That copy, if `behindNat` |
 //! | DNS | Queries | |
 //! | Replication | Bytes to each replica, and their CPU. A replica in the same region counts as in another zone | That CPU during the overlap |
@@ -20,7 +20,7 @@
 
 use super::prices::InstancePrice;
 use tidegate_domain::{
-    CostTerm, CostTerms, Economics, Fleet, GB, MilliRps, Millis, PicoDollars, RegionIx, Tariff, Workload,
+    CostTerm, CostTerms, Economics, Fleet, GB, GroupIx, MilliRps, Millis, PicoDollars, RegionIx, Tariff, Workload,
 };
 
 /// Hours in a billed month.
@@ -42,6 +42,22 @@ pub struct CostModel<'a> {
     pub class_demand: MilliRps,
 }
 
+/// The load that arrives through edges in one region.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EdgeLoad {
+    pub region: RegionIx,
+    pub load: MilliRps,
+}
+
+impl EdgeLoad {
+    /// `None` if the group declares no region.
+    #[must_use]
+    pub fn of(fleet: &Fleet, group: GroupIx, load: MilliRps) -> Option<Self> {
+        let edge = fleet.edge_of(group)?;
+        Some(Self { region: fleet.ingress.edges[edge.at()].region?, load })
+    }
+}
+
 /// The cost of sending data from one region to another.
 #[derive(Debug, Clone, Copy, Default)]
 struct TransferCost {
@@ -51,9 +67,15 @@ struct TransferCost {
 
 impl CostModel<'_> {
     /// The cost of one hour in `region`, whose instances cost `price`. If `price` is `None`, the region has no pool and
-    /// `cost_per_million` includes everything.
+    /// `cost_per_million` includes everything. `edges` are the parts of the demand whose edges' region is known.
     #[must_use]
-    pub fn hourly(&self, region: RegionIx, price: Option<&InstancePrice>, rtt: Option<Millis>) -> CostTerms {
+    pub fn hourly(
+        &self,
+        region: RegionIx,
+        price: Option<&InstancePrice>,
+        rtt: Option<Millis>,
+        edges: &[EdgeLoad],
+    ) -> CostTerms {
         let workload = self.workload;
         let mut terms = CostTerms::default();
         terms[CostTerm::Latency] = self.per_million(workload.latency_price.mul_div(rtt.unwrap_or_default().0, 1));
@@ -64,19 +86,16 @@ impl CostModel<'_> {
         terms[CostTerm::Compute] = self.instances(price.now());
         terms[CostTerm::Replication] = terms[CostTerm::Compute].share(workload.replication_cpu);
         terms[CostTerm::Carbon] = self.instances(self.economics.carbon_price.mul_div(price.carbon, TONNE));
+        terms[CostTerm::Egress] = self.monthly_responses(region, edges).mul_div(1, MONTH);
         let Some(tariff) = self.tariff(region) else { return terms };
-        // Bytes per hour: one milli-request per second is 3.6 requests per hour.
-        let bytes = |load: MilliRps, each: u64| load.0.saturating_mul(each).saturating_mul(36) / 10;
-        let monthly_bytes = bytes(self.class_demand, workload.response_bytes).saturating_mul(MONTH);
-        terms[CostTerm::Egress] = self.prorate(tiered(tariff, monthly_bytes)).mul_div(1, MONTH);
         let between_zones = tariff.between_zones.unwrap_or_default();
-        terms[CostTerm::Egress] += between_zones.mul_div(bytes(self.demand, workload.zone_bytes), GB);
+        terms[CostTerm::Egress] += between_zones.mul_div(hourly_bytes(self.demand, workload.zone_bytes), GB);
         terms[CostTerm::Dns] = self.per_million(tariff.dns_per_million.share(workload.dns_share));
         terms[CostTerm::Snapshots] = self.prorate(tariff.snapshot_per_gb.mul_div(workload.volume, GB * MONTH));
         let gateway = tariff.nat_hourly.mul_div(u64::from(workload.behind_nat || workload.nat_bytes > 0), 1);
         let addresses = tariff.address_hourly.mul_div(u64::from(workload.addresses), 1);
-        terms[CostTerm::Nat] =
-            tariff.nat_per_gb.mul_div(bytes(self.demand, workload.nat_bytes), GB) + self.prorate(gateway + addresses);
+        terms[CostTerm::Nat] = tariff.nat_per_gb.mul_div(hourly_bytes(self.demand, workload.nat_bytes), GB)
+            + self.prorate(gateway + addresses);
         for replica in &workload.replicas {
             let TransferCost { egress, nat } =
                 self.transfer_cost(region, *replica, workload.replication_bytes.saturating_mul(MONTH));
@@ -126,6 +145,28 @@ impl CostModel<'_> {
         instances + instances.share(self.workload.replication_cpu)
     }
 
+    /// A month's cost of sending the responses from `backend` to the clients.
+    ///
+    /// An edge in another region makes them leave twice: the backend's provider charges for the hop to the edge, and
+    /// the edge's provider for the way to the client. Load whose edges have no known region pays once, at the backend.
+    fn monthly_responses(&self, backend: RegionIx, edges: &[EdgeLoad]) -> PicoDollars {
+        let class_bytes = hourly_bytes(self.class_demand, self.workload.response_bytes).saturating_mul(MONTH);
+        let to_clients = |from: RegionIx| self.tariff(from).map_or(PicoDollars::ZERO, |t| tiered(t, class_bytes));
+        let mut cost = PicoDollars::ZERO;
+        let mut unlocated = self.demand;
+        for edge in edges {
+            let part = Self { demand: edge.load, ..*self };
+            cost += part.prorate(to_clients(edge.region));
+            if edge.region != backend {
+                // A response travels on the connection that the edge opened, so it passes no NAT gateway.
+                cost += part.transfer_cost(backend, edge.region, class_bytes).egress;
+            }
+            unlocated = MilliRps(unlocated.0.saturating_sub(edge.load.0));
+        }
+        let rest = Self { demand: unlocated, ..*self };
+        cost + rest.prorate(to_clients(backend))
+    }
+
     fn migration_cost(&self) -> PicoDollars {
         self.prorate(self.fleet.classes[self.workload.class.at()].migration_cost)
     }
@@ -162,6 +203,11 @@ impl CostModel<'_> {
         let nat = tariff.nat_per_gb.mul_div(if self.workload.behind_nat { bytes } else { 0 }, GB);
         TransferCost { egress: self.prorate(tiered(tariff, bytes)), nat: self.prorate(nat) }
     }
+}
+
+/// The bytes of an hour's requests, at `each` per request. One milli-request per second is 3.6 requests per hour.
+fn hourly_bytes(load: MilliRps, each: u64) -> u64 {
+    load.0.saturating_mul(each).saturating_mul(36) / 10
 }
 
 /// The cost of `bytes` in a month, on top of the account's base volume.

@@ -133,7 +133,7 @@ fn charge_spare_pods(evaluator: &CostContext, costs: &mut CostState, span: Milli
         let classes = &fleet.kubernetes.placements[placement.at()].classes;
         let Some(workload) = classes.iter().find_map(|class| economics.workload(*class)) else { continue };
         let model = CostModel { fleet, economics, workload, demand: load, class_demand: load };
-        let hourly = model.hourly(region, evaluator.prices[region.at()].as_ref(), None)[CostTerm::Compute];
+        let hourly = model.hourly(region, evaluator.prices[region.at()].as_ref(), None, &[])[CostTerm::Compute];
         costs.spent[fleet.classes[workload.class.at()].service.at()].running += hourly.over(span);
     }
 }
@@ -405,7 +405,7 @@ fn rates(evaluator: &CostContext, subject: &CostSubject, feasible: &Feasible) ->
         }
         let model = &subject.model;
         let price = evaluator.prices[region.at()].as_ref();
-        let terms = model.hourly(region, price, evaluator.rtt(subject, region));
+        let terms = evaluator.hourly(subject, region);
         HourlyRate {
             now: terms.total().min(HOURLY_MAX),
             billed: terms.billed(),
@@ -460,13 +460,13 @@ fn stay_reason(
 
 /// Regions sorted by what the busiest subject would cost there, with stale ones last.
 fn cheapest(evaluator: &CostContext, subjects: &[CostSubject]) -> Vec<RegionIx> {
-    let Some(model) = subjects.iter().map(|s| s.model).max_by_key(|c: &CostModel| c.demand) else {
+    let Some(busiest) = subjects.iter().max_by_key(|subject| subject.model.demand) else {
         return Vec::new();
     };
     let mut order: Vec<RegionIx> = evaluator.cx.all_regions().collect();
     order.sort_by_cached_key(|r| {
         let stale = evaluator.fresh_until(*r) <= evaluator.cx.q.view.wall;
-        (stale, model.hourly(*r, evaluator.prices[r.at()].as_ref(), None).total())
+        (stale, busiest.model.hourly(*r, evaluator.prices[r.at()].as_ref(), None, &busiest.edges).total())
     });
     order
 }

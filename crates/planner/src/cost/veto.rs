@@ -48,7 +48,7 @@ pub(super) fn veto(
     let model = &subject.model;
     let facts = |&Weight { region, share }: &Weight| {
         let price = evaluator.prices[region.at()];
-        let hourly = model.hourly(region, price.as_ref(), evaluator.rtt(subject, region)).total().share(share);
+        let hourly = evaluator.hourly(subject, region).total().share(share);
         let instance_price = price.map(|price| price.now());
         RegionFacts { region, share, instance_price, hourly, intensity: evaluator.intensity(region) }
     };
