@@ -2,8 +2,9 @@
 //!
 //! Every key is compared (see `facts`). Widenings, where traffic may be served somewhere new, are also listed
 //! separately for the operator to review: a larger permitted set, requests that get another class or service, a
-//! redirect, or a region, endpoint or client group in another jurisdiction.
+//! redirect, a DNS name that leads to more countries, or a region, endpoint or client group in another jurisdiction.
 
+mod names;
 mod reassigned;
 
 use crate::diagnostic::{Diagnostic, Severity};
@@ -107,6 +108,8 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
     }
     reassigned::compare_hosts(old, new, &mut change);
     reassigned::compare_endpoints(old, new, &mut change);
+    names::compare_names(old, new, &mut change);
+    names::compare_edge_addresses(old, new, &mut change);
     compare_sidecars(old, new, &mut change);
     compare_redirects(old, new, &mut change);
     change.abandoned_workers = abandoned_workers(old, new);

@@ -10,9 +10,14 @@ const PAYROLL: Files = files!("payroll": "clients.yaml", "places.yaml", "policy.
     "policy/residency_test.rego", "senses.yaml", "service.yaml");
 
 /// Each example's name and its files as (path, text).
-pub const EXAMPLES: [(&str, Files); 4] = [
+pub const EXAMPLES: [(&str, Files); 5] = [
     ("minimal", files!("minimal": "fleet.yaml")),
     ("payroll", PAYROLL),
+    (
+        "payroll-dns",
+        files!("payroll-dns": "clients.yaml", "dns.yaml", "places.yaml", "policy.yaml", "policy/residency.rego",
+            "policy/residency_test.rego", "senses.yaml", "service.yaml"),
+    ),
     (
         "payroll-kubernetes",
         files!("payroll-kubernetes": "clients.yaml", "kubernetes.yaml", "places.yaml", "policy.yaml",

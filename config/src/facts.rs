@@ -6,6 +6,7 @@
 //! fleet that does not use it keeps its revision.
 
 mod economics;
+mod ingress;
 mod kubernetes;
 mod proxies;
 
@@ -110,6 +111,7 @@ pub(crate) fn objects(fleet: &Fleet) -> Vec<Object> {
         vantages,
         references,
         groups,
+        ingress: own_ingress,
         rules: own_rules,
     } = fleet;
     let mut all = kubernetes::objects(kubernetes, fleet);
@@ -145,9 +147,13 @@ pub(crate) fn objects(fleet: &Fleet) -> Vec<Object> {
     }
     for ClientGroup { name, area, jurisdiction } in groups {
         let area = fleet.areas[area.at()].name.to_string();
-        let values = keys([("area", area), ("jurisdiction", jurisdiction.to_string())]);
-        all.push(Object::binary(format!("ClientGroup {name}"), values));
+        let binary_keys = keys([("area", area), ("jurisdiction", jurisdiction.to_string())]);
+        let edge = own_ingress.edge(name.as_str()).map(|edge| &own_ingress.edges[edge.at()]);
+        let text_keys = edge.map(|edge| ingress::edge(edge, fleet)).unwrap_or_default();
+        all.push(Object { name: format!("ClientGroup {name}"), binary_keys, text_keys });
     }
+    all.extend(own_ingress.names.iter().map(|own| ingress::name(own, fleet)));
+    all.extend(own_ingress.zones.iter().map(|own| ingress::zone(own, fleet)));
     all.push(Object::binary("Rules".to_owned(), rules(own_rules)));
     all
 }

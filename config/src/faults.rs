@@ -82,7 +82,7 @@ pub fn policy_faults(fleet: &Fleet, mask: &PolicyMask) -> Vec<Fault> {
     all
 }
 
-/// Warnings about what the policy's narrower permitted sets do to edges, redirects and unmatched requests.
+/// Warnings about what the policy's narrower permitted sets do to edges, DNS names, redirects and unmatched requests.
 #[must_use]
 pub fn policy_warnings(fleet: &Fleet, mask: &PolicyMask) -> Vec<Diagnostic> {
     let restricted = fleet.restricted(mask, &[]);
@@ -91,6 +91,7 @@ pub fn policy_warnings(fleet: &Fleet, mask: &PolicyMask) -> Vec<Diagnostic> {
         return all;
     }
     all.extend(denied_edges(fleet, &restricted, mask));
+    all.extend(names_without_edges(&restricted));
     let configured = faults(fleet, mask);
     for fault in faults(&restricted, mask).into_iter().filter(|fault| !fault.is_among(&configured)) {
         all.push(warning(format!("under the policy, {}", fault.what), &fault.hint));
@@ -146,6 +147,18 @@ fn denied_edges(fleet: &Fleet, restricted: &Fleet, mask: &PolicyMask) -> Vec<Dia
             let what =
                 format!("the edges of `{name}` refuse `{class}`, because the policy denies {country} ({reason})");
             all.push(warning(what, "send its clients to other edges, or let the policy allow one kind of move"));
+        }
+    }
+    all
+}
+
+/// One warning for each DNS name whose edges are all forbidden.
+fn names_without_edges(restricted: &Fleet) -> Vec<Diagnostic> {
+    let mut all = Vec::new();
+    for (index, name) in restricted.ingress.names.iter().enumerate() {
+        if !name.edges().any(|edge| restricted.is_eligible(index.into(), edge)) {
+            let what = format!("under the policy, `{}` has no permitted group, so it has no answer", name.name);
+            all.push(warning(what, "list a group in a country that the policy allows"));
         }
     }
     all

@@ -16,6 +16,7 @@ mod diagnostic;
 mod examples;
 mod facts;
 mod faults;
+mod hosts;
 mod lower;
 mod narrowing;
 mod parse;
@@ -71,8 +72,8 @@ pub struct Loaded {
     /// Those of `warnings` that are about files that were not read. A server cannot repeat them, because it never gets
     /// the files.
     pub skipped: Vec<Diagnostic>,
-    /// Warnings about plain text and unprotected class headers. A gateway or an encrypted network may already cover
-    /// them, so only `config check` shows them.
+    /// Warnings about plain text, unprotected class headers and hops that are not priced. The operator may have
+    /// covered or accepted them, so only `config check` shows them.
     pub exposures: Vec<Diagnostic>,
     pub tls_files: Vec<TlsFile>,
     /// Rego policy files as (path, text), sorted by path.

@@ -10,7 +10,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use std::sync::Arc;
 
 /// Every kind of document.
-const KINDS: [&str; 20] = [
+const KINDS: [&str; 22] = [
     "Provider",
     "Area",
     "Region",
@@ -30,6 +30,8 @@ const KINDS: [&str; 20] = [
     "Sidecar",
     "ControlPlane",
     "Cell",
+    "DnsName",
+    "DnsZone",
     "Fleet",
 ];
 
@@ -163,6 +165,8 @@ fn parse_kind(kind: &str, src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink)
         "Sidecar" => take(src, text, &mut raw.sidecars, sink),
         "ControlPlane" => take(src, text, &mut raw.control_planes, sink),
         "Cell" => take(src, text, &mut raw.cells, sink),
+        "DnsName" => take(src, text, &mut raw.dns_names, sink),
+        "DnsZone" => take(src, text, &mut raw.dns_zones, sink),
         "Fleet" => {
             let mut fleets: Vec<Doc<FleetSpec>> = Vec::new();
             let parsed = take(src, text, &mut fleets, sink);

@@ -1,11 +1,13 @@
 //! The file format as serde types, with the line number of every value. These types define the key names and the JSON
 //! schema's descriptions, and reject unknown keys. Semantic checks are in `lower`.
 
+mod dns;
 mod economics;
 mod fleet;
 mod kubernetes;
 mod proxies;
 
+pub(crate) use dns::{DnsNameSpec, DnsServerSpec, DnsZoneSpec, EdgeProbeSpec, GeographySpec};
 pub(crate) use economics::{BudgetSpec, EconomicsSpec, PoolSpec, RowSpec, TariffSpec, WorkloadSpec};
 pub(crate) use fleet::FleetSpec;
 pub(crate) use kubernetes::{ClusterSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec, VolumesSpec};
@@ -140,6 +142,8 @@ pub(crate) struct Raw {
     pub(crate) sidecars: Vec<Doc<SidecarSpec>>,
     pub(crate) control_planes: Vec<Doc<ControlPlaneSpec>>,
     pub(crate) cells: Vec<Doc<CellSpec>>,
+    pub(crate) dns_names: Vec<Doc<DnsNameSpec>>,
+    pub(crate) dns_zones: Vec<Doc<DnsZoneSpec>>,
     /// (kind, name) of documents that failed to parse. References to them are not reported as dangling. An empty kind
     /// or name is unknown, and could be any.
     pub(crate) broken: BTreeSet<(String, String)>,
@@ -450,6 +454,15 @@ pub(crate) struct ClientGroupSpec {
     pub(crate) area: At<String>,
     /// The country in which the edges terminate TLS.
     pub(crate) jurisdiction: At<String>,
+    /// The region that hosts the edges, as `provider/region`. It may be vantage-only. With it, a drain or loss of the
+    /// region includes the group, and the cost model prices the hop from a backend to the edges.
+    pub(crate) region: Option<At<String>>,
+    /// The public IP addresses at which clients reach the edges. Probers check each, and a DnsName can list the group.
+    pub(crate) addresses: Option<At<Vec<At<String>>>>,
+    /// The host name of a load balancer in front of the edges, instead of `addresses`.
+    pub(crate) hostname: Option<At<String>>,
+    /// How probers check the `addresses` or the `hostname`.
+    pub(crate) probe: Option<At<EdgeProbeSpec>>,
 }
 
 /// Safety rules, which also apply to operators. Omitted keys keep their defaults.

@@ -1,9 +1,9 @@
 //! The JSON schema of the configuration files, generated from the types that parse them.
 
 use crate::raw::{
-    AreaSpec, BudgetSpec, CellSpec, ClientGroupSpec, ClusterSpec, ControlPlaneSpec, EconomicsSpec, FleetSpec,
-    PlacementSpec, PolicySpec, PoolSpec, ProviderSpec, ReferenceSpec, RegionSpec, RulesSpec, ServiceSpec, SidecarSpec,
-    TariffSpec, VantageSpec, WorkloadSpec,
+    AreaSpec, BudgetSpec, CellSpec, ClientGroupSpec, ClusterSpec, ControlPlaneSpec, DnsNameSpec, DnsZoneSpec,
+    EconomicsSpec, FleetSpec, PlacementSpec, PolicySpec, PoolSpec, ProviderSpec, ReferenceSpec, RegionSpec, RulesSpec,
+    ServiceSpec, SidecarSpec, TariffSpec, VantageSpec, WorkloadSpec,
 };
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
@@ -33,6 +33,8 @@ pub fn json_schema() -> Value {
         ("Sidecar", generator.subschema_for::<SidecarSpec>()),
         ("ControlPlane", generator.subschema_for::<ControlPlaneSpec>()),
         ("Cell", generator.subschema_for::<CellSpec>()),
+        ("DnsName", generator.subschema_for::<DnsNameSpec>()),
+        ("DnsZone", generator.subschema_for::<DnsZoneSpec>()),
         ("Fleet", generator.subschema_for::<FleetSpec>()),
     ];
     let mut definitions = Value::Object(generator.take_definitions(true));
@@ -75,6 +77,7 @@ fn document(kind: &str, spec: &Value, definitions: &Value) -> Value {
         "Region" | "Pool" | "Workload" => format!("^{part}/{part}$"),
         // A Placement is named after the class that it serves, but a worker has a plain name.
         "Placement" => format!("^{part}(/{part})?$"),
+        "DnsName" | "DnsZone" => "^[a-z0-9][a-z0-9.-]{0,252}$".to_owned(),
         _ => format!("^{part}$"),
     };
     json!({

@@ -4,6 +4,7 @@ mod aliases;
 mod cells;
 mod corpus;
 mod defaults;
+mod dns;
 mod economics;
 mod files;
 mod fleet;

@@ -48,7 +48,9 @@ pub(super) fn listener(settings: &ListenerSettings, keys: &mut PresentKeys) {
         max_header_kib,
         headers_timeout,
         idle_timeout,
+        health_port,
     } = settings;
+    keys.value("healthPort", *health_port);
     keys.value("protocol", tcp.then_some("TCP")).value("accessLog", access_log.as_ref());
     keys.value(
         "trustedHops",

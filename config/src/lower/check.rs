@@ -24,6 +24,7 @@ pub(super) fn check_fleet(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     }
     endpoints(built, sink);
     references(raw, built, sink);
+    super::delegation::check(raw, &built.fleet, sink);
     if !built.incomplete {
         vantages(raw, &built.fleet, sink);
         super::api::check_detectable(raw, built, sink);
@@ -31,6 +32,7 @@ pub(super) fn check_fleet(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
         super::upstream::check_address_ranges(raw, built, sink);
         super::upstream::check_tls_names(raw, built, sink);
         super::routes::check_residency(raw, built, sink);
+        super::dns_names::check_residency(raw, &built.fleet, sink);
         demand(built, sink);
     }
 }
@@ -158,15 +160,20 @@ fn redirect_port(listener: &Listener) -> Option<u16> {
     listener.settings.tls.as_ref().and_then(|tls| tls.redirect_port)
 }
 
-/// A port that both listeners would bind, counting their redirect ports.
+/// Every port that a listener binds.
+fn bound_ports(listener: &Listener) -> Vec<u16> {
+    [Some(listener.port), redirect_port(listener), listener.settings.health_port].into_iter().flatten().collect()
+}
+
+/// A port that both listeners would bind.
 fn clashing_port(first: &Listener, second: &Listener) -> Option<u16> {
     let is_wildcard = |listener: &Listener| matches!(listener.address.as_str(), "0.0.0.0" | "::");
     let addresses_overlap = first.address == second.address || is_wildcard(first) || is_wildcard(second);
     if !addresses_overlap {
         return None;
     }
-    let mut first_ports = std::iter::once(first.port).chain(redirect_port(first));
-    first_ports.find(|port| *port == second.port || Some(*port) == redirect_port(second))
+    let second_ports = bound_ports(second);
+    bound_ports(first).into_iter().find(|port| second_ports.contains(port))
 }
 
 /// Checks each pair of services. Listeners with different names must not clash, and those with the same name are one
@@ -179,6 +186,10 @@ fn listeners(built: &PartialFleet, sink: &mut Sink) {
         if redirect_port(second) == Some(second.port) {
             error(position, ".tls.redirectPort", "it is the listener's own port".to_owned(), "choose another", sink);
         }
+        let health_port = second.settings.health_port;
+        if health_port.is_some_and(|port| port == second.port || Some(port) == redirect_port(second)) {
+            error(position, ".healthPort", "the listener already uses this port".to_owned(), "choose another", sink);
+        }
         for earlier in &services[..i] {
             let first = &earlier.listener;
             let other = &earlier.name;
@@ -186,7 +197,11 @@ fn listeners(built: &PartialFleet, sink: &mut Sink) {
             if *name != second.name {
                 if let Some(port) = clashing_port(first, second) {
                     let what = format!("port {port} is already used by listener `{name}` of service `{other}`");
-                    error(position, ".port", what, "use the same listener name to share it, or another port", sink);
+                    if health_port == Some(port) {
+                        error(position, ".healthPort", what, "choose another", sink);
+                    } else {
+                        error(position, ".port", what, "use the same listener name to share it, or another port", sink);
+                    }
                 }
             } else if (address, *port) != (&second.address, second.port) {
                 let what = format!("listener `{name}` is at {address}:{port} in service `{other}`");

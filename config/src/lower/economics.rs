@@ -292,6 +292,22 @@ fn budget(doc: &Doc<BudgetSpec>, service: ServiceIx, sink: &mut Sink) -> Budget 
 }
 
 /// Warns about missing prices, which would make a region look cheaper than the others.
+/// Warns about each client group that serves a class with priced responses, but declares no region.
+pub(super) fn warn_unpriced_hops(raw: &Raw, economics: &Economics, fleet: &Fleet, sink: &mut Sink) {
+    for (index, doc) in raw.groups.iter().enumerate().filter(|(_, doc)| doc.spec.region.is_none()) {
+        let is_affected =
+            |workload: &Workload| workload.response_bytes > 0 && fleet.permits_group(workload.class, index.into());
+        if economics.workloads.iter().any(is_affected) {
+            let what = format!(
+                "`{}` has no region, so the hop from a backend to its edges is not priced, and a move to another cloud \
+                 looks cheaper than it is",
+                doc.name.value
+            );
+            sink.warn(&doc.src, doc.name.line, "spec.region", what, "name the region that hosts the edges");
+        }
+    }
+}
+
 fn warn_missing_prices(doc: &Doc<EconomicsSpec>, economics: &Economics, fleet: &Fleet, sink: &mut Sink) {
     let mut warn = |what: String, hint| sink.warn(&doc.src, doc.name.line, "name", what, hint);
     if economics.workloads.is_empty() {
@@ -314,7 +330,9 @@ fn warn_missing_prices(doc: &Doc<EconomicsSpec>, economics: &Economics, fleet: &
         let what = "no tariff has a price for `betweenZones`, so that traffic would count as free";
         warn(what.to_owned(), "use a newer edition in `tariffs`, or declare the price in a Tariff");
     }
-    let unpriced = regions().filter(|(p, r)| !economics.tariffs.is_empty() && economics.tariff(*p, *r).is_none());
+    let edge_regions = fleet.ingress.edges.iter().filter_map(|edge| edge.region);
+    let senders = regions().chain(edge_regions.map(|region| (fleet.provider_of(region), region)));
+    let unpriced = senders.filter(|(p, r)| !economics.tariffs.is_empty() && economics.tariff(*p, *r).is_none());
     for provider in unpriced.map(|(provider, _)| provider).collect::<BTreeSet<_>>() {
         let name = &fleet.providers[provider.at()].name;
         let what = format!("`{name}` has no tariff, so its data transfer would count as free");

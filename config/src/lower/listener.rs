@@ -14,7 +14,8 @@ pub(super) fn lower(doc: &Doc<ServiceSpec>, built: &mut PartialFleet, sink: &mut
     let spec = &doc.spec.listener;
     let address = ip_address(&spec.address, src, "spec.listener.address", sink);
     let nested_lines = [(".name", spec.name.line), (".address", spec.address.line), (".port", spec.port.line)];
-    let nested_lines = nested_lines.map(|(key, line)| (key.to_owned(), line)).to_vec();
+    let mut nested_lines = nested_lines.map(|(key, line)| (key.to_owned(), line)).to_vec();
+    nested_lines.extend(spec.health_port.as_ref().map(|number| (".healthPort".to_owned(), number.line)));
     built.listener_at.push(SourcePosition {
         src: src.clone(),
         line: spec.name.line,
@@ -69,6 +70,7 @@ fn settings(spec: &ListenerSpec, src: &Src, sink: &mut Sink) -> ListenerSettings
         max_header_kib,
         headers_timeout: positive_duration(spec.headers_timeout.as_ref(), src, &key("headersTimeout"), sink),
         idle_timeout: positive_duration(spec.idle_timeout.as_ref(), src, &key("idleTimeout"), sink),
+        health_port: spec.health_port.as_ref().map(|number| port(number, src, &key("healthPort"), sink)),
     }
 }
 

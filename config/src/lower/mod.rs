@@ -6,7 +6,11 @@ mod cells;
 mod check;
 mod control_plane;
 mod countries;
+mod delegation;
+mod dns_names;
+mod dns_zones;
 mod economics;
+mod edges;
 mod kubernetes;
 mod listener;
 mod location;
@@ -140,6 +144,8 @@ fn last_of<'a>(raw: &'a Raw, kind: &str) -> Option<(&'a Src, usize)> {
         "Vantage" => last(&raw.vantages),
         "Reference" => last(&raw.references),
         "ClientGroup" => last(&raw.groups),
+        "DnsName" => last(&raw.dns_names),
+        "DnsZone" => last(&raw.dns_zones),
         _ => last(&raw.services),
     }
 }
@@ -172,6 +178,8 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> Lowe
     sort(&mut raw.sidecars, "Sidecar", sink);
     sort(&mut raw.control_planes, "ControlPlane", sink);
     sort(&mut raw.cells, "Cell", sink);
+    sort(&mut raw.dns_names, "DnsName", sink);
+    sort(&mut raw.dns_zones, "DnsZone", sink);
     bounds(&raw, sink);
     let tables = Tables {
         providers: Table::new("Provider", names(&raw.providers), &raw),
@@ -184,6 +192,9 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> Lowe
     service::lower(&raw, &tables, &mut built, sink);
     kubernetes::lower(&raw, &tables, &mut built, sink);
     sidecars::lower(&raw, &mut built, sink);
+    built.fleet.ingress.edges = edges::lower(&raw, &tables, &built, sink);
+    built.fleet.ingress.names = dns_names::lower(&raw, &tables, &built, sink);
+    built.fleet.ingress.zones = dns_zones::lower(&raw, &tables, sink);
     built.fleet.control_plane = control_plane::lower(&raw, &tables, sink);
     built.fleet.cells = cells::lower(&raw, &tables, &built, sink);
     built.fleet.rules = rules::lower(&raw, sink);
@@ -193,6 +204,9 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> Lowe
     }
     let policy = policy::lower(&raw, sink);
     let (economics, tariffs) = economics::lower(&raw, &tables, &built, sink).unzip();
+    if let Some(economics) = &economics {
+        economics::warn_unpriced_hops(&raw, economics, &built.fleet, exposures);
+    }
     Lowered { fleet: Fleet { economics, ..built.fleet }, policy, tariffs: tariffs.unwrap_or_default() }
 }
 
@@ -224,7 +238,7 @@ fn sort<S>(docs: &mut Vec<Doc<S>>, kind: &str, sink: &mut Sink) {
 fn bounds(raw: &Raw, sink: &mut Sink) {
     let classes = raw.services.iter().map(|s| s.spec.declared_classes().len().max(1)).sum();
     let endpoints = raw.services.iter().filter_map(|s| Some(s.spec.endpoints.as_ref()?.value.len())).sum();
-    let counts: [(&str, usize, usize); 10] = [
+    let counts: [(&str, usize, usize); 12] = [
         ("Provider", raw.providers.len(), DOCUMENTS_MAX),
         ("Area", raw.areas.len(), DOCUMENTS_MAX),
         ("Region", raw.regions.len(), DOCUMENTS_MAX),
@@ -232,6 +246,8 @@ fn bounds(raw: &Raw, sink: &mut Sink) {
         ("Reference", raw.references.len(), DOCUMENTS_MAX),
         ("ClientGroup", raw.groups.len(), DOCUMENTS_MAX),
         ("Cluster", raw.clusters.len(), DOCUMENTS_MAX),
+        ("DnsName", raw.dns_names.len(), DOCUMENTS_MAX),
+        ("DnsZone", raw.dns_zones.len(), DOCUMENTS_MAX),
         ("Service", raw.services.len(), ENTRIES_MAX),
         ("residency class", classes, ENTRIES_MAX),
         ("endpoint", endpoints, ENTRIES_MAX),

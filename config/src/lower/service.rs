@@ -18,10 +18,15 @@ use tidegate_domain::{
 };
 
 /// Health check defaults. They detect a dead endpoint in about a second.
-const INTERVAL: Millis = Millis(500);
-const TIMEOUT: Millis = Millis(1_000);
-const UNHEALTHY_AFTER: u8 = 2;
-const HEALTHY_AFTER: u8 = 3;
+const TIMING: ProbeTiming = ProbeTiming { interval: Millis(500), timeout: Millis(1_000) };
+pub(super) const UNHEALTHY_AFTER: u8 = 2;
+pub(super) const HEALTHY_AFTER: u8 = 3;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ProbeTiming {
+    pub(super) interval: Millis,
+    pub(super) timeout: Millis,
+}
 
 pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: &mut Sink) {
     // A service that failed to parse is not converted. Its lack of endpoints is still reported, so that the operator
@@ -136,42 +141,51 @@ fn optional_duration(stated: Option<&At<DurationText>>, key: &str, src: &Src, si
     is_valid.then_some(duration)
 }
 
-/// Returns the interval and timeout. Enforces the probers' limits: if one check breaks them, probers reject their whole
-/// target list.
-fn probe_timing(spec: &HealthCheckSpec, src: &Src, sink: &mut Sink) -> (Millis, Millis) {
-    let stated_interval = optional_duration(spec.interval.as_ref(), "spec.healthCheck.interval", src, sink);
-    let stated_timeout = optional_duration(spec.timeout.as_ref(), "spec.healthCheck.timeout", src, sink);
+/// Parses the `interval` and `timeout` under `parent_key`. Enforces the probers' limits: if one check breaks them,
+/// probers reject their whole target list.
+pub(super) fn probe_timing(
+    interval_text: Option<&At<DurationText>>,
+    timeout_text: Option<&At<DurationText>>,
+    defaults: ProbeTiming,
+    parent_key: &str,
+    src: &Src,
+    sink: &mut Sink,
+) -> ProbeTiming {
+    let interval_key = &format!("{parent_key}.interval");
+    let timeout_key = &format!("{parent_key}.timeout");
+    let stated_interval = optional_duration(interval_text, interval_key, src, sink);
+    let stated_timeout = optional_duration(timeout_text, timeout_key, src, sink);
     // The timeout may be at most twice the interval. If only one of them is stated, the plain default of the other
     // could break that rule, so an omitted interval grows to half the timeout, and an omitted timeout shrinks to twice
     // the interval.
     let half_timeout = Millis(stated_timeout.map_or(0, |timeout| timeout.0.div_ceil(2)));
-    let interval = stated_interval.unwrap_or(half_timeout.clamp(INTERVAL, HealthCheck::INTERVAL_MAX));
-    let timeout = stated_timeout.unwrap_or(TIMEOUT.min(Millis(interval.0 * 2)));
-    let interval_line = spec.interval.as_ref().map_or(NO_LINE, |text| text.line);
-    let timeout_line = spec.timeout.as_ref().map_or(NO_LINE, |text| text.line);
+    let interval = stated_interval.unwrap_or(half_timeout.clamp(defaults.interval, HealthCheck::INTERVAL_MAX));
+    let timeout = stated_timeout.unwrap_or(defaults.timeout.min(Millis(interval.0 * 2)));
+    let interval_line = interval_text.map_or(NO_LINE, |text| text.line);
+    let timeout_line = timeout_text.map_or(NO_LINE, |text| text.line);
     if stated_interval.is_some_and(|t| t < HealthCheck::INTERVAL_MIN) {
         let hint = format!("write {} or more", HealthCheck::INTERVAL_MIN);
         let what = format!("an interval of {interval} would flood the endpoint with probes");
-        sink.error(src, interval_line, "spec.healthCheck.interval", what, &hint);
+        sink.error(src, interval_line, interval_key, what, &hint);
     } else if interval > HealthCheck::INTERVAL_MAX {
         let hint = format!("write {} or less", HealthCheck::INTERVAL_MAX);
         let what = format!("an interval of {interval} is too long to detect an outage");
-        sink.error(src, interval_line, "spec.healthCheck.interval", what, &hint);
+        sink.error(src, interval_line, interval_key, what, &hint);
     }
-    let key = "spec.healthCheck.timeout";
     if stated_timeout == Some(Millis(0)) {
-        sink.error(src, timeout_line, key, "a timeout of 0 fails every probe", "write a duration above 0");
+        sink.error(src, timeout_line, timeout_key, "a timeout of 0 fails every probe", "write a duration above 0");
     } else if stated_timeout.is_some_and(|t| t < HealthCheck::TIMEOUT_MIN) {
         let hint = format!("write {} or more", HealthCheck::TIMEOUT_MIN);
-        sink.error(src, timeout_line, key, format!("{timeout} is too short for any network"), &hint);
+        sink.error(src, timeout_line, timeout_key, format!("{timeout} is too short for any network"), &hint);
     } else if timeout > HealthCheck::TIMEOUT_MAX {
         let hint = format!("write {} or less", HealthCheck::TIMEOUT_MAX);
-        sink.error(src, timeout_line, key, format!("a timeout of {timeout} is too long to detect an outage"), &hint);
+        let what = format!("a timeout of {timeout} is too long to detect an outage");
+        sink.error(src, timeout_line, timeout_key, what, &hint);
     } else if timeout.0 > interval.0.saturating_mul(2) && interval >= HealthCheck::INTERVAL_MIN {
         let what = format!("{timeout} is more than twice the interval of {interval}: probes would pile up");
-        sink.error(src, timeout_line, key, what, "lower the timeout or raise the interval");
+        sink.error(src, timeout_line, timeout_key, what, "lower the timeout or raise the interval");
     }
-    (interval, timeout)
+    ProbeTiming { interval, timeout }
 }
 
 fn http(spec: &HttpSpec, src: &Src, sink: &mut Sink) -> CheckKind {
@@ -216,7 +230,8 @@ fn health_check(stated: Option<&At<HealthCheckSpec>>, src: &Src, sink: &mut Sink
     let default = At { value: HealthCheckSpec { tcp: Some(tcp_check), ..Default::default() }, line: NO_LINE };
     let At { value: spec, line } = stated.unwrap_or(&default);
     let key = |field: &str| format!("spec.healthCheck.{field}");
-    let (interval, timeout) = probe_timing(spec, src, sink);
+    let ProbeTiming { interval, timeout } =
+        probe_timing(spec.interval.as_ref(), spec.timeout.as_ref(), TIMING, "spec.healthCheck", src, sink);
     let mut count = |stated: &Option<At<u8>>, field| {
         let count = stated.as_ref()?;
         if count.value == 0 {

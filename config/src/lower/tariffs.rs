@@ -115,7 +115,11 @@ pub(super) fn lower(
     // A fleet on an older edition is warned below if the newest one has a regional price that it would miss.
     let newest =
         if table.is_empty() || edition.value == TARIFF_EDITION { Vec::new() } else { shipped(TARIFF_EDITION, sink) };
-    for (at, region) in fleet.regions.iter().enumerate().filter(|(_, region)| !region.vantage_only) {
+    let hosts_edges = |region: usize| fleet.ingress.edges.iter().any(|edge| edge.region == Some(region.into()));
+    for (at, region) in fleet.regions.iter().enumerate() {
+        if region.vantage_only && !hosts_edges(at) {
+            continue;
+        }
         let name = region.name.to_string();
         let provider = region.name.provider.as_str();
         let at = RegionIx::from(at);

@@ -4,6 +4,8 @@ use super::countries::{hint_for, is_country};
 use crate::diagnostic::{Sink, Src};
 use crate::raw::{At, DurationText};
 use crate::units::{self, Expected};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use tidegate_domain::{Jurisdiction, Millis};
 
 pub(crate) use tidegate_domain::redirect::covers;
@@ -60,7 +62,7 @@ pub(crate) fn country(text: &At<String>, src: &Src, key: &str, sink: &mut Sink) 
 
 /// Whether `text` is an IP address or a host name (RFC 1123).
 pub(crate) fn is_host(text: &str) -> bool {
-    if text.parse::<std::net::IpAddr>().is_ok() {
+    if text.parse::<IpAddr>().is_ok() {
         return true;
     }
     let label = |l: &str| {
@@ -72,6 +74,40 @@ pub(crate) fn is_host(text: &str) -> bool {
     // An all-digit last label indicates a mistyped IP address.
     let numeric = text.rsplit('.').next().is_some_and(|l| l.bytes().all(|b| b.is_ascii_digit()));
     text.len() <= 253 && text.split('.').all(label) && !numeric
+}
+
+/// Whether `text` is a host name in lower case and without a final dot.
+pub(crate) fn is_dns_name(text: &str) -> bool {
+    is_host(text) && text.parse::<IpAddr>().is_err() && !text.bytes().any(|b| b.is_ascii_uppercase())
+}
+
+/// Returns a DNS name as written, reporting an invalid one.
+pub(crate) fn dns_name(text: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> String {
+    if !is_dns_name(&text.value) {
+        let hint = "write a host name in lower case, without `*` or a final dot";
+        sink.error(src, text.line, key, format!("`{}` is not a valid DNS name", text.value), hint);
+    }
+    text.value.clone()
+}
+
+/// Parses addresses that DNS answers give to clients, and sorts them. Invalid ones are reported and left out.
+pub(crate) fn public_addresses(texts: &[At<String>], src: &Src, key: &str, sink: &mut Sink) -> Vec<IpAddr> {
+    let mut addresses = BTreeSet::new();
+    for (i, At { value: text, line }) in texts.iter().enumerate() {
+        let key = format!("{key}[{i}]");
+        let Ok(address) = text.parse::<IpAddr>() else {
+            let hint = "write an IPv4 or IPv6 address, without a port";
+            sink.error(src, *line, &key, format!("`{text}` is not an IP address"), hint);
+            continue;
+        };
+        let address = address.to_canonical();
+        if address.is_unspecified() || address.is_multicast() {
+            sink.error(src, *line, &key, format!("clients cannot connect to `{text}`"), "write the public address");
+        } else if !addresses.insert(address) {
+            sink.error(src, *line, &key, format!("`{text}` is listed twice"), "remove one of them");
+        }
+    }
+    addresses.into_iter().collect()
 }
 
 /// `host:port` with a port above 0.

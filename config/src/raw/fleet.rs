@@ -1,8 +1,8 @@
 //! The `Fleet` document, a short form of several documents.
 
 use super::{
-    AreaSpec, At, ClientGroupSpec, ClusterSpec, Doc, EconomicsSpec, PlacementSpec, ProviderSpec, Raw, RegionSpec,
-    ServiceSpec, VantageSpec,
+    AreaSpec, At, ClientGroupSpec, ClusterSpec, DnsNameSpec, DnsZoneSpec, Doc, EconomicsSpec, PlacementSpec,
+    ProviderSpec, Raw, RegionSpec, ServiceSpec, VantageSpec,
 };
 use crate::diagnostic::Src;
 use schemars::JsonSchema;
@@ -29,6 +29,10 @@ pub(crate) struct FleetSpec {
     clusters: BTreeMap<String, At<ClusterSpec>>,
     /// Placement documents by name.
     placements: BTreeMap<String, At<PlacementSpec>>,
+    /// DnsName documents by name.
+    dns_names: BTreeMap<String, At<DnsNameSpec>>,
+    /// DnsZone documents by name.
+    dns_zones: BTreeMap<String, At<DnsZoneSpec>>,
     /// The `spec` of the Economics document.
     economics: Option<At<EconomicsSpec>>,
 }
@@ -47,6 +51,8 @@ impl FleetSpec {
         add(self.services, src, "services", &mut raw.services);
         add(self.clusters, src, "clusters", &mut raw.clusters);
         add(self.placements, src, "placements", &mut raw.placements);
+        add(self.dns_names, src, "dnsNames", &mut raw.dns_names);
+        add(self.dns_zones, src, "dnsZones", &mut raw.dns_zones);
         raw.economics.extend(self.economics.map(|At { value: spec, line }| Doc {
             src: entry(src, "economics"),
             name: At { value: "economics".to_owned(), line },

@@ -32,6 +32,9 @@ pub(crate) struct ListenerSpec {
     pub(crate) headers_timeout: Option<At<DurationText>>,
     /// How long a client's connection may stay unused. Defaults to 1h.
     pub(crate) idle_timeout: Option<At<DurationText>>,
+    /// A port on which edges answer only the health URLs, in plain HTTP. Probers and DNS providers need it if the
+    /// listener relays TCP, or requires a client certificate or the PROXY protocol.
+    pub(crate) health_port: Option<At<u16>>,
 }
 
 /// What a listener's clients speak.

@@ -1,0 +1,1 @@
+../payroll/policy.yaml

@@ -1,0 +1,85 @@
+//! Finds the services that receive a host's requests, and the classes that those requests can get.
+//!
+//! DNS sees only the host, and no port, header, token or path. A name may therefore lead only to edges that are
+//! permitted for all of these classes. The rules are those of the module `selection` in `tidegate-translate`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::redirect::covers;
+use tidegate_domain::{Class, ClassIx, ClassMatch, DnsName, Fleet, Name, Service, ServiceIx};
+
+/// The services that receive requests for `host`, in fleet order: on each listener, the one with the most specific
+/// domain.
+pub(crate) fn receiving_services(fleet: &Fleet, host: &str) -> Vec<ServiceIx> {
+    let mut by_listener: BTreeMap<&Name, BTreeMap<usize, ServiceIx>> = BTreeMap::new();
+    for (index, service) in fleet.services.iter().enumerate() {
+        for domain in service.domains.iter().filter(|domain| covers(domain, host)) {
+            // An exact domain beats a wildcard, and a longer wildcard beats a shorter one.
+            let specificity = if domain.starts_with('*') { domain.len() } else { usize::MAX };
+            by_listener.entry(&service.listener.name).or_default().insert(specificity, index.into());
+        }
+    }
+    let most_specific = by_listener.values().filter_map(|services| services.values().next_back());
+    let mut services: Vec<ServiceIx> = most_specific.copied().collect();
+    services.sort();
+    services
+}
+
+/// The classes as which requests for `host` can be served, sorted.
+pub(crate) fn selectable_classes(fleet: &Fleet, host: &str) -> Vec<ClassIx> {
+    let mut all = BTreeSet::new();
+    for service in receiving_services(fleet, host) {
+        for class in own_classes(fleet, service, host) {
+            all.insert(class);
+            all.extend(backend_classes(fleet, class));
+        }
+    }
+    all.into_iter().collect()
+}
+
+/// The classes that the name's host can select, but that its `classes` leave out.
+pub(crate) fn omitted_classes(fleet: &Fleet, name: &DnsName) -> Vec<ClassIx> {
+    let mut classes = selectable_classes(fleet, &name.host);
+    classes.retain(|class| !name.classes.contains(class));
+    classes
+}
+
+/// The classes of one service that requests for `host` can get.
+fn own_classes(fleet: &Fleet, index: ServiceIx, host: &str) -> Vec<ClassIx> {
+    let service = &fleet.services[index.at()];
+    let is_selected_by_host = |class: &ClassIx| match &fleet.classes[class.at()].matched_by {
+        ClassMatch::Host(selected) => selected.eq_ignore_ascii_case(host),
+        _ => false,
+    };
+    let mut classes = service.classes.clone();
+    classes.retain(|class| is_selectable_at_any_host(service, &fleet.classes[class.at()]));
+    match service.classes.iter().copied().find(is_selected_by_host) {
+        // A request that selects a second class gets the stricter of the two, and is refused if neither is.
+        Some(by_host) => {
+            classes.retain(|class| fleet.is_class_within(*class, by_host));
+            classes.push(by_host);
+        }
+        None => classes.extend(fleet.fallback_class(index)),
+    }
+    classes
+}
+
+fn is_selectable_at_any_host(service: &Service, class: &Class) -> bool {
+    match class.matched_by {
+        ClassMatch::Host(_) => false,
+        // A listener that trusts no hop accepts the header from nobody.
+        ClassMatch::Header { .. } => {
+            service.listener.settings.trusted_hops.as_ref().is_none_or(|hops| !hops.ranges.is_empty())
+        }
+        ClassMatch::PathPrefix(_) | ClassMatch::ClientCertificate(_) | ClassMatch::Claim { .. } | ClassMatch::All => {
+            true
+        }
+    }
+}
+
+/// The classes of other services to which routes pass requests of `class`.
+fn backend_classes(fleet: &Fleet, class: ClassIx) -> Vec<ClassIx> {
+    let own = &fleet.classes[class.at()];
+    let routes = &fleet.services[own.service.at()].routes;
+    let backends = routes.iter().filter_map(|route| fleet.service(route.options.backend.as_ref()?));
+    backends.filter_map(|backend| fleet.class_of(backend, own.name.as_str())).collect()
+}
