@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 /// Interval between attempts of `check --wait`.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The interval after an attempt that sent DNS queries, which go to other people's servers.
+/// The interval after an attempt that sent DNS queries, which go to third-party servers.
 const DNS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of hosts that are checked at a time.
 const CONCURRENT_HOSTS: usize = 4;

@@ -121,7 +121,7 @@ fn dns_shows_shares_votes_and_a_rejected_table() {
 }
 
 #[test]
-fn fleet_without_names_is_told_so() {
+fn fleet_without_names_gets_a_message_instead_of_tables() {
     assert_shows(&run_with(Dns::default(), "dns"), &["no DNS names"]);
     assert_shows(&run_with(Dns::default(), "dns records"), &["nothing to create"]);
 }
