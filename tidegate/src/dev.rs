@@ -20,7 +20,7 @@ use report::Report;
 use state::State;
 use std::path::PathBuf;
 use std::time::Duration;
-use tidegate_api::{Done, Edges, Members, ReloadRequest, Splits, Status};
+use tidegate_api::{Dns, Done, Edges, Members, ReloadRequest, Splits, Status};
 use tidegate_config::Loaded;
 use tidegate_domain::Fleet;
 use tokio::time::{Instant, sleep};
@@ -64,7 +64,7 @@ pub(crate) async fn dev(global: &Global, args: &Dev) -> Result<u8, Failure> {
     }
     let loaded = config::load(&args.dir)?;
     config::bundle(&loaded)?;
-    children::check_installed()?;
+    children::check_installed(&loaded.fleet)?;
     let state = State::open(&args.dir, args.state_dir.as_deref())?;
     let layout = Layout::choose(&loaded.fleet, args)?;
     let mut children = Children::new(state.path("logs"));
@@ -84,7 +84,13 @@ impl Session<'_> {
         eprintln!("Starting the fleet in {} ...", self.args.dir.display());
         let client = self.state.client(self.layout.api)?;
         self.start_server(children, &client).await?;
-        self.start_probers_and_edges(children)?;
+        self.start_edges(children)?;
+        // Probers would find an edge down while it starts, and its clients would then return only in steps.
+        if self.fleet().ingress.target_count() > 0 {
+            wait_until(children, async || self.edges_serve(&client).await).await?;
+        }
+        self.start_probers(children)?;
+        self.start_dns_servers(children)?;
         wait_until(children, async || self.is_ready(&client).await).await?;
         let splits: Splits = client.get("/v1/splits").await?;
         let context = self.state.register(self.layout.api);
@@ -154,13 +160,18 @@ impl Session<'_> {
         Ok(())
     }
 
-    fn start_probers_and_edges(&self, children: &mut Children) -> Result<(), Failure> {
+    fn start_probers(&self, children: &mut Children) -> Result<(), Failure> {
         let server = ("--server", format!("http://{}", self.layout.xds));
         for (name, gossip) in &self.layout.vantages {
             let keyring = ("--keyring", self.file(state::KEYRING));
             let flags = [("--name", name.clone()), ("--gossip", gossip.to_string()), keyring, server.clone()];
             children.start(Role::Prober, name, Some(*gossip), &flags)?;
         }
+        Ok(())
+    }
+
+    fn start_edges(&self, children: &mut Children) -> Result<(), Failure> {
+        let server = ("--server", format!("http://{}", self.layout.xds));
         // Routes saved by an earlier run may name listeners that this run has not moved to loopback.
         let _ = std::fs::remove_dir_all(self.state.path("edges"));
         for edge in &self.layout.edges {
@@ -180,7 +191,21 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Succeeds once every prober reports and every edge serves the current plan. The error names what is missing.
+    fn start_dns_servers(&self, children: &mut Children) -> Result<(), Failure> {
+        for (name, address) in &self.layout.dns_servers {
+            let flags = [
+                ("--name", name.clone()),
+                ("--listen", address.to_string()),
+                ("--state-dir", self.file(&format!("dns/{name}"))),
+                ("--server", format!("http://{}", self.layout.xds)),
+            ];
+            children.start(Role::Dns, name, Some(*address), &flags)?;
+        }
+        Ok(())
+    }
+
+    /// Succeeds once every prober reports, and every edge and DNS server serves the current plan. The error names what
+    /// is missing.
     async fn is_ready(&self, client: &Client) -> Result<(), String> {
         let members: Members = client.get("/v1/members").await.map_err(|failure| failure.message)?;
         for (name, _) in &self.layout.vantages {
@@ -188,6 +213,11 @@ impl Session<'_> {
                 return Err(format!("prober {name} does not report"));
             }
         }
+        self.edges_serve(client).await?;
+        self.dns_servers_serve(client).await
+    }
+
+    async fn edges_serve(&self, client: &Client) -> Result<(), String> {
         let edges: Edges = client.get("/v1/edges").await.map_err(|failure| failure.message)?;
         for edge in &self.layout.edges {
             let line = edges.edges.iter().find(|line| line.node == edge.group);
@@ -198,6 +228,17 @@ impl Session<'_> {
             }
         }
         Ok(())
+    }
+
+    async fn dns_servers_serve(&self, client: &Client) -> Result<(), String> {
+        if self.layout.dns_servers.is_empty() {
+            return Ok(());
+        }
+        let dns: Dns = client.get("/v1/dns").await.map_err(|failure| failure.message)?;
+        match dns.servers.iter().find(|line| line.state != "synced") {
+            Some(line) => Err(format!("DNS server {} is {}", line.name, line.state)),
+            None => Ok(()),
+        }
     }
 
     fn fleet(&self) -> &Fleet {

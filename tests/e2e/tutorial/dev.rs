@@ -6,9 +6,24 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::PermissionsExt;
-use tidegate_e2e::{skip, until_true};
+use std::time::Duration;
+use tidegate_e2e::{skip, until, until_true};
+use tokio::net::UdpSocket;
 
 const FLEET: &str = "fleet/fleet.yaml";
+const DNS: &str = "\
+apiVersion: tidegate/v1
+kind: DnsName
+name: www.gslb.test
+spec: { groups: [{ edge: 1 }, { reserve: 1 }] }
+---
+apiVersion: tidegate/v1
+kind: DnsZone
+name: gslb.test
+spec: { servers: [{ name: dns-1, host: ns1.gslb.test, addresses: [127.0.0.1] }] }
+";
+/// A query for the A records of `www.gslb.test`, without EDNS.
+const QUERY: &[u8] = b"\0\x01\0\0\0\x01\0\0\0\0\0\0\x03www\x04gslb\x04test\0\0\x01\0\x01";
 
 fn report(user: &User) -> Result<Value> {
     Ok(serde_json::from_str(&user.read("fleet/.tidegate/dev.json")?)?)
@@ -83,5 +98,45 @@ async fn dev_survives_edits_and_crashes_and_leaves_no_child() -> Result<()> {
     dev.signal(Signal::SIGTERM)?;
     ensure!(dev.wait_for_exit(TIMEOUT).await?.success() && pids(&second, None).into_iter().all(has_exited));
     ensure!(report(&user).is_err() && !user.run("tidegate context list").await?.contains("dev"));
+    Ok(())
+}
+
+/// Waits until the DNS server at `server` answers [`QUERY`] with `address`.
+async fn until_resolves(server: &str, address: Ipv4Addr) -> Result<()> {
+    until(&format!("the name leads to {address}"), TIMEOUT, || async {
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        socket.send_to(QUERY, server).await?;
+        let mut buffer = [0; 512];
+        let length = tokio::time::timeout(Duration::from_secs(1), socket.recv(&mut buffer)).await??;
+        // The address is the end of the response's only record.
+        let response = &buffer[..length];
+        ensure!(response.ends_with(&address.octets()), "{response:?}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn dev_starts_a_dns_server_that_leads_to_its_live_proxies() -> Result<()> {
+    let user = User::new()?;
+    user.run(&format!("tidegate init fleet --yes --port {}", user.port)).await?;
+    let groups =
+        "    reserve: { area: main, jurisdiction: NL, addresses: [127.0.0.3] }\n    edge: { addresses: [127.0.0.2],";
+    user.write(FLEET, &user.read(FLEET)?.replace("    edge: {", groups))?;
+    user.write("fleet/dns.yaml", DNS)?;
+    let dev = user.start("tidegate dev fleet --api-port 0").await?;
+    let started = report(&user)?;
+    ensure!(started["listeners"]["edge"]["public"] == format!("127.0.0.2:{}", user.port), "{started}");
+    let processes = started["processes"].as_array().context("no processes")?;
+    let process = |name: &str| processes.iter().find(|line| line["name"] == name).context(name.to_owned());
+    let server = process("dns-1")?["address"].as_str().context("no address")?;
+    let dig = format!("dig +short @{} www.gslb.test", server.replace(':', " -p "));
+    ensure!(dev.printed().contains(&dig), "{}", dev.printed());
+
+    until_resolves(server, Ipv4Addr::new(127, 0, 0, 2)).await?;
+    let proxy = &process("edge")?["pid"];
+    user.run(&format!("kill -STOP {proxy}")).await?;
+    until_resolves(server, Ipv4Addr::new(127, 0, 0, 3)).await?;
+    user.run(&format!("kill -CONT {proxy}")).await?;
     Ok(())
 }

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use std::{env, io};
+use tidegate_domain::Fleet;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,6 +30,7 @@ pub(super) enum Role {
     Server,
     Prober,
     Edge,
+    Dns,
     Backend,
 }
 
@@ -38,6 +40,7 @@ impl Role {
             Self::Server => "xds-server",
             Self::Prober => "health-prober",
             Self::Edge => "edge-proxy",
+            Self::Dns => "dns-server",
             Self::Backend => "sample-backend",
         }
     }
@@ -169,8 +172,12 @@ impl Child {
     }
 }
 
-pub(super) fn check_installed() -> Result<(), Failure> {
-    [Role::Server, Role::Prober, Role::Edge].into_iter().try_for_each(|role| find(role.program()).map(drop))
+pub(super) fn check_installed(fleet: &Fleet) -> Result<(), Failure> {
+    let mut roles = vec![Role::Server, Role::Prober, Role::Edge];
+    if !fleet.ingress.zones.is_empty() {
+        roles.push(Role::Dns);
+    }
+    roles.into_iter().try_for_each(|role| find(role.program()).map(drop))
 }
 
 /// Finds a program beside this one, where it has the same version, or else on PATH.
@@ -180,7 +187,7 @@ fn find(program: &str) -> Result<PathBuf, Failure> {
     let mut candidates = beside.into_iter().chain(env::split_paths(&path).map(|dir| dir.join(program)));
     candidates.find(|file| file.is_file() && access(file, AccessFlags::X_OK).is_ok()).ok_or_else(|| {
         let install = "install the Tidegate package, or run `cargo install --locked --git URL \
-                       xds-server health-prober edge-proxy`";
+                       xds-server health-prober edge-proxy dns-server`";
         Failure::new(format!("{program} is neither beside this program nor on PATH"), install)
     })
 }

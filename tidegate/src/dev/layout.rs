@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
-use tidegate_domain::{Endpoint, Fleet, UpstreamProtocol, Vantage};
+use tidegate_domain::{EdgeLocation, Endpoint, Fleet, PublicAddress, UpstreamProtocol, Vantage};
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 const API_PORT: u16 = 8400;
@@ -17,6 +17,8 @@ pub(super) struct Layout {
     pub(super) gossip: SocketAddr,
     pub(super) vantages: Vec<(String, SocketAddr)>,
     pub(super) edges: Vec<Edge>,
+    /// The instances of `dns-server` that the zones list, by name.
+    pub(super) dns_servers: BTreeMap<String, SocketAddr>,
     /// Sample backends and their regions.
     pub(super) backends: Vec<(SocketAddr, String)>,
 }
@@ -34,6 +36,15 @@ pub(super) struct Listener {
     pub(super) is_moved: bool,
 }
 
+/// Where an edge's listeners go.
+#[derive(Clone, Copy)]
+enum ListenerPlacement {
+    Configured,
+    /// The configured ports, on the loopback address that the group declares, so that probers and DNS answers reach it.
+    OwnAddress(IpAddr),
+    FreePorts,
+}
+
 /// Holds each address until all are chosen, so that none is chosen twice.
 #[derive(Default)]
 struct Reservations(Vec<TcpListener>);
@@ -46,7 +57,7 @@ impl Reservations {
         address
     }
 
-    /// Gossip uses one port for both TCP and UDP.
+    /// Gossip and DNS use one port for both TCP and UDP.
     fn take_gossip(&mut self, address: SocketAddr) -> io::Result<SocketAddr> {
         let tcp_address = self.take(address)?;
         UdpSocket::bind(tcp_address)?.local_addr()
@@ -62,13 +73,7 @@ impl Layout {
     pub(super) fn choose(fleet: &Fleet, args: &Dev) -> Result<Self, Failure> {
         let mut ports = Reservations::default();
         let vantages = fleet.vantages.iter().map(|vantage| gossip(vantage, &mut ports)).collect::<Result<_, _>>()?;
-        let mut edges = Vec::new();
-        for (i, group) in fleet.groups.iter().enumerate() {
-            // Only one edge can have the configured ports.
-            let on_free_ports = args.free_ports || i > 0;
-            let listeners = listeners(fleet, on_free_ports, &mut ports)?;
-            edges.push(Edge { group: group.name.to_string(), admin: ports.any()?, listeners });
-        }
+        let edges = edges(fleet, args, &mut ports)?;
         let backends = if args.no_backends {
             Vec::new()
         } else {
@@ -81,8 +86,57 @@ impl Layout {
             None if args.free_ports => ports.any()?,
             None => ports.take((LOCALHOST, API_PORT).into()).or_else(|_| ports.any())?,
         };
-        Ok(Self { api, xds: ports.any()?, gossip: ports.any()?, vantages, edges, backends })
+        let mut dns_servers = BTreeMap::new();
+        for server in fleet.ingress.zones.iter().flat_map(|zone| &zone.servers) {
+            dns_servers.insert(server.name.to_string(), ports.any()?);
+        }
+        Ok(Self { api, xds: ports.any()?, gossip: ports.any()?, vantages, edges, dns_servers, backends })
     }
+}
+
+fn edges(fleet: &Fleet, args: &Dev, ports: &mut Reservations) -> Result<Vec<Edge>, Failure> {
+    let mut declared = fleet.ingress.edges.iter().filter_map(|edge| edge.public.as_ref());
+    let has_own_addresses = declared.any(|public| loopback_address(public).is_some());
+    let mut edges = Vec::new();
+    for (i, group) in fleet.groups.iter().enumerate() {
+        let public = fleet.edge_of(i.into()).and_then(|edge| fleet.ingress.edges[edge.at()].public.as_ref());
+        let placement = match public.and_then(loopback_address) {
+            _ if args.free_ports => ListenerPlacement::FreePorts,
+            Some(ip) => ListenerPlacement::OwnAddress(ip),
+            // Only one edge can have the configured address, and a group may have declared that as its own.
+            None if i == 0 && !has_own_addresses => ListenerPlacement::Configured,
+            None => ListenerPlacement::FreePorts,
+        };
+        let listeners = listeners(fleet, placement, ports)?;
+        let edge = Edge { group: group.name.to_string(), admin: ports.any()?, listeners };
+        if let Some(public) = public {
+            warn_if_not_probed(&edge, public);
+        }
+        edges.push(edge);
+    }
+    Ok(edges)
+}
+
+fn loopback_address(public: &PublicAddress) -> Option<IpAddr> {
+    match &public.location {
+        EdgeLocation::Addresses(addresses) => addresses.iter().copied().find(IpAddr::is_loopback),
+        EdgeLocation::Hostname(_) => None,
+    }
+}
+
+/// Probers check the address that a group declares, so their verdict is about this proxy only if it listens there.
+fn warn_if_not_probed(edge: &Edge, public: &PublicAddress) {
+    let probed = loopback_address(public).map(|ip| SocketAddr::new(ip, public.port));
+    if edge.listeners.iter().any(|listener| Some(listener.address) == probed) {
+        return;
+    }
+    eprintln!(
+        "Probers check {} on port {} of {}, which is not the proxy that `dev` starts. To change that, give the group an \
+         address such as 127.0.0.2 and omit --free-ports.",
+        edge.group,
+        public.port,
+        public.location.hosts().join(", ")
+    );
 }
 
 fn gossip(Vantage { name, gossip, .. }: &Vantage, ports: &mut Reservations) -> Result<(String, SocketAddr), Failure> {
@@ -97,7 +151,7 @@ fn gossip(Vantage { name, gossip, .. }: &Vantage, ports: &mut Reservations) -> R
     Ok((name.to_string(), ports.take_gossip(address).map_err(taken)?))
 }
 
-fn listeners(fleet: &Fleet, on_free_ports: bool, ports: &mut Reservations) -> Result<Vec<Listener>, Failure> {
+fn listeners(fleet: &Fleet, placement: ListenerPlacement, ports: &mut Reservations) -> Result<Vec<Listener>, Failure> {
     let mut configured = BTreeMap::new();
     for listener in fleet.services.iter().map(|service| &service.listener) {
         let ip = listener.address.parse::<IpAddr>().ok().filter(IpAddr::is_loopback);
@@ -105,16 +159,28 @@ fn listeners(fleet: &Fleet, on_free_ports: bool, ports: &mut Reservations) -> Re
         if let Some(port) = listener.settings.tls.as_ref().and_then(|tls| tls.redirect_port) {
             configured.insert(format!("{}/redirect", listener.name), (ip, port));
         }
+        if let Some(port) = listener.settings.health_port {
+            configured.insert(format!("{}/health", listener.name), (ip, port));
+        }
     }
     let mut listeners = Vec::new();
     for (name, (ip, port)) in configured {
-        let wanted = SocketAddr::new(ip.unwrap_or(LOCALHOST), port);
+        let wanted = match placement {
+            ListenerPlacement::OwnAddress(own) => SocketAddr::new(own, port),
+            ListenerPlacement::Configured | ListenerPlacement::FreePorts => {
+                SocketAddr::new(ip.unwrap_or(LOCALHOST), port)
+            }
+        };
         let taken = |error| {
             let what = format!("cannot listen on {wanted} for listener `{name}`: {error}");
             Failure::new(what, "pass --free-ports, or change the listener's `port`")
         };
-        let address = if on_free_ports { ports.any()? } else { ports.take(wanted).map_err(taken)? };
-        listeners.push(Listener { name, address, is_moved: on_free_ports || ip.is_none() });
+        let address = match placement {
+            ListenerPlacement::FreePorts => ports.any()?,
+            ListenerPlacement::Configured | ListenerPlacement::OwnAddress(_) => ports.take(wanted).map_err(taken)?,
+        };
+        let is_moved = Some(address.ip()) != ip || address.port() != port;
+        listeners.push(Listener { name, address, is_moved });
     }
     Ok(listeners)
 }

@@ -93,6 +93,9 @@ impl Report {
         }
         let dir = shell_word(&session.args.dir.display().to_string());
         out!("  {command} config apply {dir} --reason test   # after you edit the fleet\n");
+        if let Some(dig) = dig(fleet, &session.layout) {
+            out!("To see where a DNS name leads:\n\n  {dig}\n  {command} dns\n");
+        }
         if !fleet.kubernetes.clusters.is_empty() {
             out!("Pods get traffic once their cluster's agent runs:\n");
             for cluster in &fleet.kubernetes.clusters {
@@ -144,6 +147,15 @@ impl Report {
         let host = domain.map(|domain| format!("-H 'Host: {}' ", domain.replace('*', "www"))).unwrap_or_default();
         (!service.listener.settings.tcp).then(|| format!("curl {host}{url}://{address}/"))
     }
+}
+
+/// A query for the first name that a `dns-server` answers.
+fn dig(fleet: &Fleet, layout: &Layout) -> Option<String> {
+    fleet.ingress.names.iter().enumerate().find_map(|(i, name)| {
+        let server = fleet.ingress.zone_of(i.into())?.servers.first()?;
+        let address = layout.dns_servers.get(server.name.as_str())?;
+        Some(format!("dig +short @{} -p {} {}", address.ip(), address.port(), name.name))
+    })
 }
 
 /// The served split whose class has the most endpoints to choose from, which makes the best example of a failover.
