@@ -133,7 +133,7 @@ fn all_errors_are_reported_at_once() {
         (SERVICE, "region: azure/eastus", "region: outside/frankfurt"),
     ]);
     let expected = [
-        "clients.yaml:11: spec.zoneless: unknown key `zoneless`; use one of `area`, `jurisdiction`",
+        "clients.yaml:11: spec.zoneless: unknown key `zoneless`; use one of `addresses`, `area`, `hostname`",
         "spec.capacity: a region with a capacity of 0 can serve no traffic",
         "spec.rings: the first ring does not contain `asia` itself",
         "spec.capacity: cannot parse `120 requests`; write a load such as `200 rps`, three decimals at most",

@@ -16,7 +16,7 @@ pub(super) fn compare_names(old: &Fleet, new: &Fleet, change: &mut Change) {
         let newly_omitted: Vec<&str> = omitted_after.difference(&omitted_before).map(String::as_str).collect();
         if !newly_omitted.is_empty() {
             change.widenings.push(format!(
-                "{}: `classes` leaves out {}, whose requests to `{}` may now reach an edge in any of the name's countries",
+                "{}: `classes` leaves out {}, whose requests to `{}` may now reach any of the name's edges",
                 name.name,
                 newly_omitted.join(", "),
                 name.host

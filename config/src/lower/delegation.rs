@@ -73,7 +73,7 @@ fn check_server_hosts(doc: &Doc<DnsZoneSpec>, zone: &DnsZone, ingress: &Ingress,
 }
 
 fn warn_without_redundancy(doc: &Doc<DnsZoneSpec>, zone: &DnsZone, fleet: &Fleet, sink: &mut Sink) {
-    // `None` stands for a server without a region, which may be in any provider.
+    // A server without a region gives `None`, because it may be in any provider.
     let providers: BTreeSet<_> =
         zone.servers.iter().map(|server| server.region.map(|region| fleet.provider_of(region))).collect();
     let what = if zone.servers.len() == 1 {

@@ -98,7 +98,7 @@ fn each_edge_is_charged_for_its_own_part_of_the_load() {
         EdgeLoad { region: AWS_FRANKFURT, load: MilliRps(LOAD.0 / 2) },
         EdgeLoad { region: OWN_RACK, load: MilliRps(LOAD.0 / 4) },
     ];
-    // Through Frankfurt: 1,800 GB × ($0.06 + $0.08) = $252. Through the rack: 900 GB × $0.06 = $54. The last quarter has
-    // no known edge: 900 GB × $0.06 = $54.
+    // Through Frankfurt: 1,800 GB × ($0.06 + $0.08) = $252. Through the rack: 900 GB × $0.06 = $54. The last quarter
+    // has no known edge: 900 GB × $0.06 = $54.
     assert_eq!(egress(GCP, &edges), cents(36_000));
 }
