@@ -622,7 +622,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "The DNS server {{ $labels.instance }} has no table"
-          description: It answers every query with SERVFAIL, so resolvers depend on the zone's other servers.
+          description: It has no zone to answer for, so resolvers depend on the zone's other servers.
           runbook: docs/runbooks/dns-server-no-table.md
       - alert: TidegateDnsTableNotSaved
         expr: increase(tidegate_dns_save_failures_total[10m]) > 0

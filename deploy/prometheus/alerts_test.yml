@@ -1333,7 +1333,7 @@ tests:
           - exp_labels: { instance: "d1", severity: "page" }
             exp_annotations:
               summary: "The DNS server d1 has no table"
-              description: "It answers every query with SERVFAIL, so resolvers depend on the zone's other servers."
+              description: "It has no zone to answer for, so resolvers depend on the zone's other servers."
               runbook: 'docs/runbooks/dns-server-no-table.md'
   - name: TidegateDnsTableNotSaved fires
     interval: 5s

@@ -131,8 +131,8 @@ fn warn_if_not_probed(edge: &Edge, public: &PublicAddress) {
         return;
     }
     eprintln!(
-        "Probers check {} on port {} of {}, which is not the proxy that `dev` starts. To change that, give the group an \
-         address such as 127.0.0.2 and omit --free-ports.",
+        "Probers check {} on port {} of {}, which is not the proxy that `dev` starts. To change that, give the group \
+         an address such as 127.0.0.2 and omit --free-ports.",
         edge.group,
         public.port,
         public.location.hosts().join(", ")

@@ -159,8 +159,8 @@ impl Session {
         Some(table)
     }
 
-    /// A heartbeat with a leader stops the instance from acting on its own probes. So it is sent only while the leader's
-    /// decisions reach the instance through this stream.
+    /// A heartbeat with a leader stops the instance from acting on its own probes. So it is sent only while the
+    /// leader's decisions reach the instance through this stream.
     fn heartbeat(&self) -> DnsHeartbeat {
         let leader = (self.feed.read_leader)();
         let generation = self.publications.borrow().as_ref().map_or(0, |publication| publication.generation);
@@ -189,7 +189,7 @@ impl Session {
         Ok(())
     }
 
-    /// Passes the state of all streams on. The lock is held meanwhile, so that an older list never replaces a newer one.
+    /// Reports the state of all streams. It holds their lock, so that an older list never replaces a newer one.
     fn report(&self) {
         let streams = lock(&self.feed.streams);
         self.feed.peers.report(streams.slowest());
