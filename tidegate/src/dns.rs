@@ -112,7 +112,7 @@ pub(crate) async fn explain(
     name: &str,
 ) -> Result<u8, Failure> {
     // The name becomes a part of a URL's path, where `/`, `?` or `..` would select something else.
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.*".contains(c);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if !name.chars().all(is_allowed) || !name.chars().any(|c| c.is_ascii_alphanumeric()) {
         return Err(Failure::usage(format!("`{name}` is not a DNS name"), "`tidegate dns` lists the names and hosts"));
     }

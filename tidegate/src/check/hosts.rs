@@ -100,8 +100,7 @@ pub(super) async fn check(
 async fn follow(lookup: Lookup, dns: &Dns, host: &str, findings: &mut Findings) -> Seen {
     let mut seen = Seen::default();
     let mut done: BTreeSet<String> = dns.edges.iter().filter_map(|edge| edge.hostname.clone()).collect();
-    // A wildcard is queried through a name that it matches.
-    let mut owner = host.replacen('*', "tidegate-check", 1);
+    let mut owner = host.to_owned();
     for _ in 0..NAMES_MAX {
         query_name(lookup, &owner, &mut seen).await;
         done.insert(owner);
