@@ -65,6 +65,9 @@ pub struct PlannedDemand {
     pub earlier: MilliRps,
     /// The load that was measured at that time, or `earlier` if none was.
     pub earlier_load: MilliRps,
+    /// `load` ignores measurements. They lag while clients move, and counting those clients at both ends would shed
+    /// requests.
+    pub is_estimate: bool,
 }
 
 impl EdgeStatus {

@@ -52,6 +52,8 @@ impl Fleet {
     fn named_countries(&self) -> BTreeSet<Jurisdiction> {
         let mut countries: BTreeSet<Jurisdiction> = self.regions.iter().map(|region| region.jurisdiction).collect();
         countries.extend(self.groups.iter().map(|group| group.jurisdiction));
+        // A cell's fleet lacks the other cells' groups, but its DNS names still lead to them.
+        countries.extend(self.ingress.edges.iter().map(|edge| edge.jurisdiction));
         for class in &self.classes {
             if let Permitted::Only(listed) = &class.permitted {
                 countries.extend(listed);
