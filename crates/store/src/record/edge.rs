@@ -21,7 +21,7 @@ mirror! {
     NamePlan => w::NamePlan { name, edges }
     EdgeShare => w::EdgeShare { edge, status, share as share_bps }
     PlannedDemand => w::PlannedDemand { class, group, load as load_mrps, inherited as inherited_mrps,
-        earlier as earlier_mrps, earlier_load as earlier_load_mrps }
+        earlier as earlier_mrps, earlier_load as earlier_load_mrps, is_estimate }
     EdgeState => w::EdgeState { targets, steps }
     NameStep => w::NameStep { name, at }
     NameWait => w::NameWait { name; reason }

@@ -95,6 +95,7 @@ impl Draw {
                 inherited: MilliRps(d.u64()),
                 earlier: MilliRps(d.u64()),
                 earlier_load: MilliRps(d.u64()),
+                is_estimate: d.bit(),
             }),
         }
     }
