@@ -85,10 +85,10 @@ fn unknown_name(all: &api::Dns, name: &str) -> HttpError {
 
 fn describe_serving(line: &api::DnsNameLine) -> String {
     let server = match &line.zone {
-        Some(zone) => format!("dns-server answers for it in the zone {zone}"),
-        None => format!("a DNS provider answers for it, and must poll {SERVE_PATH}/{} at each edge", line.name),
+        Some(zone) => format!("dns-server answers for the zone {zone}"),
+        None => format!("the DNS provider must poll {SERVE_PATH}/{} at each edge", line.name),
     };
-    format!("clients of {} use it for {}; {server}", line.host, line.classes.join(", "))
+    format!("Clients ask for {}, and {server}", line.host)
 }
 
 /// The planner's reasons for a name's shares, and the alarms and drains that concern the name.

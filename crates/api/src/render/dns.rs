@@ -136,10 +136,10 @@ fn edge_line(
 
 fn vote_summary(verdict: &EdgeVerdict) -> String {
     let eligible = counted(usize::from(verdict.eligible), "eligible prober");
-    if verdict.health == Health::Unknown {
-        format!("no quorum among {eligible}")
-    } else {
-        format!("seen by {} of {eligible}", verdict.agreeing)
+    match verdict.health {
+        Health::Unknown => format!("no quorum among {eligible}"),
+        Health::Down if verdict.agreeing == 0 => "it has not passed its checks for long enough".to_owned(),
+        Health::Healthy | Health::Degraded | Health::Down => format!("seen by {} of {eligible}", verdict.agreeing),
     }
 }
 
