@@ -41,7 +41,7 @@ fn print_status(s: &Status) {
     }
     out!("automation   safety {} · economic {}", switch(&s.automation_safety), switch(&s.automation_economic));
     out!("waiting for  {}", listed(&s.waits, "nothing"));
-    let scope = if s.dns.is_some() { "with the edges in it" } else { "if the edges survive" };
+    let scope = if s.dns.is_some() { "with the edges declared there" } else { "if the edges survive" };
     let protected = format!("nothing: there is a plan for losing any one provider or region, {scope}");
     out!("unprotected  {}", listed(&s.unprotected, &protected));
     out!("alarms       {}", listed(&s.alarms, "none"));

@@ -134,7 +134,8 @@ function Unprotected() {
           <List items={unprotected.map(gap)} size={20} />
         ) : (
           <Empty title="Nothing">
-            The fleet can lose any one provider or region, {dns ? "with the edges in it" : "if the edges survive"}.
+            The fleet can lose any one provider or region,{" "}
+            {dns ? "with the edges declared there" : "if the edges survive"}.
           </Empty>
         )
       }
