@@ -27,7 +27,8 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Run scenarios. The default is `payroll-kubernetes`: a region fails, prices jump, and pods and traffic move.
+    /// Run scenarios. By default, a cloud dies with its edge (`edge-lost`). Then a region fails, prices jump, and pods
+    /// and traffic move (`payroll-kubernetes`).
     Demo(DemoArgs),
     /// Recompute a run's summary from its raw files.
     VerifyRun {
@@ -86,7 +87,7 @@ struct DemoArgs {
     /// Keep running afterwards and print commands to try.
     #[arg(long)]
     stay: bool,
-    /// Do not fail if `volume-move` misses its time target, as it may on a shared machine.
+    /// Do not fail if `volume-move` or `edge-lost` misses its time target, as it may on a shared machine.
     #[arg(long)]
     untimed: bool,
     /// Print only the results, without the timeline.
@@ -207,6 +208,7 @@ fn read_spec<T: DeserializeOwned>(path: &Path) -> Result<T> {
 fn demo_options(mut demo: DemoArgs) -> DemoOptions {
     let short = demo.short || demo.anchor || demo.links.is_some() || demo.rate.is_some() || demo.failure_mode.is_some();
     if demo.scenarios.is_empty() && !demo.all && !short {
+        demo.scenarios.push(crate::demo::edge_lost::EDGE_LOST.to_owned());
         demo.scenarios.push(crate::pod_scenarios::payroll::PAYROLL_KUBERNETES.to_owned());
     }
     let keep_runs = demo.runs.is_some();
@@ -253,7 +255,7 @@ mod tests {
             Subcommands::Demo(demo) => demo_options(demo).scenarios,
             other => panic!("{other:?}"),
         };
-        assert_eq!(scenarios(&["--stay"]), ["payroll-kubernetes"]);
+        assert_eq!(scenarios(&["--stay"]), ["edge-lost", "payroll-kubernetes"]);
         assert_eq!(scenarios(&["--story", "gray"]), ["gray"]);
         assert_eq!(scenarios(&["--scenario", "gray"]), ["gray"]);
         for flag in ["--short", "--anchor", "--all", "--rate=50"] {

@@ -11,10 +11,12 @@
 //! - `edge`: the proxy's CPU and memory, compared with Envoy, nginx and haproxy.
 //! - `xds`: the server's CPU and memory with many streams.
 //! - `cells`: partitions between cells, and the takeover of a lock.
+//! - `dns`: moving clients off a dead or drained edge, and `dns-server` compared with gdnsd.
 
 mod cells;
 mod chaos;
 mod detection;
+mod dns;
 mod edge;
 mod kubernetes;
 mod latency;
@@ -51,12 +53,13 @@ const BENCH_SCENARIOS: [&str; 6] =
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct BenchOptions {
     /// `failover`, `stories`, `latency`, `outlive`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`,
-    /// `xds` or `cells`.
+    /// `xds`, `cells` or `dns`.
     name: String,
     /// Number of repetitions. `failover` and `stories`: runs per scenario (default 20 and 3). `detection`: kills per
     /// loss rate (12). `outlive`: provider outages, rotating through four failure modes (20). `promotion`: instance
     /// kills (20); other faults and Patroni get a fraction of that. `mysql` and `cells`: runs per fault (5).
     /// `latency`: outages (3). `kubernetes`: samples per row (3). `edge` and `xds`: interleaved rounds (7 and 21).
+    /// `dns`: outages of each kind, and interleaved rounds (3).
     #[arg(long)]
     runs: Option<u32>,
     /// Keep each run's raw files in a subdirectory of this one, for `verify-run`. `chaos` keeps the logs of failed
@@ -74,8 +77,9 @@ pub(crate) struct BenchOptions {
     targets: PathBuf,
     /// Run only this section; may be repeated. For `outlive`: `server-in-dead-cloud`, `driver-killed`,
     /// `rolling-upgrade` or `move-of-1000`. For `promotion`: `machine-killed`, `black-holed`, `gray`,
-    /// `postgres-killed`, `switchover`, `pauses`, `store-dead`, `asynchronous` or `gate`. For `kubernetes`: a row id.
-    /// For `edge` and `xds`: a row id up to its first dot. For `cells`: `traffic` or `lock-takeover`.
+    /// `postgres-killed`, `switchover`, `pauses`, `store-dead`, `asynchronous` or `gate`. For `kubernetes` and `dns`:
+    /// a row id. For `edge` and `xds`: a row id up to its first dot. For `cells`: `traffic` or
+    /// `lock-takeover`.
     #[arg(long = "only", alias = "part", value_name = "SECTION")]
     parts: Vec<String>,
     /// Provider failure mode in `outlive`. By default, rotates through all four.
@@ -97,7 +101,7 @@ pub(crate) struct BenchOptions {
 impl BenchOptions {
     fn runs(&self) -> u32 {
         self.runs.unwrap_or(match self.name.as_str() {
-            "stories" | "latency" | "kubernetes" => 3,
+            "stories" | "latency" | "kubernetes" | "dns" => 3,
             "mysql" | "cells" => 5,
             "edge" => 7,
             "detection" => 12,
@@ -129,6 +133,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
             "edge" => &edge::PARTS,
             "xds" => &xds::PARTS,
             "cells" => &cells::PARTS,
+            "dns" => &dns::ROWS,
             other => bail!("`--only` does not apply to `bench {other}`"),
         };
         ensure!(known.contains(&part.as_str()), "unknown section `{part}`; expected one of: {}", known.join(", "));
@@ -163,6 +168,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
         "edge" => edge::run(&mut runner, &options).await?,
         "xds" => xds::run(&mut runner, &options).await?,
         "cells" => cells::run(&mut runner, &options).await?,
+        "dns" => dns::run(&mut runner, &options).await?,
         other => bail!("unknown benchmark `{other}`; `tidegate-stage bench --help` lists the names"),
     };
     let machine = runner.machine.clone().context("no runs were requested")?;
@@ -173,6 +179,11 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
 /// Prints the rows and writes the JSON file, if one was requested. Returns true if every target was met.
 fn report(bench: &BenchJson, options: &BenchOptions, timeline: &Timeline) -> Result<bool> {
     timeline.always(&table(bench));
+    for row in &bench.rows {
+        if let Some(method) = &row.method {
+            timeline.always(&format!(" {}: {method}", row.id));
+        }
+    }
     crate::raw::write_json(options.json.as_deref(), bench)?;
     Ok(bench.rows.iter().all(|row| row.met != Some(false)))
 }

@@ -1,5 +1,6 @@
 //! The `demo`, `rehearse` and `verify-run` subcommands: start a deployment, run scenarios, and report the results.
 
+pub(crate) mod edge_lost;
 pub(crate) mod grpc;
 pub(crate) mod tls;
 
@@ -19,6 +20,7 @@ use crate::timeline::{Icon, Timeline, plain_table};
 use crate::topology::ControlPlane;
 use crate::volumes::{self, VolumeScenario};
 use anyhow::{Context, Result, bail, ensure};
+use edge_lost::EDGE_LOST;
 use std::path::{Path, PathBuf};
 use tidegate_api::render::counted;
 use tidegate_domain::PicoDollars;
@@ -62,7 +64,7 @@ fn selected_scenarios(options: &DemoOptions, network: Option<&str>) -> Result<Ve
     let names = all.iter().map(|s| s.name).chain(DatabaseScenario::ALL.map(DatabaseScenario::name));
     let names =
         names.chain(CellScenario::ALL.map(CellScenario::name)).chain(VolumeScenario::ALL.map(VolumeScenario::name));
-    let names: Vec<&str> = names.chain(cost_scenarios::NAMES).chain([PODS_MOVE]).collect();
+    let names: Vec<&str> = names.chain(cost_scenarios::NAMES).chain([PODS_MOVE, EDGE_LOST]).collect();
     if let Some(unknown) = options.scenarios.iter().find(|name| !names.contains(&name.as_str())) {
         bail!("unknown scenario `{unknown}`; expected one of: {}", names.join(", "));
     }
@@ -93,7 +95,7 @@ pub(crate) async fn demo(options: DemoOptions) -> Result<bool> {
     let has_proxies = !wanted.is_empty() || !separate.is_empty();
     ensure!(
         has_proxies || !options.stay,
-        "--stay does not apply to database, cell and volume scenarios: add another scenario"
+        "--stay does not apply to database, cell, volume and DNS scenarios: add another scenario"
     );
     ensure_unused(&options.deployment.runs)?;
     let timeline = Timeline::new(options.headless);
@@ -103,6 +105,10 @@ pub(crate) async fn demo(options: DemoOptions) -> Result<bool> {
     }
     cells::run(&in_cells, &options.deployment, &timeline).await?;
     volumes::run(&with_volumes, &options.deployment, options.untimed, &timeline).await?;
+    let loses_edge = requested(EDGE_LOST);
+    if loses_edge {
+        edge_lost::run(&options, &timeline).await?;
+    }
     for name in &separate {
         let runner = match *name {
             PODS_MOVE => real_pods::run(&options.deployment, &timeline).await?,
@@ -121,8 +127,8 @@ pub(crate) async fn demo(options: DemoOptions) -> Result<bool> {
     }
     let ok = report(&timeline, &options.deployment.runs, options.json.as_deref())?;
     let seconds = crate::clock::ms_between(started, crate::clock::now_ns()) / 1000;
-    let count =
-        counted(wanted.len() + databases.len() + in_cells.len() + with_volumes.len() + separate.len(), "scenario");
+    let count = wanted.len() + databases.len() + in_cells.len() + with_volumes.len() + separate.len();
+    let count = counted(count + usize::from(loses_edge), "scenario");
     timeline.always(&format!("Ran {count} in {seconds} s."));
     if !options.keep_runs {
         let _ = std::fs::remove_dir_all(&options.deployment.runs);
@@ -188,8 +194,15 @@ pub(crate) fn report(timeline: &Timeline, runs: &Path, json: Option<&Path>) -> R
 /// Ensures that `dir` contains no files from another run.
 fn ensure_unused(dir: &Path) -> Result<()> {
     std::fs::create_dir_all(dir)?;
-    let files =
-        [summary::RUN_FILE, "marks.jsonl", outcome::FOLDER, volumes::FOLDER, PODS_MOVE, real_pods::SKIPPED_FILE];
+    let files = [
+        summary::RUN_FILE,
+        "marks.jsonl",
+        outcome::FOLDER,
+        volumes::FOLDER,
+        PODS_MOVE,
+        real_pods::SKIPPED_FILE,
+        EDGE_LOST,
+    ];
     let used = files.iter().chain(&cost_scenarios::NAMES).chain(&cells::FOLDERS).any(|name| dir.join(name).exists());
     ensure!(!used, "{} already contains a run: choose an empty directory", dir.display());
     Ok(())
@@ -267,6 +280,7 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
             m.tls.as_ref().map(tls_line),
             m.grpc.as_ref().map(grpc_line),
             m.volumes.as_ref().map(volumes_line),
+            m.dns.as_ref().map(edge_lost::summary_line),
             m.lost_outside_outages.map(|n| format!("{n} requests failed or were shed outside the stated outages")),
         ];
         for line in lines.into_iter().flatten() {
@@ -469,7 +483,9 @@ fn traffic_table(rows: &[ScenarioRow]) -> comfy_table::Table {
         "result",
     ]);
     let ms = |time: Option<i64>| time.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms"));
-    let has_load = |row: &&ScenarioRow| VolumeScenario::ALL.iter().all(|scenario| scenario.name() != row.name);
+    let has_load = |row: &&ScenarioRow| {
+        row.name != EDGE_LOST && VolumeScenario::ALL.iter().all(|scenario| scenario.name() != row.name)
+    };
     for row in rows.iter().filter(has_load).filter(|row| row.measures.database.is_none() || row.measures.requests > 0) {
         let (m, failed) = (&row.measures, row.measures.failed_get + row.measures.failed_post);
         let counts =

@@ -4,6 +4,7 @@
 mod cells;
 mod clusters;
 mod control;
+pub mod dns;
 mod machines;
 mod scrape;
 mod volumes;
@@ -71,6 +72,8 @@ pub(crate) struct DeploymentOptions {
     pub fast_recovery: bool,
     /// Use HTTPS from clients, and mTLS from proxies and probers to backends.
     pub tls: bool,
+    /// Put every client group's proxies in its provider, and add the sites of a private DNS.
+    pub dns: bool,
 }
 
 impl Default for DeploymentOptions {
@@ -89,6 +92,7 @@ impl Default for DeploymentOptions {
             links: None,
             fast_recovery: false,
             tls: false,
+            dns: false,
         }
     }
 }
@@ -195,11 +199,14 @@ impl TestDeployment {
         std::fs::create_dir_all(&options.runs)?;
         let site_per = if options.links.is_some() { Sites::Region } else { Sites::Provider };
         let has_cells = matches!(options.servers, ControlPlane::Cells { .. });
-        let groups = if has_cells { None } else { Some(Groups::of(&config.fleet)?) };
+        let groups = if has_cells || options.dns { None } else { Some(Groups::of(&config.fleet)?) };
         let layout = Layout { groups, site_per, control: options.servers };
         // Sites do not depend on the kind of network; only addresses do.
         let draft = lay_out(&config.fleet, &Network::Loopback { slot: 0 }, &layout)?;
-        let sites: Vec<Site> = draft.sites().into_iter().collect();
+        let mut sites: Vec<Site> = draft.sites().into_iter().collect();
+        if options.dns {
+            sites.extend(crate::dns::hierarchy::sites());
+        }
         let interconnect = options.interconnect(&sites, &draft, &config.fleet)?;
         let testbed = Testbed::open(&sites, interconnect)?;
         let mut topology = lay_out(&config.fleet, &testbed.network, &layout)?;
@@ -364,6 +371,14 @@ impl TestDeployment {
         Ok(())
     }
 
+    /// Starts a proxy that runs inside a provider: an Envoy or an `edge-proxy`, as its name says.
+    async fn start_proxy_of_group(&mut self, topology: &Topology, proxy: &Proxy) -> Result<()> {
+        match self.envoy.clone() {
+            Some(envoy) if proxy.name.starts_with("envoy") => self.start_steered_envoy(&envoy, topology, proxy).await,
+            _ => self.start(&programs::edge(&self.paths, topology, proxy)?),
+        }
+    }
+
     /// Starts an Envoy that the servers of `topology` configure.
     async fn start_steered_envoy(&mut self, envoy: &Path, topology: &Topology, proxy: &Proxy) -> Result<()> {
         let path = self.paths.file(&format!("{}.yaml", proxy.name));
@@ -469,10 +484,10 @@ impl TestDeployment {
         Ok(())
     }
 
-    /// Runs a hidden subcommand of `tidegate-stage` itself, such as a backend or the load generator.
+    /// Runs a hidden subcommand of `tidegate-stage`, such as a backend or the load generator.
     fn start_helper(&mut self, name: &str, location: &str, args: &[&str]) -> Result<()> {
         let args = args.iter().map(|arg| (*arg).to_owned()).collect();
-        self.start(&self.paths.process(name, location, std::env::current_exe()?, args))
+        self.start(&self.paths.process(name, location, self.paths.program("tidegate-stage")?, args))
     }
 
     fn start_with_spec(&mut self, name: &str, location: &str, verb: &str, spec: &impl Serialize) -> Result<()> {

@@ -9,6 +9,9 @@ use tidegate_domain::{
     Bps, CheckKind, ClassMatch, Endpoint, Fleet, KeyPairFiles, Millis, Permitted, PicoDollars, Service,
 };
 
+/// The written file that has the client groups, and nothing else.
+pub(crate) const CLIENTS_FILE: &str = "clients.yaml";
+
 /// A fleet with its policy documents.
 #[derive(Debug, Clone)]
 pub(crate) struct FleetConfig {
@@ -165,7 +168,8 @@ pub(crate) fn documents(fleet: &Fleet, policy: &[(String, String)]) -> anyhow::R
     let mut out = vec![
         file("places.yaml", &locations(fleet)),
         file("senses.yaml", &probing(fleet)),
-        file("clients.yaml", &clients(fleet)),
+        file(CLIENTS_FILE, &clients(fleet)),
+        file("rules.yaml", &[rules(fleet)]),
         file("service.yaml", &fleet.services.iter().map(|s| service(fleet, s)).collect::<Vec<_>>()),
     ];
     out.extend(policy.iter().cloned());
@@ -240,6 +244,10 @@ fn clients(fleet: &Fleet) -> Vec<String> {
         let spec = json!({"area": area, "jurisdiction": group.jurisdiction.as_str()});
         out.push(document("ClientGroup", group.name.as_str(), &spec));
     }
+    out
+}
+
+fn rules(fleet: &Fleet) -> String {
     let rules = &fleet.rules;
     let spec = json!({
         "minRegionsOn": rules.min_serving_regions,
@@ -252,8 +260,7 @@ fn clients(fleet: &Fleet) -> Vec<String> {
         "upAfter": time(rules.up_after),
         "economicMargin": share(rules.economic_margin.get()),
     });
-    out.push(document("Rules", "rules", &spec));
-    out
+    document("Rules", "rules", &spec)
 }
 
 fn service(fleet: &Fleet, service: &Service) -> String {

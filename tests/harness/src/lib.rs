@@ -17,6 +17,7 @@ pub mod databases;
 mod demo;
 mod deployment;
 pub mod disk;
+pub mod dns;
 mod envoy;
 pub mod etcd;
 mod expect;
@@ -49,6 +50,7 @@ pub mod volumes;
 mod wait;
 
 pub use args::main;
+pub use deployment::dns as dns_deployment;
 pub use process::{Process, log_tails};
 pub use skip::{skip, skip_unsupported};
 pub use testbed::Testbed;

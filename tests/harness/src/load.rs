@@ -253,7 +253,7 @@ fn header_value(headers: &HeaderMap, name: &str) -> String {
 }
 
 /// The reason that a proxy gave for rejecting the request itself.
-fn refusal(headers: &HeaderMap) -> String {
+pub(crate) fn refusal(headers: &HeaderMap) -> String {
     let own = header_value(headers, "x-tidegate-refusal");
     if !own.is_empty() {
         return own;

@@ -1,6 +1,7 @@
 //! Builds the command lines of the other Tidegate programs.
 
 use crate::demo::tls::SIDECAR;
+use crate::dns::hierarchy::NameServer;
 use crate::paths::{Paths, write_private};
 use crate::process::ProcessSpec;
 use crate::raw::AttemptCounts;
@@ -90,6 +91,16 @@ pub(crate) fn edge(paths: &Paths, topology: &Topology, proxy: &Proxy) -> Result<
         ("--drain-grace", "2s".to_owned()),
     ];
     paths.component(&proxy.name, &proxy.site(), "edge-proxy", &args, servers(paths, topology, &proxy.group))
+}
+
+pub(crate) fn dns_server(paths: &Paths, topology: &Topology, server: &NameServer) -> Result<ProcessSpec> {
+    let args = [
+        ("--name", server.name.clone()),
+        ("--listen", server.address.to_string()),
+        ("--metrics", server.metrics().to_string()),
+        ("--state-dir", paths.file(&format!("state-{}", server.name)).display().to_string()),
+    ];
+    paths.component(&server.name, &server.site, "dns-server", &args, servers(paths, topology, &server.name))
 }
 
 pub(crate) fn cluster_agent(

@@ -132,6 +132,22 @@ pub(crate) struct FailoverLoss {
     pub writer_gap_ms: i64,
 }
 
+/// How DNS moved clients off a dead edge. Times count from the fault.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DnsMeasures {
+    /// The clients' caching resolver.
+    pub resolver: String,
+    pub ttl_ms: i64,
+    /// Until every surviving DNS server answered without the dead edge, or null if one did not.
+    pub answers_changed_ms: Option<i64>,
+    /// Until the last client was served again, or null if one was not.
+    pub clients_recovered_ms: Option<i64>,
+    /// Answers for names with a residency rule, from the resolver and from the DNS servers.
+    pub restricted_answers: u64,
+    /// Those with an edge in a forbidden country.
+    pub forbidden_answers: u64,
+}
+
 /// Measurements for one set of proxies.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Measures {
@@ -231,6 +247,9 @@ pub(crate) struct Measures {
     /// Present in volume scenarios, in which the other fields are unused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volumes: Option<VolumeMeasures>,
+    /// Present in `edge-lost`. Of the other fields it uses `requests`, `failed_get` and `shed`, for its whole run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dns: Option<DnsMeasures>,
     /// Requests and failures by proxy.
     pub by_proxy: BTreeMap<String, ProxyCount>,
 }
@@ -477,6 +496,9 @@ pub(crate) struct BenchRow {
     /// Median of the samples, where there are several.
     pub p50: Option<f64>,
     pub p99: Option<f64>,
+    /// How the value was measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub method: Option<String>,
 }
 
 impl BenchRow {

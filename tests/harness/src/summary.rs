@@ -15,6 +15,7 @@ mod span;
 
 use crate::backend::BASELINE_PROXY;
 use crate::clock::ms_between;
+use crate::demo::edge_lost;
 use crate::expect;
 use crate::pod_scenarios::real_pods;
 use crate::raw::{
@@ -65,8 +66,12 @@ pub(crate) const SEVERAL_SERVERS_DIR: &str = "several-servers";
 /// Summarises a run's directory, including its subdirectories.
 pub(crate) fn summarise_dir(dir: &Path) -> anyhow::Result<DemoJson> {
     let volumes = crate::volumes::rows(dir)?;
-    let network = if volumes.is_empty() { "loopback" } else { "namespaces" };
-    let without_load = [crate::databases::scenarios::outcome::rows(dir)?, volumes].concat();
+    let edge_lost = edge_lost::Outcome::read(dir)?;
+    let has_namespaces = !volumes.is_empty() || edge_lost.as_ref().is_some_and(|outcome| outcome.skipped.is_none());
+    let network = if has_namespaces { "namespaces" } else { "loopback" };
+    // These scenarios do not use the load generator, and each has raw files of its own kind.
+    let mut without_load = [crate::databases::scenarios::outcome::rows(dir)?, volumes].concat();
+    without_load.extend(edge_lost.as_ref().map(edge_lost::Outcome::row));
     let skipped = real_pods::skipped_row(dir);
     let parts = [SEVERAL_SERVERS_DIR].iter().chain(&crate::cost_scenarios::NAMES).chain(&[real_pods::PODS_MOVE]);
     let parts = parts.chain(&crate::cells::FOLDERS);
@@ -87,7 +92,12 @@ pub(crate) fn summarise_dir(dir: &Path) -> anyhow::Result<DemoJson> {
         all.inconsistencies.extend(part.inconsistencies);
     }
     all.envoy_version = crate::databases::scenarios::outcome::envoy_version(dir)?.unwrap_or(all.envoy_version);
-    all.ok &= without_load.iter().all(|row| row.violations.is_empty());
+    if let Some(outcome) = edge_lost
+        && all.envoy_version.is_empty()
+    {
+        all.envoy_version = outcome.envoy_version;
+    }
+    all.ok &= without_load.iter().all(|row| row.violations.is_empty() && row.inconclusive.is_empty());
     all.scenarios.extend(without_load.into_iter().chain(skipped));
     Ok(all)
 }

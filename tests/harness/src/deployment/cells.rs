@@ -191,10 +191,7 @@ impl TestDeployment {
         for i in servers.clone() {
             let topology = self.seen_from(i);
             for proxy in self.proxies_of(i) {
-                match self.envoy.clone().filter(|_| proxy.name.starts_with("envoy")) {
-                    Some(envoy) => self.start_steered_envoy(&envoy, &topology, &proxy).await?,
-                    None => self.start(&programs::edge(&self.paths, &topology, &proxy)?)?,
-                }
+                self.start_proxy_of_group(&topology, &proxy).await?;
             }
         }
         let is_whole = |split: &Split| split.serving == "routed" && split.shed_bps == 0;

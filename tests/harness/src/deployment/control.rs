@@ -45,8 +45,8 @@ impl TestDeployment {
         self.await_probers(timeline).await
     }
 
-    /// Starts one etcd member next to each server.
-    async fn start_etcd(&mut self) -> Result<()> {
+    /// Starts one etcd member next to each server. Returns the store's URL.
+    pub(super) async fn start_etcd(&mut self) -> Result<String> {
         let ip = |at: IpAddr| if let IpAddr::V4(ip) = at { ip } else { Ipv4Addr::UNSPECIFIED };
         let sites: Vec<_> = self.topology.servers.iter().map(|s| (s.site.clone(), ip(s.api.ip()))).collect();
         let etcd = self.configure_etcd(&sites, &self.paths.work)?;
@@ -54,8 +54,9 @@ impl TestDeployment {
             self.start(&spec)?;
         }
         etcd.leader().await?;
+        let url = etcd.store_url_preferring(0, PREFIX);
         self.etcd = Some(etcd);
-        Ok(())
+        Ok(url)
     }
 
     /// Waits until server `i` responds and there is a leader.

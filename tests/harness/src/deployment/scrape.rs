@@ -6,11 +6,12 @@ use anyhow::Result;
 use serde_json::json;
 
 /// Each program's flag for the address that serves `/metrics`.
-const METRICS_FLAGS: [(&str, &str); 4] = [
+const METRICS_FLAGS: [(&str, &str); 5] = [
     ("xds-server", "--api"),
     ("health-prober", "--metrics"),
     ("edge-proxy", "--admin"),
     ("cluster-agent", "--metrics"),
+    ("dns-server", "--metrics"),
 ];
 
 impl TestDeployment {

@@ -122,6 +122,7 @@ pub(crate) fn fleet() -> Fleet {
         vantages: in_clouds.into_iter().chain([("out-1", 9), ("out-2", 9)]).map(vantage).collect(),
         references: (1..=3).map(reference).collect(),
         groups: vec![group("de", "DE", 0), group("us", "US", 1)],
+        ingress: Default::default(),
         rules: SafetyRules::default(),
         kubernetes: Default::default(),
         sidecars: Vec::new(),
