@@ -1,7 +1,7 @@
 //! Runs the demo's Kubernetes scenarios headless. Their invariants must hold, and their raw files must reproduce the
 //! summary. The default one also provides the data for the Grafana dashboards' queries.
 
-use crate::grafana::Prometheus;
+use crate::grafana::{DNS_DASHBOARD, Prometheus};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::path::Path;
@@ -10,10 +10,10 @@ use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::process::envoy;
 use tidegate_e2e::{NO_ENVOY, NO_KUBERNETES, scenarios, skip, skip_unsupported};
 
-/// The default demo takes under three minutes on an idle machine.
-const LIMIT: Duration = Duration::from_secs(300);
+/// The default demo takes under four minutes on an idle machine.
+const LIMIT: Duration = Duration::from_secs(400);
 
-/// Runs one scenario in `dir`, requires its own checks to pass, and returns its summary row.
+/// Runs the demo in `dir`, requires its own checks to pass, and returns its first summary row.
 async fn run_scenario(args: &[&str], dir: &Path) -> Result<Value> {
     let (summary, _) = scenarios::demo(args, dir, LIMIT).await?;
     let recomputed = scenarios::verify(dir).await?;
@@ -32,9 +32,9 @@ async fn default_demo_moves_pods_and_keeps_the_eu_class_out_of_belgium() -> Resu
     }
     let (_host_lock, dir) = (exclusive_host().await, tempfile::tempdir()?);
     let prometheus = Prometheus::start(&dir.path().join("runs/payroll-kubernetes/targets.json"))?;
-    let row = run_scenario(&[], dir.path()).await;
+    let row = run_scenario(&["--untimed"], dir.path()).await;
     let dashboards = match prometheus {
-        Some(prometheus) => prometheus.check_dashboards().await,
+        Some(prometheus) => prometheus.check_dashboards(|uid| uid != DNS_DASHBOARD).await,
         None => Ok(()),
     };
     // A failed demo comes first, because it may be why queries have no data.
@@ -43,6 +43,7 @@ async fn default_demo_moves_pods_and_keeps_the_eu_class_out_of_belgium() -> Resu
     ensure!(row["forbidden_requests"] == 0 && row["double_posts"] == 0, "{row:#}");
     ensure!(row["money"]["belgium_others"] == 0 && row["money"]["moves"] == 1, "{row:#}");
     ensure!(row["lost_rows"] == 0, "{row:#}");
+    ensure!(dir.path().join("runs/edge-lost/outcome.json").exists(), "the default demo left out `edge-lost`");
     dashboards
 }
 

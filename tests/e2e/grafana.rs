@@ -14,6 +14,9 @@ use tidegate_e2e::testbed::{TIMEOUT, client};
 
 const SCRAPE_SECONDS: u64 = 3;
 
+/// The uid of the dashboard whose data comes from the scenario `edge-lost`.
+pub(crate) const DNS_DASHBOARD: &str = "tidegate-dns";
+
 /// Selectors that may have no series in the demo. Their queries must still parse, and their metrics must be in the
 /// reference.
 const MAY_BE_EMPTY: [&str; 5] = [
@@ -118,14 +121,17 @@ impl Prometheus {
         Ok(running.map(|(process, address)| Self { address, started, _process: process, _dir: dir }))
     }
 
-    /// Runs the queries of all variables and panels over the time of the demo.
-    pub(crate) async fn check_dashboards(&self) -> Result<()> {
+    /// Runs the queries of all variables and panels over the time of the demo. `includes` selects dashboards by uid.
+    pub(crate) async fn check_dashboards(&self, includes: impl Fn(&str) -> bool) -> Result<()> {
         // Leave out scrapes that may be in progress, so that all queries see the same samples.
         let end = UNIX_EPOCH.elapsed()?.as_secs() - 2 * SCRAPE_SECONDS;
         let copied = self.range(&format!("tidegate_generation{{instance=\"{FOLLOWER}\"}}"), end).await?;
         ensure!(!copied.is_empty(), "Prometheus did not scrape the demo's server");
         let (mut problems, mut count) = (Vec::new(), 0);
-        for dashboard in dashboards()? {
+        let mut selected = dashboards()?;
+        selected.retain(|dashboard| includes(text(&dashboard["uid"])));
+        ensure!(!selected.is_empty(), "no dashboard was selected");
+        for dashboard in selected {
             let variables = self.variables(&dashboard).await?;
             for panel in items(&dashboard["panels"]) {
                 for target in items(&panel["targets"]) {

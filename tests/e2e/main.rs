@@ -10,6 +10,7 @@ mod dataplane;
 mod demo;
 mod detection;
 mod disk;
+mod dns;
 mod edge;
 mod etcd;
 mod etcd_faults;

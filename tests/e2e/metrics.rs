@@ -13,12 +13,17 @@ fn rules(name: &str) -> Result<PathBuf> {
 }
 
 /// All Tidegate metric names that the rules mention.
-fn metrics_in_rules() -> Result<BTreeSet<String>> {
+pub(crate) fn metrics_in_rules() -> Result<BTreeSet<String>> {
     let text = std::fs::read_to_string(rules("alerts.yml")?)?;
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
     let found: BTreeSet<String> = words.filter(|word| word.starts_with("tidegate_")).map(str::to_owned).collect();
     ensure!(found.len() > 10, "the rules only use {found:?}");
     Ok(found)
+}
+
+/// Whether only a fleet with edges exports the metric. tests/e2e/dns/authoritative.rs checks those.
+pub(crate) fn is_about_dns(name: &str) -> bool {
+    name == "tidegate_group_health" || name.starts_with("tidegate_dns_")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,7 +53,7 @@ async fn alert_rule_metrics_are_exported_during_an_outage() -> Result<()> {
         pages.lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.split(['{', ' ']).next()).collect();
     // This fleet has no cluster. tests/e2e/kubernetes/fleet/residency.rs checks these two.
     let of_clusters = ["tidegate_cluster_api_age_milliseconds", "tidegate_workload_problems"];
-    let is_shown = |name: &str| names.contains(name) || of_clusters.contains(&name);
+    let is_shown = |name: &str| names.contains(name) || of_clusters.contains(&name) || is_about_dns(name);
     let missing: Vec<String> = metrics_in_rules()?.into_iter().filter(|name| !is_shown(name)).collect();
     ensure!(missing.is_empty(), "the rules use metrics that nothing exports: {missing:?}; exported: {names:?}");
     Ok(())

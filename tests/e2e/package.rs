@@ -8,8 +8,16 @@ use std::path::Path;
 use std::process::Command;
 use tidegate_e2e::{program, skip_unsupported};
 
-const PROGRAMS: [&str; 7] =
-    ["tidegate", "xds-server", "health-prober", "edge-proxy", "cluster-agent", "csi-gate", "replica-agent"];
+const PROGRAMS: [&str; 8] = [
+    "tidegate",
+    "xds-server",
+    "health-prober",
+    "edge-proxy",
+    "cluster-agent",
+    "csi-gate",
+    "replica-agent",
+    "dns-server",
+];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Runs a shell command in `dir`, and returns its standard output.
@@ -71,7 +79,7 @@ fn check_installation(prefix: &Path, bin: &str, zsh: &str) -> Result<()> {
     assert_eq!(sh(prefix, "find . -type l -o ! -perm -444 -o -perm /022 -o ! -uid 0")?, "");
 
     let commands = sh(prefix, "sed -n 's/^ExecStart=//p' lib/systemd/system/*.service | grep -v '^/usr/bin/etcd '")?;
-    assert_eq!(commands.lines().count(), 7, "{commands}");
+    assert_eq!(commands.lines().count(), 8, "{commands}");
     for command in commands.lines() {
         let words = command.strip_prefix(bin).with_context(|| format!("`{command}` is not in {bin}"))?.split(' ');
         let verbs: Vec<_> = words.clone().take_while(|word| !word.starts_with(['-', '$'])).collect();

@@ -64,8 +64,17 @@ fn add_help(command: &str, inherited: &BTreeSet<String>, blocks: &mut Vec<String
 fn cli_page_is_current() -> Result<()> {
     let mut blocks =
         vec!["The help of every program. A subcommand's section omits options listed for its parent.".into()];
-    for name in ["tidegate", "xds-server", "health-prober", "edge-proxy", "replica-agent", "cluster-agent", "csi-gate"]
-    {
+    let programs = [
+        "tidegate",
+        "xds-server",
+        "health-prober",
+        "edge-proxy",
+        "dns-server",
+        "replica-agent",
+        "cluster-agent",
+        "csi-gate",
+    ];
+    for name in programs {
         add_help(name, &BTreeSet::new(), &mut blocks)?;
     }
     compare("cli.md", "Command-line reference", &blocks)
@@ -163,11 +172,16 @@ fn configuration_keys_page_is_current() -> Result<()> {
 }
 
 /// Sections of the metrics page: the title, the prefix of the names, and the files that define the metrics.
-const METRIC_SOURCES: [(&str, &str, &[&str]); 12] = [
+const METRIC_SOURCES: [(&str, &str, &[&str]); 13] = [
     (
         "xds-server",
         "tidegate_",
-        &["xds-server/src/metrics.rs", "xds-server/src/metrics/kubernetes.rs", "xds-server/src/alerting/delivery.rs"],
+        &[
+            "xds-server/src/metrics.rs",
+            "xds-server/src/metrics/dns.rs",
+            "xds-server/src/metrics/kubernetes.rs",
+            "xds-server/src/alerting/delivery.rs",
+        ],
     ),
     ("xds-server: cost", "tidegate_cost_", &["xds-server/src/cost/metrics.rs"]),
     ("xds-server: databases", "tidegate_databases_", &["xds-server/src/databases/metrics.rs"]),
@@ -175,6 +189,7 @@ const METRIC_SOURCES: [(&str, &str, &[&str]); 12] = [
     ("xds-server: OPA", "tidegate_", &["xds-server/src/opa/mod.rs"]),
     ("health-prober", "tidegate_", &["health-prober/src/metrics.rs"]),
     ("edge-proxy", "tidegate_edge_", &["edge-proxy/src/metrics.rs"]),
+    ("dns-server", "tidegate_dns_", &["dns-server/src/metrics.rs"]),
     ("replica-agent", "tidegate_database_", &["replica-agent/src/metrics.rs", "replica-agent/src/postgres.rs"]),
     ("cluster-agent", "tidegate_cluster_agent_", &["cluster-agent/src/metrics.rs"]),
     ("csi-gate", "tidegate_csi_gate_", &["csi-gate/src/metrics.rs"]),

@@ -78,6 +78,13 @@ const SUITES: &[Suite] = &[
         also_by_default: &["cells::restored_and_evicted_cells_join_again"],
     },
     Suite {
+        name: "dns",
+        about: "real resolvers move clients off a dead edge",
+        package: END_TO_END,
+        modules: &["dns"],
+        also_by_default: &["dns::authoritative::answers_leave_a_dead_cloud_and_skip_the_forbidden_edge"],
+    },
+    Suite {
         name: "volumes",
         about: "volumes move between real kubelets",
         package: END_TO_END,
