@@ -28,6 +28,10 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
         "failover" | "latency" | "outlive" | "promotion" | "mysql" | "chaos" | "kubernetes" | "cells" => {
             release_bench(name, &rest)
         }
+        "dns" => {
+            setup::dns::unpack(setup::dns::FOR_BENCHMARK, false);
+            release_bench(name, &rest)
+        }
         "edge" => {
             setup::proxy_baselines()?;
             release_bench(name, &rest)
@@ -46,7 +50,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
         "timings" => timings::bench(&args),
         "upgrade" => upgrade::bench(&args),
         other => {
-            let known = "`failover`, `stories`, `latency`, `outlive`, `cells`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober`, `timings` and `upgrade`";
+            let known = "`failover`, `stories`, `latency`, `outlive`, `cells`, `dns`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober`, `timings` and `upgrade`";
             bail!("unknown benchmark `{other}`; choose one of {known}")
         }
     }

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 /// The features that expose entry points to fuzz targets. Only the lints compile them.
 const FUZZING: &str = "edge-proxy/fuzzing,health-prober/fuzzing,replica-agent/fuzzing,\
-    tidegate-detector/fuzzing,xds-server/fuzzing,tidegate-xds/fuzzing";
+    tidegate-detector/fuzzing,tidegate-dns/fuzzing,xds-server/fuzzing,tidegate-xds/fuzzing";
 
 pub(crate) fn ci() -> Result<()> {
     timed("formatting", || run("cargo", &["fmt", "--all", "--", "--check"]))?;

@@ -33,8 +33,8 @@ enum Verb {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Runs a demo scenario: by default a region fails, prices jump, and pods and traffic move. Arguments are passed to
-    /// `tidegate-stage demo`.
+    /// Runs demo scenarios. By default a cloud dies with its edge; then a region fails, prices jump, and pods and
+    /// traffic move. Arguments are passed to `tidegate-stage demo`.
     Demo {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
@@ -46,7 +46,7 @@ enum Verb {
     Ci,
     /// Runs the repository checks: crate dependencies, import cycles, size limits, leftover macros, error pages and licences.
     Tidy,
-    /// Runs a benchmark: `failover`, `stories`, `latency`, `outlive`, `cells`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober`, `timings`, `upgrade`. Arguments after the name go to it.
+    /// Runs a benchmark: `failover`, `stories`, `latency`, `outlive`, `cells`, `dns`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober`, `timings`, `upgrade`. Arguments after the name go to it.
     Bench {
         name: String,
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

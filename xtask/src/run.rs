@@ -84,6 +84,12 @@ pub(crate) fn demo(args: &[String]) -> Result<()> {
     if args.iter().any(|arg| arg == "--all" || arg.ends_with("mysql-failover")) {
         setup::mysql(false)?;
     }
+    // The default demo includes `edge-lost`.
+    let names_scenarios =
+        args.iter().any(|arg| ["--scenario", "--story", "--short"].iter().any(|flag| arg.starts_with(flag)));
+    if !names_scenarios || args.iter().any(|arg| arg.ends_with("edge-lost")) {
+        setup::dns::unpack(setup::dns::FOR_DEMO, false);
+    }
     let with_cells = ["--all", "cell-isolated", "cell-restored", "global-store-down", "drain-conflict"];
     if args.iter().any(|arg| with_cells.iter().any(|name| arg.ends_with(name))) {
         setup::consul()?;

@@ -2,6 +2,7 @@
 //! each. Safe to repeat.
 
 mod conda;
+pub(crate) mod dns;
 
 use crate::shell::{command, output, root, run, succeeds, tools};
 use anyhow::{Context, Result, bail};
@@ -191,6 +192,7 @@ pub(crate) fn setup(purpose: Purpose, dry_run: bool) -> Result<()> {
     }
     if purpose == Purpose::SlowSuites {
         conda::MYSQL_OLDEST.ensure(dry_run)?;
+        dns::unpack(dns::FOR_SLOW_SUITE, dry_run);
     }
     eprintln!("setup: {}", if dry_run { "checked; nothing was installed" } else { "everything is installed" });
     Ok(())
