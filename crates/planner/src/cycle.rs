@@ -7,13 +7,14 @@ use crate::capacity;
 use crate::context::pods::Assume;
 use crate::context::{PlanQuery, PlanningContext, SplitMode};
 use crate::draft::{Draft, plan};
+use crate::edges::{self, Traffic};
 use crate::explain;
 use crate::health::{self, hold_down};
 use crate::measured;
 use crate::pace::{self, failback, follow, reversals};
 use crate::safety;
 use tidegate_domain::{
-    CycleInput, CycleOutput, EndpointIx, Mono, Move, MoveKind, PlannerState, Subject, WeightSnapshot,
+    CycleInput, CycleOutput, EdgeState, EndpointIx, Mono, Move, MoveKind, PlannerState, Subject, WeightSnapshot,
 };
 
 /// Evaluates health, plans and explains the result. Depends only on `input`.
@@ -38,21 +39,27 @@ fn evaluate_and_decide(input: &CycleInput) -> CycleOutput {
     if !idle.is_empty() {
         verdicts.retain(|verdict| !matches!(verdict.subject, Subject::Endpoint(e) if idle.contains(&e.at())));
     }
-    CycleOutput { verdicts, ..output }
+    CycleOutput { verdicts, edge_verdicts: assessment.edge_verdicts, ..output }
 }
 
 /// The part of the cycle after health evaluation. Its output does not include the verdicts.
 pub(crate) fn decide(q: PlanQuery) -> CycleOutput {
-    let mut output = plan_weights(q);
+    let Traffic { mut output, clients } = edges::plan(q, plan_weights);
+    let q = PlanQuery { demand: &clients.demand, ..q };
     if !q.fleet.kubernetes.clusters.is_empty() {
-        capacity::size(q, &mut output, plan_weights);
+        capacity::size(q, &clients, &mut output, plan_weights);
     }
-    measured::apply(q, &mut output);
+    measured::apply(q, &clients, &mut output);
     output
 }
 
-/// The weights alone, without replicas.
-pub(crate) fn plan_weights(q: PlanQuery) -> CycleOutput {
+/// The DNS answers and the weights, without replicas.
+pub(crate) fn plan_traffic(q: PlanQuery) -> CycleOutput {
+    edges::plan(q, plan_weights).output
+}
+
+/// The weights alone, for the demand in `q`.
+fn plan_weights(q: PlanQuery) -> CycleOutput {
     let output = plan_once(q);
     // A region is returning from the time it is Down or drained until a ramp has refilled it.
     let is_still_returning = |region| output.state.returning.binary_search(region).is_ok();
@@ -109,8 +116,9 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
         followed_failures: q.health.followed_failures.clone(),
         slowdowns: q.health.slowdowns.clone(),
         pools: q.state.pools.clone(),
+        edges: EdgeState { targets: q.health.edge_targets.clone(), steps: Vec::new() },
     };
-    CycleOutput { state, verdicts: Vec::new(), report, wake: draft.wake }
+    CycleOutput { state, verdicts: Vec::new(), edge_verdicts: Vec::new(), report, wake: draft.wake }
 }
 
 /// Requests a cycle for the first time at which an alarm is due, a wait ends or a verdict could change.

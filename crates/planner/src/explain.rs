@@ -28,7 +28,7 @@ pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleR
         splits.push(SplitReport { class: after.class, group: after.group, regions, waits: waits(cx, draft, split) });
         moves.extend(moved(cx, draft, split, after));
     }
-    CycleReport { splits, moves, alarms: alarms(cx, plan), pools: Vec::new() }
+    CycleReport { splits, moves, alarms: alarms(cx, plan), pools: Vec::new(), name_waits: Vec::new() }
 }
 
 /// The nearest and the farthest ring that a split uses.

@@ -16,6 +16,7 @@
 //! | `draft` | Holds the plan under construction, and does the arithmetic of shares and headroom |
 //! | `safety` | Moves traffic at once out of regions that are down, forbidden or overloaded |
 //! | `pace` | Moves traffic in steps: drains, restores, failback and economic moves |
+//! | `edges` | Moves clients between edges through DNS, and their demand with them |
 //! | `explain` | Reports the reason for each share and move, and raises alarms |
 //! | `capacity` | Derives replicas from the weights |
 //! | `measured` | Sheds no more than the measured load needs, and reports pods that get too much |
@@ -45,6 +46,7 @@ mod capacity;
 mod context;
 mod cycle;
 mod draft;
+mod edges;
 mod explain;
 mod measured;
 mod pace;
@@ -55,9 +57,10 @@ mod safety;
 pub use authorize::{Authorized, PlanRejectedError, authorize};
 pub use context::supply::{forbids_region, is_forbidden};
 pub use cycle::cycle;
+pub use edges::outlook::{demand_after_loss, planned_demand};
 pub use health::unconfirmed_failures;
 pub use preview::contingency::{Contingency, contingencies, gaps, simulate_cycle, single_losses, what_if};
-pub use preview::drain::{DrainError, DrainPreview, DrainStep, drain_check};
+pub use preview::drain::{DnsStep, DrainError, DrainPreview, DrainStep, drain_check};
 pub use remap::{remap_cost_state, remap_state};
 
 /// The planner's version. Every decision records it, and must be replayed by the same version.

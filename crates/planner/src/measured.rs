@@ -7,6 +7,7 @@
 use crate::context::pods::Load;
 use crate::context::supply::is_overload;
 use crate::context::{LocationStatus, PlanQuery, PlanningContext};
+use crate::edges::Clients;
 use tidegate_domain::plan::MeasuredShed;
 use tidegate_domain::{
     Alarm, Bps, ClassSplit, CycleOutput, MoveKind, Plan, PoolProblem, PoolStatus, ProblemKind, RegionIx, Serving,
@@ -15,7 +16,7 @@ use tidegate_domain::{
 /// The least gain, in basis points, that is worth a new plan unless it ends the shedding.
 const GAIN_MIN: u16 = 100;
 
-pub(crate) fn apply(q: PlanQuery, output: &mut CycleOutput) {
+pub(crate) fn apply(q: PlanQuery, clients: &Clients, output: &mut CycleOutput) {
     let Some(plan) = &mut output.state.plan else { return };
     let has_work = !q.fleet.kubernetes.pools.is_empty() || plan.splits.iter().any(|split| shed_of(split) > 0);
     if q.view.measured_load.is_empty() || !has_work {
@@ -23,7 +24,7 @@ pub(crate) fn apply(q: PlanQuery, output: &mut CycleOutput) {
     }
     let cx = PlanningContext::build(q);
     let capacities = cx.pod_capacities(|supply| supply.ready);
-    plan.measured_shed = measured_shed(&cx, plan, &capacities);
+    plan.measured_shed = measured_shed(&cx, clients, plan, &capacities);
     let alarms = &mut output.report.alarms;
     alarms.retain_mut(|alarm| {
         let Alarm::Shedding { class, group, shed } = alarm else { return true };
@@ -43,9 +44,25 @@ fn shed_of(split: &ClassSplit) -> u16 {
     }
 }
 
+/// The demand of a split in milli-rps, lowered to its measured load if that is known and clearly less.
+///
+/// Clients that DNS has just moved are not measured yet. They count already, or their capacity would be given to other
+/// classes, and a group that had no requests before would go on shedding them.
+fn actual_demand(cx: &PlanningContext, clients: &Clients, split: usize) -> u64 {
+    let demand = cx.demand[split];
+    let class = cx.class_of(split);
+    let group = cx.group_of(split);
+    let Some(measured) = cx.q.view.load_of(class, group) else { return demand };
+    let expected = clients.expected_load.get(&(class, group)).map_or(0, |load| load.0);
+    let load = measured.0.max(expected);
+    if load <= demand - demand / 8 { load } else { demand }
+}
+
 /// The load that each region and location gets at the actual demand.
 struct ActualLoads<'a> {
     cx: &'a PlanningContext<'a>,
+    /// By split: the actual demand.
+    demand: &'a [u64],
     /// By cell (placement × region): what the ready pods can take.
     capacities: &'a [Load],
     /// By region: the usage of all backends.
@@ -57,7 +74,7 @@ struct ActualLoads<'a> {
 impl ActualLoads<'_> {
     /// The load that admitting one more basis point of a split adds to `region`.
     fn step(&self, index: usize, split: &ClassSplit, region: RegionIx) -> Load {
-        Load::from(self.cx.actual_demand(index)) * Load::from(split.share(region).get())
+        Load::from(self.demand[index]) * Load::from(split.share(region).get())
     }
 
     fn admit(&mut self, index: usize, split: &ClassSplit, amount: u16) {
@@ -94,14 +111,15 @@ impl ActualLoads<'_> {
 }
 
 /// Gives the capacity that the actual demand leaves unused to the splits that are shed, by priority.
-fn measured_shed(cx: &PlanningContext, plan: &Plan, capacities: &[Load]) -> Vec<MeasuredShed> {
+fn measured_shed(cx: &PlanningContext, clients: &Clients, plan: &Plan, capacities: &[Load]) -> Vec<MeasuredShed> {
     let mut lowered = Vec::new();
-    if cx.sequence.iter().all(|index| cx.actual_demand(*index) == cx.demand[*index]) {
+    let demand: Vec<u64> = (0..cx.splits()).map(|split| actual_demand(cx, clients, split)).collect();
+    if cx.sequence.iter().all(|index| demand[*index] == cx.demand[*index]) {
         return lowered;
     }
     let usage = vec![0; cx.regions];
     let by_backend = vec![0; cx.backends.count() * cx.regions];
-    let mut loads = ActualLoads { cx, capacities, usage, by_backend };
+    let mut loads = ActualLoads { cx, demand: &demand, capacities, usage, by_backend };
     for (index, split) in plan.splits.iter().enumerate() {
         loads.admit(index, split, 10_000 - shed_of(split));
     }
@@ -109,7 +127,7 @@ fn measured_shed(cx: &PlanningContext, plan: &Plan, capacities: &[Load]) -> Vec<
         let split = &plan.splits[index];
         let shed = shed_of(split);
         // A split without requests loses none, and stays protected against their sudden return.
-        if shed == 0 || cx.actual_demand(index) == 0 {
+        if shed == 0 || demand[index] == 0 {
             continue;
         }
         let gain = loads.admissible(index, split);

@@ -5,10 +5,12 @@
 
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    ApiImpairment, ClassIx, ClassSplit, CostAccount, CostState, CutOffProber, Departure, DisplacedShare, Diversion,
-    EndpointIx, Fleet, FollowedFailure, GroupIx, Layout, LowVisibility, LoweredWeight, Mono, MoveHistory, Outlier,
-    Partition, PassiveFailure, PathFailure, PathFrom, Plan, PlannerState, PoolIx, ProviderIx, Ramp, RegionIx, Replicas,
-    Reversal, ServiceIx, Serving, SharedSlowdown, SuspectedPath, VantageIx, Weight, WeightSnapshot, apportion,
+    ApiImpairment, Bps, ClassIx, ClassSplit, CostAccount, CostState, CutOffProber, Departure, DisplacedShare,
+    Diversion, DnsNameIx, DnsPlan, EdgeIx, EdgeShare, EdgeState, EdgeStatus, EndpointIx, Fleet, FollowedFailure,
+    GroupIx, Layout, LowVisibility, LoweredWeight, Mono, MoveHistory, NamePlan, NameStep, Outlier, Partition,
+    PassiveFailure, PathFailure, PathFrom, Plan, PlannedDemand, PlannerState, PoolIx, ProviderIx, Ramp, RegionIx,
+    Replicas, Reversal, ServiceIx, Serving, SharedSlowdown, SuspectedPath, VantageIx, Weight, WeightSnapshot,
+    apportion,
 };
 
 /// By old index: the new index of the same object, or `None` if it was removed.
@@ -21,6 +23,9 @@ struct IndexMap {
     vantages: Vec<Option<VantageIx>>,
     services: Vec<Option<ServiceIx>>,
     pools: Vec<Option<PoolIx>>,
+    edges: Vec<Option<EdgeIx>>,
+    edge_targets: Vec<Option<usize>>,
+    dns_names: Vec<Option<DnsNameIx>>,
 }
 
 /// Maps each old index to the new index with the same key.
@@ -44,7 +49,17 @@ impl IndexMap {
                 (&e.name, format!("{region} {} {}:{}", f.services[e.service.at()].name, e.host, e.port))
             })
         }
+        fn edge_keys(f: &Fleet) -> impl Iterator<Item = &tidegate_domain::Name> {
+            f.ingress.edges.iter().map(|edge| &edge.group)
+        }
+        fn edge_target_keys(f: &Fleet) -> impl Iterator<Item = String> {
+            let targets = f.ingress.targets().into_iter();
+            targets.map(|t| format!("{} {}:{}", f.ingress.edges[t.edge.at()].group, t.host, t.public.port))
+        }
         Self {
+            edges: by_name(edge_keys(old), edge_keys(new)),
+            edge_targets: by_name(edge_target_keys(old), edge_target_keys(new)),
+            dns_names: by_name(old.ingress.names.iter().map(|n| &n.name), new.ingress.names.iter().map(|n| &n.name)),
             regions: by_name(old.regions.iter().map(|r| &r.name), new.regions.iter().map(|r| &r.name)),
             providers: by_name(old.providers.iter().map(|p| &p.name), new.providers.iter().map(|p| &p.name)),
             classes: by_name(class_keys(old), class_keys(new)),
@@ -185,7 +200,16 @@ pub fn remap_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerSta
         }),
         slowdowns: sorted(&state.slowdowns, |s| Some(SharedSlowdown { service: indexes.service(s.service)?, ..*s })),
         pools: reindex(|i| Some(lookup(&indexes.pools, i)?.at()), &state.pools, new.kubernetes.pools.len()),
+        edges: edge_state(&indexes, new, &state.edges),
     }
+}
+
+fn edge_state(indexes: &IndexMap, new: &Fleet, old: &EdgeState) -> EdgeState {
+    let step = |step: &NameStep| Some(NameStep { name: lookup(&indexes.dns_names, step.name.at())?, ..*step });
+    let mut steps: Vec<NameStep> = old.steps.iter().filter_map(step).collect();
+    steps.sort_by_key(|step| step.name);
+    let targets = reindex(|i| lookup(&indexes.edge_targets, i), &old.targets, new.ingress.target_count());
+    EdgeState { targets, steps }
 }
 
 /// Like [`remap_state`], for the cost state. Drops layouts that use a removed region, and classes that are no longer
@@ -260,7 +284,44 @@ fn plan(indexes: &IndexMap, new: &Fleet, old: &Plan) -> Plan {
     let mut replicas: Vec<Replicas> = replicas.collect();
     replicas.sort_by_key(|r| r.pool);
     replicas.dedup_by_key(|r| r.pool);
-    Plan { fleet: new.revision, splits, excluded_endpoints, replicas, measured_shed: Vec::new() }
+    let dns = dns_plan(indexes, new, &old.dns);
+    Plan { fleet: new.revision, splits, excluded_endpoints, replicas, measured_shed: Vec::new(), dns }
+}
+
+fn dns_plan(indexes: &IndexMap, new: &Fleet, old: &DnsPlan) -> DnsPlan {
+    let mut names: Vec<NamePlan> = old.names.iter().filter_map(|name| name_plan(indexes, new, name)).collect();
+    names.sort_by_key(|name| name.name);
+    let entry = |entry: &PlannedDemand| {
+        Some(PlannedDemand { class: indexes.class(entry.class)?, group: indexes.group(entry.group)?, ..*entry })
+    };
+    let mut demand: Vec<PlannedDemand> = old.demand.iter().filter_map(entry).collect();
+    demand.sort_by_key(|entry| (entry.class, entry.group));
+    let target = |target: &u32| Some(lookup(&indexes.edge_targets, *target as usize)? as u32);
+    DnsPlan {
+        names,
+        excluded_targets: sorted(&old.excluded_targets, target),
+        recycling: sorted(&old.recycling, |edge| lookup(&indexes.edges, edge.at())),
+        demand,
+    }
+}
+
+/// An edge that the name has gained starts without a share. Returns `None` if the name, or every edge that had a share,
+/// was removed; the next cycle plans it from scratch.
+fn name_plan(indexes: &IndexMap, new: &Fleet, old: &NamePlan) -> Option<NamePlan> {
+    let name = lookup(&indexes.dns_names, old.name.at())?;
+    let mut edges = Vec::new();
+    for edge in new.ingress.names[name.at()].edges() {
+        let status = if new.is_eligible(name, edge) { EdgeStatus::Usable } else { EdgeStatus::Forbidden };
+        let added = EdgeShare { edge, status, share: Bps::ZERO };
+        let before = old.edges.iter().find(|share| lookup(&indexes.edges, share.edge.at()) == Some(edge));
+        edges.push(before.map_or(added, |before| EdgeShare { edge, ..*before }));
+    }
+    edges.sort_by_key(|share| share.edge);
+    let amounts: Vec<u64> = edges.iter().map(|share| u64::from(share.share.get())).collect();
+    for (edge, share) in edges.iter_mut().zip(apportion(&amounts)) {
+        edge.share = share;
+    }
+    amounts.iter().any(|amount| *amount > 0).then_some(NamePlan { name, edges })
 }
 
 /// Returns `None` if the class, the group or every weighted region was removed; the next cycle plans it from scratch.

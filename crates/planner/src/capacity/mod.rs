@@ -18,26 +18,36 @@ pub(crate) use estimate::{assumed_view, late, pod_starts};
 use crate::context::pods::Assume;
 use crate::context::supply;
 use crate::context::{PlanQuery, PlanningContext};
+use crate::edges::Clients;
 use need::Needs;
 use scale::Sizer;
 use tidegate_domain::{CycleOutput, CycleReport, Plan, PlannerState, Reason};
 
 /// Adds the wanted replicas, their explanation and their alarms to `output`, which holds this cycle's weights.
-pub(crate) fn size(q: PlanQuery, output: &mut CycleOutput, plan_weights: fn(PlanQuery) -> CycleOutput) {
+pub(crate) fn size(
+    q: PlanQuery,
+    clients: &Clients,
+    output: &mut CycleOutput,
+    plan_weights: fn(PlanQuery) -> CycleOutput,
+) {
     // The second run starts from this cycle's weights and the previous cycle's replicas.
     let Some(mut plan) = output.state.plan.take() else { return };
     plan.replicas = q.state.plan.as_ref().map(|p| p.replicas.clone()).unwrap_or_default();
     let state = PlannerState { plan: Some(plan.clone()), pools: q.state.pools.clone(), ..output.state.clone() };
     let finished = PlanQuery { state: &state, assume: Assume::MovesFinished, ..q };
-    let goal = plan_weights(finished).state.plan.unwrap_or_default();
     let cx = PlanningContext::build(finished);
+    // The goal includes the clients that DNS has yet to move, because their steps wait for these pods.
+    let clients_moved = PlanQuery { demand: &clients.goal_demand, ..finished };
+    let goal = plan_weights(clients_moved).state.plan.unwrap_or_default();
+    let moved_cx = (clients.goal_demand != clients.demand).then(|| PlanningContext::build(clients_moved));
+    let goal_cx = moved_cx.as_ref().unwrap_or(&cx);
 
-    let needs = Needs::of(&cx, &plan, &goal);
+    let needs = Needs::of(&cx, &plan, goal_cx, &goal, &clients.goal);
     let mut sizer = Sizer::new(&cx, &needs);
     sizer.run();
     output.report.alarms.extend(problems::alarms(&cx, &needs, &sizer));
     output.report.alarms.sort();
-    explain_waits(&cx, &plan, &goal, &mut output.report);
+    explain_waits(goal_cx, &plan, &goal, &mut output.report);
     let sizing = sizer.finish();
     plan.replicas = sizing.replicas;
     output.state.pools = sizing.states;

@@ -4,7 +4,7 @@ use super::{standby, workers};
 use crate::context::PlanningContext;
 use crate::context::pods::{Need, Supply, WorkloadStatus};
 use crate::context::supply::pods_for;
-use tidegate_domain::{PlacementIx, Plan, PoolIx, PoolStatus, RegionIx, WorkloadRole};
+use tidegate_domain::{NamePlan, PlacementIx, Plan, PoolIx, PoolStatus, RegionIx, WorkloadRole};
 
 #[derive(Debug)]
 pub(super) struct Needs {
@@ -17,11 +17,18 @@ pub(super) struct Needs {
 }
 
 impl Needs {
-    pub(super) fn of(cx: &PlanningContext, plan: &Plan, goal: &Plan) -> Self {
+    /// `goal_cx` has the demand at the shares `goal_names`.
+    pub(super) fn of(
+        cx: &PlanningContext,
+        plan: &Plan,
+        goal_cx: &PlanningContext,
+        goal: &Plan,
+        goal_names: &[NamePlan],
+    ) -> Self {
         let kubernetes = &cx.q.fleet.kubernetes;
         let current_loads = cx.pod_loads(plan);
-        let goal_loads = cx.pod_loads(goal);
-        let standby = standby::loads(cx, goal);
+        let goal_loads = goal_cx.pod_loads(goal);
+        let standby = standby::loads(goal_cx, goal, goal_names);
         let pools = vec![Need::default(); kubernetes.pools.len()];
         let mut needs = Self { pools, workloads: Vec::new(), standby_short: standby.short };
         for (i, placement) in kubernetes.placements.iter().enumerate() {

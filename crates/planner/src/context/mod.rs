@@ -18,10 +18,11 @@ use crate::health::HealthAssessment;
 use pods::{Assume, Load, Pods};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
-use tables::{demand, permission_bits};
+pub(crate) use tables::demand_table;
+use tables::permission_bits;
 use tidegate_domain::{
     Backends, ClassIx, ClassSplit, CostDecision, CycleInput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono,
-    MoveKind, Observations, PathFailure, PlannerState, PolicyMask, RegionIx, ServiceIx, Wall,
+    MoveKind, Observations, PathFailure, PlannedDemand, PlannerState, PolicyMask, RegionIx, ServiceIx, Wall,
 };
 
 /// The status of a service in a region.
@@ -130,12 +131,19 @@ pub(crate) struct PlanQuery<'a> {
     pub(crate) health: &'a HealthAssessment,
     pub(crate) now: Mono,
     pub(crate) assume: Assume,
+    /// The demand of the groups between which clients have moved. It replaces their own.
+    pub(crate) demand: &'a [PlannedDemand],
+}
+
+/// The demand that the active plan has moved between groups.
+pub(crate) fn active_demand(state: &PlannerState) -> &[PlannedDemand] {
+    state.plan.as_ref().map(|plan| plan.dns.demand.as_slice()).unwrap_or_default()
 }
 
 impl<'a> PlanQuery<'a> {
     pub(crate) fn new(input: &'a CycleInput, health: &'a HealthAssessment, assume: Assume) -> Self {
         let CycleInput { fleet, mask, state, view, now } = input;
-        Self { fleet, mask, state, view, health, now: *now, assume }
+        Self { fleet, mask, state, view, health, now: *now, assume, demand: active_demand(state) }
     }
 }
 
@@ -252,7 +260,7 @@ impl<'a> PlanningContext<'a> {
             permissions: permission_bits(fleet, q.mask),
             cut: Vec::new(),
             cut_locations: Vec::new(),
-            demand: demand(fleet, q.view),
+            demand: demand_table(fleet, q.view, q.demand),
             order: Vec::new(),
             priced: Vec::new(),
             evicting: vec![false; regions],

@@ -310,15 +310,6 @@ impl PlanningContext<'_> {
         lower
     }
 
-    /// The demand of a split in milli-rps, lowered to its measured load if that is known and clearly less.
-    pub(crate) fn actual_demand(&self, split: usize) -> u64 {
-        let demand = self.demand[split];
-        match self.q.view.load_of(self.class_of(split), self.group_of(split)) {
-            Some(load) if load.0 <= demand - demand / 8 => load.0,
-            Some(_) | None => demand,
-        }
-    }
-
     /// The load of one basis point of a split, as far as it is measured: zero without fresh reports.
     pub(crate) fn measured_quantum(&self, split: usize) -> Load {
         let load = self.q.view.load_of(self.class_of(split), self.group_of(split));

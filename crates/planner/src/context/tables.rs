@@ -7,7 +7,7 @@ use crate::health::PRESUMED_HEALTHY;
 use std::collections::BTreeSet;
 use tidegate_domain::{
     ClassIx, EndpointIx, Fleet, GroupIx, Health, Jurisdiction, Mono, Observations, PassiveFailure, PathFrom,
-    PolicyMask, RegionIx, Scope, ServiceIx,
+    PlannedDemand, PolicyMask, RegionIx, Scope, ServiceIx,
 };
 
 /// The endpoints of one location that are not Down.
@@ -358,8 +358,8 @@ pub(super) fn permission_bits(fleet: &Fleet, mask: &PolicyMask) -> Vec<u8> {
     bits
 }
 
-/// Per split: the declared demand or, where it is larger, the measured one.
-pub(super) fn demand(fleet: &Fleet, view: &Observations) -> Vec<u64> {
+/// Per split: the declared demand or, where it is larger, the measured one. An entry of `planned` replaces both.
+pub(crate) fn demand_table(fleet: &Fleet, view: &Observations, planned: &[PlannedDemand]) -> Vec<u64> {
     let mut demand = vec![0_u64; fleet.classes.len() * fleet.groups.len()];
     for (c, class) in fleet.classes.iter().enumerate() {
         for d in &class.demand {
@@ -369,6 +369,11 @@ pub(super) fn demand(fleet: &Fleet, view: &Observations) -> Vec<u64> {
     for (class, group, load) in &view.measured_demand {
         if let Some(at) = demand.get_mut(class.at() * fleet.groups.len() + group.at()) {
             *at = load.0.max(*at);
+        }
+    }
+    for entry in planned {
+        if let Some(at) = demand.get_mut(entry.class.at() * fleet.groups.len() + entry.group.at()) {
+            *at = entry.load.0;
         }
     }
     demand

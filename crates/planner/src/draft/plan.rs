@@ -29,7 +29,7 @@ pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewri
         });
     }
     let excluded_endpoints = excluded_endpoints(cx, &splits);
-    Plan { fleet: cx.q.fleet.revision, splits, excluded_endpoints, replicas: Vec::new(), measured_shed: Vec::new() }
+    Plan { fleet: cx.q.fleet.revision, splits, excluded_endpoints, ..Plan::default() }
 }
 
 /// Converts one split to the form used in the plan.

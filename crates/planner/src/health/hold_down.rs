@@ -7,7 +7,7 @@ use tidegate_domain::{
     PlannerState, RegionIx,
 };
 
-/// The input to plan again from, if `output` holds down endpoints or paths that a class cannot do without. An endpoint that
+/// The input to plan again from, if `output` holds down endpoints, paths or edges that are needed. An endpoint that
 /// serves half of the time is better than none.
 ///
 /// INVARIANT: a hold-down never keeps a class all-down or shed (test `last_region_is_not_held_down`).
@@ -27,7 +27,30 @@ pub(crate) fn waived(input: &CycleInput, output: &CycleOutput) -> Option<CycleIn
             }
         }
     }
+    for target in needed_edge_targets(input, output) {
+        let targets = &mut waived.get_or_insert_with(|| input.clone()).state.edges.targets;
+        if let Some(health) = targets.get_mut(target) {
+            health.healthy_since = Some(PRESUMED_HEALTHY);
+        }
+    }
     waived
+}
+
+/// The addresses that are only held down, of the edges that a DNS name without a usable one could use.
+fn needed_edge_targets(input: &CycleInput, output: &CycleOutput) -> Vec<usize> {
+    let fleet = &*input.fleet;
+    let has_recovered = |target: &usize| {
+        let health = &output.state.edges.targets[*target];
+        health.is_held_down() && health.healthy_since.is_some_and(|since| since + fleet.rules.up_after <= input.now)
+    };
+    let mut needed = Vec::new();
+    for alarm in &output.report.alarms {
+        let Alarm::NameFailsOpen { name } = *alarm else { continue };
+        for edge in fleet.ingress.names[name.at()].edges().filter(|edge| fleet.is_eligible(name, *edge)) {
+            needed.extend(fleet.ingress.target_range(edge).filter(has_recovered));
+        }
+    }
+    needed
 }
 
 fn waived_endpoints(input: &CycleInput, output: &CycleOutput) -> Option<CycleInput> {

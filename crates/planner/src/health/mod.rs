@@ -1,4 +1,4 @@
-//! Health verdicts on endpoints, regions and providers, by quorum of the vantages.
+//! Health verdicts on endpoints, regions, providers and edges, by quorum of the vantages.
 //!
 //! Covers voter eligibility, the quorum rule, fast failure and slow recovery, the mass-failure hold, and detecting that
 //! all regions of a class are down. It does not set weights: for Unknown verdicts and holds, the planner leaves them
@@ -8,6 +8,7 @@ mod api;
 mod cut_off;
 mod detectable;
 mod dirty;
+mod edges;
 mod evidence;
 mod followed;
 pub(crate) mod hold_down;
@@ -31,6 +32,7 @@ mod visibility;
 pub use api::{api_probers, probe_assignments};
 pub(crate) use detectable::missing_quorum;
 pub use detectable::{Detectability, detectability, unhandled_losses};
+pub(crate) use edges::{edge_healths, mark_lost_edges};
 pub use paths::probers_near;
 pub use quorum::{Fraction, PROBE_FROM, PROBE_FROM_ALL, Quorum, assigned, not_eligible};
 
@@ -40,9 +42,9 @@ use mass_failure::HoldRecord;
 use quorum::{EndpointVotes, RegionVoters, VoteOutcome};
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    ApiImpairment, ClassIx, CutOffProber, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health, LowVisibility,
-    Mono, Observations, Outlier, Partition, PassiveFailure, PathFailure, PlannerState, PolicyMask, ProviderIx,
-    RegionIx, ServiceIx, SharedSlowdown, Subject, SuspectedPath, Verdict,
+    ApiImpairment, ClassIx, CutOffProber, EdgeVerdict, EndpointHealth, EndpointIx, Fleet, FollowedFailure, Health,
+    LowVisibility, Mono, Observations, Outlier, Partition, PassiveFailure, PathFailure, PlannerState, PolicyMask,
+    ProviderIx, RegionIx, ServiceIx, SharedSlowdown, Subject, SuspectedPath, Verdict,
 };
 use traffic::PassiveSignal;
 pub(crate) use traffic::{ERRORS_MIN, ends as passive_failure_ends};
@@ -100,6 +102,10 @@ pub struct HealthAssessment {
     pub all_unknown: Vec<ClassIx>,
     /// By pool index: it has no ready pod and no traffic.
     pub idle: Vec<bool>,
+    /// Indexed like [`tidegate_domain::Ingress::targets`].
+    pub edge_targets: Vec<EndpointHealth>,
+    /// One for each edge that is probed, in index order.
+    pub edge_verdicts: Vec<EdgeVerdict>,
     /// The earliest future time at which evaluating the same observations could give a different result.
     pub wake: Option<Mono>,
 }
@@ -107,11 +113,12 @@ pub struct HealthAssessment {
 /// Whether the endpoint is, or is located in, one of these subjects.
 pub(crate) fn is_within(fleet: &Fleet, endpoint: EndpointIx, subjects: &[Subject]) -> bool {
     let region = fleet.endpoints[endpoint.at()].region;
-    subjects.iter().any(|subject| match subject {
-        Subject::Endpoint(e) => *e == endpoint,
-        Subject::Region(r) => *r == region,
-        Subject::Provider(p) => fleet.provider_of(region) == *p,
-    })
+    subjects.contains(&Subject::Endpoint(endpoint)) || is_region_within(fleet, region, subjects)
+}
+
+/// Whether the region, or its provider, is one of these subjects.
+pub(crate) fn is_region_within(fleet: &Fleet, region: RegionIx, subjects: &[Subject]) -> bool {
+    subjects.contains(&Subject::Region(region)) || subjects.contains(&Subject::Provider(fleet.provider_of(region)))
 }
 
 impl HealthAssessment {
@@ -134,6 +141,7 @@ impl HealthAssessment {
             followed_failures: state.followed_failures.clone(),
             slowdowns: state.slowdowns.clone(),
             idle: state.pools.iter().map(|p| p.idle).collect(),
+            edge_targets: state.edges.targets.clone(),
             ..Self::default()
         }
     }
@@ -183,6 +191,7 @@ impl HealthAssessment {
                 *provider = (Health::Down, now);
             }
         }
+        mark_lost_edges(fleet, &mut self.edge_targets, lost_subjects, now);
         self.update_unservable_classes(fleet);
         self
     }
@@ -270,6 +279,8 @@ pub fn evaluate_with_rule(
     let wakes =
         [stale_at, cut_wake, paths.wake, reach_wake, passive.wake, outliers.wake, follow_wake, apis_wake, heal_wake];
     assessment.wake = assessment.wake.into_iter().chain(wakes.into_iter().flatten()).min();
+    let edges_wake = edges::add_verdicts(&first_pass, &voters, &mut assessment);
+    assessment.wake = assessment.wake.into_iter().chain(edges_wake).min();
     assessment.verdicts = evidence::verdicts(fleet, &panels, counts, &views, &assessment);
     assessment.update_unservable_classes(fleet);
     assessment

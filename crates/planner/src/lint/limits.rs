@@ -130,7 +130,8 @@ fn own_before(lint: &Lint, demand: &[u128]) -> Vec<u128> {
     own
 }
 
-/// Declared or, where larger, measured demand per split of the plan, in milli-rps.
+/// Declared or, where larger, measured demand per split of the plan, in milli-rps. Where clients have moved between
+/// edges, it is the demand that the plan gives.
 pub(super) fn demands(lint: &Lint) -> Vec<u128> {
     let groups = lint.fleet.groups.len();
     let mut demand = vec![0; lint.plan.splits.len()];
@@ -142,6 +143,11 @@ pub(super) fn demands(lint: &Lint) -> Vec<u128> {
     for (c, g, load) in &lint.input.view.measured_demand {
         if let Some(d) = demand.get_mut(c.at() * groups + g.at()) {
             *d = u128::from(load.0).max(*d);
+        }
+    }
+    for entry in &lint.plan.dns.demand {
+        if let Some(d) = demand.get_mut(entry.class.at() * groups + entry.group.at()) {
+            *d = u128::from(entry.load.0);
         }
     }
     demand

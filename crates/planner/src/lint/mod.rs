@@ -11,6 +11,7 @@ use tidegate_domain::{
     MoveKind, Plan, RegionIx, ServiceIx, Serving,
 };
 
+mod dns;
 mod limits;
 mod measured;
 mod paces;
@@ -21,7 +22,7 @@ mod pods;
 pub enum LintRule {
     /// The plan is malformed: wrong revision, missing splits, or weights that do not sum to 10,000.
     Shape,
-    /// I6: weight or spill outside the permitted set.
+    /// I6: weight, spill or a DNS answer outside the permitted set.
     Permitted,
     /// I6: weight, gain or spill that policy denies.
     Policy,
@@ -86,6 +87,7 @@ pub fn check(input: &CycleInput, output: &CycleOutput) -> Vec<Violation> {
     measured::check(&mut lint);
     paces::check(&mut lint);
     lint.endpoints();
+    dns::check(&mut lint, output);
     lint.violations.sort();
     lint.violations.dedup();
     lint.violations
@@ -173,6 +175,9 @@ impl<'a> Lint<'a> {
                 | Alarm::FailureFollowed { .. }
                 | Alarm::ClusterUnreachable { .. }
                 | Alarm::Workload { .. }
+                | Alarm::EdgeDown { .. }
+                | Alarm::NameFailsOpen { .. }
+                | Alarm::NameForbidden { .. }
                 | Alarm::PlanRefused { .. } => {}
             }
         }
@@ -249,7 +254,7 @@ impl<'a> Lint<'a> {
                 let inside = match d.scope {
                     tidegate_domain::Scope::Provider(p) => self.fleet.regions[region].provider == p,
                     tidegate_domain::Scope::Region(r) => r.at() == region,
-                    tidegate_domain::Scope::Endpoint(_) => false,
+                    tidegate_domain::Scope::Endpoint(_) | tidegate_domain::Scope::Edge(_) => false,
                 };
                 let covered = inside && d.service.is_none_or(|s| s.at() == service);
                 self.drained[at] |= covered;

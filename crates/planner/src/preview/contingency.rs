@@ -1,9 +1,10 @@
 //! Contingency planning: computes and checks the plan for an outage before it happens.
 
+use super::clients;
 use crate::capacity;
 use crate::context::PlanQuery;
 use crate::context::pods::Assume;
-use crate::cycle::{decide, plan_weights};
+use crate::cycle::{decide, plan_traffic};
 use crate::health::{self, HealthAssessment};
 use crate::lint;
 use crate::why;
@@ -11,7 +12,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use tidegate_domain::{
     Alarm, Backends, ClassIx, CycleInput, CycleOutput, CycleReport, EndpointHealth, Fleet, Health, Mono, Plan,
-    PlannerState, PodStart, PolicyMask, PoolIx, RegionIx, Subject,
+    PlannerState, PodStart, PolicyMask, RegionIx, Subject,
 };
 
 /// One outage and its plan.
@@ -28,10 +29,11 @@ pub struct Contingency {
     pub starts: Vec<PodStart>,
 }
 
-/// The loss of each provider and of each region that has endpoints.
+/// The loss of each provider and of each region that has endpoints, edges or DNS servers.
 #[must_use]
 pub fn single_losses(fleet: &Fleet) -> Vec<Vec<Subject>> {
-    let used: Vec<usize> = (0..fleet.regions.len()).filter(|r| fleet.has_endpoints((*r).into())).collect();
+    let is_used = |region: RegionIx| fleet.has_endpoints(region) || clients::hosts_ingress(fleet, region);
+    let used: Vec<usize> = (0..fleet.regions.len()).filter(|r| is_used((*r).into())).collect();
     let providers = (0..fleet.providers.len()).filter(|p| used.iter().any(|r| fleet.regions[*r].provider.at() == *p));
     let providers = providers.map(|p| vec![Subject::Provider(p.into())]);
     providers.chain(used.iter().map(|r| vec![Subject::Region((*r).into())])).collect()
@@ -83,7 +85,7 @@ pub fn simulate_cycle(input: &CycleInput, lost: &[Subject]) -> CycleOutput {
     let mut assessment = HealthAssessment::from_state(state);
     assessment.endpoints.resize(fleet.endpoints.len(), EndpointHealth::default());
     assessment.regions.resize(fleet.regions.len(), Default::default());
-    plan_weights(PlanQuery::new(input, &assessment.with_down(fleet, lost, *now), Assume::PodsStarted))
+    plan_traffic(PlanQuery::new(input, &assessment.with_down(fleet, lost, *now), Assume::PodsStarted))
 }
 
 fn plan(input: &CycleInput, assessment: &HealthAssessment) -> CycleOutput {
@@ -94,11 +96,15 @@ fn plan(input: &CycleInput, assessment: &HealthAssessment) -> CycleOutput {
 fn contingency(input: &CycleInput, mut assessment: HealthAssessment, lost: &[Subject]) -> Contingency {
     let fleet = &input.fleet;
     let mut input = Cow::Borrowed(input);
-    let is_lost = |pool: PoolIx| {
-        let region = fleet.cluster_of(pool).region;
-        lost.contains(&Subject::Region(region)) || lost.contains(&Subject::Provider(fleet.provider_of(region)))
-    };
-    for (pool, _) in fleet.pools().filter(|(pool, _)| is_lost(*pool)) {
+    let is_lost = |region: RegionIx| health::is_region_within(fleet, region, lost);
+    // The proxies of a lost edge report no more load.
+    for (index, edge) in fleet.ingress.edges.iter().enumerate() {
+        if edge.region.is_some_and(is_lost) {
+            let lost_group = fleet.group_of(index.into());
+            input.to_mut().view.measured_load.retain(|(_, group, _)| Some(*group) != lost_group);
+        }
+    }
+    for (pool, _) in fleet.pools().filter(|(pool, _)| is_lost(fleet.cluster_of(*pool).region)) {
         if let Some(observed) = input.to_mut().view.pods.pools.get_mut(pool.at()) {
             observed.fresh = false;
         }
@@ -128,7 +134,11 @@ fn contingency(input: &CycleInput, mut assessment: HealthAssessment, lost: &[Sub
     let relevant = |a: &&Alarm| {
         !matches!(a, Alarm::LongUnknown { .. } | Alarm::ClusterUnreachable { .. } | Alarm::Workload { .. })
     };
-    gaps.extend(output.report.alarms.iter().filter(relevant).map(|a| why::alarm_message(a, fleet)));
+    // A dead edge is a gap only if its clients stay, which `clients::gaps` finds out.
+    let is_about_edges = |a: &Alarm| matches!(a, Alarm::EdgeDown { .. } | Alarm::NameFailsOpen { .. });
+    let alarms = output.report.alarms.iter().filter(relevant).filter(|a| !is_about_edges(a));
+    gaps.extend(alarms.map(|a| why::alarm_message(a, fleet)));
+    gaps.extend(clients::gaps(&input, &output, lost));
     gaps.extend(capacity::late(fleet, &starts));
     let plan = if violations.is_empty() { output.state.plan } else { None };
     Contingency { lost: lost.to_vec(), plan, report: output.report, gaps, starts }
@@ -162,7 +172,10 @@ fn assumed_verdicts(input: &CycleInput, lost: &[Subject]) -> HealthAssessment {
         };
         (health, now)
     };
+    let mut edge_targets = vec![endpoint(&Health::Healthy); fleet.ingress.target_count()];
+    health::mark_lost_edges(fleet, &mut edge_targets, lost, now);
     HealthAssessment {
+        edge_targets,
         endpoints: healths.iter().map(endpoint).collect(),
         regions: (0..fleet.regions.len()).map(|i| verdict_on(&|r| r.at() == i)).collect(),
         providers: (0..fleet.providers.len()).map(|i| verdict_on(&|r| fleet.provider_of(r).at() == i)).collect(),

@@ -5,11 +5,12 @@
 //! A `split: usize` is the [`PlanningContext`]'s index of one class and client group. `cx.q` holds the planner's
 //! inputs.
 
+mod dns;
 mod endpoint;
 
 use crate::context::pods::Assume;
-use crate::context::{LocationStatus, PlanQuery, PlanningContext, SplitMode};
-use crate::cycle::plan_weights;
+use crate::context::{LocationStatus, PlanQuery, PlanningContext, SplitMode, active_demand};
+use crate::cycle::plan_traffic;
 use crate::health;
 use tidegate_domain::{
     AutomationSwitch, Bps, ClassIx, ClassSplit, CycleReport, Drain, Fleet, GroupIx, Health, Millis, Mono, Move,
@@ -24,11 +25,24 @@ pub struct DrainStep {
     pub moves: Vec<Move>,
 }
 
-/// The effect of a drain, assuming that nothing else changes meanwhile.
+/// One step in which a drain moves clients to other edges.
 #[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DnsStep {
+    /// Time since the start of the drain.
+    pub after: Millis,
+    /// Like `points eu.example at edge-de (16 %) and edge-nl (84 %)`.
+    pub message: String,
+}
+
+/// The effect of a drain, assuming that nothing else changes meanwhile.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DrainPreview {
     /// The steps in order. Empty if the location carries no traffic.
     pub steps: Vec<DrainStep>,
+    /// The steps of DNS names, in order. Empty if no name leads to an edge in the location.
+    pub dns_steps: Vec<DnsStep>,
+    /// Describes the clients that stay in the location, in sentences without a full stop.
+    pub dns_notes: Vec<String>,
     /// The plan after the last step. The drained location is normally empty in it. The exception is a break-glass drain
     /// of a location that is not known to be alive: weight that no other region can take stays there.
     pub plan: Plan,
@@ -82,6 +96,12 @@ pub enum DrainError {
          which moves traffic in steps"
     )]
     OverShareCap { class: String, share: Bps, cap: Bps },
+    #[error("this drain would move no clients off {group}; list the group in a DnsName, or drain it for all services")]
+    NotInDns { group: String },
+    #[error("{group} is the last usable group of {name}; restore another group, or add one to the name")]
+    LastEdge { name: String, group: String },
+    #[error("the clients of {name} cannot move: {reason}; add capacity, or retry when its other groups are healthy")]
+    ClientsCannotMove { name: String, reason: String },
 }
 
 /// More steps than any drain needs at the smallest sensible cap.
@@ -111,7 +131,8 @@ pub fn drain_check(
     // A drain starts the pods that it needs, so the current pod count is no reason to refuse it.
     let health = &health::evaluate(fleet, mask, view, state, now);
     let assume = Assume::PodsStarted;
-    let query_without_drain = PlanQuery { fleet, mask, state, view: &view_without_drain, health, now, assume };
+    let demand = active_demand(state);
+    let query_without_drain = PlanQuery { fleet, mask, state, view: &view_without_drain, health, now, assume, demand };
     let query_with_drain = PlanQuery { view: &view_with_drain, ..query_without_drain };
     if let Scope::Endpoint(endpoint) = drain.scope {
         return endpoint::check(query_without_drain, query_with_drain, drain, endpoint);
@@ -129,9 +150,9 @@ fn simulate(cx: &PlanningContext, drain: &Drain) -> Result<DrainPreview, DrainEr
     let mut view = cx.q.view.clone();
     let mut state = cx.q.state.clone();
     let mut clock = now;
-    let mut preview = DrainPreview { steps: Vec::new(), plan: Plan::default(), report: CycleReport::default() };
+    let mut preview = DrainPreview::default();
     for _ in 0..STEPS_MAX {
-        let out = plan_weights(PlanQuery { state: &state, view: &view, now: clock, ..cx.q });
+        let out = plan_traffic(PlanQuery { state: &state, view: &view, now: clock, ..cx.q });
         let before = state.plan.unwrap_or_default();
         let plan = out.state.plan.clone().unwrap_or_default();
         let leaves = |m: &&Move| {
@@ -142,14 +163,19 @@ fn simulate(cx: &PlanningContext, drain: &Drain) -> Result<DrainPreview, DrainEr
         if !moves.is_empty() {
             preview.steps.push(DrainStep { after: clock.since(now), moves });
         }
+        preview.dns_steps.extend(dns::step(fleet, drain, &before, &plan, clock.since(now)));
         state = out.state;
         preview.plan = plan;
         preview.report = out.report;
-        let Some(next) = next_cycle_at(cx, drain, &preview, clock, out.wake)? else { break };
+        let next_for_weights = next_cycle_at(cx, drain, &preview, clock, out.wake)?;
+        let names_move_on = dns::has_steps_left(fleet, drain, &preview.plan, &preview.report)?;
+        let next_for_names = if names_move_on { out.wake } else { None };
+        let Some(next) = next_for_weights.or(next_for_names) else { break };
         let passed = next.since(clock).max(Millis(1));
         clock = clock + passed;
         view.wall = view.wall + passed;
     }
+    preview.dns_notes = dns::notes(fleet, drain, &preview.plan)?;
     Ok(preview)
 }
 

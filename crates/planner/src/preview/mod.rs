@@ -2,5 +2,6 @@
 //!
 //! Each runs the real planning cycle on a changed input instead of keeping a model of its own.
 
+mod clients;
 pub(crate) mod contingency;
 pub(crate) mod drain;

@@ -1,10 +1,13 @@
 //! Formats reasons, alarms and moves as messages, so that the log, `explain` and the API use the same wording.
 
 mod cost;
+mod edges;
 mod next;
 mod pods;
 
 pub use cost::{decision_message, shares_message};
+pub(crate) use edges::moved_names;
+pub use edges::{dns_change_message, edge_verdict_message, name_messages};
 pub use next::would_change;
 pub use pods::pool_message;
 
@@ -138,6 +141,17 @@ pub fn alarm_message(alarm: &Alarm, fleet: &Fleet) -> String {
             format!("cluster {name} is unreachable and is not scaled: {cause}")
         }
         Alarm::Workload { pool, problem } => format!("{}: {}", fleet.pool_name(*pool), problem.message),
+        Alarm::EdgeDown { edge } => {
+            format!("edge {}: down; probers cannot reach its public addresses", fleet.ingress.edges[edge.at()].group)
+        }
+        Alarm::NameFailsOpen { name } => format!(
+            "{}: every permitted edge is down or drained; the name still leads to them",
+            fleet.ingress.names[name.at()].name
+        ),
+        Alarm::NameForbidden { name } => format!(
+            "{}: all its edges are in forbidden countries; the name has no answer",
+            fleet.ingress.names[name.at()].name
+        ),
         Alarm::PlanRefused { violation } => {
             format!("the plan was refused and the previous one stays active: {violation}")
         }
@@ -330,6 +344,7 @@ pub fn change_message(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
         list_names("returns to routing:", &endpoints(before, after)),
         list_names("adds to the spill order:", &regions(&entered)),
         list_names("removes from the spill order:", &regions(&left)),
+        dns_change_message(before, after, fleet),
         scaling_message(before, after, fleet),
         measured_shed_message(before, after, fleet),
         order_only.then(|| "reorders the spill order".to_owned()),

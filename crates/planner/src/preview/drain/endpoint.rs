@@ -3,7 +3,7 @@
 use super::{DrainError, DrainPreview, DrainStep};
 use crate::context::pauses::steps_paused;
 use crate::context::{LocationStatus, PlanQuery, PlanningContext};
-use crate::cycle::plan_weights;
+use crate::cycle::plan_traffic;
 use crate::why::reason_message;
 use tidegate_domain::{Drain, EndpointIx, Millis, Move, MoveKind, Plan, Serving};
 
@@ -35,8 +35,8 @@ pub(super) fn check(
         let region = &fleet.regions[endpoint.region.at()].name;
         return Err(DrainError::LastEndpoint { service: service.to_string(), region: region.to_string() });
     }
-    let baseline = plan_weights(without);
-    let output = plan_weights(with);
+    let baseline = plan_traffic(without);
+    let output = plan_traffic(with);
     let old = baseline.state.plan.unwrap_or_default();
     let plan = output.state.plan.unwrap_or_default();
     let forced = |m: &&Move| m.kind == MoveKind::Safety && !baseline.report.moves.contains(m);
@@ -64,5 +64,5 @@ pub(super) fn check(
         }
     }
     let steps = if moves.is_empty() { Vec::new() } else { vec![DrainStep { after: Millis(0), moves }] };
-    Ok(DrainPreview { steps, plan, report: output.report })
+    Ok(DrainPreview { steps, plan, report: output.report, ..DrainPreview::default() })
 }

@@ -1,0 +1,163 @@
+//! Paces drains, failback and changes of weight. A name takes one step of at most `shareCap`, and then waits for the
+//! settle time or its TTL, whichever is longer.
+
+use super::demand::DemandModel;
+use super::shares::{self, Edges};
+use super::{PlanWeights, fit};
+use crate::context::pauses::{Blocker, paused, steps_paused};
+use crate::context::{PlanQuery, PlanningContext};
+use std::collections::BTreeSet;
+use tidegate_domain::{
+    Bps, ClassIx, DnsNameIx, EdgeIx, EdgeStatus, Millis, Mono, MoveKind, NamePlan, NameStep, NameWait, Reason, Scope,
+};
+
+/// How long the measured load of a client group can stay at its old level after its clients have left. The controller
+/// holds a level for 30 s when requests stop, and lowers it 10 s later.
+const MEASUREMENT_LAG: Millis = Millis(45_000);
+
+/// The result of pacing. Lists without a note have one element for each name.
+#[derive(Debug)]
+pub(super) struct Pacing {
+    /// The shares to prepare for: the name's goal or, while its steps are paused, those that it has.
+    pub(super) goal: Vec<NamePlan>,
+    pub(super) last_changes: Vec<NameStep>,
+    /// Only for names that have not reached their goal.
+    pub(super) waits: Vec<NameWait>,
+    /// The times at which waits end, in any order.
+    pub(super) wakes: Vec<Mono>,
+}
+
+impl Pacing {
+    /// When the clients will have followed the name's last change, and the measurements will show it.
+    pub(super) fn settles_at(&self, q: PlanQuery, name: DnsNameIx) -> Mono {
+        self.last_changes[name.at()].at + q.fleet.ingress.names[name.at()].ttl + MEASUREMENT_LAG
+    }
+
+    /// The classes of the names that have not settled.
+    pub(super) fn settling_classes(&self, q: PlanQuery) -> BTreeSet<ClassIx> {
+        let names = q.fleet.ingress.names.iter().enumerate();
+        let settling = names.filter(|(index, _)| q.now < self.settles_at(q, DnsNameIx::from(*index)));
+        settling.flat_map(|(_, name)| name.classes.iter().copied()).collect()
+    }
+
+    fn wait(&mut self, name: DnsNameIx, blocker: Blocker) {
+        self.waits.push(NameWait { name, reason: blocker.reason });
+        self.wakes.extend(blocker.until);
+    }
+
+    /// The wait for the name's next step, if it has not ended.
+    fn settle_blocker(&self, q: PlanQuery, name: DnsNameIx) -> Option<Blocker> {
+        let interval = q.fleet.rules.settle.max(q.fleet.ingress.names[name.at()].ttl);
+        let next = self.last_changes[name.at()].at + interval;
+        let reason = Reason::ShareCap { cap: step_cap(q, name), left: next.since(q.now) };
+        (next > q.now).then_some(Blocker { reason, until: Some(next) })
+    }
+}
+
+/// Moves each name that may take a step towards its goal. `names` has this cycle's safety moves already.
+pub(super) fn take(
+    q: PlanQuery,
+    edges: &Edges,
+    model: &DemandModel,
+    names: &mut [NamePlan],
+    plan_weights: PlanWeights,
+) -> Pacing {
+    let mut pacing = Pacing {
+        goal: names.iter().map(|name| edges.goal(name)).collect(),
+        last_changes: names.iter().map(|name| NameStep { name: name.name, at: last_change(q, name) }).collect(),
+        waits: Vec::new(),
+        wakes: Vec::new(),
+    };
+    if pacing.goal.as_slice() == &*names {
+        return pacing;
+    }
+    let cx = PlanningContext::build(q);
+    let mut due = Vec::new();
+    for name in names.iter() {
+        let goal = &pacing.goal[name.name.at()];
+        if goal == name {
+            continue;
+        }
+        if let Some(blocker) = hold(&cx, edges, name, goal) {
+            pacing.goal[name.name.at()] = name.clone();
+            pacing.wait(name.name, blocker);
+        } else if let Some(blocker) = pacing.settle_blocker(q, name.name) {
+            pacing.wait(name.name, blocker);
+        } else {
+            due.push(shares::step(name, goal, step_cap(q, name.name)));
+        }
+    }
+    let refused = fit::take_steps(q, model, names, &due, plan_weights);
+    for name in due.iter().map(|step| step.name) {
+        if refused.iter().any(|wait| wait.name == name) {
+            continue;
+        }
+        pacing.last_changes[name.at()].at = q.now;
+        if names[name.at()] != pacing.goal[name.at()]
+            && let Some(blocker) = pacing.settle_blocker(q, name)
+        {
+            pacing.wait(name, blocker);
+        }
+    }
+    pacing.waits.extend(refused);
+    pacing.waits.sort_by_key(|wait| wait.name);
+    pacing
+}
+
+/// A health URL can only say yes or no, so a name that a DNS provider serves moves in one step.
+fn step_cap(q: PlanQuery, name: DnsNameIx) -> Bps {
+    if q.fleet.ingress.zone_of(name).is_some() { q.fleet.rules.share_cap } else { Bps::FULL }
+}
+
+/// When the name's shares last changed. A new leader does not know that, so its wait starts again.
+fn last_change(q: PlanQuery, name: &NamePlan) -> Mono {
+    let active = q.state.plan.as_ref().and_then(|plan| plan.dns.name(name.name));
+    let is_unchanged = active.is_some_and(|active| {
+        name.edges.iter().all(|share| active.edge(share.edge).map_or(Bps::ZERO, |old| old.share) == share.share)
+    });
+    match q.state.edges.steps.iter().find(|step| step.name == name.name) {
+        Some(step) if is_unchanged => step.at,
+        Some(_) | None => q.now,
+    }
+}
+
+/// The pause, freeze window or lack of evidence that keeps the name from moving towards `goal`.
+fn hold(cx: &PlanningContext, edges: &Edges, name: &NamePlan, goal: &NamePlan) -> Option<Blocker> {
+    let fleet = cx.q.fleet;
+    let view = cx.q.view;
+    let mut gaining: Vec<EdgeIx> = Vec::new();
+    let mut losing: Vec<EdgeIx> = Vec::new();
+    let mut has_failed_edge = false;
+    for (share, wanted) in name.edges.iter().zip(&goal.edges) {
+        if share.share < wanted.share {
+            gaining.push(share.edge);
+        } else if share.share > wanted.share {
+            losing.push(share.edge);
+            has_failed_edge |= matches!(share.status, EdgeStatus::Down | EdgeStatus::NoRoute);
+        }
+    }
+    let is_restored = |edge: &EdgeIx| {
+        let mut restores = view.intents.restores.iter().filter(|restore| restore.expires_at() > view.wall);
+        restores.any(|restore| restore.scope.contains(fleet, Scope::Edge(*edge)))
+    };
+    let kind = if has_failed_edge {
+        MoveKind::Safety
+    } else if shares::is_draining(name, goal) || gaining.iter().any(is_restored) {
+        MoveKind::Voluntary
+    } else {
+        MoveKind::Economic
+    };
+    if let Some(blocker) = paused(cx, kind).or_else(|| steps_paused(cx)) {
+        return Some(blocker);
+    }
+    for edge in gaining.iter().chain(&losing) {
+        let Some(region) = fleet.ingress.edges[edge.at()].region else { continue };
+        let provider = fleet.provider_of(region);
+        if cx.q.health.apis.iter().any(|impairment| impairment.provider == provider) {
+            return Some(Blocker { reason: Reason::ApiImpaired { provider }, until: None });
+        }
+    }
+    let unknown = gaining.iter().find(|edge| !edges.responds(**edge))?;
+    let rule = format!("{} is not known to be healthy", fleet.ingress.edges[unknown.at()].group);
+    Some(Blocker { reason: Reason::Assertion { rule }, until: None })
+}

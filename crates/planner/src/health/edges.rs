@@ -1,0 +1,298 @@
+//! Verdicts on edges, from the probes of their public addresses. They never count towards a verdict on a region.
+//!
+//! Every prober probes every edge, and those outside the edge's region vote. Each address follows the quorum rule and
+//! the transitions of an endpoint, including the hold-down. An edge is Down when all its addresses are.
+
+use super::paths::NEAR_MIN;
+use super::quorum::{Quorum, VoteOutcome, VoteTally, Voter};
+use super::{HealthAssessment, HealthPass, transition};
+use std::ops::Range;
+use tidegate_domain::{
+    Edge, EdgeIx, EdgeVerdict, EndpointHealth, Fleet, Health, Millis, Mono, ProviderIx, Subject, TargetState, Vote,
+    VoteKind,
+};
+
+/// Probers report every second. The last report of one that died with its cloud stays eligible for longer than this,
+/// and would hide the outage in a fleet that has few others.
+const SILENT_AFTER: Millis = Millis(1_500);
+
+/// The health of each edge, by index. `targets` is indexed like [`tidegate_domain::Ingress::targets`]. An edge that is
+/// not probed is Unknown.
+pub(crate) fn edge_healths(fleet: &Fleet, targets: &[EndpointHealth]) -> Vec<Health> {
+    let own_targets = |edge: usize| targets.get(fleet.ingress.target_range(edge.into())).unwrap_or_default();
+    (0..fleet.ingress.edges.len()).map(|edge| combined(own_targets(edge))).collect()
+}
+
+fn combined(targets: &[EndpointHealth]) -> Health {
+    let any_is = |health: Health| targets.iter().any(|target| target.health == health);
+    if any_is(Health::Healthy) {
+        Health::Healthy
+    } else if any_is(Health::Degraded) {
+        Health::Degraded
+    } else if targets.is_empty() || any_is(Health::Unknown) {
+        Health::Unknown
+    } else {
+        Health::Down
+    }
+}
+
+/// Marks the addresses of the edges in `lost` as Down, for what-if queries.
+pub(crate) fn mark_lost_edges(fleet: &Fleet, targets: &mut Vec<EndpointHealth>, lost: &[Subject], now: Mono) {
+    targets.resize(fleet.ingress.target_count(), EndpointHealth::default());
+    for (index, edge) in fleet.ingress.edges.iter().enumerate() {
+        if !edge.region.is_some_and(|region| super::is_region_within(fleet, region, lost)) {
+            continue;
+        }
+        for target in &mut targets[fleet.ingress.target_range(index.into())] {
+            *target = EndpointHealth { health: Health::Down, since: now, healthy_since: None, ..*target };
+        }
+    }
+}
+
+/// Adds the verdicts on edges to `assessment`, whose regions and paths are final. Returns the next time at which they
+/// could change without new input.
+pub(super) fn add_verdicts(
+    pass: &HealthPass<'_>,
+    voters: &[Voter<'_>],
+    assessment: &mut HealthAssessment,
+) -> Option<Mono> {
+    let HealthPass { fleet, before, now, .. } = *pass;
+    let up_after = fleet.rules.up_after;
+    let mut previous = before.edges.targets.clone();
+    previous.resize(fleet.ingress.target_count(), EndpointHealth::default());
+    let probed = (0..fleet.ingress.edges.len()).filter_map(|edge| Panel::of(pass, voters, assessment, edge.into()));
+    let panels: Vec<Panel<'_>> = probed.collect();
+    let mut outcomes = Vec::new();
+    for panel in &panels {
+        outcomes.extend(panel.targets.clone().map(|target| panel.outcome(pass, target, &previous[target])));
+    }
+
+    let mut wakes = hold_mass_failure(pass, &panels, &previous, &mut outcomes);
+    if panels.iter().any(Panel::sees_failure) {
+        wakes.extend(voters.iter().filter_map(|voter| Some(voter.arrived? + SILENT_AFTER)));
+    }
+    for (was, outcome) in previous.iter().zip(outcomes) {
+        let step = transition::step(was, outcome, now, up_after);
+        wakes.extend(step.wake);
+        assessment.edge_targets.push(transition::apply(was, step, false, now, up_after));
+    }
+    assessment.edge_verdicts = panels.iter().map(|panel| panel.verdict(&assessment.edge_targets)).collect();
+    wakes.into_iter().filter(|wake| *wake > now).min()
+}
+
+/// When more than half of the edges fail within the mass-failure window, the probes are suspected first. A new Down
+/// then needs a strong vote, and waits one probe interval for the other edges to fail too. Returns the times at which
+/// a hold may end.
+fn hold_mass_failure(
+    pass: &HealthPass<'_>,
+    panels: &[Panel<'_>],
+    previous: &[EndpointHealth],
+    outcomes: &mut [VoteOutcome],
+) -> Vec<Mono> {
+    let HealthPass { fleet, now, .. } = *pass;
+    let mut ends = Vec::new();
+    let mut serving = 0;
+    let mut lost = Vec::new();
+    for panel in panels {
+        let stays_down = |target: usize| {
+            let step = transition::step(&previous[target], outcomes[target], now, fleet.rules.up_after);
+            step.health == Health::Down
+        };
+        if !panel.targets.clone().all(stays_down) {
+            serving += 1;
+            continue;
+        }
+        let was = &previous[panel.targets.clone()];
+        if combined(was) == Health::Down {
+            let window_end = since(was) + fleet.rules.mass_failure_window;
+            if window_end <= now {
+                continue;
+            }
+            ends.push(window_end);
+        }
+        lost.push(panel);
+    }
+    if lost.len() <= serving {
+        return Vec::new();
+    }
+    let mut is_holding = false;
+    for panel in lost {
+        for target in panel.targets.clone().filter(|target| previous[*target].health != Health::Down) {
+            let was = &previous[target];
+            // An address is Unknown while it is held, so that verdict dates the wait.
+            let is_waiting = was.health == Health::Unknown && !transition::is_unevaluated(was);
+            let wait_start = if is_waiting { was.since } else { now };
+            let wait_end = wait_start + panel.interval;
+            if now < wait_end || !outcomes[target].is_strong() {
+                outcomes[target] = VoteOutcome::NoQuorum;
+                ends.push(wait_end);
+                is_holding = true;
+            }
+        }
+    }
+    if is_holding { ends } else { Vec::new() }
+}
+
+/// When the verdict on an edge with these addresses last changed.
+fn since(targets: &[EndpointHealth]) -> Mono {
+    let health = combined(targets);
+    let times = targets.iter().filter(|target| target.health == health).map(|target| target.since);
+    let changed = if health == Health::Down { times.max() } else { times.min() };
+    changed.unwrap_or_default()
+}
+
+fn is_silent(voter: &Voter<'_>, now: Mono) -> bool {
+    voter.arrived.is_none_or(|arrived| now >= arrived + SILENT_AFTER)
+}
+
+/// The voters on one probed edge.
+struct Panel<'a> {
+    edge: EdgeIx,
+    provider: Option<ProviderIx>,
+    /// Positions in [`tidegate_domain::Ingress::targets`].
+    targets: Range<usize>,
+    /// The position of the first edge target in a report.
+    offset: usize,
+    interval: Millis,
+    /// Those outside the edge's provider, then those in the provider's other regions. Sorted by provider.
+    members: Vec<Voter<'a>>,
+    /// Number of `members` outside the provider.
+    foreign: usize,
+    /// Something other than the probes of the edge shows an outage where it runs.
+    has_second_source: bool,
+}
+
+impl<'a> Panel<'a> {
+    fn of(pass: &HealthPass<'_>, voters: &[Voter<'a>], assessment: &HealthAssessment, index: EdgeIx) -> Option<Self> {
+        let fleet = pass.fleet;
+        let edge = &fleet.ingress.edges[index.at()];
+        let interval = edge.public.as_ref()?.check.interval;
+        let provider = edge.region.map(|region| fleet.provider_of(region));
+        let mut members: Vec<Voter<'a>> = voters.to_vec();
+        members.retain(|voter| Some(voter.region) != edge.region);
+        members.sort_by_key(|voter| (Some(voter.provider) == provider, voter.provider, voter.vantage));
+        Some(Self {
+            edge: index,
+            provider,
+            targets: fleet.ingress.target_range(index),
+            offset: fleet.first_edge_target(),
+            interval,
+            foreign: members.iter().filter(|voter| Some(voter.provider) != provider).count(),
+            members,
+            has_second_source: has_outage_nearby(pass, voters, assessment, edge),
+        })
+    }
+
+    fn sees(&self, voter: &Voter<'_>, target: usize) -> TargetState {
+        voter.targets.and_then(|states| states.get(self.offset + target)).copied().unwrap_or_default()
+    }
+
+    fn sees_failure(&self) -> bool {
+        let fails = |target: usize| self.members.iter().any(|voter| self.sees(voter, target) == TargetState::Failing);
+        self.targets.clone().any(fails)
+    }
+
+    fn outcome(&self, pass: &HealthPass<'_>, target: usize, was: &EndpointHealth) -> VoteOutcome {
+        let outcome = self.count(pass.now, target);
+        // After a partition, the probers that are heard again still report what they saw during it.
+        let may_be_outdated = self.provider.is_some_and(|provider| pass.visibility.is_low(provider));
+        if outcome.is_down() && may_be_outdated && was.health != Health::Down {
+            return VoteOutcome::Unconfirmed;
+        }
+        outcome
+    }
+
+    fn count(&self, now: Mono, target: usize) -> VoteOutcome {
+        let sees = |voter: &Voter<'a>| self.sees(voter, target);
+        let mut tally = VoteTally::default();
+        tally.add(&self.members[..self.foreign], &sees);
+        // Probers that died with the edge's provider must not outvote the others with their last reports.
+        let outside_provider = tally.outcome(&Quorum::RULE);
+        if outside_provider.is_down() {
+            return outside_provider;
+        }
+        tally.add(&self.members[self.foreign..], &sees);
+        let outside_region = tally.outcome(&Quorum::RULE);
+        if !outside_region.is_down() && self.fails_without_quorum(now, target) {
+            return VoteOutcome::Down { strong: true };
+        }
+        outside_region
+    }
+
+    /// With probers in fewer than three providers, the loss of one leaves no quorum. Moving clients is reversible, so
+    /// it needs only what a reachability finding needs: two probers, or one and a second source. No prober that is
+    /// still reporting may get a response.
+    fn fails_without_quorum(&self, now: Mono, target: usize) -> bool {
+        let mut failing = 0;
+        for voter in self.members.iter().filter(|voter| !is_silent(voter, now)) {
+            match self.sees(voter, target) {
+                TargetState::Unseen => {}
+                TargetState::Failing => failing += 1,
+                TargetState::Ok | TargetState::Slow | TargetState::UserPath => return false,
+            }
+        }
+        let needed = if self.has_second_source { 1 } else { NEAR_MIN };
+        let foreign = &self.members[..self.foreign];
+        let eligible = foreign.iter().filter(|voter| voter.targets.is_some()).count();
+        // A server that hears less than half of the probers may be on the small side of a partition.
+        if failing < needed || eligible * 2 < foreign.len() {
+            return false;
+        }
+        let mut if_all_failed = VoteTally::default();
+        if_all_failed.add(foreign, &|_: &Voter<'a>| TargetState::Failing);
+        !if_all_failed.outcome(&Quorum::RULE).is_down()
+    }
+
+    /// The voter's view of the edge as a whole, which is that of its best address.
+    fn view_of(&self, voter: &Voter<'_>) -> VoteKind {
+        let any_is = |state: TargetState| self.targets.clone().any(|target| self.sees(voter, target) == state);
+        if any_is(TargetState::Ok) {
+            VoteKind::Up
+        } else if any_is(TargetState::Slow) || any_is(TargetState::UserPath) {
+            VoteKind::Slow
+        } else if any_is(TargetState::Unseen) {
+            VoteKind::Unseen
+        } else {
+            VoteKind::Down
+        }
+    }
+
+    fn verdict(&self, all_targets: &[EndpointHealth]) -> EdgeVerdict {
+        let targets = &all_targets[self.targets.clone()];
+        let health = combined(targets);
+        let agrees = |voter: &&Voter<'a>| match health {
+            Health::Healthy => matches!(self.view_of(voter), VoteKind::Up | VoteKind::Slow),
+            Health::Degraded => self.view_of(voter) == VoteKind::Slow,
+            Health::Down => self.view_of(voter) == VoteKind::Down,
+            Health::Unknown => false,
+        };
+        let mut votes: Vec<Vote> = Vec::new();
+        if health != Health::Healthy {
+            votes.extend(self.members.iter().map(|voter| voter.vote(self.view_of(voter))));
+            votes.sort_by_key(|vote| vote.vantage);
+        }
+        let eligible = self.members.iter().filter(|voter| voter.targets.is_some()).count();
+        let agreeing = self.members.iter().filter(agrees).count();
+        EdgeVerdict {
+            edge: self.edge,
+            health,
+            since: since(targets),
+            eligible: u16::try_from(eligible).unwrap_or(u16::MAX),
+            agreeing: u16::try_from(agreeing).unwrap_or(u16::MAX),
+            votes,
+        }
+    }
+}
+
+/// Whether the backends in the edge's region have failed, or every prober in its provider has stopped reporting.
+fn has_outage_nearby(pass: &HealthPass<'_>, voters: &[Voter<'_>], assessment: &HealthAssessment, edge: &Edge) -> bool {
+    let Some(region) = edge.region else { return false };
+    let provider = pass.fleet.provider_of(region);
+    let neighbours = || voters.iter().filter(|voter| voter.provider == provider);
+    // A prober that has never reported is no sign of a new outage.
+    let has_fallen_silent =
+        neighbours().any(|voter| voter.arrived.is_some()) && neighbours().all(|voter| is_silent(voter, pass.now));
+    let is_unreachable = assessment.paths.iter().any(|path| path.to == region && path.healthy_since.is_none());
+    let (region_health, _) = assessment.regions[region.at()];
+    has_fallen_silent || is_unreachable || region_health == Health::Down
+}
