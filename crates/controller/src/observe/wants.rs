@@ -6,8 +6,8 @@ use crate::observe::cells::{pool_resource, region_resource};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_cells::{CellState, Resource, Want};
 use tidegate_domain::{
-    Backends, ClassIx, CycleReport, Fleet, GroupIx, Health, MoveKind, Observations, PathFailure, PlannerState,
-    PolicyMask, PoolIx, RegionIx, Scaler, Serving,
+    Backends, ClassIx, CycleReport, Fleet, GroupIx, Health, MilliRps, MoveKind, Observations, PathFailure,
+    PlannerState, PolicyMask, PoolIx, RegionIx, Scaler, Serving,
 };
 
 // An owner meets claims in the order of their ranks. The lowest are for load that exists now. The ones below are idle
@@ -16,11 +16,13 @@ use tidegate_domain::{
 const NEAREST: u16 = Want::FIRST_IDLE_RANK;
 /// The rank of the load if the cell were cut off, and could use only its own regions.
 const CUT_OFF: u16 = NEAREST + 1;
-/// The rank of the load after the worst loss of one provider.
+/// The rank of the load after the worst loss of one provider, with its edges.
 const PROVIDER_LOST: u16 = NEAREST + 2;
 /// Wants for a region are rounded to this many steps of its limit. Measured demand changes all the time, and each
 /// change of a want is a write in every cell.
 const STEPS: u64 = 100;
+
+type DemandTable = BTreeMap<(ClassIx, GroupIx), MilliRps>;
 
 /// The configuration and observations from which wants are estimated.
 #[derive(Debug, Clone, Copy)]
@@ -41,6 +43,8 @@ struct Split {
     priority: u8,
     backend: usize,
     demand: u64,
+    /// By provider: the demand once the clients of its edges have moved. Empty in a fleet without DNS names.
+    demand_after_loss: Vec<u64>,
     /// The regions that could take its load now, each after its ring (its rank by distance from the group), nearest
     /// first.
     usable: Vec<(usize, RegionIx)>,
@@ -167,6 +171,7 @@ impl WantInputs<'_> {
         let hosted = backends.members(fleet).filter(|(endpoint, ..)| is_up(*endpoint));
         let hosted: BTreeSet<(usize, RegionIx)> = hosted.map(|(_, e, backend)| (backend, e.region)).collect();
         let demands = tidegate_planner::planned_demand(fleet, planner, view);
+        let after_losses = self.demands_after_losses();
         let mut splits = Vec::new();
         for class in (0..fleet.classes.len()).map(ClassIx::from) {
             let backend = backends.of_class(class);
@@ -177,11 +182,22 @@ impl WantInputs<'_> {
                 let mut usable: Vec<(usize, RegionIx)> =
                     usable.map(|region| (fleet.ring(group, region), region)).collect();
                 usable.sort_unstable();
-                let demand = demands.get(&(class, group)).map_or(0, |load| load.0);
-                splits.push(self.split(class, group, backend, demand, usable));
+                let demand_in = |table: &DemandTable| table.get(&(class, group)).map_or(0, |load| load.0);
+                let split = self.split(class, group, backend, demand_in(&demands), usable);
+                splits.push(Split { demand_after_loss: after_losses.iter().map(demand_in).collect(), ..split });
             }
         }
         splits
+    }
+
+    /// By provider: the demand if it were lost. Its edges may belong to another cell, whose clients then come here.
+    fn demands_after_losses(&self) -> Vec<DemandTable> {
+        let Self { fleet, planner, view, .. } = *self;
+        if fleet.ingress.names.is_empty() {
+            return Vec::new();
+        }
+        let after_loss = |provider: usize| tidegate_planner::demand_after_loss(fleet, planner, view, provider.into());
+        (0..fleet.providers.len()).map(after_loss).collect()
     }
 
     /// Whether residency, policy, drains and the network let `group` send the requests of `class` to `region`.
@@ -216,6 +232,7 @@ impl WantInputs<'_> {
             priority: self.fleet.classes[class.at()].priority,
             backend,
             demand,
+            demand_after_loss: Vec::new(),
             usable,
             planned: routed.map(|split| split.weights.iter().map(|w| (w.region, load(w.share.get()))).collect()),
             shed: mul_div(demand, shed_bps, 10_000),
@@ -253,22 +270,31 @@ impl WantInputs<'_> {
         }
         claim(&mut wants, NEAREST, &nearest);
         let is_foreign = |region| fleet.own_cell().is_none_or(|cell| !cell.regions.contains(&region));
-        claim(&mut wants, CUT_OFF, &self.loads_without(splits, is_foreign));
+        claim(&mut wants, CUT_OFF, &self.loads_without(splits, is_foreign, |split| split.demand));
         for provider in 0..fleet.providers.len() {
-            let loads = self.loads_without(splits, |region| fleet.provider_of(region).at() == provider);
+            let demand = |split: &Split| split.demand_after_loss.get(provider).copied().unwrap_or(split.demand);
+            let loads = self.loads_without(splits, |region| fleet.provider_of(region).at() == provider, demand);
             claim(&mut wants, PROVIDER_LOST, &loads);
         }
         wants.into_iter().zip(used).map(|(want, used)| Want { used, ..want }).collect()
     }
 
     /// The load by region after a loss: planned load stays where it can, and the rest spreads over the usable regions.
-    fn loads_without(&self, splits: &[&Split], is_lost: impl Fn(RegionIx) -> bool) -> Vec<u64> {
+    fn loads_without(
+        &self,
+        splits: &[&Split],
+        is_lost: impl Fn(RegionIx) -> bool,
+        demand_after: impl Fn(&Split) -> u64,
+    ) -> Vec<u64> {
         let mut loads = vec![0; self.fleet.regions.len()];
         for split in splits {
-            let mut displaced = split.demand;
+            let demand = demand_after(split);
+            let mut displaced = demand;
             for (region, load) in split.planned.iter().flatten().filter(|(region, _)| !is_lost(*region)) {
-                loads[region.at()] += load;
-                displaced = displaced.saturating_sub(*load);
+                // A group that is lost too sends less than is planned now.
+                let kept = mul_div(*load, demand.min(split.demand), split.demand);
+                loads[region.at()] += kept;
+                displaced = displaced.saturating_sub(kept);
             }
             let remaining = split.usable.iter().map(|(_, region)| *region).filter(|region| !is_lost(*region));
             self.spread(&mut loads, displaced, remaining);
@@ -297,5 +323,44 @@ impl WantInputs<'_> {
             self.spread(loads, left.min(free), regions);
             left -= left.min(free);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observe::fixtures::{at, fleet_with_name};
+    use std::sync::Arc;
+    use tidegate_domain::{Cell, CycleInput, Name};
+
+    #[test]
+    fn cell_wants_quota_for_the_clients_of_another_cells_edge() {
+        let mut whole = fleet_with_name();
+        let name = Name::new("nl").unwrap();
+        let groups = vec![Name::new("edge-nl").unwrap()];
+        let regions = (0..whole.regions.len()).map(RegionIx::from).collect();
+        whole.cells.push(Cell { name: name.clone(), groups, regions, servers: Vec::new() });
+        let input = CycleInput {
+            fleet: Arc::new(whole.for_cell(&name, &[])),
+            mask: Arc::default(),
+            state: PlannerState::default(),
+            view: Observations::default(),
+            now: at(0),
+        };
+        let output = tidegate_planner::cycle(&input);
+        let inputs = WantInputs {
+            fleet: &input.fleet,
+            whole: &whole,
+            mask: &input.mask,
+            planner: &output.state,
+            report: &output.report,
+            view: &input.view,
+            cell: &CellState::load(None, "nl", true, 0),
+        };
+        let resources = inputs.resources();
+        let wanted_rps = |region: &str| resources[region].want.as_ref().unwrap().total() / 1_000;
+        // Each group has 100 rps. Provider `one` hosts edge-de, and its loss leaves two regions for the clients of both.
+        assert_eq!(wanted_rps("three/a"), 100);
+        assert_eq!(wanted_rps("one/a"), 50);
     }
 }
