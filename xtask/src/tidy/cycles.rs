@@ -74,7 +74,18 @@ struct Isolation {
 
 const ISOLATED: &[Isolation] = &[Isolation {
     package: "xds-server",
-    subsystems: &["alerting", "cells", "cluster", "cost", "databases", "discovery", "opa", "retention", "volumes"],
+    subsystems: &[
+        "alerting",
+        "cells",
+        "cluster",
+        "cost",
+        "databases",
+        "discovery",
+        "dns",
+        "opa",
+        "retention",
+        "volumes",
+    ],
     wiring: &["app", "http", "run"],
 }];
 

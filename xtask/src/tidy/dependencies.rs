@@ -19,6 +19,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("config", &["domain", "process"]),
     ("feeds", &["domain", "process"]),
     ("detector", &["domain", "process", "proto"]),
+    ("dns", &["domain", "proto"]),
     ("kubernetes", &["domain", "proto", "volumes"]),
     ("store", &["domain", "proto"]),
     ("global", &["domain", "store"]),
@@ -32,6 +33,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("backtest", &["config", "controller", "domain", "planner", "process"]),
     ("cluster-agent", &["domain", "identity", "kubernetes", "process", "proto", "volumes"]),
     ("csi-gate", &["domain", "identity", "kubernetes", "process", "proto", "volumes"]),
+    ("dns-server", &["detector", "dns", "domain", "health-prober", "identity", "process", "proto"]),
     ("edge-proxy", &["identity", "process", "proto", "xds"]),
     ("health-prober", &["config", "detector", "domain", "identity", "process", "proto"]),
     (
@@ -62,6 +64,8 @@ const TEST_SUPPORT: &[&str] = &["harness", "wait"];
 const ALLOWED_IN_TESTS: &[(&str, &[&str])] = &[
     ("controller", &["config", "translate"]),
     ("csi-gate", &["wait"]),
+    ("dns", &["config"]),
+    ("dns-server", &["wait"]),
     ("edge-proxy", &["wait"]),
     ("feeds", &["wait"]),
     ("translate", &["tempfile", "tokio", "tokio-stream", "tonic"]),
@@ -81,6 +85,7 @@ const PURE_CRATES: &[(&str, &[&str])] = &[
     ("domain", &[IO, ENCODINGS]),
     ("planner", &[IO, ENCODINGS]),
     ("translate", &[IO]),
+    ("dns", &[IO]),
     ("cells", &[IO]),
     ("volumes", &[IO]),
     ("controller", &[IO]),

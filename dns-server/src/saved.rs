@@ -1,0 +1,139 @@
+//! The saved table: a SHA-256, followed by the table as protobuf.
+
+use crate::metrics::Metrics;
+use anyhow::{Context, ensure};
+use prost::Message;
+use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_proto::v1::DnsTable;
+use tokio::sync::watch;
+
+/// The pause before a failed save is tried again.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone)]
+pub(crate) struct SavedTable {
+    directory: PathBuf,
+}
+
+impl SavedTable {
+    /// Creates the directory. An unwritable one is an error now, and not only when the table is needed.
+    pub(crate) fn open(directory: &Path) -> io::Result<Self> {
+        let saved = Self { directory: directory.to_owned() };
+        fs::create_dir_all(directory)?;
+        File::create(saved.temporary_path())?;
+        fs::remove_file(saved.temporary_path())?;
+        Ok(saved)
+    }
+
+    pub(crate) fn path(&self) -> PathBuf {
+        self.directory.join("table.bin")
+    }
+
+    fn temporary_path(&self) -> PathBuf {
+        self.directory.join("table.new")
+    }
+
+    /// `None` if no table has been saved.
+    pub(crate) fn load(&self) -> anyhow::Result<Option<DnsTable>> {
+        let bytes = match fs::read(self.path()) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+        let (checksum, body) = bytes.split_at_checked(SHA256_OUTPUT_LEN).context("the file is truncated")?;
+        ensure!(digest(&SHA256, body).as_ref() == checksum, "the file does not match its checksum");
+        Ok(Some(DnsTable::decode(body)?))
+    }
+
+    /// Replaces the file atomically. If that fails, the old file is removed, because a restart must not bring back an
+    /// edge that has been forbidden since.
+    pub(crate) fn save(&self, table: &DnsTable) -> io::Result<()> {
+        let result = self.replace(&table.encode_to_vec());
+        if result.is_err() {
+            let _ = fs::remove_file(self.path());
+        }
+        result
+    }
+
+    fn replace(&self, body: &[u8]) -> io::Result<()> {
+        let mut file = File::create(self.temporary_path())?;
+        file.write_all(digest(&SHA256, body).as_ref())?;
+        file.write_all(body)?;
+        file.sync_all()?;
+        fs::rename(self.temporary_path(), self.path())?;
+        File::open(&self.directory)?.sync_all()
+    }
+
+    /// Saves the latest of `tables` until their sender is dropped. It is a task of its own, so that a slow disk delays
+    /// no change of the answers.
+    pub(crate) async fn follow(self, mut tables: watch::Receiver<Option<DnsTable>>, metrics: Arc<Metrics>) {
+        let mut must_retry = false;
+        loop {
+            tokio::select! {
+                changed = tables.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(RETRY_PAUSE), if must_retry => {}
+            }
+            let Some(table) = tables.borrow_and_update().clone() else { continue };
+            let saved = self.clone();
+            let result = tokio::task::spawn_blocking(move || saved.save(&table)).await;
+            let result = result.map_err(io::Error::from).flatten();
+            must_retry = result.is_err();
+            if let Err(error) = result {
+                metrics.save_failures.inc();
+                let path = self.path();
+                tracing::error!(%error, ?path, "cannot save the table, so a restart would need a server to answer");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table() -> DnsTable {
+        DnsTable { format: 1, server: "a".to_owned(), term: 2, generation: 3, ..DnsTable::default() }
+    }
+
+    #[test]
+    fn file_format_is_stable() {
+        let directory = tempfile::tempdir().unwrap();
+        let saved = SavedTable::open(directory.path()).unwrap();
+        assert_eq!(saved.load().unwrap(), None);
+        saved.save(&table()).unwrap();
+        let hex: Vec<String> = fs::read(saved.path()).unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex.concat(), "5442868483498a06bdce8ed97196c7053af64a56263bc949dc09da30a962ffbc080112016118022003");
+        assert_eq!(saved.load().unwrap(), Some(table()));
+    }
+
+    #[test]
+    fn every_truncation_and_changed_byte_is_detected() {
+        let directory = tempfile::tempdir().unwrap();
+        let saved = SavedTable::open(directory.path()).unwrap();
+        saved.save(&table()).unwrap();
+        let whole = fs::read(saved.path()).unwrap();
+        for position in 0..whole.len() {
+            fs::write(saved.path(), &whole[..position]).unwrap();
+            assert!(saved.load().is_err(), "cut at {position}");
+            let mut changed = whole.clone();
+            changed[position] ^= 1;
+            fs::write(saved.path(), changed).unwrap();
+            assert!(saved.load().is_err(), "changed at {position}");
+        }
+    }
+
+    #[test]
+    fn failed_save_leaves_no_outdated_table() {
+        let directory = tempfile::tempdir().unwrap();
+        let saved = SavedTable::open(directory.path()).unwrap();
+        saved.save(&table()).unwrap();
+        fs::create_dir(saved.temporary_path()).unwrap();
+        assert!(saved.save(&table()).is_err());
+        assert_eq!(saved.load().unwrap(), None);
+    }
+}
