@@ -164,7 +164,7 @@ impl FailureOnsets {
         Some(DetectionLatency { kind: subject.kind(), found, by: "probers", after })
     }
 
-    /// Returns the time from when vantages in two providers saw all addresses of a client group fail, until its verdict.
+    /// Returns the time from when vantages in two providers saw all of a group's addresses fail, until its verdict.
     pub(crate) fn edge_latency(&self, fleet: &Fleet, verdict: &EdgeVerdict) -> Option<DetectionLatency> {
         let targets = fleet.ingress.target_range(verdict.edge);
         let mut first: BTreeMap<ProviderIx, Mono> = BTreeMap::new();

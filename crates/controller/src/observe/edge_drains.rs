@@ -1,7 +1,7 @@
 //! Determines how far a drain has moved clients off the client groups that it covers.
 //!
-//! A drained group keeps serving, and its clients leave only when they resolve their name again. So after the names have
-//! stopped leading to it, the drain waits for one TTL and for its load to fall.
+//! A drained group keeps serving, and its clients leave only when they resolve their name again. So after the names
+//! have stopped leading to it, the drain waits for one TTL and for its load to fall.
 
 use std::collections::BTreeMap;
 use tidegate_domain::{Bps, DnsNameIx, Drain, EdgeIx, EdgeStatus, Fleet, Millis, NamePlan, Plan, Scope};

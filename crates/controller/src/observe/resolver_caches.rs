@@ -13,8 +13,8 @@ pub(crate) struct ResolverCaches {
 }
 
 impl ResolverCaches {
-    /// Notes the answers that `new` takes away. A server that has just started does not know which were given before, so
-    /// it assumes that every name has lost one.
+    /// Notes the answers that `new` takes away. A server that has just started does not know which were given before,
+    /// so it assumes that every name has lost one.
     pub(crate) fn switch_fleet(&mut self, old: Option<&Fleet>, new: &Fleet) {
         let names = old.unwrap_or(new).ingress.names.iter().enumerate();
         let narrowed = names.filter(|(name, _)| old.is_none_or(|old| loses_an_edge(old, (*name).into(), new)));

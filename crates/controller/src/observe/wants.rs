@@ -359,7 +359,7 @@ mod tests {
         };
         let resources = inputs.resources();
         let wanted_rps = |region: &str| resources[region].want.as_ref().unwrap().total() / 1_000;
-        // Each group has 100 rps. Provider `one` hosts edge-de, and its loss leaves two regions for the clients of both.
+        // Each group has 100 rps. Provider `one` hosts edge-de, and its loss leaves two regions for all clients.
         assert_eq!(wanted_rps("three/a"), 100);
         assert_eq!(wanted_rps("one/a"), 50);
     }
