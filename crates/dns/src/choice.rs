@@ -145,8 +145,8 @@ fn live_addresses(edge: &Edge, family: Family, own: Option<&ProbeResults>) -> Ve
 
 /// Narrows a choice to the edges that have an address of `family`, so that no draw gives an empty answer.
 ///
-/// If none has a live IPv4 address, another member stands in, because many clients have no IPv6. None stands in for
-/// IPv6: clients prefer it, so most of them would go to an edge that is drained or in reserve.
+/// If none has a live IPv4 address, another member replaces them, because many clients have no IPv6. That is not done
+/// for IPv6: clients prefer it, so most of them would go to an edge that is drained or in reserve.
 pub(crate) fn for_family(
     table: &Table,
     name: &NameEntry,
@@ -164,9 +164,9 @@ pub(crate) fn for_family(
     if family == Family::V6 {
         return with_any;
     }
-    let stand_ins = best_tier(name, &REPLACEMENTS, |member| has_live(member.edge) && is_alive(table, member, own));
-    if !stand_ins.is_empty() {
-        return stand_ins;
+    let replacements = best_tier(name, &REPLACEMENTS, |member| has_live(member.edge) && is_alive(table, member, own));
+    if !replacements.is_empty() {
+        return replacements;
     }
     if with_any.is_empty() { best_tier(name, &PREFERENCE, |member| has_any(member.edge)) } else { with_any }
 }
@@ -176,8 +176,9 @@ pub(crate) fn for_family(
 /// A drain or a failback changes an edge's share in steps. If the area's clients ignored that, they would all move in
 /// one step. So an edge that has only a part of its configured share keeps only that part of them.
 pub(crate) fn for_area(table: &Table, name: &NameEntry, chosen: &[Choice], area: &str) -> Vec<Choice> {
-    let (near, far): (Vec<Choice>, Vec<Choice>) =
-        chosen.iter().copied().partition(|choice| table.edges[choice.edge].area == area);
+    let is_near = |choice: &Choice| table.edges[choice.edge].area == area;
+    let near: Vec<Choice> = chosen.iter().copied().filter(is_near).collect();
+    let far: Vec<Choice> = chosen.iter().copied().filter(|choice| !is_near(choice)).collect();
     let staying = near.iter().map(|choice| part_of_configured_share(name, *choice)).max().unwrap_or(0);
     let mut weighted = scaled(&near, staying);
     weighted.extend(scaled(&far, FULL - staying));
