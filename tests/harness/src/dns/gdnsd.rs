@@ -71,7 +71,8 @@ pub(crate) fn process(
     let address = server.address;
     let config = format!(
         r#"options => {{
-listen => [ {address} ], udp_threads => 1, tcp_threads => 1, run_dir => "{dir}/run", state_dir => "{dir}/state"
+listen => [ {address} ], udp_threads => 1, tcp_threads => 1, min_ttl => 1
+run_dir => "{dir}/run", state_dir => "{dir}/state"
 }}
 service_types => {{
 {checks}}}
