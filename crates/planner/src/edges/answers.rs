@@ -29,10 +29,13 @@ pub(super) fn excluded_targets(q: PlanQuery) -> Vec<u32> {
     excluded
 }
 
-/// The edges that are withdrawn from a name, and those that have recently lost a share. Without the second kind, clients
+/// The edges that are withdrawn, and those that have recently lost a share. Without the second kind, clients
 /// with open connections would never follow a step of a drain, or leave a reserve edge after a failback.
 pub(super) fn recycling(q: PlanQuery, names: &[NamePlan], pacing: &Pacing) -> Vec<EdgeIx> {
     let active = q.state.plan.as_ref().map(|plan| &plan.dns);
+    // Recycling costs a connection for every request, so an edge that any name still leads to does it only for a while.
+    let shares = names.iter().flat_map(|name| &name.edges);
+    let in_use: BTreeSet<EdgeIx> = shares.filter(|share| share.share > Bps::ZERO).map(|share| share.edge).collect();
     let mut recycling = BTreeSet::new();
     let mut continuing = BTreeSet::new();
     let mut gaining = BTreeSet::new();
@@ -41,9 +44,8 @@ pub(super) fn recycling(q: PlanQuery, names: &[NamePlan], pacing: &Pacing) -> Ve
         for share in &name.edges {
             let before = active.and_then(|dns| dns.name(name.name)?.edge(share.edge));
             let share_before = before.map_or(Bps::ZERO, |before| before.share);
-            // A forbidden edge may be listed for good, and serve other names all the while.
             let is_unusable = matches!(share.status, EdgeStatus::NoRoute | EdgeStatus::Drained | EdgeStatus::Down);
-            if share.share < share_before || (is_unusable && share.share == Bps::ZERO) {
+            if share.share < share_before || (is_unusable && !in_use.contains(&share.edge)) {
                 recycling.insert(share.edge);
             } else if share.share > share_before {
                 gaining.insert(share.edge);

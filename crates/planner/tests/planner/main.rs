@@ -4,6 +4,7 @@ mod api;
 mod cells;
 mod cut_off;
 mod drains;
+mod edges;
 mod failback;
 mod fixtures;
 mod flapping;
