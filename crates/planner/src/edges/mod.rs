@@ -81,7 +81,7 @@ pub(crate) fn plan(q: PlanQuery, plan_weights: PlanWeights) -> Traffic {
 
 /// Plans the weights for the estimated or the measured demand, whichever is larger at each group.
 ///
-/// Measurements lag, so for a while they count the clients that move at both ends. That errs on the safe side as long
+/// Measurements lag, so for a while they count the clients that move at both ends. That does no harm as long
 /// as everything fits. If it would shed requests, the classes that are `settling` use the estimate alone until they
 /// have settled.
 fn plan_with_arrivals(
