@@ -10,7 +10,8 @@ fullnameOverride: ""
 
 # Required: this DNS server's name in the `servers` of its DnsZones. All replicas share it.
 name: ""
-# Required: the xDS URL of every server, such as https://tidegate-server.tidegate.svc:8401.
+# Required: the xDS URL of every server, such as https://10.0.1.5:8401. List each one, and not a Service in front of
+# several: a replica that is behind is noticed only if all replicas connect to the same servers.
 servers: []
 tls:
   # A certificate of the role dns, for that name. Keys: tls.crt, tls.key and ca.crt.

@@ -27,7 +27,8 @@ spec:
             - --name={{ required "set name to this DNS server's name in its DnsZones" .Values.name }}
             {{- include "tidegate.serverArgs" . | trim | nindent 12 }}
             {{- /* dns-server refuses a wildcard address, and the container may not bind ports below 1024. */}}
-            - --listen=$(POD_IP):8053
+            - --listen=$(POD_IP)
+            - --port=8053
             - --state-dir=/var/lib/tidegate/dns
             - --metrics=0.0.0.0:8430
             {{- if .Values.geography.volume }}
