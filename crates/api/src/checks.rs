@@ -1,7 +1,7 @@
 //! Graded checks for `tidegate check`, each with a hint. Computed only from the status and [`CheckInputs`], without I/O.
 
 use crate::skew::{ComponentInfo, max_clock_skew, versions, versions_summary};
-use crate::{CheckLine, Dns, DnsServerLine, LeaderStatus, ServerLine, Status, UnhealthySubject};
+use crate::{CheckLine, Dns, LeaderStatus, ServerLine, Status, UnhealthySubject};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -71,12 +71,13 @@ pub fn checks(status: &Status, inputs: &CheckInputs) -> Checks {
     checks.push(servers(&inputs.servers));
     checks.extend(skew_checks(&inputs.components));
     checks.extend(inputs.cost.iter().cloned());
-    checks.extend(inputs.dns.as_ref().and_then(|dns| dns_servers(&dns.servers)));
+    checks.extend(inputs.dns.as_ref().and_then(|dns| dns_servers(dns)));
     Checks { api_version: crate::VERSION.to_owned(), checks, dns: inputs.dns.clone() }
 }
 
 /// Checks that every DNS server has acknowledged its current table.
-fn dns_servers(servers: &[DnsServerLine]) -> Option<CheckLine> {
+fn dns_servers(dns: &Dns) -> Option<CheckLine> {
+    let servers = dns.expected_servers();
     if servers.is_empty() {
         return None;
     }
@@ -311,6 +312,7 @@ fn paging(pagers: &[AlertmanagerStatus]) -> CheckLine {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::DnsServerLine;
 
     fn server(name: &str, state: &str) -> ServerLine {
         ServerLine { name: name.to_owned(), state: state.to_owned(), ..Default::default() }
@@ -377,10 +379,11 @@ mod tests {
     fn dns_server_that_is_behind_warns_and_one_that_rejects_fails() {
         let grade = |state: &str| {
             let server = DnsServerLine { state: state.to_owned(), ..DnsServerLine::default() };
-            dns_servers(&[server]).unwrap().grade
+            dns_servers(&Dns { servers: vec![server], ..Dns::default() }).map(|line| line.grade)
         };
-        assert_eq!(["synced", "stale", "disconnected", "nacked"].map(grade), ["ok", "warning", "warning", "failed"]);
-        assert_eq!(dns_servers(&[]), None);
+        let grades = ["synced", "stale", "disconnected", "nacked"].map(|state| grade(state).unwrap());
+        assert_eq!(grades, ["ok", "warning", "warning", "failed"]);
+        assert_eq!(grade(DnsServerLine::ELSEWHERE), None);
     }
 
     #[test]

@@ -130,7 +130,7 @@ pub struct DnsServerLine {
     pub region: Option<String>,
     pub zones: Vec<String>,
     /// `synced` if it has acknowledged the current table, `stale` if it has not, `nacked` if it has refused it, or
-    /// `disconnected`. With cells, an instance that follows another cell is `disconnected` here.
+    /// `disconnected`. With cells, one that is not connected and runs outside this cell's regions is `not in this cell`.
     pub state: String,
     /// The servers that it is connected to.
     pub connected_to: Vec<String>,
@@ -161,7 +161,18 @@ pub struct NameExplanation {
     pub recent_events: Vec<EventLine>,
 }
 
+impl DnsServerLine {
+    /// The state of an instance that probably follows another cell, so that nothing is known about it here.
+    pub const ELSEWHERE: &str = "not in this cell";
+}
+
 impl Dns {
+    /// The DNS servers that should be connected to the answering server's cell.
+    #[must_use]
+    pub fn expected_servers(&self) -> Vec<&DnsServerLine> {
+        self.servers.iter().filter(|server| server.state != DnsServerLine::ELSEWHERE).collect()
+    }
+
     #[must_use]
     pub fn edge(&self, group: &str) -> Option<&PublicEdgeLine> {
         self.edges.iter().find(|edge| edge.group == group)

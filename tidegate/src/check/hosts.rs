@@ -83,6 +83,12 @@ pub(super) async fn check(
     }
     for edge in &reached {
         check_edge(name, edge, &mut findings);
+        if let Some(hostname) = &edge.hostname
+            && !edge_addresses.values().flatten().any(|known| known.group == edge.group)
+        {
+            let found = format!("leads to {} at {hostname}, which did not resolve", edge.group);
+            findings.fail(&found, "correct the group's `hostname`, or restore its load balancer");
+        }
     }
     if !unknown.is_empty() {
         report_unknown(dns, name, &unknown, &mut findings);
@@ -157,14 +163,17 @@ fn check_edge(name: &DnsNameLine, edge: &PublicEdgeLine, findings: &mut Findings
 
 fn report_unknown(dns: &Dns, name: &DnsNameLine, unknown: &[IpAddr], findings: &mut Findings) {
     let found = format!("leads to {}, which is no declared edge", joined(unknown));
-    let permitted = name.edges.iter().filter(|edge| edge.forbidden_class.is_none());
-    let mut listed = permitted.filter_map(|edge| dns.edge(&edge.group));
-    // An alias record gives a load balancer's addresses without its name, and those can differ from query to query.
-    if name.zone.is_none() && listed.any(|edge| edge.hostname.is_some()) {
-        let hint = "delete the record, unless it is an alias of a listed load balancer whose addresses vary";
-        findings.warn(&format!("{found}, and was not among the addresses of a load balancer"), hint);
-    } else {
+    // A provider's alias record gives a load balancer's addresses without its name, and those can vary by query.
+    let is_balanced = |group: &String| dns.edge(group).is_some_and(|edge| edge.hostname.is_some());
+    let may_be_alias = name.zone.is_none() && name.edges.iter().any(|edge| is_balanced(&edge.group));
+    if !may_be_alias {
         findings.fail(&found, "delete the record, or add the address to its ClientGroup");
+    } else if let Some(group) = name.forbidden_groups.iter().find(|group| is_balanced(group)) {
+        let hint =
+            "delete the record; if it is an alias of a permitted load balancer, use a CNAME, which can be checked";
+        findings.fail(&format!("{found}, and may belong to the forbidden {group}"), hint);
+    } else {
+        findings.warn(&found, "delete the record, unless it is an alias of a load balancer whose addresses vary");
     }
 }
 

@@ -66,12 +66,23 @@ fn load_balancer_is_recognised_by_its_name_and_by_its_address() {
 }
 
 #[test]
-fn unknown_address_only_warns_if_it_may_be_a_permitted_load_balancers() {
+fn unknown_address_only_warns_if_no_forbidden_load_balancer_could_have_it() {
     let mut dns = provider_sample();
     dns.edges[3].addresses.clear();
     dns.edges[3].hostname = Some("lb.cloud.test".to_owned());
-    let lines = check_with(dns, Zones { answers: &["192.0.2.51"], ..Zones::default() }, None);
-    assert_line(&lines, "warning", "192.0.2.51", "alias");
+    let zones = Zones { answers: &["192.0.2.51"], ..Zones::default() };
+    assert_line(&check_with(dns.clone(), zones, None), "warning", "192.0.2.51", "alias");
+    dns.edges[2].hostname = Some("us.cloud.test".to_owned());
+    assert_line(&check_with(dns, zones, None), "failed", "may belong to the forbidden edge-us", "use a CNAME");
+}
+
+#[test]
+fn load_balancer_without_an_address_fails() {
+    let mut dns = sample();
+    dns.edges[3].addresses.clear();
+    dns.edges[3].hostname = Some("gone.cloud.test".to_owned());
+    let lines = check_with(dns, Zones { answers: &["gone.cloud.test"], ..Zones::default() }, None);
+    assert_line(&lines, "failed", "edge-fr at gone.cloud.test, which did not resolve", "hostname");
 }
 
 #[test]

@@ -30,9 +30,20 @@ pub(super) fn snapshot(app: &App, model: &Model) -> api::Dns {
     for line in &mut snapshot.servers {
         if let Some(connection) = connections.iter().find(|connection| connection.name == line.name) {
             add_connection(line, connection, model.generation);
+        } else if may_follow_other_cell(model, line) {
+            line.state = api::DnsServerLine::ELSEWHERE.to_owned();
         }
     }
     snapshot
+}
+
+/// A DNS server follows one cell, and the others never hear of it. This cell expects only those in its own regions.
+fn may_follow_other_cell(model: &Model, server: &api::DnsServerLine) -> bool {
+    let fleet = &model.whole_fleet;
+    let Some(own) = fleet.cells.iter().find(|cell| Some(&cell.name) == model.fleet.local_cell.as_ref()) else {
+        return false;
+    };
+    !own.regions.iter().any(|region| server.region == Some(fleet.regions[region.at()].name.to_string()))
 }
 
 fn add_connection(line: &mut api::DnsServerLine, connection: &DnsConnection, generation: u64) {

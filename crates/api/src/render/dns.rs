@@ -227,9 +227,10 @@ pub fn summary(dns: &Dns) -> Option<String> {
     }
     let whole = dns.names.iter().filter(|name| name.state == "ok").count();
     let mut text = format!("{whole} of {} can use every permitted edge", counted(dns.names.len(), "name"));
-    if !dns.servers.is_empty() {
-        let synced = dns.servers.iter().filter(|server| server.state == "synced").count();
-        text += &format!(" · {synced} of {} acknowledged the plan", counted(dns.servers.len(), "DNS server"));
+    let servers = dns.expected_servers();
+    if !servers.is_empty() {
+        let synced = servers.iter().filter(|server| server.state == "synced").count();
+        text += &format!(" · {synced} of {} acknowledged the plan", counted(servers.len(), "DNS server"));
     }
     Some(text)
 }
