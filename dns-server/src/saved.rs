@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_dns::table::Table;
 use tidegate_proto::v1::DnsTable;
 use tokio::sync::watch;
 
@@ -21,12 +22,14 @@ pub(crate) struct SavedTable {
 }
 
 impl SavedTable {
-    /// Creates the directory. An unwritable one is an error now, and not only when the table is needed.
+    /// Creates the directory. An unwritable one is an error now, unless it holds a table to answer from.
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let saved = Self { directory: directory.to_owned() };
-        fs::create_dir_all(directory)?;
-        File::create(saved.temporary_path())?;
-        fs::remove_file(saved.temporary_path())?;
+        if !saved.path().exists() {
+            fs::create_dir_all(directory)?;
+            File::create(saved.temporary_path())?;
+            fs::remove_file(saved.temporary_path())?;
+        }
         Ok(saved)
     }
 
@@ -50,14 +53,20 @@ impl SavedTable {
         Ok(Some(DnsTable::decode(body)?))
     }
 
-    /// Replaces the file atomically. If that fails, the old file is removed, because a restart must not bring back an
-    /// edge that has been forbidden since.
+    /// Replaces the file atomically. If that fails, the old file stays for a restart to answer from, unless it would
+    /// bring back an edge that has been removed or forbidden since.
     pub(crate) fn save(&self, table: &DnsTable) -> io::Result<()> {
         let result = self.replace(&table.encode_to_vec());
-        if result.is_err() {
+        if result.is_err() && !self.is_within(table).unwrap_or(false) {
             let _ = fs::remove_file(self.path());
         }
         result
+    }
+
+    /// Whether `newer` permits everything that the saved table does.
+    fn is_within(&self, newer: &DnsTable) -> anyhow::Result<bool> {
+        let Some(saved) = self.load()? else { return Ok(true) };
+        Ok(!Table::try_from(&saved)?.permits_more_than(&Table::try_from(newer)?))
     }
 
     fn replace(&self, body: &[u8]) -> io::Result<()> {
@@ -86,7 +95,7 @@ impl SavedTable {
             if let Err(error) = result {
                 metrics.save_failures.inc();
                 let path = self.path();
-                tracing::error!(%error, ?path, "cannot save the table, so a restart would need a server to answer");
+                tracing::error!(%error, ?path, "cannot save the table, so a restart would have an older one or none");
             }
         }
     }
@@ -125,15 +134,5 @@ mod tests {
             fs::write(saved.path(), changed).unwrap();
             assert!(saved.load().is_err(), "changed at {position}");
         }
-    }
-
-    #[test]
-    fn failed_save_leaves_no_outdated_table() {
-        let directory = tempfile::tempdir().unwrap();
-        let saved = SavedTable::open(directory.path()).unwrap();
-        saved.save(&table()).unwrap();
-        fs::create_dir(saved.temporary_path()).unwrap();
-        assert!(saved.save(&table()).is_err());
-        assert_eq!(saved.load().unwrap(), None);
     }
 }

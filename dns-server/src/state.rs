@@ -86,7 +86,7 @@ impl State {
 
     /// Serves and saves a table from a server, unless a newer one is served.
     pub(crate) fn offer(&mut self, wire: DnsTable) -> Result<(), RefusalError> {
-        let table = self.validate(&wire)?;
+        let mut table = self.validate(&wire)?;
         let accept_older = std::mem::take(&mut self.accept_older);
         let offered = table.version.generation;
         let held = self.generation();
@@ -96,10 +96,16 @@ impl State {
             }
             tracing::warn!(offered, held, "accepting an older generation because of --accept-older");
         }
-        // Every server sends each generation, and one of them may not know of the newest term yet.
-        let is_known = |served: &Table| *served == table || (served.version > table.version && !accept_older);
-        if self.table.as_ref().is_some_and(is_known) {
-            return Ok(());
+        if let Some(served) = &self.table
+            && offered == held
+            && !accept_older
+        {
+            // Every server sends each generation, but it may not know of the newest term, or of a deny. A deny takes
+            // effect before there is a plan for it, so within one generation the narrower table is the newer one.
+            table.version.term = table.version.term.max(served.version.term);
+            if *served == table || table.permits_more_than(served) {
+                return Ok(());
+            }
         }
         self.serve(table)?;
         self.to_save.send_replace(Some(wire));

@@ -4,6 +4,7 @@ mod stubs;
 
 use crate::cli::Args;
 use crate::run::Instance;
+use crate::saved::SavedTable;
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use hickory_proto::op::{Message, MessageType, OpCode, Query};
@@ -12,6 +13,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 use stubs::{StubEdge, StubServer, table};
+use tidegate_proto::v1::DnsTable;
 use tidegate_wait::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -230,11 +232,51 @@ async fn invalid_table_is_refused_and_the_current_one_stays() {
     assert_eq!(running.resolve().await.unwrap(), FIRST);
 }
 
+/// A table in which a deny has removed the edge `first`.
+fn narrowed(mut table: DnsTable) -> DnsTable {
+    table.zones[0].names[0].members.remove(0);
+    table
+}
+
+#[tokio::test]
+async fn i6_narrower_table_wins_within_a_generation_whatever_its_term() {
+    let state = tempfile::tempdir().unwrap();
+    let edge = StubEdge::start().await;
+    let unaware = StubServer::start().await;
+    let aware = StubServer::start().await;
+    unaware.publish(table(1, &edge, 0));
+    let running = start(state.path(), &[&unaware, &aware], &[]).await;
+    running.wait_for_answer(FIRST).await;
+    aware.publish(DnsTable { term: 0, ..narrowed(table(1, &edge, 0)) });
+    running.wait_for_answer(SECOND).await;
+    running.stop().await;
+
+    let unaware = StubServer::start().await;
+    unaware.publish(DnsTable { term: 2, ..table(1, &edge, 0) });
+    let running = start(state.path(), &[&unaware], &[]).await;
+    unaware.wait_for_ack(|ack| ack.generation == 1).await;
+    assert_eq!(running.resolve().await.unwrap(), SECOND);
+}
+
+#[tokio::test]
+async fn i6_failed_save_removes_the_old_table_only_if_it_permits_more() {
+    let state = tempfile::tempdir().unwrap();
+    let edge = StubEdge::start().await;
+    let saved = SavedTable::open(state.path()).unwrap();
+    saved.save(&table(1, &edge, 0)).unwrap();
+    std::fs::create_dir(state.path().join("table.new")).unwrap();
+    let saved = SavedTable::open(state.path()).unwrap();
+    assert!(saved.save(&table(2, &edge, 1)).is_err());
+    assert_eq!(saved.load().unwrap(), Some(table(1, &edge, 0)));
+    assert!(saved.save(&narrowed(table(3, &edge, 1))).is_err());
+    assert_eq!(saved.load().unwrap(), None);
+}
+
 #[tokio::test]
 async fn damaged_saved_table_is_not_served() {
     let state = tempfile::tempdir().unwrap();
     let edge = StubEdge::start().await;
-    let saved = crate::saved::SavedTable::open(state.path()).unwrap();
+    let saved = SavedTable::open(state.path()).unwrap();
     saved.save(&table(9, &edge, 0)).unwrap();
     let mut bytes = std::fs::read(saved.path()).unwrap();
     *bytes.last_mut().unwrap() ^= 1;

@@ -4,7 +4,7 @@
 use crate::responder::Responder;
 use anyhow::Context;
 use nix::errno::Errno;
-use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, recvmmsg};
+use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, recvmmsg, sendto};
 use std::io::IoSliceMut;
 use std::net::{SocketAddr, UdpSocket};
 use std::num::NonZeroU32;
@@ -82,7 +82,8 @@ fn answer_until(
             if !response.is_empty() {
                 // A forged source may be unreachable, so an error is neither logged nor allowed to affect the other
                 // responses. That is why they are not sent as a batch, which would end at its first error.
-                let _ = socket.send_to(&response, source);
+                // A full send buffer drops the response too, because waiting would stop every query.
+                let _ = sendto(socket.as_raw_fd(), &response, &SockaddrStorage::from(source), MsgFlags::MSG_DONTWAIT);
             }
         }
     }

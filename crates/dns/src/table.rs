@@ -7,6 +7,7 @@ mod from_plan;
 pub use from_plan::build;
 
 use hickory_proto::rr::Name;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use tidegate_domain::{Bps, CheckKind, EdgeStatus, HealthCheck, Millis};
 use tidegate_proto::v1;
@@ -29,8 +30,8 @@ impl TableError {
     }
 }
 
-/// Orders tables by age.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// The generation of a plan, and the term of a leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Version {
     pub generation: u64,
     pub term: u64,
@@ -115,6 +116,33 @@ impl Edge {
     pub fn cname_target(&self, zone: &str) -> String {
         self.hostname().map_or_else(|| format!("{}.edge.{zone}", self.group), str::to_owned)
     }
+}
+
+impl Table {
+    /// Whether one of its names may lead to an edge, or an address of one, to which `other` does not let that name lead.
+    #[must_use]
+    pub fn permits_more_than(&self, other: &Self) -> bool {
+        !self.destinations().is_subset(&other.destinations())
+    }
+
+    fn destinations(&self) -> BTreeSet<Destination<'_>> {
+        let mut destinations = BTreeSet::new();
+        for entry in self.zones.iter().flat_map(|zone| &zone.names) {
+            for edge in entry.members.iter().map(|member| &self.edges[member.edge]) {
+                for target in &edge.targets {
+                    destinations.insert(Destination { name: &entry.name, group: &edge.group, host: &target.host });
+                }
+            }
+        }
+        destinations
+    }
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Destination<'a> {
+    name: &'a str,
+    group: &'a str,
+    host: &'a str,
 }
 
 impl TryFrom<&v1::DnsTable> for Table {
