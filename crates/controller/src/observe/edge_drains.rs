@@ -3,7 +3,7 @@
 //! A drained group keeps serving, and its clients leave only when they resolve their name again. So after the names
 //! have stopped leading to it, the drain waits for one TTL and for its load to fall.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Bps, DnsNameIx, Drain, EdgeIx, EdgeStatus, Fleet, Millis, NamePlan, Plan, Scope};
 
 /// A group counts as empty below one part in this many of its earlier load. Some clients never resolve a name again.
@@ -58,6 +58,8 @@ pub(crate) struct DrainedNames {
     pub(crate) moving: Vec<RemainingShare>,
     /// The shares that stay, because a drain of a region or provider covers all the groups that their name may use.
     pub(crate) staying: Vec<RemainingShare>,
+    /// The names whose shares cannot move until one of their other edges recovers.
+    stuck: BTreeSet<DnsNameIx>,
     /// The edges that clients are to leave, each with the longest TTL of the names that led to it.
     pub(crate) leaving: BTreeMap<EdgeIx, Millis>,
 }
@@ -72,6 +74,9 @@ impl DrainedNames {
         for name_plan in &plan.dns.names {
             let name = name_plan.name;
             let stays = !matches!(drain.scope, Scope::Edge(_)) && has_only_drained_edges(name_plan);
+            if name_plan.edges.iter().all(|planned| planned.status != EdgeStatus::Usable) {
+                found.stuck.insert(name);
+            }
             for planned in name_plan.edges.iter().filter(|planned| drain.covers_edge(fleet, name, planned.edge)) {
                 let remaining = RemainingShare { name, edge: planned.edge, share: planned.share };
                 if planned.share > Bps::ZERO && stays {
@@ -107,7 +112,8 @@ impl DrainedNames {
         let describe = |remaining: &RemainingShare| {
             let group = &fleet.ingress.edges[remaining.edge.at()].group;
             let name = &fleet.ingress.names[remaining.name.at()].name;
-            format!("{} of {name} still leads to group {group}", remaining.share)
+            let until = if self.stuck.contains(&remaining.name) { ", until another group is usable" } else { "" };
+            format!("{} of {name} still leads to group {group}{until}", remaining.share)
         };
         self.moving.iter().map(describe).collect()
     }

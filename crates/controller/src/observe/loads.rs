@@ -115,7 +115,7 @@ pub struct Loads {
     emptied: BTreeMap<u64, Mono>,
     /// The highest load of each drained client group, by drain id and group. Reset by a restart.
     pub(crate) peaks: BTreeMap<(u64, Name), GroupLoad>,
-    /// The client groups that are Down and report no load.
+    /// The client groups that are Down, withdrawn from DNS, and report no load.
     lost_groups: BTreeSet<String>,
 }
 

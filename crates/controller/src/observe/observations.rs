@@ -15,7 +15,7 @@ use crate::protocol::input::{ClassLoad, Now};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_domain::{
-    AvailableReading, EdgeIx, Fleet, Health, Intents, Mono, Observations, Plan, PlannerState, PodView,
+    AvailableReading, Bps, EdgeIx, Fleet, Health, Intents, Mono, Observations, Plan, PlannerState, PodView,
 };
 use tidegate_store::record::SavedCostState;
 
@@ -64,13 +64,15 @@ impl Observers {
         self.window.learn(&state.passive_failures, now);
     }
 
-    /// Finds the client groups that are Down and silent, and drops their demand. The planner has given it to the groups
-    /// that take over. A group that still reports has clients, whatever the probers see.
+    /// Finds the client groups that are Down, withdrawn and silent, and drops their demand. A group that still reports
+    /// has clients, whatever the probers see. So may one that a name still leads to, and no plan has given its demand
+    /// to other groups yet.
     fn note_lost_groups(&mut self, fleet: &Fleet, state: &PlannerState, now: Mono) {
         let mut lost = BTreeSet::new();
         for (index, edge) in fleet.ingress.edges.iter().enumerate() {
             let group = edge.group.as_str();
             if is_down(fleet, state, index.into())
+                && is_withdrawn(state, index.into())
                 && let Some(own) = self.names.group(group)
                 && self.loads.group_load(group, None, now).is_none()
             {
@@ -192,4 +194,11 @@ impl Observers {
 fn is_down(fleet: &Fleet, state: &PlannerState, edge: EdgeIx) -> bool {
     let targets = state.edges.targets.get(fleet.ingress.target_range(edge)).unwrap_or_default();
     !targets.is_empty() && targets.iter().all(|target| target.health == Health::Down)
+}
+
+/// Whether some DNS name lists the edge, and none leads to it in the committed plan.
+fn is_withdrawn(state: &PlannerState, edge: EdgeIx) -> bool {
+    let names = state.plan.iter().flat_map(|plan| &plan.dns.names);
+    let largest_share = names.filter_map(|name| name.edge(edge)).map(|planned| planned.share).max();
+    largest_share == Some(Bps::ZERO)
 }

@@ -231,7 +231,7 @@ fn outlook(fleet: &Fleet, intents: &Intents, scope: Scope, partly: bool, wall: W
         (Scope::Endpoint(_), _) => String::new(),
         (_, Some(freeze)) => format!("; it refills only after the freeze window ends, in {}", freeze.until - wall),
         (_, None) if ramps_held => "; it refills only after ramps are resumed".to_owned(),
-        (Scope::Edge(_), None) => "; its DNS names return to it in steps".to_owned(),
+        (Scope::Edge(_), None) => "; its DNS names then lead to it again".to_owned(),
         (_, None) => "; it refills in steps and skips the dwell time".to_owned(),
     };
     format!("{location} may receive traffic again once it is healthy{how}")

@@ -176,7 +176,8 @@ impl Model {
         progress
     }
 
-    /// The client groups that are Down and report no load. They have no measured demand, and nothing waits for them.
+    /// The client groups that are Down, withdrawn from DNS, and report no load. They have no measured demand, and
+    /// nothing waits for them.
     #[must_use]
     pub fn lost_groups(&self) -> &BTreeSet<String> {
         self.loads.lost_groups()
@@ -195,9 +196,9 @@ impl Model {
         tidegate_planner::why::findings(&self.state, &self.fleet)
     }
 
-    /// Describes what splits are waiting for, without duplicates. Splits forbidden by residency rules (no region is
-    /// permitted, or the group's own country is not) are omitted, because waiting cannot change that. Moves rejected on
-    /// cost come last, because a large fleet always has some.
+    /// Describes what splits and DNS names are waiting for, without duplicates. Splits forbidden by residency rules (no
+    /// region is permitted, or the group's own country is not) are omitted, because waiting cannot change that. Moves
+    /// rejected on cost come last, because a large fleet always has some.
     #[must_use]
     pub fn waits(&self) -> Vec<String> {
         let mut all = self.non_cost_waits();
@@ -222,6 +223,10 @@ impl Model {
                     all.push(text);
                 }
             }
+        }
+        for wait in self.report.name_waits.iter().filter(|wait| filter(&wait.reason)) {
+            let Some(name) = fleet.ingress.names.get(wait.name.at()) else { continue };
+            all.push(format!("{}: {}", name.name, tidegate_planner::why::reason_message(&wait.reason, fleet)));
         }
         all
     }

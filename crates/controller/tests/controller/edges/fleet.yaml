@@ -100,6 +100,14 @@ name: office
 spec: { area: europe, jurisdiction: DE }
 ---
 apiVersion: tidegate/v1
+kind: DnsZone
+name: gslb.test
+spec:
+  servers:
+    - { name: dns-one, host: ns1.gslb.test, addresses: [127.0.1.53], region: one/a }
+    - { name: dns-three, host: ns2.gslb.test, addresses: [127.0.3.53], region: three/a }
+---
+apiVersion: tidegate/v1
 kind: DnsName
 name: shop.gslb.test
 spec: { host: shop.test, ttl: 5s, groups: [{ edge-de: 1, edge-nl: 1 }] }

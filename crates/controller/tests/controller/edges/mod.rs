@@ -160,7 +160,9 @@ fn reload_that_shifts_the_targets_keeps_a_dead_edge_withdrawn() {
 fn narrowing_leaves_dns_in_its_first_plan() {
     let mut w = World::settled(shop(&[]));
     let narrowed = shop(&[("permitted: [DE, NL]", "permitted: [DE]"), (", edge-nl: 100 rps", "")]);
-    w.reload(&narrowed).unwrap();
+    // The name is left with one edge, whose loss would be a gap.
+    let options = ReloadCommand { from: w.model().fleet.revision, accept_gap: true, ..ReloadCommand::default() };
+    w.command(reload_with(&narrowed, options)).unwrap();
     assert_eq!(published(&w, "edge-nl").status, EdgeStatus::Forbidden);
     assert_eq!(share(&w, "edge-de"), 10_000);
     checks::all_invariants(&w).unwrap();
@@ -200,6 +202,17 @@ fn dead_group_keeps_its_measured_demand_only_while_it_reports() {
     let inherited: u64 = w.plan().dns.demand.iter().map(|demand| demand.inherited.0).sum();
     assert!(inherited >= 300_000, "the receiver is planned for the measured demand, not {inherited}");
     checks::all_invariants(&w).unwrap();
+}
+
+#[test]
+fn dead_group_that_a_name_still_leads_to_is_not_lost() {
+    let mut w = World::settled(shop(&[]));
+    w.command(OperatorCommand::Automation { pause: true, safety: true, economic: false, duration: None }).unwrap();
+    w.dead_groups.insert("edge-de".to_owned());
+    w.run(10_000);
+    assert_eq!(w.model().edge_verdicts[0].health, Health::Down);
+    assert!(w.model().lost_groups().is_empty());
+    assert!(w.model().waits().iter().any(|line| line.starts_with(NAME)), "{:?}", w.model().waits());
 }
 
 #[test]
