@@ -1,4 +1,5 @@
-//! Describes what a reload would change, and guards against accidentally removing a class or many endpoints.
+//! Describes what a reload would change, and guards against accidentally removing a class, a DNS name or many
+//! endpoints.
 //!
 //! Every key is compared (see `facts`). Widenings, where traffic may be served somewhere new, are also listed
 //! separately for the operator to review: a larger permitted set, requests that get another class or service, a
@@ -35,6 +36,8 @@ pub struct Change {
     /// Workers and workloads with volumes that are removed from a cluster, as `workload in cluster`. Their replicas would
     /// keep running unobserved.
     pub abandoned_workers: Vec<String>,
+    /// DNS names that are removed, or whose zone is. The records that lead clients to them still exist.
+    pub dropped_dns_names: Vec<String>,
     /// Messages describing traffic that may now be served somewhere new.
     pub widenings: Vec<String>,
     /// Messages describing traffic that may no longer be served somewhere.
@@ -113,6 +116,7 @@ pub fn compare(old: &Fleet, new: &Fleet) -> Change {
     compare_sidecars(old, new, &mut change);
     compare_redirects(old, new, &mut change);
     change.abandoned_workers = abandoned_workers(old, new);
+    change.dropped_dns_names = names::dropped_names(old, new);
     compare_jurisdictions(old, new, &mut change);
     all_keys(old, new, &mut change);
     let nothing_listed = Change { same: change.same, endpoints_before: change.endpoints_before, ..Change::default() };
@@ -320,8 +324,8 @@ fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
     }
 }
 
-/// Rejects a reload that removes a class, a worker's cluster, or more than 25 % of the endpoints, unless `yes_remove`
-/// is set. Returns every violation.
+/// Rejects a reload that removes a class, a DNS name, a worker's cluster, or more than 25 % of the endpoints, unless
+/// `yes_remove` is set. Returns every violation.
 pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Diagnostic>> {
     let mut violations = Vec::new();
     let mut refuse = |key: &str, what: String| {
@@ -331,6 +335,9 @@ pub fn guard(change: &Change, yes_remove: bool) -> Result<(), Vec<Diagnostic>> {
     };
     for class in &change.dropped_classes {
         refuse(class, "the reload drops this residency class".to_owned());
+    }
+    for name in &change.dropped_dns_names {
+        refuse(name, "the reload removes this DNS name or its zone, so its clients would find no edge".to_owned());
     }
     for worker in &change.abandoned_workers {
         refuse(worker, "replicas there would keep running unobserved: drain the cluster first".to_owned());

@@ -21,6 +21,8 @@ pub struct Narrowing {
     /// Services and sidecars that give some requests a class with fewer countries.
     reclassified: BTreeSet<String>,
     sidecars: BTreeSet<String>,
+    /// DNS names whose `classes` gain one that forbids an edge.
+    dns_names: BTreeSet<String>,
     /// Whether the new policy denies a move that the old one allows.
     policy: bool,
 }
@@ -32,7 +34,7 @@ impl Narrowing {
     /// canary must be able to catch it.
     #[must_use]
     pub fn between(old: &Fleet, new: &Fleet, policy: bool) -> Option<Self> {
-        let mut found = Self { policy, ..Self::default() };
+        let mut found = Self { policy, dns_names: narrowed_dns_names(old, new), ..Self::default() };
         let permitted = |class: ClassIx| &new.classes[class.at()].permitted;
         // Whether requests move from the class `before` to another class, `after`, that lacks one of its countries.
         let is_stricter = |old_service: &Service, before: Option<ClassIx>, after: Option<ClassIx>| {
@@ -120,6 +122,7 @@ impl Narrowing {
                 let keys: &[&str] = match kind {
                     "Policy" if self.policy => continue,
                     "Sidecar" if self.sidecars.contains(name) => &["outbound"],
+                    "DnsName" if self.dns_names.contains(name) => &["classes"],
                     "Service" if self.reclassified.contains(name) => &["classes", "unmatched"],
                     "Service" if self.restricted.contains(name) => &[],
                     _ => {
@@ -143,6 +146,25 @@ impl Narrowing {
         }
         Some(files)
     }
+}
+
+/// The names whose `classes` gain one that forbids an edge. A name without that list follows its services, whose own
+/// narrowing covers it.
+fn narrowed_dns_names(old: &Fleet, new: &Fleet) -> BTreeSet<String> {
+    let mut narrowed = BTreeSet::new();
+    for (index, before) in old.ingress.names.iter().enumerate().filter(|(_, name)| name.lists_classes) {
+        let Some(after) = new.ingress.name(&before.name) else { continue };
+        let listed_before: BTreeSet<String> = before.classes.iter().map(|class| old.class_name(*class)).collect();
+        let mut added = new.ingress.names[after.at()].classes.clone();
+        added.retain(|class| !listed_before.contains(&new.class_name(*class)));
+        for edge in before.edges().filter(|edge| old.is_eligible(index.into(), *edge)) {
+            let country = old.ingress.edges[edge.at()].jurisdiction;
+            if added.iter().any(|class| !new.classes[class.at()].permitted.contains(country)) {
+                narrowed.insert(before.name.clone());
+            }
+        }
+    }
+    narrowed
 }
 
 fn is_policy_file(path: &str) -> bool {

@@ -34,6 +34,22 @@ pub(super) fn compare_names(old: &Fleet, new: &Fleet, change: &mut Change) {
     }
 }
 
+/// See [`Change::dropped_dns_names`].
+pub(super) fn dropped_names(old: &Fleet, new: &Fleet) -> Vec<String> {
+    let mut dropped = Vec::new();
+    for (index, name) in old.ingress.names.iter().enumerate() {
+        let had_zone = old.ingress.zone_of(index.into()).is_some();
+        let is_served = match new.ingress.name(&name.name) {
+            Some(same) => !had_zone || new.ingress.zone_of(same).is_some(),
+            None => false,
+        };
+        if !is_served {
+            dropped.push(name.name.clone());
+        }
+    }
+    dropped
+}
+
 fn omitted(fleet: &Fleet, name: DnsNameIx) -> BTreeSet<String> {
     let classes = omitted_classes(fleet, &fleet.ingress.names[name.at()]);
     classes.into_iter().map(|class| fleet.class_name(class)).collect()

@@ -291,7 +291,6 @@ fn budget(doc: &Doc<BudgetSpec>, service: ServiceIx, sink: &mut Sink) -> Budget 
     Budget { service, moves, total }
 }
 
-/// Warns about missing prices, which would make a region look cheaper than the others.
 /// Warns about each client group that serves a class with priced responses, but declares no region.
 pub(super) fn warn_unpriced_hops(raw: &Raw, economics: &Economics, fleet: &Fleet, sink: &mut Sink) {
     for (index, doc) in raw.groups.iter().enumerate().filter(|(_, doc)| doc.spec.region.is_none()) {
@@ -308,6 +307,7 @@ pub(super) fn warn_unpriced_hops(raw: &Raw, economics: &Economics, fleet: &Fleet
     }
 }
 
+/// Warns about missing prices, which would make a region look cheaper than the others.
 fn warn_missing_prices(doc: &Doc<EconomicsSpec>, economics: &Economics, fleet: &Fleet, sink: &mut Sink) {
     let mut warn = |what: String, hint| sink.warn(&doc.src, doc.name.line, "name", what, hint);
     if economics.workloads.is_empty() {

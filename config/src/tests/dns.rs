@@ -329,6 +329,38 @@ fn list_that_leaves_out_a_class_is_a_widening_once() {
     assert_eq!(compare(&listed, &listed).widenings, Vec::<String>::new());
 }
 
+#[test]
+fn removing_a_name_or_its_zone_needs_confirmation() {
+    let old = shop(&[]);
+    let renamed = shop(&[("eu.gslb.shop.test:", "eu2.gslb.shop.test:")]);
+    let without_zone = shop(&[("    gslb.shop.test:", "    other.shop.test:")]);
+    for new in [renamed, without_zone] {
+        let change = compare(&old, &new);
+        assert_eq!(guard(&change, false).unwrap_err()[0].key, "eu.gslb.shop.test");
+        assert_eq!(guard(&change, true), Ok(()));
+    }
+    assert_eq!(guard(&compare(&old, &shop(&[US_NAME])), false), Ok(()));
+}
+
+#[test]
+fn stricter_class_in_a_names_list_is_applied_without_the_rest() {
+    let edited = |edits: &[(&str, &str)]| {
+        let mut files = example("payroll-dns");
+        for (from, to) in edits {
+            let text = text_of(&mut files, "dns.yaml");
+            *text = text.replacen(from, to, 1);
+        }
+        load(files)
+    };
+    let stricter = ("[payroll/open]", "[payroll/open, payroll/eu]");
+    let old = edited(&[]);
+    let new = edited(&[stricter, ("203.0.113.54", "203.0.113.55")]);
+    let narrowing = Narrowing::between(&old.fleet, &new.fleet, false).unwrap();
+    let first = narrowing.apply((&old.fleet, &old.sources), (&new.fleet, &new.sources)).unwrap();
+    assert_eq!(first.fleet, edited(&[stricter]).fleet);
+    assert_eq!(Narrowing::between(&new.fleet, &old.fleet, false), None);
+}
+
 fn example(name: &str) -> Vec<(String, String)> {
     let (_, files) = EXAMPLES.iter().find(|(known, _)| *known == name).unwrap();
     files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())).collect()
