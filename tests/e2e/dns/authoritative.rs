@@ -1,6 +1,6 @@
 //! The answers of `dns-server` itself, with and without an `xds-server`.
 
-use super::{ensure_residency, options, run};
+use super::{check_answers, options, run};
 use crate::metrics::{is_about_dns, metrics_in_rules};
 use anyhow::{Result, ensure};
 use tidegate_harness::dns_deployment::PRIMARY;
@@ -12,7 +12,7 @@ async fn answers_leave_a_dead_cloud_and_skip_the_forbidden_edge() -> Result<()> 
         let traffic = dns.start_traffic().await?;
         dns.black_hole(&traffic)?;
         traffic.await_answers_change().await?;
-        ensure_residency(&traffic.stop().await)?;
+        check_answers(&traffic.stop().await)?;
 
         let pages = dns.metrics().await?;
         for name in metrics_in_rules()?.iter().filter(|name| is_about_dns(name)) {
@@ -35,7 +35,7 @@ async fn restart_without_a_server_answers_from_the_saved_table_and_still_fails_o
         let traffic = dns.start_traffic().await?;
         dns.black_hole(&traffic)?;
         traffic.await_answers_change().await?;
-        ensure_residency(&traffic.stop().await)
+        check_answers(&traffic.stop().await)
     })
     .await
 }

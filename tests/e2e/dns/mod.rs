@@ -39,9 +39,11 @@ async fn run(
     result
 }
 
-fn ensure_residency(recording: &Recording) -> Result<()> {
+fn check_answers(recording: &Recording) -> Result<()> {
     ensure!(recording.restricted_answers() > 0, "no answer for an EU name was recorded");
     let forbidden = recording.forbidden_answers();
     ensure!(forbidden.is_empty(), "EU names led to a forbidden country: {forbidden:?}");
+    let empty = recording.empty_answers();
+    ensure!(empty.is_empty(), "a surviving authoritative server gave empty answers: {empty:?}");
     Ok(())
 }

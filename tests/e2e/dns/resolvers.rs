@@ -1,8 +1,9 @@
 //! Clients behind real caching resolvers follow outages, drains and denies.
 
-use super::{ensure_residency, options, run};
+use super::{check_answers, options, run};
 use crate::grafana::{DNS_DASHBOARD, Prometheus};
 use anyhow::{Result, ensure};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::testbed::TIMEOUT;
@@ -17,7 +18,7 @@ async fn unbound_bind_and_knot_follow_a_failover() -> Result<()> {
         dns.black_hole(&traffic)?;
         traffic.await_recovery().await?;
         traffic.await_clients_at(RESERVE).await?;
-        ensure_residency(&traffic.stop().await)
+        check_answers(&traffic.stop().await)
     })
     .await
 }
@@ -40,31 +41,39 @@ async fn polling_provider_follows_the_health_url_through_a_drain_and_a_death() -
         dns.black_hole(&traffic)?;
         traffic.await_recovery().await?;
         traffic.await_clients_at(RESERVE).await?;
-        ensure_residency(&traffic.stop().await)
+        check_answers(&traffic.stop().await)
+    })
+    .await
+}
+
+/// Waits until unbound resolves the host of [`EU_CLASS`] to `expected`, which is sorted.
+async fn await_resolved(dns: &DnsDeployment, expected: &[Ipv4Addr]) -> Result<()> {
+    until(&format!("the host leads to {expected:?}"), TIMEOUT, || async {
+        let mut addresses = dns.resolve(DnsProgram::Unbound, &host_of(EU_CLASS)).await?.addresses;
+        addresses.sort();
+        ensure!(addresses == expected, "it leads to {addresses:?}");
+        Ok(())
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deny_removes_a_country_from_the_answers_even_if_none_is_left() -> Result<()> {
-    let options = DnsOptions { as_cell: true, ..options(&[DnsProgram::Unbound]) };
+    let options = DnsOptions { as_cell: true, ttl: Duration::from_secs(4), ..options(&[DnsProgram::Unbound]) };
     run(options, &[], async |dns| {
         let class = format!("payroll/{EU_CLASS}");
+        await_resolved(dns, &dns.addresses(PRIMARY)).await?;
         dns.operate(&["deny", "DE", "--class", &class, "--wait"]).await?;
-        // A deny counts as enforced only after the DNS servers have it and a TTL has passed, so nothing is waited for.
-        let mut addresses = dns.resolve(DnsProgram::Unbound, &host_of(EU_CLASS)).await?.addresses;
-        addresses.sort();
-        ensure!(addresses == dns.addresses(RESERVE), "the host leads to {addresses:?}");
+        // A deny counts as enforced only a TTL after the DNS servers have it, so the cached answer has run out. unbound
+        // counts in whole seconds, and may still give it out with a TTL of zero.
+        let answer = dns.resolve(DnsProgram::Unbound, &host_of(EU_CLASS)).await?;
+        let is_denied = answer.addresses.iter().any(|address| dns.addresses(PRIMARY).contains(address));
+        ensure!(!is_denied || answer.ttl.is_zero(), "the deny is enforced, but the resolver answers {answer:?}");
+        await_resolved(dns, &dns.addresses(RESERVE)).await?;
 
         // The edge in the US is healthy and listed, but residency fails closed.
         dns.operate(&["deny", "NL", "--class", &class]).await?;
-        let dns = &*dns;
-        until("the host has no address", TIMEOUT, || async {
-            let answer = dns.resolve(DnsProgram::Unbound, &host_of(EU_CLASS)).await?;
-            ensure!(answer.addresses.is_empty(), "{answer:?}");
-            Ok(())
-        })
-        .await?;
+        await_resolved(dns, &[]).await?;
         let other = dns.resolve(DnsProgram::Unbound, &host_of("eu-1")).await?;
         ensure!(!other.addresses.is_empty(), "the denies of one class emptied the name of another");
         Ok(())

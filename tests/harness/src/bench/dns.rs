@@ -80,11 +80,15 @@ fn described(row: BenchRow, method: String) -> BenchRow {
     BenchRow { method: Some(method), ..row }
 }
 
-/// Saves the records beside the run's other raw files. A forbidden answer fails the benchmark, whatever its times are.
+/// Saves the records beside the run's other raw files. A forbidden or empty answer fails the benchmark.
 fn check_and_save(runner: &mut BenchRunner, dns: &DnsDeployment, recording: &Recording) -> Result<()> {
     if let Some(first) = recording.forbidden_answers().first() {
         runner.invariants_held = false;
         runner.timeline.log(Icon::Failed, &format!("an answer led to a forbidden country: {first}"));
+    }
+    if let Some(first) = recording.empty_answers().first() {
+        runner.invariants_held = false;
+        runner.timeline.log(Icon::Failed, &format!("a surviving DNS server gave an empty answer: {first}"));
     }
     crate::raw::write_json(Some(&dns.deployment.options.runs.join("recording.json")), recording)
 }
@@ -128,8 +132,9 @@ async fn outages(runner: &mut BenchRunner, runs: u32) -> Result<Vec<BenchRow>> {
     );
     let recovery_method = format!(
         "In the same outages, until the last client's first response after its last failure. unbound, BIND and Knot \
-         Resolver each have {} clients, whose cached answers have all ages. A client keeps an answer for its TTL of \
-         10 s, and sends {CLIENT_RATE} requests a second. Worst resolver of the worst run.",
+         Resolver each have {} clients, whose cached answers are a second apart in age, so the worst age may be \
+         missed by that much. A client keeps an answer for its TTL of 10 s, and sends {CLIENT_RATE} requests a \
+         second. Worst resolver of the worst run.",
         EU_CLASS_COUNT + 1
     );
     let shed_method = format!(

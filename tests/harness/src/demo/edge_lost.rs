@@ -64,7 +64,7 @@ async fn record(dir: &Path, is_untimed: bool, timeline: &Timeline) -> Result<Out
     let resolver = RESOLVER.package();
     timeline.note(&format!("clients resolve their hosts through {resolver}, and keep each answer for its TTL"));
     timeline
-        .note(&format!("they start one by one over the TTL of {} s, so their answers have all ages", ttl.as_secs()));
+        .note(&format!("they start one by one over the TTL of {} s, so their answers differ in age", ttl.as_secs()));
     let traffic = dns.start_traffic().await?;
     show_names(&dns, timeline).await?;
 
@@ -140,6 +140,9 @@ impl Outcome {
         row.violations.clone_from(&self.failures);
         if let Some(first) = forbidden.first() {
             row.violations.push(format!("{} answers led to a forbidden country; first, {first}", forbidden.len()));
+        }
+        if let Some(first) = recording.empty_answers().first() {
+            row.violations.push(format!("a surviving DNS server gave an empty answer: {first}"));
         }
         if dns.restricted_answers == 0 {
             row.violations.push("no answer for an EU name was recorded: nothing was checked".to_owned());

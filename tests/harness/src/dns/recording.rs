@@ -56,6 +56,8 @@ pub(crate) struct RecordedAnswer {
     pub addresses: Vec<Ipv4Addr>,
     /// Why there was no answer.
     pub error: Option<String>,
+    /// Nothing came back, which a busy machine can cause.
+    pub is_timeout: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +91,20 @@ impl Recording {
                 |address: &Ipv4Addr| self.edges.get(address).is_some_and(|edge| permitted.contains(&edge.country));
             if !answer.addresses.iter().all(is_permitted) {
                 found.push(format!("{} gave {:?} for {}", answer.source, answer.addresses, answer.class));
+            }
+        }
+        found
+    }
+
+    /// Describes each response without an address from a polled authority. Resolvers would cache it for a TTL, and an
+    /// outage must never cause one.
+    #[must_use]
+    pub fn empty_answers(&self) -> Vec<String> {
+        let mut found = Vec::new();
+        for answer in self.answers.iter().filter(|answer| self.authorities.contains(&answer.source)) {
+            if answer.addresses.is_empty() && !answer.is_timeout {
+                let without_error = || format!("{} gave no address for {}", answer.source, answer.class);
+                found.push(answer.error.clone().unwrap_or_else(without_error));
             }
         }
         found
@@ -193,7 +209,14 @@ mod tests {
 
     fn answer(ms: u64, source: &str, addresses: &[Ipv4Addr]) -> RecordedAnswer {
         let addresses = addresses.to_vec();
-        RecordedAnswer { t_ns: ms * MS, source: source.to_owned(), class: "eu".to_owned(), addresses, error: None }
+        RecordedAnswer {
+            t_ns: ms * MS,
+            source: source.to_owned(),
+            class: "eu".to_owned(),
+            addresses,
+            error: None,
+            is_timeout: false,
+        }
     }
 
     fn request(ms: u64, outcome: RequestOutcome) -> RecordedRequest {
@@ -225,6 +248,14 @@ mod tests {
         assert_eq!(recording.recovery_ms("resolver"), Some(8_010));
         recording.requests.push(request(9_200, RequestOutcome::Shed));
         assert_eq!(recording.recovery_ms("resolver"), None);
+    }
+
+    #[test]
+    fn empty_answer_of_an_authority_is_found_but_a_timeout_is_not() {
+        let mut recording = recording();
+        let timeout = RecordedAnswer { is_timeout: true, ..answer(2, "one", &[]) };
+        recording.answers = vec![answer(1, "one", &[LIVE]), timeout, answer(3, "two", &[])];
+        assert_eq!(recording.empty_answers(), ["two gave no address for eu"]);
     }
 
     #[test]

@@ -22,6 +22,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use tokio::time::error::Elapsed;
 
 /// A little longer than the route's timeout, so that a live proxy always responds first.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
@@ -149,6 +150,7 @@ impl Shared {
             class: class.to_owned(),
             addresses: result.as_ref().map(|answer| answer.addresses.clone()).unwrap_or_default(),
             error: result.as_ref().err().map(|error| format!("{error:#}")),
+            is_timeout: result.as_ref().is_err_and(anyhow::Error::is::<Elapsed>),
         };
         lock(&self.recording).answers.push(answer);
     }
