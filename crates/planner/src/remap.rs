@@ -136,12 +136,16 @@ pub fn remap_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerSta
     let ramp = |r: &Ramp| Some(Ramp { class: indexes.class(r.class)?, group: indexes.group(r.group)?, ..*r });
     let mut ramps: Vec<Ramp> = state.ramps.iter().filter_map(ramp).collect();
     ramps.sort_by_key(|r| (r.class, r.group));
+    let mut active = state.plan.as_ref().map(|p| plan(&indexes, new, p));
+    if let Some(active) = &mut active {
+        adopt_declared_demand(&indexes, old, new, &mut active.dns);
+    }
     PlannerState {
         endpoints: reindex(|i| Some(indexes.endpoint(i.into())?.at()), &state.endpoints, new.endpoints.len()),
         regions: reindex(|i| Some(indexes.region(i.into())?.at()), &state.regions, new.regions.len()),
         providers: reindex(|i| Some(indexes.provider(i.into())?.at()), &state.providers, new.providers.len()),
         recent_downs: sorted(&state.recent_downs, |(e, at)| Some((indexes.endpoint(*e)?, *at))),
-        plan: state.plan.as_ref().map(|p| plan(&indexes, new, p)),
+        plan: active,
         before_downs: state.before_downs.iter().map(snapshot).collect(),
         ramps,
         moved: by_class(&state.moved),
@@ -201,6 +205,21 @@ pub fn remap_state(old: &Fleet, state: &PlannerState, new: &Fleet) -> PlannerSta
         slowdowns: sorted(&state.slowdowns, |s| Some(SharedSlowdown { service: indexes.service(s.service)?, ..*s })),
         pools: reindex(|i| Some(lookup(&indexes.pools, i)?.at()), &state.pools, new.kubernetes.pools.len()),
         edges: edge_state(&indexes, new, &state.edges),
+    }
+}
+
+/// A changed declaration replaces the demand that was noted when clients began to move. Otherwise demand that an
+/// operator moves from a drained group to its receiver would be counted at both.
+fn adopt_declared_demand(indexes: &IndexMap, old: &Fleet, new: &Fleet, dns: &mut DnsPlan) {
+    for entry in &mut dns.demand {
+        let old_class = indexes.classes.iter().position(|class| *class == Some(entry.class));
+        let old_group = indexes.groups.iter().position(|group| *group == Some(entry.group));
+        let before = old_class.zip(old_group).map(|(class, group)| old.demand(class.into(), group.into()));
+        let declared = new.demand(entry.class, entry.group);
+        if before != Some(declared) {
+            entry.earlier = declared;
+            entry.earlier_load = entry.earlier_load.min(declared);
+        }
     }
 }
 

@@ -5,10 +5,9 @@ use crate::context::PlanningContext;
 use crate::context::pauses::steps_paused;
 use crate::context::pods::Supply;
 use crate::context::supply::current;
-use crate::health::edge_healths;
 use tidegate_domain::{
-    Bps, ClassIx, GroupIx, Health, Millis, PodPool, PoolIx, PoolReport, PoolState, PoolStatus, ProblemKind, RegionIx,
-    Replicas, Scaler, Serving, WorkloadRole,
+    Bps, ClassIx, GroupIx, Millis, PodPool, PoolIx, PoolReport, PoolState, PoolStatus, ProblemKind, RegionIx, Replicas,
+    Scaler, Serving, WorkloadRole,
 };
 
 /// One step down removes a quarter of the pods, and at least this many.
@@ -30,8 +29,6 @@ pub(super) struct Sizer<'a> {
     reclaimed: Vec<bool>,
     /// By cluster: replicas added in this cycle.
     granted: Vec<u32>,
-    /// By edge.
-    edge_health: Vec<Health>,
 }
 
 /// The result of a [`Sizer`].
@@ -77,7 +74,6 @@ impl<'a> Sizer<'a> {
             status: supplies.iter().map(|supply| supply.fixed.unwrap_or(PoolStatus::Steady)).collect(),
             reclaimed: vec![false; supplies.len()],
             granted: vec![0; fleet.kubernetes.clusters.len()],
-            edge_health: edge_healths(fleet, &cx.q.health.edge_targets),
         }
     }
 
@@ -352,7 +348,8 @@ impl<'a> Sizer<'a> {
         still_gets_requests.then_some(PoolStatus::AwaitingDrain)
     }
 
-    /// Whether every client group that may have demand for these classes reports its load, or is dead.
+    /// Whether every client group that may have demand for these classes reports its load. The controller counts
+    /// a group that is dead, silent and withdrawn as reporting none.
     fn demand_is_known(&self, classes: &[ClassIx]) -> bool {
         let q = self.cx.q;
         let pods = &self.cx.q.view.pods;
@@ -367,9 +364,8 @@ impl<'a> Sizer<'a> {
         let splits = || classes.iter().flat_map(|class| groups().map(|group| (*class, group))).filter(routed);
         let measured = |group: GroupIx| pods.measured_groups.contains(&group);
         let unused = |class, group| q.fleet.demand(class, group).0 == 0 && !pods.silent_groups.contains(&group);
-        let is_dead = |group| q.fleet.edge_of(group).is_some_and(|edge| self.edge_health[edge.at()] == Health::Down);
         splits().any(|(_, group)| measured(group))
-            && splits().all(|(class, group)| measured(group) || unused(class, group) || is_dead(group))
+            && splits().all(|(class, group)| measured(group) || unused(class, group))
     }
 
     /// Empties a pool that was scaled by the planner before residency came to forbid it (I6). Pods that someone else

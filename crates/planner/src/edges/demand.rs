@@ -135,7 +135,6 @@ impl<'a> DemandModel<'a> {
         let declared = self.fleet.demand(class, group).0;
         if let Ok(at) = self.known.binary_search_by_key(&(class, group), |entry| (entry.class, entry.group)) {
             let entry = &self.known[at];
-            // A new revision may have raised the declared demand since.
             return Earlier { demand: entry.earlier.0.max(declared), load: entry.earlier_load.0 };
         }
         let demand = declared.max(measured_demand(self.view, class, group));

@@ -125,12 +125,15 @@ fn finish(q: PlanQuery, edges: &Edges, names: Vec<NamePlan>, pacing: Pacing, tra
     let output = &mut traffic.output;
     output.report.alarms.extend(alarms(edges, &names));
     output.report.alarms.sort();
-    let dns = DnsPlan {
+    let mut dns = DnsPlan {
         excluded_targets: answers::excluded_targets(q),
         recycling: answers::recycling(q, &names, &pacing),
         demand: traffic.clients.demand.clone(),
         names,
     };
+    for name in &mut dns.names {
+        status::delay_returns(q, edges, name);
+    }
     let mut wakes = pacing.wakes.clone();
     if !dns.demand.is_empty() || !dns.recycling.is_empty() {
         wakes.extend(dns.names.iter().map(|name| pacing.settles_at(q, name.name)));

@@ -2,6 +2,7 @@
 
 use super::demand::DemandModel;
 use super::shares::Edges;
+use super::status::without_delays;
 use crate::context::{PlanQuery, demand_table};
 use std::collections::BTreeMap;
 use tidegate_domain::{
@@ -21,7 +22,7 @@ pub fn planned_demand(
 ) -> BTreeMap<(ClassIx, GroupIx), MilliRps> {
     let Some(dns) = active_dns(fleet, state) else { return by_pair(fleet, view, &[]) };
     let edges = Edges::of(fleet, view, &state.edges.targets);
-    let goal: Vec<NamePlan> = dns.names.iter().map(|name| edges.goal(name)).collect();
+    let goal: Vec<NamePlan> = dns.names.iter().map(|name| edges.goal(&without_delays(&edges, name))).collect();
     let model = DemandModel::new(fleet, view, &dns.demand);
     let mut demand = by_pair(fleet, view, &dns.demand);
     for entry in model.counted_once(&model.known_classes(), &goal).iter().filter(|entry| entry.load.0 > 0) {

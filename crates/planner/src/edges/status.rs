@@ -33,6 +33,35 @@ pub(super) fn names(q: PlanQuery, edges: &Edges) -> Vec<NamePlan> {
     names
 }
 
+/// A DNS provider gives out every usable edge, with or without a share. For a name that one serves, an edge that has
+/// recovered or been restored therefore keeps its earlier status until its step is taken.
+pub(super) fn delay_returns(q: PlanQuery, edges: &Edges, name: &mut NamePlan) {
+    let active = q.state.plan.as_ref().and_then(|plan| plan.dns.name(name.name));
+    let is_served = name.edges.iter().any(|share| share.status == EdgeStatus::Usable && share.share > Bps::ZERO);
+    if q.fleet.ingress.zone_of(name.name).is_some() || !is_served {
+        return;
+    }
+    let goal = edges.goal(name);
+    for (share, wanted) in name.edges.iter_mut().zip(&goal.edges) {
+        let Some(before) = active.and_then(|active| active.edge(share.edge)) else { continue };
+        let is_waiting = share.share == Bps::ZERO && wanted.share > Bps::ZERO;
+        if is_waiting && matches!(before.status, EdgeStatus::Down | EdgeStatus::Drained) {
+            share.status = before.status;
+        }
+    }
+}
+
+/// A name of the active plan, without the effect of [`delay_returns`].
+pub(super) fn without_delays(edges: &Edges, name: &NamePlan) -> NamePlan {
+    let mut current = name.clone();
+    for share in &mut current.edges {
+        if matches!(share.status, EdgeStatus::Down | EdgeStatus::Drained) {
+            share.status = status(edges, name.name, share.edge, share.status == EdgeStatus::Down);
+        }
+    }
+    current
+}
+
 fn status(edges: &Edges, name: DnsNameIx, edge: EdgeIx, was_down: bool) -> EdgeStatus {
     let health = edges.health(edge);
     // Losing sight of a dead edge does not bring it back.

@@ -85,12 +85,14 @@ fn summary(fleet: &Fleet, answers: &NamePlan) -> String {
 fn edge_message(fleet: &Fleet, name: DnsNameIx, share: &EdgeShare, verdict: Option<&EdgeVerdict>) -> String {
     let group = group(fleet, share.edge);
     let votes = verdict.map_or_else(|| "it has not been probed yet".to_owned(), edge_verdict_message);
+    let responds = verdict.is_some_and(|verdict| matches!(verdict.health, Health::Healthy | Health::Degraded));
     match share.status {
         EdgeStatus::Usable if share.share > Bps::ZERO => format!("{group} is in use: {votes}"),
         EdgeStatus::Usable => format!("{group} is held in reserve: {votes}"),
         EdgeStatus::NoRoute => format!("{group} cannot reach any region for one of the classes, and another edge can"),
         EdgeStatus::Drained if share.share > Bps::ZERO => format!("{group} is drained, but still has {}", share.share),
         EdgeStatus::Drained => format!("{group} is drained"),
+        EdgeStatus::Down if responds => format!("{group} has recovered, and returns with the next step: {votes}"),
         EdgeStatus::Down => format!("{group} is down: {votes}"),
         EdgeStatus::Forbidden => {
             let country = fleet.ingress.edges[share.edge.at()].jurisdiction;

@@ -123,6 +123,26 @@ fn name_outside_every_zone_moves_in_one_step() {
 }
 
 #[test]
+fn recovered_edge_is_not_offered_to_a_dns_provider_before_its_step() {
+    let mut fleet = fleet();
+    fleet.ingress.zones.clear();
+    let mut world = EdgeWorld::steady(fleet);
+    let is_offered = |world: &EdgeWorld| world.dns().names[0].edges[0].is_offered();
+    world.w.intents.ramps_paused = true;
+    world.failing = vec!["de"];
+    world.tick();
+    world.failing.clear();
+    world.run(20_000);
+    assert_eq!(world.health("de"), Health::Healthy);
+    assert!(!is_offered(&world));
+    assert_eq!(world.w.report().alarms, []);
+    world.w.intents.ramps_paused = false;
+    world.tick();
+    assert!(is_offered(&world));
+    assert_eq!(world.shares(), [5_000, 5_000, 0]);
+}
+
+#[test]
 fn i16_freeze_window_holds_a_drain_but_not_break_glass_or_a_failover() {
     let mut world = EdgeWorld::steady(fleet());
     let window = FreezeWindow { from: Wall(0), until: Wall(i64::MAX), reason: "payday".to_owned() };

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::fixtures::shed_bps;
-use tidegate_planner::{demand_after_loss, planned_demand};
+use tidegate_planner::{demand_after_loss, planned_demand, remap_state};
 
 fn replicas(world: &EdgeWorld) -> [u32; 3] {
     [0, 1, 2].map(|pool| world.w.plan().replicas_of(PoolIx(pool)).unwrap_or(0))
@@ -57,6 +57,19 @@ fn arrived_clients_are_counted_once_even_by_a_new_leader() {
     world.w.demand = vec![(EU, GroupIx(1), rps(300))];
     world.tick();
     assert_eq!(world.demand("nl"), Some(300));
+}
+
+#[test]
+fn demand_that_an_operator_moves_to_the_receiver_is_not_inherited_too() {
+    let mut world = EdgeWorld::steady(fleet());
+    world.failing = vec!["de"];
+    world.tick();
+    let mut new = world.w.fleet.clone();
+    new.classes[0].demand = vec![Demand { group: GroupIx(1), load: rps(200) }];
+    world.w.state = remap_state(&world.w.fleet, &world.w.state, &new);
+    world.w.fleet = new;
+    world.tick();
+    assert_eq!(world.demand("nl"), Some(200));
 }
 
 #[test]
@@ -163,6 +176,10 @@ fn i17_silent_group_blocks_scale_down_only_while_it_may_be_alive() {
     world.run(15_000);
     assert_eq!(replicas(&world)[1], 30);
     world.failing = vec!["de"];
+    world.run(5_000);
+    assert_eq!(replicas(&world)[1], 30);
+    // The controller reports a dead, silent and withdrawn group as having no load.
+    world.loads.insert(0, ("de", 0));
     world.run(25_000);
     assert_eq!(replicas(&world)[1], 20);
 }
