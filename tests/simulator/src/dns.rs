@@ -5,7 +5,7 @@
 
 use crate::check::answers::{self, SeenAnswer};
 use crate::faults::{self, Backend, HostState};
-use crate::units::{Nanos, SECOND};
+use crate::units::Nanos;
 use crate::world::World;
 use anyhow::{Context, Result};
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
@@ -17,11 +17,10 @@ use std::sync::Arc;
 use tidegate_dns::Request;
 use tidegate_dns::answers::Answers;
 use tidegate_dns::choice::{ProbeResults, Reachability};
+use tidegate_dns::leadership::Leadership;
 use tidegate_dns::table::{self, Table};
-use tidegate_domain::{Bps, ClassIx, DnsNameIx, EdgeIx, Fleet, GroupIx, Name, Plan, RegionIx};
+use tidegate_domain::{Bps, ClassIx, DnsNameIx, EdgeIx, Fleet, GroupIx, Mono, Name, Plan, RegionIx};
 
-/// A server uses its own probes once it has not heard from a leader for this long.
-const LEADER_TIMEOUT: Nanos = 2 * SECOND;
 /// Answers are drawn by weight, so each name is asked several times a second.
 const QUERIES_PER_NAME: usize = 3;
 const RESOLVER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 7, 0, 1));
@@ -32,14 +31,14 @@ struct DnsServer {
     /// The plan that `table` was built from.
     plan: Option<Arc<Plan>>,
     table: Option<Table>,
-    leader_heard: Nanos,
+    leadership: Leadership,
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct DnsCounts {
     /// Answers that were checked.
     pub answers: u64,
-    /// Those given without a leader.
+    /// Those for which a server used its own probes.
     pub by_own_probes: u64,
     /// For each period in which a server gave out a dead edge although the name had a live one, its length.
     pub dead_edge_periods: Vec<Nanos>,
@@ -59,7 +58,13 @@ impl Dns {
         for declared in fleet.ingress.zones.iter().flat_map(|zone| &zone.servers) {
             if servers.iter().all(|known| known.name != declared.name) {
                 let name = declared.name.clone();
-                servers.push(DnsServer { name, region: declared.region, plan: None, table: None, leader_heard: 0 });
+                servers.push(DnsServer {
+                    name,
+                    region: declared.region,
+                    plan: None,
+                    table: None,
+                    leadership: Leadership::default(),
+                });
             }
         }
         Self { servers, ..Self::default() }
@@ -133,7 +138,7 @@ impl World {
         }
         let Some(plan) = &self.monitor.plan else { return Ok(()) };
         let state = &mut self.dns.servers[server];
-        state.leader_heard = self.now;
+        state.leadership.confirm(self.monitor.published.map_or(0, |stamp| stamp.term), Mono(self.now));
         if state.plan.as_ref().is_none_or(|known| !Arc::ptr_eq(known, plan)) {
             state.table = Some(Table::try_from(&table::build(&self.fleet, plan, state.name.as_str()))?);
             state.plan = Some(Arc::clone(plan));
@@ -155,8 +160,8 @@ impl World {
     fn check_answers(&mut self, server: usize) -> Result<()> {
         let state = &self.dns.servers[server];
         let Some(table) = &state.table else { return Ok(()) };
-        let is_leaderless = state.leader_heard + LEADER_TIMEOUT <= self.now;
-        let own_probes = is_leaderless.then(|| self.own_probes(server));
+        let uses_own_probes = state.leadership.uses_own_probes(Mono(self.now));
+        let own_probes = uses_own_probes.then(|| self.own_probes(server));
         let prepared = Answers::new(table, own_probes.as_ref())?;
         let is_reachable = self.is_open_from_dns_server(server, None);
         let fleet = Arc::clone(&self.fleet);
@@ -173,7 +178,7 @@ impl World {
                 let mut edges = answer.addresses.iter().filter_map(|address| answers::edge_at(&fleet, *address));
                 has_dead_edge |= edges.any(|edge| !self.is_edge_alive(edge));
                 self.dns.counts.answers += 1;
-                self.dns.counts.by_own_probes += u64::from(is_leaderless);
+                self.dns.counts.by_own_probes += u64::from(uses_own_probes);
             }
             let mut permitted = answers::permitted_edges(&fleet, name).into_iter();
             let has_alternative = permitted.any(|edge| self.is_edge_alive(edge));

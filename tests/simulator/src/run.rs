@@ -326,8 +326,10 @@ pub fn line(name: &str, outcomes: &[Outcome]) -> String {
     times(&mut out, "leader losses, until a new leader", found_all(|o| &o.leader_changes));
     let answers = sum(|o| o.dns.answers);
     if answers > 0 {
-        out +=
-            &format!("\n    {answers} DNS answers checked, {} of them without a leader", sum(|o| o.dns.by_own_probes));
+        out += &format!(
+            "\n    {answers} DNS answers checked, {} of them by a DNS server's own probes",
+            sum(|o| o.dns.by_own_probes)
+        );
     }
     times(&mut out, "periods with a dead edge in a name's answers", found_all(|o| &o.dns.dead_edge_periods));
     let late = sum(|o| o.late_writes);

@@ -1,7 +1,7 @@
 //! I6 for DNS: an answer leads only to edges in permitted countries, and health never empties it.
 
 use std::net::IpAddr;
-use tidegate_domain::{DnsNameIx, Edge, EdgeIx, EdgeLocation, Fleet};
+use tidegate_domain::{ClassIx, DnsNameIx, Edge, EdgeIx, EdgeLocation, Fleet};
 
 /// The response to a query for a name's IPv4 addresses.
 #[derive(Debug, Clone)]
@@ -20,13 +20,16 @@ pub fn edge_at(fleet: &Fleet, address: IpAddr) -> Option<EdgeIx> {
     fleet.ingress.edges.iter().position(has_address).map(EdgeIx::from)
 }
 
-/// The name's edges whose country every one of its classes permits.
+/// The name's edges whose country all classes of its host's service permit. Generated fleets select classes by header, so
+/// a host can select each of them. The name's own list is not used, because the product derived it.
 #[must_use]
 pub fn permitted_edges(fleet: &Fleet, name: DnsNameIx) -> Vec<EdgeIx> {
     let name = &fleet.ingress.names[name.at()];
+    let services = fleet.services.iter().filter(|service| service.domains.contains(&name.host));
+    let classes: Vec<ClassIx> = services.flat_map(|service| service.classes.iter().copied()).collect();
     let is_permitted = |edge: &EdgeIx| {
         let country = fleet.ingress.edges[edge.at()].jurisdiction;
-        name.classes.iter().all(|class| fleet.classes[class.at()].permitted.contains(country))
+        classes.iter().all(|class| fleet.classes[class.at()].permitted.contains(country))
     };
     name.edges().filter(is_permitted).collect()
 }
