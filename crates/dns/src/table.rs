@@ -119,7 +119,7 @@ impl Edge {
 }
 
 impl Table {
-    /// Whether one of its names may lead to an edge, or an address of one, to which `other` does not let that name lead.
+    /// Whether one of its names has an edge or an address that the same name lacks in `other`.
     #[must_use]
     pub fn permits_more_than(&self, other: &Self) -> bool {
         !self.destinations().is_subset(&other.destinations())
