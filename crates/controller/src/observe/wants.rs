@@ -330,6 +330,7 @@ impl WantInputs<'_> {
 mod tests {
     use super::*;
     use crate::observe::fixtures::{at, fleet_with_name};
+    use crate::policy::Bundle;
     use std::sync::Arc;
     use tidegate_domain::{Cell, CycleInput, Name};
 
@@ -342,7 +343,7 @@ mod tests {
         whole.cells.push(Cell { name: name.clone(), groups, regions, servers: Vec::new() });
         let input = CycleInput {
             fleet: Arc::new(whole.for_cell(&name, &[])),
-            mask: Arc::default(),
+            mask: Arc::new(Bundle::compile(Vec::new()).unwrap().mask(&whole, None).mask),
             state: PlannerState::default(),
             view: Observations::default(),
             now: at(0),

@@ -4,7 +4,7 @@ use crate::observe::detection_time::FailureOnsets;
 use crate::protocol::effect::Effect;
 use crate::protocol::input::Now;
 use crate::storage::outbox::Outbox;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{Bps, EdgeStatus, EdgeVerdict, Fleet, Health, Name, NamePlan, Plan, Scope};
 use tidegate_store::record::EventKind;
@@ -25,6 +25,9 @@ pub(crate) struct EdgeFindings {
     pub(crate) verdicts: Arc<Vec<EdgeVerdict>>,
     /// The last announced health, by client group.
     health: BTreeMap<Name, Health>,
+    /// The groups seen alive since they were last Down. A verdict often passes through Unknown on its way to Down,
+    /// while only some probers have noticed.
+    seen_alive: BTreeSet<Name>,
     /// The last announced answers, by DNS name.
     answers: BTreeMap<String, Answers>,
 }
@@ -47,12 +50,20 @@ impl EdgeFindings {
         announcer: &mut Announcer,
     ) {
         let previous = std::mem::take(&mut self.health);
+        let were_alive = std::mem::take(&mut self.seen_alive);
         for verdict in &verdicts {
             let group = &fleet.ingress.edges[verdict.edge.at()].group;
             let from = previous.get(group).copied().unwrap_or(Health::Unknown);
             let to = verdict.health;
             self.health.insert(group.clone(), to);
-            if from == Health::Healthy && to == Health::Down {
+            let is_alive = match to {
+                Health::Healthy | Health::Degraded => true,
+                Health::Unknown => were_alive.contains(group),
+                Health::Down => false,
+            };
+            if is_alive {
+                self.seen_alive.insert(group.clone());
+            } else if were_alive.contains(group) {
                 announcer.out.extend(onsets.edge_latency(fleet, verdict).map(Effect::Detected));
             }
             if from != to || (announcer.repeats && to != Health::Healthy) {

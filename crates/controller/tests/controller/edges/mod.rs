@@ -81,7 +81,9 @@ fn dead_edge_is_withdrawn_journalled_and_replayable() {
     let edge = w.fleet().ingress.edge("edge-de").unwrap();
     assert_eq!(w.model().edge_verdicts[edge.at()].health, Health::Down);
     assert!(has_alarm(&w, &Alarm::EdgeDown { edge }));
-    assert!(journal_has(&w, "group:edge-de went from healthy to down"));
+    let verdict = w.notifications_of("verdict").pop().unwrap();
+    assert!(verdict.about == "group:edge-de" && verdict.text.contains(" to down ("), "{verdict:?}");
+    assert!(journal_has(&w, &verdict.text));
     assert!(journal_has(&w, &format!("name {NAME} is served by edge-nl at {} (edge-de is down)", Bps::FULL)));
     assert_eq!(w.detected.iter().filter(|detected| detected.kind == "group").count(), 1);
     assert!(w.model().verdicts.iter().all(|verdict| verdict.health != Health::Down), "no region shares the verdict");
