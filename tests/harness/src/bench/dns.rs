@@ -184,7 +184,7 @@ async fn drain(runner: &mut BenchRunner) -> Result<BenchRow> {
     for request in unserved.iter().take(10) {
         runner.timeline.always(&format!("drain: {request}"));
     }
-    let method = "Requests that failed, were shed or did not resolve, from before `tidegate drain group:NAME` until \
+    let method = "Requests that failed, were shed or did not resolve, from before the drain of a client group until \
                   every EU client had moved away and, after `restore`, back. The clients are those of \
                   `clients-recover`, and never retry. One run; the samples are its requests.";
     let row = row(DRAIN_FAILED.to_owned(), vec![unserved.len() as f64], "requests", None);

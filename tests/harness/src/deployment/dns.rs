@@ -389,7 +389,7 @@ impl DnsDeployment {
     /// Runs a command of `tidegate` that changes something, and requires it to succeed.
     pub async fn operate(&self, args: &[&str]) -> Result<()> {
         let finished = self.tidegate(&[args, &["--reason", "test"]].concat()).await?;
-        ensure!(finished.is_success, "`tidegate {}` failed: {}", args.join(" "), finished.printed);
+        ensure!(finished.is_success, "the command {args:?} failed: {}", finished.printed);
         Ok(())
     }
 
