@@ -99,7 +99,7 @@ fn lagging_measurements_shed_nothing_during_a_drain() {
 
 #[test]
 fn reserve_without_measured_load_admits_the_clients_that_arrive() {
-    let mut world = EdgeWorld::new(with_one_region(fleet_with_tiers(&[&["de"], &["spare"]]), 150));
+    let mut world = EdgeWorld::new(with_one_region(fleet_with_tiers(&[&["de"], &["spare"]]), 90));
     world.loads = vec![("de", 20), ("nl", 20), ("spare", 0)];
     world.run(2_000);
     world.failing = vec!["de"];
