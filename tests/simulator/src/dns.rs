@@ -137,8 +137,12 @@ impl World {
             return Ok(());
         }
         let Some(plan) = &self.monitor.plan else { return Ok(()) };
+        let at = self.server_now(leader);
+        let model = self.servers[leader].controller.model().filter(|model| !model.needs_own_dns_probes(at.wall));
         let state = &mut self.dns.servers[server];
-        state.leadership.confirm(self.monitor.published.map_or(0, |stamp| stamp.term), Mono(self.now));
+        if let Some(term) = model.and_then(|model| model.planning_term(at.mono)) {
+            state.leadership.confirm(term, Mono(self.now));
+        }
         if state.plan.as_ref().is_none_or(|known| !Arc::ptr_eq(known, plan)) {
             state.table = Some(Table::try_from(&table::build(&self.fleet, plan, state.name.as_str()))?);
             state.plan = Some(Arc::clone(plan));

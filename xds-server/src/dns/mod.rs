@@ -89,7 +89,7 @@ impl DnsServers {
 fn leader_state(models: &ModelWatch) -> LeaderState {
     let Some(model) = models.latest() else { return LeaderState::default() };
     if let Some(term) = model.planning_term(clock::mono()) {
-        return LeaderState { term, is_planning: true };
+        return LeaderState { term, is_planning: !model.needs_own_dns_probes(clock::wall()) };
     }
     let leader_term = model.leader.as_ref().map_or(0, |leader| leader.term);
     LeaderState { term: model.term.max(leader_term), is_planning: false }

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_cells::{CellState, Phase};
 use tidegate_domain::{
-    Alarm, CellView, ClassIx, CycleReport, Disposition, Drain, EdgeVerdict, EndpointTraffic, Finding, Fleet, GroupIx,
-    Intents, LostMember, MilliRps, Mono, Plan, PlannerState, PodView, PolicyMask, Reason, Serving, SplitReport,
-    TrafficStats, VantageReport, Verdict, VoteKind, Wall,
+    Alarm, Bps, CellView, ClassIx, CycleReport, Disposition, Drain, EdgeIx, EdgeVerdict, EndpointTraffic, Finding,
+    Fleet, GroupIx, Health, Intents, LostMember, MilliRps, Mono, Plan, PlannerState, PodView, PolicyMask, Reason,
+    Serving, SplitReport, TrafficStats, VantageReport, Verdict, VoteKind, Wall,
 };
 use tidegate_store::record::{LeaderRow, Rollout};
 
@@ -142,6 +142,18 @@ impl Model {
         let can_write = matches!(self.store, StoreState::Healthy | StoreState::Full { .. });
         let may_publish = self.cell.as_ref().is_none_or(|cell| cell.state.may_publish());
         (now < active.until && can_write && may_publish).then_some(active.term)
+    }
+
+    /// Whether clients are sent to an edge on which the probers have no verdict, for example because too few of them are
+    /// left. The plan would keep that edge even if it were dead, so DNS servers must rely on their own probes. They
+    /// must not while an operator has paused safety moves.
+    #[must_use]
+    pub fn needs_own_dns_probes(&self, wall: Wall) -> bool {
+        let Some(plan) = self.plan.as_ref().filter(|plan| plan.fleet == self.fleet.revision) else { return false };
+        let shares = plan.dns.names.iter().flat_map(|name| &name.edges);
+        let in_use: BTreeSet<EdgeIx> = shares.filter(|edge| edge.share > Bps::ZERO).map(|edge| edge.edge).collect();
+        let mut unknown = self.edge_verdicts.iter().filter(|verdict| verdict.health == Health::Unknown);
+        self.intents.automation.safety.is_on(wall) && unknown.any(|verdict| in_use.contains(&verdict.edge))
     }
 
     /// Whether this server knows that there is no leader. It cannot know while the store is unreachable.

@@ -85,7 +85,7 @@ fn generated_fleets_with_edges_hold() {
         assert!(broken.is_empty(), "seed {seed}: {broken:#?}\n{}", GeneratedCase::with_edges(*seed).describe());
     }
     assert!(outcomes.iter().any(|o| o.dns.by_own_probes > 0), "no DNS server used its own probes");
-    // Not every generated fleet has the probers to notice a dead edge, so only the median is bounded.
+    // A mass-failure hold or a second fault can delay a failover, so only the median is bounded.
     let mut periods: Vec<u64> = outcomes.iter().flat_map(|o| o.dns.dead_edge_periods.iter().copied()).collect();
     let median = run::quantile(&mut periods, 50).expect("no edge in use died");
     assert!(median <= 2 * SECOND, "dead edges stayed in the answers for {periods:?} ns");

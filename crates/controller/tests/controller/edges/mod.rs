@@ -236,3 +236,12 @@ fn server_without_probers_or_cycles_does_not_count_as_planning() {
     w.run(4_000);
     assert_eq!(w.model().planning_term(w.now().mono), None);
 }
+
+#[test]
+fn dns_servers_use_their_own_probes_while_an_edge_in_use_has_no_verdict() {
+    let mut w = World::settled(shop(&[]));
+    assert!(!w.model().needs_own_dns_probes(w.now().wall));
+    // Only the probers in the region of edge-de are left, and they do not vote on it.
+    w.silent.extend(2..w.fleet().vantages.len());
+    w.until(10_000, "edge-de has no verdict", |w| w.model().needs_own_dns_probes(w.now().wall));
+}
