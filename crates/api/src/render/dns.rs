@@ -24,17 +24,18 @@ pub struct EdgeEvidence<'a> {
 #[must_use]
 pub fn dns(fleet: &Fleet, plan: Option<&DnsPlan>, evidence: Option<EdgeEvidence<'_>>) -> Dns {
     let ingress = &fleet.ingress;
+    let verdicts = evidence.map(|evidence| evidence.verdicts).unwrap_or_default();
     Dns {
         api_version: crate::VERSION.to_owned(),
         generation: 0,
-        names: (0..ingress.names.len()).map(|name| name_line(fleet, name.into(), plan)).collect(),
+        names: (0..ingress.names.len()).map(|name| name_line(fleet, name.into(), plan, verdicts)).collect(),
         edges: (0..ingress.edges.len()).map(|edge| edge_line(fleet, edge.into(), plan, evidence)).collect(),
         zones: ingress.zones.iter().map(zone_line).collect(),
         servers: server_lines(fleet),
     }
 }
 
-fn name_line(fleet: &Fleet, name: DnsNameIx, plan: Option<&DnsPlan>) -> DnsNameLine {
+fn name_line(fleet: &Fleet, name: DnsNameIx, plan: Option<&DnsPlan>, verdicts: &[EdgeVerdict]) -> DnsNameLine {
     let configured = &fleet.ingress.names[name.at()];
     let plan = plan.and_then(|plan| plan.name(name));
     let mut edges = Vec::new();
@@ -43,6 +44,9 @@ fn name_line(fleet: &Fleet, name: DnsNameIx, plan: Option<&DnsPlan>) -> DnsNameL
     }
     let permitted = edges.iter().filter(|edge| edge.forbidden_class.is_none()).count();
     let usable = edges.iter().filter(|edge| edge.status == EdgeStatus::Usable.as_str()).count();
+    // An edge without a verdict stays usable, although it may be dead.
+    let has_verdict = |edge: EdgeIx| verdicts.iter().any(|v| v.edge == edge && v.health != Health::Unknown);
+    let is_observed = configured.edges().filter(|edge| fleet.is_eligible(name, *edge)).all(has_verdict);
     let state = if permitted == 0 {
         "forbidden"
     } else if plan.is_none() {
@@ -51,8 +55,10 @@ fn name_line(fleet: &Fleet, name: DnsNameIx, plan: Option<&DnsPlan>) -> DnsNameL
         "failing-open"
     } else if usable < permitted {
         "degraded"
-    } else {
+    } else if is_observed {
         "ok"
+    } else {
+        "unknown"
     };
     let forbidden = (0..fleet.ingress.edges.len()).map(EdgeIx::from).filter(|edge| !fleet.is_eligible(name, *edge));
     DnsNameLine {
