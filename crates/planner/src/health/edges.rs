@@ -158,6 +158,8 @@ struct Panel<'a> {
     members: Vec<Voter<'a>>,
     /// Number of `members` outside the provider.
     foreign: usize,
+    /// The probers in the edge's region. They cannot see a cut at its border, so they can only confirm a failure.
+    inside: Vec<Voter<'a>>,
     /// Something other than the probes of the edge shows an outage where it runs.
     has_second_source: bool,
 }
@@ -179,6 +181,7 @@ impl<'a> Panel<'a> {
             interval,
             foreign: members.iter().filter(|voter| Some(voter.provider) != provider).count(),
             members,
+            inside: voters.iter().copied().filter(|voter| Some(voter.region) == edge.region).collect(),
             has_second_source: has_outage_nearby(pass, voters, assessment, edge),
         })
     }
@@ -220,7 +223,7 @@ impl<'a> Panel<'a> {
     }
 
     /// With probers in fewer than three providers, the loss of one leaves no quorum. Moving clients is reversible, so
-    /// it needs only what a reachability finding needs: two probers, or one and a second source. No prober that is
+    /// it needs only what a reachability finding needs: two probers, or one and a second source. No voter that is
     /// still reporting may get a response.
     fn fails_without_quorum(&self, now: Mono, target: usize) -> bool {
         let mut failing = 0;
@@ -231,7 +234,9 @@ impl<'a> Panel<'a> {
                 TargetState::Ok | TargetState::Slow | TargetState::UserPath => return false,
             }
         }
-        let needed = if self.has_second_source { 1 } else { NEAR_MIN };
+        let confirms = |voter: &Voter<'a>| !is_silent(voter, now) && self.sees(voter, target) == TargetState::Failing;
+        let is_confirmed = self.has_second_source || self.inside.iter().any(confirms);
+        let needed = if is_confirmed { 1 } else { NEAR_MIN };
         let foreign = &self.members[..self.foreign];
         let eligible = foreign.iter().filter(|voter| voter.targets.is_some()).count();
         // A server that hears less than half of the probers may be on the small side of a partition.

@@ -72,14 +72,20 @@ fn only_surviving_prober_is_enough_once_the_edges_own_cloud_is_silent() {
 }
 
 #[test]
-fn lone_prober_without_a_second_source_moves_no_clients() {
+fn lone_voter_moves_clients_only_if_the_prober_beside_the_edge_agrees() {
     let mut fleet = fleet();
     fleet.vantages.pop();
     let mut world = EdgeWorld::steady(fleet);
     world.failing = vec!["de"];
-    world.run(3_000);
+    for _ in 0..6 {
+        world.tick_with(500, |input| set(input, "aws-1", "de", TargetState::Ok));
+    }
     assert_eq!(world.health("de"), Health::Unknown);
     assert_eq!(world.shares(), [5_000, 5_000, 0]);
+    world.tick_with(500, |input| set(input, "azure-1", "de", TargetState::Ok));
+    assert_eq!(world.health("de"), Health::Healthy);
+    world.tick();
+    assert_eq!(world.shares(), [0, 10_000, 0]);
 }
 
 #[test]
