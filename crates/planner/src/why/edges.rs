@@ -1,8 +1,10 @@
 //! Describes where DNS names lead, why, and how a plan changes that.
 
 use super::{list_names, reason_message};
+use std::collections::BTreeSet;
 use tidegate_domain::{
-    Bps, CycleReport, DnsName, DnsNameIx, EdgeIx, EdgeShare, EdgeStatus, EdgeVerdict, Fleet, Health, NamePlan, Plan,
+    Bps, CycleReport, DnsName, DnsNameIx, EdgeIx, EdgeLocation, EdgeShare, EdgeStatus, EdgeVerdict, Fleet, Health,
+    NamePlan, Plan,
 };
 
 /// Describes the votes on an edge, without a full stop: `3 of 4 probers cannot reach it`.
@@ -36,7 +38,10 @@ pub fn name_messages(
     for share in config.edges().filter_map(|edge| answers.edge(edge)) {
         let verdict = verdicts.iter().find(|verdict| verdict.edge == share.edge);
         messages.push(edge_message(fleet, name, share, verdict));
-        messages.extend(omitted_message(fleet, plan, share.edge));
+        messages.extend(failed_addresses_message(fleet, plan, share.edge));
+        if share.share > Bps::ZERO && fleet.ingress.zone_of(name).is_some() {
+            messages.extend(lost_family_message(fleet, plan, share.edge));
+        }
         messages.extend(inherited_messages(fleet, config, plan, share.edge));
         if plan.dns.recycling.contains(&share.edge) && share.status != EdgeStatus::Down {
             let group = group(fleet, share.edge);
@@ -103,15 +108,34 @@ fn edge_message(fleet: &Fleet, name: DnsNameIx, share: &EdgeShare, verdict: Opti
     }
 }
 
-fn omitted_message(fleet: &Fleet, plan: &Plan, edge: EdgeIx) -> Option<String> {
-    let hosts = fleet.ingress.edges[edge.at()].public.as_ref()?.location.hosts();
-    let mut omitted = Vec::new();
-    for (target, host) in fleet.ingress.target_range(edge).zip(hosts) {
+/// An edge is usable while any address is, but its share then does not hold for clients of the other IP version.
+fn lost_family_message(fleet: &Fleet, plan: &Plan, edge: EdgeIx) -> Option<String> {
+    let public = fleet.ingress.edges[edge.at()].public.as_ref()?;
+    let EdgeLocation::Addresses(addresses) = &public.location else { return None };
+    let mut failed = BTreeSet::new();
+    let mut remaining = BTreeSet::new();
+    for (target, address) in fleet.ingress.target_range(edge).zip(addresses) {
+        let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
         if plan.dns.excluded_targets.contains(&(target as u32)) {
-            omitted.push(host);
+            failed.insert(family);
+        } else {
+            remaining.insert(family);
         }
     }
-    list_names(&format!("Answers omit the addresses of {} that have failed:", group(fleet, edge)), &omitted)
+    let family = failed.difference(&remaining).next()?;
+    let group = group(fleet, edge);
+    Some(format!("{group} has no live {family} address, so clients that have only {family} need another edge"))
+}
+
+fn failed_addresses_message(fleet: &Fleet, plan: &Plan, edge: EdgeIx) -> Option<String> {
+    let hosts = fleet.ingress.edges[edge.at()].public.as_ref()?.location.hosts();
+    let mut failed = Vec::new();
+    for (target, host) in fleet.ingress.target_range(edge).zip(hosts) {
+        if plan.dns.excluded_targets.contains(&(target as u32)) {
+            failed.push(host);
+        }
+    }
+    list_names(&format!("These addresses of {} have failed:", group(fleet, edge)), &failed)
 }
 
 fn inherited_messages(fleet: &Fleet, name: &DnsName, plan: &Plan, edge: EdgeIx) -> Vec<String> {

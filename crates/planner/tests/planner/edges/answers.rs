@@ -241,6 +241,23 @@ fn explanation_gives_the_reason_for_each_edge() {
 }
 
 #[test]
+fn explanation_names_the_ip_version_that_an_edge_has_lost() {
+    let mut fleet = fleet();
+    let addresses = vec!["192.0.2.1".parse().unwrap(), "2001:db8::1".parse().unwrap()];
+    fleet.ingress.edges[0].public.as_mut().unwrap().location = EdgeLocation::Addresses(addresses);
+    let mut world = EdgeWorld::steady(fleet);
+    world.failing = vec!["192.0.2.1"];
+    world.tick();
+    let w = &world.w;
+    let messages = why::name_messages(&w.fleet, NAME, w.plan(), &w.output().edge_verdicts, w.report());
+    let expected = [
+        "These addresses of de have failed: 192.0.2.1",
+        "de has no live IPv4 address, so clients that have only IPv4 need another edge",
+    ];
+    assert_eq!(messages[3..5], expected);
+}
+
+#[test]
 fn any_order_of_failures_drains_and_pauses_leaves_a_permitted_answer() {
     const GROUPS: [&str; 4] = ["de", "nl", "spare", "us"];
     let events = prop::collection::vec((0..8_u8, 0..GROUPS.len(), 1..20_u64), 1..25);
