@@ -139,7 +139,7 @@ fn help(check: &str) -> &'static str {
         "every single loss has a plan" | "the configuration directory is what runs" => {
             "docs/reference/configuration.md"
         }
-        hosts::CHECK => "docs/concepts/edges.md",
+        hosts::CHECK | "edges are healthy at every address" => "docs/concepts/edges.md",
         delegation::CHECK | "DNS servers have the committed plan" => "docs/how-to/dns-server.md",
         _ => "docs/runbooks/README.md",
     }

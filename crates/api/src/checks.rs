@@ -71,8 +71,20 @@ pub fn checks(status: &Status, inputs: &CheckInputs) -> Checks {
     checks.push(servers(&inputs.servers));
     checks.extend(skew_checks(&inputs.components));
     checks.extend(inputs.cost.iter().cloned());
-    checks.extend(inputs.dns.as_ref().and_then(|dns| dns_servers(dns)));
+    if let Some(dns) = &inputs.dns {
+        checks.push(public_edges(&status.unhealthy));
+        checks.extend(dns_servers(dns));
+    }
     Checks { api_version: crate::VERSION.to_owned(), checks, dns: inputs.dns.clone() }
+}
+
+/// Checks that the probers see every edge healthy at each of its addresses.
+fn public_edges(unhealthy: &[UnhealthySubject]) -> CheckLine {
+    let edges = unhealthy.iter().filter(|subject| subject.what.starts_with("edge "));
+    let problems: Vec<String> = edges.map(|subject| format!("{} is {}", subject.what, subject.health)).collect();
+    let found = if problems.is_empty() { "yes".to_owned() } else { problems.join(", ") };
+    let hint = "`tidegate dns` shows the votes, and where each name leads";
+    line("edges are healthy at every address", graded(!problems.is_empty(), "warning"), found, hint)
 }
 
 /// Checks that every DNS server has acknowledged its current table.
@@ -384,6 +396,13 @@ mod tests {
         let grades = ["synced", "stale", "disconnected", "nacked"].map(|state| grade(state).unwrap());
         assert_eq!(grades, ["ok", "warning", "warning", "failed"]);
         assert_eq!(grade(DnsServerLine::ELSEWHERE), None);
+    }
+
+    #[test]
+    fn dead_address_of_an_edge_is_named() {
+        assert_eq!(public_edges(&[subject("region aws/us-east-1", "down")]).grade, "ok");
+        let line = public_edges(&[subject("edge edge-de at 192.0.2.10", "down")]);
+        assert_eq!((line.grade.as_str(), line.found.as_str()), ("warning", "edge edge-de at 192.0.2.10 is down"));
     }
 
     #[test]

@@ -36,6 +36,9 @@ pub(super) async fn status(app: &App, model: &Arc<Model>, plan_losses: bool) -> 
     unhealthy.extend(outages::failing_endpoints(model, now));
     let dns = super::dns::snapshot(app, model);
     unhealthy.extend(render::dns::unhealthy_edges(&dns));
+    if let Some(plan) = &model.plan {
+        unhealthy.extend(render::dns::dead_addresses(fleet, &plan.dns, &model.state.edges, now));
+    }
     let progress = app.peers.progress(model.generation);
     // DNS servers acknowledge plans too, but `dns` counts them.
     let edges_behind = progress.outstanding.iter().filter(|name| !name.starts_with("dns-server ")).count();

@@ -7,8 +7,8 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    CheckKind, DnsNameIx, DnsPlan, DnsServer, DnsZone, EdgeIx, EdgeLocation, EdgeStatus, EdgeVerdict, EdgeWeight,
-    Fleet, Health, Mono, NamePlan, Plan, VantageReport, Vote, VoteKind,
+    CheckKind, DnsNameIx, DnsPlan, DnsServer, DnsZone, EdgeIx, EdgeLocation, EdgeState, EdgeStatus, EdgeVerdict,
+    EdgeWeight, Fleet, Health, Mono, NamePlan, Plan, VantageReport, Vote, VoteKind,
 };
 
 /// The verdicts on edges, with the reports that they were based on.
@@ -37,6 +37,7 @@ pub fn dns(fleet: &Fleet, plan: Option<&DnsPlan>, evidence: Option<EdgeEvidence<
 
 fn name_line(fleet: &Fleet, name: DnsNameIx, plan: Option<&DnsPlan>, verdicts: &[EdgeVerdict]) -> DnsNameLine {
     let configured = &fleet.ingress.names[name.at()];
+    let excluded = plan.map(|plan| plan.excluded_targets.as_slice()).unwrap_or_default();
     let plan = plan.and_then(|plan| plan.name(name));
     let mut edges = Vec::new();
     for (tier, members) in (1..).zip(&configured.tiers) {
@@ -46,14 +47,17 @@ fn name_line(fleet: &Fleet, name: DnsNameIx, plan: Option<&DnsPlan>, verdicts: &
     let usable = edges.iter().filter(|edge| edge.status == EdgeStatus::Usable.as_str()).count();
     // An edge without a verdict stays usable, although it may be dead.
     let has_verdict = |edge: EdgeIx| verdicts.iter().any(|v| v.edge == edge && v.health != Health::Unknown);
-    let is_observed = configured.edges().filter(|edge| fleet.is_eligible(name, *edge)).all(has_verdict);
+    let eligible: Vec<EdgeIx> = configured.edges().filter(|edge| fleet.is_eligible(name, *edge)).collect();
+    let is_observed = eligible.iter().copied().all(has_verdict);
+    let mut targets = eligible.iter().flat_map(|edge| fleet.ingress.target_range(*edge));
+    let has_dead_address = targets.any(|target| excluded.contains(&(target as u32)));
     let state = if permitted == 0 {
         "forbidden"
     } else if plan.is_none() {
         "unplanned"
     } else if usable == 0 {
         "failing-open"
-    } else if usable < permitted {
+    } else if usable < permitted || has_dead_address {
         "degraded"
     } else if is_observed {
         "ok"
@@ -225,6 +229,22 @@ pub fn unhealthy_edges(dns: &Dns) -> Vec<UnhealthySubject> {
     dns.edges.iter().filter(is_unhealthy).map(entry).collect()
 }
 
+/// The entries of the status for dead addresses of edges that still have a live one.
+#[must_use]
+pub fn dead_addresses(fleet: &Fleet, plan: &DnsPlan, state: &EdgeState, now: Mono) -> Vec<UnhealthySubject> {
+    let targets = fleet.ingress.targets();
+    let entry = |index: &u32| {
+        let target = targets.get(*index as usize)?;
+        Some(UnhealthySubject {
+            what: format!("edge {} at {}", fleet.ingress.edges[target.edge.at()].group, target.host),
+            health: Health::Down.as_str().to_owned(),
+            for_ms: state.targets.get(*index as usize).map_or(0, |health| now.since(health.since).0),
+            evidence: "this address fails its probes, and another address of the edge does not".to_owned(),
+        })
+    };
+    plan.excluded_targets.iter().filter_map(entry).collect()
+}
+
 /// The status line for names and DNS servers; `None` for a fleet without names.
 #[must_use]
 pub fn summary(dns: &Dns) -> Option<String> {
@@ -232,7 +252,7 @@ pub fn summary(dns: &Dns) -> Option<String> {
         return None;
     }
     let whole = dns.names.iter().filter(|name| name.state == "ok").count();
-    let mut text = format!("{whole} of {} can use every permitted edge", counted(dns.names.len(), "name"));
+    let mut text = format!("{whole} of {} can use every permitted edge in full", counted(dns.names.len(), "name"));
     let servers = dns.expected_servers();
     if !servers.is_empty() {
         let synced = servers.iter().filter(|server| server.state == "synced").count();
