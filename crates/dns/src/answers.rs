@@ -244,7 +244,7 @@ impl ZoneEncoder<'_> {
     fn add_cname(&mut self, entry: &NameEntry) -> Result<(), TableError> {
         let name = dns_name(&entry.name)?;
         let table = self.table;
-        let chosen = choice::choose(table, entry, self.own);
+        let chosen = choice::for_cname(table, entry, self.own);
         let responses = self.responses(entry, &chosen, |edge| self.cname(entry, edge, None))?;
         self.node(&name)?.cname = responses;
         for family in [Family::V4, Family::V6] {

@@ -143,7 +143,8 @@ fn live_addresses(edge: &Edge, family: Family, own: Option<&ProbeResults>) -> Ve
     live.filter(|address| family.includes(*address)).collect()
 }
 
-/// Narrows a choice to the edges that have an address of `family`, so that no draw gives an empty answer.
+/// Narrows a choice to the edges that have an address of `family`, so that no draw gives an empty answer. An edge
+/// with a host name is assumed to have one.
 ///
 /// If none has a live IPv4 address, another member replaces them, because many clients have no IPv6. That is not done
 /// for IPv6: clients prefer it, so most of them would go to an edge that is drained or in reserve.
@@ -154,8 +155,9 @@ pub(crate) fn for_family(
     family: Family,
     own: Option<&ProbeResults>,
 ) -> Vec<Choice> {
-    let has_any = |edge: usize| !addresses(&table.edges[edge], family, own).is_empty();
-    let has_live = |edge: usize| !live_addresses(&table.edges[edge], family, own).is_empty();
+    let has_hostname = |edge: usize| table.edges[edge].hostname().is_some();
+    let has_any = |edge: usize| has_hostname(edge) || !addresses(&table.edges[edge], family, own).is_empty();
+    let has_live = |edge: usize| has_hostname(edge) || !live_addresses(&table.edges[edge], family, own).is_empty();
     let with_any: Vec<Choice> = chosen.iter().copied().filter(|choice| has_any(choice.edge)).collect();
     let with_live: Vec<Choice> = chosen.iter().copied().filter(|choice| has_live(choice.edge)).collect();
     if !with_live.is_empty() {
@@ -169,6 +171,14 @@ pub(crate) fn for_family(
         return replacements;
     }
     if with_any.is_empty() { best_tier(name, &PREFERENCE, |member| has_any(member.edge)) } else { with_any }
+}
+
+/// The edges to which a CNAME leads. A resolver uses one CNAME for every type of query, so it must lead to a live IPv4
+/// address if the name has one.
+pub(crate) fn for_cname(table: &Table, name: &NameEntry, own: Option<&ProbeResults>) -> Vec<Choice> {
+    let chosen = choose(table, name, own);
+    let with_ipv4 = for_family(table, name, &chosen, Family::V4, own);
+    if with_ipv4.is_empty() { chosen } else { with_ipv4 }
 }
 
 /// Reweights a choice for the clients in `area`, who get the edges there if any is in use.

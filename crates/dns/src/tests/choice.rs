@@ -111,6 +111,19 @@ fn cname_fails_over_too() {
 }
 
 #[test]
+fn cname_avoids_an_edge_that_has_only_ipv6_left() {
+    let mut table = fixtures::table();
+    table.edges[NL as usize] = fixtures::edge("nl", "europe", &["192.0.2.20", "2001:db8::20"]);
+    table.edges[NL as usize].targets[0].excluded = true;
+    let answers = encode(&table, None);
+    for record_type in [RecordType::A, RecordType::AAAA, RecordType::CNAME] {
+        assert_eq!(percentages(&answers, "alias.gslb.example.", record_type), ["100% lb.cloud.example."]);
+    }
+    let answers = encode(&table, Some(&probes(&table, &["192.0.2.20", "balanced"])));
+    assert_eq!(percentages(&answers, "alias.gslb.example.", RecordType::A), ["100% fr.edge.gslb.example. 192.0.2.30"]);
+}
+
+#[test]
 fn name_without_planned_shares_uses_its_first_usable_tier() {
     let mut table = fixtures::table();
     plan(&mut table, DE, DnsTableStatus::Usable, 0);
