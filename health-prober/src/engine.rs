@@ -1,7 +1,7 @@
 //! The probe loop: one task that runs [`Prober`] with a clock, sockets and a resolver, and records metrics. All
 //! decisions are made by the state machine.
 
-use crate::local_errors::AddressFamilies;
+use crate::local_errors::{AddressFamilies, is_name_denied};
 use crate::metrics::Metrics;
 use crate::probe::{Connectors, ProbeRequest, TimedResult, backend_settings, connectors, probe};
 use std::collections::BTreeMap;
@@ -196,6 +196,9 @@ impl Engine {
             Effect::Resolve { host } => {
                 self.running.spawn(async move {
                     let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host.as_str(), 0))).await;
+                    if matches!(&found, Ok(Err(error)) if is_name_denied(error)) {
+                        return Event::NameDenied { host: host.clone() };
+                    }
                     let found = found.ok().and_then(Result::ok);
                     let usable =
                         found.map(|all| AddressFamilies::now().pick(all.map(|address| address.ip()).collect()));

@@ -72,12 +72,31 @@ pub(crate) fn is_local_error(error: &Error, to: IpAddr) -> bool {
     }
 }
 
+/// Whether a lookup failed because the name has no address, and not because the resolver failed.
+///
+/// The standard library passes on only the text of `getaddrinfo`'s error. These are glibc's and musl's texts for
+/// `EAI_NONAME` and `EAI_NODATA`. Any other counts as a failure of the resolver, which changes no target's state.
+pub(crate) fn is_name_denied(error: &Error) -> bool {
+    const DENIALS: [&str; 3] =
+        ["Name or service not known", "No address associated with hostname", "Name does not resolve"];
+    let text = error.to_string();
+    DENIALS.iter().any(|denial| text.ends_with(denial))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn ips(all: &[&str]) -> Vec<IpAddr> {
         all.iter().map(|ip| ip.parse().expect("an address")).collect()
+    }
+
+    #[test]
+    fn resolver_failure_is_no_denial_of_the_name() {
+        let is_denied =
+            |text: &str| is_name_denied(&Error::other(format!("failed to lookup address information: {text}")));
+        assert!(is_denied("Name or service not known"));
+        assert!(!is_denied("Temporary failure in name resolution"));
     }
 
     #[test]

@@ -32,10 +32,9 @@ pub struct DnsNameLine {
     pub zone: Option<String>,
     /// The classes whose countries an edge must be in.
     pub classes: Vec<String>,
-    /// `ok`; `degraded` if a permitted edge is not usable, or has a dead address;
-    /// `failing-open` if none is, so that it answers with those
-    /// that it has; `forbidden` if no edge is permitted; `unplanned` before its first plan; `unknown` if all are
-    /// usable, but the probers have no verdict on one.
+    /// `ok`; `degraded` if a permitted edge is not usable, or has a dead address; `failing-open` if none is usable, so
+    /// that it answers with those that it has; `forbidden` if no edge is permitted; `unplanned` before its first plan;
+    /// `unknown` if all are usable, but the probers have no verdict on one.
     pub state: String,
     /// Its edges, tier by tier.
     pub edges: Vec<NameEdgeLine>,

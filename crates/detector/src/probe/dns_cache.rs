@@ -10,10 +10,14 @@ use tidegate_domain::{Millis, Mono};
 const RESOLVE_EVERY: Millis = Millis(5_000);
 /// Retry interval after a failed lookup.
 const RESOLVE_RETRY: Millis = Millis(2_000);
+/// A name is missing after the resolver has denied it this often without an address in between.
+const MISSING_AFTER: u8 = 2;
 
 #[derive(Debug)]
 struct DnsEntry {
     addresses: Vec<IpAddr>,
+    /// The answers since the last address which stated that the name has none.
+    denials: u8,
     refresh_at: Mono,
     in_flight: bool,
 }
@@ -40,7 +44,7 @@ impl DnsCache {
             hosts.filter(|host| host.parse::<IpAddr>().is_err() && *host != DISCOVERED_HOST).collect();
         self.known.retain(|host, _| wanted.contains(host));
         for host in wanted {
-            let new = || DnsEntry { addresses: Vec::new(), refresh_at: now, in_flight: false };
+            let new = || DnsEntry { addresses: Vec::new(), denials: 0, refresh_at: now, in_flight: false };
             self.known.entry(host.clone()).or_insert_with(new);
         }
     }
@@ -62,7 +66,19 @@ impl DnsCache {
         known.in_flight = false;
         if !addresses.is_empty() {
             known.addresses = addresses;
+            known.denials = 0;
             known.refresh_at = now + RESOLVE_EVERY;
         }
+    }
+
+    /// Records an answer that `host` has no address. The previous addresses stay, as after any failed lookup.
+    pub(crate) fn learn_denial(&mut self, host: &str) {
+        let Some(known) = self.known.get_mut(host) else { return };
+        known.in_flight = false;
+        known.denials = known.denials.saturating_add(1);
+    }
+
+    pub(crate) fn is_missing(&self, host: &str) -> bool {
+        self.known.get(host).is_some_and(|known| known.denials >= MISSING_AFTER)
     }
 }

@@ -152,6 +152,8 @@ pub enum Event {
         /// Empty if the lookup failed, in which case the previous addresses are kept.
         addresses: Vec<IpAddr>,
     },
+    /// A DNS lookup has ended with the answer that the name does not exist, or has no address.
+    NameDenied { host: String },
 }
 
 /// An action or notification from a prober.
@@ -287,6 +289,10 @@ impl Prober {
                 self.running = self.running.saturating_sub(1);
                 self.dns.learn(&host, addresses, now);
             }
+            Event::NameDenied { host } => {
+                self.running = self.running.saturating_sub(1);
+                self.dns.learn_denial(&host);
+            }
         }
         effects
     }
@@ -400,6 +406,11 @@ impl Prober {
         let tuning = self.tuning;
         let running = self.running;
         let target = &list.targets[start.target];
+        // Proxies keep an endpoint's last addresses, but clients look an edge up themselves. Without its name they
+        // cannot reach it, even if its old address still answers.
+        if target.is_edge() && self.dns.is_missing(&target.host) {
+            return self.record_result(start.target, kind, now, ProbeResult::Connect, Duration::ZERO, None);
+        }
         let probes = self.probe_set(kind).slots[start.target].probes;
         // Successive probes rotate over the target's addresses.
         let sampled = target.sample.get(probes % target.sample.len().max(1)).copied();

@@ -1,7 +1,7 @@
 //! Edges as targets: a dead one fails promptly, and says nothing about the vantage.
 
 use super::world::{World, list, target};
-use crate::probe::ProbeResult;
+use crate::probe::{Event, ProbeResult, Target};
 use tidegate_domain::TargetState;
 
 const NO_ANSWER: Option<(ProbeResult, u64)> = Some((ProbeResult::Ok, 60_000));
@@ -14,6 +14,28 @@ fn world(endpoints: usize) -> World {
     world.run(10_000);
     world.take(Some);
     world
+}
+
+#[test]
+fn edge_fails_while_its_host_name_does_not_exist_but_an_endpoint_does_not() {
+    let host = "lb.example".to_owned();
+    let named = |name: &str| Target { host: host.clone(), ..target(name, 500) };
+    let mut world = World::with(list(1, vec![named("e0"), named("edge/de/lb.example")]));
+    let states_later = |world: &mut World| {
+        world.run(10_000);
+        world.take_reports().pop().expect("a report").1.states
+    };
+    let addresses = vec!["192.0.2.10".parse().unwrap()];
+    world.found.clone_from(&addresses);
+    assert_eq!(states_later(&mut world), [TargetState::Ok; 2]);
+    world.found.clear();
+    world.feed(Event::NameDenied { host: host.clone() });
+    assert_eq!(states_later(&mut world), [TargetState::Ok; 2], "one denial, and lookups that fail, change nothing");
+    world.feed(Event::NameDenied { host: host.clone() });
+    assert_eq!(states_later(&mut world), [TargetState::Ok, TargetState::Failing]);
+    world.found = addresses;
+    world.run(30_000);
+    assert_eq!(states_later(&mut world), [TargetState::Ok; 2]);
 }
 
 #[test]
