@@ -1,9 +1,10 @@
 //! Determines which losses the fleet would fail over from, given where its vantages and servers run. Used by
 //! `config check` and `check`.
 
+use super::paths::NEAR_MIN;
 use super::quorum::assigned;
 use std::collections::BTreeSet;
-use tidegate_domain::{Cell, Fleet, ProviderIx, RegionIx, Subject};
+use tidegate_domain::{Cell, EdgeIx, Fleet, ProviderIx, RegionIx, Subject};
 
 /// For each provider and region: whether Tidegate would notice and act on its loss together with everything that runs in
 /// it, and a message that explains why. A loss that takes no endpoint, or every endpoint, needs no detection.
@@ -43,6 +44,24 @@ pub fn detectability(fleet: &Fleet) -> Detectability {
 pub fn unhandled_losses(fleet: &Fleet) -> impl Iterator<Item = String> {
     let unhandled = detectability(fleet).losses().filter(|(_, handled, _)| !handled);
     unhandled.map(|(lost, _, why)| format!("losing {}: {why}", fleet.subject_name(lost)))
+}
+
+/// Describes each edge of a DNS name that could die without getting a verdict, while its region and all probers live. A
+/// verdict needs two probers, at least one of them outside the edge's region.
+#[must_use]
+pub fn undetectable_edges(fleet: &Fleet) -> Vec<String> {
+    let listed: BTreeSet<EdgeIx> = fleet.ingress.names.iter().flat_map(|name| name.edges()).collect();
+    let mut messages = Vec::new();
+    for edge in listed.into_iter().map(|edge| &fleet.ingress.edges[edge.at()]) {
+        let has_voter = fleet.vantages.iter().any(|vantage| Some(vantage.region) != edge.region);
+        let fix = match edge.region {
+            Some(region) if !has_voter => format!("add a vantage outside {}", fleet.regions[region.at()].name),
+            Some(_) | None if fleet.vantages.len() < usize::from(NEAR_MIN) => "add a second vantage".to_owned(),
+            Some(_) | None => continue,
+        };
+        messages.push(format!("the death of group {} alone would get no verdict; {fix}", edge.group));
+    }
+    messages
 }
 
 /// Describes what the fleet lacks for a verdict on the loss of the subject's location, if anything.

@@ -31,7 +31,7 @@ mod visibility;
 
 pub use api::{api_probers, probe_assignments};
 pub(crate) use detectable::missing_quorum;
-pub use detectable::{Detectability, detectability, unhandled_losses};
+pub use detectable::{Detectability, detectability, undetectable_edges, unhandled_losses};
 pub(crate) use edges::{edge_healths, mark_lost_edges};
 pub use paths::probers_near;
 pub use quorum::{Fraction, PROBE_FROM, PROBE_FROM_ALL, Quorum, assigned, not_eligible};

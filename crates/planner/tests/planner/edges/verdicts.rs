@@ -1,6 +1,7 @@
 //! Verdicts on edges.
 
 use super::*;
+use tidegate_planner::health::undetectable_edges;
 
 /// Sets what one prober sees of the first address of an edge.
 fn set(input: &mut CycleInput, prober: &str, group: &str, state: TargetState) {
@@ -86,6 +87,19 @@ fn lone_voter_moves_clients_only_if_the_prober_beside_the_edge_agrees() {
     assert_eq!(world.health("de"), Health::Healthy);
     world.tick();
     assert_eq!(world.shares(), [0, 10_000, 0]);
+}
+
+#[test]
+fn edge_without_enough_probers_is_named_with_the_fix() {
+    let mut fleet = fleet_with_tiers(&[&["de", "nl"]]);
+    fleet.vantages.pop();
+    assert_eq!(undetectable_edges(&fleet), [""; 0]);
+    fleet.vantages.pop();
+    let expected = [
+        "the death of group de alone would get no verdict; add a vantage outside aws/a",
+        "the death of group nl alone would get no verdict; add a second vantage",
+    ];
+    assert_eq!(undetectable_edges(&fleet), expected);
 }
 
 #[test]
