@@ -13,7 +13,7 @@ use tidegate_api::{Document, Done, PodStartLine, ReloadRequest};
 use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, check_databases, json_schema, load_dir};
 use tidegate_controller::policy::Bundle;
 use tidegate_domain::{Fleet, PolicyMask};
-use tidegate_planner::health::detectability;
+use tidegate_planner::health::{detectability, undetectable_edges};
 use tidegate_planner::{contingencies, gaps, single_losses};
 
 /// The server's limit for a request body.
@@ -111,7 +111,7 @@ struct CheckOutput {
     losses: Vec<LossLine>,
     /// Whether `losses` takes the servers and their store into account.
     control_plane_declared: bool,
-    /// Losses that have no plan serving all traffic.
+    /// Losses that have no plan serving all traffic, and edges whose death alone would not be detected.
     gaps: Vec<String>,
     /// The pods that each loss would have to start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -206,7 +206,7 @@ async fn check(
         policy_errors,
         losses,
         control_plane_declared: fleet.control_plane.is_some(),
-        gaps: gaps(&restricted, &outcome.mask),
+        gaps: [gaps(&restricted, &outcome.mask), undetectable_edges(fleet)].concat(),
         pod_starts: pod_starts(&restricted, &outcome.mask),
     };
     show(out, &checked, |checked| print_checked(checked, &warnings))?;
