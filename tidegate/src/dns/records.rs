@@ -208,8 +208,8 @@ fn provider_limits(records: &[WeightedRecord]) -> Vec<String> {
     }
     if !ipv4.is_empty() && !ipv6.is_empty() && ipv4 != ipv6 {
         warnings.push(
-            "some edges lack an IPv4 or an IPv6 address, and providers fail over each type by itself: create only \
-             the type that every edge has",
+            "some edges lack an IPv4 or an IPv6 address, and providers fail over each type by itself: give every \
+             edge an address of each type that you create",
         );
     }
     if urls.len() > 1 {
@@ -233,7 +233,7 @@ fn print_records(records: &Records) {
         print_provider_name(name);
     }
     if !records.hosts.is_empty() {
-        out!("Then point each host at its name.");
+        out!("Then point each host at its name. A zone's apex cannot be a CNAME: make it a DnsName of its own.");
         out!("{}\n", record_table(&records.hosts));
     }
     eprintln!("once the records exist, verify them with `tidegate check`");
