@@ -273,7 +273,11 @@ impl<'a> Panel<'a> {
         };
         let mut votes: Vec<Vote> = Vec::new();
         if health != Health::Healthy {
-            votes.extend(self.members.iter().map(|voter| voter.vote(self.view_of(voter))));
+            for voter in &self.members {
+                // Without a quorum, an isolated prober's vote has counted towards a Down.
+                let counted = Voter { isolated: voter.isolated && health != Health::Down, ..*voter };
+                votes.push(counted.vote(self.view_of(voter)));
+            }
             votes.sort_by_key(|vote| vote.vantage);
         }
         let eligible = self.members.iter().filter(|voter| voter.targets.is_some()).count();

@@ -1,6 +1,7 @@
 //! Finds the clients that an outage would leave without a way in, however well the backends fail over.
 
 use crate::health::{edge_healths, is_region_within};
+use crate::why::has_lost_ipv4;
 use tidegate_domain::{
     Bps, ClassIx, CycleInput, CycleOutput, DnsName, EdgeIx, EdgeShare, EdgeStatus, Fleet, Health, RegionIx, Subject,
 };
@@ -20,6 +21,11 @@ pub(super) fn gaps(input: &CycleInput, output: &CycleOutput, lost: &[Subject]) -
     let mut gaps = Vec::new();
     for answers in output.state.plan.iter().flat_map(|plan| &plan.dns.names) {
         let name = &fleet.ingress.names[answers.name.at()].name;
+        if has_lost_ipv4(fleet, answers) {
+            gaps.push(format!(
+                "{name} would have no live, permitted edge with IPv4; give another group such an address"
+            ));
+        }
         let is_dead = |share: &EdgeShare| share.share > Bps::ZERO && health[share.edge.at()] == Health::Down;
         if !answers.edges.iter().any(is_dead) {
             continue;

@@ -33,6 +33,9 @@ pub fn name_messages(
     let config = &fleet.ingress.names[name.at()];
     let Some(answers) = plan.dns.name(name) else { return vec![format!("{} has no plan yet", config.name)] };
     let mut messages = vec![summary(fleet, answers)];
+    if has_lost_ipv4(fleet, answers) {
+        messages.push("No live, permitted edge has an IPv4 address, so IPv4 clients still get a dead one".to_owned());
+    }
     let classes: Vec<String> = config.classes.iter().map(|class| fleet.class_name(*class)).collect();
     messages.push(format!("Its edges must be in a country that is permitted for {}", classes.join(" and ")));
     for share in config.edges().filter_map(|edge| answers.edge(edge)) {
@@ -62,6 +65,20 @@ pub fn name_messages(
         ),
     }
     messages
+}
+
+/// Whether the name has live, permitted edges, but only its dead ones have IPv4. A host name is assumed to have it.
+pub(crate) fn has_lost_ipv4(fleet: &Fleet, answers: &NamePlan) -> bool {
+    let has_ipv4 = |share: &EdgeShare| {
+        let public = fleet.ingress.edges[share.edge.at()].public.as_ref();
+        public.is_some_and(|public| match &public.location {
+            EdgeLocation::Addresses(addresses) => addresses.iter().any(|address| address.is_ipv4()),
+            EdgeLocation::Hostname(_) => true,
+        })
+    };
+    let live = || answers.edges.iter().filter(|share| share.status < EdgeStatus::Down);
+    let mut dead = answers.edges.iter().filter(|share| share.status == EdgeStatus::Down);
+    live().next().is_some() && !live().any(has_ipv4) && dead.any(has_ipv4)
 }
 
 fn group(fleet: &Fleet, edge: EdgeIx) -> &str {

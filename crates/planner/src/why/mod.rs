@@ -6,8 +6,8 @@ mod next;
 mod pods;
 
 pub use cost::{decision_message, shares_message};
-pub(crate) use edges::moved_names;
 pub use edges::{dns_change_message, edge_verdict_message, name_messages};
+pub(crate) use edges::{has_lost_ipv4, moved_names};
 pub use next::would_change;
 pub use pods::pool_message;
 

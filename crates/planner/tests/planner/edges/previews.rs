@@ -35,6 +35,16 @@ fn loss_of_a_names_only_permitted_edge_or_of_an_unlisted_edge_is_a_gap() {
 }
 
 #[test]
+fn reserve_with_only_ipv6_does_not_cover_an_edge_with_ipv4() {
+    let mut fleet = fleet_with_tiers(&[&["de"], &["nl"]]);
+    let addresses = vec!["2001:db8::1".parse().unwrap()];
+    fleet.ingress.edges[1].public.as_mut().unwrap().location = EdgeLocation::Addresses(addresses);
+    let found = all_gaps(&fleet);
+    assert!(found[0].starts_with("losing aws: eu.gslb.example would have no live, permitted edge with IPv4"));
+    assert!(found.iter().all(|gap| gap.starts_with("losing aws")), "{found:?}");
+}
+
+#[test]
 fn loss_of_all_dns_servers_of_a_zone_is_a_gap() {
     let mut fleet = fleet();
     fleet.ingress.zones[0].servers.pop();
