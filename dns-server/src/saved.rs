@@ -57,8 +57,16 @@ impl SavedTable {
     /// bring back an edge that has been removed or forbidden since.
     pub(crate) fn save(&self, table: &DnsTable) -> io::Result<()> {
         let result = self.replace(&table.encode_to_vec());
-        if result.is_err() && !self.is_within(table).unwrap_or(false) {
-            let _ = fs::remove_file(self.path());
+        let path = self.path();
+        if result.is_err()
+            && !self.is_within(table).unwrap_or(false)
+            && let Err(error) = fs::remove_file(&path)
+        {
+            tracing::error!(
+                %error,
+                ?path,
+                "the saved table may hold a forbidden edge and cannot be removed; delete it before the next start"
+            );
         }
         result
     }

@@ -35,7 +35,7 @@ pub(crate) async fn serve(listeners: Vec<TcpListener>, responder: Arc<Responder>
         let stream = match accepted {
             Ok(stream) => stream,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a TCP connection");
+                tracing::warn!(%error, "cannot accept a TCP connection; keep --max-tcp-connections below `ulimit -n`");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
