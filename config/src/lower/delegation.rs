@@ -63,6 +63,9 @@ fn check_server_hosts(doc: &Doc<DnsZoneSpec>, zone: &DnsZone, ingress: &Ingress,
                 let what = format!("`{host}` lies in the zone, so resolvers can find it only by its glue records");
                 sink.error(src, *line, &key, what, "add the server's `addresses`");
             }
+        } else if let Some(name) = ingress.names.iter().find(|name| name.host == *host || name.name == *host) {
+            let what = format!("`{host}` leads to the edges of the DnsName `{}`", name.name);
+            sink.error(src, *line, &key, what, &format!("write a host such as `ns1.{}`", zone.name));
         } else if let Some(other) = zone_holding(ingress, host)
             && other.servers.iter().all(|theirs| theirs.host != *host)
         {
@@ -100,6 +103,10 @@ fn check_host(doc: &Doc<DnsNameSpec>, name: &DnsName, ingress: &Ingress, sink: &
     } else if ingress.name(host).is_some() {
         let what = format!("`{host}` is another DnsName, so it cannot also be a CNAME to this one");
         sink.error(&doc.src, line, "spec.host", what, "keep one DnsName for each host");
+    } else if ingress.zones.iter().any(|zone| zone.name.split_once('.').is_some_and(|(_, parent)| parent == host)) {
+        let what = format!("`{host}` is a zone's parent, so it is probably an apex, which cannot be a CNAME");
+        let hint = format!("name this document `{host}`, so that your DNS provider serves it");
+        sink.warn(&doc.src, line, "spec.host", what, &hint);
     }
 }
 

@@ -34,6 +34,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &PartialFleet, sink: &mut
         let classes = if !built.incomplete && is_dns_name(&host) { classes(doc, fleet, sink) } else { Vec::new() };
         let tiers = tiers(doc, raw, tables, fleet, sink);
         warn_partial_ipv6(doc, &tiers, fleet, sink);
+        warn_without_ipv4(doc, &tiers, fleet, sink);
         let lists_classes = doc.spec.classes.is_some();
         names.push(DnsName { name, host, ttl: ttl(doc, sink), classes, lists_classes, tiers });
     }
@@ -144,6 +145,27 @@ fn warn_partial_ipv6(doc: &Document, tiers: &[Vec<EdgeWeight>], fleet: &Fleet, s
             let key = format!("spec.groups[{i}]");
             sink.warn(&doc.src, doc.spec.groups.line, &key, what, "give all of them one, or none");
         }
+    }
+}
+
+/// Warns about each group that has only IPv6, unless the whole name does. A host name is assumed to have IPv4.
+fn warn_without_ipv4(doc: &Document, tiers: &[Vec<EdgeWeight>], fleet: &Fleet, sink: &mut Sink) {
+    let mut without_ipv4 = Vec::new();
+    for member in tiers.iter().flatten() {
+        let edge = &fleet.ingress.edges[member.edge.at()];
+        if let Some(public) = &edge.public
+            && let EdgeLocation::Addresses(addresses) = &public.location
+            && addresses.iter().all(IpAddr::is_ipv6)
+        {
+            without_ipv4.push(&edge.group);
+        }
+    }
+    if without_ipv4.len() == tiers.iter().flatten().count() {
+        return;
+    }
+    for group in without_ipv4 {
+        let what = format!("`{group}` has no IPv4 address, so it cannot take over the other groups' IPv4 clients");
+        sink.warn(&doc.src, doc.spec.groups.line, "spec.groups", what, "give it one");
     }
 }
 

@@ -101,7 +101,11 @@ pub(crate) fn public_addresses(texts: &[At<String>], src: &Src, key: &str, sink:
             continue;
         };
         let address = address.to_canonical();
-        if address.is_unspecified() || address.is_multicast() {
+        let is_link_local = match address {
+            IpAddr::V4(address) => address.is_link_local(),
+            IpAddr::V6(address) => address.is_unicast_link_local(),
+        };
+        if address.is_unspecified() || address.is_multicast() || is_link_local {
             sink.error(src, *line, &key, format!("clients cannot connect to `{text}`"), "write the public address");
         } else if !addresses.insert(address) {
             sink.error(src, *line, &key, format!("`{text}` is listed twice"), "remove one of them");

@@ -191,6 +191,7 @@ fn bad_edges_and_names_have_one_error_each() {
         ("192.0.2.2", "'::ffff:192.0.2.1'", "client group `de` also has `192.0.2.1`"),
         (DE_ADDRESS, "addresses: [0.0.0.0]", "clients cannot connect to `0.0.0.0`"),
         (DE_ADDRESS, "addresses: ['192.0.2.1:443']", "is not an IP address"),
+        (DE_ADDRESS, "addresses: ['fe80::1']", "clients cannot connect to `fe80::1`"),
         (DE_ADDRESS, "addresses: []", "the list is empty"),
         (DE_ADDRESS, "addresses: [192.0.2.1], hostname: a.test", "both `addresses` and `hostname`"),
         (DE_ADDRESS, "addresses: [192.0.2.1], probe: { listener: publik }", "did you mean `public`?"),
@@ -238,6 +239,7 @@ fn wrong_delegation_has_one_error_each() {
         ("host: ns1.gslb", "host: edge.gslb", "`edge.gslb.shop.test` is reserved"),
         ("    gslb.shop.test:", "    shop.test:", "`eu.shop.test` lies in the zone `shop.test`"),
         ("lb.cloud.test", "lb.gslb.shop.test", "would never resolve"),
+        ("host: ns1.gslb", "host: eu", "`eu.shop.test` leads to the edges of the DnsName"),
         ("name: two", "name: one", "has the same name"),
         ("192.0.2.54", "192.0.2.53", "has the same address"),
         ("[EU]", "[Europe]", "is not a continent code"),
@@ -259,6 +261,8 @@ fn weak_setups_load_with_a_warning() {
     assert_warning(&[(TIERS, "[{ de: 1 }, { us: 1 }]")], "`us` is in US, which `shop/eu` does not permit");
     assert_warning(&[(SECOND_SERVER, "")], "the zone has one server");
     assert_warning(&[("54], region: gcp/nl", "54], region: aws/us")], "all servers are in one provider");
+    assert_warning(&[("192.0.2.2", "'2001:db8::2'")], "`nl` has no IPv4 address");
+    assert_warning(&[("    gslb.shop.test:", "    gslb.eu.shop.test:")], "probably an apex");
     let dual_stack = (DE_ADDRESS, "addresses: [192.0.2.1, '2001:db8::1']");
     assert_warning(&[dual_stack, (TIERS, "[{ de: 1, nl: 1 }]")], "they get every IPv6 client");
     assert_eq!(try_shop(&[dual_stack]).unwrap().warnings, []);
