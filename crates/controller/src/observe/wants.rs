@@ -341,9 +341,12 @@ mod tests {
         let groups = vec![Name::new("edge-nl").unwrap()];
         let regions = (0..whole.regions.len()).map(RegionIx::from).collect();
         whole.cells.push(Cell { name: name.clone(), groups, regions, servers: Vec::new() });
+        let policy = r#"package tidegate.residency
+            decision := {"allow": true, "reason": "no limits"}"#;
+        let bundle = Bundle::compile(vec![("policy.rego".to_owned(), policy.to_owned())]).unwrap();
         let input = CycleInput {
             fleet: Arc::new(whole.for_cell(&name, &[])),
-            mask: Arc::new(Bundle::compile(Vec::new()).unwrap().mask(&whole, None).mask),
+            mask: Arc::new(bundle.mask(&whole, None).mask),
             state: PlannerState::default(),
             view: Observations::default(),
             now: at(0),

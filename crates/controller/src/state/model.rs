@@ -1,7 +1,7 @@
 //! The immutable snapshot that readers get after every step, in place of access to the controller.
 
 use crate::observe::economy::Economy;
-use crate::observe::loads::{self, ConnectedEdges, DrainPhase, DrainProgress, Loads};
+use crate::observe::loads::{self, ConnectedEdges, DrainProgress, Loads};
 use crate::observe::reports::DiscardReason;
 use crate::protocol::input::StoreState;
 use crate::state::decisions::LastDecision;
@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_cells::{CellState, Phase};
 use tidegate_domain::{
-    Alarm, Bps, CellView, ClassIx, CycleReport, Disposition, Drain, EdgeIx, EdgeVerdict, EndpointTraffic, Finding,
-    Fleet, GroupIx, Health, Intents, LostMember, MilliRps, Mono, Plan, PlannerState, PodView, PolicyMask, Reason,
-    Serving, SplitReport, TrafficStats, VantageReport, Verdict, VoteKind, Wall,
+    Alarm, Bps, CellView, ClassIx, CycleReport, Disposition, DnsNameIx, Drain, EdgeIx, EdgeVerdict, EndpointTraffic,
+    Finding, Fleet, GroupIx, Health, Intents, LostMember, MilliRps, Mono, Plan, PlannerState, PodView, PolicyMask,
+    Reason, Serving, SplitReport, TrafficStats, VantageReport, Verdict, VoteKind, Wall,
 };
 use tidegate_store::record::{LeaderRow, Rollout};
 
@@ -182,9 +182,13 @@ impl Model {
     #[must_use]
     pub fn drain_progress(&self, drain: &Drain, connected: &ConnectedEdges, now: Mono) -> DrainProgress {
         let mut progress = loads::progress(&self.loads, &self.fleet, self.plan.as_deref(), drain, connected, now);
-        if progress.phase == DrainPhase::Stepping {
+        // The waits of splits say nothing about a drain that has only DNS shares left to move.
+        if !progress.left.is_empty() {
             progress.waits.extend(self.non_cost_waits());
         }
+        let is_leaving = |name: DnsNameIx| progress.names_left.iter().any(|left| left.name == name);
+        let name_waits = self.name_waits(is_leaving);
+        progress.waits.extend(name_waits);
         progress
     }
 
@@ -214,6 +218,7 @@ impl Model {
     #[must_use]
     pub fn waits(&self) -> Vec<String> {
         let mut all = self.non_cost_waits();
+        all.extend(self.name_waits(|_| true));
         all.extend(self.waits_for(|reason| matches!(reason, Reason::Cost(_))));
         all
     }
@@ -236,7 +241,13 @@ impl Model {
                 }
             }
         }
-        for wait in self.report.name_waits.iter().filter(|wait| filter(&wait.reason)) {
+        all
+    }
+
+    fn name_waits(&self, filter: impl Fn(DnsNameIx) -> bool) -> Vec<String> {
+        let fleet = &self.fleet;
+        let mut all = Vec::new();
+        for wait in self.report.name_waits.iter().filter(|wait| filter(wait.name)) {
             let Some(name) = fleet.ingress.names.get(wait.name.at()) else { continue };
             all.push(format!("{}: {}", name.name, tidegate_planner::why::reason_message(&wait.reason, fleet)));
         }

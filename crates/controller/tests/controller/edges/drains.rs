@@ -45,6 +45,7 @@ fn group_drain_steps_survives_a_restart_and_is_restored() {
     w.until(10_000, "the first step", |w| share(w, "edge-de") == 2_500);
     assert_eq!(progress(&w).phase, DrainPhase::Stepping);
     assert_eq!(progress(&w).names_left[0].share.get(), 2_500);
+    assert!(progress(&w).waits.iter().all(|line| line.contains(NAME)), "{:?}", progress(&w));
 
     w.restart();
     let waited = w.until(30_000, "the second step", |w| share(w, "edge-de") == 0);
