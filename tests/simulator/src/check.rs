@@ -2,6 +2,7 @@
 //! share no code with the crates they check.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use tidegate_domain::{
     CutOffProber, CycleInput, CycleOutput, Endpoint, EndpointIx, Fleet, Health, Mono, Plan, ProviderIx, RegionIx,
     ServiceIx, Serving, Subject, TargetState, Vantage, VantageReport, Verdict,
@@ -210,10 +211,10 @@ fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<usize> {
     tidegate_planner::health::assigned(fleet, region).into_iter().map(|v| v.at()).collect()
 }
 
-/// I11: the published plan is the committed plan.
+/// I11: the published plan is the committed plan, in the form that proxies enforce.
 pub fn is_committed(committed: Option<&CommittedPlan>, generation: u64, plan: &Plan) -> Result<(), String> {
     match committed {
-        Some(c) if c.generation == generation && c.plan == *plan => Ok(()),
+        Some(c) if c.generation == generation && *Arc::new(c.plan.clone()).enforced() == *plan => Ok(()),
         _ => Err(format!("I11: generation {generation} was published and is not what is committed")),
     }
 }

@@ -623,11 +623,18 @@ impl World {
         let committed = self.store.committed().ok().flatten();
         let (start, decided) = (self.incarnation(self.server_at()), committed.as_ref().map_or(0, |c| c.term));
         let stamp = PublicationStamp { generation, term: model.term, decided, start };
+        let is_committed = check::is_committed(committed.as_ref(), generation, plan);
+        // Proxies shed less than the declared demand needs while the measured load is lower. The other checks work with
+        // declared demand, so they take the plan as it was committed.
+        let plan = &match committed {
+            Some(committed) if is_committed.is_ok() => Arc::new(committed.plan),
+            Some(_) | None => Arc::clone(plan),
+        };
         let checks = [
             check::monotonic(self.monitor.published, stamp),
             check::permitted(&fleet, plan),
             within_limits(&fleet, plan, &alarms),
-            check::is_committed(committed.as_ref(), generation, plan),
+            is_committed,
         ];
         checks.into_iter().for_each(|result| self.monitor.check(now, result));
         // A restarted server republishes the stored plan, which is not a new decision.
