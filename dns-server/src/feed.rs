@@ -2,7 +2,8 @@
 //! to reconnect when one of them dies with an edge.
 
 use crate::metrics::{GaugeGuard, Metrics};
-use crate::state::{RefusalError, SharedState};
+use crate::saved::OnDisk;
+use crate::state::{RefusalError, RestartRisk, SharedState};
 use anyhow::{Context, anyhow, bail};
 use backon::BackoffBuilder;
 use std::convert::Infallible;
@@ -16,7 +17,7 @@ use tidegate_proto::v1::dns_feed_client::DnsFeedClient;
 use tidegate_proto::v1::{
     DnsAck, DnsFeedRequest, DnsFeedResponse, DnsHello, DnsTable, dns_feed_request, dns_feed_response,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
@@ -29,6 +30,8 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 /// A server that leaves this many acknowledgements unread is connected again.
 const UNREAD_ACKS_MAX: usize = 64;
 const TABLE_BYTES_MAX: usize = 16 << 20;
+const OUTDATED_ON_DISK: &str = "the saved table holds an edge that has since been removed or forbidden, and a restart \
+                                would answer with it: make --state-dir writable";
 
 /// The feed of one server.
 pub(crate) struct Feed {
@@ -36,6 +39,7 @@ pub(crate) struct Feed {
     pub(crate) endpoint: Endpoint,
     pub(crate) identity: Option<Arc<Identity>>,
     pub(crate) state: SharedState,
+    pub(crate) on_disk: watch::Receiver<OnDisk>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) clock: Clock,
 }
@@ -47,6 +51,10 @@ struct Session {
     has_had_table: bool,
     /// The generation of the server's last table, unless that was refused.
     accepted: Option<u64>,
+    /// Why that table was refused.
+    refusal: Option<String>,
+    /// The last acknowledgement that was sent for that table.
+    last_ack: Option<DnsAck>,
 }
 
 /// Endless retry delays, with jitter.
@@ -85,7 +93,7 @@ impl Feed {
             let response = response.map_err(|status| describe(&status))?;
             let Some(response) = response else { bail!("the server ended the stream") };
             match response.kind {
-                Some(dns_feed_response::Kind::Table(table)) => self.receive_table(&mut session, table)?,
+                Some(dns_feed_response::Kind::Table(table)) => self.receive_table(&mut session, table),
                 Some(dns_feed_response::Kind::Heartbeat(heartbeat)) => {
                     if !std::mem::replace(has_heartbeats, true) {
                         tracing::info!(server = %self.endpoint.uri(), "following the feed");
@@ -100,6 +108,7 @@ impl Feed {
                 // A kind of message that a later version has added.
                 None => {}
             }
+            self.acknowledge(&mut session)?;
         }
     }
 
@@ -110,22 +119,51 @@ impl Feed {
         requests.try_send(DnsFeedRequest { kind: Some(dns_feed_request::Kind::Hello(hello)) })?;
         let mut client = DnsFeedClient::new(channel).max_decoding_message_size(TABLE_BYTES_MAX);
         let responses = client.watch(ReceiverStream::new(outgoing)).await.map_err(|status| describe(&status))?;
-        Ok(Session { requests, responses: responses.into_inner(), has_had_table: false, accepted: None })
+        Ok(Session {
+            requests,
+            responses: responses.into_inner(),
+            has_had_table: false,
+            accepted: None,
+            refusal: None,
+            last_ack: None,
+        })
     }
 
-    fn receive_table(&self, session: &mut Session, table: DnsTable) -> anyhow::Result<()> {
+    fn receive_table(&self, session: &mut Session, table: DnsTable) {
         let offered = table.generation;
-        let mut state = self.state.lock();
-        let result = state.offer(table);
-        let generation = state.generation();
-        drop(state);
-        session.accepted = result.is_ok().then_some(offered);
+        let result = self.state.lock().offer(table);
         let is_first = !std::mem::replace(&mut session.has_had_table, true);
-        let mut ack = DnsAck { generation, error: String::new() };
-        if let Err(error) = result {
-            self.report_refusal(&error, is_first);
-            ack.error = error.to_string();
+        if let Err(error) = &result {
+            self.report_refusal(error, is_first);
         }
+        session.accepted = result.is_ok().then_some(offered);
+        session.refusal = result.err().map(|error| error.to_string());
+        session.last_ack = None;
+    }
+
+    /// Sends an acknowledgement if it differs from the last one.
+    ///
+    /// The servers take it as proof that a forbidden edge is no longer given out. So a table that removes an edge is
+    /// served at once, but acknowledged only when a restart can no longer bring that edge back.
+    fn acknowledge(&self, session: &mut Session) -> anyhow::Result<()> {
+        if !session.has_had_table {
+            return Ok(());
+        }
+        let state = self.state.lock();
+        let generation = state.generation();
+        let risk = state.restart_risk(&self.on_disk.borrow());
+        drop(state);
+        let error = match (&session.refusal, risk) {
+            (Some(refusal), _) => refusal.clone(),
+            (None, RestartRisk::None) => String::new(),
+            (None, RestartRisk::Saving) => return Ok(()),
+            (None, RestartRisk::Lasting) => OUTDATED_ON_DISK.to_owned(),
+        };
+        let ack = DnsAck { generation, error };
+        if session.last_ack.as_ref() == Some(&ack) {
+            return Ok(());
+        }
+        session.last_ack = Some(ack.clone());
         let request = DnsFeedRequest { kind: Some(dns_feed_request::Kind::Ack(ack)) };
         match session.requests.try_send(request) {
             Err(mpsc::error::TrySendError::Full(_)) => bail!("the server does not read acknowledgements"),

@@ -5,7 +5,7 @@ use crate::feed::Feed;
 use crate::metrics::{Metrics, Pages};
 use crate::probes::OwnProbes;
 use crate::responder::Responder;
-use crate::saved::SavedTable;
+use crate::saved::{OnDisk, SavedTable};
 use crate::state::{SharedState, State};
 use crate::{tcp, udp};
 use anyhow::{Context, anyhow};
@@ -60,6 +60,7 @@ impl Instance {
             let path = saved.path();
             tracing::error!(?path, %error, "the saved table is unusable; answering SERVFAIL until a server sends one");
         }
+        let (disk_sender, on_disk) = watch::channel(OnDisk { table: state.table().cloned(), has_failed: false });
         let state = SharedState::new(state);
 
         let mut instance = Self { services: JoinSet::new(), saver: JoinSet::new() };
@@ -68,7 +69,7 @@ impl Instance {
             let listener = TcpListener::bind(address).await.with_context(|| format!("--metrics {address}"))?;
             instance.services.spawn(Pages { metrics: metrics.clone(), identity: identity.clone() }.serve(listener));
         }
-        instance.saver.spawn(saved.follow(tables, metrics.clone()));
+        instance.saver.spawn(saved.follow(tables, disk_sender, metrics.clone()));
         let clock = Clock::start();
         for endpoint in endpoints {
             let feed = Feed {
@@ -76,6 +77,7 @@ impl Instance {
                 endpoint,
                 identity: identity.clone(),
                 state: state.clone(),
+                on_disk: on_disk.clone(),
                 metrics: metrics.clone(),
                 clock,
             };

@@ -16,6 +16,15 @@ use tokio::sync::watch;
 /// The pause before a failed save is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
+/// The content of the file, as far as the instance knows.
+#[derive(Debug, Default)]
+pub(crate) struct OnDisk {
+    /// The table from which a restart would answer.
+    pub(crate) table: Option<Table>,
+    /// The last attempt to replace it failed.
+    pub(crate) has_failed: bool,
+}
+
 #[derive(Debug, Clone)]
 pub(crate) struct SavedTable {
     directory: PathBuf,
@@ -88,7 +97,12 @@ impl SavedTable {
 
     /// Saves the latest of `tables` until their sender is dropped. It is a task of its own, so that a slow disk delays
     /// no change of the answers.
-    pub(crate) async fn follow(self, mut tables: watch::Receiver<Option<DnsTable>>, metrics: Arc<Metrics>) {
+    pub(crate) async fn follow(
+        self,
+        mut tables: watch::Receiver<Option<DnsTable>>,
+        on_disk: watch::Sender<OnDisk>,
+        metrics: Arc<Metrics>,
+    ) {
         let mut must_retry = false;
         loop {
             tokio::select! {
@@ -96,10 +110,20 @@ impl SavedTable {
                 () = tokio::time::sleep(RETRY_PAUSE), if must_retry => {}
             }
             let Some(table) = tables.borrow_and_update().clone() else { continue };
+            let validated = Table::try_from(&table).ok();
             let saved = self.clone();
             let result = tokio::task::spawn_blocking(move || saved.save(&table)).await;
             let result = result.map_err(io::Error::from).flatten();
             must_retry = result.is_err();
+            let is_removed = matches!(self.path().try_exists(), Ok(false));
+            on_disk.send_modify(|on_disk| {
+                on_disk.has_failed = must_retry;
+                if !must_retry {
+                    on_disk.table = validated;
+                } else if is_removed {
+                    on_disk.table = None;
+                }
+            });
             if let Err(error) = result {
                 metrics.save_failures.inc();
                 let path = self.path();

@@ -2,6 +2,7 @@
 
 use crate::probes::OwnProbes;
 use crate::responder::Responder;
+use crate::saved::OnDisk;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tidegate_detector::gossip::OwnReport;
 use tidegate_dns::answers::Answers;
@@ -24,6 +25,16 @@ pub(crate) enum RefusalError {
     OtherInstance(String),
     #[error(transparent)]
     Invalid(#[from] TableError),
+}
+
+/// Whether a restart without servers would bring back an edge that the served table has lost.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum RestartRisk {
+    None,
+    /// It would until the save in progress has ended.
+    Saving,
+    /// It would, and the saved table can be neither replaced nor removed.
+    Lasting,
 }
 
 /// The state, shared by the feeds, the probes and a timer. No query takes its lock.
@@ -76,6 +87,23 @@ impl State {
     /// The generation that is served, or zero.
     pub(crate) fn generation(&self) -> u64 {
         self.table.as_ref().map_or(0, |table| table.version.generation)
+    }
+
+    pub(crate) fn restart_risk(&self, on_disk: &OnDisk) -> RestartRisk {
+        match on_disk.table.as_ref().zip(self.table.as_ref()) {
+            Some((saved, served)) if saved.permits_more_than(served) => {
+                if on_disk.has_failed {
+                    RestartRisk::Lasting
+                } else {
+                    RestartRisk::Saving
+                }
+            }
+            Some(_) | None => RestartRisk::None,
+        }
+    }
+
+    pub(crate) fn table(&self) -> Option<&Table> {
+        self.table.as_ref()
     }
 
     /// Serves the saved table.

@@ -273,6 +273,27 @@ async fn i6_failed_save_removes_the_old_table_only_if_it_permits_more() {
 }
 
 #[tokio::test]
+async fn i6_narrower_table_is_served_but_not_acknowledged_while_the_old_one_stays_on_disk() {
+    let state = tempfile::tempdir().unwrap();
+    let edge = StubEdge::start().await;
+    let saved = SavedTable::open(state.path()).unwrap();
+    saved.save(&table(1, &edge, 0)).unwrap();
+    let server = StubServer::start().await;
+    let running = start(state.path(), &[&server], &[]).await;
+    // Permissions do not restrict root. A directory cannot be replaced or removed like a file by any user.
+    std::fs::remove_file(saved.path()).unwrap();
+    std::fs::create_dir(saved.path()).unwrap();
+    server.publish(narrowed(table(2, &edge, 1)));
+    let error = server.wait_for_ack(|ack| ack.generation == 2).await.error;
+    assert!(error.contains("make --state-dir writable"), "{error}");
+    assert_eq!(running.resolve().await.unwrap(), SECOND);
+
+    std::fs::remove_dir(saved.path()).unwrap();
+    assert_eq!(server.wait_for_ack(|ack| ack.error.is_empty()).await.generation, 2);
+    assert_eq!(saved.load().unwrap(), Some(narrowed(table(2, &edge, 1))));
+}
+
+#[tokio::test]
 async fn damaged_saved_table_is_not_served() {
     let state = tempfile::tempdir().unwrap();
     let edge = StubEdge::start().await;
