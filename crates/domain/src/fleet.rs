@@ -1,8 +1,9 @@
 //! The validated fleet configuration. Only `config` and tests construct it.
 
+pub mod ingress;
+
 use crate::cell::Cell;
 use crate::economics::Economics;
-use crate::edge::Ingress;
 use crate::ids::{
     AreaIx, ClassIx, GroupIx, Jurisdiction, Name, ProviderIx, RegionIx, RegionName, Revision, ServiceIx, VantageIx,
 };
@@ -14,6 +15,7 @@ use crate::time::{Millis, Wall};
 use crate::units::{Bps, MilliRps, PicoDollars};
 use crate::upstream::UpstreamSettings;
 use crate::verdict::Subject;
+use ingress::Ingress;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 

@@ -10,9 +10,8 @@ pub mod cell;
 pub mod cost;
 pub mod cost_state;
 pub mod database;
+pub mod dns_plan;
 pub mod economics;
-pub mod edge;
-pub mod edge_plan;
 pub mod fleet;
 pub mod ids;
 pub mod intent;
@@ -50,12 +49,12 @@ pub use database::{
     DatabaseMembership, DatabaseRecord, Epoch, EpochStamp, FailoverPhase, FencedBy, Incarnation, LossBound, Lsn,
     MemberId, MemberSet, PrimarySample, SyncMode, WalPosition,
 };
+pub use dns_plan::{DnsPlan, EdgeShare, EdgeStatus, NamePlan, PlannedDemand};
 pub use economics::{Budget, CarbonMethod, Economics, GB, InstancePool, PriceTier, Tariff, Workload};
-pub use edge::{
+pub use fleet::ingress::{
     ALIVE_PATH, AreaLocations, ClassDemand, DnsName, DnsServer, DnsZone, Edge, EdgeLocation, EdgeTarget, EdgeWeight,
     Ingress, PublicAddress, SERVE_PATH,
 };
-pub use edge_plan::{DnsPlan, EdgeShare, EdgeState, EdgeStatus, EdgeVerdict, NamePlan, NameStep, PlannedDemand};
 pub use fleet::{
     Area, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow, HealthCheck,
     Permitted, Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service, UserPath, Vantage,
@@ -90,15 +89,15 @@ pub use rollout::RolloutStage;
 pub use route::{Header, HeaderEdits, JwtProvider, Redirect, Route, RouteOptions, UrlChange};
 pub use sidecar::{EnvoyFilter, Sidecar, SidecarInbound, SidecarOutbound};
 pub use state::{
-    CycleInput, CycleOutput, DisplacedShare, EndpointHealth, LoweredWeight, PidState, PlannerState, Ramp, RampPhase,
-    Reversal, SharedSlowdown, WeightSnapshot,
+    CycleInput, CycleOutput, DisplacedShare, EdgeState, EndpointHealth, LoweredWeight, NameStep, PidState,
+    PlannerState, Ramp, RampPhase, Reversal, SharedSlowdown, WeightSnapshot,
 };
 pub use time::{Millis, Mono, Wall};
 pub use units::{Bps, BpsError, MilliRps, PicoDollars, apportion};
 pub use upstream::{Affinity, UpstreamProtocol, UpstreamSettings, UpstreamTls, VerifiedTls};
 pub use verdict::{
-    ApiCause, ApiImpairment, CutOffCause, CutOffProber, Diversion, Finding, FollowedFailure, Health, LowVisibility,
-    Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Slowness, Subject, SuspectedPath, Verdict, Vote,
-    VoteKind, user_path_message,
+    ApiCause, ApiImpairment, CutOffCause, CutOffProber, Diversion, EdgeVerdict, Finding, FollowedFailure, Health,
+    LowVisibility, Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Slowness, Subject, SuspectedPath,
+    Verdict, Vote, VoteKind, user_path_message,
 };
 pub use volumes::{BackupLocation, ClusterStorage, ObjectStore, VolumeSettings, VolumeSite};

@@ -1,6 +1,6 @@
 //! The routing plan: the weights of every class for every client group.
 
-use crate::edge_plan::DnsPlan;
+use crate::dns_plan::DnsPlan;
 use crate::ids::{ClassIx, EndpointIx, GroupIx, PoolIx, RegionIx, Revision};
 use crate::pods::Replicas;
 use crate::units::Bps;

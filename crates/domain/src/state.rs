@@ -1,8 +1,7 @@
 //! The planner's state between cycles, and the complete input and output of a cycle, which is the unit of replay.
 
-use crate::edge_plan::{EdgeState, EdgeVerdict};
 use crate::fleet::Fleet;
-use crate::ids::{ClassIx, EndpointIx, GroupIx, RegionIx, ServiceIx};
+use crate::ids::{ClassIx, DnsNameIx, EndpointIx, GroupIx, RegionIx, ServiceIx};
 use crate::mask::{MoveKind, PolicyMask};
 use crate::observation::Observations;
 use crate::plan::Plan;
@@ -11,8 +10,8 @@ use crate::report::CycleReport;
 use crate::time::{Millis, Mono};
 use crate::units::Bps;
 use crate::verdict::{
-    ApiImpairment, CutOffProber, Diversion, FollowedFailure, Health, LowVisibility, Outlier, Partition, PassiveFailure,
-    PathFailure, SuspectedPath, Verdict,
+    ApiImpairment, CutOffProber, Diversion, EdgeVerdict, FollowedFailure, Health, LowVisibility, Outlier, Partition,
+    PassiveFailure, PathFailure, SuspectedPath, Verdict,
 };
 use std::sync::Arc;
 
@@ -136,6 +135,22 @@ impl SharedSlowdown {
 pub struct WeightSnapshot {
     pub at: Mono,
     pub plan: Plan,
+}
+
+/// What the planner remembers about edges between cycles.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct EdgeState {
+    /// Indexed like [`crate::Ingress::targets`].
+    pub targets: Vec<EndpointHealth>,
+    /// The last change of each name, sorted by name.
+    pub steps: Vec<NameStep>,
+}
+
+/// When a name's shares last changed, or when this server first planned the name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NameStep {
+    pub name: DnsNameIx,
+    pub at: Mono,
 }
 
 /// All state that the planner carries between cycles.

@@ -1,7 +1,7 @@
 //! Health verdicts and other findings, with their evidence.
 
 use crate::fleet::Fleet;
-use crate::ids::{EndpointIx, GroupIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
+use crate::ids::{EdgeIx, EndpointIx, GroupIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
 use crate::state::EndpointHealth;
 use crate::time::{Millis, Mono};
 use crate::units::Bps;
@@ -332,6 +332,21 @@ pub struct Verdict {
     pub agreeing_providers: u16,
     /// One per voter, sorted by vantage; empty for Healthy endpoints. For a region or provider, each vote is what that
     /// vantage alone would conclude, using the same failure thresholds.
+    pub votes: Vec<Vote>,
+}
+
+/// A verdict on a probed edge. It is Down if all its addresses are. It never counts towards a verdict on a region.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EdgeVerdict {
+    pub edge: EdgeIx,
+    pub health: Health,
+    /// When the verdict last changed, by the server's monotonic clock.
+    pub since: Mono,
+    /// Number of eligible voters.
+    pub eligible: u16,
+    /// Number of eligible voters that agree with `health`.
+    pub agreeing: u16,
+    /// One per voter, sorted by vantage. Empty while the edge is Healthy.
     pub votes: Vec<Vote>,
 }
 

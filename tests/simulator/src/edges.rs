@@ -4,6 +4,8 @@
 //! Models ejection after three consecutive failures. Retries and spill are counted at their destination
 //! only if the scenario sets `retries`.
 
+pub(crate) mod dns;
+
 use crate::faults;
 use crate::monitor::LAG;
 use crate::scenario::Spec;

@@ -18,7 +18,6 @@ pub mod check;
 mod clock;
 pub mod coverage;
 pub mod databases;
-mod dns;
 mod edges;
 mod faults;
 mod findings;

@@ -2,7 +2,7 @@
 
 use crate::bandwidth::ByteRate;
 use crate::coverage;
-pub use crate::dns::DnsCounts;
+pub use crate::edges::dns::DnsCounts;
 pub use crate::monitor::Detection;
 use crate::panics::catch_panic;
 use crate::scenario::{FleetSource, Scenario};

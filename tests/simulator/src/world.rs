@@ -6,8 +6,8 @@
 use crate::bandwidth::BandwidthMeter;
 use crate::burst_loss::exponential;
 use crate::clock::Clock;
-use crate::dns::Dns;
 use crate::edges::Edges;
+use crate::edges::dns::Dns;
 use crate::faults::{self, Backend, PlannedFault};
 use crate::monitor::Monitor;
 use crate::network::Network;

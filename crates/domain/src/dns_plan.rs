@@ -1,10 +1,7 @@
-//! The part of a plan that sends clients to edges, and the planner's state and verdicts behind it.
+//! The part of a plan that sends clients to edges.
 
 use crate::ids::{ClassIx, DnsNameIx, EdgeIx, GroupIx};
-use crate::state::EndpointHealth;
-use crate::time::Mono;
 use crate::units::{Bps, MilliRps};
-use crate::verdict::{Health, Vote};
 
 /// Where each DNS name leads. Empty in a fleet without edges.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -109,35 +106,4 @@ impl DnsPlan {
     pub fn name(&self, name: DnsNameIx) -> Option<&NamePlan> {
         self.names.iter().find(|plan| plan.name == name)
     }
-}
-
-/// What the planner remembers about edges between cycles.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct EdgeState {
-    /// Indexed like [`crate::Ingress::targets`].
-    pub targets: Vec<EndpointHealth>,
-    /// The last change of each name, sorted by name.
-    pub steps: Vec<NameStep>,
-}
-
-/// When a name's shares last changed, or when this server first planned the name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NameStep {
-    pub name: DnsNameIx,
-    pub at: Mono,
-}
-
-/// A verdict on a probed edge. It is Down if all its addresses are. It never counts towards a verdict on a region.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EdgeVerdict {
-    pub edge: EdgeIx,
-    pub health: Health,
-    /// When the verdict last changed, by the server's monotonic clock.
-    pub since: Mono,
-    /// Number of eligible voters.
-    pub eligible: u16,
-    /// Number of eligible voters that agree with `health`.
-    pub agreeing: u16,
-    /// One per voter, sorted by vantage. Empty while the edge is Healthy.
-    pub votes: Vec<Vote>,
 }
