@@ -100,24 +100,17 @@ impl Answers<'_> {
         let weight = |share: &EdgeShare| if share.edge == source.edge { 0 } else { u64::from(share.share.get()) };
         let has_geography = fleet.ingress.zone_of(self.now.name).is_some_and(|zone| !zone.geography.is_empty());
         if has_geography {
-            // Clients get only the nearest edges that have a share. While that is the source alone, none leaves.
-            let distance = |share: &EdgeShare| ring(fleet, source.edge, share.edge);
-            let nearest = edges.iter().filter(|share| share.share > Bps::ZERO).map(distance).min();
-            return edges
-                .iter()
-                .map(|share| if Some(distance(share)) == nearest { weight(share) } else { 0 })
-                .collect();
+            // As in `dns-server`: to the other edges in use in the source's area, or else to all that are in use.
+            let area = |edge: EdgeIx| fleet.ingress.edges[edge.at()].area;
+            let weight_if_near =
+                |share: &EdgeShare| if area(share.edge) == area(source.edge) { weight(share) } else { 0 };
+            let near: Vec<u64> = edges.iter().map(weight_if_near).collect();
+            let has_near_receiver = near.iter().any(|weight| *weight > 0);
+            return if has_near_receiver { near } else { edges.iter().map(weight).collect() };
         }
         if self.home_share(source.edge) == Bps::ZERO {
             return edges.iter().map(weight).collect();
         }
         excess(self.now, &self.home)
     }
-}
-
-/// The distance of the edge `to` from the clients of the edge `from`.
-fn ring(fleet: &Fleet, from: EdgeIx, to: EdgeIx) -> usize {
-    let edges = &fleet.ingress.edges;
-    let rings = &fleet.areas[edges[from.at()].area.at()].rings;
-    rings.iter().position(|ring| ring.contains(&edges[to.at()].area)).unwrap_or(rings.len())
 }

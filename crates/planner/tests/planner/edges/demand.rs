@@ -110,14 +110,20 @@ fn reserve_without_measured_load_admits_the_clients_that_arrive() {
 }
 
 #[test]
-fn with_geography_demand_goes_to_the_nearest_edge() {
-    let mut fleet = fleet_with_tiers(&[&["de", "nl", "spare"]]);
-    let europe = AreaLocations { area: AreaIx(0), continents: vec!["EU".to_owned()], countries: Vec::new() };
-    fleet.ingress.zones[0].geography.push(europe);
-    let mut world = EdgeWorld::steady(fleet);
-    world.failing = vec!["de"];
-    world.tick();
-    assert_eq!(["nl", "spare"].map(|group| world.demand(group)), [Some(200), Some(0)]);
+fn with_geography_demand_stays_in_its_area_if_that_has_another_edge() {
+    for (shares_area, expected) in [(true, [Some(200), Some(0)]), (false, [Some(150), Some(50)])] {
+        let mut fleet = fleet_with_tiers(&[&["de", "nl", "spare"]]);
+        let europe = fleet.ingress.edges[0].area;
+        let clients = AreaLocations { area: europe, continents: vec!["EU".to_owned()], countries: Vec::new() };
+        fleet.ingress.zones[0].geography.push(clients);
+        if shares_area {
+            fleet.ingress.edges[1].area = europe;
+        }
+        let mut world = EdgeWorld::steady(fleet);
+        world.failing = vec!["de"];
+        world.tick();
+        assert_eq!(["nl", "spare"].map(|group| world.demand(group)), expected);
+    }
 }
 
 #[test]
