@@ -60,9 +60,10 @@ async fn await_response(proxy: SocketAddr, request: &str, status: u16, closes: b
 }
 
 async fn health_urls_answer_for_any_host(proxy: SocketAddr) -> Result<()> {
-    // The listener and its routes arrive separately, and this request needs both.
+    // The listener and its routes arrive separately. The first request waits for the listener. A service with a wildcard
+    // domain answers it under the earlier routes too, so the second waits for the routes.
     await_response(proxy, "GET /.tidegate/alive HTTP/1.0\n\n", 200, true).await?;
-    ensure!(send(proxy, "GET / HTTP/1.0\n\n").await?.status == 400);
+    await_response(proxy, "GET / HTTP/1.0\n\n", 400, true).await?;
     for host in ["store.test", "eu.site.test", "192.0.2.10:443", "[2001:db8::1]"] {
         for (path, status) in [
             ("/.tidegate/alive", 200),
