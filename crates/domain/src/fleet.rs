@@ -9,6 +9,7 @@ use crate::ids::{
 };
 use crate::kubernetes::Kubernetes;
 use crate::listener::Listener;
+use crate::probing::Probing;
 use crate::route::{JwtProvider, Route};
 use crate::sidecar::Sidecar;
 use crate::time::{Millis, Wall};
@@ -39,6 +40,8 @@ pub struct Fleet {
     pub apis: Vec<ProviderApi>,
     /// All configured probers. Voters are drawn from this list, whether or not they are alive.
     pub vantages: Vec<Vantage>,
+    /// The sample and the probe budget of a large fleet.
+    pub probing: Probing,
     /// External hosts that a vantage probes to check its own connectivity.
     pub references: Vec<ReferenceHost>,
     /// Client groups: edges that get the same splits.
@@ -346,7 +349,7 @@ impl HealthCheck {
     pub const TIMEOUT_MIN: Millis = Millis(10);
     /// The longest time-out of a probe.
     pub const TIMEOUT_MAX: Millis = Millis(60_000);
-    /// Maximum targets per prober. One prober may have to probe every target in the fleet.
+    /// Maximum targets that are probed at the full rate. Their states must fit in one datagram.
     pub const TARGETS_MAX: usize = 4_000;
 
     /// Whether `text` is valid as a probe's path, host or gRPC service: no spaces, control characters or other

@@ -23,6 +23,7 @@ pub mod mask;
 pub mod observation;
 pub mod plan;
 pub mod pods;
+pub mod probing;
 pub mod promotion;
 pub mod redirect;
 pub mod report;
@@ -83,6 +84,7 @@ pub use pods::{
     ClusterObservation, Discovered, PodStart, PodView, PoolAddresses, PoolObservation, PoolProblem, PoolReport,
     PoolState, PoolStatus, ProblemKind, Replicas, SpotUse,
 };
+pub use probing::Probing;
 pub use promotion::{DataLoss, FenceProof, PromotionDecision};
 pub use redirect::RedirectOutcome;
 pub use report::{Alarm, CycleReport, Disposition, Move, NameWait, Reason, Reasons, RegionReport, SplitReport};
