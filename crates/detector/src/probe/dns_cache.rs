@@ -1,7 +1,8 @@
 //! Cache of resolved host names. A failed or empty answer keeps the previous addresses, and each name has at most one
 //! lookup in flight.
 
-use crate::probe::list::{DISCOVERED_HOST, ProbeList};
+use crate::probe::list::ProbeList;
+use crate::probe::target::DISCOVERED_HOST;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tidegate_domain::{Millis, Mono};

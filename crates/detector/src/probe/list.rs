@@ -2,12 +2,22 @@
 //! rejected entirely.
 
 use crate::gossip::GossipAddress;
+use crate::probe::sweep_list::{SweepList, SweptEndpoint, SweptGroup};
+use crate::probe::target::Target;
 use std::net::SocketAddr;
-use tidegate_domain::{CheckKind, HealthCheck, Millis, Revision, UserPath};
+use std::sync::Arc;
+use tidegate_domain::{CheckKind, HealthCheck, Millis, Probing, Revision, UserPath};
 use tidegate_proto::v1;
 
 /// Maximum targets in one report.
 const TARGETS_MAX: usize = HealthCheck::TARGETS_MAX;
+/// The largest encoded list that a prober accepts. It holds [`Probing::ENDPOINTS_MAX`] endpoints with the longest names
+/// and host names.
+pub const LIST_BYTES_MAX: usize = 64 << 20;
+/// The format of a list without a sweep.
+pub(crate) const FORMAT: u32 = 1;
+/// The format of a list with one. An older prober would take its sample for the whole fleet, so it must reject it.
+pub(crate) const FORMAT_WITH_SWEEP: u32 = 2;
 
 /// A validated target list. A target's position is its index in reports.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -20,9 +30,46 @@ pub struct ProbeList {
     pub references: Vec<Reference>,
     /// Gossip addresses of the fleet's members.
     pub peers: Vec<GossipAddress>,
+    /// This prober's share of the endpoints that are not among `targets`. Only a large fleet has one.
+    pub sweep: Option<Arc<SweepList>>,
 }
 
 impl ProbeList {
+    /// Validates a list that may repeat the `current` one's revision. A revision decides the sweep, so the current sweep
+    /// is shared then, and the list need not have one of its own.
+    pub fn after(current: Option<&Self>, wire: &v1::TargetList) -> Result<Self, ListError> {
+        let is_repeat = |current: &&Self| wire.format == FORMAT_WITH_SWEEP && wire.revision == current.revision.0;
+        let known = current.filter(is_repeat).and_then(|current| current.sweep.clone());
+        let sweep = match (wire.format, &wire.sweep) {
+            _ if known.is_some() => known,
+            (FORMAT, None) => None,
+            (FORMAT_WITH_SWEEP, Some(wire)) => Some(Arc::new(sweep_list(wire)?)),
+            (FORMAT | FORMAT_WITH_SWEEP, _) => return Err(ListError::SweepAndFormat(wire.format)),
+            (other, _) => return Err(ListError::Format(other)),
+        };
+        if wire.targets.len() > TARGETS_MAX {
+            return Err(ListError::TooMany(wire.targets.len()));
+        }
+        let revision = wire.revision.as_slice().try_into();
+        let revision = Revision(revision.map_err(|_| ListError::Revision(wire.revision.len()))?);
+        let targets = wire.targets.iter().map(target).collect::<Result<_, _>>()?;
+        let references = wire.references.iter().map(reference).collect::<Result<_, _>>()?;
+        let peers = wire.peers.iter().filter_map(|peer| peer.parse().ok()).collect();
+        Ok(Self { revision, targets, references, peers, sweep })
+    }
+
+    /// The probes per second that the assigned `targets` take, rounded up.
+    pub(crate) fn full_rate(&self) -> u32 {
+        let mut per_thousand_seconds = 0_u64;
+        for target in self.targets.iter().filter(|target| target.assigned) {
+            let user_path = target.check.user_path.as_ref().map(|user| user.interval);
+            for interval in std::iter::once(target.check.interval).chain(user_path) {
+                per_thousand_seconds += 1_000_000 / interval.0.max(1);
+            }
+        }
+        u32::try_from(per_thousand_seconds.div_ceil(1_000)).unwrap_or(u32::MAX)
+    }
+
     /// Whether this list has sampled addresses ([`Target::sample`]), and `other` differs at most in those.
     #[must_use]
     pub fn is_resampled(&self, other: &Self) -> bool {
@@ -31,38 +78,6 @@ impl ProbeList {
             Self { targets: targets.collect(), ..list.clone() }
         };
         self.targets.iter().any(|target| !target.sample.is_empty()) && without_samples(self) == without_samples(other)
-    }
-}
-
-/// The host of a target whose addresses are discovered. It is never looked up.
-pub(crate) const DISCOVERED_HOST: &str = "discovered.invalid";
-
-/// Starts the name of an edge's target. No endpoint has a slash in its name.
-pub(crate) const EDGE_PREFIX: &str = "edge/";
-
-/// One endpoint, provider API or address of an edge to be probed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
-    pub endpoint: String,
-    /// IP address or host name.
-    pub host: String,
-    /// TCP port, not 0.
-    pub port: u16,
-    /// The check, within the bounds of [`HealthCheck`].
-    pub check: HealthCheck,
-    /// Whether this vantage probes it.
-    pub assigned: bool,
-    /// For discovered pods: the addresses over which probes rotate, instead of `host` and `port`.
-    pub sample: Vec<SocketAddr>,
-    /// If `None`, a probe with TLS accepts any certificate.
-    pub tls: Option<v1::VerifiedTls>,
-}
-
-impl Target {
-    /// Whether it is an address of an edge.
-    #[must_use]
-    pub fn is_edge(&self) -> bool {
-        self.endpoint.starts_with(EDGE_PREFIX)
     }
 }
 
@@ -80,8 +95,12 @@ pub struct Reference {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
     /// Another version of the message.
-    #[error("the list has format {0}, this program reads 1")]
+    #[error("the list has format {0}, this program reads 1 and 2")]
     Format(u32),
+    #[error("the list has format {0}, but format 2 must have a sweep and format 1 must not")]
+    SweepAndFormat(u32),
+    #[error("the list's sweep is invalid: {0}")]
+    Sweep(&'static str),
     #[error("the list's revision has {0} bytes instead of 32")]
     Revision(usize),
     #[error("the list has {0} targets, over the limit of {TARGETS_MAX}")]
@@ -98,18 +117,7 @@ impl TryFrom<&v1::TargetList> for ProbeList {
     type Error = ListError;
     /// Validates the whole list. Peers that are not `host:port` are skipped; see [`skipped_peers`].
     fn try_from(wire: &v1::TargetList) -> Result<Self, ListError> {
-        if wire.format != 1 {
-            return Err(ListError::Format(wire.format));
-        }
-        if wire.targets.len() > TARGETS_MAX {
-            return Err(ListError::TooMany(wire.targets.len()));
-        }
-        let revision = wire.revision.as_slice().try_into();
-        let revision = Revision(revision.map_err(|_| ListError::Revision(wire.revision.len()))?);
-        let targets = wire.targets.iter().map(target).collect::<Result<_, _>>()?;
-        let references = wire.references.iter().map(reference).collect::<Result<_, _>>()?;
-        let peers = wire.peers.iter().filter_map(|peer| peer.parse().ok()).collect();
-        Ok(Self { revision, targets, references, peers })
+        Self::after(None, wire)
     }
 }
 
@@ -120,44 +128,81 @@ pub fn skipped_peers(wire: &v1::TargetList) -> impl Iterator<Item = &str> {
 
 fn target(wire: &v1::Target) -> Result<Target, ListError> {
     let bad = |why| ListError::Target(wire.endpoint.clone(), why);
-    let check = wire.check.as_ref().ok_or_else(|| bad("no check"))?;
-    let kind = match check.kind.as_ref().ok_or_else(|| bad("unknown kind of check"))? {
-        v1::check::Kind::Tcp(v1::TcpCheck {}) => CheckKind::Tcp,
-        v1::check::Kind::Http(request) => {
-            let HttpRequest { path, tls, host } = http(request).map_err(bad)?;
-            CheckKind::Http { path, tls, host }
-        }
-        v1::check::Kind::Grpc(v1::GrpcCheck { service, tls, host }) => {
-            if !HealthCheck::is_sendable(service) || !HealthCheck::is_sendable(host) {
-                return Err(bad("gRPC service and host must not contain spaces or control characters"));
-            }
-            let host = Some(host.clone()).filter(|host| !host.is_empty());
-            CheckKind::Grpc { service: service.clone(), tls: *tls, host }
-        }
-    };
-    let (interval, timeout) = times(check.interval_ms, check.timeout_ms).map_err(bad)?;
-    let user_path = check.user_path.as_ref().map(user_path).transpose().map_err(bad)?;
-    let streak = |n: u32| u8::try_from(n.max(1)).map_err(|_| bad("streaks must lie between 1 and 255"));
-    let port = u16::try_from(wire.port).ok().filter(|port| *port != 0).ok_or_else(|| bad("bad port"))?;
-    if wire.host.is_empty() || !HealthCheck::is_sendable(&wire.host) {
-        return Err(bad("the host must not be empty or contain spaces or control characters"));
-    }
+    let check = health_check(wire.check.as_ref()).map_err(bad)?;
+    let port = checked_port(&wire.host, wire.port).map_err(bad)?;
     let sample: Result<Vec<SocketAddr>, _> = wire.sample.iter().map(|address| address.parse()).collect();
     Ok(Target {
         endpoint: wire.endpoint.clone(),
         host: wire.host.clone(),
         tls: wire.tls.clone(),
         port,
-        check: HealthCheck {
-            kind,
-            interval,
-            timeout,
-            unhealthy_after: streak(check.unhealthy_after)?,
-            healthy_after: streak(check.healthy_after)?,
-            user_path,
-        },
+        check,
         assigned: wire.assigned,
         sample: sample.map_err(|_| bad("a sampled address is not `ip:port`"))?,
+    })
+}
+
+fn sweep_list(wire: &v1::Sweep) -> Result<SweepList, ListError> {
+    if wire.budget == 0 {
+        return Err(ListError::Sweep("its budget is 0"));
+    }
+    let mut groups = Vec::with_capacity(wire.groups.len());
+    let mut endpoints = Vec::with_capacity(wire.groups.iter().map(|group| group.names.len()).sum());
+    for (number, group) in (0_u32..).zip(&wire.groups) {
+        let count = group.endpoints.len();
+        if [group.names.len(), group.hosts.len(), group.ports.len()] != [count; 3] {
+            return Err(ListError::Sweep("the lists of a group differ in length"));
+        }
+        let check = health_check(group.check.as_ref()).map_err(ListError::Sweep)?;
+        groups.push(SweptGroup::new(check, group.tls.clone()));
+        for (at, name) in group.names.iter().enumerate() {
+            let bad = |why| ListError::Target(name.clone(), why);
+            let index = group.endpoints[at];
+            if index as usize >= Probing::ENDPOINTS_MAX {
+                return Err(bad("its index is beyond the largest fleet"));
+            }
+            let port = checked_port(&group.hosts[at], group.ports[at]).map_err(bad)?;
+            endpoints.push(SweptEndpoint::new(index, number, name, &group.hosts[at], port));
+        }
+    }
+    SweepList::new(wire.budget, groups, endpoints).map_err(|name| ListError::Target(name, "it is in the sweep twice"))
+}
+
+/// Validates an address and returns its port.
+fn checked_port(host: &str, port: u32) -> Result<u16, &'static str> {
+    let port = u16::try_from(port).ok().filter(|port| *port != 0).ok_or("bad port")?;
+    if host.is_empty() || !HealthCheck::is_sendable(host) {
+        return Err("the host must not be empty or contain spaces or control characters");
+    }
+    Ok(port)
+}
+
+fn health_check(wire: Option<&v1::Check>) -> Result<HealthCheck, &'static str> {
+    let check = wire.ok_or("no check")?;
+    let kind = match check.kind.as_ref().ok_or("unknown kind of check")? {
+        v1::check::Kind::Tcp(v1::TcpCheck {}) => CheckKind::Tcp,
+        v1::check::Kind::Http(request) => {
+            let HttpRequest { path, tls, host } = http(request)?;
+            CheckKind::Http { path, tls, host }
+        }
+        v1::check::Kind::Grpc(v1::GrpcCheck { service, tls, host }) => {
+            if !HealthCheck::is_sendable(service) || !HealthCheck::is_sendable(host) {
+                return Err("gRPC service and host must not contain spaces or control characters");
+            }
+            let host = Some(host.clone()).filter(|host| !host.is_empty());
+            CheckKind::Grpc { service: service.clone(), tls: *tls, host }
+        }
+    };
+    let (interval, timeout) = times(check.interval_ms, check.timeout_ms)?;
+    let user_path = check.user_path.as_ref().map(user_path).transpose()?;
+    let streak = |n: u32| u8::try_from(n.max(1)).map_err(|_| "streaks must lie between 1 and 255");
+    Ok(HealthCheck {
+        kind,
+        interval,
+        timeout,
+        unhealthy_after: streak(check.unhealthy_after)?,
+        healthy_after: streak(check.healthy_after)?,
+        user_path,
     })
 }
 

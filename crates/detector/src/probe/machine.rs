@@ -5,9 +5,10 @@
 use crate::gossip::OwnReport;
 use crate::probe::dns_cache::DnsCache;
 use crate::probe::list::ProbeList;
-use crate::probe::probe_set::{ProbeKind, ProbeSet};
+use crate::probe::probe_set::ProbeSet;
 use crate::probe::schedule::Start;
-use crate::probe::selfcheck::{ConnectivityChange, SelfCheck};
+use crate::probe::selfcheck::{ConnectivityChange, SelfCheck, Trust};
+use crate::probe::target::ProbeKind;
 use crate::probe::tracker::{Outcome, Tuning};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -76,6 +77,15 @@ impl ProbeResult {
             Self::Protocol => ProbeFailure::Protocol,
         })
     }
+    /// The input for a target's tracker, for a probe that took this long.
+    pub(crate) fn outcome(self, took: Duration) -> Outcome {
+        match self {
+            Self::Ok => Outcome::Answered { rtt_us: u64::try_from(took.as_micros()).unwrap_or(u64::MAX) },
+            Self::Timeout => Outcome::Silent,
+            Self::Refused | Self::Connect | Self::Tls | Self::Protocol => Outcome::Failed,
+            Self::Status(_) | Self::NotServing => Outcome::Failed,
+        }
+    }
 }
 
 /// Reason a probe was not sent or its result was discarded.
@@ -83,8 +93,10 @@ impl ProbeResult {
 pub enum SkipReason {
     /// The target's name cannot be used in a request.
     BadName,
-    /// The vantage lacks a local resource: an address of that family, a port or a file descriptor.
+    /// The vantage lacks a local resource: an address of that family, a port or its TLS files.
     LocalError,
+    /// The vantage has run out of file descriptors. That affects every target, so the vantage is unreliable.
+    Exhausted,
     /// The target's host name has no address yet.
     Unresolved,
     /// The target's last probe is still in flight.
@@ -102,7 +114,7 @@ impl SkipReason {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::BadName => "bad_name",
-            Self::LocalError => "own_fault",
+            Self::LocalError | Self::Exhausted => "own_fault",
             Self::Unresolved => "unresolved",
             Self::StillRunning => "still_running",
             Self::TooMany => "too_many",
@@ -254,6 +266,16 @@ impl Prober {
         &self.list
     }
 
+    /// Whether the vantage can trust a failure that it sees now. The sweep has no self-check of its own, and follows
+    /// this one.
+    #[must_use]
+    pub fn trust(&self) -> Trust {
+        match self.self_check.trust() {
+            Trust::Trusted if self.stalled => Trust::Unreliable,
+            trust => trust,
+        }
+    }
+
     /// Handles an event. Run the returned effects in order, before the next event.
     pub fn handle(&mut self, event: Event, now: Mono) -> Vec<Effect> {
         let mut effects = Vec::new();
@@ -269,6 +291,10 @@ impl Prober {
                 }
             }
             Event::NotSent { list, target, kind, why } => {
+                if why == SkipReason::Exhausted {
+                    self.changed |= !self.self_check.own().unreliable;
+                    self.self_check.distrust(now, self.round);
+                }
                 if self.release_slot(list, target, kind) {
                     let before = self.state(target);
                     self.probe_set(kind).slots[target].record_skipped();
@@ -479,12 +505,6 @@ impl Prober {
         }
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let rtt_us = micros(took);
-        let outcome = match ended {
-            ProbeResult::Ok => Outcome::Answered { rtt_us },
-            ProbeResult::Timeout => Outcome::Silent,
-            ProbeResult::Refused | ProbeResult::Connect | ProbeResult::Tls | ProbeResult::Protocol => Outcome::Failed,
-            ProbeResult::Status(_) | ProbeResult::NotServing => Outcome::Failed,
-        };
         let before = self.state(target);
         let tuning = self.tuning;
         let slot = &mut self.probe_set(kind).slots[target];
@@ -493,7 +513,7 @@ impl Prober {
             return Effect::Skipped(kind, SkipReason::TooFar);
         }
         slot.cause = ended.cause(opened.is_some()).or(slot.cause);
-        let recovered = slot.record(outcome, &tuning) && kind == ProbeKind::Health;
+        let recovered = slot.record(ended.outcome(took), &tuning) && kind == ProbeKind::Health;
         if recovered {
             // The user path failed along with the whole endpoint, so reset it and evaluate it again.
             self.user_path.slots[target].tracker.forget();

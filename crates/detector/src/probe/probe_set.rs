@@ -1,31 +1,12 @@
 //! The schedule and per-target state for one kind of probe: health checks or user paths. The state machine combines the
 //! two.
 
-use crate::probe::list::{ProbeList, Target};
+use crate::probe::list::ProbeList;
 use crate::probe::schedule::Schedule;
+use crate::probe::target::{ProbeKind, Target};
 use crate::probe::tracker::{Outcome, TargetTracker, Tuning};
 use std::collections::BTreeMap;
 use tidegate_domain::{HealthCheck, Millis, Mono, ProbeFailure, TargetState};
-
-/// The kind of a probe.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ProbeKind {
-    /// The target's health check.
-    Health,
-    /// A request like a real user's: [`HealthCheck::user_path`].
-    UserPath,
-}
-
-impl ProbeKind {
-    /// The name used in logs.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Health => "health check",
-            Self::UserPath => "user path",
-        }
-    }
-}
 
 /// One target's state for one kind of probe.
 #[derive(Debug)]

@@ -13,6 +13,16 @@ const DISTRUST_MAX: Millis = Millis(3_000);
 /// Consecutive failures after which a reference is unreachable. One lost packet is not enough.
 const REFERENCE_FAILS: u8 = 2;
 
+/// Whether a failed probe says anything about its target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Trust {
+    Trusted,
+    /// The vantage was paused, lacks file descriptors, sees nearly all targets stall, or has yet to reach its references.
+    Unreliable,
+    /// The vantage has lost its references. Its latest failures may come from the same loss.
+    CutOff,
+}
+
 /// The state of one reference: a host outside the fleet, which shows whether the vantage's own network works.
 #[derive(Debug)]
 struct Reference {
@@ -152,6 +162,16 @@ impl SelfCheck {
     /// Also true when there are no references.
     fn reaches_enough(&self) -> bool {
         self.references.is_empty() || self.count.enough
+    }
+
+    pub(crate) fn trust(&self) -> Trust {
+        if self.lost {
+            Trust::CutOff
+        } else if self.distrust_until.is_some() || !self.reaches_enough() {
+            Trust::Unreliable
+        } else {
+            Trust::Trusted
+        }
     }
 
     /// The vantage's self-assessment. A reference without a result only makes it unreliable while the others are not

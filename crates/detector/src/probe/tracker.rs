@@ -104,6 +104,23 @@ impl TargetTracker {
         self.state == TargetState::Failing || self.history.is_intermittent()
     }
 
+    pub(crate) fn has_answered(&self) -> bool {
+        self.samples > 0
+    }
+
+    /// Whether the latest results agree with the state, so that no streak is under way that could change it.
+    pub(crate) fn is_settled(&self, check: &HealthCheck) -> bool {
+        match self.state {
+            TargetState::Unseen => false,
+            TargetState::Ok => self.healthy > 0,
+            TargetState::Slow | TargetState::UserPath => {
+                let is_recovering = (1..check.healthy_after).contains(&self.healthy);
+                self.failed == 0 && !is_recovering
+            }
+            TargetState::Failing => self.failed > 0,
+        }
+    }
+
     /// Whether the latest probe is late, for stall detection. `None` leaves the target out of that count: it has no
     /// result, or its failures have outlasted `unhealthy_after` probes. A stall then explains them no longer, and
     /// counting the target would keep it reported as slow instead of failing.

@@ -25,7 +25,7 @@ fn wire() -> v1::TargetList {
         sample: Vec::new(),
         tls: None,
     };
-    v1::TargetList { format: 1, revision: vec![1; 32], targets: vec![target], references: vec![], peers: vec![] }
+    v1::TargetList { format: 1, revision: vec![1; 32], targets: vec![target], ..Default::default() }
 }
 
 #[test]
@@ -35,7 +35,8 @@ fn bad_lists_are_refused_whole() {
         change(&mut list);
         ProbeList::try_from(&list).unwrap_err().to_string()
     };
-    assert!(refused(|l| l.format = 2).contains("format 2"));
+    assert!(refused(|l| l.format = 2).contains("format 2 must have a sweep"));
+    assert!(refused(|l| l.format = 3).contains("format 3"));
     assert!(refused(|l| l.revision = vec![1; 8]).contains("8 bytes"));
     assert!(refused(|l| l.targets[0].port = 70_000).contains("bad port"));
     assert!(refused(|l| l.targets[0].check = None).contains("no check"));

@@ -28,7 +28,7 @@ pub(crate) fn target(endpoint: &str, interval_ms: u64) -> Target {
 pub(crate) fn list(revision: u8, targets: Vec<Target>) -> Arc<ProbeList> {
     let reference = |i: u8| Reference { host: format!("192.0.2.{i}"), port: 53, network: format!("n{i}") };
     let references = vec![reference(1), reference(2)];
-    Arc::new(ProbeList { revision: Revision([revision; 32]), targets, references, peers: vec![] })
+    Arc::new(ProbeList { revision: Revision([revision; 32]), targets, references, peers: vec![], sweep: None })
 }
 
 /// A target's result and latency by name. `None` means it never answers.

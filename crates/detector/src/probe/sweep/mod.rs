@@ -1,0 +1,13 @@
+//! The sweep of a large fleet: every endpoint outside the sample is probed in turn, within a budget.
+//!
+//! [`Sweeper`] runs beside [`Prober`](crate::probe::Prober), which probes the sample. [`SweepEncoder`] turns its
+//! results into updates, and a server applies those to its own [`SweepResults`].
+
+mod machine;
+mod queues;
+mod results;
+mod slot;
+
+pub use machine::{SWEEP_CONNECTIONS_MAX, SweepProbe, Sweeper};
+pub use results::{SweepEncoder, SweepError, SweepResults};
+pub use slot::SweepAnswer;
