@@ -29,6 +29,11 @@ pub(crate) fn revision(fleet: &Fleet) -> Revision {
     for object in objects(fleet).iter().filter(|object| !object.text_keys.is_empty()) {
         text_keys_into(object, &mut out);
     }
+    // Reports are indexed by the sample, so programs that choose different ones must not agree on the revision.
+    if fleet.probing.has_sweep() {
+        out.text("sample");
+        out.list(&fleet.probing.sample, |out, endpoint| out.number(endpoint.0));
+    }
     let digest = ring::digest::digest(&ring::digest::SHA256, &out.0);
     let mut bytes = [0_u8; 32];
     bytes.copy_from_slice(digest.as_ref());

@@ -13,8 +13,8 @@ mod proxies;
 use std::collections::BTreeMap;
 use tidegate_domain::{
     Area, AreaIx, Cell, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow,
-    HealthCheck, Jurisdiction, Listener, Millis, Permitted, PicoDollars, Provider, ProviderApi, ReferenceHost, Region,
-    RegionIx, Route, SafetyRules, Service, UserPath, Vantage,
+    HealthCheck, Jurisdiction, Listener, Millis, Permitted, PicoDollars, Probing, Provider, ProviderApi, ReferenceHost,
+    Region, RegionIx, Route, SafetyRules, Service, UserPath, Vantage,
 };
 use tidegate_process::timestamp::format_millis;
 
@@ -109,6 +109,7 @@ pub(crate) fn objects(fleet: &Fleet) -> Vec<Object> {
         classes,
         endpoints,
         vantages,
+        probing,
         references,
         groups,
         ingress: own_ingress,
@@ -154,8 +155,16 @@ pub(crate) fn objects(fleet: &Fleet) -> Vec<Object> {
     }
     all.extend(own_ingress.names.iter().map(|own| ingress::name(own, fleet)));
     all.extend(own_ingress.zones.iter().map(|own| ingress::zone(own, fleet)));
-    all.push(Object::binary("Rules".to_owned(), rules(own_rules)));
+    all.push(Object { name: "Rules".to_owned(), binary_keys: rules(own_rules), text_keys: probing_keys(probing) });
     all
+}
+
+fn probing_keys(probing: &Probing) -> Keys {
+    // The sample is not written in any file. `canon` hashes it.
+    let Probing { budget, sample: _ } = probing;
+    let mut set = PresentKeys::default();
+    set.value("probeBudget", *budget);
+    set.keys
 }
 
 fn control_plane(ControlPlane { servers, store, locations }: &ControlPlane, fleet: &Fleet) -> Object {

@@ -7,6 +7,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::redirect::covers;
 use tidegate_domain::{Class, ClassIx, ClassMatch, DnsName, Fleet, Name, Service, ServiceIx};
 
+/// The domains of all services, by the address and port of their listener.
+pub(crate) struct DomainIndex<'a> {
+    by_listener: BTreeMap<(&'a str, u16), BTreeMap<&'a str, &'a Service>>,
+}
+
+impl<'a> DomainIndex<'a> {
+    pub(crate) fn of(fleet: &'a Fleet) -> Self {
+        let mut index = Self { by_listener: BTreeMap::new() };
+        for service in &fleet.services {
+            let listener = &service.listener;
+            let domains = index.by_listener.entry((listener.address.as_str(), listener.port)).or_default();
+            domains.extend(service.domains.iter().map(|domain| (domain.as_str(), service)));
+        }
+        index
+    }
+
+    /// The service at this address and port with the most specific domain for `host`.
+    pub(crate) fn receiver(&self, address: &'a str, port: u16, host: &str) -> Option<&'a Service> {
+        let domains = self.by_listener.get(&(address, port))?;
+        // An exact domain beats a wildcard, and a longer wildcard beats a shorter one.
+        let mut covering = vec![host.to_owned()];
+        let dots = host.match_indices('.').map(|(at, _)| at).filter(|at| *at > 0);
+        covering.extend(dots.map(|at| format!("*{}", &host[at..])));
+        covering.push("*".to_owned());
+        covering.iter().find_map(|domain| domains.get(domain.as_str()).copied())
+    }
+}
+
 /// The services that receive requests for `host`, in fleet order: on each listener, the one with the most specific
 /// domain.
 pub(crate) fn receiving_services(fleet: &Fleet, host: &str) -> Vec<ServiceIx> {

@@ -59,7 +59,7 @@ pub const DEFAULT_POLICY: &str = include_str!("../policy/residency.rego");
 pub const DEFAULT_POLICY_TESTS: &str = include_str!("../policy/residency_test.rego");
 
 /// Maximum file size in bytes.
-pub const FILE_MAX_BYTES: usize = 8 << 20;
+pub const FILE_MAX_BYTES: usize = 32 << 20;
 
 /// A configuration that a server can run.
 #[derive(Debug, Clone, PartialEq, Eq)]

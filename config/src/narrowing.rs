@@ -198,13 +198,12 @@ fn restrict(spec: &mut Node, source: &Node, service: &str, old: &Fleet, new: &Fl
     for class in classes {
         let name = class.get("name")?.text()?;
         let permitted = |fleet: &Fleet| {
-            let service_name = tidegate_domain::Name::new(service).ok()?;
-            let service_index = fleet.service(&service_name)?;
+            let service_index = fleet.service_named(service)?;
             let class = fleet.class_of(service_index, name)?;
             Some(fleet.classes[class.at()].permitted.clone())
         };
         let (Some(before), Some(after)) = (permitted(old), permitted(new)) else { continue };
-        let own = old.endpoints.iter().filter(|e| old.services[e.service.at()].name.as_str() == service);
+        let own = old.endpoints_of(old.service_named(service)?);
         let mut serving = own.map(|e| old.regions[e.region.at()].jurisdiction);
         let may_widen = may_widen && !serving.any(|country| before.contains(country) && after.contains(country));
         let countries: Vec<String> = match (&before, &after) {

@@ -130,7 +130,7 @@ fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
 
 fn missing_kind(src: &Src, text: &str, has_version: bool, sink: &mut Sink) {
     let Some(document) = Node::parse(text) else {
-        let error = serde_saphyr::from_str::<IgnoredAny>(text).err();
+        let error = deserialize::<IgnoredAny>(text, NODES_MAX).err();
         return match error {
             Some(error) => parser_error(src, &error, "", sink),
             None => sink.error(src, 1, "", "cannot parse the document", "write a mapping with unique, plain keys"),
@@ -188,7 +188,7 @@ where
     S: DeserializeOwned + JsonSchema,
 {
     use serde_saphyr::Error as E;
-    let parsed = serde_saphyr::from_str::<Body<S>>(text).and_then(|Body { name, spec, .. }| {
+    let parsed = deserialize::<Body<S>>(text, NODES_MAX).and_then(|Body { name, spec, .. }| {
         Ok(Doc { src: src.clone(), name, spec: spec.map_or_else(|| serde_saphyr::from_str("{}"), Ok)? })
     });
     let error = match parsed {
@@ -211,6 +211,14 @@ where
         parser_error(src, &error, path.trim_start_matches('.'), sink);
     }
     false
+}
+
+/// Runs the typed parser, whose default limits are too low for a Fleet document with all endpoints of a large fleet.
+fn deserialize<T: DeserializeOwned>(text: &str, nodes_max: usize) -> Result<T, serde_saphyr::Error> {
+    let options = serde_saphyr::options! {
+        budget: serde_saphyr::budget! { max_nodes: nodes_max, max_events: 4 * nodes_max },
+    };
+    serde_saphyr::from_str_with_options(text, options)
 }
 
 /// The one-based line and column of an error, or zeros.
@@ -302,6 +310,17 @@ mod tests {
         let lines: Vec<usize> = got.iter().map(|d| d.0).collect();
         assert_eq!(lines, [1, 5]);
         assert!(got[1].1.contains("c: 2"));
+    }
+
+    #[test]
+    fn too_many_nodes_are_refused_with_the_limit() {
+        let text = format!("[{}]", "a,".repeat(100));
+        assert!(deserialize::<Vec<String>>(&text, 200).is_ok());
+        let error = deserialize::<Vec<String>>(&text, 50).unwrap_err();
+        let mut sink = Sink::default();
+        parser_error(&Src::new("many.yaml", 0), &error, "", &mut sink);
+        let errors = sink.finish().unwrap_err().to_string();
+        assert!(errors.contains("limit of 2000000 keys and values; split it"), "{errors}");
     }
 
     #[test]

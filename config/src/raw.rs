@@ -495,6 +495,9 @@ pub(crate) struct RulesSpec {
     pub(crate) unknown_alarm: Option<At<DurationText>>,
     /// How long an endpoint must pass its checks before it is healthy again. Defaults to 4.5s.
     pub(crate) up_after: Option<At<DurationText>>,
+    /// Probes per second for each prober, from 1 to 1,000,000. It applies only to a fleet with more than 4,000 probe
+    /// targets. Defaults to 2000.
+    pub(crate) probe_budget: Option<At<u32>>,
     /// How much cheaper a region must be to justify a cost move. Defaults to 5 %.
     pub(crate) economic_margin: Option<At<ShareText>>,
     /// Periods in which only safety moves are allowed.

@@ -10,6 +10,7 @@ mod economics;
 mod files;
 mod fleet;
 mod kubernetes;
+mod large;
 mod narrowing;
 mod proxies;
 mod residency;
@@ -187,8 +188,6 @@ fn broken_yaml_gives_one_error() {
 
 #[test]
 fn each_semantic_error_is_detected() {
-    let endpoint = |i| format!("    - {{ region: aws/us-east-1, host: h{i}.example, port: 10000 }}\n");
-    let many_endpoints = format!("  endpoints:\n{}", (0..4_000).map(endpoint).collect::<String>());
     for (from, to, expected) in [
         ("clientCanSet: false\n      priority: 2", "priority: 2", "clientCanSet: required"),
         ("domains: [payroll.example]", "domains: [Payroll.example]", "is not a valid domain"),
@@ -201,7 +200,6 @@ fn each_semantic_error_is_detected() {
         ("interval: 500ms", "interval: 11m", "an interval of 11 min is too long"),
         ("timeout: 400ms", "timeout: 5ms", "too short for any network"),
         ("path: /healthz", "path: /health z", "not allowed in an HTTP request line"),
-        ("  endpoints:\n", many_endpoints.as_str(), "supports at most 4000 targets"),
         ("  routes:", "  unmatched: eux\n  routes:", "the service has no class `eux`; did you mean `eu`?"),
         (
             "header: { name: x-residency-class, value: open }",

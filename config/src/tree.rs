@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// Limits of the typed parser, which reports a document that exceeds them.
-pub(crate) const NODES_MAX: usize = 250_000;
+pub(crate) const NODES_MAX: usize = 2_000_000;
 pub(crate) const NESTING_MAX: usize = 64;
+/// The nodes that a tree may have however short its text is. Aliases can expand a few lines to any size.
+const EXPANDED_NODES_MAX: usize = 1_000_000;
 
 /// The anchor id that the parser gives a node without an anchor.
 const NO_ANCHOR: usize = 0;
@@ -29,7 +31,8 @@ pub(crate) enum Value {
 impl Node {
     /// Parses one document and expands its aliases. `None` if it is not valid YAML or is too large.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let mut builder = Builder { events: Parser::new_from_str(text), anchors: BTreeMap::new(), nodes: 0 };
+        let nodes_max = EXPANDED_NODES_MAX + text.len().min(NODES_MAX);
+        let mut builder = Builder { events: Parser::new_from_str(text), anchors: BTreeMap::new(), nodes: 0, nodes_max };
         let (event, start) = builder.next()?;
         builder.node(event, start, 0)
     }
@@ -103,6 +106,7 @@ struct Builder<'a> {
     anchors: BTreeMap<usize, (Value, usize)>,
     /// Nodes created so far, including copies.
     nodes: usize,
+    nodes_max: usize,
 }
 
 impl<'a> Builder<'a> {
@@ -119,7 +123,7 @@ impl<'a> Builder<'a> {
     /// Adds to the number of nodes. `None` if the document has become too large.
     fn count(&mut self, nodes: usize) -> Option<()> {
         self.nodes += nodes;
-        (self.nodes <= 4 * NODES_MAX).then_some(())
+        (self.nodes <= self.nodes_max).then_some(())
     }
 
     fn node(&mut self, event: Event<'a>, start: Marker, depth: usize) -> Option<Node> {

@@ -3,8 +3,8 @@
 
 use super::{Change, FleetService, Treatment, compare_treatment};
 use crate::facts;
+use crate::hosts::DomainIndex;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::redirect::covers;
 use tidegate_domain::{ClassIx, ClassMatch, Endpoint, Fleet, Name, Region, Route, Service};
 
 /// A host name or a wildcard, at the address and port of a listener.
@@ -19,12 +19,16 @@ struct ListenerHost<'a> {
 pub(super) fn compare_hosts(old: &Fleet, new: &Fleet, change: &mut Change) {
     let mut all = hosts(old);
     all.extend(hosts(new));
+    let old_domains = DomainIndex::of(old);
+    let new_domains = DomainIndex::of(new);
     for host in all {
-        let Some(before) = receiver(old, host) else { continue };
-        let Some(after) = receiver(new, host) else { continue };
-        if before.service.name == after.service.name {
+        let Some(before) = old_domains.receiver(host.address, host.port, host.name) else { continue };
+        let Some(after) = new_domains.receiver(host.address, host.port, host.name) else { continue };
+        if before.name == after.name {
             continue;
         }
+        let before = FleetService { fleet: old, service: before };
+        let after = FleetService { fleet: new, service: after };
         let mut selectors: BTreeSet<ClassMatch> = before.classes_by_selector().into_keys().collect();
         selectors.extend(after.classes_by_selector().into_keys());
         selectors.retain(|selector| !matches!(selector, ClassMatch::Host(_) | ClassMatch::All));
@@ -54,20 +58,6 @@ fn hosts(fleet: &Fleet) -> BTreeSet<ListenerHost<'_>> {
         }
     }
     all
-}
-
-/// The service with the most specific domain for `host`.
-fn receiver<'a>(fleet: &'a Fleet, host: ListenerHost) -> Option<FleetService<'a>> {
-    let listens = |service: &&Service| service.listener.port == host.port && service.listener.address == host.address;
-    let mut by_specificity = BTreeMap::new();
-    for service in fleet.services.iter().filter(listens) {
-        for domain in service.domains.iter().filter(|domain| covers(domain, host.name)) {
-            let specificity = if domain.starts_with('*') { domain.len() } else { usize::MAX };
-            by_specificity.insert(specificity, service);
-        }
-    }
-    let (_, service) = by_specificity.pop_last()?;
-    Some(FleetService { fleet, service })
 }
 
 /// How `receiver` treats the requests for `host` that have this further selector, or none.

@@ -3,11 +3,13 @@
 use super::text::{covers, host_port};
 use super::{PartialFleet, SourcePosition, last_of};
 use crate::diagnostic::{Severity, Sink};
+use crate::hosts::DomainIndex;
 use crate::raw::{Doc, Raw, ServiceSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tidegate_domain::{
-    Backends, Class, ClassIx, ClassMatch, ClientGroup, Endpoint, Fleet, Listener, ProviderIx, Service, ServiceIx,
+    Backends, Class, ClassIx, ClassMatch, ClientGroup, Endpoint, Fleet, Listener, Name, ProviderIx, RegionIx, Service,
+    ServiceIx,
 };
 
 /// Minimum number of references, so that two remain after losing one.
@@ -16,10 +18,11 @@ const REFERENCES_MIN: usize = 3;
 pub(super) fn check_fleet(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     listeners(built, sink);
     let backends = Backends::of(&built.fleet);
-    for (i, service) in built.fleet.services.iter().enumerate() {
+    let members = members_by_service(&built.fleet, &backends);
+    for (service, members) in built.fleet.services.iter().zip(&members) {
         super::selectors::check(service, built, sink);
         if !built.incomplete {
-            residency(ServiceIx::from(i), service, &backends, built, sink);
+            residency(service, members, &backends, built, sink);
         }
     }
     endpoints(built, sink);
@@ -49,7 +52,7 @@ pub(super) fn warn(position: &SourcePosition, nested_key: &str, what: String, hi
 pub(super) fn exposures(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
     for (i, (doc, service)) in raw.services.iter().zip(&fleet.services).enumerate() {
-        let regions: BTreeSet<_> = fleet.endpoints.iter().filter(|e| e.service.at() == i).map(|e| e.region).collect();
+        let regions: BTreeSet<_> = fleet.endpoints_of(i.into()).map(|e| e.region).collect();
         let is_abroad =
             |group: &ClientGroup| regions.iter().any(|r| fleet.regions[r.at()].jurisdiction != group.jurisdiction);
         let is_served = |group: &&ClientGroup| {
@@ -160,6 +163,12 @@ fn redirect_port(listener: &Listener) -> Option<u16> {
     listener.settings.tls.as_ref().and_then(|tls| tls.redirect_port)
 }
 
+const WILDCARD_ADDRESSES: [&str; 2] = ["0.0.0.0", "::"];
+
+fn is_wildcard(listener: &Listener) -> bool {
+    WILDCARD_ADDRESSES.contains(&listener.address.as_str())
+}
+
 /// Every port that a listener binds.
 fn bound_ports(listener: &Listener) -> Vec<u16> {
     [Some(listener.port), redirect_port(listener), listener.settings.health_port].into_iter().flatten().collect()
@@ -167,7 +176,6 @@ fn bound_ports(listener: &Listener) -> Vec<u16> {
 
 /// A port that both listeners would bind.
 fn clashing_port(first: &Listener, second: &Listener) -> Option<u16> {
-    let is_wildcard = |listener: &Listener| matches!(listener.address.as_str(), "0.0.0.0" | "::");
     let addresses_overlap = first.address == second.address || is_wildcard(first) || is_wildcard(second);
     if !addresses_overlap {
         return None;
@@ -176,10 +184,46 @@ fn clashing_port(first: &Listener, second: &Listener) -> Option<u16> {
     bound_ports(first).into_iter().find(|port| second_ports.contains(port))
 }
 
-/// Checks each pair of services. Listeners with different names must not clash, and those with the same name are one
-/// shared listener, so they must agree.
+/// The first service that used each listener name, address and domain, by its position in the fleet.
+#[derive(Default)]
+struct FirstUsers<'a> {
+    of_listener: BTreeMap<&'a Name, usize>,
+    /// By port, then by address.
+    of_address: BTreeMap<u16, BTreeMap<&'a str, usize>>,
+    /// By listener name and domain.
+    of_domain: BTreeMap<(&'a Name, &'a str), usize>,
+}
+
+impl<'a> FirstUsers<'a> {
+    /// Adds the service at `index`, and returns the earlier services with which it may conflict. If it conflicts with
+    /// any other, that one has a conflict of its own with one of these.
+    fn add(&mut self, services: &'a [Service], index: usize) -> BTreeSet<usize> {
+        let service = &services[index];
+        let listener = &service.listener;
+        let mut earlier = BTreeSet::new();
+        earlier.insert(*self.of_listener.entry(&listener.name).or_insert(index));
+        for domain in &service.domains {
+            earlier.insert(*self.of_domain.entry((&listener.name, domain.as_str())).or_insert(index));
+        }
+        for port in bound_ports(listener) {
+            let by_address = self.of_address.entry(port).or_default();
+            if is_wildcard(listener) {
+                earlier.extend(by_address.values().copied().find(|i| services[*i].listener.name != listener.name));
+            } else {
+                earlier.extend(WILDCARD_ADDRESSES.iter().filter_map(|address| by_address.get(*address).copied()));
+            }
+            earlier.insert(*by_address.entry(listener.address.as_str()).or_insert(index));
+        }
+        earlier.remove(&index);
+        earlier
+    }
+}
+
+/// Listeners with different names must not clash, and those with the same name are one shared listener, so they must
+/// agree.
 fn listeners(built: &PartialFleet, sink: &mut Sink) {
     let services = &built.fleet.services;
+    let mut first_users = FirstUsers::default();
     for (i, later) in services.iter().enumerate() {
         let second = &later.listener;
         let position = &built.listener_at[i];
@@ -190,7 +234,8 @@ fn listeners(built: &PartialFleet, sink: &mut Sink) {
         if health_port.is_some_and(|port| port == second.port || Some(port) == redirect_port(second)) {
             error(position, ".healthPort", "the listener already uses this port".to_owned(), "choose another", sink);
         }
-        for earlier in &services[..i] {
+        for index in first_users.add(services, i) {
+            let earlier = &services[index];
             let first = &earlier.listener;
             let other = &earlier.name;
             let Listener { name, address, port, .. } = first;
@@ -227,13 +272,26 @@ fn listeners(built: &PartialFleet, sink: &mut Sink) {
     }
 }
 
-fn residency(service_index: ServiceIx, service: &Service, backends: &Backends, built: &PartialFleet, sink: &mut Sink) {
+/// An endpoint in one of its backends.
+#[derive(Debug, Clone, Copy)]
+struct Member {
+    endpoint: usize,
+    region: RegionIx,
+    backend: usize,
+}
+
+fn members_by_service(fleet: &Fleet, backends: &Backends) -> Vec<Vec<Member>> {
+    let mut all = vec![Vec::new(); fleet.services.len()];
+    for (index, endpoint, backend) in backends.members(fleet) {
+        all[endpoint.service.at()].push(Member { endpoint: index, region: endpoint.region, backend });
+    }
+    all
+}
+
+fn residency(service: &Service, members: &[Member], backends: &Backends, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
-    let members: Vec<_> = backends.members(fleet).filter(|(_, e, _)| e.service == service_index).collect();
-    let regions: BTreeSet<_> = members.iter().map(|(_, e, _)| e.region).collect();
     for class in &service.classes {
-        let serving =
-            members.iter().filter(|(.., backend)| *backend == backends.of_class(*class)).map(|(_, e, _)| &e.region);
+        let serving = members.iter().filter(|m| m.backend == backends.of_class(*class)).map(|m| &m.region);
         let permitted: Vec<_> = serving.filter(|r| fleet.permits(*class, **r)).collect();
         let providers: BTreeSet<ProviderIx> = permitted.iter().map(|r| fleet.provider_of(**r)).collect();
         let position = &built.class_at[class.at()];
@@ -255,13 +313,13 @@ fn residency(service_index: ServiceIx, service: &Service, backends: &Backends, b
             warn(position, ".providerShareMax", what, hint, sink);
         }
     }
-    for region in regions {
+    let mut first_by_region: BTreeMap<RegionIx, usize> = BTreeMap::new();
+    for member in members {
+        first_by_region.entry(member.region).or_insert(member.endpoint);
+    }
+    for (region, first) in first_by_region {
         let permitted_by_any = service.classes.iter().any(|c| fleet.permits(*c, region));
-        let first = fleet.endpoints.iter().position(|e| e.service == service_index && e.region == region);
-        if let Some(first) = first
-            && !permitted_by_any
-            && !fleet.regions[region.at()].vantage_only
-        {
+        if !permitted_by_any && !fleet.regions[region.at()].vantage_only {
             let what = format!("no class of the service permits `{}`: it stays idle", fleet.regions[region.at()].name);
             warn(&built.endpoint_at[first], ".region", what, "permit its country in a class, or remove it", sink);
         }
@@ -302,8 +360,7 @@ fn endpoints(built: &PartialFleet, sink: &mut Sink) {
 /// Whether a proxy that connects to the endpoint would reach its own listener.
 fn listens_at(listener: &Listener, endpoint: &Endpoint) -> bool {
     let is_local = endpoint.host == "localhost" || endpoint.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    let is_wildcard = matches!(listener.address.as_str(), "0.0.0.0" | "::");
-    listener.port == endpoint.port && (listener.address == endpoint.host || (is_wildcard && is_local))
+    listener.port == endpoint.port && (listener.address == endpoint.host || (is_wildcard(listener) && is_local))
 }
 
 fn references(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
@@ -368,6 +425,7 @@ fn vantages(raw: &Raw, fleet: &Fleet, sink: &mut Sink) {
 
 fn demand(built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
+    let domains = DomainIndex::of(fleet);
     for (i, class) in fleet.classes.iter().enumerate() {
         let ix = ClassIx::from(i);
         let position = &built.class_at[i];
@@ -382,21 +440,26 @@ fn demand(built: &PartialFleet, sink: &mut Sink) {
             let what = format!("clients of `{}` are in {} and get HTTP 451", group.name, group.jurisdiction);
             warn(position, &format!(".demand.{}", group.name), what, "remove the demand, or permit the country", sink);
         }
-        unreachable_host(class, fleet, position, sink);
+        unreachable_host(class, fleet, &domains, position, sink);
     }
 }
 
 /// A host match is unreachable if another service on the listener has a more specific domain for that host.
-fn unreachable_host(class: &Class, fleet: &Fleet, position: &SourcePosition, sink: &mut Sink) {
+fn unreachable_host<'a>(
+    class: &Class,
+    fleet: &'a Fleet,
+    domains: &DomainIndex<'a>,
+    position: &SourcePosition,
+    sink: &mut Sink,
+) {
     let ClassMatch::Host(host) = &class.matched_by else { return };
     let own = &fleet.services[class.service.at()];
     // An exact domain beats a wildcard, and a longer wildcard beats a shorter one.
     let specificity = |domain: &String| (!domain.contains('*'), domain.len());
     let best = |service: &Service| service.domains.iter().filter(|domain| covers(domain, host)).map(specificity).max();
-    for other in fleet.services.iter().filter(|o| o.listener.name == own.listener.name && o.name != own.name) {
-        if best(other) > best(own) {
-            let what = format!("unreachable: service `{}` handles host `{host}` on the same listener", other.name);
-            error(position, ".match.host", what, "add the host to this service's domains", sink);
-        }
+    let Some(other) = domains.receiver(&own.listener.address, own.listener.port, host) else { return };
+    if other.listener.name == own.listener.name && best(other) > best(own) {
+        let what = format!("unreachable: service `{}` handles host `{host}` on the same listener", other.name);
+        error(position, ".match.host", what, "add the host to this service's domains", sink);
     }
 }

@@ -25,7 +25,6 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &PartialFleet, sink: &mut
     let fleet = &built.fleet;
     let mut edges = Vec::new();
     let mut group_by_host: BTreeMap<String, &str> = BTreeMap::new();
-    let mut targets = fleet.first_edge_target();
     for (index, (doc, group)) in raw.groups.iter().zip(&fleet.groups).enumerate() {
         let region = region(doc, index.into(), tables, built, sink);
         let public = location(doc, sink).and_then(|location| public_address(doc, location, raw, fleet, sink));
@@ -37,16 +36,6 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &PartialFleet, sink: &mut
             if let Some(other) = group_by_host.insert(host.clone(), &doc.name.value) {
                 let what = format!("client group `{other}` also has `{host}`, so DNS could not choose between them");
                 sink.error(&doc.src, doc.name.line, key, what, "give each group an address of its own");
-            }
-            targets += 1;
-            // Only the group that crosses the limit is reported, and not every one after it.
-            if targets == HealthCheck::TARGETS_MAX + 1 {
-                let what = format!(
-                    "a prober supports at most {} targets, counting endpoints, provider APIs and edges' addresses",
-                    HealthCheck::TARGETS_MAX
-                );
-                let hint = "declare a load balancer instead of the hosts behind it";
-                sink.error(&doc.src, doc.name.line, key, what, hint);
             }
         }
         edges.push(Edge {

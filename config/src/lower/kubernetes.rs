@@ -13,7 +13,7 @@ use crate::diagnostic::Sink;
 use crate::raw::{At, ClusterSpec, Doc, PortText, Raw, ReachSpec};
 use crate::units;
 use placement::DeclaredPlacement;
-use tidegate_domain::{Cluster, Endpoint, Fleet, HealthCheck, Name, PlacementIx, PodPool, Reach, ServicePort};
+use tidegate_domain::{Cluster, Endpoint, Fleet, Name, PlacementIx, PodPool, Reach, ServicePort};
 
 /// Pods per second that kube-controller-manager creates with its default flags.
 const START_RATE: u32 = 20;
@@ -46,15 +46,11 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
         add_pools(i.into(), workload, &workloads, built, sink);
         built.fleet.kubernetes.placements.push(workload.placement.clone());
     }
-    let targets = built.fleet.targets();
     let pools = built.fleet.kubernetes.pools.len();
     if let Some(doc) = raw.placements.last()
-        && (targets > HealthCheck::TARGETS_MAX || pools > POOLS_MAX)
+        && pools > POOLS_MAX
     {
-        let what = format!(
-            "{targets} probe targets and {pools} pairs of a workload and a cluster exceed the limits of {} and {POOLS_MAX}",
-            HealthCheck::TARGETS_MAX
-        );
+        let what = format!("{pools} pairs of a workload and a cluster exceed the limit of {POOLS_MAX}");
         let hint = "list fewer clusters per Placement, or split the fleet";
         sink.error(&doc.src, doc.name.line, "spec.clusters", what, hint);
     }

@@ -17,6 +17,7 @@ mod location;
 mod policy;
 mod routes;
 mod rules;
+mod sample;
 mod selectors;
 mod service;
 mod sidecars;
@@ -29,7 +30,7 @@ use crate::diagnostic::{Severity, Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{At, Doc, Raw};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{Fleet, Name};
+use tidegate_domain::{Fleet, Name, Probing};
 
 pub use countries::check_country;
 pub(crate) use policy::Policy;
@@ -37,8 +38,8 @@ pub use tariffs::{TARIFF_EDITION, TariffRow, shipped_tariffs};
 
 /// Maximum documents of one kind, within the range of the domain's indexes.
 const DOCUMENTS_MAX: usize = 65_000;
-/// Maximum classes or endpoints in a fleet.
-const ENTRIES_MAX: usize = 1_000_000;
+const SERVICES_MAX: usize = 20_000;
+const CLASSES_MAX: usize = 1_000_000;
 
 /// The names of one kind, in fleet order.
 #[derive(Debug)]
@@ -151,6 +152,7 @@ fn last_of<'a>(raw: &'a Raw, kind: &str) -> Option<(&'a Src, usize)> {
 }
 
 /// The result of [`lower`]. It may hold placeholders if an error was reported.
+#[derive(Default)]
 pub(crate) struct Lowered {
     pub(crate) fleet: Fleet,
     pub(crate) policy: Policy,
@@ -181,7 +183,10 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> Lowe
     sort(&mut raw.cells, "Cell", sink);
     sort(&mut raw.dns_names, "DnsName", sink);
     sort(&mut raw.dns_zones, "DnsZone", sink);
-    bounds(&raw, sink);
+    if !is_within_limits(&raw, sink) {
+        return Lowered::default();
+    }
+    require_kinds(&raw, sink);
     let tables = Tables {
         providers: Table::new("Provider", names(&raw.providers), &raw),
         areas: Table::new("Area", names(&raw.areas), &raw),
@@ -199,6 +204,7 @@ pub(crate) fn lower(mut raw: Raw, sink: &mut Sink, exposures: &mut Sink) -> Lowe
     built.fleet.control_plane = control_plane::lower(&raw, &tables, sink);
     built.fleet.cells = cells::lower(&raw, &tables, &built, sink);
     built.fleet.rules = rules::lower(&raw, sink);
+    built.fleet.probing = sample::lower(&raw, &built, sink);
     check::check_fleet(&raw, &built, sink);
     if !built.incomplete {
         check::exposures(&raw, &built, exposures);
@@ -236,7 +242,8 @@ fn sort<S>(docs: &mut Vec<Doc<S>>, kind: &str, sink: &mut Sink) {
     });
 }
 
-fn bounds(raw: &Raw, sink: &mut Sink) {
+/// Reports each kind that has too many entries. It only counts, so that such a fleet is refused before any costly work.
+fn is_within_limits(raw: &Raw, sink: &mut Sink) -> bool {
     let classes = raw.services.iter().map(|s| s.spec.declared_classes().len().max(1)).sum();
     let endpoints = raw.services.iter().filter_map(|s| Some(s.spec.endpoints.as_ref()?.value.len())).sum();
     let counts: [(&str, usize, usize); 12] = [
@@ -249,16 +256,22 @@ fn bounds(raw: &Raw, sink: &mut Sink) {
         ("Cluster", raw.clusters.len(), DOCUMENTS_MAX),
         ("DnsName", raw.dns_names.len(), DOCUMENTS_MAX),
         ("DnsZone", raw.dns_zones.len(), DOCUMENTS_MAX),
-        ("Service", raw.services.len(), ENTRIES_MAX),
-        ("residency class", classes, ENTRIES_MAX),
-        ("endpoint", endpoints, ENTRIES_MAX),
+        ("Service", raw.services.len(), SERVICES_MAX),
+        ("residency class", classes, CLASSES_MAX),
+        ("endpoint", endpoints, Probing::ENDPOINTS_MAX),
     ];
+    let mut is_within = true;
     for (kind, count, limit) in counts {
         if count > limit {
             let what = format!("{count} entries of {kind} exceed the limit of {limit}");
             sink.fleet_wide(Severity::Error, last_of(raw, kind), "", what, "split the fleet");
+            is_within = false;
         }
     }
+    is_within
+}
+
+fn require_kinds(raw: &Raw, sink: &mut Sink) {
     let required = [
         ("Provider", raw.providers.len()),
         ("Region", raw.regions.len()),

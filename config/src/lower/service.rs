@@ -463,16 +463,6 @@ fn endpoints(
         nested_lines.extend(spec.name.as_ref().map(|n| (".name".to_owned(), n.line)));
         declared.push((endpoint, SourcePosition { src: src.clone(), line: spec.region.line, key, nested_lines }));
     }
-    let targets = built.fleet.targets();
-    // Only the service that crosses the limit is reported, and not every one after it.
-    if targets <= HealthCheck::TARGETS_MAX && targets + declared.len() > HealthCheck::TARGETS_MAX {
-        let what = format!(
-            "a prober supports at most {} targets, counting all services' endpoints and provider APIs",
-            HealthCheck::TARGETS_MAX
-        );
-        let hint = "declare each load balancer as one endpoint instead of the hosts behind it";
-        sink.error(src, specs.line, "spec.endpoints", what, hint);
-    }
     // Sort by region and name, so that file order does not affect target indexes.
     declared.sort_by(|(a, _), (b, _)| (a.region, &a.name, &a.host).cmp(&(b.region, &b.name, &b.host)));
     for (endpoint, position) in declared {

@@ -72,8 +72,7 @@ pub(super) fn check_class_residency(raw: &Raw, built: &PartialFleet, sink: &mut 
         let Some(class) = service.classes.iter().find(|c| fleet.classes[c.at()].matched_by == selector) else {
             continue;
         };
-        let forbidden =
-            fleet.endpoints.iter().filter(|e| e.service == ServiceIx::from(i) && !fleet.permits(*class, e.region));
+        let forbidden = fleet.endpoints_of(ServiceIx::from(i)).filter(|e| !fleet.permits(*class, e.region));
         let regions: BTreeSet<String> = forbidden.map(|e| fleet.regions[e.region.at()].name.to_string()).collect();
         if let Some(first) = regions.first() {
             let class = fleet.class_name(*class);

@@ -81,13 +81,11 @@ fn broken_json_documents_are_errors() {
 
 #[test]
 fn refusals_name_the_limit() {
-    let head = "apiVersion: tidegate/v1\nkind: Area\nname: big\nspec:\n  rings: ";
-    let many = format!("{head}[[{}]]", "a,".repeat(250_000));
-    let dir = directory(&[("many.yaml", many.as_bytes())]);
+    let dir = directory(&[]);
     fs::File::create(dir.path().join("huge.yaml")).unwrap().set_len(202_000_000).unwrap();
     fs::create_dir_all(dir.path().join("1/2/3/4/5/6/7/8/9")).unwrap();
     let errors = load_dir(dir.path()).unwrap_err().to_string();
-    for limit in ["202000000 bytes exceed the limit of 8 MiB", "limit of 8 levels", "limit of 250000 keys and values"] {
+    for limit in ["202000000 bytes exceed the limit of 32 MiB", "limit of 8 levels"] {
         assert!(errors.contains(limit), "{limit}: {errors}");
     }
 }

@@ -44,20 +44,18 @@ impl Deny {
             Some((service, class)) => (service, Some(class)),
             None => (scope.as_str(), None),
         };
-        let Some(service) = fleet.services.iter().position(|named| named.name.as_str() == service_name) else {
-            return false;
-        };
+        let Some(service) = fleet.service_named(service_name) else { return false };
         let class = &fleet.classes[class.at()];
         if class_name.is_some_and(|name| name != class.name.as_str()) {
             return false;
         }
         // A forwarded request keeps the name of its class, so the denied service must have a class of that name.
-        if fleet.class_of(service.into(), class.name.as_str()).is_none() {
+        if fleet.class_of(service, class.name.as_str()).is_none() {
             return false;
         }
         let backend = &fleet.services[class.service.at()].name;
-        let routes = &fleet.services[service].routes;
-        class.service.at() == service || routes.iter().any(|route| route.options.backend.as_ref() == Some(backend))
+        let routes = &fleet.services[service.at()].routes;
+        class.service == service || routes.iter().any(|route| route.options.backend.as_ref() == Some(backend))
     }
 }
 

@@ -34,7 +34,8 @@ pub struct Fleet {
     pub services: Vec<Service>,
     /// All residency classes, grouped by service in order.
     pub classes: Vec<Class>,
-    /// All endpoints. An endpoint's position is its target index in vantage reports.
+    /// The listed endpoints, sorted by service, then the discovered ones. An endpoint's position is its target index in
+    /// vantage reports.
     pub endpoints: Vec<Endpoint>,
     /// Probed provider APIs, sorted by provider, at most one each. Their target indexes follow those of the endpoints.
     pub apis: Vec<ProviderApi>,
@@ -126,7 +127,21 @@ impl Fleet {
     }
     #[must_use]
     pub fn service(&self, name: &Name) -> Option<ServiceIx> {
-        self.services.iter().position(|s| &s.name == name).map(ServiceIx::from)
+        self.service_named(name.as_str())
+    }
+    /// Like [`Self::service`], for text that may not be a valid name.
+    #[must_use]
+    pub fn service_named(&self, name: &str) -> Option<ServiceIx> {
+        // The configuration sorts services by name, but a fleet that is built in code may have any order.
+        let found = self.services.binary_search_by(|service| service.name.as_str().cmp(name)).ok();
+        found.or_else(|| self.services.iter().position(|service| service.name.as_str() == name)).map(ServiceIx::from)
+    }
+    /// The endpoints of `service`, the listed ones first. It relies on the order of [`Self::endpoints`].
+    pub fn endpoints_of(&self, service: ServiceIx) -> impl Iterator<Item = &Endpoint> {
+        let (listed, discovered) = self.endpoints.split_at(self.endpoints.partition_point(|e| !e.is_discovered()));
+        let start = listed.partition_point(|e| e.service < service);
+        let own = listed[start..].iter().take_while(move |e| e.service == service);
+        own.chain(discovered.iter().filter(move |e| e.service == service))
     }
     #[must_use]
     pub fn class_of(&self, service: ServiceIx, name: &str) -> Option<ClassIx> {

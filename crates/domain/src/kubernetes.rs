@@ -424,6 +424,12 @@ impl Backends {
         let mut of_class: Vec<usize> = fleet.classes.iter().map(|c| c.service.at()).collect();
         let mut service_of = Vec::new();
         let mut placed = Vec::new();
+        let mut listed_by_service: BTreeMap<ServiceIx, Vec<usize>> = BTreeMap::new();
+        if !fleet.kubernetes.placements.is_empty() {
+            for (index, endpoint) in fleet.endpoints.iter().enumerate().filter(|(_, e)| !e.is_discovered()) {
+                listed_by_service.entry(endpoint.service).or_default().push(index);
+            }
+        }
         for (i, placement) in fleet.kubernetes.placements.iter().enumerate() {
             let service = fleet.classes[placement.classes[0].at()].service;
             service_of.push(service);
@@ -434,9 +440,9 @@ impl Backends {
             for class in &placement.classes {
                 of_class[class.at()] = backend;
             }
-            let listed = fleet.endpoints.iter().enumerate().filter(|(_, e)| e.service == service && !e.is_discovered());
+            let listed = listed_by_service.get(&service).into_iter().flatten().copied();
             let pools = fleet.pools_of(i.into()).filter_map(|p| fleet.kubernetes.pools[p.at()].endpoint);
-            let endpoints = listed.map(|(index, _)| index).chain(pools.map(EndpointIx::at));
+            let endpoints = listed.chain(pools.map(EndpointIx::at));
             placed.extend(endpoints.map(|endpoint| (endpoint, backend)));
         }
         placed.sort_unstable();

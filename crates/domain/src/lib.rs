@@ -23,6 +23,7 @@ pub mod mask;
 pub mod observation;
 pub mod plan;
 pub mod pods;
+mod probe_load;
 pub mod probing;
 pub mod promotion;
 pub mod redirect;

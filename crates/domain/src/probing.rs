@@ -40,4 +40,10 @@ impl Probing {
     pub fn budget_or_default(&self) -> u32 {
         self.budget.unwrap_or(Self::DEFAULT_BUDGET)
     }
+
+    /// The probes per second that the full-rate targets leave for the sweep. Never 0, so that every sweep ends.
+    #[must_use]
+    pub fn sweep_rate(budget: u32, full_rate_probes_per_second: u32) -> u32 {
+        budget.saturating_sub(full_rate_probes_per_second).max(1)
+    }
 }

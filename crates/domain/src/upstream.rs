@@ -127,7 +127,7 @@ impl Fleet {
             names.extend(hostname.clone());
         }
         if names.is_empty() {
-            let listed = self.endpoints.iter().filter(|e| e.service == index && !e.is_discovered());
+            let listed = self.endpoints_of(index).filter(|e| !e.is_discovered());
             let hosts = listed.filter(|e| self.permits(class, e.region)).map(|e| e.host.to_ascii_lowercase());
             let domains = service.domains.iter().filter(|domain| !domain.contains('*')).cloned();
             names.extend(hosts.chain(domains).collect::<BTreeSet<_>>());

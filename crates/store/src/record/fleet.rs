@@ -1,11 +1,11 @@
 //! Encodes the fleet.
 
-use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, values};
+use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, unset_if_default, values};
 use crate::record::edge::validate_ingress;
 use tidegate_domain::{
     Area, Cell, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow,
-    HealthCheck, HostLocation, Millis, Permitted, Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service,
-    UserPath, Vantage,
+    HealthCheck, HostLocation, Millis, Permitted, Probing, Provider, ProviderApi, ReferenceHost, Region, SafetyRules,
+    Service, UserPath, Vantage,
 };
 use tidegate_proto::record as w;
 
@@ -15,7 +15,8 @@ record! {
 
 mirror! {
     Fleet => w::Fleet { revision, providers, areas, regions, services, classes, endpoints, vantages, references, groups,
-        apis, economics, kubernetes, sidecars, control_plane, cells, local_cell, ingress; rules } [validate_ingress]
+        apis, economics, kubernetes, sidecars, control_plane, cells, local_cell, ingress, probing; rules } [validate]
+    Probing => w::Probing { budget, sample }
     Cell => w::Cell { name, groups, regions, servers }
     ControlPlane => w::ControlPlane { servers, store, locations }
     HostLocation => w::HostLocation { name, region }
@@ -37,6 +38,19 @@ mirror! {
     SafetyRules => w::Rules { min_serving_regions as min_regions_on, share_cap as share_cap_bps, settle as settle_ms,
         min_dwell as min_dwell_ms, report_max_age as report_max_age_ms, mass_failure_window as mass_failure_window_ms,
         unknown_alarm as unknown_alarm_ms, up_after as up_after_ms, economic_margin as economic_margin_bps, freeze }
+}
+
+unset_if_default!(Probing);
+
+fn validate(fleet: &Fleet) -> Result<(), RecordError> {
+    let sample = &fleet.probing.sample;
+    if !sample.is_sorted_by(|a, b| a < b) {
+        return Err(bad("Probing.sample", "endpoints that are not in ascending order"));
+    }
+    if sample.last().is_some_and(|last| last.at() >= fleet.endpoints.len()) {
+        return Err(bad("Probing.sample", "an endpoint that the fleet does not have"));
+    }
+    validate_ingress(fleet)
 }
 
 values! {
