@@ -1,5 +1,6 @@
 //! The HTTP/JSON operator API, the web console and the Prometheus endpoint.
 
+mod abridge;
 mod auth;
 mod backup;
 mod cells;

@@ -2,7 +2,7 @@
 
 use super::auth::Caller;
 use super::extract::{PathParams, QueryParams};
-use super::{JsonResult, Shared, render, task_failed};
+use super::{JsonResult, Shared, abridge, render, task_failed};
 use crate::app::App;
 use crate::cost::WhatIfQuery;
 use crate::runtime::clock;
@@ -12,7 +12,7 @@ use tidegate_api as api;
 use tidegate_api::render as api_render;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::{Denial, Model};
-use tidegate_domain::{Endpoint, Fleet, SplitReport, Subject, Verdict};
+use tidegate_domain::{Endpoint, Fleet, ServiceIx, SplitReport, Subject, Verdict};
 
 #[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -33,7 +33,10 @@ pub(super) async fn status(_: Caller, app: Shared, query: QueryParams<StatusQuer
 pub(super) async fn verdicts(_: Caller, app: Shared) -> JsonResult<api::Verdicts> {
     let model = app.model()?;
     let fleet = &model.fleet;
-    let mut verdicts = api_render::verdicts(fleet, &model.verdicts, &model.reports, &model.findings(), clock::mono());
+    let selection = abridge::verdicts(&model, |_| true);
+    let listed: Vec<Verdict> = selection.listed.into_iter().cloned().collect();
+    let mut verdicts = api_render::verdicts(fleet, &listed, &model.reports, &abridge::findings(&model), clock::mono());
+    verdicts.omitted = selection.omitted;
     verdicts.verdicts.extend(api_render::dns::unhealthy_verdicts(fleet, super::dns::evidence(&model)));
     Ok(Json(verdicts))
 }
@@ -99,8 +102,8 @@ pub(super) async fn explain_service(_: Caller, app: Shared, name: PathParams<Str
     let model = app.model()?;
     let name = name.0;
     let fleet = &model.fleet;
-    let Some(at) = fleet.services.iter().position(|s| s.name.as_str() == name) else {
-        let known: Vec<String> = fleet.services.iter().map(|s| s.name.to_string()).collect();
+    let Some(at) = fleet.service_named(&name).map(ServiceIx::at) else {
+        let known = abridge::messages(fleet, fleet.services.iter().map(|s| s.name.to_string()).collect());
         return Err(not_found("service", &name, &known).into());
     };
     let in_service = |split: &SplitReport, fleet: &Fleet| fleet.classes[split.class.at()].service.at() == at;
@@ -116,7 +119,11 @@ pub(super) async fn explain_service(_: Caller, app: Shared, name: PathParams<Str
     if excluded > 0 {
         messages.push(format!("{excluded} of {all} class and region pairs are excluded; see the reasons below"));
     }
-    Ok(Json(explanation(&model, format!("service {name}"), messages, locations, |_| true)))
+    let is_relevant = |subject: Subject| match subject {
+        Subject::Endpoint(e) if fleet.probing.is_swept(e) => fleet.endpoints[e.at()].service.at() == at,
+        Subject::Endpoint(_) | Subject::Region(_) | Subject::Provider(_) => true,
+    };
+    Ok(Json(explanation(&model, format!("service {name}"), messages, locations, is_relevant)))
 }
 
 #[utoipa::path(get, path = "/v1/explain/provider/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation)))]
@@ -170,23 +177,27 @@ async fn explain_subject(app: &Arc<App>, kind: &str, name: &str) -> JsonResult<a
 }
 
 fn fleet_messages(model: &Model) -> Vec<String> {
-    let mut messages: Vec<String> = model.alarms.iter().map(|a| format!("alarm: {}", a.text)).collect();
-    messages.extend(api_render::finding_messages(&model.findings()));
+    let fleet = &model.fleet;
+    let mut messages = abridge::messages(fleet, model.alarms.iter().map(|a| format!("alarm: {}", a.text)).collect());
+    messages.extend(api_render::finding_messages(&abridge::findings(model)));
     messages.extend(model.decision.as_ref().map(|d| format!("last decision #{}: {}", d.id, d.summary)));
-    messages.extend(model.waits().into_iter().map(|w| format!("waiting: {w}")));
+    messages.extend(abridge::messages(fleet, model.waits()).into_iter().map(|w| format!("waiting: {w}")));
     messages
 }
 
 fn explanation(
     model: &Model,
     about: String,
-    messages: Vec<String>,
+    mut messages: Vec<String>,
     locations: Vec<api::LocationLine>,
     concerns: impl Fn(Subject) -> bool,
 ) -> api::Explanation {
     let now = clock::mono();
-    let verdicts = model.verdicts.iter().filter(|v| concerns(v.subject));
-    let verdicts = verdicts.map(|v| api_render::verdict(&model.fleet, v, &model.reports, now));
+    let selection = abridge::verdicts(model, concerns);
+    for (health, count) in &selection.omitted {
+        messages.push(format!("not listed: {}, {health}", api_render::counted(*count, "swept endpoint")));
+    }
+    let verdicts = selection.listed.into_iter().map(|v| api_render::verdict(&model.fleet, v, &model.reports, now));
     api::Explanation {
         api_version: api::VERSION.to_owned(),
         about,

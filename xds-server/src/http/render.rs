@@ -1,5 +1,6 @@
 //! Converts the controller's snapshot to API responses.
 
+use super::abridge;
 use crate::app::App;
 use crate::cells::render::Snapshot;
 use crate::outages;
@@ -44,7 +45,7 @@ pub(super) fn status(app: &App, model: &Model, readiness: &api::Readiness) -> ap
     let has_outage =
         is_service_down || is_location_down || is_edge_down || !outages::unreachable_regions(model).is_empty();
     let unresolved = app.unresolved.load();
-    let mut alarms: Vec<String> = model.alarms.iter().map(|a| a.text.clone()).collect();
+    let mut alarms = abridge::messages(fleet, model.alarms.iter().map(|a| a.text.clone()).collect());
     alarms.extend(unresolved.iter().cloned());
     alarms.extend(app.misplaced.load().iter().cloned());
     alarms.extend(crate::faults::problems(model).into_iter().map(|problem| problem.message));
@@ -76,7 +77,7 @@ pub(super) fn status(app: &App, model: &Model, readiness: &api::Readiness) -> ap
         summary: summary.to_owned(),
         failing,
         error_bps,
-        unhealthy,
+        unhealthy: abridge::unhealthy(fleet, unhealthy),
         decision: decision_line(model),
         term: model.leader.as_ref().map_or(model.term, |leader| leader.term.max(model.term)),
         leader: leader_status,
@@ -88,7 +89,7 @@ pub(super) fn status(app: &App, model: &Model, readiness: &api::Readiness) -> ap
         drains: model.intents.drains.iter().map(|d| drain(app, model, d)).collect(),
         freezes: render::freezes(fleet, wall),
         overrides: render::overrides(fleet, &model.intents, wall),
-        waits: model.waits(),
+        waits: abridge::messages(fleet, model.waits()),
         alarms,
         unprotected: render::readiness::loss_lines(readiness, api::Protection::Unprotected),
         unverified: super::readiness::unverified(readiness),
