@@ -495,6 +495,9 @@ pub(crate) enum ConfigVerb {
         /// Also validate the servers' `--databases` directory, and that every member is in a permitted country.
         #[arg(long, value_name = "DIR")]
         databases: Option<PathBuf>,
+        /// Also list the endpoints that are probed at the full rate.
+        #[arg(long)]
+        sample: bool,
     },
     /// Apply a configuration atomically to all edges, without a canary.
     Reload {

@@ -23,6 +23,8 @@ use tokio::time::timeout;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for the last server, longer because servers respond slowly while the store is unavailable.
 const LAST_SERVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a request whose work grows with the fleet: one that sends or fetches a configuration, or plans a loss.
+const LARGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(crate) struct Client {
     http: reqwest::Client,
@@ -35,6 +37,8 @@ pub(crate) struct Client {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RequestKind {
     Read,
+    /// A read for which the last server gets [`LARGE_REQUEST_TIMEOUT`] to start its response.
+    LargeRead,
     Write,
 }
 
@@ -67,12 +71,13 @@ impl Client {
     /// Tries each server until one is reachable, then follows its redirect to the leader. For a read, a timeout also
     /// moves on to the next server. `make` builds the request for a server's URL.
     async fn send(&self, kind: RequestKind, make: impl Fn(&str) -> RequestBuilder) -> Result<Response, Failure> {
-        let is_read = kind == RequestKind::Read;
+        let is_read = kind != RequestKind::Write;
+        let last_timeout = if kind == RequestKind::LargeRead { LARGE_REQUEST_TIMEOUT } else { LAST_SERVER_TIMEOUT };
         let mut unreachable = None;
         let mut not_ready = None;
         let last = self.servers.len().saturating_sub(1);
         for (i, server) in self.servers.iter().enumerate() {
-            let read_timeout = is_read.then_some(if i < last { FAILOVER_TIMEOUT } else { LAST_SERVER_TIMEOUT });
+            let read_timeout = is_read.then_some(if i < last { FAILOVER_TIMEOUT } else { last_timeout });
             match self.request(server, read_timeout, &make).await? {
                 ServerOutcome::Answered(response) => return Ok(response),
                 ServerOutcome::Unreachable(failure) => unreachable = Some(failure),
@@ -80,7 +85,7 @@ impl Client {
                 ServerOutcome::Redirect(leader) => {
                     let leader = leader_url(&self.servers, server, leader.trim_end_matches('/'))?;
                     eprintln!("{server} is a follower; using {leader}");
-                    return match self.request(leader, is_read.then_some(LAST_SERVER_TIMEOUT), &make).await? {
+                    return match self.request(leader, is_read.then_some(last_timeout), &make).await? {
                         ServerOutcome::Answered(response) => Ok(response),
                         ServerOutcome::Unreachable(failure) | ServerOutcome::NotReady(failure) => Err(failure),
                         ServerOutcome::Redirect(_) => {
@@ -178,8 +183,32 @@ impl Client {
         self.read(response).await
     }
 
+    /// Like [`Self::get`], for a response that grows with the fleet.
+    pub(crate) async fn get_large<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        let make = |server: &str| self.http.get(format!("{server}{path}")).timeout(LARGE_REQUEST_TIMEOUT);
+        let response = self.send(RequestKind::LargeRead, make).await?;
+        self.read(response).await
+    }
+
     pub(crate) async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, Failure> {
-        let limit = Duration::from_secs(30);
+        self.post_within(Duration::from_secs(30), path, body).await
+    }
+
+    /// Like [`Self::post`], for a configuration, which the server validates, plans and probes before it responds.
+    pub(crate) async fn post_large<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, Failure> {
+        self.post_within(LARGE_REQUEST_TIMEOUT, path, body).await
+    }
+
+    async fn post_within<T: DeserializeOwned>(
+        &self,
+        limit: Duration,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, Failure> {
         let make = |server: &str| self.http.post(format!("{server}{path}")).timeout(limit).json(body);
         let response = self.send(RequestKind::Write, make).await?;
         self.read(response).await

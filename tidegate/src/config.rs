@@ -2,6 +2,7 @@
 //! `rollout`.
 
 mod active_files;
+mod sweep;
 
 use crate::actions::print_done;
 use crate::args::{ConfigVerb, Output};
@@ -11,6 +12,7 @@ use crate::ui::{out, print_json, print_marked, show, state};
 use crate::{cells, diff, rollout};
 use serde::Serialize;
 use std::path::Path;
+use sweep::{SampledEndpoint, SweepSummary};
 use tidegate_api::render::counted;
 use tidegate_api::{Document, Done, PodStartLine, ReloadRequest};
 use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, check_databases, json_schema, load_dir};
@@ -55,7 +57,7 @@ pub(crate) async fn config(
     verb: &ConfigVerb,
 ) -> Result<u8, Failure> {
     match verb {
-        ConfigVerb::Check { dir, databases } => check(client, out, dir, databases.as_deref()).await,
+        ConfigVerb::Check { dir, databases, sample } => check(client, out, dir, databases.as_deref(), *sample).await,
         &ConfigVerb::Reload { ref dir, yes_remove, accept_gap, skip_probes, undo_narrowing, dry_run, ref reason } => {
             let documents = match dir {
                 Some(dir) => documents(&load(dir)?)?,
@@ -65,7 +67,7 @@ pub(crate) async fn config(
             let request =
                 ReloadRequest { documents, yes_remove, accept_gap, skip_probes, undo_narrowing, dry_run, reason };
             let client = client()?;
-            let done: Done = client.post("/v1/config/reload", &request).await?;
+            let done: Done = client.post_large("/v1/config/reload", &request).await?;
             // A dry run has no pending change if the revision is already active, which the server's message tells.
             let pending = dry_run && !done.messages.iter().any(|s| s.contains("hold already"));
             if pending {
@@ -127,6 +129,12 @@ struct CheckOutput {
     /// Workloads whose claims cannot be moved. A server is asked for them if a Placement has `volumes`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pinned: Vec<String>,
+    /// The detection times of a fleet that probes only a sample at the full rate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sweep: Option<SweepSummary>,
+    /// Set with `--sample`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sample: Option<Vec<SampledEndpoint>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -172,6 +180,7 @@ async fn check(
     out: Output,
     dir: &Path,
     databases: Option<&Path>,
+    list_sample: bool,
 ) -> Result<u8, Failure> {
     let mut dir_with_errors = dir;
     let mut loaded = load_for_proxies(dir).and_then(refuse_faults);
@@ -216,6 +225,8 @@ async fn check(
         control_plane_declared: fleet.control_plane.is_some(),
         gaps: [gaps(&restricted, &outcome.mask), undetectable_edges(fleet)].concat(),
         pod_starts: pod_starts(&restricted, &outcome.mask),
+        sweep: SweepSummary::of(fleet),
+        sample: list_sample.then(|| sweep::sampled_endpoints(fleet)),
     };
     show(out, &checked, |checked| print_checked(checked, &warnings))?;
     Ok(if checked.ok { 0 } else { DENIED })
@@ -260,6 +271,12 @@ fn print_checked(checked: &CheckOutput, warnings: &[Diagnostic]) {
     }
     for LossStart { lost, start } in checked.pod_starts.iter().filter(|loss| loss.start.fits) {
         out!("{} losing {lost}: {start}", state("ok"));
+    }
+    if let Some(summary) = &checked.sweep {
+        summary.print();
+    }
+    if let Some(sample) = &checked.sample {
+        sweep::print_sample(sample);
     }
     print_marked("warning", checked.gaps.iter().chain(&checked.pinned));
     let counts = [

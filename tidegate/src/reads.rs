@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::ui::{age, out, percent, shares, show, state, table};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use tidegate_api::render::plain_label;
+use tidegate_api::render::{counted, plain_label};
 use tidegate_api::skew::{ComponentInfo, versions, versions_summary};
 use tidegate_api::{EdgeLine, Edges, Members, ServerLine, Splits, Status, VerdictLine, Verdicts, VoteLine};
 
@@ -16,6 +16,11 @@ pub(crate) async fn verdicts(client: &Client, out: Output, all: bool) -> Result<
         let mut shown: Vec<&VerdictLine> =
             v.verdicts.iter().filter(|v| all || v.kind != "endpoint" || v.health != "healthy").collect();
         out!("{}", verdict_table(&shown));
+        for (health, count) in v.omitted.iter().filter(|(health, _)| all || *health != "healthy") {
+            // A swept endpoint is unknown until its first turn in the sweep, which is no problem.
+            let label = if health == "unknown" { "without a verdict yet" } else { health.as_str() };
+            out!("not listed: {}, {label}", counted(*count, "swept endpoint"));
+        }
         for f in &v.findings {
             let kind = if f.kind == "place" { "service" } else { &f.kind };
             out!("{kind} {} is {} for {}: {}", f.name, plain_label(&f.finding), age(f.for_ms), f.evidence);

@@ -43,7 +43,7 @@ pub(crate) struct ActiveConfig {
 
 /// Fetches the active configuration.
 pub(crate) async fn live(client: &Client) -> Result<ActiveConfig, Failure> {
-    let found: Configuration = client.get("/v1/config").await?;
+    let found: Configuration = client.get_large("/v1/config").await?;
     Ok(ActiveConfig { loaded: read(&found)?, revision: found.revision })
 }
 
@@ -162,7 +162,7 @@ async fn send(
     };
     let submit = async |dry_run, message: &str| -> Result<RolloutBegun, Failure> {
         let _status = progress.spinner(message);
-        client.post(path, &request(dry_run)).await
+        client.post_large(path, &request(dry_run)).await
     };
     // Do a dry run first, so that errors appear before the prompt.
     let preview = submit(true, "checking the configuration").await?;
@@ -295,7 +295,7 @@ pub(crate) async fn rollback(
         return show(out, &done, crate::actions::print_done);
     }
     let wanted = earlier(&found.rollouts, revision)?;
-    let old: Configuration = client.get(&format!("/v1/config/rollouts/{}/documents", wanted.id)).await?;
+    let old: Configuration = client.get_large(&format!("/v1/config/rollouts/{}/documents", wanted.id)).await?;
     let loaded = read(&old)?;
     send(client, out, loaded, &old.documents, options, Purpose::Rollback, progress).await
 }

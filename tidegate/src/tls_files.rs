@@ -1,16 +1,22 @@
 //! Checks the certificates that a configuration names, if this machine has them. They are usually only on the proxies,
 //! which check them again during a rollout.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, TlsFile};
 use tidegate_identity::traffic::{KeyPairPaths, check_ca_file, check_key_pair};
 
 /// Fails if a file that is readable here is unusable. Otherwise returns a warning for each file that is not.
 pub(crate) fn check(loaded: &Loaded) -> Result<Vec<Diagnostic>, Diagnostics> {
+    // Services often share files, so each is checked once, and each problem is reported once.
+    let mut checked = BTreeSet::new();
+    let mut reported = BTreeSet::new();
     let mut all: Vec<Diagnostic> = Vec::new();
-    for found in loaded.tls_files.iter().filter_map(check_file) {
-        // Services often share files.
-        if all.iter().all(|earlier| earlier.what != found.what) {
+    for file in &loaded.tls_files {
+        if checked.insert((&file.path, &file.key_path))
+            && let Some(found) = check_file(file)
+            && reported.insert(found.what.clone())
+        {
             all.push(found);
         }
     }

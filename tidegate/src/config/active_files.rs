@@ -12,7 +12,7 @@ use tidegate_api::{Configuration, Document};
 use tidegate_process::terminal::escape;
 
 pub(super) async fn get(client: &Client, out: Output, file: Option<&str>, dir: Option<&Path>) -> Result<u8, Failure> {
-    let mut active: Configuration = client.get("/v1/config").await?;
+    let mut active: Configuration = client.get_large("/v1/config").await?;
     if let Some(file) = file {
         let names: Vec<String> = active.documents.iter().map(|document| escape(&document.name)).collect();
         active.documents.retain(|document| document.name == file);

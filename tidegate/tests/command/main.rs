@@ -112,6 +112,26 @@ fn diff_shows_widenings_and_policy_changes() {
 }
 
 #[test]
+fn check_gives_the_detection_times_and_the_sample_of_a_large_fleet() {
+    let home = tempfile::tempdir().unwrap();
+    let endpoint = |i| format!("    - {{ region: aws/us-east-1, host: h{i}.example, port: 10000 }}\n");
+    let endpoints = format!("  endpoints:\n{}", (0..4_000).map(endpoint).collect::<String>());
+    let dir = fleet(home.path(), "large", &[("service.yaml", "  endpoints:\n", &endpoints)]);
+    let out = run(&["config", "check", shown(&dir), "--sample", "-o", "json"]);
+    assert_eq!(code(&out), 0, "{}", stderr(&out));
+    let checked: serde_json::Value = serde_json::from_str(stdout(&out)).unwrap();
+    let number = |key: &str| checked["sweep"][key].as_u64().unwrap();
+    assert_eq!(number("sampled_endpoints") + number("swept_endpoints"), 4_018);
+    assert_eq!(checked["sample"].as_array().unwrap().len() as u64, number("sampled_endpoints"));
+    // The check runs every 500 ms, times out after 400 ms, and must fail twice.
+    assert_eq!(number("region_ms"), 1_400);
+    assert_eq!(number("reported_endpoint_ms"), 900);
+    // Nearly all of the 2,000 probes per second are left for about 4,000 endpoints.
+    assert!((2_000..2_200).contains(&number("sweep_ms")), "{checked}");
+    assert_eq!(number("idle_endpoint_ms"), number("sweep_ms") + 900);
+}
+
+#[test]
 fn watch_is_rejected_for_writes() {
     // No server is needed, because the command fails before sending anything. Nothing listens at this address.
     for line in [

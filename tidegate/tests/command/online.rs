@@ -393,7 +393,12 @@ fn findings_are_listed_below_verdicts() {
         for_ms: 61_000,
         evidence: "reaches only 1 references".to_owned(),
     };
-    let verdicts = Verdicts { api_version: VERSION.to_owned(), verdicts: Vec::new(), findings: vec![finding] };
+    let verdicts = Verdicts {
+        api_version: VERSION.to_owned(),
+        verdicts: Vec::new(),
+        findings: vec![finding],
+        omitted: Default::default(),
+    };
     let (server, _) = start(move |_, _| json(&verdicts));
     let out = run_at(&server, "verdicts");
     let found = "prober aws-1 is cut off for 61.0 s: reaches only 1 references";
