@@ -32,11 +32,11 @@ const INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// Interval used when the server does not specify one.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum rows (cluster and locality pairs) per report. Later rows are omitted.
-const ROWS_MAX: usize = 20_000;
+const ROWS_MAX: usize = 100_000;
 /// Maximum endpoints per report. Later endpoints count only towards their locality.
-const ENDPOINTS_MAX: usize = 20_000;
+const ENDPOINTS_MAX: usize = 120_000;
 
-/// Request counts for one cluster in one locality since process start.
+/// Running request counts for one cluster in one locality.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LocalityTotals {
     /// `locality.region`
@@ -57,7 +57,7 @@ pub struct LocalityTotals {
     pub endpoints: Vec<EndpointTotals>,
 }
 
-/// Request counts for one endpoint of a cluster since the process first sent to it.
+/// Running request counts for one endpoint of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EndpointTotals {
     pub address: SocketAddr,
@@ -71,7 +71,7 @@ pub struct EndpointTotals {
     pub metrics: Vec<MetricTotals>,
 }
 
-/// A named request metric for a locality or endpoint, summed since process start.
+/// The running sum of a named request metric for a locality or endpoint.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MetricTotals {
     pub name: &'static str,
@@ -93,7 +93,8 @@ pub struct ClusterTotals {
 
 /// Source of load totals. Called once per report on the reporter's task, so it must not block.
 pub trait LoadSource: Send + Sync + 'static {
-    /// Current totals for all clusters.
+    /// Current totals for all clusters. An idle locality or endpoint may be left out. Its totals must then start from
+    /// zero when it is listed again.
     fn totals(&self) -> Vec<ClusterTotals>;
 
     /// Node metadata that can change while a stream is open, and so is sent with every report.

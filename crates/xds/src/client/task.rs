@@ -102,7 +102,8 @@ impl ClientConfig {
             keepalive: Duration::from_secs(2),
             backoff_min: Duration::from_millis(100),
             backoff_max: Duration::from_secs(5),
-            response_bytes_max: 16 << 20,
+            // Above the largest resource that a server publishes.
+            response_bytes_max: 65 << 20,
             events_max: 64,
             light: false,
         }

@@ -74,6 +74,7 @@ impl AdsService {
             inbound: Inbound::new(request.into_body(), protocol, self.shared.config.limits.request_bytes_max),
             signal: WatchStream::new(self.shared.signal.subscribe()),
             frames: VecDeque::new(),
+            is_idle: false,
             timer: None,
             planned_close: None,
             end: None,
@@ -127,6 +128,8 @@ struct AdsBody {
     signal: WatchStream<StreamSignal>,
     /// Remaining frames of the message being written.
     frames: VecDeque<Bytes>,
+    /// The session had no response to send, and has had no input since.
+    is_idle: bool,
     timer: Option<Pin<Box<Sleep>>>,
     planned_close: Option<PlannedClose>,
     /// The status to send as trailers, once the remaining frames are written.
@@ -168,6 +171,7 @@ impl AdsBody {
     /// Handles all ready input. Returns whether some was left for the next poll.
     fn take_input(&mut self, cx: &mut Context<'_>) -> Result<bool, Status> {
         while let Poll::Ready(Some(signal)) = Pin::new(&mut self.signal).poll_next(cx) {
+            self.is_idle = false;
             self.session.on_signal().map_err(status_of)?;
             self.plan_close(&signal);
         }
@@ -176,7 +180,10 @@ impl AdsBody {
                 Poll::Pending => return Ok(false),
                 Poll::Ready(None) => return Err(Status::ok("")),
                 Poll::Ready(Some(Err(status))) => return Err(status),
-                Poll::Ready(Some(Ok(request))) => self.session.on_request(&request).map_err(status_of)?,
+                Poll::Ready(Some(Ok(request))) => {
+                    self.is_idle = false;
+                    self.session.on_request(&request).map_err(status_of)?;
+                }
             }
         }
         Ok(true)
@@ -213,10 +220,16 @@ impl AdsBody {
 
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
         let more = self.take_input(cx)?;
-        if let Some(response) = self.session.next_response().map_err(status_of)? {
-            self.frames.extend(response.frames(&self.shared.config.identifier));
+        // h2 also wakes this task whenever it grants send capacity. Without input or a timer, nothing can be due.
+        if self.is_idle && self.timer.is_none() {
             return Ok(());
         }
+        if let Some(response) = self.session.next_response().map_err(status_of)? {
+            self.frames = response.frames(&self.shared.config.identifier).into();
+            self.is_idle = false;
+            return Ok(());
+        }
+        self.is_idle = true;
         self.check_deadlines(cx)?;
         if more {
             cx.waker().wake_by_ref();

@@ -26,10 +26,13 @@ use crate::TypeUrl;
 pub struct Limits {
     /// Maximum request size, in bytes.
     pub request_bytes_max: usize,
-    /// Maximum bytes of resources and removed names per response. Larger updates are split; a single resource above the
-    /// limit cannot be published. The default stays below gRPC's usual 4 MiB. A state-of-the-world CDS or LDS
-    /// response and a CSDS response cannot be split, so they fail instead.
+    /// Maximum bytes of resources and removed names per response. Larger updates are split, and a larger resource is
+    /// sent alone. The default stays below gRPC's usual 4 MiB. A state-of-the-world CDS or LDS response and a CSDS
+    /// response cannot be split, so they fail instead.
     pub response_bytes_max: usize,
+    /// Maximum size of one resource, in bytes. A route configuration lists every service of its listener, so it can be
+    /// far larger than a usual response.
+    pub resource_bytes_max: usize,
     /// Maximum names and initial versions in one request.
     pub names_max: usize,
     /// Maximum subscribed names that do not exist, per stream and type.
@@ -57,9 +60,10 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            request_bytes_max: 4 << 20,
+            request_bytes_max: 16 << 20,
             response_bytes_max: (4 << 20) - (64 << 10),
-            names_max: 50_000,
+            resource_bytes_max: 64 << 20,
+            names_max: 200_000,
             unknown_names_max: 10_000,
             requests_burst: 2_000,
             requests_per_second: 500,
@@ -132,8 +136,8 @@ pub enum PublishError {
     /// The snapshot has no variants. Serving it would remove every resource from every client.
     #[error("the snapshot has no variant")]
     Empty,
-    /// A resource does not fit into a response.
-    #[error("resource {name} is {bytes} bytes, but the limit for a response is {max} bytes")]
+    /// A resource exceeds [`Limits::resource_bytes_max`].
+    #[error("resource {name} is {bytes} bytes, but the limit is {max} bytes; split its service or its listener")]
     TooLarge { name: String, bytes: usize, max: usize },
 }
 
@@ -278,7 +282,7 @@ impl Engine {
         if snapshot.variants.is_empty() {
             return Err(PublishError::Empty);
         }
-        let max = self.shared.config.limits.response_bytes_max;
+        let max = self.shared.config.limits.resource_bytes_max;
         let resources = snapshot.variants.values().flatten().flat_map(|t| &t.resources);
         if let Some(big) = resources.into_iter().find(|r| r.encoded().len() > max) {
             return Err(PublishError::TooLarge { name: big.name().to_string(), bytes: big.encoded().len(), max });

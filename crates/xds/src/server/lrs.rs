@@ -124,10 +124,10 @@ pub struct LoadLimits {
 impl Default for LoadLimits {
     fn default() -> Self {
         Self {
-            report_bytes_max: 4 << 20,
-            clusters_max: 10_000,
+            report_bytes_max: 32 << 20,
+            clusters_max: 100_000,
             localities_max: 1_024,
-            endpoints_max: 20_000,
+            endpoints_max: 120_000,
             reports_per_second: 20,
             streams_max: 20_000,
         }

@@ -176,7 +176,7 @@ impl Session {
         let mut state = admitted.state();
         let response = state.next_response(now_ms);
         let max = self.shared.config.limits.response_bytes_max;
-        if let Some(large) = response.as_ref().filter(|response| response.entries_len() > max) {
+        if let Some(large) = response.as_ref().filter(|large| large.is_full_state() && large.entries_len() > max) {
             let type_url = large.type_url;
             let bytes = large.entries_len();
             let reason =

@@ -53,13 +53,19 @@ pub(crate) fn join<'a>(resources: impl IntoIterator<Item = &'a Arc<Resource>>, p
 pub(crate) struct Table {
     pub(crate) names: Arc<[Arc<str>]>,
     pub(crate) resources: Vec<Arc<Resource>>,
+    /// Hash of all names and contents.
+    fingerprint: u64,
     concatenations: Mutex<Vec<Concatenation>>,
 }
 
 impl Table {
     fn new(map: &ByName) -> Self {
-        let names = map.keys().cloned().collect();
-        Self { names, resources: map.values().cloned().collect(), concatenations: Mutex::default() }
+        Self::from_sorted(map.keys().cloned().collect(), map.values().cloned().collect())
+    }
+
+    fn from_sorted(names: Arc<[Arc<str>]>, resources: Vec<Arc<Resource>>) -> Self {
+        let fingerprint = resources.iter().fold(0, |all, resource| all ^ resource.fingerprint());
+        Self { names, resources, fingerprint, concatenations: Mutex::default() }
     }
 
     pub(crate) fn empty() -> Arc<Self> {
@@ -96,21 +102,37 @@ impl Table {
         bytes
     }
 
-    /// Returns `old` if the content is equal, otherwise this table. Equal names and resources are shared with `old`.
-    fn reconciled(self: Arc<Self>, old: &Arc<Self>) -> Arc<Self> {
-        let same_names = self.names == old.names;
-        if same_names && self.resources.iter().zip(&old.resources).all(|(a, b)| a.content() == b.content()) {
-            return Arc::clone(old);
+    fn has_names_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.names, &other.names) || self.names == other.names
+    }
+
+    fn is_equal(&self, other: &Self) -> bool {
+        let is_same = |(a, b): (&Arc<Resource>, &Arc<Resource>)| Arc::ptr_eq(a, b) || a.content() == b.content();
+        self.fingerprint == other.fingerprint
+            && self.has_names_of(other)
+            && self.resources.iter().zip(&other.resources).all(is_same)
+    }
+
+    /// Returns `old` if the content is equal, otherwise a copy of this table that shares equal names and resources with
+    /// `old`.
+    fn reconciled(&self, old: &Arc<Self>) -> ReconciledTable {
+        if self.is_equal(old) {
+            return ReconciledTable { table: Arc::clone(old), changed: 0, removed: 0 };
         }
-        let share = |r: &Arc<Resource>| match old.position(r.name()) {
-            Some(p) if old.resources[p].content() == r.content() => Arc::clone(&old.resources[p]),
-            _ => Arc::clone(r),
-        };
-        Arc::new(Self {
-            names: if same_names { Arc::clone(&old.names) } else { Arc::clone(&self.names) },
-            resources: self.resources.iter().map(share).collect(),
-            concatenations: Mutex::default(),
-        })
+        let same_names = self.has_names_of(old);
+        let mut changed = 0;
+        let mut removed = old.resources.len();
+        let mut resources = Vec::with_capacity(self.resources.len());
+        for (at, resource) in self.resources.iter().enumerate() {
+            let old_at = if same_names { Some(at) } else { old.position(resource.name()) };
+            let earlier = old_at.map(|old_at| &old.resources[old_at]);
+            removed -= usize::from(earlier.is_some());
+            let unchanged = earlier.filter(|earlier| earlier.content() == resource.content());
+            changed += usize::from(unchanged.is_none());
+            resources.push(Arc::clone(unchanged.unwrap_or(resource)));
+        }
+        let names = Arc::clone(if same_names { &old.names } else { &self.names });
+        ReconciledTable { table: Arc::new(Self::from_sorted(names, resources)), changed, removed }
     }
 }
 
@@ -149,40 +171,31 @@ impl Snapshot {
         let mut changed = 0;
         let mut removed = 0;
         let empty = empty_tables();
-        // Variants that shared a table before and after share the reconciled one too.
-        let mut done: Vec<ReconciledTable> = Vec::new();
+        // Variants that shared a table before and after share the reconciled one too. The key is the addresses of the
+        // new and the old table.
+        let mut done: BTreeMap<(*const Table, *const Table), Arc<Table>> = BTreeMap::new();
         for (variant, tables) in &mut self.variants {
             let before = old.variants.get(variant).unwrap_or(&empty);
             for (table, old_table) in tables.iter_mut().zip(before) {
-                let known =
-                    done.iter().find(|known| Arc::ptr_eq(&known.new, table) && Arc::ptr_eq(&known.old, old_table));
-                if let Some(known) = known {
-                    *table = Arc::clone(&known.result);
-                    continue;
-                }
-                let reconciled = Arc::clone(table).reconciled(old_table);
-                done.push(ReconciledTable {
-                    new: Arc::clone(table),
-                    old: Arc::clone(old_table),
-                    result: Arc::clone(&reconciled),
+                let result = done.entry((Arc::as_ptr(table), Arc::as_ptr(old_table))).or_insert_with(|| {
+                    let reconciled = table.reconciled(old_table);
+                    changed += reconciled.changed;
+                    removed += reconciled.removed;
+                    reconciled.table
                 });
-                *table = reconciled;
-                if !Arc::ptr_eq(table, old_table) {
-                    let updated = table.resources.iter().filter(|r| old_table.content(r.name()) != Some(r.content()));
-                    changed += updated.count();
-                    removed += old_table.names.iter().filter(|n| table.position(n).is_none()).count();
-                }
+                *table = Arc::clone(result);
             }
         }
         (changed, removed)
     }
 }
 
-/// The `result` of [`Table::reconciled`] for one pair of tables.
+/// The result of [`Table::reconciled`].
 struct ReconciledTable {
-    new: Arc<Table>,
-    old: Arc<Table>,
-    result: Arc<Table>,
+    table: Arc<Table>,
+    /// The number of resources that are new or have other content.
+    changed: usize,
+    removed: usize,
 }
 
 pub(crate) fn empty_tables() -> Tables {
@@ -195,6 +208,8 @@ type ByName = BTreeMap<Arc<str>, Arc<Resource>>;
 #[derive(Debug, Default)]
 pub struct SnapshotBuilder {
     variants: BTreeMap<Variant, [ByName; TypeUrl::COUNT]>,
+    /// Variants whose tables are already built.
+    whole: BTreeMap<Variant, Tables>,
     override_node: Overrides,
     /// By type, name and version.
     interned: BTreeMap<(TypeUrl, Arc<str>, Arc<str>), Arc<Resource>>,
@@ -228,25 +243,99 @@ impl SnapshotBuilder {
         self
     }
 
+    /// Makes `set` the whole content of a variant. Resources that are inserted into the same variant are ignored.
+    pub fn set(&mut self, variant: &Variant, set: &ResourceSet) -> &mut Self {
+        self.whole.insert(variant.clone(), set.tables.clone());
+        self
+    }
+
     /// Builds the snapshot. Variants with equal tables share them.
     #[must_use]
     pub fn build(self) -> Snapshot {
-        let mut built: [Vec<Arc<Table>>; TypeUrl::COUNT] = Default::default();
-        let mut variants = BTreeMap::new();
+        let mut variants = self.whole;
         for (variant, types) in self.variants {
-            let tables = std::array::from_fn(|t| {
-                let table = Table::new(&types[t]);
-                let same = |o: &&Arc<Table>| o.names == table.names && o.resources == table.resources;
-                if let Some(old) = built[t].iter().find(same) {
-                    return Arc::clone(old);
-                }
-                let table = Arc::new(table);
-                built[t].push(Arc::clone(&table));
-                table
-            });
-            variants.insert(variant, tables);
+            variants.entry(variant).or_insert_with(|| tables_of(&types));
+        }
+        // By type and fingerprint.
+        let mut distinct: BTreeMap<(usize, u64), Arc<Table>> = BTreeMap::new();
+        for (index, table) in variants.values_mut().flat_map(|tables| tables.iter_mut().enumerate()) {
+            let first = distinct.entry((index, table.fingerprint)).or_insert_with(|| Arc::clone(table));
+            if first.is_equal(table) {
+                *table = Arc::clone(first);
+            }
         }
         Snapshot { variants, overrides: self.override_node }
+    }
+}
+
+fn tables_of(types: &[ByName; TypeUrl::COUNT]) -> Tables {
+    std::array::from_fn(|index| Arc::new(Table::new(&types[index])))
+}
+
+/// The resources of one variant, indexed by name. The publisher keeps it between snapshots, so that the index is built
+/// again only when the names change.
+#[derive(Debug)]
+pub struct ResourceSet {
+    /// As they were last given.
+    listed: Vec<Arc<Resource>>,
+    tables: Tables,
+}
+
+impl Default for ResourceSet {
+    fn default() -> Self {
+        Self { listed: Vec::new(), tables: empty_tables() }
+    }
+}
+
+impl ResourceSet {
+    /// Replaces the content. A second resource of the same type and name replaces the first. The index is kept if the
+    /// list has the same names in the same order as before.
+    pub fn update(&mut self, resources: Vec<Arc<Resource>>) {
+        match self.replacements(&resources) {
+            Some(replacements) => self.replace(&replacements),
+            None => {
+                let mut types: [ByName; TypeUrl::COUNT] = Default::default();
+                for resource in &resources {
+                    types[resource.type_url().index()].insert(Arc::clone(resource.name()), Arc::clone(resource));
+                }
+                self.tables = tables_of(&types);
+            }
+        }
+        self.listed = resources;
+    }
+
+    /// The resources whose content changed. `None` if the names changed, or one of them is listed twice.
+    fn replacements(&self, resources: &[Arc<Resource>]) -> Option<Vec<Arc<Resource>>> {
+        let indexed: usize = self.tables.iter().map(|table| table.resources.len()).sum();
+        if resources.len() != self.listed.len() || resources.len() != indexed {
+            return None;
+        }
+        let mut replacements = Vec::new();
+        for (old, new) in self.listed.iter().zip(resources).filter(|(old, new)| !Arc::ptr_eq(old, new)) {
+            if old.type_url() != new.type_url() || old.name() != new.name() {
+                return None;
+            }
+            if old.content() != new.content() {
+                replacements.push(Arc::clone(new));
+            }
+        }
+        Some(replacements)
+    }
+
+    fn replace(&mut self, replacements: &[Arc<Resource>]) {
+        for (index, table) in self.tables.iter_mut().enumerate() {
+            let mut of_type = replacements.iter().filter(|new| new.type_url().index() == index).peekable();
+            if of_type.peek().is_none() {
+                continue;
+            }
+            let mut resources = table.resources.clone();
+            for new in of_type {
+                if let Some(at) = table.position(new.name()) {
+                    resources[at] = Arc::clone(new);
+                }
+            }
+            *table = Arc::new(Table::from_sorted(Arc::clone(&table.names), resources));
+        }
     }
 }
 
@@ -266,6 +355,33 @@ mod tests {
 
     fn eds(name: &str, value: &str) -> Resource {
         Resource::from_any_bytes(TypeUrl::Eds, name, value.as_bytes()).unwrap()
+    }
+
+    fn update(set: &mut ResourceSet, resources: &[(&str, &str)]) -> Arc<Table> {
+        set.update(resources.iter().map(|(name, value)| Arc::new(eds(name, value))).collect());
+        Arc::clone(&set.tables[TypeUrl::Eds.index()])
+    }
+
+    #[test]
+    fn set_keeps_its_index_until_the_names_change() {
+        let mut set = ResourceSet::default();
+        let first = update(&mut set, &[("b", "1"), ("a", "1")]);
+        assert!(Arc::ptr_eq(&first, &update(&mut set, &[("b", "1"), ("a", "1")])));
+        let second = update(&mut set, &[("b", "2"), ("a", "1")]);
+        assert!(Arc::ptr_eq(&first.names, &second.names));
+        assert!(Arc::ptr_eq(&first.resources[0], &second.resources[0]));
+        assert_eq!(second.content("b"), Some(eds("b", "2").content()));
+        let renamed = update(&mut set, &[("c", "2"), ("a", "1")]);
+        assert_eq!((renamed.position("b"), renamed.position("c")), (None, Some(1)));
+    }
+
+    #[test]
+    fn last_resource_of_a_name_wins_in_every_update() {
+        let mut set = ResourceSet::default();
+        for first in ["1", "2"] {
+            let table = update(&mut set, &[("a", first), ("a", "last")]);
+            assert_eq!(table.content("a"), Some(eds("a", "last").content()));
+        }
     }
 
     #[test]

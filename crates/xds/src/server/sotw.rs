@@ -78,9 +78,7 @@ impl SotwAdapter {
         }
         let added = listed;
         // Subscribe first, so that a resource which moves between the wildcard and a name stays held throughout.
-        for name in &added {
-            subscription.subscribe(name);
-        }
+        subscription.subscribe(&Vec::from_iter(&added));
         if !added.is_empty() && subscription.outstanding.is_some() {
             // The response in flight delivers the unchanged resources too.
             self.full_state.iter().for_each(|resource| subscription.assume_delivered(resource.name()));

@@ -275,6 +275,10 @@ impl StreamState {
             if subscription.outstanding.is_some() {
                 continue;
             }
+            if subscription.is_settled() {
+                self.synced[index] = Some(Synced { tag: self.published.tag, seq: self.published.seq });
+                continue;
+            }
             let is_dependency = matches!(type_url, TypeUrl::Cds | TypeUrl::Eds | TypeUrl::Sds);
             let adapter = self.adapters[index].as_deref();
             let sends_full_state = adapter.is_some() && type_url.full_state();
@@ -429,11 +433,9 @@ fn apply_delta(
         subscription.unsubscribe(name);
     }
     if first && request.resource_names_subscribe.is_empty() && type_url.legacy_wildcard() {
-        subscription.subscribe("*");
+        subscription.subscribe(&["*"]);
     }
-    for name in &request.resource_names_subscribe {
-        subscription.subscribe(name);
-    }
+    subscription.subscribe(&request.resource_names_subscribe);
     if first {
         for (name, version) in &request.initial_resource_versions {
             subscription.record_initial_version(name, version);

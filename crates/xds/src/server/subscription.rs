@@ -28,6 +28,12 @@ impl Bits {
         self.0.get(at / 64).is_some_and(|w| (w >> (at % 64)) & 1 == 1)
     }
 
+    /// The positions in the set, ascending.
+    fn positions(&self) -> impl Iterator<Item = usize> {
+        let used_words = self.0.iter().enumerate().filter(|(_, word)| **word != 0);
+        used_words.flat_map(|(index, _)| index * 64..(index + 1) * 64).filter(|at| self.get(*at))
+    }
+
     fn set(&mut self, at: usize, on: bool) {
         if let Some(word) = self.0.get_mut(at / 64) {
             *word = (*word & !(1 << (at % 64))) | (u64::from(on) << (at % 64));
@@ -167,6 +173,13 @@ impl Subscription {
         self.wildcard || self.named.get(at)
     }
 
+    /// The positions that the subscription covers, ascending. A few names cost little, however large the table is.
+    fn wanted_positions(&self) -> impl Iterator<Item = usize> {
+        let all = self.wildcard.then_some(0..self.held.len());
+        let named = (!self.wildcard).then(|| self.named.positions());
+        all.into_iter().flatten().chain(named.into_iter().flatten())
+    }
+
     pub(crate) fn is_wildcard(&self) -> bool {
         self.wildcard
     }
@@ -180,7 +193,7 @@ impl Subscription {
 
     /// The published resources that the subscription covers.
     pub(crate) fn resources(&self) -> impl Iterator<Item = &Arc<Resource>> {
-        (0..self.held.len()).filter(|&at| self.wanted(at)).map(|at| &self.table.resources[at])
+        self.wanted_positions().map(|at| &self.table.resources[at])
     }
 
     fn is_up_to_date(&self, at: usize) -> bool {
@@ -209,7 +222,7 @@ impl Subscription {
     /// The status of every subscribed resource, then of the names that are not published.
     pub(crate) fn statuses(&self) -> Vec<ResourceStatus> {
         let in_flight: BTreeSet<&str> = self.outstanding.iter().flat_map(|o| &o.entries).map(|e| &*e.name).collect();
-        let published = (0..self.held.len()).filter(|&at| self.wanted(at)).map(|at| {
+        let published = self.wanted_positions().map(|at| {
             let resource = &self.table.resources[at];
             let delivery =
                 match self.rejected.get(resource.name()).filter(|rejected| rejected.content == resource.content()) {
@@ -234,7 +247,17 @@ impl Subscription {
         self.missing.values().filter(|entry| !entry.held).count()
     }
 
-    pub(crate) fn subscribe(&mut self, name: &str) {
+    pub(crate) fn subscribe(&mut self, names: &[impl AsRef<str>]) {
+        if names.is_empty() {
+            return;
+        }
+        for name in names {
+            self.add_name(name.as_ref());
+        }
+        self.assume_outstanding_delivered();
+    }
+
+    fn add_name(&mut self, name: &str) {
         self.dirty = true;
         if name == "*" {
             self.unanswered |= !self.wildcard;
@@ -249,7 +272,6 @@ impl Subscription {
             entry.named = true;
             entry.needs_response = true;
         }
-        self.assume_outstanding_delivered();
     }
 
     fn assume_outstanding_delivered(&mut self) {
@@ -402,7 +424,7 @@ impl Subscription {
 
     /// Whether a resource waits to be sent.
     pub(crate) fn adds_pending(&self) -> bool {
-        self.dirty && (0..self.held.len()).any(|at| self.is_due(at))
+        self.dirty && self.wanted_positions().any(|at| self.is_due(at))
     }
 
     /// Whether a resource waits to be sent, or for its ACK or NACK.
@@ -416,7 +438,7 @@ impl Subscription {
         let in_flight =
             self.outstanding.iter().flat_map(|response| &response.entries).any(|entry| entry.is_first_version);
         let is_unsent = |at: usize| self.is_due(at) && self.held[at] == NOT_HELD;
-        in_flight || (self.dirty && (0..self.held.len()).any(is_unsent))
+        in_flight || (self.dirty && self.wanted_positions().any(is_unsent))
     }
 
     /// Whether a removal of something that the client holds waits to be sent.
@@ -443,6 +465,11 @@ impl Subscription {
         let pending = self.unanswered || self.adds_pending() || self.removals_pending() || self.answers_pending();
         self.dirty = pending;
         pending
+    }
+
+    /// Whether it is already known that nothing waits to be sent, and that nothing is missing or rejected.
+    pub(crate) fn is_settled(&self) -> bool {
+        !self.dirty && !self.unanswered && self.missing.is_empty() && self.rejected.is_empty()
     }
 
     /// Whether a new wildcard waits for its first response.
@@ -484,7 +511,7 @@ impl Subscription {
                 difference.complete = false;
             }
         }
-        for at in 0..self.held.len() {
+        for at in self.wanted_positions() {
             if !self.is_due(at) {
                 continue;
             }
@@ -625,5 +652,6 @@ mod tests {
         }
         bits.set(63, false);
         assert_eq!((0..140).filter(|&at| bits.get(at)).collect::<Vec<_>>(), [0, 64, 129]);
+        assert_eq!(bits.positions().collect::<Vec<_>>(), [0, 64, 129]);
     }
 }

@@ -1,5 +1,5 @@
-//! Encodes a response from shared entries, with gRPC framing. Resources are copied only to join more than three
-//! into one frame, because every queued body frame takes an h2 slot that is never released.
+//! Encodes a response from shared entries, with gRPC framing. Resources are copied only to save frames: each one
+//! passes through h2's locks and flow control, and takes a slot in its queue that is never released.
 
 use std::sync::Arc;
 
@@ -17,6 +17,9 @@ const DELTA_CONTROL_PLANE_FIELD: u32 = 7;
 const SOTW_CONTROL_PLANE_FIELD: u32 = 6;
 /// Inside the `ControlPlane` message.
 const IDENTIFIER_FIELD: u32 = 1;
+
+/// Entries of up to this many bytes in all are copied into the head, so that the response is a single frame.
+const INLINE_BYTES_MAX: usize = 4_096;
 
 /// One `DeltaDiscoveryResponse` or `DiscoveryResponse`, not yet framed.
 #[derive(Debug, Clone)]
@@ -39,7 +42,13 @@ impl Response {
         self.entries.iter().map(Bytes::len).sum()
     }
 
-    /// The gRPC message as at most four frames: a head with the small fields, then the shared entries.
+    /// Whether it lists every resource of its type, so that the client deletes the others.
+    pub(crate) fn is_full_state(&self) -> bool {
+        self.version_info.is_some() && self.type_url.full_state()
+    }
+
+    /// The gRPC message as at most four frames: a head with the small fields, then the shared entries unless the head
+    /// has them.
     #[must_use]
     pub fn frames(&self, control_plane: &str) -> Vec<Bytes> {
         let mut small = BytesMut::with_capacity(192);
@@ -57,12 +66,19 @@ impl Response {
         put_prefix(&mut small, control_plane_field, field_len(control_plane.len()));
         put_field(&mut small, IDENTIFIER_FIELD, control_plane.as_bytes());
 
-        let len = small.len() + self.entries_len();
+        let entries_len = self.entries_len();
+        let is_inline = entries_len <= INLINE_BYTES_MAX;
+        let len = small.len() + entries_len;
+        let head_len = if is_inline { len } else { small.len() };
         // gRPC's prefix is one byte of flags and four of length.
-        let mut head = BytesMut::with_capacity(5 + small.len());
+        let mut head = BytesMut::with_capacity(5 + head_len);
         head.put_u8(0); // not compressed
         head.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
         head.extend_from_slice(&small);
+        if is_inline {
+            self.entries.iter().for_each(|entry| head.extend_from_slice(entry));
+            return vec![head.freeze()];
+        }
         std::iter::once(head.freeze()).chain(self.entries.iter().cloned()).collect()
     }
 }

@@ -447,7 +447,7 @@ async fn row_42_and_43_nacks_are_shown_observed_and_cleared() {
 
 #[tokio::test]
 async fn row_44_large_state_is_split_and_a_resource_too_large_is_refused() {
-    let limits = Limits { response_bytes_max: 4096, ..Limits::default() };
+    let limits = Limits { response_bytes_max: 4096, resource_bytes_max: 8192, ..Limits::default() };
     let big = "x".repeat(1000);
     let items: Vec<(String, String)> = (0..20).map(|i| (format!("c{i:02}"), format!("{i}{big}"))).collect();
     let items: Vec<Item<'_>> = items.iter().map(|(n, c)| (Cds, n.as_str(), c.as_str())).collect();
@@ -464,9 +464,23 @@ async fn row_44_large_state_is_split_and_a_resource_too_large_is_refused() {
     got.dedup();
     assert_eq!(got.len(), 20);
     until("all parts are acked", || server.engine.acked_by_all(1).acked == 1).await;
-    let huge = "x".repeat(5000);
+    let huge = "x".repeat(9000);
     let refused = server.engine.publish(snapshot(&[(Cds, "huge", &huge)]), 2).unwrap_err();
     assert!(matches!(refused, PublishError::TooLarge { .. }), "{refused}");
+}
+
+#[tokio::test]
+async fn resource_above_the_response_limit_is_sent_alone() {
+    let limits = Limits { response_bytes_max: 4096, ..Limits::default() };
+    let large = "x".repeat(5000);
+    let server = server_with(limits, &[(Cds, "a", large.as_str()), (Cds, "b", "small")]).await;
+    let mut raw = RawStream::open(&server, "n", request(Cds)).await;
+    for name in ["a", "b"] {
+        let part = raw.next().await;
+        assert_eq!(names(&part), [name]);
+        raw.ack(&part).await;
+    }
+    until("both parts are acked", || server.engine.acked_by_all(1).acked == 1).await;
 }
 
 pub(crate) struct ByCluster;
