@@ -5,6 +5,7 @@
 //! that, and a wrong check path would empty every cluster.
 
 use crate::frontends::Profile;
+use crate::index::FleetIndex;
 use crate::names;
 use crate::tls::{self, SecretNames};
 use crate::values::{ads, any, list, millis, text, tidegate, uint};
@@ -28,8 +29,8 @@ use envoy_types::pb::envoy::extensions::upstreams::http::v3::{
 use envoy_types::pb::envoy::r#type::v3::Percent;
 use envoy_types::pb::google::protobuf::{Any, BoolValue, Struct, UInt64Value, Value};
 use prost::Name;
-use std::collections::{BTreeMap, HashMap};
-use tidegate_domain::{ClassIx, Fleet, Permitted, RegionIx, Service, ServiceIx, UpstreamProtocol, UpstreamSettings};
+use std::collections::HashMap;
+use tidegate_domain::{ClassIx, Fleet, Permitted, Service, UpstreamProtocol, UpstreamSettings};
 use tidegate_proto::{metadata, secrets};
 
 /// Upper bound on the connect timeout, in milliseconds.
@@ -48,22 +49,11 @@ const HOST_CONNECTIONS_MIN: u64 = 256;
 /// Points on the hash ring of a class with session affinity. Shares then follow the weights to within about 1 %.
 const RING_SIZE: u64 = 16_384;
 
-/// How many endpoints a service has in a region.
-pub(crate) type EndpointCounts = BTreeMap<(ServiceIx, RegionIx), u64>;
-
-pub(crate) fn endpoint_counts(fleet: &Fleet) -> EndpointCounts {
-    let mut hosts = EndpointCounts::new();
-    for endpoint in &fleet.endpoints {
-        *hosts.entry((endpoint.service, endpoint.region)).or_default() += 1;
-    }
-    hosts
-}
-
 pub(crate) fn cluster(
     fleet: &Fleet,
     class: ClassIx,
     profile: Profile<'_>,
-    hosts: &EndpointCounts,
+    index: &FleetIndex,
     used: &mut SecretNames,
 ) -> Cluster {
     let service = &fleet.services[fleet.classes[class.at()].service.at()];
@@ -79,7 +69,7 @@ pub(crate) fn cluster(
         name: names::cluster(fleet, class),
         cluster_discovery_type: Some(ClusterDiscoveryType::Type(DiscoveryType::Eds as i32)),
         eds_cluster_config: Some(EdsClusterConfig { eds_config: ads(), service_name: String::new() }),
-        circuit_breakers: Some(breakers(fleet, class, hosts)),
+        circuit_breakers: Some(breakers(fleet, class, index)),
         ..Cluster::default()
     };
     if let Profile::Grpc = profile {
@@ -103,7 +93,7 @@ pub(crate) fn cluster(
     let ring =
         RingHashLbConfig { minimum_ring_size: Some(UInt64Value { value: RING_SIZE }), ..RingHashLbConfig::default() };
     Cluster {
-        metadata: class_metadata(fleet, class, hosts),
+        metadata: class_metadata(fleet, class, index),
         connect_timeout: millis(connect_ms(service)),
         lb_policy: if sticky { LbPolicy::RingHash } else { LbPolicy::LeastRequest } as i32,
         lb_config: sticky.then_some(LbConfig::RingHashLbConfig(ring)),
@@ -116,15 +106,15 @@ pub(crate) fn cluster(
     }
 }
 
-fn class_metadata(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> Option<Metadata> {
+fn class_metadata(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> Option<Metadata> {
     let name = (metadata::CLASS, text(fleet.class_name(class)));
     let permitted = (metadata::PERMITTED, permitted(fleet, class));
-    let forbidden = forbidden_regions(fleet, class, hosts);
+    let forbidden = forbidden_regions(fleet, class, index);
     let mut fields = vec![name, permitted];
     if !forbidden.is_empty() {
         fields.push((metadata::FORBIDDEN, list(forbidden)));
     }
-    let tls_endpoints = tls_endpoints(fleet, class);
+    let tls_endpoints = tls_endpoints(fleet, class, index);
     if !tls_endpoints.is_empty() {
         fields.push((metadata::TLS_ENDPOINTS, list(tls_endpoints)));
     }
@@ -132,28 +122,24 @@ fn class_metadata(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> Opti
 }
 
 /// `host:port` of each listed endpoint that `class` may use, if its service uses TLS to them.
-fn tls_endpoints(fleet: &Fleet, class: ClassIx) -> Vec<String> {
+fn tls_endpoints(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> Vec<String> {
     let service = fleet.classes[class.at()].service;
     if !fleet.services[service.at()].uses_upstream_tls() {
         return Vec::new();
     }
-    let listed = fleet.endpoints.iter().filter(|endpoint| endpoint.service == service && !endpoint.is_discovered());
+    let all = index.endpoints(service).iter().map(|endpoint| &fleet.endpoints[endpoint.at()]);
+    let listed = all.filter(|endpoint| !endpoint.is_discovered());
     let permitted = listed.filter(|endpoint| fleet.permits(class, endpoint.region));
     permitted.map(|endpoint| format!("{}:{}", endpoint.host.to_ascii_lowercase(), endpoint.port)).collect()
 }
 
 /// The regions that have endpoints of the class's service, but that the class does not permit.
-pub(crate) fn forbidden_regions(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> Vec<String> {
-    let regions = regions_of(fleet.classes[class.at()].service, hosts).map(|(region, _)| region);
+pub(crate) fn forbidden_regions(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> Vec<String> {
+    let regions = index.regions(fleet.classes[class.at()].service).map(|(region, _)| region);
     regions
         .filter(|region| !fleet.permits(class, *region))
         .map(|region| names::locality_region(fleet, region))
         .collect()
-}
-
-/// The regions of a service, each with its number of endpoints.
-fn regions_of(service: ServiceIx, hosts: &EndpointCounts) -> impl Iterator<Item = (RegionIx, u64)> {
-    hosts.range((service, RegionIx(0))..=(service, RegionIx(u16::MAX))).map(|((_, region), count)| (*region, *count))
 }
 
 pub(crate) fn protocol_options(service: &Service) -> HashMap<String, Any> {
@@ -209,12 +195,12 @@ fn balancing() -> CommonLbConfig {
 /// is enough to retry everything a dead provider fails, but too little to double a load that fails everywhere.
 ///
 /// Routes without a timeout use the high priority, which has its own limits, so open streams cannot crowd out requests.
-fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBreakers {
+fn breakers(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> CircuitBreakers {
     let spec = &fleet.classes[class.at()];
     let service = &fleet.services[spec.service.at()];
     let mut cluster_rps = 0_u64;
     let mut host_rps = 0_u64;
-    for (region, count) in regions_of(spec.service, hosts).filter(|(region, _)| fleet.permits(class, *region)) {
+    for (region, count) in index.regions(spec.service).filter(|(region, _)| fleet.permits(class, *region)) {
         let rps = fleet.regions[region.at()].capacity.0 / 1000;
         cluster_rps = cluster_rps.saturating_add(rps);
         host_rps = host_rps.max(rps.div_ceil(count.max(1)));
@@ -244,7 +230,7 @@ fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBre
     let mut all = vec![thresholds(RoutingPriority::Default, default)];
     let host_connections_min = requests.unwrap_or(0).max(HOST_CONNECTIONS_MIN);
     let mut host_connections = host_rps.saturating_mul(SECONDS_PER_REQUEST).max(host_connections_min);
-    if receives_streams(fleet, service) {
+    if index.receives_streams(service) {
         all.push(thresholds(RoutingPriority::High, streams));
         // Envoy counts a host's connections across both priorities, and one host may hold every stream.
         host_connections = host_connections.saturating_add(streams);
@@ -252,17 +238,6 @@ fn breakers(fleet: &Fleet, class: ClassIx, hosts: &EndpointCounts) -> CircuitBre
     // Connections are the only limit that Envoy keeps per host.
     let per_host = Thresholds { max_connections: limit(host_connections), ..Thresholds::default() };
     CircuitBreakers { thresholds: all, per_host_thresholds: vec![per_host] }
-}
-
-/// Whether a route without a timeout leads to `service`, from itself or from another service.
-fn receives_streams(fleet: &Fleet, service: &Service) -> bool {
-    fleet.services.iter().any(|source| {
-        let mut streams = source.routes.iter().filter(|route| route.timeout.0 == 0);
-        streams.any(|route| {
-            let destination = route.options.backend.as_ref().unwrap_or(&source.name);
-            *destination == service.name
-        })
-    })
 }
 
 /// Ejects a host after consecutive failures of any kind, by default three. Envoy can count connection errors

@@ -7,7 +7,8 @@
 use crate::endpoints::{self, EndpointsByRegion};
 use crate::frontends::Profile;
 use crate::health::PublicEdge;
-use crate::{FleetResources, ResolvedHosts, RouteOutcome, TranslateError, names, routes, serving, tls};
+use crate::index::FleetIndex;
+use crate::{FleetResources, ResolvedHosts, RouteOutcome, TranslateError, routes, serving, tls};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
@@ -21,7 +22,7 @@ pub struct EncodedGroup {
     pub group: GroupIx,
     /// What follows the group's name in the name of the variant. Empty for edges.
     pub suffix: String,
-    /// Resources of all types, unordered.
+    /// Resources of all types. Their order stays the same while their names do.
     pub resources: Vec<Arc<Resource>>,
 }
 
@@ -55,7 +56,9 @@ struct ResourceCache {
     permitted: Vec<Permitted>,
     /// In the order of [`Profile::all`].
     profiles: Vec<ProfileCache>,
-    assignments: BTreeMap<(ClassIx, GroupIx), CachedAssignment>,
+    index: FleetIndex,
+    /// By class, then by group.
+    assignments: Vec<Vec<Option<CachedAssignment>>>,
     excluded: BTreeSet<EndpointIx>,
     resolved: ResolvedHosts,
     discovered: Discovered,
@@ -71,7 +74,7 @@ struct ProfileCache {
 }
 
 /// An encoded assignment, which is valid while the plan has the same split.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct CachedAssignment {
     split: ClassSplit,
     resource: Arc<Resource>,
@@ -114,10 +117,11 @@ impl Encoder {
     }
 
     fn new_cache(&mut self, fleet: &Fleet) -> Result<ResourceCache, EncodeError> {
+        let index = FleetIndex::of(fleet);
         let mut profiles = Vec::new();
         for profile in Profile::all(fleet) {
             let FleetResources { listeners, clusters, application, secrets } =
-                FleetResources::of(fleet, profile, &profile.frontends(fleet))?;
+                FleetResources::of(fleet, &index, profile, &profile.frontends(fleet))?;
             let mut common = Vec::new();
             for listener in &listeners {
                 common.push(encode(&listener.name, listener)?);
@@ -145,7 +149,8 @@ impl Encoder {
             cell: fleet.local_cell.clone(),
             permitted: fleet.classes.iter().map(|class| class.permitted.clone()).collect(),
             profiles,
-            assignments: BTreeMap::new(),
+            index,
+            assignments: vec![vec![None; fleet.groups.len()]; fleet.classes.len()],
             excluded: BTreeSet::new(),
             resolved: ResolvedHosts::new(),
             discovered: Discovered::new(),
@@ -165,34 +170,31 @@ impl Encoder {
             groups.iter().map(|g| classes.iter().map(|class| serving(fleet, plan, *class, *g)).collect()).collect();
         cache.evict_changed_endpoints(fleet, plan, resolved);
         cache.evict_changed_pools(fleet, &self.discovered);
-        let mut routed_splits: BTreeMap<(ClassIx, GroupIx), &ClassSplit> = BTreeMap::new();
-        for group in &groups {
-            let routed = classes.iter().filter(|class| outcomes[group.at()][class.at()] == RouteOutcome::Routed);
-            routed_splits.extend(routed.filter_map(|class| Some(((*class, *group), plan.split(*class, *group)?))));
-        }
-        self.encode_assignments(cache, fleet, plan, resolved, &routed_splits)?;
+        let stale = cache.evict_changed_splits(fleet, plan, &outcomes);
+        self.encode_assignments(cache, fleet, plan, resolved, &stale)?;
         let mut all = Vec::new();
         for (profile, cached) in Profile::all(fleet).into_iter().zip(&mut cache.profiles) {
             for (&group, outcomes) in groups.iter().zip(&outcomes) {
-                let cached_routes = &mut cached.routes[group.at()];
                 let profile_outcomes: Vec<RouteOutcome> =
                     cached.clusters.keys().map(|class| outcomes[class.at()]).collect();
                 let edge = PublicEdge::of(fleet, plan, group, profile);
+                let cached_routes = &cached.routes[group.at()];
                 if cached_routes.outcomes != profile_outcomes || cached_routes.edge != edge {
                     let routes = routes::all(fleet, plan, group, profile, &profile.frontends(fleet));
                     self.encoded += routes.len();
-                    cached_routes.resources = routes.iter().map(|r| encode(&r.name, r)).collect::<Result<_, _>>()?;
-                    cached_routes.outcomes = profile_outcomes;
-                    cached_routes.edge = edge;
+                    let encoded = routes.iter().map(|r| encode(&r.name, r)).collect::<Result<Vec<_>, _>>()?;
+                    let equal = cached.routes.iter().find(|other| other.resources == encoded);
+                    let resources = equal.map(|other| other.resources.clone()).unwrap_or(encoded);
+                    cached.routes[group.at()] = CachedRoutes { outcomes: profile_outcomes, edge, resources };
                 }
                 let mut resources: Vec<Arc<Resource>> =
-                    cached_routes.resources.iter().chain(&cached.common).map(Arc::clone).collect();
+                    cached.routes[group.at()].resources.iter().chain(&cached.common).map(Arc::clone).collect();
                 for (class, cluster) in &cached.clusters {
                     if outcomes[class.at()] != RouteOutcome::Routed {
                         continue;
                     }
                     resources.push(Arc::clone(cluster));
-                    if let Some(assignment) = cache.assignments.get(&(*class, group)) {
+                    if let Some(assignment) = &cache.assignments[class.at()][group.at()] {
                         resources.push(Arc::clone(&assignment.resource));
                     }
                 }
@@ -208,39 +210,65 @@ impl Encoder {
         fleet: &Fleet,
         plan: &Plan,
         resolved: &ResolvedHosts,
-        wanted: &BTreeMap<(ClassIx, GroupIx), &ClassSplit>,
+        stale: &SplitsByService<'_>,
     ) -> Result<(), EncodeError> {
-        cache.assignments.retain(|key, cached| wanted.get(key).is_some_and(|split| **split == cached.split));
-        let missing = || wanted.iter().filter(|(key, _)| !cache.assignments.contains_key(key));
-        let services: BTreeSet<ServiceIx> = missing().map(|((c, _), _)| fleet.classes[c.at()].service).collect();
-        if services.is_empty() {
+        if stale.is_empty() {
             return Ok(());
         }
-        let by_region =
-            EndpointsByRegion::of(fleet, plan, resolved, &self.discovered, |service| services.contains(&service))?;
-        let missing: Vec<_> = missing().map(|(key, split)| (*key, *split)).collect();
-        for ((class, group), split) in missing {
-            // An assignment does not name its group, so groups can share it.
-            let of_class = cache.assignments.range((class, GroupIx(0))..=(class, GroupIx(u16::MAX)));
-            let shared = of_class.map(|(_, cached)| cached).find(|cached| same_assignment(&cached.split, split));
-            let resource = match shared {
-                Some(cached) => Arc::clone(&cached.resource),
-                None => {
-                    self.encoded += 1;
-                    encode(&names::cluster(fleet, class), &endpoints::assignment(fleet, split, &by_region))?
-                }
-            };
-            cache.assignments.insert((class, group), CachedAssignment { split: split.clone(), resource });
+        let mut by_region = EndpointsByRegion::of_pools(fleet, plan, &self.discovered);
+        for (service, splits) in stale {
+            by_region.set_listed(fleet, resolved, cache.index.endpoints(*service))?;
+            for &split in splits {
+                // An assignment does not name its group, so groups can share it.
+                let by_group = &mut cache.assignments[split.class.at()];
+                let shared = by_group.iter().flatten().find(|cached| same_assignment(&cached.split, split));
+                let resource = match shared {
+                    Some(cached) => Arc::clone(&cached.resource),
+                    None => {
+                        self.encoded += 1;
+                        let assignment = endpoints::assignment(fleet, split, &by_region);
+                        encode(&assignment.cluster_name, &assignment)?
+                    }
+                };
+                by_group[split.group.at()] = Some(CachedAssignment { split: split.clone(), resource });
+            }
         }
         Ok(())
     }
 }
+
+type SplitsByService<'a> = BTreeMap<ServiceIx, Vec<&'a ClassSplit>>;
 
 impl ResourceCache {
     fn is_for(&self, fleet: &Fleet) -> bool {
         self.fleet == fleet.revision
             && self.cell == fleet.local_cell
             && self.permitted.iter().eq(fleet.classes.iter().map(|class| &class.permitted))
+    }
+
+    /// Evicts the assignments whose split changed or is no longer routed. Returns the routed splits that have none.
+    /// `outcomes` is by group, then by class.
+    fn evict_changed_splits<'a>(
+        &mut self,
+        fleet: &Fleet,
+        plan: &'a Plan,
+        outcomes: &[Vec<RouteOutcome>],
+    ) -> SplitsByService<'a> {
+        let mut stale = SplitsByService::new();
+        for (class, by_group) in self.assignments.iter_mut().enumerate() {
+            for (group, cached) in by_group.iter_mut().enumerate() {
+                let is_routed = outcomes[group][class] == RouteOutcome::Routed;
+                let split = if is_routed { plan.split(ClassIx::from(class), GroupIx::from(group)) } else { None };
+                if cached.as_ref().map(|cached| &cached.split) == split {
+                    continue;
+                }
+                *cached = None;
+                if let Some(split) = split {
+                    stale.entry(fleet.classes[class].service).or_default().push(split);
+                }
+            }
+        }
+        stale
     }
 
     /// Evicts the assignments of classes whose pools' addresses changed.
@@ -250,7 +278,9 @@ impl ResourceCache {
             discovered.get(&key) != self.discovered.get(&key)
         });
         let classes: BTreeSet<ClassIx> = changed.flat_map(|pool| &fleet.placement_of(pool).classes).copied().collect();
-        self.assignments.retain(|(class, _), _| !classes.contains(class));
+        for class in classes {
+            self.assignments[class.at()].fill(None);
+        }
         self.discovered.clone_from(discovered);
     }
 
@@ -266,7 +296,11 @@ impl ResourceCache {
             self.resolved.clone_from(resolved);
         }
         self.excluded = excluded;
-        self.assignments.retain(|(class, _), _| !services.contains(&fleet.classes[class.at()].service));
+        for (class, by_group) in fleet.classes.iter().zip(&mut self.assignments) {
+            if services.contains(&class.service) {
+                by_group.fill(None);
+            }
+        }
     }
 }
 

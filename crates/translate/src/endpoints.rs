@@ -45,7 +45,7 @@ struct Pool {
     is_gateway: bool,
 }
 
-/// Endpoints that may be listed, by service and region: built once, used by every group.
+/// Endpoints that may be listed, by service and region. Every class and group uses the same.
 pub(crate) struct EndpointsByRegion {
     by_region: BTreeMap<(ServiceIx, RegionIx), Vec<LbEndpoint>>,
     pools: BTreeMap<(ClassIx, RegionIx), Vec<Pool>>,
@@ -54,6 +54,7 @@ pub(crate) struct EndpointsByRegion {
     /// By region: the metadata of its locality.
     localities: Vec<Option<Metadata>>,
     has_access_log: bool,
+    excluded: BTreeSet<EndpointIx>,
 }
 
 impl EndpointsByRegion {
@@ -65,6 +66,15 @@ impl EndpointsByRegion {
         discovered: &Discovered,
         wanted: impl Fn(ServiceIx) -> bool,
     ) -> Result<Self, TranslateError> {
+        let all = (0..fleet.endpoints.len()).map(EndpointIx::from);
+        let endpoints: Vec<EndpointIx> = all.filter(|at| wanted(fleet.endpoints[at.at()].service)).collect();
+        let mut collected = Self::of_pools(fleet, plan, discovered);
+        collected.set_listed(fleet, resolved, &endpoints)?;
+        Ok(collected)
+    }
+
+    /// Collects only the discovered pools. [`Self::set_listed`] adds the other endpoints.
+    pub(crate) fn of_pools(fleet: &Fleet, plan: &Plan, discovered: &Discovered) -> Self {
         let country = |region: &Region| (metadata::JURISDICTION, text(region.jurisdiction.to_string()));
         let location = |region: &Region| {
             let provider = text(fleet.providers[region.provider.at()].name.to_string());
@@ -76,16 +86,6 @@ impl EndpointsByRegion {
         };
         let locations: Vec<Option<Metadata>> = fleet.regions.iter().map(location).collect();
         let excluded: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
-        let mut by_region: BTreeMap<(ServiceIx, RegionIx), Vec<LbEndpoint>> = BTreeMap::new();
-        for (i, endpoint) in fleet.endpoints.iter().enumerate() {
-            if !wanted(endpoint.service) || endpoint.is_discovered() || excluded.contains(&EndpointIx::from(i)) {
-                continue;
-            }
-            let list = by_region.entry((endpoint.service, endpoint.region)).or_default();
-            for (address_text, hostname) in addresses(endpoint, resolved)? {
-                list.push(lb_endpoint(&address_text, endpoint.port, hostname, locations[endpoint.region.at()].clone()));
-            }
-        }
         let localities = fleet.regions.iter().map(|region| tidegate([country(region)])).collect();
         let mut pools: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (pool, _) in fleet.pools().filter(|(_, pool)| pool.endpoint.is_some_and(|e| !excluded.contains(&e))) {
@@ -101,7 +101,32 @@ impl EndpointsByRegion {
         }
         let listener_logs = fleet.services.iter().map(|service| &service.listener.settings.access_log);
         let has_access_log = listener_logs.chain(fleet.sidecars.iter().map(|s| &s.access_log)).any(Option::is_some);
-        Ok(Self { by_region, pools, metadata: locations, localities, has_access_log })
+        Self { by_region: BTreeMap::new(), pools, metadata: locations, localities, has_access_log, excluded }
+    }
+
+    /// Replaces the listed endpoints with those of `endpoints` that the plan does not exclude.
+    pub(crate) fn set_listed(
+        &mut self,
+        fleet: &Fleet,
+        resolved: &ResolvedHosts,
+        endpoints: &[EndpointIx],
+    ) -> Result<(), TranslateError> {
+        // An endpoint's metadata is several times the size of its address, and proxies parse it again whenever a weight
+        // changes. So in a large fleet, listed endpoints get it only for an access log, as pods do.
+        let needs_metadata = !fleet.probing.has_sweep() || self.has_access_log;
+        self.by_region.clear();
+        for at in endpoints {
+            let endpoint = &fleet.endpoints[at.at()];
+            if endpoint.is_discovered() || self.excluded.contains(at) {
+                continue;
+            }
+            let metadata = if needs_metadata { self.metadata[endpoint.region.at()].as_ref() } else { None };
+            let list = self.by_region.entry((endpoint.service, endpoint.region)).or_default();
+            for (address_text, hostname) in addresses(endpoint, resolved)? {
+                list.push(lb_endpoint(&address_text, endpoint.port, hostname, metadata.cloned()));
+            }
+        }
+        Ok(())
     }
 
     /// The listed and the discovered hosts of a class in a region.

@@ -20,6 +20,7 @@ mod frontends;
 mod health;
 pub mod hosts;
 mod inbound;
+mod index;
 mod listeners;
 mod matchers;
 pub mod names;
@@ -36,6 +37,7 @@ use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
 use envoy_types::pb::envoy::config::listener::v3::Listener;
 use envoy_types::pb::envoy::config::route::v3::RouteConfiguration;
 use frontends::{Frontend, Profile};
+use index::FleetIndex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tidegate_domain::{ClassIx, Discovered, Fleet, GroupIx, Plan, Serving};
@@ -97,7 +99,8 @@ pub fn translate_resolved(
     same_fleet(fleet, plan)?;
     let by_region = endpoints::EndpointsByRegion::of(fleet, plan, resolved, &Discovered::new(), |_| true)?;
     let frontends = Profile::Edge.frontends(fleet);
-    let FleetResources { listeners, clusters, .. } = FleetResources::of(fleet, Profile::Edge, &frontends)?;
+    let index = FleetIndex::of(fleet);
+    let FleetResources { listeners, clusters, .. } = FleetResources::of(fleet, &index, Profile::Edge, &frontends)?;
     let listeners: Vec<_> = listeners.into_iter().map(|listener| (listener.name.clone(), listener)).collect();
     let for_group = |group| {
         let mut group_clusters = Vec::new();
@@ -130,12 +133,16 @@ struct FleetResources {
 }
 
 impl FleetResources {
-    fn of(fleet: &Fleet, profile: Profile<'_>, frontends: &[Frontend<'_>]) -> Result<Self, TranslateError> {
+    fn of(
+        fleet: &Fleet,
+        index: &FleetIndex,
+        profile: Profile<'_>,
+        frontends: &[Frontend<'_>],
+    ) -> Result<Self, TranslateError> {
         let mut secrets = tls::SecretNames::new();
-        let hosts = clusters::endpoint_counts(fleet);
         let mut listeners = match profile {
             Profile::Grpc => frontends.iter().map(listeners::for_grpc).collect(),
-            Profile::Edge | Profile::Sidecar(_) => listeners::all(fleet, frontends, &mut secrets)?,
+            Profile::Edge | Profile::Sidecar(_) => listeners::all(fleet, index, frontends, &mut secrets)?,
         };
         let mut application = None;
         if let Profile::Sidecar(sidecar) = profile
@@ -148,7 +155,7 @@ impl FleetResources {
         let classes: BTreeSet<ClassIx> = frontends.iter().flat_map(|frontend| frontend.classes(fleet)).collect();
         let clusters = classes
             .into_iter()
-            .map(|class| (class, clusters::cluster(fleet, class, profile, &hosts, &mut secrets)))
+            .map(|class| (class, clusters::cluster(fleet, class, profile, index, &mut secrets)))
             .collect();
         Ok(Self { listeners, clusters, application, secrets })
     }

@@ -5,6 +5,7 @@
 //! them.
 
 use crate::frontends::Frontend;
+use crate::index::FleetIndex;
 use crate::routes::Refusal;
 use crate::tls::{self, SecretNames};
 use crate::values::{address, ads, any, ip, list, millis, tidegate, uint};
@@ -37,14 +38,14 @@ pub(crate) const HTTP_ALPN: &[&str] = &["h2", "http/1.1"];
 /// The listener of each frontend, and those of their redirect and health ports.
 pub(crate) fn all(
     fleet: &Fleet,
+    index: &FleetIndex,
     frontends: &[Frontend<'_>],
     used: &mut SecretNames,
 ) -> Result<Vec<Listener>, TranslateError> {
-    let hosts = clusters::endpoint_counts(fleet);
     let mut all = Vec::new();
     for frontend in frontends {
         let Frontend { name, address, port, settings, .. } = frontend;
-        let rules = frontend.classes(fleet).into_iter().filter_map(|class| residency_rule(fleet, class, &hosts));
+        let rules = frontend.classes(fleet).into_iter().filter_map(|class| residency_rule(fleet, class, index));
         let alpn = if settings.tcp { &[] } else { HTTP_ALPN };
         let base = FilterChain {
             metadata: tidegate([(metadata::RESIDENCY, list(rules))]),
@@ -110,10 +111,10 @@ pub(crate) fn for_grpc(frontend: &Frontend<'_>) -> Listener {
 }
 
 /// A text that changes whenever a region becomes forbidden for `class`, or `None` if it is permitted anywhere.
-fn residency_rule(fleet: &Fleet, class: ClassIx, hosts: &clusters::EndpointCounts) -> Option<String> {
+fn residency_rule(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> Option<String> {
     let Permitted::Only(countries) = &fleet.classes[class.at()].permitted else { return None };
     let countries: Vec<&str> = countries.iter().map(Jurisdiction::as_str).collect();
-    let forbidden = clusters::forbidden_regions(fleet, class, hosts);
+    let forbidden = clusters::forbidden_regions(fleet, class, index);
     Some(format!("{} in [{}], not in [{}]", fleet.class_name(class), countries.join(", "), forbidden.join(", ")))
 }
 

@@ -5,9 +5,10 @@
 use crate::addresses::without_misplaced;
 use crate::databases::{self, DatabaseRoute};
 use crate::{EncodeError, EncodedGroup, Encoder, ResolvedHosts};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use tidegate_domain::{Discovered, Fleet, Plan};
-use tidegate_xds::server::{Engine, PublishError, ResourceError, Snapshot, SnapshotBuilder, Variant};
+use tidegate_xds::server::{Engine, PublishError, ResourceError, ResourceSet, Snapshot, Variant};
 
 /// A canary plan for one edge.
 #[derive(Debug, Clone, Copy)]
@@ -47,6 +48,8 @@ pub struct Publisher {
     /// The variants for sidecars and gRPC clients that were ever published. One that the fleet no longer has is served
     /// empty. Ending its streams instead would leave them routing by rules that no longer hold.
     partial: BTreeSet<String>,
+    /// The content of each variant of the last snapshot.
+    sets: BTreeMap<Variant, ResourceSet>,
 }
 
 impl Publisher {
@@ -105,13 +108,14 @@ impl Publisher {
         resolved: &ResolvedHosts,
     ) -> Result<(), PlanPublishError> {
         let mut builder = Snapshot::builder();
+        let mut earlier = std::mem::take(&mut self.sets);
         let (usable, _) = without_misplaced(fleet, resolved);
         for group in self.all.encode(fleet, plan, &usable)? {
             let name = fleet.groups[group.group.at()].name.as_str();
             if !group.suffix.is_empty() {
                 self.partial.insert(format!("{name}{}", group.suffix));
             }
-            self.add_variant(&mut builder, name, fleet, group)?;
+            self.add_variant(&mut earlier, name, fleet, group)?;
         }
         if fleet.groups.is_empty() && fleet.local_cell.is_some() {
             // A cell without a client group has no edges, but must still reach each generation to confirm it. So it
@@ -127,29 +131,31 @@ impl Publisher {
             for own in groups.into_iter().filter(|g| fleet.groups[g.group.at()].name.as_str() == group) {
                 let with_suffix = |name: &str| Variant::new(&format!("{name}{}", own.suffix));
                 builder.override_node(edge, &with_suffix(group), &with_suffix(variant));
-                self.add_variant(&mut builder, variant, fleet, own)?;
+                self.add_variant(&mut earlier, variant, fleet, own)?;
             }
+        }
+        for (variant, set) in &self.sets {
+            builder.set(variant, set);
         }
         engine.publish(builder.build(), generation)?;
         Ok(())
     }
 
+    /// Updates the variant's set from the `earlier` snapshot, or makes a new one.
     fn add_variant(
-        &self,
-        builder: &mut SnapshotBuilder,
+        &mut self,
+        earlier: &mut BTreeMap<Variant, ResourceSet>,
         variant: &str,
         fleet: &Fleet,
         group: EncodedGroup,
     ) -> Result<(), ResourceError> {
         let variant = Variant::new(&format!("{variant}{}", group.suffix));
-        builder.variant(&variant);
-        for resource in group.resources {
-            builder.insert_shared(&variant, resource);
-        }
         let database_routes = if group.suffix.is_empty() { &self.routes[..] } else { &[] };
-        for resource in databases::resources(database_routes, fleet, group.group)? {
-            builder.insert(&variant, resource);
-        }
+        let mut resources = group.resources;
+        resources.extend(databases::resources(database_routes, fleet, group.group)?.into_iter().map(Arc::new));
+        let mut set = earlier.remove(&variant).unwrap_or_default();
+        set.update(resources);
+        self.sets.insert(variant, set);
         Ok(())
     }
 }

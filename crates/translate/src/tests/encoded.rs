@@ -2,14 +2,15 @@
 
 use super::any_plan;
 use super::fixture::{AWS_DE, AZURE_NL, EDGE_DE, EDGE_US, EU, OPEN, fleet, plan, routed};
-use crate::{EncodedGroup, Encoder, GroupResources, ResolvedHosts, translate_resolved};
+use crate::{EncodedGroup, Encoder, GroupResources, Publisher, ResolvedHosts, translate_resolved};
 use proptest::prelude::*;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidegate_domain::{
     Cell, Class, ClassIx, Deny, Endpoint, EndpointIx, Fleet, GroupIx, Name, Plan, RegionIx, Service, ServiceIx,
 };
-use tidegate_xds::server::Resource;
+use tidegate_xds::TypeUrl;
+use tidegate_xds::server::{AdmitAll, Engine, EngineConfig, Resource, Variant};
 
 /// The type, name and version of every resource, per group.
 type ResourceKeys = Vec<Vec<(String, String, String)>>;
@@ -53,6 +54,54 @@ proptest! {
             prop_assert_eq!(resource_keys(&got), uncached_keys(&fleet, plan, &none));
             encoder.encode(&fleet, plan, &none).expect("encodes");
             prop_assert_eq!(encoder.encoded(), 0, "an unchanged plan encodes nothing");
+        }
+    }
+
+    #[test]
+    fn incremental_snapshots_equal_full_translation(plans in prop::collection::vec(any_plan(), 1..5)) {
+        let (fleet, none) = (fleet(), ResolvedHosts::new());
+        let engine = Engine::new(EngineConfig::new("test", Arc::new(AdmitAll(Variant::new("unused")))));
+        let mut publisher = Publisher::default();
+        for plan in &plans {
+            publisher.publish(&engine, &fleet, plan, 1, None, &none).expect("publishes");
+            prop_assert_eq!(published_keys(&engine, &fleet), uncached_keys(&fleet, plan, &none));
+        }
+    }
+}
+
+fn published_keys(engine: &Engine, fleet: &Fleet) -> ResourceKeys {
+    let published = engine.published().expect("a snapshot");
+    let mut keys = Vec::new();
+    for group in &fleet.groups {
+        let variant = Variant::new(group.name.as_str());
+        let resources = TypeUrl::ALL.into_iter().flat_map(|type_url| published.snapshot.resources(&variant, type_url));
+        keys.push(sorted_keys(resources.map(Arc::as_ref)));
+    }
+    keys
+}
+
+#[test]
+fn excluded_endpoint_encodes_only_its_service() {
+    let ((fleet, mut plan), none) = (large(5), ResolvedHosts::new());
+    let mut encoder = Encoder::default();
+    encoder.encode(&fleet, &plan, &none).expect("encodes");
+    plan.excluded_endpoints = vec![EndpointIx::from(fleet.endpoints.len() / 2)];
+    let got = encoder.encode(&fleet, &plan, &none).expect("encodes");
+    assert_eq!(encoder.encoded(), 1);
+    assert_eq!(resource_keys(&got), uncached_keys(&fleet, &plan, &none));
+}
+
+#[test]
+fn large_fleet_marks_localities_instead_of_endpoints() {
+    let mut fleet = fleet();
+    for (sample, endpoints_are_marked) in [(Vec::new(), true), (vec![EndpointIx(0)], false)] {
+        fleet.probing.sample = sample;
+        let group = super::translate_group(&fleet, &plan(&fleet), EDGE_DE);
+        let (_, assignment) = &group.endpoints[0];
+        assert!(!assignment.endpoints.is_empty());
+        for locality in &assignment.endpoints {
+            assert!(super::field(locality.metadata.as_ref(), "jurisdiction").is_some());
+            assert!(locality.lb_endpoints.iter().all(|host| host.metadata.is_some() == endpoints_are_marked));
         }
     }
 }

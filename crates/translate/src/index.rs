@@ -1,0 +1,46 @@
+//! Lookups by service, built once for each fleet, so that translating one class never visits the whole fleet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_domain::{EndpointIx, Fleet, Name, RegionIx, Service, ServiceIx};
+
+#[derive(Debug)]
+pub(crate) struct FleetIndex {
+    /// By service, ascending.
+    endpoints: Vec<Vec<EndpointIx>>,
+    /// By service: how many endpoints it has in each region.
+    counts: Vec<BTreeMap<RegionIx, u64>>,
+    /// The services that a route without a timeout leads to.
+    stream_receivers: BTreeSet<Name>,
+}
+
+impl FleetIndex {
+    pub(crate) fn of(fleet: &Fleet) -> Self {
+        let mut endpoints: Vec<Vec<EndpointIx>> = vec![Vec::new(); fleet.services.len()];
+        let mut counts: Vec<BTreeMap<RegionIx, u64>> = vec![BTreeMap::new(); fleet.services.len()];
+        for (at, endpoint) in fleet.endpoints.iter().enumerate() {
+            endpoints[endpoint.service.at()].push(EndpointIx::from(at));
+            *counts[endpoint.service.at()].entry(endpoint.region).or_default() += 1;
+        }
+        let mut stream_receivers = BTreeSet::new();
+        for source in &fleet.services {
+            for route in source.routes.iter().filter(|route| route.timeout.0 == 0) {
+                stream_receivers.insert(route.options.backend.as_ref().unwrap_or(&source.name).clone());
+            }
+        }
+        Self { endpoints, counts, stream_receivers }
+    }
+
+    pub(crate) fn endpoints(&self, service: ServiceIx) -> &[EndpointIx] {
+        &self.endpoints[service.at()]
+    }
+
+    /// The regions of a service, each with its number of endpoints.
+    pub(crate) fn regions(&self, service: ServiceIx) -> impl Iterator<Item = (RegionIx, u64)> {
+        self.counts[service.at()].iter().map(|(region, count)| (*region, *count))
+    }
+
+    /// Whether a route without a timeout leads to `service`, from itself or from another service.
+    pub(crate) fn receives_streams(&self, service: &Service) -> bool {
+        self.stream_receivers.contains(&service.name)
+    }
+}
