@@ -35,6 +35,7 @@ mod tcp;
 #[cfg(test)]
 mod tests;
 mod transport;
+mod upkeep;
 mod upstream;
 
 pub use cli::Args;
@@ -57,6 +58,7 @@ use tidegate_xds::client::{AdsClient, Connect, LoadReporter};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use upkeep::Upkeep;
 
 pub struct Edge {
     shared: Arc<Shared>,
@@ -249,6 +251,7 @@ fn reject_saved_state(directory: &Path, why: &str) {
 /// Periodically readmits hosts whose ejection has expired, closes idle connections, and detects stalls of this process.
 async fn tick(shared: Arc<Shared>) {
     let mut ticks = ads::ticks(Duration::from_millis(TICK_MS));
+    let mut upkeep = Upkeep::default();
     loop {
         ticks.tick().await;
         let now_ms = shared.now_ms();
@@ -256,15 +259,6 @@ async fn tick(shared: Arc<Shared>) {
             shared.metrics.stalls.inc();
             tracing::warn!("this process stalled; failures during the stall are not counted against any host");
         }
-        let table = shared.table.load_full();
-        table.clusters.values().for_each(|slot| slot.load().tick(now_ms));
-        for slot in table.clusters.values() {
-            let cluster = slot.load_full();
-            cluster.refresh_if_stale();
-            for locality in &cluster.localities {
-                locality.meters.set_ejected(locality.hosts.iter().filter(|h| h.is_ejected()).count());
-            }
-        }
-        shared.health.sweep();
+        upkeep.tick(&shared, now_ms);
     }
 }

@@ -20,6 +20,10 @@ const MAGIC: &[u8] = b"tidegate-edge-state/1\n";
 const FILE: &str = "last-known-good";
 /// Length of a SHA-256 in hex.
 const HASH_LENGTH: usize = 64;
+/// The writer pauses for a millisecond for every so many bytes of resources that it wrote. A large update arrives in
+/// several responses, and writing the whole state after each would take processor time from applying the next.
+const BYTES_PER_PAUSE_MS: usize = 4_096;
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// One resource as it was sent.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -130,7 +134,8 @@ struct PendingWrite {
     closed: bool,
 }
 
-/// Writes states on a dedicated thread. If they arrive faster than the disk can write, only the newest is written.
+/// Writes states on a dedicated thread. Of those that arrive during a write or the pause after it, only the newest is
+/// written.
 #[derive(Debug)]
 pub(crate) struct StateWriter {
     pending: Arc<(Mutex<PendingWrite>, Condvar)>,
@@ -151,6 +156,7 @@ impl StateWriter {
                         tracing::error!(%error, directory = %directory.display(), "failed to write the state to disk");
                     }
                 }
+                pause(&for_thread, pause_after(&state));
             }
         };
         let thread = std::thread::Builder::new().name("state-writer".into()).spawn(work)?;
@@ -174,6 +180,18 @@ impl Drop for StateWriter {
             let _ = thread.join();
         }
     }
+}
+
+fn pause_after(state: &SavedState) -> Duration {
+    let bytes: usize = state.resources.iter().map(|resource| resource.value.len()).sum();
+    Duration::from_millis((bytes / BYTES_PER_PAUSE_MS) as u64).min(PAUSE_MAX)
+}
+
+/// Waits for `duration`, or until the writer is closed.
+fn pause(pending: &(Mutex<PendingWrite>, Condvar), duration: Duration) {
+    let (pending, condvar) = pending;
+    let pending = pending.lock().unwrap_or_else(PoisonError::into_inner);
+    drop(condvar.wait_timeout_while(pending, duration, |pending| !pending.closed));
 }
 
 /// Waits for the next state to write. Returns `None` once the writer is closed and nothing is pending.
@@ -235,6 +253,15 @@ mod tests {
         let aside = set_aside(directory.path()).unwrap();
         assert!(aside.exists());
         assert!(load(directory.path(), "edge-us").unwrap().is_none());
+    }
+
+    #[test]
+    fn pause_grows_with_the_state_up_to_a_limit() {
+        assert_eq!(pause_after(&state()), Duration::ZERO);
+        let mebibyte = SavedResource { value: vec![0_u8; 1 << 20].into(), ..SavedResource::default() };
+        let of_size = |count: usize| SavedState { resources: vec![mebibyte.clone(); count], ..state() };
+        assert_eq!(pause_after(&of_size(4)), Duration::from_millis(1_024));
+        assert_eq!(pause_after(&of_size(64)), PAUSE_MAX);
     }
 
     #[test]

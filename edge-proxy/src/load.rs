@@ -2,17 +2,20 @@
 //!
 //! A locality's counters last while anything references them. One that has left the routing table is still reported
 //! until its last request ends, which is what a drain waits for.
+//!
+//! Only localities and endpoints with traffic are listed. The reporter forgets the others, so their totals start from
+//! zero when they are listed again.
 
 use crate::shared::Shared;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_proto::load::RESPONSE_MS;
 use tidegate_xds::client::{ClusterTotals, EndpointTotals, LoadSource, LocalityTotals, MetricTotals};
 
 /// Maximum localities tracked. Any beyond this are served but not reported.
-const LOCALITIES_MAX: usize = 20_000;
+const LOCALITIES_MAX: usize = 500_000;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct LocalityKey {
@@ -46,21 +49,42 @@ impl RequestCounts {
         self.timed.fetch_add(1, Ordering::Release);
     }
 
-    /// Reads the count first, so every counted request has its time in the sum.
-    fn latency(&self) -> MetricTotals {
-        let finished = self.timed.load(Ordering::Acquire);
-        MetricTotals { name: RESPONSE_MS, finished, total: self.took_ms.load(Ordering::Relaxed) }
+    fn read(&self) -> Reading {
+        // Read the count first, so every counted request has its time in the sum.
+        let timed = self.timed.load(Ordering::Acquire);
+        Reading {
+            issued: self.issued.load(Ordering::Relaxed),
+            successful: self.successful.load(Ordering::Relaxed),
+            errors: self.errors.load(Ordering::Relaxed),
+            timed,
+            took_ms: self.took_ms.load(Ordering::Relaxed),
+        }
+    }
+}
+
+/// The values of [`RequestCounts`] at one time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Reading {
+    issued: u64,
+    successful: u64,
+    errors: u64,
+    timed: u64,
+    took_ms: u64,
+}
+
+impl Reading {
+    fn since(self, earlier: Self) -> Self {
+        Self {
+            issued: self.issued.saturating_sub(earlier.issued),
+            successful: self.successful.saturating_sub(earlier.successful),
+            errors: self.errors.saturating_sub(earlier.errors),
+            timed: self.timed.saturating_sub(earlier.timed),
+            took_ms: self.took_ms.saturating_sub(earlier.took_ms),
+        }
     }
 
-    fn totals(&self, address: SocketAddr) -> EndpointTotals {
-        let Self { issued, successful, errors, .. } = self;
-        EndpointTotals {
-            address,
-            issued: issued.load(Ordering::Relaxed),
-            successful: successful.load(Ordering::Relaxed),
-            errors: errors.load(Ordering::Relaxed),
-            metrics: vec![self.latency()],
-        }
+    fn metrics(self) -> Vec<MetricTotals> {
+        vec![MetricTotals { name: RESPONSE_MS, finished: self.timed, total: self.took_ms }]
     }
 }
 
@@ -70,13 +94,16 @@ pub(crate) struct LocalityCounters {
     all: RequestCounts,
     ended: AtomicU64,
     hosts: Mutex<BTreeMap<SocketAddr, Entry<RequestCounts>>>,
+    /// Hosts were added since the last report, and may have replaced others.
+    has_new_hosts: AtomicBool,
 }
 
 impl LocalityCounters {
     /// An endpoint's counters. The same instance is returned while it is referenced.
     pub(crate) fn host(&self, address: SocketAddr) -> Arc<RequestCounts> {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
-        hosts.entry(address).or_default().acquire()
+        self.has_new_hosts.store(true, Ordering::Relaxed);
+        Arc::clone(&hosts.entry(address).or_default().load)
     }
 
     pub(crate) fn begin(&self, host: &RequestCounts) {
@@ -97,74 +124,119 @@ impl LocalityCounters {
         self.all.answered(took_ms);
     }
 
-    fn totals(&self, region: &str, zone: &str) -> LocalityTotals {
-        // Read `ended` first, so a concurrent request counts as in flight and the difference is never negative.
-        let ended = self.ended.load(Ordering::Acquire);
-        let issued = self.all.issued.load(Ordering::Relaxed);
-        let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
-        hosts.retain(|_, entry| !entry.is_final);
-        LocalityTotals {
-            region: region.to_owned(),
-            zone: zone.to_owned(),
-            issued,
-            successful: self.all.successful.load(Ordering::Relaxed),
-            errors: self.all.errors.load(Ordering::Relaxed),
-            in_progress: issued.saturating_sub(ended),
-            metrics: vec![self.all.latency()],
-            endpoints: hosts.iter_mut().map(|(address, entry)| entry.read().totals(*address)).collect(),
+    /// The totals of the endpoints that had traffic since the last call. Forgets the others if they are unused.
+    fn endpoint_totals(&self) -> Vec<EndpointTotals> {
+        let mut endpoints = Vec::new();
+        self.hosts.lock().unwrap_or_else(PoisonError::into_inner).retain(|address, entry| {
+            let is_referenced = entry.is_referenced();
+            let reading = entry.load.read();
+            let is_listed = reading != entry.last;
+            let Some(totals) = entry.advance(reading, is_listed) else { return is_referenced };
+            let Reading { issued, successful, errors, .. } = totals;
+            endpoints.push(EndpointTotals { address: *address, issued, successful, errors, metrics: totals.metrics() });
+            true
+        });
+        endpoints
+    }
+
+    /// Keeps the endpoints of an idle locality from piling up while they are being replaced.
+    fn forget_replaced_hosts(&self) {
+        if self.has_new_hosts.load(Ordering::Relaxed) {
+            let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
+            self.has_new_hosts.store(false, Ordering::Relaxed);
+            hosts.retain(|_, entry| entry.is_referenced());
         }
     }
 }
 
-/// Counters that are kept while referenced, and reported once more afterwards.
+/// Counters, and how much of them has been reported.
 #[derive(Debug, Default)]
 struct Entry<T> {
     load: Arc<T>,
-    /// Unreferenced when the totals were last read, so those totals were final.
-    is_final: bool,
+    /// The reading for the latest report.
+    last: Reading,
+    /// The reading for the latest report that left these counters out. Totals count from there.
+    base: Reading,
+    /// The latest report found traffic. Only localities use this.
+    was_busy: bool,
 }
 
 impl<T> Entry<T> {
-    fn acquire(&mut self) -> Arc<T> {
-        self.is_final = false;
-        Arc::clone(&self.load)
+    /// Whether the routing table or a request holds the counters. If not, the next reading is final, because new
+    /// references are made only under the lock that the caller holds.
+    fn is_referenced(&self) -> bool {
+        Arc::strong_count(&self.load) > 1
     }
 
-    /// Returns the counters, and marks them as final if only this entry references them. No new reference can appear
-    /// meanwhile, because [`Self::acquire`] is called under the same lock.
-    fn read(&mut self) -> &T {
-        self.is_final = Arc::strong_count(&self.load) == 1;
-        &self.load
+    /// Records the reading for a report. Returns the totals if the report lists them.
+    fn advance(&mut self, reading: Reading, is_listed: bool) -> Option<Reading> {
+        self.last = reading;
+        if !is_listed {
+            self.base = reading;
+        }
+        is_listed.then(|| reading.since(self.base))
+    }
+}
+
+impl Entry<LocalityCounters> {
+    /// `None` if the locality is idle. It is listed once more after its traffic ends, to report that end.
+    fn totals(&mut self, key: &LocalityKey) -> Option<LocalityTotals> {
+        // Read `ended` first, so a concurrent request counts as in flight and the difference is never negative.
+        let ended = self.load.ended.load(Ordering::Acquire);
+        let reading = self.load.all.read();
+        let in_progress = reading.issued.saturating_sub(ended);
+        let is_busy = in_progress > 0 || reading != self.last;
+        let was_busy = std::mem::replace(&mut self.was_busy, is_busy);
+        let totals = self.advance(reading, is_busy || was_busy)?;
+        Some(LocalityTotals {
+            region: key.region.clone(),
+            zone: key.zone.clone(),
+            issued: totals.issued,
+            successful: totals.successful,
+            errors: totals.errors,
+            in_progress,
+            metrics: totals.metrics(),
+            endpoints: self.load.endpoint_totals(),
+        })
     }
 }
 
 /// Counters of all localities.
-#[derive(Debug, Default)]
-pub(crate) struct Loads(Mutex<BTreeMap<LocalityKey, Entry<LocalityCounters>>>);
+#[derive(Debug)]
+pub(crate) struct Loads {
+    localities: Mutex<BTreeMap<LocalityKey, Entry<LocalityCounters>>>,
+    localities_max: usize,
+}
+
+impl Default for Loads {
+    fn default() -> Self {
+        Self { localities: Mutex::default(), localities_max: LOCALITIES_MAX }
+    }
+}
 
 impl Loads {
     /// A locality's counters. The same instance is returned while it is referenced.
     pub(crate) fn locality(&self, cluster: &str, region: &str, zone: &str) -> Arc<LocalityCounters> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.localities.lock().unwrap_or_else(PoisonError::into_inner);
         let key = LocalityKey { cluster: cluster.to_owned(), region: region.to_owned(), zone: zone.to_owned() };
-        if let Some(entry) = all.get_mut(&key) {
-            return entry.acquire();
+        if all.len() >= self.localities_max && !all.contains_key(&key) {
+            return Arc::default();
         }
-        let load = Arc::new(LocalityCounters::default());
-        if all.len() < LOCALITIES_MAX {
-            all.insert(key, Entry { load: Arc::clone(&load), is_final: false });
-        }
-        load
+        Arc::clone(&all.entry(key).or_default().load)
     }
 
+    /// The totals of the localities with traffic, by cluster. Forgets the others if they are unused.
     fn totals(&self) -> BTreeMap<String, Vec<LocalityTotals>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, entry| !entry.is_final);
         let mut by_cluster: BTreeMap<String, Vec<LocalityTotals>> = BTreeMap::new();
-        for (LocalityKey { cluster, region, zone }, entry) in all.iter_mut() {
-            // The routing table and requests in flight hold the references.
-            by_cluster.entry(cluster.clone()).or_default().push(entry.read().totals(region, zone));
-        }
+        self.localities.lock().unwrap_or_else(PoisonError::into_inner).retain(|key, entry| {
+            let is_referenced = entry.is_referenced();
+            let Some(totals) = entry.totals(key) else {
+                entry.load.forget_replaced_hosts();
+                return is_referenced;
+            };
+            by_cluster.entry(key.cluster.clone()).or_default().push(totals);
+            true
+        });
         by_cluster
     }
 }
@@ -187,9 +259,12 @@ impl LoadSource for Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use envoy_types::pb::envoy::service::load_stats::v3::LoadStatsResponse;
+    use std::time::Duration;
+    use tidegate_xds::client::{LoadReportState, NodeIdentity};
 
     #[test]
-    fn unused_locality_is_reported_once_more_then_dropped() {
+    fn unused_locality_is_reported_until_it_is_idle_then_dropped() {
         let loads = Loads::default();
         let table = loads.locality("c", "aws/a", "1");
         let request = loads.locality("c", "aws/a", "1");
@@ -204,11 +279,13 @@ mod tests {
         request.end(&host, Some(false));
         drop(request);
         assert_eq!(read(), Some((2, 1, 1, 0)), "the final counts");
+        assert_eq!(read(), Some((2, 1, 1, 0)), "the same again, which the server gets as a row of zeros");
         assert_eq!(read(), None);
+        assert!(loads.localities.lock().unwrap().is_empty());
     }
 
     #[test]
-    fn unused_endpoint_is_reported_once_more_then_dropped() {
+    fn only_endpoints_with_traffic_are_listed() {
         let loads = Loads::default();
         let locality = loads.locality("c", "aws/a", "");
         let address = |n: u8| SocketAddr::from(([10, 0, 0, n], 80));
@@ -218,30 +295,67 @@ mod tests {
             locality.end(host, outcome);
         }
         locality.answered(&good, 30);
+        let _idle = locality.host(address(3));
         let read = || {
             let counts = |e: &EndpointTotals| (e.address, e.issued, e.successful, e.errors, e.metrics[0].total);
             loads.totals()["c"][0].endpoints.iter().map(counts).collect::<Vec<_>>()
         };
-        let all = [(address(1), 1, 1, 0, 30), (address(2), 3, 0, 2, 0)];
-        assert_eq!(read(), all);
-        assert_eq!(loads.totals()["c"][0].issued, 4);
         drop(bad);
-        assert_eq!((read(), read()), (all.to_vec(), all[..1].to_vec()), "the final counts, once");
-        drop(locality.host(address(1)));
-        assert_eq!(read(), all[..1], "the endpoint is still referenced");
+        assert_eq!(read(), [(address(1), 1, 1, 0, 30), (address(2), 3, 0, 2, 0)]);
+        locality.begin(&good);
+        assert_eq!(read(), [(address(1), 2, 1, 0, 30)]);
+        assert_eq!(locality.hosts.lock().unwrap().len(), 2, "the unused endpoint is forgotten");
+    }
+
+    #[test]
+    fn every_request_is_reported_once_across_idle_periods() {
+        let loads = Loads::default();
+        let locality = loads.locality("c", "aws/a", "");
+        let host = locality.host(SocketAddr::from(([10, 0, 0, 1], 80)));
+        let mut reporter = LoadReportState::new(NodeIdentity::default());
+        reporter.on_response(LoadStatsResponse {
+            send_all_clusters: true,
+            report_endpoint_granularity: true,
+            ..LoadStatsResponse::default()
+        });
+        for requests in [0, 2, 3, 0, 4, 0, 0, 9, 0, 0, 0, 1_u64] {
+            for _ in 0..requests {
+                locality.begin(&host);
+                locality.end(&host, Some(true));
+            }
+            let localities = loads.totals().remove("c").unwrap_or_default();
+            let cluster = ClusterTotals { cluster: "c".to_owned(), localities, dropped: 0 };
+            let report = reporter.report(vec![cluster], Duration::from_secs(1));
+            let rows: Vec<_> = report.cluster_stats.iter().flat_map(|stats| &stats.upstream_locality_stats).collect();
+            let endpoints = rows.iter().flat_map(|row| &row.upstream_endpoint_stats);
+            assert_eq!(rows.iter().map(|row| row.total_issued_requests).sum::<u64>(), requests);
+            assert_eq!(endpoints.map(|endpoint| endpoint.total_issued_requests).sum::<u64>(), requests);
+        }
+    }
+
+    #[test]
+    fn idle_locality_forgets_replaced_endpoints() {
+        let loads = Loads::default();
+        let locality = loads.locality("c", "aws/a", "");
+        drop(locality.host(SocketAddr::from(([10, 0, 0, 1], 80))));
+        let _current = locality.host(SocketAddr::from(([10, 0, 0, 2], 80)));
+        assert!(loads.totals().is_empty());
+        assert_eq!(locality.hosts.lock().unwrap().len(), 1);
     }
 
     #[test]
     fn reused_locality_keeps_counts_and_localities_are_bounded() {
-        let loads = Loads::default();
+        let loads = Loads { localities_max: 3, ..Loads::default() };
         let host = RequestCounts::default();
         loads.locality("c", "aws/a", "").begin(&host);
         assert_eq!(loads.totals()["c"].len(), 1);
         let again = loads.locality("c", "aws/a", "");
         again.end(&host, None);
-        assert_eq!((loads.totals()["c"][0].issued, loads.totals()["c"][0].in_progress), (1, 0));
-        let held: Vec<_> = (0..LOCALITIES_MAX + 5).map(|i| loads.locality("d", &i.to_string(), "")).collect();
-        assert_eq!(loads.totals()["d"].len(), LOCALITIES_MAX - 1);
-        held[LOCALITIES_MAX + 4].begin(&host);
+        let totals = loads.totals();
+        assert_eq!((totals["c"][0].issued, totals["c"][0].in_progress), (1, 0));
+        for region in ["1", "2", "3", "4"] {
+            loads.locality("d", region, "").begin(&host);
+        }
+        assert_eq!(loads.totals()["d"].len(), 2);
     }
 }

@@ -98,10 +98,11 @@ impl Pool {
         connections
     }
 
-    pub(crate) fn take_http1(&self, cluster: &Arc<ClusterSpec>) -> Option<Stream> {
+    pub(crate) fn take_http1(&self, cluster: &Arc<ClusterSpec>, now_ms: u64) -> Option<Stream> {
         loop {
-            let (mut stream, _) = self.lock(cluster).http1.pop_back()?;
-            if transport::is_quiet(&mut stream) {
+            let (mut stream, used_ms) = self.lock(cluster).http1.pop_back()?;
+            // In a large fleet, `Self::close_idle` runs seconds late, when the backend may already be closing.
+            if is_recent(cluster, used_ms, now_ms) && transport::is_quiet(&mut stream) {
                 return Some(stream);
             }
         }
@@ -133,15 +134,21 @@ impl Pool {
 
     /// Closes the connections that have been unused for the cluster's idle timeout.
     pub(crate) fn close_idle(&self, cluster: &Arc<ClusterSpec>, now_ms: u64) {
-        let Some(limit) = cluster.idle_timeout else { return };
-        let is_recent = |used_ms: u64| Duration::from_millis(now_ms.saturating_sub(used_ms)) < limit;
+        if cluster.idle_timeout.is_none() {
+            return;
+        }
         let mut connections = self.lock(cluster);
-        connections.http1.retain(|(_, used_ms)| is_recent(*used_ms));
+        connections.http1.retain(|(_, used_ms)| is_recent(cluster, *used_ms, now_ms));
         connections.http2.retain_mut(|(connection, used_ms)| {
             if connection.requests() > 0 {
                 *used_ms = now_ms;
             }
-            is_recent(*used_ms)
+            is_recent(cluster, *used_ms, now_ms)
         });
     }
+}
+
+/// Whether a connection that was last used at `used_ms` is within the cluster's idle timeout.
+fn is_recent(cluster: &ClusterSpec, used_ms: u64, now_ms: u64) -> bool {
+    cluster.idle_timeout.is_none_or(|limit| Duration::from_millis(now_ms.saturating_sub(used_ms)) < limit)
 }

@@ -10,7 +10,7 @@ use crate::model::RouteTable;
 use crate::relay::Relays;
 use arc_swap::ArcSwap;
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -51,6 +51,8 @@ pub(crate) struct Shared {
     pub(crate) access_logs: AccessLogs,
     pub(crate) stall: StallDetector,
     pub(crate) draining: AtomicBool,
+    /// Names of clusters.
+    with_ejections: Mutex<BTreeSet<String>>,
     origin: Mutex<StateOrigin>,
     janitor: Janitor,
     started: Instant,
@@ -66,6 +68,7 @@ impl Shared {
             relays: Relays::default(),
             stall: StallDetector::default(),
             draining: AtomicBool::new(false),
+            with_ejections: Mutex::default(),
             origin: Mutex::default(),
             janitor: Janitor::start(),
             started: Instant::now(),
@@ -93,12 +96,22 @@ impl Shared {
 
     /// Recomputes the shares of every cluster that contains a newly ejected endpoint.
     pub(crate) fn on_ejected(&self, address: SocketAddr) {
-        for slot in self.table.load().clusters.values() {
-            let cluster = slot.load();
-            if cluster.has(address) {
+        for name in self.health.clusters_of(address) {
+            if let Some(cluster) = self.cluster(&name) {
                 cluster.refresh();
+                self.note_ejections(&name);
             }
         }
+    }
+
+    /// Records that a cluster has ejected endpoints, which must be readmitted on time.
+    pub(crate) fn note_ejections(&self, cluster: &str) {
+        self.with_ejections.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster.to_owned());
+    }
+
+    /// Returns and forgets the clusters that [`Self::note_ejections`] recorded.
+    pub(crate) fn take_ejections(&self) -> BTreeSet<String> {
+        std::mem::take(&mut *self.with_ejections.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     pub(crate) fn origin(&self) -> StateOrigin {

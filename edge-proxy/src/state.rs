@@ -46,21 +46,24 @@ impl State {
         let mut next = self.clone();
         let mut changed_names = BTreeSet::new();
         let mut refused = BTreeMap::new();
+        let users = self.clusters_by_assignment();
         for resource in added {
-            if let Err(why) = next.add_resource(type_url, &resource.name, &resource.value) {
+            let users = users.get(resource.name.as_str()).map_or(&[][..], Vec::as_slice);
+            if let Err(why) = next.add_resource(type_url, &resource.name, &resource.value, users) {
                 refused.insert(resource.name.clone(), why);
                 continue;
             }
             next.raw_resources.entry(type_url).or_default().insert(resource.name.clone(), resource.clone());
             changed_names.insert(resource.name.clone());
         }
+        let wanted = self.wanted(type_url);
         for name in removed {
             // Ignore the removal of an assignment or route configuration that a cluster or listener still references.
             let was_removed = match type_url {
                 TypeUrl::Cds => next.clusters.remove(name).is_some() || next.tcp_clusters.remove(name).is_some(),
                 TypeUrl::Lds => next.listeners.remove(name).is_some(),
-                TypeUrl::Eds => !next.wanted(TypeUrl::Eds).contains(name) && next.assignments.remove(name).is_some(),
-                TypeUrl::Rds => !next.wanted(TypeUrl::Rds).contains(name) && next.routes.remove(name).is_some(),
+                TypeUrl::Eds => !wanted.contains(name) && next.assignments.remove(name).is_some(),
+                TypeUrl::Rds => !wanted.contains(name) && next.routes.remove(name).is_some(),
                 TypeUrl::Sds => false,
             };
             if was_removed {
@@ -72,7 +75,22 @@ impl State {
         Change { type_url, next, changed_names, refused }
     }
 
-    fn add_resource(&mut self, type_url: TypeUrl, name: &str, value: &Bytes) -> Result<(), InvalidResourceError> {
+    fn clusters_by_assignment(&self) -> BTreeMap<&str, Vec<&ClusterSpec>> {
+        let mut users: BTreeMap<&str, Vec<&ClusterSpec>> = BTreeMap::new();
+        for spec in self.clusters.values() {
+            users.entry(spec.assignment.as_str()).or_default().push(spec);
+        }
+        users
+    }
+
+    /// `users` are the clusters whose assignment has this name.
+    fn add_resource(
+        &mut self,
+        type_url: TypeUrl,
+        name: &str,
+        value: &Bytes,
+        users: &[&ClusterSpec],
+    ) -> Result<(), InvalidResourceError> {
         match type_url {
             TypeUrl::Cds => match model::tcp_cluster(name, value)? {
                 Some(cluster) => {
@@ -86,7 +104,7 @@ impl State {
             },
             TypeUrl::Eds => {
                 let assignment = model::assignment(name, value)?;
-                self.check_residency(name, &assignment)?;
+                Self::check_residency(name, &assignment, users)?;
                 self.assignments.insert(name.to_owned(), Arc::new(assignment));
             }
             TypeUrl::Lds => {
@@ -126,8 +144,12 @@ impl State {
     }
 
     /// Checks that every endpoint of an assignment is in a country permitted by each class that uses it.
-    fn check_residency(&self, name: &str, assignment: &Assignment) -> Result<(), InvalidResourceError> {
-        for spec in self.clusters.values().filter(|c| c.assignment == name) {
+    fn check_residency(
+        name: &str,
+        assignment: &Assignment,
+        users: &[&ClusterSpec],
+    ) -> Result<(), InvalidResourceError> {
+        for spec in users {
             let Some(locality) = assignment.localities.iter().find(|l| !spec.permits(&l.jurisdiction)) else {
                 continue;
             };

@@ -9,6 +9,7 @@ use crate::metrics::Metrics;
 use crate::model::{self, Action, InvalidResourceError, RequestHeaders, RouteTable};
 use crate::shared::Shared;
 use crate::state::State;
+use crate::upkeep::Upkeep;
 use proptest::prelude::*;
 use prost::Message;
 use resources as xds;
@@ -396,6 +397,40 @@ fn reweight_swaps_one_cluster_and_keeps_host_state() {
     let known = &now.localities[0].hosts[0];
     assert!(known.is_ejected() && known.in_flight() == 1, "an ejected host stays ejected");
     assert_eq!(now.pick(&TriedUpstreams::default(), 0).unwrap().1.address, address(2));
+}
+
+#[test]
+fn ejection_marks_only_its_cluster_until_the_host_is_readmitted() {
+    let shared = shared();
+    let _state = eu_state(&shared);
+    let eu = shared.cluster(EU).unwrap();
+    let host = &eu.localities[0].hosts[0];
+    eject(&eu, |port| port == 1);
+    shared.on_ejected(address(1));
+    assert_eq!(shared.take_ejections(), BTreeSet::from([EU.to_owned()]));
+    let mut upkeep = Upkeep::default();
+    upkeep.tick(&shared, 2);
+    assert!(host.is_ejected());
+    assert_eq!(shared.take_ejections(), BTreeSet::from([EU.to_owned()]), "its turn marks the cluster again");
+    upkeep.tick(&shared, 60_000);
+    assert!(!host.is_ejected());
+    assert!(shared.take_ejections().is_empty());
+}
+
+#[test]
+fn longest_wildcard_domain_wins() {
+    let mut config = xds::routes("public", &[EU], &[], xds::TIMES);
+    config.virtual_hosts.truncate(1);
+    config.virtual_hosts[0].domains = vec!["*.example".to_owned()];
+    let mut without_routes = config.virtual_hosts[0].clone();
+    without_routes.domains = vec!["*.deep.example".to_owned()];
+    without_routes.routes.clear();
+    config.virtual_hosts.push(without_routes);
+    let table = model::route_table("public", &config.encode_to_vec()).unwrap();
+    let has_route = |host: &str| table.find(host, "/x", &TestRequest::default()).is_some();
+    assert!(has_route("a.example") && has_route("deep.example") && has_route("a-long-name.of.another.example"));
+    assert!(table.host("a.deep.example").is_some() && !has_route("a.deep.example"));
+    assert!(table.host(".example").is_none());
 }
 
 #[test]

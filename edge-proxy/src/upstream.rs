@@ -46,7 +46,7 @@ impl Upstream {
             if spec.http2 {
                 pool.take_http2(spec, now_ms).map(|connection| http2(connection, true))
             } else {
-                pool.take_http1(spec).map(|stream| http1(stream, true))
+                pool.take_http1(spec, now_ms).map(|stream| http1(stream, true))
             }
         };
         if let Some(upstream) = pooled() {

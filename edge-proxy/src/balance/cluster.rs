@@ -25,6 +25,7 @@ const FULL_PPM: u64 = 1_000_000;
 #[derive(Debug)]
 pub(crate) struct BalancedLocality {
     pub(crate) region: Arc<str>,
+    zone: String,
     pub(crate) provider: Arc<str>,
     pub(crate) jurisdiction: String,
     pub(crate) priority: u32,
@@ -136,11 +137,16 @@ impl Cluster {
         metrics: &Metrics,
         versions: (String, String),
     ) -> Self {
+        let name: Arc<str> = spec.name.as_str().into();
         // An address that moves to another region is another endpoint: its requests are reported there.
-        let mut known: BTreeMap<(String, SocketAddr), Arc<Host>> = BTreeMap::new();
+        let mut known: BTreeMap<(&str, SocketAddr), Arc<Host>> = BTreeMap::new();
         for locality in old.iter().flat_map(|c| &c.localities) {
-            known.extend(locality.hosts.iter().map(|h| ((locality.region.to_string(), h.address), Arc::clone(h))));
+            known.extend(locality.hosts.iter().map(|h| ((&*locality.region, h.address), Arc::clone(h))));
         }
+        // Taking counters from the old localities saves looking them up among those of all clusters.
+        let same_class = old.filter(|old| old.spec.class == spec.class);
+        let old_localities: BTreeMap<(&str, &str), &BalancedLocality> =
+            same_class.into_iter().flat_map(|c| &c.localities).map(|l| ((&*l.region, l.zone.as_str()), l)).collect();
         let mut forbidden = 0;
         let mut localities = Vec::new();
         for locality in &assignment.localities {
@@ -149,15 +155,23 @@ impl Cluster {
                 forbidden += locality.endpoints.len() + locality.draining;
                 continue;
             }
-            let load = metrics.loads.locality(&spec.name, &locality.region, &locality.zone);
+            let region = locality.region.as_str();
+            let (load, silence, meters) = match old_localities.get(&(region, locality.zone.as_str())) {
+                Some(old) => (Arc::clone(&old.load), Arc::clone(&old.silence), Arc::clone(&old.meters)),
+                None => (
+                    metrics.loads.locality(&spec.name, region, &locality.zone),
+                    health.site(spec.service(), region),
+                    metrics.region_meters(&spec.class, region),
+                ),
+            };
             let host = |address: &SocketAddr| {
-                let create = || Arc::new(Host::new(*address, health.address(*address), load.host(*address)));
-                let entry = known.entry((locality.region.clone(), *address));
-                Arc::clone(entry.or_insert_with(create))
+                let create = || Arc::new(Host::new(*address, health.address(*address, &name), load.host(*address)));
+                Arc::clone(known.entry((region, *address)).or_insert_with(create))
             };
             localities.push(BalancedLocality {
-                silence: health.site(spec.service(), &locality.region),
-                region: locality.region.as_str().into(),
+                silence,
+                region: region.into(),
+                zone: locality.zone.clone(),
                 provider: locality.provider.as_str().into(),
                 jurisdiction: locality.jurisdiction.clone(),
                 priority: locality.priority,
@@ -166,7 +180,7 @@ impl Cluster {
                 host_weights: locality.host_weights.clone(),
                 draining: locality.draining,
                 load: Arc::clone(&load),
-                meters: metrics.region_meters(&spec.class, &locality.region),
+                meters,
             });
         }
         let baseline = localities.iter().map(|l| l.meters.picked.get()).collect();
@@ -405,9 +419,9 @@ impl Cluster {
         }
     }
 
-    /// Whether any locality has this endpoint.
-    pub(crate) fn has(&self, address: SocketAddr) -> bool {
-        self.localities.iter().flat_map(|l| &l.hosts).any(|h| h.address == address)
+    /// The number of endpoints that may be used.
+    pub(crate) fn host_count(&self) -> usize {
+        self.localities.iter().map(|locality| locality.hosts.len()).sum()
     }
 
     /// Recomputes the shares if the set of ejected hosts has changed. Returns whether it had.

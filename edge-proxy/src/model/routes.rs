@@ -158,9 +158,11 @@ pub(crate) struct RouteTable {
     hosts: Vec<VirtualHost>,
     /// This and the next two fields map domains to indexes into `hosts`.
     exact: BTreeMap<String, usize>,
-    /// Longest first, with the dot: `.example.org`.
-    suffixes: Vec<(String, usize)>,
+    /// With the dot: `.example.org`.
+    suffixes: BTreeMap<String, usize>,
     any: Option<usize>,
+    /// Length of the longest suffix, which bounds the lookups that a client's host can cause.
+    suffix_bytes_max: usize,
     ignore_port: bool,
     /// Whether each request ends its client's connection. The control plane marks either all routes or none.
     pub(crate) recycles: bool,
@@ -176,8 +178,9 @@ impl RouteTable {
         let host = if self.ignore_port { without_port(host) } else { host };
         let host = host.to_ascii_lowercase();
         let by_suffix = || {
-            let fits = |suffix: &str| host.len() > suffix.len() && host.ends_with(suffix);
-            self.suffixes.iter().find(|(suffix, _)| fits(suffix)).map(|(_, index)| *index)
+            // The longest suffix wins, and the wildcard matches at least one character.
+            let first = host.len().saturating_sub(self.suffix_bytes_max).max(1);
+            (first..host.len()).find_map(|at| self.suffixes.get(host.get(at..)?)).copied()
         };
         let index = self.exact.get(&host).copied().or_else(by_suffix).or(self.any)?;
         self.hosts.get(index)
@@ -268,9 +271,8 @@ pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Invali
                 "*" => table.any.replace(at).is_some(),
                 suffix if suffix.starts_with('*') => {
                     let suffix = suffix[1..].to_owned();
-                    let is_duplicate = table.suffixes.iter().any(|(s, _)| *s == suffix);
-                    table.suffixes.push((suffix, at));
-                    is_duplicate
+                    table.suffix_bytes_max = table.suffix_bytes_max.max(suffix.len());
+                    table.suffixes.insert(suffix, at).is_some()
                 }
                 wild if wild.contains('*') => {
                     return refused(format!("routes `{name}`: domain `{wild}` has an unsupported wildcard"));
@@ -292,7 +294,6 @@ pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Invali
         };
         table.hosts.push(VirtualHost { routes: routes.collect::<Result<_, _>>()?, token_verifier });
     }
-    table.suffixes.sort_by_key(|(suffix, _)| std::cmp::Reverse(suffix.len()));
     Ok(table)
 }
 
