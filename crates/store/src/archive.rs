@@ -7,7 +7,7 @@
 
 use crate::record::{
     BackupError, BackupHeader, BackupPart, BackupReader, BackupWriter, BlobHash, ChainLink, Decision, Entry, EntryBody,
-    RecordError, Rollout, decode_entry, decode_rollout, encode_entry, encode_rollout, input_values, parts_of,
+    RecordError, Rollout, base_of, decode_entry, decode_rollout, encode_entry, encode_rollout, input_values, parts_of,
     verify_chain_from,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -176,9 +176,9 @@ impl Segment {
         let mut checked = BTreeSet::new();
         for Decision { id, input, .. } in self.decisions() {
             let incomplete = |why: &dyn fmt::Display| format!("the input of decision {id} is incomplete: {why}");
-            let values = input_values(*input, |hash| self.blob(hash)).map_err(|error| incomplete(&error))?;
-            for root in values {
-                // Decisions share their fleet and mask, so each is checked only once.
+            let mut values = input_values(*input, |hash| self.blob(hash)).map_err(|error| incomplete(&error))?;
+            while let Some(root) = values.pop() {
+                // Decisions share their fleet, mask and bases, so each is checked only once.
                 let is_new = checked.insert(root);
                 if !is_new {
                     continue;
@@ -187,6 +187,7 @@ impl Segment {
                 if let Some(part) = parts.iter().find(|part| !self.blobs.contains_key(part)) {
                     return Err(incomplete(&format_args!("blob {part} is missing")));
                 }
+                values.extend(base_of(root, |hash| self.blob(hash)).map_err(|error| incomplete(&error))?);
             }
         }
         Ok(())

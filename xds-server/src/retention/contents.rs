@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use tidegate_controller::history;
 use tidegate_store::archive::{Position, Segment, Span, decision_in};
-use tidegate_store::record::{BlobError, Entry, Rollout, input_values, parts_of, verify_chain_from};
+use tidegate_store::record::{BlobError, Entry, Rollout, base_of, input_values, parts_of, verify_chain_from};
 use tidegate_store::{BlobHash, Store};
 
 /// Entries read at a time.
@@ -72,18 +72,21 @@ impl References {
     }
 
     /// Adds the blobs of a chunked value, unless it was added before. Their contents go to `blobs`. Such a value is
-    /// stored as a `root` blob that lists its parts.
+    /// stored as a `root` blob that lists its parts, or that names its base, which is added too.
     pub(super) fn add_value(&mut self, store: &dyn Store, root: BlobHash, blobs: &mut Blobs) -> Result<()> {
-        if self.hashes.contains(&root) {
-            return Ok(());
+        let mut next = Some(root);
+        while let Some(version) = next
+            && !self.hashes.contains(&version)
+        {
+            fetch(store, [version], blobs)?;
+            let parts = parts_of(version, |hash| blobs.get(&hash).cloned())?;
+            fetch(store, parts.iter().copied(), blobs)?;
+            if let Some(part) = parts.iter().find(|part| !blobs.contains_key(part)) {
+                return Err(BlobError::Missing(*part).into());
+            }
+            self.hashes.extend(parts);
+            next = base_of(version, |hash| blobs.get(&hash).cloned())?;
         }
-        fetch(store, [root], blobs)?;
-        let parts = parts_of(root, |hash| blobs.get(&hash).cloned())?;
-        fetch(store, parts.iter().copied(), blobs)?;
-        if let Some(part) = parts.iter().find(|part| !blobs.contains_key(part)) {
-            return Err(BlobError::Missing(*part).into());
-        }
-        self.hashes.extend(parts);
         Ok(())
     }
 

@@ -99,7 +99,7 @@ fn partition_rollouts(all: Vec<Rollout>, cut: u64) -> (Vec<Rollout>, Vec<Rollout
 }
 
 /// Adds the blobs that a server needs to start or to roll back to `live`. Returns the keys of the decisions that it
-/// needs, however old they are.
+/// needs, however old they are. The next decision may be stored as a delta against these blobs.
 fn live_state(store: &dyn Store, rollouts: &[Rollout], live: &mut References) -> Result<BTreeSet<String>> {
     let mut roots = Vec::new();
     let mut decisions = Vec::new();

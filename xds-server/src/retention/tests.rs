@@ -83,6 +83,27 @@ fn old_history_is_pruned_by_default_but_live_state_stays() -> Result<()> {
 }
 
 #[test]
+fn bases_of_deltas_outlast_their_pruned_decisions() -> Result<()> {
+    let dir = tempdir()?;
+    let mut server = Server::start_with_deltas(memory(), dir.path())?;
+    let without_archive = Retention::new(dir.path().join("none"));
+    // The second round continues the chain of the first, whose entries are pruned by then.
+    for _ in 0..2 {
+        server.flaps(3)?;
+        server.settle();
+        server.pass(YEAR);
+        assert_eq!(server.settle().error, None);
+        assert_eq!(server.cut()?, history::end(&*server.store)?.sequence);
+        let current = server.verify()?;
+        let copy = restored(&backup_of(&*server.store)?)?;
+        let (decision, blobs) = without_archive.decision(&*copy, current)?.context("the current decision")?;
+        assert!(tidegate_store::record::base_of(decision.input, &blobs)?.is_some());
+        tidegate_store::record::read_input(decision.input, blobs)?;
+    }
+    Ok(())
+}
+
+#[test]
 fn disputed_clock_suspends_the_limit_on_age_but_not_on_size() -> Result<()> {
     let (mut server, dir) = over_the_limit()?;
     let term = Some(persist::term(&*server.store)?);

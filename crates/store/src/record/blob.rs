@@ -1,9 +1,11 @@
 //! Content-addressed blobs, and chunking of values too large for one blob.
 //!
 //! A *leaf* is a blob that holds bytes of the value. A value that needs several also gets a *manifest*, which lists
-//! their hashes. The *root* is the manifest or, for a small value, its only leaf.
+//! their hashes. The *root* is the manifest or, for a small value, its only leaf. The root can also be a *delta*,
+//! which holds the changes from another value, its *base*.
 
 use crate::record::codec::{RecordError, bad};
+use crate::record::patch;
 use prost::Message;
 use std::fmt;
 use tidegate_proto::record as w;
@@ -14,6 +16,8 @@ pub const BLOB_MAX: usize = 512 * 1024;
 const LEAF_MAX: usize = BLOB_MAX - 16;
 /// The largest value that may be chunked, in bytes. Bounds a reader's memory use.
 pub const VALUE_MAX: usize = 1 << 30;
+/// The most deltas between a value and its checkpoint. A reader fetches them one after another.
+pub const DELTAS_MAX: usize = 64;
 
 /// SHA-256 of a stored blob.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -98,6 +102,56 @@ pub fn chunk(bytes: &[u8]) -> Result<Chunked, BlobError> {
     Ok(Chunked { root: hash, blobs })
 }
 
+/// The values that a delta depends on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DeltaLinks {
+    /// `None` in a checkpoint.
+    pub(crate) base: Option<BlobHash>,
+    /// The roots that the rebuilt value refers to.
+    pub(crate) uses: Vec<BlobHash>,
+}
+
+impl DeltaLinks {
+    fn read(hash: BlobHash, delta: &w::Delta) -> Result<Self, BlobError> {
+        let root = |bytes: &Vec<u8>| match <[u8; 32]>::try_from(bytes.as_slice()) {
+            Ok(root) => Ok(BlobHash(root)),
+            Err(_) => Err(BlobError::Unreadable { hash, error: bad("Delta", "a root that is not 32 bytes long") }),
+        };
+        let base = delta.base.as_ref().map(root).transpose()?;
+        let uses = delta.uses.iter().map(root).collect::<Result<_, _>>()?;
+        Ok(Self { base, uses })
+    }
+}
+
+/// Makes a delta of a stored patch. `None` if it does not fit in one blob.
+pub(crate) fn delta(links: &DeltaLinks, patch: Vec<u8>) -> Option<Chunked> {
+    let base = links.base.map(|base| base.0.to_vec());
+    let uses = links.uses.iter().map(|root| root.0.to_vec()).collect();
+    let blob = w::Blob { kind: Some(w::blob::Kind::Delta(w::Delta { base, uses, patch })) }.encode_to_vec();
+    if blob.len() > BLOB_MAX {
+        return None;
+    }
+    let root = BlobHash::of(&blob);
+    Some(Chunked { root, blobs: vec![(root, blob)] })
+}
+
+/// `None` if `root` is not a delta.
+pub(crate) fn links_of(
+    root: BlobHash,
+    get: &impl Fn(BlobHash) -> Option<Vec<u8>>,
+) -> Result<Option<DeltaLinks>, BlobError> {
+    match fetch(root, get)? {
+        w::blob::Kind::Delta(delta) => DeltaLinks::read(root, &delta).map(Some),
+        w::blob::Kind::Leaf(_) | w::blob::Kind::Manifest(_) => Ok(None),
+    }
+}
+
+/// Returns the root of the value that this one is a change of, if any. It must be retained as long as this one is, and
+/// may have a base of its own.
+pub fn base_of(root: BlobHash, get: impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<Option<BlobHash>, BlobError> {
+    Ok(links_of(root, &get)?.and_then(|links| links.base))
+}
+
 fn fetch(hash: BlobHash, get: &impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<w::blob::Kind, BlobError> {
     let bytes = get(hash).ok_or(BlobError::Missing(hash))?;
     if BlobHash::of(&bytes) != hash {
@@ -111,10 +165,11 @@ fn fetch(hash: BlobHash, get: &impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<w
     blob.kind.ok_or_else(|| unreadable(RecordError::Kind { expected: "blob" }))
 }
 
-/// Returns the hashes of a value's blobs, including its root. All must be retained as long as the value is.
+/// Returns the hashes of a value's own blobs, including its root. All must be retained as long as the value is, and so
+/// must its [base](base_of).
 pub fn parts_of(root: BlobHash, get: impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<Vec<BlobHash>, BlobError> {
     match fetch(root, &get)? {
-        w::blob::Kind::Leaf(_) => Ok(vec![root]),
+        w::blob::Kind::Leaf(_) | w::blob::Kind::Delta(_) => Ok(vec![root]),
         w::blob::Kind::Manifest(manifest) => {
             let mut parts = split_parts(root, &manifest)?;
             parts.push(root);
@@ -141,15 +196,40 @@ fn split_parts(root: BlobHash, w::Manifest { length, parts }: &w::Manifest) -> R
 
 /// Reassembles the value with hash `root`, verifying every hash.
 pub fn assemble(root: BlobHash, get: impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<Vec<u8>, BlobError> {
-    let manifest = match fetch(root, &get)? {
-        w::blob::Kind::Leaf(bytes) => return Ok(bytes),
-        w::blob::Kind::Manifest(manifest) => manifest,
+    // The newest first.
+    let mut patches = Vec::new();
+    let mut next = root;
+    let mut value = loop {
+        let delta = match fetch(next, &get)? {
+            w::blob::Kind::Leaf(bytes) => break bytes,
+            w::blob::Kind::Manifest(manifest) => break join_parts(next, &manifest, &get)?,
+            w::blob::Kind::Delta(delta) => delta,
+        };
+        let base = DeltaLinks::read(next, &delta)?.base;
+        patches.push((next, delta.patch));
+        let Some(base) = base else { break Vec::new() };
+        if patches.len() > DELTAS_MAX {
+            let error = bad("Delta.base", format_args!("a chain of more than {DELTAS_MAX} deltas"));
+            return Err(BlobError::Unreadable { hash: root, error });
+        }
+        next = base;
     };
+    for (hash, stored) in patches.into_iter().rev() {
+        value = patch::apply(&value, &stored, VALUE_MAX).map_err(|error| BlobError::Unreadable { hash, error })?;
+    }
+    Ok(value)
+}
+
+fn join_parts(
+    root: BlobHash,
+    manifest: &w::Manifest,
+    get: &impl Fn(BlobHash) -> Option<Vec<u8>>,
+) -> Result<Vec<u8>, BlobError> {
     let mut value = Vec::new();
-    for part in split_parts(root, &manifest)? {
-        match fetch(part, &get)? {
+    for part in split_parts(root, manifest)? {
+        match fetch(part, get)? {
             w::blob::Kind::Leaf(bytes) => value.extend_from_slice(&bytes),
-            w::blob::Kind::Manifest(_) => {
+            w::blob::Kind::Manifest(_) | w::blob::Kind::Delta(_) => {
                 let error = RecordError::Kind { expected: "leaf" };
                 return Err(BlobError::Unreadable { hash: part, error });
             }

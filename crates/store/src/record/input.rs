@@ -2,7 +2,7 @@
 //!
 //! Inputs stored as one value by older versions are still read, so that their decisions keep replaying.
 
-use crate::record::blob::{BlobError, BlobHash, assemble, chunk};
+use crate::record::blob::{BlobError, BlobHash, assemble, chunk, links_of};
 use crate::record::codec::{RecordError, mirror, parse, record};
 use crate::record::fleet::{decode_fleet, encode_fleet};
 use crate::record::observed::{decode_mask, encode_mask};
@@ -68,9 +68,12 @@ pub enum InputError {
     Record(#[from] RecordError),
 }
 
-/// Returns the roots of the other values that an input refers to. It ignores the rest of the input, so it also works
-/// for one that a newer version wrote.
+/// Returns the roots of the other values that an input refers to: its base if it is a delta, its fleet and its mask. It
+/// ignores the rest of the input, so it also works for one that a newer version wrote.
 pub fn input_values(root: BlobHash, get: impl Fn(BlobHash) -> Option<Vec<u8>>) -> Result<Vec<BlobHash>, InputError> {
+    if let Some(links) = links_of(root, &get)? {
+        return Ok(links.base.into_iter().chain(links.uses).collect());
+    }
     let record = w::Record::decode(assemble(root, get)?.as_slice());
     match record.map_err(|error| RecordError::Malformed(error.to_string()))?.body {
         Some(w::record::Body::InputParts(parts)) => {

@@ -12,6 +12,7 @@ mod codec;
 mod cost;
 mod database;
 mod describe;
+mod diff;
 mod edge;
 mod fleet;
 mod input;
@@ -19,8 +20,10 @@ mod journal;
 mod kubernetes;
 mod named;
 mod observed;
+mod patch;
 mod planned;
 mod proxies;
+mod recorder;
 mod replay;
 mod report;
 mod rollout;
@@ -29,7 +32,9 @@ mod scalars;
 
 pub use audit::{AuditRecord, ClassUses, CountryUse, IN_USE_HEARTBEAT, UseKind};
 pub use backup::{BackupError, BackupHeader, BackupPart, BackupReader, BackupWriter};
-pub use blob::{BLOB_MAX, BlobError, BlobHash, Chunked, VALUE_MAX, assemble, chunk, parts_of, sha256};
+pub use blob::{
+    BLOB_MAX, BlobError, BlobHash, Chunked, DELTAS_MAX, VALUE_MAX, assemble, base_of, chunk, parts_of, sha256,
+};
 pub use codec::{FORMAT, RecordError};
 pub use cost::{SavedCostState, decode_cost_state, encode_cost_state};
 pub use database::{DATABASES, INCARNATION, database_key, decode_database, encode_database};
@@ -50,6 +55,7 @@ pub use planned::{
     decode_cycle_input, decode_cycle_output, decode_plan, decode_state, decode_verdict, encode_cycle_input,
     encode_cycle_output, encode_plan, encode_state, encode_verdict,
 };
+pub use recorder::Recorder;
 pub use replay::{ReplayError, ReplayOutcome, output_hash, release_of, replay};
 pub use report::{decode_report, encode_report};
 pub use rollout::{Rollout, decode_rollout, encode_rollout};

@@ -2,6 +2,7 @@
 
 mod conformance;
 mod crash;
+mod deltas;
 mod disk;
 mod process;
 mod record;

@@ -10,7 +10,7 @@ use tidegate_controller::{
     Candidate, Controller, Effect, IncomingReport, Input, Now, OperatorCommand, ReloadCommand, RolloutMode, Ticket,
     history, persist,
 };
-use tidegate_domain::{Millis, Mono, RttClass, TargetState, VantageHealth, Wall};
+use tidegate_domain::{EndpointIx, Millis, Mono, RttClass, TargetState, VantageHealth, Wall};
 use tidegate_store::Store;
 use tidegate_store::record::{read_input, replay};
 
@@ -70,11 +70,23 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn start(store: Arc<dyn Store>, archive: &Path, flags: Flags) -> Result<Self> {
+        Self::start_with(revision(34)?, store, archive, flags)
+    }
+
+    /// Starts with a fleet whose decisions are stored as deltas. All its endpoints are in the sample.
+    pub(super) fn start_with_deltas(store: Arc<dyn Store>, archive: &Path) -> Result<Self> {
+        let mut candidate = revision(34)?;
+        let fleet = Arc::make_mut(&mut candidate.fleet);
+        fleet.probing.sample = (0..fleet.endpoints.len()).map(EndpointIx::from).collect();
+        Self::start_with(candidate, store, archive, Flags::default())
+    }
+
+    fn start_with(candidate: Candidate, store: Arc<dyn Store>, archive: &Path, flags: Flags) -> Result<Self> {
         crate::retention::initialise(&*store)?;
         let retention = Arc::new(Retention::new(archive.to_owned()));
         let worker = Worker::new("one", Arc::clone(&store), Arc::clone(&retention), flags);
         let now = Now { mono: Mono(1_000_000_000_000), wall: Wall(1_800_000_000_000) };
-        let loaded = persist::load(&*store, revision(34)?, "test")?;
+        let loaded = persist::load(&*store, candidate, "test")?;
         let mut server = Self { store, retention, worker, now, controller: Controller::new(), reports: 0 };
         server.process(vec![Input::Loaded(Box::new(loaded))])?;
         server.report(TargetState::Ok)?;
