@@ -5,6 +5,7 @@ use crate::protocol::effect::{Denial, DenialKind};
 use crate::protocol::input::Now;
 use crate::reconcile::cell;
 use crate::reconcile::cycle::{Urgency, depends_on_load, keep_measured_shed, with_previous_weights};
+use crate::reconcile::recorded_input::drop_unused_measurements;
 use crate::reconcile::transaction::CycleOutcome;
 use crate::state::change::StateChange;
 use crate::state::current::ActiveConfig;
@@ -56,6 +57,9 @@ impl Controller {
         // The record of a decision that did not use the load stays readable after a downgrade.
         if !depends_on_load(&input, &output) {
             input.view.measured_load.clear();
+        }
+        if moved {
+            drop_unused_measurements(&mut input, &output);
         }
         self.write(change, CycleOutcome { live, input, output, moved, safety, canary_edge: None }, now);
     }

@@ -7,7 +7,7 @@ use crate::reconcile::recovery;
 use crate::state::current::{ActiveConfig, own_part};
 use std::sync::Arc;
 use tidegate_cells::{CellState, Inbox, Phase};
-use tidegate_store::record::EventKind;
+use tidegate_store::record::{EventKind, Recorder};
 
 impl Controller {
     pub(super) fn load(&mut self, loaded: LoadedState, now: Now) {
@@ -41,6 +41,8 @@ impl Controller {
         self.election.observe_term(loaded.term);
         self.committer.end_revision = loaded.end_revision;
         self.out.journal.end = loaded.end;
+        // Another leader may have pruned the values that this server stored last.
+        self.decisions.recorder = Recorder::default();
         let LoadedState { committed, committed_fleet, decision, decision_sequence, rollout, canary, .. } = loaded;
         let canary_decision =
             recovery::restore_decision(&mut self.decisions, decision, decision_sequence, rollout.as_ref());
@@ -110,6 +112,7 @@ impl Controller {
     /// Switches to another fleet or mask, carrying over what was learned under the previous one.
     pub(super) fn switch_config(&mut self, new: &ActiveConfig) {
         self.out.push(Effect::Targets(new.probed_fleet()));
+        self.schedule.set_fleet_size(new.fleet.endpoints.len());
         let old = self.current.live.replace(new.clone());
         self.observed.reindex(old.as_ref().map(|old| &*old.fleet), &new.fleet);
         if let Some(old) = old {

@@ -64,11 +64,15 @@ impl Controller {
     fn on_persisted(&mut self, pending: PendingWrite, now: Now) {
         self.out.journal.on_persisted(pending.end);
         self.current.documents_stored |= pending.documents;
+        if let Some(recorder) = pending.recorder {
+            self.decisions.recorder = recorder;
+        }
         self.rollouts.on_persisted(&pending.rows);
         self.out.extend(pending.notifications.into_iter().map(Effect::Notify));
         let has_newer_observations = pending.observed_since && pending.config_change.is_none();
         if let Some(ConfigSwitch { live: new, documents }) = pending.config_change {
             self.current.documents = documents;
+            self.current.documents_root = None;
             self.switch_config(&new);
             // The next publication goes to all edges, including the canary.
             self.rollouts.canary = None;

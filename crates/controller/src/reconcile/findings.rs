@@ -4,6 +4,7 @@ use crate::observe::detection_time::FailureOnsets;
 use crate::protocol::effect::Effect;
 use crate::protocol::input::Now;
 use crate::reconcile::edge_findings::{Announcer, EdgeFindings};
+use crate::reconcile::endpoint_events::EndpointEvents;
 use crate::state::current::Current;
 use crate::state::model::{AlarmLine, EdgeMeasurements};
 use crate::storage::outbox::Outbox;
@@ -28,6 +29,7 @@ pub(crate) struct Findings {
     announced: BTreeMap<Subject, Health>,
     /// Subjects seen alive since they were last Down. Only these count as detected when they go down.
     seen_alive: BTreeSet<Subject>,
+    endpoint_events: EndpointEvents,
     /// Announced findings, by subject and label.
     findings: BTreeSet<(String, &'static str)>,
     /// Set on taking a term. Current state is announced again, so that the journal has it even if events were lost
@@ -58,6 +60,7 @@ impl Findings {
         };
         self.announced = by_name(old).into_iter().filter_map(carry_over).collect();
         self.reindexed = true;
+        self.endpoint_events.retain(new);
         let alive = self.announced.iter().filter(|(_, health)| matches!(health, Health::Healthy | Health::Degraded));
         self.seen_alive = alive.map(|(subject, _)| *subject).collect();
     }
@@ -108,17 +111,23 @@ impl Findings {
             }
             let from = self.announced.insert(verdict.subject, verdict.health).unwrap_or(Health::Unknown);
             let changed = from != verdict.health;
-            if changed {
+            if changed && is_lost_with_its_region(&live.fleet, &state, verdict) {
+                self.seen_alive.remove(&verdict.subject);
+            } else if changed {
                 let latency = onsets.verdict_latency(&mut self.seen_alive, &live.fleet, verdict, from, &state);
                 out.extend(latency.map(Effect::Detected));
             }
-            if changed || (self.reannounce && should_reannounce(&live.fleet, &state, verdict)) {
+            let is_due = changed || (self.reannounce && should_reannounce(&live.fleet, &state, verdict));
+            if is_due && self.admit_event(&live.fleet, &state, verdict) {
                 let subject = live.fleet.subject_name(verdict.subject);
                 let to = verdict.health;
                 let evidence = verdict.evidence(&live.fleet, &found);
                 let kind = EventKind::VerdictChanged { subject, from, to, evidence };
                 out.note_of(now, "electorate", Some(decision), kind);
             }
+        }
+        if let Some(summary) = self.endpoint_events.end_cycle() {
+            out.note_of(now, "electorate", Some(decision), summary);
         }
         out.extend(onsets.other_latencies(&live.fleet, &current.state, &state).into_iter().map(Effect::Detected));
         self.update_findings(&found, decision, out, now);
@@ -132,6 +141,17 @@ impl Findings {
         current.state = Arc::new(state);
         self.verdicts = Arc::new(verdicts);
         self.report = Arc::new(report);
+    }
+
+    /// Returns whether a new verdict gets an event. In a fleet without a sweep, each one does.
+    fn admit_event(&mut self, fleet: &Fleet, state: &PlannerState, verdict: &Verdict) -> bool {
+        let Subject::Endpoint(endpoint) = verdict.subject else { return true };
+        if !fleet.probing.has_sweep() {
+            return true;
+        }
+        let awaits_sweep = verdict.health == Health::Unknown && fleet.probing.is_swept(endpoint);
+        let has_own_problem = !awaits_sweep && should_reannounce(fleet, state, verdict);
+        self.endpoint_events.admit(&fleet.endpoints[endpoint.at()].name, has_own_problem)
     }
 
     /// Announces findings that began or ended. They are compared by name, so a reload changes nothing.
@@ -170,15 +190,18 @@ impl Findings {
     ) {
         let previous = std::mem::take(&mut self.alarms);
         let mut lines: Vec<AlarmLine> = Vec::new();
-        for alarm in &report.alarms {
-            let text = crate::state::intents::alarm_message(alarm, fleet, drains);
-            let stored = previous.iter().find(|old| old.text == text);
+        // Of equal texts, the first one counts.
+        let raised: BTreeMap<&str, Mono> = previous.iter().rev().map(|old| (old.text.as_str(), old.since)).collect();
+        let texts = crate::state::intents::alarm_messages(&report.alarms, fleet, drains);
+        for (alarm, text) in report.alarms.iter().zip(texts) {
+            let stored = raised.get(text.as_str()).copied();
             if self.reannounce || stored.is_none() {
                 out.note(now, "kernel", "", EventKind::AlarmRaised { alarm: text.clone() });
             }
-            lines.push(AlarmLine { alarm: alarm.clone(), since: stored.map_or(now.mono, |old| old.since), text });
+            lines.push(AlarmLine { alarm: alarm.clone(), since: stored.unwrap_or(now.mono), text });
         }
-        for gone in previous.into_iter().filter(|old| lines.iter().all(|line| line.text != old.text)) {
+        let active: BTreeSet<&str> = lines.iter().map(|line| line.text.as_str()).collect();
+        for gone in previous.into_iter().filter(|old| !active.contains(old.text.as_str())) {
             out.note(now, "kernel", "", EventKind::AlarmCleared { alarm: gone.text });
         }
         self.alarms = lines;
@@ -210,6 +233,11 @@ impl Findings {
         let edge_verdicts = (*self.edges.verdicts).clone();
         CycleOutput { state, verdicts: (*self.verdicts).clone(), edge_verdicts, report: (*self.report).clone(), wake }
     }
+}
+
+/// Whether this is one of the many endpoints of a large fleet that go Down with their region, which is one detection.
+fn is_lost_with_its_region(fleet: &Fleet, state: &PlannerState, verdict: &Verdict) -> bool {
+    fleet.probing.has_sweep() && verdict.health == Health::Down && !should_reannounce(fleet, state, verdict)
 }
 
 /// Whether an unchanged verdict is announced again in a new term. Readers of the journal assume that a subject without

@@ -26,10 +26,19 @@ pub(crate) fn configuration(
         return (Arc::clone(&live.whole), Arc::clone(&live.bundle), Arc::clone(&live.mask));
     }
     let Candidate { fleet, bundle, sources } = candidate;
-    let root = persist::root_of(&sources);
-    current.documents_stored = root.is_some() && root == stored;
+    // A follower comes here for every new plan, so it hashes and evaluates only what has changed.
+    let same_documents = current.documents == sources;
+    if !same_documents || current.documents_root.is_none() {
+        current.documents_root = persist::root_of(&sources);
+    }
+    current.documents_stored = stored.is_some() && current.documents_root == stored;
     current.documents = sources;
-    let mask = Arc::new(bundle.mask(&fleet, None).mask);
+    let mask = match &current.live {
+        Some(live) if same_documents && live.whole == fleet && live.mask.bundle == bundle.hash() => {
+            Arc::clone(&live.mask)
+        }
+        Some(_) | None => Arc::new(bundle.mask(&fleet, None).mask),
+    };
     (fleet, bundle, mask)
 }
 

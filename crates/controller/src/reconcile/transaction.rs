@@ -15,7 +15,7 @@ use tidegate_domain::RolloutStage::CanarySent;
 use tidegate_domain::{CycleInput, CycleOutput, Fleet, Intents, Mono, Move, MoveKind, Plan};
 use tidegate_store::record::{
     BlobError, BlobHash, ChainLink, CommittedPlan, CommittedRamp, Decision, EventKind, MoveSummary, NamedIntents,
-    Rollout, chunk, chunk_input, encode_committed_plan, encode_named_intents, output_hash,
+    Recorder, Rollout, chunk, encode_named_intents, output_hash,
 };
 
 /// Maximum moves listed in a decision, so that its entry fits in one store value. A replay shows all moves.
@@ -44,6 +44,8 @@ pub(crate) struct PendingWrite {
     pub(crate) cell: Option<Arc<CellState>>,
     pub(crate) output: Option<CycleOutput>,
     pub(crate) decision: Option<Decision>,
+    /// The base of the next decision's deltas, if this write commits a plan.
+    pub(crate) recorder: Option<Recorder>,
     /// The canary to start.
     pub(crate) canary: Option<Box<RunningCanary>>,
     /// Updated rollout rows.
@@ -99,13 +101,13 @@ impl BlobBatch {
         self.0.extend(chunked.blobs);
         Ok(chunked.root)
     }
+}
 
-    /// Returns the root hashes of the input and of its fleet.
-    fn add_input(&mut self, input: &CycleInput) -> Result<(BlobHash, BlobHash), BlobError> {
-        let chunked = chunk_input(input)?;
-        self.0.extend(chunked.blobs);
-        Ok((chunked.root, chunked.fleet))
-    }
+/// A decision that was added to a draft.
+struct DraftedDecision {
+    decision: Decision,
+    plan_root: BlobHash,
+    recorder: Recorder,
 }
 
 /// Why a cycle's result could not be encoded, and what is needed to report it.
@@ -173,7 +175,8 @@ pub(crate) fn propose_canary(
     // through the row. `keys::DOCUMENTS` stays as it is, because the other edges keep the old configuration.
     let documents = blobs.add(&keys::encode_documents(&validated.config_change.documents));
     let drafted = documents.and_then(|_| draft_decision(cx, term, &outcome, &mut draft, &mut blobs));
-    let (decision, root) = drafted.map_err(|error| {
+    // Retention may delete what a canary stored, so later decisions do not build on it.
+    let DraftedDecision { decision, plan_root: root, recorder: _ } = drafted.map_err(|error| {
         let remedy = "nothing was changed; split the fleet, or shorten its files";
         Denial::new(DenialKind::BadRequest, format!("the decision cannot be recorded: {error}"), remedy)
     })?;
@@ -192,7 +195,7 @@ pub(crate) fn propose_canary(
     Ok(Transaction { draft, blobs, pending })
 }
 
-/// Adds the changed head keys to the draft. Returns their blobs, and a write with `decision` and `documents` set.
+/// Adds the changed head keys to the draft. Returns their blobs, and a write that describes them.
 fn fill(
     cx: Context,
     term: u64,
@@ -215,23 +218,24 @@ fn fill(
         let named = NamedIntents::of(intents, &outcome.live.fleet);
         draft.puts.push((keys::INTENTS.to_owned(), encode_named_intents(&named)));
     }
-    let mut decision = None;
+    let mut pending = PendingWrite { documents: documents.is_some(), ..PendingWrite::default() };
     if outcome.moved {
-        let (made, root) = draft_decision(cx, term, outcome, draft, &mut blobs)?;
-        draft.puts.push((keys::PLAN.to_owned(), root.0.to_vec()));
-        decision = Some(made);
+        let drafted = draft_decision(cx, term, outcome, draft, &mut blobs)?;
+        draft.puts.push((keys::PLAN.to_owned(), drafted.plan_root.0.to_vec()));
+        pending.decision = Some(drafted.decision);
+        pending.recorder = Some(drafted.recorder);
     }
-    Ok((blobs, PendingWrite { decision, documents: documents.is_some(), ..PendingWrite::default() }))
+    Ok((blobs, pending))
 }
 
-/// Appends the decision to the draft. Returns it with the root hash of its plan.
+/// Appends the decision to the draft, and its input and plan to the blobs.
 fn draft_decision(
     cx: Context,
     term: u64,
     outcome: &CycleOutcome,
     draft: &mut Draft,
     blobs: &mut BlobBatch,
-) -> Result<(Decision, BlobHash), BlobError> {
+) -> Result<DraftedDecision, BlobError> {
     let CycleOutcome { live, input, output, canary_edge: canary, .. } = outcome;
     let mut summary = summary(live, input.state.plan.as_ref(), output);
     if let Some(edge) = canary {
@@ -244,7 +248,9 @@ fn draft_decision(
         share: m.share,
         why: clip(&tidegate_planner::why::reason_message(&m.cause, &live.fleet), WHY_MAX),
     });
-    let (input_root, fleet_blob) = blobs.add_input(input)?;
+    let mut recorder = cx.decisions.recorder.clone();
+    let stored_input = recorder.add_input(input)?;
+    blobs.0.extend(stored_input.blobs);
     // A cell whose store was wiped has forgotten the generation that its edges hold, and they may refuse an older one.
     let generation_min = cx.current.cell.as_ref().map_or(0, |cell| cell.generation_min());
     let next = (cx.decisions.generation + 1).max(generation_min);
@@ -254,7 +260,7 @@ fn draft_decision(
         generation: if canary.is_none() { next } else { cx.decisions.generation },
         term,
         parent_generation: cx.decisions.generation,
-        input: input_root,
+        input: stored_input.root,
         input_range: (cx.decisions.last_decision_sequence + 1, draft.end.sequence),
         fleet: live.fleet.revision,
         policy: input.mask.bundle,
@@ -273,13 +279,14 @@ fn draft_decision(
         fleet: live.fleet.revision,
         decision: decision.id,
         plan: output.state.plan.clone().unwrap_or_default(),
-        fleet_blob,
+        fleet_blob: stored_input.fleet,
         returning: output.state.returning.clone(),
         displaced: output.state.displaced.clone(),
         ramps: ramps.collect(),
     };
-    let root = blobs.add(&encode_committed_plan(&plan))?;
-    Ok((decision, root))
+    let stored_plan = recorder.add_plan(&plan)?;
+    blobs.0.extend(stored_plan.blobs);
+    Ok(DraftedDecision { decision, plan_root: stored_plan.root, recorder })
 }
 
 /// Summarises a decision in one line, grouping its moves by kind and cause.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_cells::{CellState, Phase};
 use tidegate_domain::{Deny, Fleet, Intents, Name, PlannerState, PolicyMask};
-use tidegate_store::record::EventKind;
+use tidegate_store::record::{BlobHash, EventKind};
 
 /// The active fleet, its policy mask, and data derived from both.
 #[derive(Debug, Clone)]
@@ -66,6 +66,8 @@ pub(crate) struct Current {
     /// Whether the store holds the intents, or there have never been any.
     pub(crate) intents_stored: bool,
     pub(crate) documents: Vec<(String, Vec<u8>)>,
+    /// The root hash of `documents`, if it is known.
+    pub(crate) documents_root: Option<BlobHash>,
     /// Overrides whose upcoming expiry was announced. Inactive ones are dropped.
     announced: BTreeSet<Override>,
 }

@@ -7,7 +7,7 @@ use crate::storage::outbox::Outbox;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tidegate_domain::{Fleet, Mono, Plan, Wall};
-use tidegate_store::record::{Decision, EventKind};
+use tidegate_store::record::{Decision, EventKind, Recorder};
 
 /// Number of recent generations whose decision id is remembered. Edges on older ones are far behind.
 const DECISIONS_MAX: usize = 256;
@@ -48,6 +48,8 @@ pub(crate) struct Decisions {
     pub(crate) decision_id: u64,
     pub(crate) last_decision_sequence: u64,
     pub(crate) last_decision: Option<LastDecision>,
+    /// The stored values of the committed plan's decision, if this server made it.
+    pub(crate) recorder: Recorder,
     /// Newest last.
     origins: VecDeque<GenerationOrigin>,
     pub(crate) published: Option<Arc<Plan>>,

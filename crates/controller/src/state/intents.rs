@@ -143,17 +143,26 @@ pub(crate) fn restore_command(fleet: &Fleet, drain: &Drain) -> String {
     format!("`tidegate restore {target} --owner {owner} --reason \"...\"`")
 }
 
-/// Describes an alarm. If it is about a class that lacks regions, names the drains that withhold some.
-pub(crate) fn alarm_message(alarm: &Alarm, fleet: &Fleet, drains: &[Drain]) -> String {
+/// Describes each alarm. If it is about a class that lacks regions, names the drains that withhold some.
+pub(crate) fn alarm_messages(alarms: &[Alarm], fleet: &Fleet, drains: &[Drain]) -> Vec<String> {
+    let mut by_service: Vec<Vec<usize>> = Vec::new();
+    if !alarms.is_empty() && !drains.is_empty() {
+        by_service = vec![Vec::new(); fleet.services.len()];
+        for (index, endpoint) in fleet.endpoints.iter().enumerate() {
+            by_service[endpoint.service.at()].push(index);
+        }
+    }
+    alarms.iter().map(|alarm| alarm_message(alarm, fleet, drains, &by_service)).collect()
+}
+
+/// `by_service` has the indexes of each service's endpoints. It is read only if there are drains.
+fn alarm_message(alarm: &Alarm, fleet: &Fleet, drains: &[Drain], by_service: &[Vec<usize>]) -> String {
     let mut message = tidegate_planner::why::alarm_message(alarm, fleet);
     let (Alarm::AllDown { class } | Alarm::Shedding { class, .. }) = *alarm else { return message };
     let service = fleet.classes[class.at()].service;
     let withholds = |drain: &&Drain| {
-        let mut usable = fleet
-            .endpoints
-            .iter()
-            .enumerate()
-            .filter(|(_, endpoint)| endpoint.service == service && fleet.permits(class, endpoint.region));
+        let endpoints = by_service[service.at()].iter().map(|index| (*index, &fleet.endpoints[*index]));
+        let mut usable = endpoints.filter(|(_, endpoint)| fleet.permits(class, endpoint.region));
         usable.any(|(index, endpoint)| {
             drain.scope == Scope::Endpoint(index.into()) || drain.covers(fleet, service, endpoint.region)
         })

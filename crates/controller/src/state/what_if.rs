@@ -167,10 +167,11 @@ impl Model {
             return Err(Denial::new(DenialKind::NotReady, "no plan is committed yet", remedy));
         };
         let Contingency { plan, report, mut gaps, starts, .. } = tidegate_planner::what_if(input, lost);
-        for alarm in &report.alarms {
+        let messages = intents::alarm_messages(&report.alarms, &self.fleet, &input.view.intents.drains);
+        for (alarm, message) in report.alarms.iter().zip(messages) {
             let plain = tidegate_planner::why::alarm_message(alarm, &self.fleet);
             if let Some(gap) = gaps.iter_mut().find(|gap| **gap == plain) {
-                *gap = intents::alarm_message(alarm, &self.fleet, &input.view.intents.drains);
+                *gap = message;
             }
         }
         let is_lost = |r: RegionIx| {

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use tidegate_cells::{CellState, codec};
 use tidegate_domain::Fleet;
 use tidegate_store::record::{
-    BlobError, BlobHash, CommittedPlan, Decision, INCARNATION, LeaderRow, Rollout, assemble, chunk,
+    BlobError, BlobHash, CommittedPlan, Decision, INCARNATION, LeaderRow, Rollout, assemble, base_of, chunk,
     decode_committed_plan, decode_fleet, decode_leader_row, decode_named_intents, decode_rollout, encode_leader_row,
     parts_of,
 };
@@ -281,14 +281,19 @@ fn blobs(store: &dyn Store, wanted: &[BlobHash]) -> Result<BTreeMap<BlobHash, Ve
     Ok(found.filter_map(|(hash, bytes)| Some((hash, bytes?))).collect())
 }
 
-/// Reads and verifies a chunked value: first its root, then all chunks in one request.
+/// Reads and verifies a chunked value: first its root, then all chunks in one request. The base of a delta follows.
 pub fn body(store: &dyn Store, root: BlobHash) -> Result<Vec<u8>, JournalReadError> {
     let broken = |why: BlobError| damaged(format!("the blob {root} ({why})"));
-    let mut found = blobs(store, &[root])?;
-    let mut others = parts_of(root, |hash| found.get(&hash).cloned()).map_err(broken)?;
-    others.retain(|part| !found.contains_key(part));
-    if !others.is_empty() {
-        found.extend(blobs(store, &others)?);
+    let mut found: BTreeMap<BlobHash, Vec<u8>> = BTreeMap::new();
+    let mut next = Some(root);
+    while let Some(version) = next {
+        found.extend(blobs(store, &[version])?);
+        let mut others = parts_of(version, |hash| found.get(&hash).cloned()).map_err(broken)?;
+        others.retain(|part| !found.contains_key(part));
+        if !others.is_empty() {
+            found.extend(blobs(store, &others)?);
+        }
+        next = base_of(version, |hash| found.get(&hash).cloned()).map_err(broken)?;
     }
     assemble(root, |hash| found.get(&hash).cloned()).map_err(broken)
 }
@@ -407,7 +412,13 @@ pub fn load_of(
     }
     let (end, end_revision) = history::end_of(heads.0.get(keys::END))?;
     let committed = heads.root(keys::PLAN)?.map(|root| plan(store, root)).transpose()?;
-    let committed_fleet = committed.as_ref().map(|c| fleet_of(store, c)).transpose()?;
+    let documents = heads.documents()?;
+    // A follower loads every new plan, and a large fleet takes longer to read than a failover may. The stored fleet is
+    // needed only to translate the plan's indexes. Without stored documents, the candidate may not be put to use.
+    let fleet = &candidate.fleet;
+    let can_use_candidate = fleet.probing.has_sweep() && fleet.cells.is_empty() && documents.is_some();
+    let needs_fleet = |plan: &&CommittedPlan| !can_use_candidate || plan.fleet != fleet.revision;
+    let committed_fleet = committed.as_ref().filter(needs_fleet).map(|c| fleet_of(store, c)).transpose()?;
     let term = term_of(heads.0.get(keys::TERM))?;
     let intents = heads.0.get(keys::INTENTS).map(|row| decode_named_intents(&row.value)).transpose();
     let intents = intents.map_err(|why| damaged(format!("the record of operator intents ({why})")))?;
@@ -420,7 +431,6 @@ pub fn load_of(
     let root = rollout.as_ref().filter(|r| r.stage.is_canary()).and_then(|r| r.plan);
     let canary_plan = root.map(|root| plan(store, root)).transpose()?;
     let canary_fleet = canary_plan.as_ref().map(|plan| fleet_of(store, plan)).transpose()?;
-    let documents = heads.documents()?;
     let version = version.to_owned();
     Ok(LoadedState {
         end_revision,

@@ -2,6 +2,7 @@
 
 mod audit;
 mod control_loop;
+mod deltas;
 mod demand;
 mod detection;
 mod drains;
