@@ -28,6 +28,8 @@ const PLAN_INTERVAL: Millis = Millis(5_000);
 const PLAN_REST_FACTOR: u64 = 20;
 /// Results are reused for this multiple of the processor time that checking took.
 const CHECK_REST_FACTOR: u64 = 10;
+/// Both rests are this many times as long in a fleet with a sweep, whose control loop needs most of the idle budget.
+const SWEEP_REST_FACTOR: u64 = 3;
 /// A step that costs less needs no rest, so the answers about a small fleet are always fresh.
 const NEGLIGIBLE_COST: Duration = Duration::from_millis(10);
 /// A request waits this long for a round. The CLI tries another server after 3 s.
@@ -82,7 +84,7 @@ impl Plans {
     fn new(model: Arc<Model>, database_regions: &[RegionIx]) -> Self {
         let started = processor_time();
         let losses = plan_losses(&model, database_regions, clock::now());
-        let rest = rest_since(started, PLAN_REST_FACTOR);
+        let rest = rest_since(started, rest_factor(&model, PLAN_REST_FACTOR));
         let made_at = clock::mono();
         Self { model, losses, made_at, rest_until: made_at + rest }
     }
@@ -227,10 +229,11 @@ impl Assessor {
         let started = processor_time();
         let mut evidence = source.evidence(&model, &Vec::from_iter(plans.losses.iter().map(PlannedLoss::loss)), now);
         evidence.traffic.planned_at = Some(plans.model.cycled);
-        let gathering_rest = rest_since(started, CHECK_REST_FACTOR);
+        let factor = rest_factor(&model, CHECK_REST_FACTOR);
+        let gathering_rest = rest_since(started, factor);
 
         let for_work = Arc::clone(&plans);
-        let work = move || Checked::new(&for_work.losses, evidence, now);
+        let work = move || Checked::new(&for_work.losses, evidence, now, factor);
         let Checked { mut losses, evidence, rest } = spawn_blocking(work).await.ok()?;
         lock(&self.grace).apply(&mut losses, &evidence, now);
         for loss in &mut losses {
@@ -249,10 +252,10 @@ struct Checked {
 }
 
 impl Checked {
-    fn new(planned: &[PlannedLoss], evidence: Evidence, now: Mono) -> Self {
+    fn new(planned: &[PlannedLoss], evidence: Evidence, now: Mono, factor: u64) -> Self {
         let started = processor_time();
         let losses = planned.iter().map(|planned| assess(&planned.loss(), &evidence, now)).collect();
-        Self { losses, evidence, rest: rest_since(started, CHECK_REST_FACTOR) }
+        Self { losses, evidence, rest: rest_since(started, factor) }
     }
 }
 
@@ -278,6 +281,10 @@ fn unplanned(location: String, reason: &str) -> LossReadiness {
 /// The processor time of this thread. By elapsed time, one delay on a busy host would stop the rounds for many seconds.
 fn processor_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default()
+}
+
+fn rest_factor(model: &Model, factor: u64) -> u64 {
+    if model.fleet.probing.has_sweep() { factor * SWEEP_REST_FACTOR } else { factor }
 }
 
 fn rest_since(started: Duration, factor: u64) -> Millis {

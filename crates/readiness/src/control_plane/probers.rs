@@ -6,7 +6,7 @@ use crate::Loss;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::readiness::{ItemKind, ReadinessItem};
 use tidegate_api::render::counted;
-use tidegate_domain::{Mono, PoolIx, ProviderIx, RegionIx, VantageIx, WorkloadRole};
+use tidegate_domain::{Fleet, Mono, PoolIx, ProviderIx, RegionIx, VantageIx, WorkloadRole};
 use tidegate_planner::health::assigned;
 
 pub(super) const DETECTION: &str = "detection of the loss";
@@ -20,8 +20,7 @@ type Rule<'a> = &'a dyn Fn(&dyn Fn(VantageIx) -> bool) -> Result<String, String>
 
 /// The item on noticing the loss well enough to move traffic.
 pub(super) fn item(loss: &Loss<'_>, evidence: &ControlPlaneEvidence, age_ms: u64, now: Mono) -> ReadinessItem {
-    let serving: BTreeSet<RegionIx> = loss.fleet.endpoints.iter().map(|endpoint| endpoint.region).collect();
-    let panels = panels(loss, serving);
+    let panels = panels(loss, serving_regions(loss.fleet));
     let check = Check { loss, evidence, panels: &panels, age_ms, now };
     check.item(DETECTION, &|can_vote| detection(loss, &panels, can_vote))
 }
@@ -35,7 +34,7 @@ pub(super) fn verdict_item(
     now: Mono,
 ) -> Option<ReadinessItem> {
     let fleet = loss.fleet;
-    let serving: BTreeSet<RegionIx> = fleet.endpoints.iter().map(|endpoint| endpoint.region).collect();
+    let serving = serving_regions(fleet);
     let mut probed = BTreeSet::new();
     for region in regions_awaiting_a_verdict(loss) {
         if serving.contains(&region) {
@@ -59,6 +58,14 @@ pub(super) fn verdict_item(
     let panels = panels(loss, probed);
     let check = Check { loss, evidence, panels: &panels, age_ms, now };
     Some(check.item(VERDICT, &|can_vote| verdict(loss, &panels, can_vote)))
+}
+
+fn serving_regions(fleet: &Fleet) -> BTreeSet<RegionIx> {
+    let mut has_endpoints = vec![false; fleet.regions.len()];
+    for endpoint in &fleet.endpoints {
+        has_endpoints[endpoint.region.at()] = true;
+    }
+    (0..fleet.regions.len()).filter(|index| has_endpoints[*index]).map(RegionIx::from).collect()
 }
 
 /// The lost regions that run managed volumes, or workers that are replaced in an outage.

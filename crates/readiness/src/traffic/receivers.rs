@@ -27,10 +27,50 @@ struct Arrivals {
     senders: BTreeMap<ServiceIx, BTreeSet<GroupIx>>,
 }
 
+/// The evidence on one region.
+#[derive(Debug, Clone)]
+struct RegionEvidence {
+    /// By backend, the health of its best endpoint here, because the plan leaves out the others. `None` if it has none.
+    backends: Vec<Option<Health>>,
+    /// The services with errors, and their totals here.
+    requests: BTreeMap<ServiceIx, RequestTotals>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct RequestTotals {
+    issued: u64,
+    errors: u64,
+}
+
+/// Sorts the evidence by region, in one pass over the endpoints.
+fn region_evidence(fleet: &Fleet, backends: &Backends, evidence: &TrafficEvidence) -> Vec<RegionEvidence> {
+    let empty = RegionEvidence { backends: vec![None; backends.count()], requests: BTreeMap::new() };
+    let mut by_region = vec![empty; fleet.regions.len()];
+    for (index, endpoint, backend) in backends.members(fleet) {
+        if evidence.idle_endpoints.contains(&EndpointIx::from(index)) {
+            continue;
+        }
+        let health = evidence.endpoints.get(index).copied().unwrap_or_default();
+        let best = by_region[endpoint.region.at()].backends[backend].get_or_insert(health);
+        *best = std::cmp::min_by_key(*best, health, |health| severity(*health));
+    }
+    let with_errors: BTreeSet<ServiceIx> =
+        evidence.requests.iter().filter(|row| row.errors > 0).map(|row| row.service).collect();
+    for row in evidence.requests.iter().filter(|row| with_errors.contains(&row.service)) {
+        let Some(region) = by_region.get_mut(row.region.at()) else { continue };
+        let totals = region.requests.entry(row.service).or_default();
+        totals.issued += row.issued;
+        totals.errors += row.errors;
+    }
+    by_region
+}
+
 pub(super) fn items(loss: &Loss<'_>, after: &Plan, evidence: &TrafficEvidence, now: Mono) -> Vec<ReadinessItem> {
     let backends = Backends::of(loss.fleet);
+    let by_region = region_evidence(loss.fleet, &backends, evidence);
     let item = |(region, arrivals): (RegionIx, Arrivals)| {
-        Receiver { fleet: loss.fleet, backends: &backends, evidence, region, arrivals }.item(now)
+        let local = &by_region[region.at()];
+        Receiver { fleet: loss.fleet, backends: &backends, evidence, local, region, arrivals }.item(now)
     };
     arrivals(loss, after, is_under_way(loss, evidence)).into_iter().filter_map(item).collect()
 }
@@ -65,6 +105,7 @@ struct Receiver<'a> {
     fleet: &'a Fleet,
     backends: &'a Backends,
     evidence: &'a TrafficEvidence,
+    local: &'a RegionEvidence,
     region: RegionIx,
     arrivals: Arrivals,
 }
@@ -97,23 +138,12 @@ impl Receiver<'_> {
         Some(ReadinessItem::verified(kind, name, "the services that it would serve pass their probes", age.0))
     }
 
-    /// For each arriving service that runs here, the health of its worst backend. A backend is as healthy as its best
-    /// endpoint, because the plan leaves out the others.
+    /// For each arriving service that runs here, the health of its worst backend.
     fn service_healths(&self) -> BTreeMap<ServiceIx, Health> {
-        let wanted: BTreeSet<usize> =
-            self.arrivals.classes.iter().map(|class| self.backends.of_class(*class)).collect();
-        let mut by_backend = BTreeMap::<usize, Health>::new();
-        for (index, endpoint, backend) in self.backends.members(self.fleet) {
-            let is_wanted = endpoint.region == self.region && wanted.contains(&backend);
-            if !is_wanted || self.evidence.idle_endpoints.contains(&EndpointIx::from(index)) {
-                continue;
-            }
-            let health = self.evidence.endpoints.get(index).copied().unwrap_or_default();
-            let best = by_backend.entry(backend).or_insert(health);
-            *best = std::cmp::min_by_key(*best, health, |health| severity(*health));
-        }
         let mut by_service = BTreeMap::<ServiceIx, Health>::new();
-        for (backend, health) in by_backend {
+        for class in &self.arrivals.classes {
+            let backend = self.backends.of_class(*class);
+            let Some(health) = self.local.backends[backend] else { continue };
             let worst = by_service.entry(self.backends.service(backend)).or_insert(health);
             *worst = std::cmp::max_by_key(*worst, health, |health| severity(*health));
         }
@@ -147,10 +177,7 @@ impl Receiver<'_> {
 
     /// Errors that every region has make no region Degraded, so the verdicts do not show them.
     fn do_most_requests_fail(&self, service: ServiceIx) -> bool {
-        let rows = self.evidence.requests.iter().filter(|row| row.service == service && row.region == self.region);
-        let issued: u64 = rows.clone().map(|row| row.issued).sum();
-        let errors: u64 = rows.map(|row| row.errors).sum();
-        errors > issued / 2
+        self.local.requests.get(&service).is_some_and(|totals| totals.errors > totals.issued / 2)
     }
 }
 
