@@ -16,7 +16,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_detector::gossip::task::{self, Clock, GossipOptions, Handle, RunningGossip};
-use tidegate_detector::gossip::{GossipAddress, GossipOutput, KeyFile, Role, follow_seeds, next_start};
+use tidegate_detector::gossip::{GossipAddress, GossipOutput, KeyFile, Role, Signing, follow_seeds, next_start};
 use tidegate_detector::probe::{ProbeList, Tuning};
 use tidegate_domain::{Millis, Name};
 use tidegate_identity::{ComponentRole, Identity, TlsArgs};
@@ -146,7 +146,11 @@ fn incarnation(state_dir: Option<&Path>) -> anyhow::Result<u64> {
     Ok(start)
 }
 
-async fn start_gossip(run: &Run, clock: Clock) -> anyhow::Result<(Handle, mpsc::Receiver<GossipOutput>, JoinSet<()>)> {
+async fn start_gossip(
+    run: &Run,
+    identity: Option<Arc<Identity>>,
+    clock: Clock,
+) -> anyhow::Result<(Handle, mpsc::Receiver<GossipOutput>, JoinSet<()>)> {
     let advertise = match &run.advertise {
         Some(address) => Some(address.resolve().await),
         None => None,
@@ -159,6 +163,7 @@ async fn start_gossip(run: &Run, clock: Clock) -> anyhow::Result<(Handle, mpsc::
         seeds: run.seed.clone(),
         keys: KeyFile::open(&run.keyring)?,
         role: Role::Prober,
+        signing: identity.map_or(Signing::Off, Signing::Sign),
     };
     let RunningGossip { handle, outputs, task, advertise } = task::start(start, clock).await?;
     tracing::info!(name = %run.name, %advertise, "gossip");
@@ -208,7 +213,7 @@ async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
     }
     let clock = Clock::start();
     let (handle, mut outputs, mut gossip) = tokio::select! {
-        started = start_gossip(&run, clock) => started?,
+        started = start_gossip(&run, identity.clone(), clock) => started?,
         () = &mut shutdown => return Ok(()),
     };
     let handle = Arc::new(handle);

@@ -15,6 +15,7 @@ mod identity;
 mod listen;
 mod loaded;
 mod role;
+mod signing;
 #[cfg(test)]
 mod tests;
 pub mod traffic;
@@ -31,6 +32,7 @@ pub use identity::Identity;
 pub use listen::{Listener, Peer, Stream};
 pub use loaded::PortProtocol;
 pub use role::{ComponentId, ComponentRole, RoleError, RoleMapping, expect, is_domain};
+pub use signing::{SigningKey, VerifyingKey};
 pub use verify::with_rejection_reason;
 
 /// Why certificates cannot be used. The message names the file or flag and gives a hint. Nothing was changed, and the

@@ -37,7 +37,7 @@ impl PortProtocol {
 
 /// A program's own certificate.
 pub(crate) struct OwnCertificate {
-    key: Arc<CertifiedKey>,
+    pub(crate) key: Arc<CertifiedKey>,
     pub(crate) certificate: Certificate,
     pub(crate) component: Option<ComponentId>,
 }
@@ -61,7 +61,7 @@ impl fmt::Debug for LoadedTls {
     }
 }
 
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

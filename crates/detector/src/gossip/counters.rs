@@ -48,6 +48,8 @@ pub struct Counters {
     pub reports_other_format: u64,
     /// Broadcasts that could not be decoded as a report.
     pub reports_malformed: u64,
+    /// Signed digests whose signature, certificate or age was refused.
+    pub signatures_refused: u64,
 }
 impl Counters {
     /// Datagrams dropped for this reason.
@@ -99,6 +101,7 @@ impl Counters {
             ("unresolved", self.digests_unresolved),
             ("other_format", self.reports_other_format),
             ("malformed", self.reports_malformed),
+            ("signature_refused", self.signatures_refused),
         ];
         vec![
             many("gossip_datagrams_total", "Datagrams by direction.", "direction", &datagrams),

@@ -1,9 +1,11 @@
 //! SWIM membership for probers and servers over encrypted datagrams, and delivery of vantage reports.
 //!
-//! Wraps foca and adds encryption, key rotation and replay protection. No verdict is made here: `MemberDown` describes
-//! the path to a member, never a target. [`Node`] is the state machine; [`task`] gives it a socket and a clock.
+//! Wraps foca and adds encryption, key rotation, replay protection and signed reports. No verdict is made here:
+//! `MemberDown` describes the path to a member, never a target. [`Node`] is the state machine; [`task`] gives it a socket
+//! and a clock.
 
 mod address;
+mod chains;
 mod counters;
 mod events;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -23,11 +25,14 @@ mod report;
 mod report_cache;
 mod rle;
 mod seal;
+mod signature;
+mod signer;
 pub mod task;
 #[cfg(test)]
 mod tests;
 mod transport;
 mod tuning;
+mod verifier;
 mod wire;
 
 pub use address::{GossipAddress, ParseAddressError, follow_seeds};
@@ -39,3 +44,5 @@ pub use lifeguard::CONFIRM_ATTEMPTS;
 pub use node::Node;
 pub use report::{OwnReport, ReceivedReport};
 pub use seal::{DropReason, MAX_DATAGRAM};
+pub use signature::Signing;
+pub use verifier::SignatureStatus;

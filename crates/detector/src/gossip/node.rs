@@ -12,12 +12,15 @@ use crate::gossip::lifeguard::{CONFIRM_WITHIN, LocalHealth, SuspectId, Suspicion
 use crate::gossip::probing::{ProbeEnd, Probing};
 use crate::gossip::rate_limit::FloodLimiter;
 use crate::gossip::report::{
-    DecodeReportError, OwnReport, encode_digest, encode_full, pack_states, pack_user_paths, states_hash,
+    DecodeReportError, OwnReport, ReceivedReport, encode_digest, encode_full, pack_states, pack_user_paths, states_hash,
 };
 use crate::gossip::report_cache::{ReportCache, ReportEvent};
 use crate::gossip::seal::DropReason;
+use crate::gossip::signature::Signing;
+use crate::gossip::signer::{Freshness, ReportSigner};
 use crate::gossip::transport::{ClockReading, Inbound, Sealed, Transport};
 use crate::gossip::tuning::{GOSSIP_EVERY, PROBE_PERIOD, foca_config};
+use crate::gossip::verifier::{ReportVerifier, SignatureStatus};
 use foca::{Codec, Foca, Header, Identity, Message, Notification, OwnedNotification, Runtime, State, Timer};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -150,6 +153,8 @@ pub struct Node {
     /// The node has left the cluster, and ignores every event.
     left: bool,
     own: ReportState,
+    signer: Option<ReportSigner>,
+    verifier: Option<ReportVerifier>,
     flood: FloodLimiter,
     probing: Probing,
     /// Duration of the last probe.
@@ -192,6 +197,8 @@ impl Node {
             parked_gossip: None,
             left: false,
             own: ReportState::default(),
+            signer: None,
+            verifier: None,
             flood: FloodLimiter::new(now),
             probing: Probing::default(),
             probe_took: Millis(0),
@@ -202,6 +209,32 @@ impl Node {
         node.set_seeds(seeds);
         node.set_timer_after(Millis(0), NodeTimer::Seeds, now);
         node
+    }
+
+    /// Makes a new node sign or verify reports.
+    #[must_use]
+    pub fn with_signing(mut self, signing: Signing) -> Self {
+        match signing {
+            Signing::Off => {}
+            Signing::Sign(identity) => self.signer = Some(ReportSigner::new(identity)),
+            Signing::Verify { identity, is_required } => {
+                let salt = self.foca.identity().salt;
+                self.verifier = Some(ReportVerifier::new(identity, salt, is_required));
+            }
+        }
+        self
+    }
+
+    /// Whether each vantage that reports also signs. Empty unless this node verifies.
+    #[must_use]
+    pub fn signatures(&self, now: Mono) -> BTreeMap<Name, SignatureStatus> {
+        self.verifier.as_ref().map(|verifier| verifier.statuses(now)).unwrap_or_default()
+    }
+
+    /// Whether this node refuses every unsigned report.
+    #[must_use]
+    pub fn requires_signatures(&self) -> bool {
+        self.verifier.as_ref().is_some_and(ReportVerifier::is_required)
     }
 
     /// Fires all due timers, then handles `event`. Returns the effects to perform, in order.
@@ -543,21 +576,40 @@ impl Node {
                 OwnedNotification::Active | OwnedNotification::Idle | OwnedNotification::Defunct => {}
             }
         }
-        while let Ok(received) = self.received.try_recv() {
-            match received {
-                ReportEvent::Report(report) => {
-                    self.counters.reports += 1;
-                    effects.push(Effect::Output(GossipOutput::Report(report)));
-                }
-                ReportEvent::Relay(data) => {
-                    self.counters.relayed += 1;
-                    self.relay(&data, now, effects);
-                }
-                ReportEvent::Unresolved => self.counters.digests_unresolved += 1,
-                ReportEvent::Undecodable(DecodeReportError::Malformed) => self.counters.reports_malformed += 1,
-                ReportEvent::Undecodable(DecodeReportError::OtherFormat) => self.counters.reports_other_format += 1,
-            }
+        while let Ok(event) = self.received.try_recv() {
+            self.on_report_event(event, now, effects);
         }
+    }
+
+    fn on_report_event(&mut self, event: ReportEvent, now: Mono, effects: &mut Vec<Effect>) {
+        match event {
+            ReportEvent::Received(report, bytes) => {
+                let clock = self.clock(now);
+                let Some(verifier) = &mut self.verifier else { return };
+                match verifier.receive(report, &bytes, clock) {
+                    Ok(Some(signed)) => self.deliver(signed, effects),
+                    Ok(None) => {}
+                    Err(_) => self.counters.signatures_refused += 1,
+                }
+            }
+            ReportEvent::Report(report) => {
+                if self.verifier.as_ref().is_none_or(|verifier| verifier.accepts_unsigned(&report.vantage, now)) {
+                    self.deliver(report, effects);
+                }
+            }
+            ReportEvent::Relay(data) => {
+                self.counters.relayed += 1;
+                self.relay(&data, now, effects);
+            }
+            ReportEvent::Unresolved => self.counters.digests_unresolved += 1,
+            ReportEvent::Undecodable(DecodeReportError::Malformed) => self.counters.reports_malformed += 1,
+            ReportEvent::Undecodable(DecodeReportError::OtherFormat) => self.counters.reports_other_format += 1,
+        }
+    }
+
+    fn deliver(&mut self, report: ReceivedReport, effects: &mut Vec<Effect>) {
+        self.counters.reports += 1;
+        effects.push(Effect::Output(GossipOutput::Report(report)));
     }
 
     /// Handles a member that joined or changed identity.
@@ -646,6 +698,10 @@ impl Node {
 
     /// Sends our report: in full if it changed, is due or was requested, otherwise as a digest.
     fn send_report(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        if self.signer.as_mut().is_some_and(ReportSigner::refresh) {
+            // The new certificate chain travels with full reports.
+            self.own.resend_full(RETRANSMISSIONS);
+        }
         let Some(report) = &self.own.current else { return };
         let hash = hash_of(report);
         let vantage = self.name.as_str();
@@ -671,7 +727,31 @@ impl Node {
         if changed {
             self.own.retransmissions = RETRANSMISSIONS;
         }
-        self.distribute(&data, now, effects);
+        let reports = if self.signer.is_some() { self.sign(data, now) } else { vec![data] };
+        self.distribute(&reports, now, effects);
+    }
+
+    /// Returns the reports to send for `data`, our newest: a signed digest, after `data` itself if that is a full one.
+    fn sign(&mut self, data: Vec<u8>, now: Mono) -> Vec<Vec<u8>> {
+        let freshness = Freshness { wall_ms: self.clock(now).wall_ms, servers: self.server_salts() };
+        let Some(signer) = &mut self.signer else { return vec![data] };
+        let Some(report) = &self.own.current else { return vec![data] };
+        let newest = self.own.sequence;
+        let is_full = self.own.last_full.is_some_and(|full| full.sequence == newest);
+        if !is_full {
+            return vec![signer.sign(data, freshness)];
+        }
+        let vantage = self.name.as_str();
+        let incarnation = self.incarnation;
+        let mut sequence = newest;
+        let next_digest = || {
+            sequence += 1;
+            encode_digest(vantage, incarnation, sequence, report, newest)
+        };
+        let mut reports = signer.follow_full(&data, freshness, next_digest);
+        reports.insert(0, data);
+        self.own.sequence = sequence;
+        reports
     }
 
     pub(crate) fn foca(&self) -> &Foca<Id, WireCodec, StdRng, ReportCache> {

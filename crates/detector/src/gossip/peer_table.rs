@@ -16,7 +16,7 @@ const WINDOW: u32 = 1024;
 const SENDERS_MAX: usize = 4096;
 /// Maximum clock skew on a sender's first datagram. Later ones are checked by counter only, so a clock step cannot cut
 /// off a known member.
-const SKEW_MAX_MS: u64 = 15 * 60_000;
+pub(crate) const SKEW_MAX_MS: u64 = 15 * 60_000;
 /// How long a peer is assumed to know our full identity after addressing us by it.
 const KNOWN_IDENTITY_TTL: Millis = Millis(600_000);
 

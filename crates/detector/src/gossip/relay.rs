@@ -7,7 +7,7 @@
 use crate::gossip::events::Effect;
 use crate::gossip::identity::{Id, Role, WireCodec};
 use crate::gossip::node::{FocaOutput, Node};
-use foca::{Codec, Header, Message};
+use foca::{Codec, Header, Message, State};
 use rand::RngExt;
 use tidegate_domain::Mono;
 
@@ -17,15 +17,27 @@ const RELAYS: usize = 2;
 const SERVERS_MAX: usize = 16;
 
 impl Node {
-    /// Sends our report to every server and two probers.
-    pub(crate) fn distribute(&mut self, data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
+    /// Sends our reports to every server and two probers. All take the same paths, because a full report is of no use
+    /// without the digest that signs it.
+    pub(crate) fn distribute(&mut self, reports: &[Vec<u8>], now: Mono, effects: &mut Vec<Effect>) {
         let mut to = self.servers();
         let mut probers = self.others(Role::Prober);
         for _ in 0..RELAYS.min(probers.len()) {
             let index = self.rng_mut().random_range(0..probers.len());
             to.push(probers.swap_remove(index));
         }
-        self.send_broadcast(&to, data, now, effects);
+        for data in reports {
+            self.send_broadcast(&to, data, now, effects);
+        }
+    }
+
+    /// The salts of the servers that our reports may reach. Those that we hold to be down come last, but are included
+    /// because a relay may still reach them.
+    pub(crate) fn server_salts(&self) -> Vec<u32> {
+        let members = self.foca().iter_membership_state();
+        let mut servers: Vec<&foca::Member<Id>> = members.filter(|member| member.id().role == Role::Observer).collect();
+        servers.sort_by_key(|member| (member.state() == State::Down, member.id().name.clone(), member.id().addr));
+        servers.iter().take(SERVERS_MAX).map(|member| member.id().salt).collect()
     }
 
     /// Relays a report received directly from its vantage to every server.

@@ -52,6 +52,9 @@ pub struct ReceivedReport {
     pub rtt: Vec<RttClass>,
     /// As [`OwnReport::causes`].
     pub causes: Vec<(u32, ProbeFailure)>,
+    /// The vantage has signed it, and it is the newest that it signed. It replaces any unsigned report, whatever numbers
+    /// that one claimed.
+    pub is_signed: bool,
 }
 
 /// Hash of the revision, target count and states.

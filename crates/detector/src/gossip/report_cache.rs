@@ -1,7 +1,8 @@
 //! Deduplicates received reports, resolves digests and decides what to relay.
 //!
 //! Keeps each vantage's last full report and newest digest. Stale reports and reports in our own name are ignored. A
-//! digest that cannot be resolved is relayed but not delivered.
+//! digest that cannot be resolved is relayed but not delivered. Signatures play no part here: a server passes every
+//! report to [`crate::gossip::verifier`] too, which decides whether the one from this cache counts.
 
 use crate::gossip::identity::{Id, Role};
 use crate::gossip::report::{DecodeReportError, DecodedReport, ReceivedReport, ReportBody, decode};
@@ -12,7 +13,7 @@ use std::sync::mpsc::Sender;
 use tidegate_domain::Name;
 
 /// Maximum vantages tracked. Far above any fleet; only a misbehaving key holder could exceed it.
-const VANTAGES_MAX: usize = 4096;
+pub(crate) const VANTAGES_MAX: usize = 4096;
 
 /// foca never rebroadcasts reports. A prober that receives one first-hand relays it once ([`crate::gossip::relay`]).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,8 +29,10 @@ impl Invalidates for NoRebroadcast {
 pub(crate) enum ReportEvent {
     /// A new report to deliver.
     Report(ReceivedReport),
-    /// The bytes of a new first-hand report, to relay.
+    /// The bytes of a first-hand report, to relay.
     Relay(Vec<u8>),
+    /// Any report that a server has received, and its bytes. It precedes the other events for that report.
+    Received(DecodedReport, Vec<u8>),
     /// A digest whose full report is not held here.
     Unresolved,
     /// Bytes that could not be decoded.
@@ -66,10 +69,10 @@ impl ReportCache {
         Self { own, relays: role == Role::Prober, known: BTreeMap::new(), events }
     }
 
-    /// Stores `parsed` and returns whether it was new.
-    fn learn(&mut self, parsed: &DecodedReport) -> bool {
+    /// Stores `parsed` if it is new.
+    fn learn(&mut self, parsed: &DecodedReport) {
         if !self.known.contains_key(&parsed.vantage) && self.known.len() >= VANTAGES_MAX {
-            return false;
+            return;
         }
         let empty = CachedReports {
             incarnation: parsed.incarnation,
@@ -81,12 +84,12 @@ impl ReportCache {
         let known = self.known.entry(parsed.vantage.clone()).or_insert_with(|| empty.clone());
         if parsed.incarnation < known.incarnation {
             if parsed.sequence <= known.earlier_sequence {
-                return false;
+                return;
             }
             known.earlier_sequence = parsed.sequence;
             known.earlier_count += 1;
             if known.earlier_count < REPLACED_AFTER {
-                return false;
+                return;
             }
             *known = empty;
         } else if parsed.incarnation > known.incarnation {
@@ -97,11 +100,11 @@ impl ReportCache {
         }
         let slot = if parsed.body.is_some() { &mut known.full } else { &mut known.digest };
         if slot.as_ref().is_some_and(|cached| cached.sequence >= parsed.sequence) {
-            return false;
+            return;
         }
         let overtaken = known.full.as_ref().is_some_and(|full| full.sequence >= parsed.sequence);
         if parsed.body.is_none() && overtaken {
-            return false;
+            return;
         }
         let previous_hash = known.full.as_ref().map(|full| full.hash);
         let previous_sequence = known.newest().map_or(0, |cached| cached.sequence);
@@ -119,7 +122,6 @@ impl ReportCache {
         if let Some(event) = outcome {
             let _ = self.events.send(event);
         }
-        true
     }
 }
 
@@ -129,7 +131,7 @@ impl CachedReports {
     }
 }
 
-fn report_of(full: &DecodedReport, newest: &DecodedReport) -> ReceivedReport {
+pub(crate) fn report_of(full: &DecodedReport, newest: &DecodedReport) -> ReceivedReport {
     let ReportBody { states, rtt, causes } = full.body.clone().unwrap_or_default();
     ReceivedReport {
         vantage: full.vantage.clone(),
@@ -140,6 +142,7 @@ fn report_of(full: &DecodedReport, newest: &DecodedReport) -> ReceivedReport {
         states,
         rtt,
         causes,
+        is_signed: false,
     }
 }
 
@@ -161,9 +164,14 @@ impl BroadcastHandler<Id> for ReportCache {
             return Ok(None);
         }
         let first_hand = *sender.name == *parsed.vantage.as_str();
-        let is_new = self.learn(&parsed);
-        if is_new && first_hand && self.relays {
-            // The receiver is owned by the same node, so this cannot fail.
+        // The receiver is owned by the same node, so sending cannot fail.
+        if !self.relays {
+            let _ = self.events.send(ReportEvent::Received(parsed.clone(), data.to_vec()));
+        }
+        self.learn(&parsed);
+        // A report that looks stale is relayed too. Relays do not verify, so one forged report with high numbers would
+        // otherwise stop all genuine ones. The transport has already dropped repeated datagrams.
+        if first_hand && self.relays {
             let _ = self.events.send(ReportEvent::Relay(data.to_vec()));
         }
         Ok(None)

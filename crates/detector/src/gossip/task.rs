@@ -13,7 +13,10 @@ use crate::gossip::lifeguard::{CONFIRM_ATTEMPTS, CONFIRM_WITHIN};
 use crate::gossip::node::Node;
 use crate::gossip::report::OwnReport;
 use crate::gossip::seal::{DropReason, MAX_DATAGRAM};
+use crate::gossip::signature::Signing;
+use crate::gossip::verifier::SignatureStatus;
 use ring::rand::{SecureRandom, SystemRandom};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -71,6 +74,10 @@ pub struct Snapshot {
     pub outputs_dropped: u64,
     /// [`Node::is_locally_degraded`].
     pub locally_degraded: bool,
+    /// [`Node::signatures`].
+    pub signatures: BTreeMap<Name, SignatureStatus>,
+    /// [`Node::requires_signatures`].
+    pub requires_signatures: bool,
 }
 
 #[derive(Debug)]
@@ -126,6 +133,7 @@ pub struct GossipOptions {
     /// The keyring file and its keys.
     pub keys: (KeyFile, Keyring),
     pub role: Role,
+    pub signing: Signing,
 }
 
 /// Failure to start gossip. Nothing is left running.
@@ -155,7 +163,7 @@ pub struct RunningGossip {
 
 /// Binds the socket and runs a node on it. Must be called within a tokio runtime.
 pub async fn start(start: GossipOptions, clock: Clock) -> Result<RunningGossip, StartError> {
-    let GossipOptions { name, incarnation, bind, advertise, seeds, keys: (file, keyring), role } = start;
+    let GossipOptions { name, incarnation, bind, advertise, seeds, keys: (file, keyring), role, signing } = start;
     let refused = |source| StartError::Bind { address: bind, source };
     let ports = Ports::bind(bind).await.map_err(refused)?;
     let advertise = advertise.map_or_else(|| ports.socket.local_addr(), Ok).map_err(refused)?;
@@ -166,7 +174,7 @@ pub async fn start(start: GossipOptions, clock: Clock) -> Result<RunningGossip, 
     SystemRandom::new().fill(&mut seed).map_err(|_| StartError::NoRandomness)?;
     let wall_ms = wall_ms();
     let node = Node::new(Config { name, incarnation, wall_ms, advertise, seeds, keyring, role, seed }, clock.now());
-    let (handle, outputs, task) = spawn(node, ports, clock, Some(file));
+    let (handle, outputs, task) = spawn(node.with_signing(signing), ports, clock, Some(file));
     Ok(RunningGossip { handle, outputs, task, advertise })
 }
 
@@ -390,6 +398,8 @@ impl Task {
             counters,
             outputs_dropped: self.outputs_dropped,
             locally_degraded,
+            signatures: self.node.signatures(self.clock.now()),
+            requires_signatures: self.node.requires_signatures(),
         });
     }
 

@@ -11,5 +11,6 @@ mod lifeguard;
 mod probing;
 mod reports;
 mod seal;
+mod signing;
 mod task;
 pub(crate) mod world;

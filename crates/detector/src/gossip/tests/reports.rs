@@ -181,7 +181,7 @@ fn drain_events(received: &Receiver<ReportEvent>) -> (Option<u64>, usize) {
         match received {
             ReportEvent::Report(report) => delivered = Some(report.sequence),
             ReportEvent::Relay(_) => relayed += 1,
-            ReportEvent::Unresolved | ReportEvent::Undecodable(_) => {}
+            ReportEvent::Received(..) | ReportEvent::Unresolved | ReportEvent::Undecodable(_) => {}
         }
     }
     (delivered, relayed)
@@ -199,10 +199,10 @@ fn digest_needs_matching_full_report() {
     // A digest of other states is not delivered.
     receive(&mut cache, "v1", &encode_digest("v1", 5, 4, &b, 3));
     assert_eq!(drain_events(&received), (None, 1));
-    // Stale reports, duplicates and earlier incarnations are ignored.
+    // Stale reports, duplicates and earlier incarnations are only relayed.
     receive(&mut cache, "v1", &encode_digest("v1", 5, 2, &a, 1));
     receive(&mut cache, "v1", &encode_full("v1", 4, 9, &b).unwrap());
-    assert_eq!(drain_events(&received), (None, 0));
+    assert_eq!(drain_events(&received), (None, 2));
     // A new start counts from 1.
     receive(&mut cache, "v1", &encode_full("v1", 6, 1, &b).unwrap());
     assert_eq!(drain_events(&received), (Some(1), 1));
@@ -234,7 +234,7 @@ fn only_probers_relay_and_only_first_hand_reports() {
     receive(&mut prober, "v2", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
     assert_eq!(drain_events(&received), (Some(1), 0), "a relayed report is not relayed again");
     receive(&mut prober, "v1", &encode_full("v1", 5, 1, &all_ok(9)).unwrap());
-    assert_eq!(drain_events(&received), (None, 0), "the first-hand copy is then a duplicate");
+    assert_eq!(drain_events(&received), (None, 1), "a second-hand copy cannot stop the first-hand one");
     receive(&mut prober, "v1", &encode_full("v1", 5, 2, &all_ok(9)).unwrap());
     assert_eq!(drain_events(&received), (Some(2), 1));
     let (mut server, received) = cache(Role::Observer);

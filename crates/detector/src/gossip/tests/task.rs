@@ -3,7 +3,7 @@
 use super::world::{KEY, OTHER_KEY, name};
 use crate::gossip::task::{Clock, GossipOptions, Handle, Ports, Snapshot, StartError, spawn, start as start_gossip};
 use crate::gossip::{Config, DropReason, GossipOutput, KeyFile, Keyring, Node, OwnReport, Role, next_start};
-use crate::gossip::{GossipAddress, follow_seeds};
+use crate::gossip::{GossipAddress, Signing, follow_seeds};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -101,7 +101,8 @@ async fn until(nodes: &mut [watch::Receiver<Snapshot>], what: &str, holds: impl 
 
 fn options(i: usize, bind: SocketAddr, keys: &Path, role: Role) -> GossipOptions {
     let keys = KeyFile::open(keys).unwrap();
-    GossipOptions { name: name(i), incarnation: 1_000, bind, advertise: None, seeds: vec![], keys, role }
+    let signing = Signing::Off;
+    GossipOptions { name: name(i), incarnation: 1_000, bind, advertise: None, seeds: vec![], keys, role, signing }
 }
 
 #[tokio::test]

@@ -162,7 +162,13 @@ impl World {
             return;
         }
         let Some(node) = self.nodes.get_mut(i).and_then(Option::as_mut) else { return };
-        for effect in node.handle(event, self.now) {
+        let effects = node.handle(event, self.now);
+        self.perform(i, effects);
+    }
+
+    /// Performs the effects of node `i`.
+    pub(crate) fn perform(&mut self, i: usize, effects: Vec<Effect>) {
+        for effect in effects {
             match effect {
                 Effect::Output(output) => self.outputs.push((self.now, i, output)),
                 Effect::Send { to, bytes } => {
