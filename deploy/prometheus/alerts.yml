@@ -78,6 +78,22 @@ groups:
           summary: "A certificate of {{ $labels.instance }} ({{ $labels.of }}) expires within three days, or has expired"
           description: After it expires, new connections fail. Existing connections stay open.
           runbook: docs/runbooks/certificates.md
+      - alert: TidegateProberCertificateEnds
+        expr: min by (vantage) (tidegate_vantage_certificate_ends_timestamp_seconds) - time() < 21 * 86400
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The certificate of the prober {{ $labels.vantage }} expires within three weeks"
+          description: If the servers require signed reports, its vote ends then.
+          runbook: docs/runbooks/certificates.md
+      - alert: TidegateReportsUnsigned
+        expr: tidegate_vantage_signed == 0 and on (instance) tidegate_signed_reports_required == 1
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} gets no valid signature from the prober {{ $labels.vantage }}"
+          description: Its reports arrive, but it has no vote.
+          runbook: docs/runbooks/certificates.md
       - alert: TidegateCertificateRefused
         expr: tidegate_certificate_files_refused == 1
         for: 1m

@@ -845,6 +845,37 @@ tests:
               summary: 'p1 dropped 240 datagrams from members: unknown_member'
               description: 'Members on different gossip versions silently drop each other''s messages.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
+  - name: TidegateProberCertificateEnds fires three weeks before
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_vantage_certificate_ends_timestamp_seconds{instance="s1",vantage="aws-1"}', values: '864000x20' }
+      - { series: 'tidegate_vantage_certificate_ends_timestamp_seconds{instance="s1",vantage="gcp-1"}', values: '2592000x20' }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: TidegateProberCertificateEnds
+        exp_alerts:
+          - exp_labels: { vantage: "aws-1", severity: "ticket" }
+            exp_annotations:
+              summary: 'The certificate of the prober aws-1 expires within three weeks'
+              description: 'If the servers require signed reports, its vote ends then.'
+              runbook: 'docs/runbooks/certificates.md'
+  - name: TidegateReportsUnsigned fires only where signatures are required
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_signed_reports_required{instance="s1"}', values: '1x20' }
+      - { series: 'tidegate_vantage_signed{instance="s1",vantage="aws-1"}', values: '0x20' }
+      - { series: 'tidegate_vantage_signed{instance="s1",vantage="gcp-1"}', values: '1x20' }
+      - { series: 'tidegate_signed_reports_required{instance="s2"}', values: '0x20' }
+      - { series: 'tidegate_vantage_signed{instance="s2",vantage="aws-1"}', values: '0x20' }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: TidegateReportsUnsigned
+        exp_alerts:
+          - exp_labels: { instance: "s1", vantage: "aws-1", severity: "ticket" }
+            exp_annotations:
+              summary: 's1 gets no valid signature from the prober aws-1'
+              description: 'Its reports arrive, but it has no vote.'
+              runbook: 'docs/runbooks/certificates.md'
   - name: TidegateGossipForged fires
     interval: 5s
     input_series:

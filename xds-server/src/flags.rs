@@ -131,6 +131,10 @@ pub(crate) struct Serve {
     /// --insecure-plaintext.
     #[arg(long)]
     pub(crate) tls_optional: bool,
+    /// Count a prober's reports only if they are signed with its certificate. `tidegate check` says when every prober
+    /// signs. Needs --tls-cert.
+    #[arg(long, env = "TIDEGATE_REQUIRE_SIGNED_REPORTS")]
+    pub(crate) require_signed_reports: bool,
     /// Allow plaintext on non-loopback addresses. Shown by `status`.
     #[arg(long)]
     pub(crate) insecure_plaintext: bool,

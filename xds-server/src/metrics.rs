@@ -186,6 +186,7 @@ impl Metrics {
             counts(&make, model)?;
             overrides(&make, model)?;
             observations(&make, model)?;
+            signatures(&make, model, inputs.gossip)?;
             let dropped_splits = splits(&make, model)?;
             let dropped_names = dns::export(&make, model, inputs.dns_servers)?;
             let dropped = dropped_splits + dropped_names;
@@ -214,6 +215,23 @@ fn gossip(make: &MetricBuilder<'_>, gossip: &Snapshot) -> anyhow::Result<()> {
         let made = make.counters(family.name, family.help, family.label.as_slice())?;
         for (value, count) in &family.series {
             made.with_label_values(value.as_slice()).inc_by(*count);
+        }
+    }
+    Ok(())
+}
+
+/// Exports which of the fleet's probers sign their reports, and until when they can.
+fn signatures(make: &MetricBuilder<'_>, model: &Model, gossip: &Snapshot) -> anyhow::Result<()> {
+    make.gauge("signed_reports_required", "1 if unsigned reports do not count.", gossip.requires_signatures)?;
+    let help = "1 if the vantage's reports have a valid signature. Absent if it is silent, and without TLS.";
+    let signed = make.vec("vantage_signed", help, &["vantage"])?;
+    let help = "Expiry time of the certificate with which the vantage signs.";
+    let ends = make.vec("vantage_certificate_ends_timestamp_seconds", help, &["vantage"])?;
+    for vantage in &model.fleet.vantages {
+        let Some(status) = gossip.signatures.get(&vantage.name) else { continue };
+        signed.with_label_values(&[vantage.name.as_str()]).set(i64::from(status.problem.is_none()));
+        if let Some(at) = status.certificate_ends {
+            ends.with_label_values(&[vantage.name.as_str()]).set(at);
         }
     }
     Ok(())

@@ -12,6 +12,7 @@ use tidegate_api::tokens::{Tokens, hex};
 use tidegate_config::Loaded;
 use tidegate_controller::Candidate;
 use tidegate_controller::policy::{Bundle, DecisionLogEntry, MaskOutcome};
+use tidegate_detector::gossip::Signing;
 use tidegate_domain::{Fleet, PolicyAnswer, Revision};
 use tidegate_identity::{ComponentRole, Identity};
 use tidegate_store::record::BackupHeader;
@@ -23,6 +24,9 @@ pub(crate) fn identity(flags: &Serve) -> Result<Option<Arc<Identity>>> {
     flags.paging.check(flags.insecure_plaintext)?;
     flags.opa.check(flags.insecure_plaintext)?;
     let identity = Identity::open(&flags.tls, ComponentRole::Server, None)?;
+    if flags.require_signed_reports && identity.is_none() {
+        bail!("--require-signed-reports needs certificates to verify with: pass --tls-cert and --tls-ca");
+    }
     if let Some(own) = &identity {
         if let Some(file) = &flags.store_access.certificate {
             own.track_expiry("store", file);
@@ -32,6 +36,14 @@ pub(crate) fn identity(flags: &Serve) -> Result<Option<Arc<Identity>>> {
         }
     }
     Ok(identity)
+}
+
+/// A server with certificates verifies reports, also while it does not require signatures.
+pub(crate) fn signing(flags: &Serve, identity: Option<Arc<Identity>>) -> Signing {
+    match identity {
+        Some(identity) => Signing::Verify { identity, is_required: flags.require_signed_reports },
+        None => Signing::Off,
+    }
 }
 
 /// Opens the store that the flags name.

@@ -39,6 +39,9 @@ tls:
   secretName: tidegate-server-tls
   # Values of --tls-role, for certificates from your own PKI.
   roles: []
+# Counts only reports that a prober has signed. Set it in a new installation, and in an existing one once
+# `tidegate check` says that every prober signs.
+requireSignedReports: false
 tokens:
   # Key: tokens.
   secretName: tidegate-tokens

@@ -280,7 +280,8 @@ impl Writer<'_> {
         let named_as_chart = |chart: &'static str, values: Value| Release { name: chart.to_owned(), chart, values };
         let mut releases = Vec::new();
         if plan.has_server {
-            releases.push(named_as_chart("tidegate-server", values::server(self.args, plan)));
+            let server = values::server(self.args, plan, self.secrets.requires_signed_reports());
+            releases.push(named_as_chart("tidegate-server", server));
         }
         releases.push(named_as_chart("tidegate-agent", values::agent(self.args, fleet, plan)));
         for group in &plan.groups {

@@ -14,6 +14,9 @@ use tidegate_api::tokens::hex;
 const ID_FILE: &str = "installation";
 /// Holds the path of the fleet that last used the directory.
 const FLEET_FILE: &str = "fleet-path";
+/// Exists if the servers require signed reports. Only a new installation gets it, because an existing one may still run
+/// probers that cannot sign.
+const SIGNED_REPORTS_FILE: &str = "require-signed-reports";
 
 pub(super) struct SecretsDir {
     /// The installation's name.
@@ -50,6 +53,10 @@ impl SecretsDir {
         dir.write(".gitignore", "*\n")?;
         dir.write(FLEET_FILE, &fleet)?;
         Ok(dir)
+    }
+
+    pub(super) fn requires_signed_reports(&self) -> bool {
+        self.path.join(SIGNED_REPORTS_FILE).exists()
     }
 
     /// Writes or replaces a file with mode 0600, and returns its path.
@@ -94,6 +101,7 @@ fn claim(path: &Path) -> io::Result<String> {
     fs::set_permissions(path, Permissions::from_mode(0o700))?;
     let id = hex(&rand::random::<[u8; 8]>());
     write_private(&path.join(ID_FILE), &id)?;
+    write_private(&path.join(SIGNED_REPORTS_FILE), "Delete this file to accept unsigned reports.\n")?;
     Ok(id)
 }
 

@@ -51,6 +51,7 @@ struct Writer<'a> {
     /// etcd accepts every certificate of its CA, so it has one that signs nothing for probers or proxies.
     store_ca: Option<Ca>,
     shared: SharedSecrets,
+    requires_signed_reports: bool,
 }
 
 pub(super) fn generate(args: &Systemd) -> Result<Generated, Failure> {
@@ -62,7 +63,9 @@ pub(super) fn generate(args: &Systemd) -> Result<Generated, Failure> {
     let store_ca =
         if servers.len() > 1 { Some(Ca::open(&secrets, "store-pki", "store.tidegate.internal")?) } else { None };
     let ca = Ca::open(&secrets, "pki", TRUST_DOMAIN)?;
-    let writer = Writer { loaded: &loaded, servers, ca, store_ca, shared: SharedSecrets::open(&secrets)? };
+    let shared = SharedSecrets::open(&secrets)?;
+    let requires_signed_reports = secrets.requires_signed_reports();
+    let writer = Writer { loaded: &loaded, servers, ca, store_ca, shared, requires_signed_reports };
     let mut commands = Vec::new();
     let mut save = |name: &str, host: &str, script: &Script| {
         let file = secrets.write(&format!("{name}.sh"), &script.render(&secrets.id))?;
@@ -135,6 +138,9 @@ impl Writer<'_> {
             script.put(&format!("fleet/{path}"), &String::from_utf8_lossy(bytes));
         }
         let mut settings = tls_settings("server.pem").to_vec();
+        if self.requires_signed_reports {
+            settings.push("TIDEGATE_REQUIRE_SIGNED_REPORTS=true".to_owned());
+        }
         settings.push(format!("TIDEGATE_FLAGS={flags}"));
         script.put_lines("server.env", &settings);
         script.units.push("tidegate-xds-server");

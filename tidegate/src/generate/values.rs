@@ -69,7 +69,7 @@ fn request_address(service: &mut Value, plan: &ClusterPlan<'_>, host: &str) {
     }
 }
 
-pub(super) fn server(args: &Helm, plan: &ClusterPlan<'_>) -> Value {
+pub(super) fn server(args: &Helm, plan: &ClusterPlan<'_>, requires_signed_reports: bool) -> Value {
     // The hook that applies the fleet runs beside the server, and so need not wait for the load balancer or its name.
     let api = format!("https://{}:{API_PORT}", server_service(args));
     let mut values = json!({
@@ -79,6 +79,9 @@ pub(super) fn server(args: &Helm, plan: &ClusterPlan<'_>) -> Value {
         // Without a ConfigMap to fall back on, the chart refuses an upgrade that forgets the fleet's files.
         "fleet": { "configMap": "", "apply": { "servers": [api] } },
     });
+    if requires_signed_reports {
+        values["requireSignedReports"] = json!(true);
+    }
     if let Some(host) = gossip_address(args, plan) {
         // The chart takes the rest from the first Service.
         let mut service = json!({ "address": host });

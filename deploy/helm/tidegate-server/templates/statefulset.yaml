@@ -42,6 +42,9 @@ spec:
             - --config=/etc/tidegate/fleet
             - --tokens=/etc/tidegate/tokens/tokens
             - --keyring=/etc/tidegate/keyring/gossip.key
+            {{- if .Values.requireSignedReports }}
+            - --require-signed-reports
+            {{- end }}
             {{- if $etcd.endpoints }}
             - --store=etcd://{{ join "," $etcd.endpoints }}/{{ $etcd.prefix }}
             - --store-cert=/etc/tidegate/etcd/tls.crt

@@ -1,0 +1,153 @@
+//! Reports which probers sign and when their certificates expire, for `check`, `status` and alerts.
+
+use crate::runtime::Problem;
+use tidegate_api::CheckLine;
+use tidegate_detector::gossip::SignatureStatus;
+use tidegate_detector::gossip::task::Snapshot;
+use tidegate_domain::{Name, Wall};
+
+const DAY_SECONDS: i64 = 86_400;
+/// Matches the alert `TidegateProberCertificateEnds`.
+const WARN_SECONDS: i64 = 21 * DAY_SECONDS;
+/// Matches the alert `TidegateCertificateEndsNow`.
+const ALARM_SECONDS: i64 = 3 * DAY_SECONDS;
+
+/// The signatures of the fleet's probers, as this server sees them.
+#[derive(Debug)]
+pub(crate) struct SignedReports {
+    is_required: bool,
+    reporting: Vec<(Name, SignatureStatus)>,
+    silent: Vec<Name>,
+}
+
+impl SignedReports {
+    /// Only `vantages` are considered, because anyone with the gossip key can invent other names.
+    pub(crate) fn of<'a>(vantages: impl IntoIterator<Item = &'a Name>, gossip: &Snapshot) -> Self {
+        let mut reporting = Vec::new();
+        let mut silent = Vec::new();
+        for vantage in vantages {
+            match gossip.signatures.get(vantage) {
+                Some(status) => reporting.push((vantage.clone(), status.clone())),
+                None => silent.push(vantage.clone()),
+            }
+        }
+        Self { is_required: gossip.requires_signatures, reporting, silent }
+    }
+
+    /// The checks of a server that has certificates.
+    pub(crate) fn checks(&self, now: Wall) -> Vec<CheckLine> {
+        let mut checks = vec![self.signature_check()];
+        if let Some(found) = self.expiring(WARN_SECONDS, now) {
+            checks.push(CheckLine {
+                name: "the probers' certificates last".to_owned(),
+                grade: "warning".to_owned(),
+                found,
+                hint: "run `tidegate pki rotate` where it was issued, then replace the old file".to_owned(),
+            });
+        }
+        checks
+    }
+
+    /// Accepting unsigned reports is no warning, so that an upgrade does not change the result of `check`.
+    fn signature_check(&self) -> CheckLine {
+        let mut unsigned = Vec::new();
+        for (vantage, status) in &self.reporting {
+            if let Some(problem) = &status.problem {
+                unsigned.push(format!("{vantage} ({problem})"));
+            }
+        }
+        let mut grade = "ok";
+        let mut hint = "";
+        let found = if self.is_required && unsigned.is_empty() {
+            "required".to_owned()
+        } else if self.is_required {
+            grade = "warning";
+            hint = "run `tidegate explain runbook certificates`";
+            format!("no vote without a valid signature: {}", unsigned.join(", "))
+        } else if unsigned.is_empty() && self.silent.is_empty() {
+            "every prober signs: turn unsigned reports off with --require-signed-reports".to_owned()
+        } else {
+            unsigned.extend(self.silent.iter().map(|vantage| format!("{vantage} (it is silent)")));
+            format!("not required; before you require them, fix {}", unsigned.join(", "))
+        };
+        CheckLine { name: "reports are signed".to_owned(), grade: grade.to_owned(), found, hint: hint.to_owned() }
+    }
+
+    /// The problem of a certificate that expires within three weeks.
+    pub(crate) fn warning(&self, now: Wall) -> Option<Problem> {
+        let message = self.expiring(WARN_SECONDS, now)?;
+        Some(Problem { alert: "TidegateCertificateEnds", message })
+    }
+
+    /// The problem of a vote that ends within three days.
+    pub(crate) fn alarm(&self, now: Wall) -> Option<Problem> {
+        if !self.is_required {
+            return None;
+        }
+        let message = self.expiring(ALARM_SECONDS, now)?;
+        Some(Problem { alert: "TidegateCertificateEndsNow", message })
+    }
+
+    /// Names the probers whose certificates expire within this many seconds.
+    fn expiring(&self, within: i64, now: Wall) -> Option<String> {
+        let now_seconds = now.0.div_euclid(1_000);
+        let mut probers = Vec::new();
+        for (vantage, status) in &self.reporting {
+            if let Some(ends) = status.certificate_ends
+                && ends < now_seconds + within
+            {
+                probers.push(format!("{vantage} on {}", tidegate_identity::day(ends)));
+            }
+        }
+        if probers.is_empty() {
+            return None;
+        }
+        let loss = if self.is_required { "vote" } else { "signature" };
+        Some(format!("a prober's {loss} ends with its certificate: {}", probers.join(", ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A fleet of `a`, which signs until day 30, and `b`, which is silent without a status.
+    fn fleet(is_required: bool, b: Option<SignatureStatus>) -> SignedReports {
+        let names = [Name::new("a").unwrap(), Name::new("b").unwrap()];
+        let mut gossip = Snapshot { requires_signatures: is_required, ..Snapshot::default() };
+        gossip.signatures.insert(names[0].clone(), signs());
+        gossip.signatures.extend(b.map(|status| (names[1].clone(), status)));
+        SignedReports::of(&names, &gossip)
+    }
+
+    fn signs() -> SignatureStatus {
+        SignatureStatus { problem: None, certificate_ends: Some(30 * DAY_SECONDS) }
+    }
+
+    #[test]
+    fn check_says_when_unsigned_reports_can_be_turned_off() {
+        let unsigned = SignatureStatus { problem: Some("it does not sign".to_owned()), certificate_ends: None };
+        for (is_required, b, grade, fragment) in [
+            (false, Some(signs()), "ok", "--require-signed-reports"),
+            (false, None, "ok", "fix b (it is silent)"),
+            (false, Some(unsigned.clone()), "ok", "fix b (it does not sign)"),
+            (true, Some(unsigned), "warning", "signature: b (it does not sign)"),
+            (true, Some(signs()), "ok", "required"),
+        ] {
+            let check = fleet(is_required, b).signature_check();
+            assert_eq!(check.grade, grade, "{check:?}");
+            assert!(check.found.contains(fragment), "{check:?}");
+        }
+    }
+
+    #[test]
+    fn expiry_warns_at_three_weeks_and_alarms_at_three_days() {
+        let on_day = |day: i64| Wall(day * DAY_SECONDS * 1_000);
+        let required = fleet(true, None);
+        assert!(required.warning(on_day(9)).is_none());
+        assert!(required.checks(on_day(10))[1].found.ends_with("a on 1970-01-31"));
+        assert!(required.alarm(on_day(27)).is_none());
+        assert!(required.alarm(on_day(28)).is_some());
+        assert!(fleet(false, None).alarm(on_day(28)).is_none(), "the vote goes on without a signature");
+    }
+}
