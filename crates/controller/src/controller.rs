@@ -80,6 +80,11 @@ impl Controller {
                     self.schedule.dirty |= changed;
                 }
             }
+            Input::Sweep(sweep) => {
+                if let Some(fleet) = self.current.fleet() {
+                    self.schedule.dirty |= self.observed.record_sweep(fleet, &self.current.state, &sweep, now.mono);
+                }
+            }
             Input::Cluster(update) => self.schedule.dirty |= self.observed.clusters.update(update, now.mono),
             Input::Volumes(holders) => self.schedule.dirty |= self.observed.clusters.set_holders(holders),
             Input::Readings(readings) => {
@@ -174,6 +179,8 @@ impl Controller {
             self.election.run_election(&self.observed.reports, &self.schedule, &mut self.out, now);
             self.update_costs(now);
             self.advance(now);
+            self.send_suspects(now);
+            self.observed.reports.share(now.mono);
             if let Some(cell) = &self.current.cell {
                 self.cell.answer(cell, &mut self.out, now);
             }
@@ -190,6 +197,15 @@ impl Controller {
             }
         }
         self.out.take()
+    }
+
+    /// Has the probers check the swept endpoints that may have failed.
+    fn send_suspects(&mut self, now: Now) {
+        let Some(fleet) = self.current.fleet() else { return };
+        let Observers { suspects, reports, .. } = &mut self.observed;
+        for request in suspects.take_due(fleet, &self.current.state, &reports.newest, now.mono) {
+            self.out.push(Effect::Suspects(request));
+        }
     }
 
     /// When to call `step` if no input arrives. `None` means that only an input can make progress.
@@ -233,7 +249,7 @@ impl Controller {
             verdicts: Arc::clone(&self.findings.verdicts),
             edge_verdicts: Arc::clone(&self.findings.edges.verdicts),
             report: Arc::clone(&self.findings.report),
-            reports: Arc::new(self.observed.reports.newest.clone()),
+            reports: self.observed.reports.snapshot(),
             edge_measurements: Arc::clone(&self.findings.edge_measurements),
             pods: Arc::clone(&self.findings.pods),
             economy: Arc::clone(&self.observed.economy),
@@ -291,12 +307,14 @@ impl Controller {
     fn load_report(&mut self, server: Option<&Arc<str>>, load: &LoadEvent, at: Mono) {
         let Some(live) = &self.current.live else { return };
         let accepted = Arc::make_mut(&mut self.observed.loads).record(server, load, at);
-        if accepted && let LoadEvent::Reported { edge, group, classes, .. } = load {
+        if accepted && let LoadEvent::Reported { edge, group, classes, endpoints, .. } = load {
             let until = self.observed.loads.covered_until(edge).unwrap_or(at);
             self.observed.demand.record(&self.observed.names, group, classes, until);
             self.observed.record_errors(classes, at);
             if !self.rollouts.take_canary_report(load, at) {
-                self.observed.window.record(&live.fleet, &self.observed.names, load, at);
+                let Observers { names, suspects, window, .. } = &mut self.observed;
+                window.record(&live.fleet, names, load, at);
+                suspects.record_load(&live.fleet, &self.current.state, names, classes, endpoints, at);
                 self.schedule.dirty |= self.observed.record_signals(&live.fleet, edge, group, classes, at);
             }
         }

@@ -33,9 +33,14 @@ pub(crate) struct FailureOnsets {
 }
 
 impl FailureOnsets {
-    /// Replaces a vantage's previous report. Its history is reset if it fell silent, restarted or was ineligible to
-    /// vote.
-    pub(crate) fn record(&mut self, fleet: &Fleet, before: Option<&VantageReport>, new: &VantageReport) {
+    /// Like [`Self::record_at`], for a report whose results are all as old as the report.
+    fn record(&mut self, fleet: &Fleet, before: Option<&VantageReport>, new: &VantageReport) {
+        self.record_at(fleet, before, new, new.arrived);
+    }
+
+    /// Replaces a vantage's previous report, and dates its new failures `now`. Its history is reset if it fell silent,
+    /// restarted or was ineligible to vote.
+    pub(crate) fn record_at(&mut self, fleet: &Fleet, before: Option<&VantageReport>, new: &VantageReport, now: Mono) {
         if self.vantages.len() <= new.vantage.at() {
             self.vantages.resize_with(new.vantage.at() + 1, BTreeMap::new);
         }
@@ -53,9 +58,9 @@ impl FailureOnsets {
             |t: &TargetState| matches!(t, TargetState::Failing | TargetState::Slow | TargetState::UserPath);
         onsets.retain(|at, _| new.targets.get(*at).is_some_and(is_unhealthy));
         for (at, state) in new.targets.iter().enumerate().filter(|(_, t)| is_unhealthy(t)) {
-            let onset = onsets.entry(at).or_insert(FailureOnset { unhealthy: new.arrived, failing: None });
+            let onset = onsets.entry(at).or_insert(FailureOnset { unhealthy: now, failing: None });
             let failing = *state == TargetState::Failing;
-            onset.failing = if failing { onset.failing.or(Some(new.arrived)) } else { None };
+            onset.failing = if failing { onset.failing.or(Some(now)) } else { None };
         }
     }
 
@@ -87,9 +92,9 @@ impl FailureOnsets {
     }
     /// When the vantage began reporting enough unhealthy endpoints to fail the region.
     fn of_region(&self, fleet: &Fleet, vantage: VantageIx, region: RegionIx, health: Health) -> Option<Mono> {
-        let endpoints = || fleet.endpoints.iter().enumerate().filter(|(_, e)| e.region == region);
-        let since = endpoints().filter_map(|(at, _)| self.of_endpoint(vantage, at, health)).collect();
-        let enough = (endpoints().count() as u64 * REGION_DOWN_PERCENT).div_ceil(100);
+        let endpoints = deciding_endpoints(fleet, region);
+        let since = endpoints.iter().filter_map(|at| self.of_endpoint(vantage, *at, health)).collect();
+        let enough = (endpoints.len() as u64 * REGION_DOWN_PERCENT).div_ceil(100);
         nth_earliest(since, usize::try_from(enough).ok()?)
     }
     /// When the vantage began reporting a verdict's subject as unhealthy.
@@ -98,7 +103,7 @@ impl FailureOnsets {
             Subject::Endpoint(e) => self.of_endpoint(vantage, e.at(), health),
             Subject::Region(r) => self.of_region(fleet, vantage, r, health),
             Subject::Provider(p) => {
-                let has_endpoints = |r: &RegionIx| fleet.endpoints.iter().any(|e| e.region == *r);
+                let has_endpoints = |r: &RegionIx| !deciding_endpoints(fleet, *r).is_empty();
                 // In a large fleet a vantage probes only some regions, often one, and reports on the provider from
                 // those.
                 let probes = |r: &RegionIx| assigned(fleet, *r).contains(&vantage);
@@ -156,11 +161,14 @@ impl FailureOnsets {
             }
             Health::Unknown => false,
         };
-        if !is_new_failure || is_by_edges(fleet, verdict, state) {
+        if !is_new_failure {
             return None;
         }
         let found = health_label(verdict.health)?;
         let after = verdict.since.since(self.agreed(fleet, verdict)?);
+        if is_by_edges(fleet, verdict, state) {
+            return None;
+        }
         Some(DetectionLatency { kind: subject.kind(), found, by: "probers", after })
     }
 
@@ -197,9 +205,10 @@ impl FailureOnsets {
                 found.push(DetectionLatency { kind, found: label, by: "edges", after: failure.since.since(*since) });
             }
         };
+        let previous_failures: BTreeMap<(ServiceIx, RegionIx), &PassiveFailure> =
+            previous.passive_failures.iter().map(|old| ((old.service, old.region), old)).collect();
         for failure in &state.passive_failures {
-            let site = (failure.service, failure.region);
-            let before = previous.passive_failures.iter().find(|old| (old.service, old.region) == site);
+            let before = previous_failures.get(&(failure.service, failure.region)).copied();
             add_passive("place", failure, None, before);
         }
         for outlier in &state.outliers {
@@ -216,6 +225,15 @@ impl FailureOnsets {
         }
         found
     }
+}
+
+/// The indexes of the endpoints that decide the verdict on a region. In a fleet with a sweep, those are its sample.
+fn deciding_endpoints(fleet: &Fleet, region: RegionIx) -> Vec<usize> {
+    let is_inside = |at: &usize| fleet.endpoints[*at].region == region;
+    if fleet.probing.has_sweep() {
+        return fleet.probing.sample.iter().map(|endpoint| endpoint.at()).filter(is_inside).collect();
+    }
+    (0..fleet.endpoints.len()).filter(is_inside).collect()
 }
 
 /// Returns the `n`-th earliest time, counting from 1.

@@ -73,9 +73,10 @@ impl FailingSites {
             return;
         }
         self.compared_at = now;
-        let probes = probe_counts(fleet, reports, now);
+        let key_of = |site: &FailingSite| names.service_of(&site.class).zip(names.region(&site.region));
+        let probes = probe_counts(fleet, self.by_class.values().flatten().filter_map(key_of), reports, now);
         let is_remembered = |site: &FailingSite| {
-            let Some(key) = names.service_of(&site.class).zip(names.region(&site.region)) else { return false };
+            let Some(key) = key_of(site) else { return false };
             probes.get(&key).is_none_or(|counts| counts.failing == 0 || counts.failing * 2 < counts.seen)
         };
         self.by_class.retain(|_, sites| {
@@ -89,8 +90,10 @@ impl FailingSites {
     }
 }
 
+/// Counts the current probe results for each of `sites`.
 fn probe_counts(
     fleet: &Fleet,
+    sites: impl Iterator<Item = (ServiceIx, RegionIx)>,
     reports: &[Option<VantageReport>],
     now: Mono,
 ) -> BTreeMap<(ServiceIx, RegionIx), ProbeCounts> {
@@ -98,9 +101,9 @@ fn probe_counts(
         report.revision == fleet.revision && now.since(report.arrived) <= fleet.rules.report_max_age
     };
     let current: Vec<&VantageReport> = reports.iter().flatten().filter(is_current).collect();
-    let mut all = BTreeMap::<(ServiceIx, RegionIx), ProbeCounts>::new();
+    let mut all = sites.map(|site| (site, ProbeCounts::default())).collect::<BTreeMap<_, _>>();
     for (index, endpoint) in fleet.endpoints.iter().enumerate() {
-        let counts = all.entry((endpoint.service, endpoint.region)).or_default();
+        let Some(counts) = all.get_mut(&(endpoint.service, endpoint.region)) else { continue };
         for state in current.iter().filter_map(|report| report.targets.get(index)) {
             counts.seen += u32::from(*state != TargetState::Unseen);
             counts.failing += u32::from(*state == TargetState::Failing);

@@ -1,7 +1,7 @@
 //! The fleet, clock and load reports that the unit tests of this module share.
 
 use crate::protocol::input::{ClassLoad, EndpointLoads, LoadEvent, RegionLoad};
-use tidegate_domain::{Fleet, Millis, Mono};
+use tidegate_domain::{Endpoint, EndpointIx, Fleet, Millis, Mono, Name};
 
 /// The shipped payroll example.
 pub(super) fn fleet() -> Fleet {
@@ -32,4 +32,16 @@ pub(super) fn reported(edge: &str, stream: u64, classes: Vec<ClassLoad>) -> Load
     let edge = edge.to_owned();
     let group = "edge-de".to_owned();
     LoadEvent::Reported { edge, group, stream, classes, endpoints: EndpointLoads::default() }
+}
+
+/// The payroll example with `swept` more copies of its first endpoint, which are outside the sample. They come first, so
+/// that positions in gossiped reports differ from the fleet's indexes.
+pub(super) fn sampled_fleet(swept: usize) -> Fleet {
+    let mut fleet = fleet();
+    let original = fleet.endpoints[0].clone();
+    let copy = |number: usize| Endpoint { name: Name::new(&format!("swept-{number}")).unwrap(), ..original.clone() };
+    let sample = std::mem::replace(&mut fleet.endpoints, (0..swept).map(copy).collect());
+    fleet.endpoints.extend(sample);
+    fleet.probing.sample = (swept..fleet.endpoints.len()).map(EndpointIx::from).collect();
+    fleet
 }

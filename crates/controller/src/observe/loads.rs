@@ -11,8 +11,7 @@ use crate::protocol::input::{ClassLoad, LoadEvent};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
-    Bps, ClassIx, Drain, EdgeIx, EndpointIx, Fleet, GroupIx, Millis, Mono, Name, Plan, PodView, RegionIx, Scope,
-    ServiceIx, Serving,
+    Bps, ClassIx, Drain, EdgeIx, Fleet, GroupIx, Millis, Mono, Name, Plan, PodView, RegionIx, Scope, Serving,
 };
 
 /// An edge whose latest report is older counts as silent. Reports are requested every second.
@@ -70,7 +69,8 @@ struct Edge {
     at: Option<Mono>,
     /// The estimated end of the time that the stream's reports have covered.
     covered: Option<Mono>,
-    rows: BTreeMap<ClassRegion, Row>,
+    /// Shared, so that an edge that a snapshot holds is not copied row by row just before they are replaced.
+    rows: Arc<BTreeMap<ClassRegion, Row>>,
     unlisted: BTreeMap<ClassRegion, UnlistedLoad>,
 }
 
@@ -93,24 +93,27 @@ impl Edge {
     }
 
     fn replace_rows(&mut self, rows: BTreeMap<ClassRegion, Row>, listed: &dyn Fn(&ClassRegion) -> bool, now: Mono) {
-        for (key, row) in std::mem::take(&mut self.rows) {
+        for (key, row) in self.rows.iter() {
             // A listed region without a report is idle. An unlisted one can no longer be observed.
-            if !rows.contains_key(&key) && !listed(&key) && (row.open > 0 || row.issued > 0) {
-                self.unlisted.insert(key, UnlistedLoad { open: row.open, at: now });
+            if (row.open > 0 || row.issued > 0) && !rows.contains_key(key) && !listed(key) {
+                self.unlisted.insert(key.clone(), UnlistedLoad { open: row.open, at: now });
             }
         }
         self.unlisted.retain(|key, _| !rows.contains_key(key) && !listed(key));
-        self.rows = rows;
+        self.rows = Arc::new(rows);
         self.at = Some(now);
     }
 }
 
-/// The regions that each group's edges list under the published plan, by name.
+/// The regions that each group's edges list under the published plan.
 #[derive(Debug, Default)]
 struct Listed {
-    classes: BTreeSet<String>,
-    regions: BTreeSet<String>,
-    by_group: BTreeMap<String, BTreeSet<ClassRegion>>,
+    classes: BTreeMap<String, ClassIx>,
+    regions: BTreeMap<String, RegionIx>,
+    /// By class: the permitted regions that have an endpoint in service.
+    regions_by_class: Vec<Vec<RegionIx>>,
+    /// By group: the classes that its edges route.
+    routed: BTreeMap<String, BTreeSet<ClassIx>>,
 }
 
 /// The latest load of every edge, and when each drained location lost its traffic. Cheap to clone for readers, because
@@ -146,23 +149,28 @@ struct ObservedLoad {
 impl Loads {
     /// Records the regions that edges will list. Call before publishing a plan.
     pub(crate) fn set_plan(&mut self, fleet: &Fleet, plan: &Plan) {
-        let mut listed = Listed {
-            classes: (0..fleet.classes.len()).map(|c| fleet.class_name(c.into())).collect(),
-            regions: (0..fleet.regions.len()).map(|r| fleet.regions[r].name.to_string()).collect(),
-            by_group: BTreeMap::new(),
-        };
-        let excluded: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
-        let available: BTreeSet<(ServiceIx, RegionIx)> = (fleet.endpoints.iter().enumerate())
-            .filter(|(i, _)| !excluded.contains(&EndpointIx::from(*i)))
-            .map(|(_, e)| (e.service, e.region))
-            .collect();
+        let mut is_excluded = vec![false; fleet.endpoints.len()];
+        for endpoint in &plan.excluded_endpoints {
+            if let Some(flag) = is_excluded.get_mut(endpoint.at()) {
+                *flag = true;
+            }
+        }
+        let mut regions_by_service: Vec<BTreeSet<RegionIx>> = vec![BTreeSet::new(); fleet.services.len()];
+        for (endpoint, _) in fleet.endpoints.iter().zip(is_excluded).filter(|(_, is_excluded)| !is_excluded) {
+            regions_by_service[endpoint.service.at()].insert(endpoint.region);
+        }
+        let mut listed = Listed::default();
+        for (index, region) in fleet.regions.iter().enumerate() {
+            listed.regions.insert(region.name.to_string(), RegionIx::from(index));
+        }
+        for (index, declared) in fleet.classes.iter().enumerate() {
+            let class = ClassIx::from(index);
+            let available = regions_by_service[declared.service.at()].iter().copied();
+            listed.regions_by_class.push(available.filter(|region| fleet.permits(class, *region)).collect());
+            listed.classes.insert(fleet.class_name(class), class);
+        }
         for split in plan.splits.iter().filter(|s| matches!(s.serving, Serving::Routed { .. })) {
-            let keys = listed.by_group.entry(fleet.groups[split.group.at()].name.to_string()).or_default();
-            let service = fleet.classes[split.class.at()].service;
-            let regions =
-                available.range((service, RegionIx(0))..=(service, RegionIx(u16::MAX))).map(|(_, region)| *region);
-            let permitted = regions.filter(|r| fleet.permits(split.class, *r));
-            keys.extend(permitted.map(|r| (fleet.class_name(split.class), fleet.regions[r.at()].name.to_string())));
+            listed.routed.entry(fleet.groups[split.group.at()].name.to_string()).or_default().insert(split.class);
         }
         self.listed = Arc::new(listed);
     }
@@ -293,9 +301,9 @@ impl Loads {
     /// Returns (new requests per second in thousandths, in-flight requests) for each region of the fleet.
     #[must_use]
     pub fn by_region(&self, now: Mono) -> BTreeMap<String, (u64, u64)> {
-        let mut all: BTreeMap<String, (u64, u64)> = self.listed.regions.iter().map(|r| (r.clone(), (0, 0))).collect();
+        let mut all: BTreeMap<String, (u64, u64)> = self.listed.regions.keys().map(|r| (r.clone(), (0, 0))).collect();
         for edge in self.edges.values().filter(|e| e.fresh(now)) {
-            for ((_, region), row) in &edge.rows {
+            for ((_, region), row) in edge.rows.iter() {
                 if let Some((rate, open)) = all.get_mut(region) {
                     *rate = rate.saturating_add(row.milli_rps());
                     *open = open.saturating_add(row.open);
@@ -310,7 +318,7 @@ impl Loads {
     pub fn by_service(&self, now: Mono) -> BTreeMap<&str, ServiceRequests> {
         let mut all: BTreeMap<&str, ServiceRequests> = BTreeMap::new();
         for edge in self.edges.values().filter(|edge| edge.fresh(now)) {
-            for ((class, _), row) in &edge.rows {
+            for ((class, _), row) in edge.rows.iter() {
                 let service = class.split_once('/').map_or(class.as_str(), |(service, _)| service);
                 let sum = all.entry(service).or_default();
                 sum.issued = sum.issued.saturating_add(row.issued);
@@ -367,7 +375,7 @@ impl Loads {
         let mut uses: BTreeMap<&ClassRegion, RegionUse> = BTreeMap::new();
         let may_route = |edge: &Edge| now.since(edge.last_seen) < LAST_USE && !self.lost_groups.contains(&edge.group);
         for edge in self.edges.values().filter(|edge| may_route(edge)) {
-            for (key, row) in &edge.rows {
+            for (key, row) in edge.rows.iter() {
                 let used = uses.entry(key).or_default();
                 used.receiving |= row.issued > 0;
                 used.in_flight |= row.open > 0;
@@ -421,8 +429,7 @@ impl Loads {
             known.group.clone_from(group);
             let interval = classes.iter().map(|class| class.interval.0).max();
             known.covered = Some(covered_after(known.covered, interval, now));
-            let listed_for_group = listed.by_group.get(group);
-            let is_listed = |key: &ClassRegion| listed_for_group.is_some_and(|keys| keys.contains(key));
+            let is_listed = |key: &ClassRegion| listed.contains(group, key);
             known.replace_rows(listed.rows(classes), &is_listed, now);
         }
         true
@@ -439,11 +446,19 @@ fn covered_after(covered: Option<Mono>, interval_ms: Option<u64>, now: Mono) -> 
 }
 
 impl Listed {
+    /// Whether the edges of `group` list the region for the class.
+    fn contains(&self, group: &str, key: &ClassRegion) -> bool {
+        let (class, region) = key;
+        let Some((class, region)) = self.classes.get(class).zip(self.regions.get(region)) else { return false };
+        let is_routed = self.routed.get(group).is_some_and(|classes| classes.contains(class));
+        is_routed && self.regions_by_class[class.at()].contains(region)
+    }
+
     /// Returns the rows of a report whose class and region are in the fleet.
     fn rows(&self, classes: &[ClassLoad]) -> BTreeMap<ClassRegion, Row> {
         let mut rows: BTreeMap<ClassRegion, Row> = BTreeMap::new();
-        for class in classes.iter().filter(|c| self.classes.contains(&c.class)) {
-            for load in class.regions.iter().filter(|l| self.regions.contains(&l.region)) {
+        for class in classes.iter().filter(|c| self.classes.contains_key(&c.class)) {
+            for load in class.regions.iter().filter(|l| self.regions.contains_key(&l.region)) {
                 let row = rows.entry((class.class.clone(), load.region.clone())).or_default();
                 row.issued = row.issued.saturating_add(load.issued);
                 row.errors = row.errors.saturating_add(load.errors);

@@ -3,7 +3,7 @@
 use super::*;
 use crate::observe::fixtures::{class_load, fleet, region_load, reported};
 use crate::protocol::input::RegionLoad;
-use tidegate_domain::{ClassSplit, Weight};
+use tidegate_domain::{ClassSplit, EndpointIx, Weight};
 
 const S: u64 = 1_000_000_000;
 
@@ -21,12 +21,13 @@ fn record_report(loads: &mut Loads, stream: u64, classes: Vec<ClassLoad>, now: M
 }
 
 fn list(loads: &mut Loads, listed: &[&str]) {
-    let both = ["aws/a", "gcp/b"].map(str::to_owned);
-    let keys = listed.iter().map(|r| ("pay/eu".to_owned(), (*r).to_owned())).collect();
+    let regions = BTreeMap::from([("aws/a".to_owned(), RegionIx(0)), ("gcp/b".to_owned(), RegionIx(1))]);
+    let available = listed.iter().map(|region| regions[*region]).collect();
     loads.listed = Arc::new(Listed {
-        classes: BTreeSet::from(["pay/eu".to_owned()]),
-        regions: BTreeSet::from(both),
-        by_group: BTreeMap::from([("edge-de".to_owned(), keys)]),
+        classes: BTreeMap::from([("pay/eu".to_owned(), ClassIx(0))]),
+        regions,
+        regions_by_class: vec![available],
+        routed: BTreeMap::from([("edge-de".to_owned(), BTreeSet::from([ClassIx(0)]))]),
     });
 }
 
@@ -227,7 +228,12 @@ fn listed_regions_match_translated_assignments() {
             served.extend(regions.map(|l| (cluster.clone(), l.region.clone())));
         }
         let name = fleet.groups[group.group.at()].name.to_string();
-        assert_eq!(listed.by_group.get(&name).cloned().unwrap_or_default(), served, "{name}");
+        let mut tracked: BTreeSet<ClassRegion> = BTreeSet::new();
+        for class in listed.classes.keys() {
+            tracked.extend(listed.regions.keys().map(|region| (class.clone(), region.clone())));
+        }
+        tracked.retain(|key| listed.contains(&name, key));
+        assert_eq!(tracked, served, "{name}");
     }
     assert!(draining > 0);
 }

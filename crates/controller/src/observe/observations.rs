@@ -11,21 +11,26 @@ use crate::observe::members::Members;
 use crate::observe::names::NameIndex;
 use crate::observe::reports::Reports;
 use crate::observe::resolver_caches::ResolverCaches;
-use crate::observe::signals::{self, Signals};
+use crate::observe::signals::Signals;
+use crate::observe::suspects::{self, Suspects};
 use crate::observe::window::TrafficWindow;
-use crate::protocol::input::{ClassLoad, Now};
+use crate::protocol::input::{ClassLoad, IncomingSweep, Now};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_domain::{
-    AvailableReading, Bps, EdgeIx, Fleet, Health, Intents, Mono, Observations, Plan, PlannerState, PodView,
+    AvailableReading, Bps, EdgeIx, Fleet, Health, Intents, Millis, Mono, Observations, Plan, PlannerState, PodView,
 };
 use tidegate_store::record::SavedCostState;
+
+/// In a fleet with a sweep, the progress of drains is checked at most this often, because it visits the whole plan.
+const DRAIN_CHECK_INTERVAL: Millis = Millis(250);
 
 /// The latest data from probers, edges, feeds and cluster agents, indexed by the current fleet.
 #[derive(Debug, Default)]
 pub(crate) struct Observers {
     pub(crate) names: NameIndex,
     pub(crate) reports: Reports,
+    pub(crate) suspects: Suspects,
     /// Shared with the read snapshot.
     pub(crate) loads: Arc<Loads>,
     pub(crate) demand: Demand,
@@ -41,6 +46,7 @@ pub(crate) struct Observers {
     pub(crate) members: Members,
     pub(crate) cells: CellObservations,
     pub(crate) resolver_caches: ResolverCaches,
+    drains_checked_at: Mono,
 }
 
 impl Observers {
@@ -48,6 +54,7 @@ impl Observers {
     pub(crate) fn reindex(&mut self, old: Option<&Fleet>, new: &Fleet) {
         self.names = NameIndex::of(new);
         self.reports.reindex(old, new);
+        self.suspects = Suspects::of(new);
         self.signals = Signals::default();
         self.resolver_caches.switch_fleet(old, new);
         if let Some(old) = old {
@@ -59,6 +66,7 @@ impl Observers {
 
     /// Brings the time-dependent observations up to date before a cycle.
     pub(crate) fn refresh(&mut self, fleet: &Fleet, state: &PlannerState, now: Mono) {
+        self.reports.merge_due(fleet, now);
         self.clusters.expect(fleet, now);
         self.note_lost_groups(fleet, state, now);
         self.demand.settle(fleet, now);
@@ -106,7 +114,24 @@ impl Observers {
         at: Mono,
     ) -> bool {
         let began_failing = self.signals.record(fleet, &self.names, edge, group, classes, at);
-        began_failing && signals::failing_sites(fleet, &self.reports.newest).next().is_some()
+        if fleet.probing.has_sweep() {
+            // In so large a fleet some endpoint is always failing, so only a failure in the same site counts.
+            return began_failing.iter().any(|(region, service)| self.reports.shows_failure((*service, *region)));
+        }
+        !began_failing.is_empty() && self.reports.failing_sites().next().is_some()
+    }
+
+    /// Records results of a prober's sweep. Returns whether they show a new failure, which needs a cycle at once.
+    pub(crate) fn record_sweep(
+        &mut self,
+        fleet: &Fleet,
+        state: &PlannerState,
+        sweep: &IncomingSweep,
+        now: Mono,
+    ) -> bool {
+        let failures = self.reports.record_sweep(fleet, sweep, |region| suspects::is_region_down(state, region), now);
+        self.suspects.record_probe_failures(&failures, now);
+        !failures.is_empty()
     }
 
     /// Counts an edge's requests and errors, for the classes and regions that the fleet has.
@@ -168,6 +193,10 @@ impl Observers {
         acked: bool,
         now: Now,
     ) {
+        if fleet.probing.has_sweep() && now.mono.since(self.drains_checked_at) < DRAIN_CHECK_INTERVAL {
+            return;
+        }
+        self.drains_checked_at = now.mono;
         let drains: Vec<(u64, bool)> =
             intents.drains.iter().map(|d| (d.id, loads::has_no_weight(fleet, plan, pods, d))).collect();
         if !self.loads.is_up_to_date(&drains, acked, now.mono) {
@@ -196,7 +225,7 @@ impl Observers {
             cost: self.economy.evaluation.clone(),
             traffic,
             endpoints,
-            signals: fleet.map_or_else(Vec::new, |fleet| self.signals.view(fleet, &self.reports.newest, now.mono)),
+            signals: fleet.map_or_else(Vec::new, |fleet| self.signals.view(fleet, &self.reports, now.mono)),
             lost_members: fleet.map_or_else(Vec::new, |fleet| self.members.confirmed_lost(fleet, now.mono)),
             held_receivers: Vec::new(),
             pods: fleet.map(|fleet| self.pod_view(fleet, plan_acknowledged, now)).unwrap_or_default(),

@@ -1,12 +1,19 @@
 //! Ingests vantage reports, keeping the newest per vantage for a known fleet revision.
+//!
+//! In a fleet with a sweep, a report is merged from the gossiped sample and the results of the sweep. Its age and its
+//! eligibility to vote come from gossip alone, so the sample keeps voting while a prober cannot reach this server.
 
 use crate::observe::detection_time::FailureOnsets;
-use crate::protocol::input::IncomingReport;
-use std::collections::BTreeMap;
+use crate::observe::report_parts::{NOT_MEASURED, ReportParts, SampleResults};
+use crate::observe::sample::Site;
+use crate::observe::target_mapping::TargetMapping;
+use crate::protocol::input::{IncomingReport, IncomingSweep};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use tidegate_domain::{
-    EdgeTarget, Fleet, Millis, Mono, Name, ProviderApi, Revision, RttClass, TargetState, VantageHealth, VantageIx,
-    VantageReport,
+    EndpointIx, Fleet, Millis, Mono, Name, RegionIx, RttClass, TargetState, VantageHealth, VantageIx, VantageReport,
 };
+use tidegate_planner::health::not_eligible;
 
 /// Why a report was discarded. The variant names are values of a metric label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,65 +32,8 @@ pub enum DiscardReason {
 /// report's is accepted once the stored one is this old.
 const REPLACED_AFTER: Millis = Millis(30_000);
 
-/// Maps the previous revision's target indexes to the current ones.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct TargetMapping {
-    revision: Revision,
-    /// New index by old target index. `None` if the endpoint or edge is gone or has moved, or the API probe changed.
-    to_new: Vec<Option<usize>>,
-}
-
-impl TargetMapping {
-    /// Matches endpoints by name, and only if address and region are unchanged. A moved endpoint must be probed again.
-    pub(crate) fn between(old: &Fleet, new: &Fleet) -> Self {
-        let index_by_name: BTreeMap<&Name, usize> =
-            new.endpoints.iter().enumerate().map(|(i, endpoint)| (&endpoint.name, i)).collect();
-        let to_new = old.endpoints.iter().map(|endpoint| {
-            let at = *index_by_name.get(&endpoint.name)?;
-            let successor = &new.endpoints[at];
-            let same_region = old.regions[endpoint.region.at()].name == new.regions[successor.region.at()].name;
-            (same_region && endpoint.host == successor.host && endpoint.port == successor.port).then_some(at)
-        });
-        let apis = old.apis.iter().map(|api| {
-            let provider = new.provider(&old.providers[api.provider.at()].name)?;
-            let reindexed = ProviderApi { provider, ..api.clone() };
-            let at = new.apis.iter().position(|successor| *successor == reindexed)?;
-            // In a report, the provider APIs come after all endpoints.
-            Some(new.endpoints.len() + at)
-        });
-        let new_edge_targets = new.ingress.targets();
-        let edges = old.ingress.targets().into_iter().map(|target| {
-            let edge = new.ingress.edge(old.ingress.edges[target.edge.at()].group.as_str())?;
-            let is_same = |successor: &EdgeTarget| {
-                successor.edge == edge && successor.host == target.host && successor.public.port == target.public.port
-            };
-            Some(new.first_edge_target() + new_edge_targets.iter().position(is_same)?)
-        });
-        Self { revision: old.revision, to_new: to_new.chain(apis).chain(edges).collect() }
-    }
-
-    /// Maps a list of (target index, value), dropping the targets that are gone.
-    fn apply_sparse<T: Copy>(&self, old: &[(u32, T)]) -> Vec<(u32, T)> {
-        let new_index = |old_index: u32| {
-            let index = self.to_new.get(old_index as usize).copied().flatten()?;
-            u32::try_from(index).ok()
-        };
-        let mut new: Vec<(u32, T)> = old.iter().filter_map(|(at, value)| Some((new_index(*at)?, *value))).collect();
-        new.sort_unstable_by_key(|(at, _)| *at);
-        new
-    }
-
-    /// Maps a list with one value per target to one of `len` targets. New targets get the default.
-    fn apply<T: Copy + Default>(&self, old: &[T], len: usize) -> Vec<T> {
-        let mut new = vec![T::default(); len];
-        for (value, to) in old.iter().zip(&self.to_new) {
-            if let Some(to) = to {
-                new[*to] = *value;
-            }
-        }
-        new
-    }
-}
+/// The read snapshot of a fleet with a sweep shows a repeated report at most this much later, or at the next step.
+const SHARE_INTERVAL: Millis = Millis(250);
 
 /// The newest report per vantage.
 #[derive(Debug, Default)]
@@ -94,7 +44,16 @@ pub(crate) struct Reports {
     pub(crate) essential: Vec<VantageIx>,
     /// When each vantage first reported each failure.
     pub(crate) onsets: FailureOnsets,
+    /// By vantage: the sites in which its newest report shows a failing endpoint.
+    failing_sites: Vec<BTreeSet<Site>>,
+    /// By vantage. Empty unless the fleet has a sweep.
+    parts: Vec<ReportParts>,
+    /// For gossiped reports on the current revision, and on the one before.
+    current_mapping: TargetMapping,
     previous_mapping: Option<TargetMapping>,
+    /// A copy of `newest` for the read snapshots, and when it was made. `None` if a result has changed since.
+    shared: Option<Arc<Vec<Option<VantageReport>>>>,
+    shared_at: Mono,
     /// In a fleet without references (outside hosts by which a prober tests its own network): when each vantage last
     /// reported again after a silence.
     returned: BTreeMap<String, Mono>,
@@ -103,13 +62,36 @@ pub(crate) struct Reports {
 impl Reports {
     /// Switches to the fleet `new`. Reports for `old` are mapped and count until newer ones arrive.
     pub(crate) fn reindex(&mut self, old: Option<&Fleet>, new: &Fleet) {
-        self.newest = old.map_or_else(|| vec![None; new.vantages.len()], |old| self.reindexed(old, new));
-        // A deny changes a cell's fleet without a new revision. Probers may still report on the revision before, so the
-        // mapping from that one is kept.
-        let keeps_mapping = new.local_cell.is_some() && old.is_some_and(|old| old.revision == new.revision);
-        if !keeps_mapping {
-            self.previous_mapping = old.map(|old| TargetMapping::between(old, new));
+        let mut parts = Vec::new();
+        if new.probing.has_sweep() {
+            parts.resize_with(new.vantages.len(), ReportParts::default);
         }
+        if let Some(old) = old {
+            let mapping = TargetMapping::between(old, new);
+            for (index, vantage) in old.vantages.iter().enumerate() {
+                let Some(carried) = new.vantage(&vantage.name).and_then(|at| parts.get_mut(at.at())) else { continue };
+                if let Some(known) = self.parts.get(index) {
+                    *carried = known.reindexed(&mapping, new);
+                } else if let Some(report) = &self.newest[index] {
+                    carried.sample = SampleResults::mapped(&mapping, &report.targets, &report.rtt, &report.causes);
+                }
+            }
+            self.newest = self.mapped(&mapping, old, new);
+            // A deny changes a cell's fleet without a new revision. Probers may still report on the revision before, so
+            // the mapping from that one is kept.
+            let keeps_mapping = new.local_cell.is_some() && old.revision == new.revision;
+            if !keeps_mapping {
+                self.previous_mapping = Some(self.current_mapping.followed_by(&mapping));
+            }
+        } else {
+            self.newest = vec![None; new.vantages.len()];
+            self.previous_mapping = None;
+        }
+        self.parts = parts;
+        self.current_mapping = TargetMapping::of_gossip(new);
+        self.shared = None;
+        let sites = |report: &Option<VantageReport>| report.as_ref().map(|report| failing_sites(new, report));
+        self.failing_sites = self.newest.iter().map(|report| sites(report).unwrap_or_default()).collect();
         self.onsets.reset(new, &self.newest);
         self.essential = match new.own_cell() {
             Some(cell) => new.probers_of(cell).collect(),
@@ -119,24 +101,28 @@ impl Reports {
 
     /// Returns the stored reports, mapped to the indexes of `new`.
     pub(crate) fn reindexed(&self, old: &Fleet, new: &Fleet) -> Vec<Option<VantageReport>> {
-        let mapping = TargetMapping::between(old, new);
+        self.mapped(&TargetMapping::between(old, new), old, new)
+    }
+
+    fn mapped(&self, mapping: &TargetMapping, old: &Fleet, new: &Fleet) -> Vec<Option<VantageReport>> {
+        let absent_rtt = if new.probing.has_sweep() { NOT_MEASURED } else { RttClass::default() };
         let mut newest = vec![None; new.vantages.len()];
         for (report, vantage) in self.newest.iter().zip(&old.vantages) {
             let Some(at) = new.vantage(&vantage.name) else { continue };
             newest[at.at()] = report.as_ref().map(|r| VantageReport {
                 vantage: at,
                 revision: new.revision,
-                targets: mapping.apply(&r.targets, new.targets()),
-                rtt: mapping.apply(&r.rtt, new.targets()),
+                targets: mapping.apply(&r.targets, new.targets(), TargetState::Unseen),
+                rtt: mapping.apply(&r.rtt, new.targets(), absent_rtt),
                 causes: mapping.apply_sparse(&r.causes),
-                ..r.clone()
+                ..*r
             });
         }
         newest
     }
 
-    /// Stores a report and returns whether it changed anything, or why it was discarded. Vantages repeat their reports
-    /// every second. A cycle for each repeat would be wasted work that grows with the fleet, so a repeat is no change.
+    /// Stores a report and returns whether it needs a cycle, or why it was discarded. Vantages repeat their reports
+    /// every second. A cycle for each repeat would be wasted work that grows with the fleet, so a repeat needs none.
     pub(crate) fn record(&mut self, fleet: &Fleet, report: IncomingReport, now: Mono) -> Result<bool, DiscardReason> {
         self.insert(fleet, report, now).inspect_err(|reason| *self.discarded.entry(*reason).or_default() += 1)
     }
@@ -154,17 +140,15 @@ impl Reports {
                 return Err(DiscardReason::Old);
             }
         }
-        let count = fleet.targets();
-        let (targets, rtt, causes) = if report.revision == fleet.revision.short() {
-            (fit(report.targets, count)?, fit(report.rtt, count)?, report.causes)
+        let mapping = if report.revision == fleet.revision.short() {
+            &self.current_mapping
         } else {
-            let mapping = self.previous_mapping.as_ref().filter(|m| m.revision.short() == report.revision);
-            let mapping = mapping.ok_or(DiscardReason::UnknownRevision)?;
-            let old_count = mapping.to_new.len();
-            let targets: Vec<TargetState> = fit(report.targets, old_count)?;
-            let rtt: Vec<RttClass> = fit(report.rtt, old_count)?;
-            (mapping.apply(&targets, count), mapping.apply(&rtt, count), mapping.apply_sparse(&report.causes))
+            let previous = self.previous_mapping.as_ref().filter(|m| m.revision.short() == report.revision);
+            previous.ok_or(DiscardReason::UnknownRevision)?
         };
+        let targets: Vec<TargetState> = fit(report.targets, mapping.old_count())?;
+        let rtt: Vec<RttClass> = fit(report.rtt, mapping.old_count())?;
+        let causes = mapping.apply_sparse(&report.causes);
         // Without references, a prober cannot know that it was cut off, and returns with the failures that it saw then.
         let max_age = fleet.rules.report_max_age;
         let was_silent = |old: &VantageReport| old.incarnation == report.incarnation && old.arrived + max_age < arrived;
@@ -174,7 +158,7 @@ impl Reports {
         let has_just_returned = self.returned.get(&report.vantage).is_some_and(|at| arrived < *at + max_age);
         // Only timeouts are suspect, since they are what a prober sees while its packets are being lost.
         let has_old_failures = has_just_returned && causes.iter().any(|(_, cause)| cause.is_timeout());
-        let report = VantageReport {
+        let header = VantageReport {
             vantage,
             incarnation: report.incarnation,
             sequence: report.sequence,
@@ -184,16 +168,122 @@ impl Reports {
                 unreliable: report.local_health.unreliable || has_old_failures,
                 ..report.local_health
             },
-            targets,
-            rtt,
-            causes,
+            targets: Vec::new(),
+            rtt: Vec::new(),
+            causes: Vec::new(),
         };
-        let slot = &mut self.newest[vantage.at()];
-        self.onsets.record(fleet, slot.as_ref(), &report);
-        let same = slot.as_ref().is_some_and(|stored| is_repeated(fleet, stored, &report));
-        *slot = Some(report);
+        if fleet.probing.has_sweep() {
+            let sample = SampleResults::mapped(mapping, &targets, &rtt, &report.causes);
+            return Ok(self.insert_sample(fleet, header, sample));
+        }
+        let targets = mapping.apply(&targets, fleet.targets(), TargetState::Unseen);
+        let rtt = mapping.apply(&rtt, fleet.targets(), RttClass::default());
+        let report = VantageReport { targets, rtt, causes, ..header };
+        let same = self.newest[vantage.at()].as_ref().is_some_and(|stored| is_repeated(fleet, stored, &report));
+        self.store(fleet, report, arrived);
         Ok(!same)
     }
+
+    /// Takes in the gossiped sample of a fleet with a sweep. Returns whether it needs a cycle.
+    fn insert_sample(&mut self, fleet: &Fleet, header: VantageReport, sample: SampleResults) -> bool {
+        let arrived = header.arrived;
+        let parts = &mut self.parts[header.vantage.at()];
+        let has_new_states = parts.replace_sample(sample, arrived);
+        if let Some(stored) = &mut self.newest[header.vantage.at()]
+            && !has_new_states
+            && stored.incarnation == header.incarnation
+            && stored.local_health == header.local_health
+            && arrived <= stored.arrived + fleet.rules.report_max_age
+        {
+            stored.sequence = header.sequence;
+            stored.arrived = arrived;
+            return false;
+        }
+        let report = parts.merge(fleet, header);
+        self.store(fleet, report, arrived);
+        true
+    }
+
+    /// Takes in results of a prober's sweep. Returns the new failures that need a cycle at once: those outside the
+    /// regions that `is_down` selects, if the prober may vote.
+    pub(crate) fn record_sweep(
+        &mut self,
+        fleet: &Fleet,
+        sweep: &IncomingSweep,
+        is_down: impl Fn(RegionIx) -> bool,
+        now: Mono,
+    ) -> Vec<EndpointIx> {
+        let Some(vantage) = Name::new(&sweep.vantage).ok().and_then(|name| fleet.vantage(&name)) else {
+            return Vec::new();
+        };
+        if !fleet.probing.has_sweep() || sweep.revision != fleet.revision {
+            return Vec::new();
+        }
+        let mut failures = self.parts[vantage.at()].apply_sweep(fleet, sweep, now);
+        failures.retain(|endpoint| !is_down(fleet.endpoints[endpoint.at()].region));
+        if failures.is_empty() || not_eligible(fleet, self.newest[vantage.at()].as_ref(), now).is_some() {
+            return Vec::new();
+        }
+        self.merge(fleet, vantage.at(), now);
+        failures
+    }
+
+    /// Merges the changes that could wait, and drops the results of lost sweep streams. Call it before a cycle.
+    pub(crate) fn merge_due(&mut self, fleet: &Fleet, now: Mono) {
+        for vantage in 0..self.parts.len() {
+            self.parts[vantage].expire_sweep(now);
+            if self.parts[vantage].is_merge_due(now) {
+                self.merge(fleet, vantage, now);
+            }
+        }
+    }
+
+    /// Rebuilds a vantage's report from its parts. Without a gossiped report there is none.
+    fn merge(&mut self, fleet: &Fleet, vantage: usize, now: Mono) {
+        let Some(stored) = &self.newest[vantage] else { return };
+        let header = VantageReport { targets: Vec::new(), rtt: Vec::new(), causes: Vec::new(), ..*stored };
+        let report = self.parts[vantage].merge(fleet, header);
+        self.store(fleet, report, now);
+    }
+
+    fn store(&mut self, fleet: &Fleet, report: VantageReport, now: Mono) {
+        let vantage = report.vantage.at();
+        self.onsets.record_at(fleet, self.newest[vantage].as_ref(), &report, now);
+        self.failing_sites[vantage] = failing_sites(fleet, &report);
+        self.newest[vantage] = Some(report);
+        self.shared = None;
+    }
+
+    /// The sites in which some report shows a failing endpoint, with repetitions.
+    pub(crate) fn failing_sites(&self) -> impl Iterator<Item = Site> {
+        self.failing_sites.iter().flatten().copied()
+    }
+
+    /// Whether some report shows a failing endpoint in the site.
+    pub(crate) fn shows_failure(&self, site: Site) -> bool {
+        self.failing_sites.iter().any(|sites| sites.contains(&site))
+    }
+
+    /// Renews the copy that [`Self::snapshot`] returns, if it is out of date. A snapshot is taken after every batch of
+    /// inputs, and most of those are load reports.
+    pub(crate) fn share(&mut self, now: Mono) {
+        let may_hide_repeats = !self.parts.is_empty() && now.since(self.shared_at) >= SHARE_INTERVAL;
+        if self.shared.is_none() || may_hide_repeats {
+            self.shared = Some(Arc::new(self.newest.clone()));
+            self.shared_at = now;
+        }
+    }
+
+    /// The reports, for the read snapshot.
+    pub(crate) fn snapshot(&self) -> Arc<Vec<Option<VantageReport>>> {
+        self.shared.clone().unwrap_or_else(|| Arc::new(self.newest.clone()))
+    }
+}
+
+/// The sites in which the report shows a failing endpoint.
+fn failing_sites(fleet: &Fleet, report: &VantageReport) -> BTreeSet<Site> {
+    let failing = report.targets.iter().zip(&fleet.endpoints).filter(|(state, _)| **state == TargetState::Failing);
+    failing.map(|(_, endpoint)| (endpoint.service, endpoint.region)).collect()
 }
 
 /// Whether the newer report changes nothing. Replacing a stale report is a change, because the vantage can vote again.
@@ -222,3 +312,7 @@ fn fit<T: Copy + Default>(mut values: Vec<T>, count: usize) -> Result<Vec<T>, Di
     values.resize(count, T::default());
     Ok(values)
 }
+
+#[cfg(test)]
+#[path = "reports_tests.rs"]
+mod tests;

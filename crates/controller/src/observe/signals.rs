@@ -6,11 +6,10 @@
 //! only confirm or contradict a prober.
 
 use crate::observe::names::NameIndex;
+use crate::observe::reports::Reports;
 use crate::protocol::input::{ClassLoad, QueriedFailure};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{
-    Fleet, GroupIx, Mono, RegionIx, ServiceIx, SiteSignal, TargetState, TrafficStats, VantageReport,
-};
+use tidegate_domain::{Fleet, GroupIx, Mono, RegionIx, ServiceIx, SiteSignal, TrafficStats};
 
 type Site = (RegionIx, ServiceIx);
 
@@ -79,7 +78,7 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Records a load report. Returns whether the edge began to fail somewhere.
+    /// Records a load report. Returns the sites in which the edge began to fail.
     pub(crate) fn record(
         &mut self,
         fleet: &Fleet,
@@ -88,8 +87,8 @@ impl Signals {
         group: &str,
         classes: &[ClassLoad],
         now: Mono,
-    ) -> bool {
-        let Some(group) = names.group(group) else { return false };
+    ) -> Vec<Site> {
+        let Some(group) = names.group(group) else { return Vec::new() };
         let before = self.edges.remove(edge).map(|edge| edge.sites).unwrap_or_default();
         let mut counts: BTreeMap<Site, Counts> = before.keys().map(|site| (*site, Counts::default())).collect();
         for (class, load) in classes.iter().flat_map(|class| class.regions.iter().map(move |load| (class, load))) {
@@ -107,7 +106,8 @@ impl Signals {
         let sites = counts.into_iter().map(|(site, counts)| (site, previous(&site).next(counts, now)));
         let sites: BTreeMap<Site, Outcome> =
             sites.filter(|(_, o)| o.open > 0 || o.succeeding || o.failed_at.is_some()).collect();
-        let began = sites.iter().any(|(site, outcome)| outcome.is_failing() && !previous(site).is_failing());
+        let began = sites.iter().filter(|(site, outcome)| outcome.is_failing() && !previous(site).is_failing());
+        let began: Vec<Site> = began.map(|(site, _)| *site).collect();
         self.edges.insert(edge.to_owned(), Edge { group, at: now, sites });
         began
     }
@@ -125,8 +125,8 @@ impl Signals {
     }
 
     /// The signals for the sites where one of `reports` shows a failing endpoint, sorted.
-    pub(crate) fn view(&self, fleet: &Fleet, reports: &[Option<VantageReport>], now: Mono) -> Vec<SiteSignal> {
-        let suspects: BTreeSet<Site> = failing_sites(fleet, reports).collect();
+    pub(crate) fn view(&self, fleet: &Fleet, reports: &Reports, now: Mono) -> Vec<SiteSignal> {
+        let suspects: BTreeSet<Site> = reports.failing_sites().map(|(service, region)| (region, service)).collect();
         if suspects.is_empty() {
             return Vec::new();
         }
@@ -164,15 +164,6 @@ impl Signals {
             .iter()
             .any(|failure| failure.region == region && failure.service.as_deref().is_none_or(|named| named == service))
     }
-}
-
-/// The site of each endpoint that one of `reports` shows as failing, with repetitions.
-pub(crate) fn failing_sites<'a>(
-    fleet: &'a Fleet,
-    reports: &'a [Option<VantageReport>],
-) -> impl Iterator<Item = Site> + 'a {
-    let states = reports.iter().flatten().flat_map(|report| report.targets.iter().zip(&fleet.endpoints));
-    states.filter(|(state, _)| **state == TargetState::Failing).map(|(_, e)| (e.region, e.service))
 }
 
 #[cfg(test)]

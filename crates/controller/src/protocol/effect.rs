@@ -4,7 +4,7 @@ use crate::protocol::input::Ticket;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_cells::{CellState, HeadChange};
-use tidegate_domain::{Fleet, Millis, Mono, Plan, Wall};
+use tidegate_domain::{EndpointIx, Fleet, Millis, Mono, Name, Plan, Revision, Wall};
 use tidegate_store::record::{BlobHash, LeaderRow};
 
 /// An action for the I/O task.
@@ -46,6 +46,8 @@ pub enum Effect {
     Canary(Option<CanaryPlan>),
     /// Send the target lists of a new revision to the probers.
     Targets(Arc<Fleet>),
+    /// Have a prober probe some swept endpoints at once. The request may be dropped.
+    Suspects(ProbeRequest),
     /// Notify event subscribers. The event is already in the journal, or about to be.
     Notify(EventNotification),
     /// All edges have acknowledged a decision's plan. Used for metrics.
@@ -75,6 +77,16 @@ pub enum Effect {
     CommitHead(Box<HeadProposal>),
     /// Another server has taken over this standalone server's store. Stop deciding.
     Stop { why: String },
+}
+
+/// Swept endpoints that may have failed, for one prober.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProbeRequest {
+    pub vantage: Name,
+    /// The fleet revision that the indexes refer to.
+    pub revision: Revision,
+    /// The most urgent first.
+    pub endpoints: Vec<EndpointIx>,
 }
 
 /// The arguments of [`tidegate_cells::global::commit`].

@@ -39,12 +39,26 @@ pub struct IncomingReport {
     pub revision: u64,
     /// The prober's own health.
     pub local_health: VantageHealth,
-    /// By target index.
+    /// By position in the prober's target list, which leaves out swept endpoints.
     pub targets: Vec<TargetState>,
-    /// By target index.
+    /// Indexed like `targets`.
     pub rtt: Vec<RttClass>,
     /// Known causes of unhealthy targets, in ascending target index.
     pub causes: Vec<(u32, ProbeFailure)>,
+}
+
+/// One message of a prober's sweep stream. A message without results shows that the earlier ones still hold.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IncomingSweep {
+    pub vantage: String,
+    /// Stream number, increasing with each new stream.
+    pub stream: u64,
+    /// The fleet revision that the indexes refer to.
+    pub revision: Revision,
+    /// Whether the results replace all earlier ones. Otherwise they are changes to those of the same stream.
+    pub is_complete: bool,
+    /// The index of an endpoint, its state, and the cause of its failure.
+    pub results: Vec<(u32, TargetState, Option<ProbeFailure>)>,
 }
 
 /// An event on an edge's load report stream, using fleet names instead of wire names.
@@ -462,6 +476,8 @@ pub enum Input {
     Loaded(Box<LoadedState>),
     /// A vantage report arrived.
     Report(IncomingReport),
+    /// A prober sent results for endpoints outside the sample.
+    Sweep(IncomingSweep),
     /// A cluster agent reported. It starts no cycle: the next one, within a second, reads it.
     Cluster(ClusterUpdate),
     /// The holders of all managed volumes.

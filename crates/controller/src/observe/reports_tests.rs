@@ -1,0 +1,183 @@
+//! Tests of the reports of a fleet with a sweep.
+
+use super::*;
+use crate::observe::fixtures::{at, sampled_fleet};
+use crate::observe::report_parts::{BATCH_DELAY, SWEEP_TTL};
+use tidegate_domain::TargetState::{Failing, Unseen};
+use tidegate_domain::{ProbeFailure, Revision};
+
+/// The number of swept endpoints, and so the index of the first sampled one.
+const SWEPT: usize = 3;
+const HEALTHY: TargetState = TargetState::Ok;
+
+/// A server's reports, and the first vantage, which sends them.
+struct Fixture {
+    fleet: Fleet,
+    reports: Reports,
+    sequence: u64,
+    stream: u64,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let fleet = sampled_fleet(SWEPT);
+        let mut reports = Reports::default();
+        reports.reindex(None, &fleet);
+        Self { fleet, reports, sequence: 0, stream: 1 }
+    }
+
+    fn healthy_report(&mut self) -> IncomingReport {
+        self.sequence += 1;
+        let count = self.fleet.targets() - SWEPT;
+        IncomingReport {
+            vantage: self.fleet.vantages[0].name.to_string(),
+            incarnation: 1,
+            sequence: self.sequence,
+            revision: self.fleet.revision.short(),
+            local_health: VantageHealth { references_reached: 3, reference_networks: 3, unreliable: false },
+            targets: vec![HEALTHY; count],
+            rtt: vec![RttClass(4); count],
+            causes: Vec::new(),
+        }
+    }
+
+    /// Returns whether the report needs a cycle.
+    fn gossip(&mut self, ms: u64, edit: impl FnOnce(&mut IncomingReport)) -> bool {
+        let mut report = self.healthy_report();
+        edit(&mut report);
+        self.reports.record(&self.fleet, report, at(ms)).unwrap()
+    }
+
+    fn message(&self, is_complete: bool, results: &[(u32, TargetState)]) -> IncomingSweep {
+        let with_cause = |&(endpoint, state): &(u32, TargetState)| {
+            (endpoint, state, (state == Failing).then_some(ProbeFailure::Refused))
+        };
+        IncomingSweep {
+            vantage: self.fleet.vantages[0].name.to_string(),
+            stream: self.stream,
+            revision: self.fleet.revision,
+            is_complete,
+            results: results.iter().map(with_cause).collect(),
+        }
+    }
+
+    /// Returns the failures that need a cycle.
+    fn sweep(&mut self, ms: u64, is_complete: bool, results: &[(u32, TargetState)]) -> Vec<EndpointIx> {
+        let message = self.message(is_complete, results);
+        self.reports.record_sweep(&self.fleet, &message, |_| false, at(ms))
+    }
+
+    /// The report that a cycle would read.
+    fn planned(&mut self, ms: u64) -> VantageReport {
+        self.reports.merge_due(&self.fleet, at(ms));
+        self.reports.newest[0].clone().unwrap()
+    }
+}
+
+#[test]
+fn sample_votes_without_a_sweep_stream() {
+    let mut server = Fixture::new();
+    let fail_first = |report: &mut IncomingReport| {
+        report.targets[0] = Failing;
+        report.causes = vec![(0, ProbeFailure::Tls)];
+    };
+    assert!(server.gossip(0, fail_first));
+    let report = server.planned(0);
+    assert_eq!(report.targets.len(), server.fleet.targets());
+    assert_eq!(report.targets[..5], [Unseen, Unseen, Unseen, Failing, HEALTHY]);
+    assert_eq!(report.rtt[2..4], [NOT_MEASURED, RttClass(4)]);
+    assert_eq!(report.cause(SWEPT), Some(ProbeFailure::Tls));
+    assert_eq!(not_eligible(&server.fleet, Some(&report), at(0)), None);
+}
+
+#[test]
+fn swept_results_from_before_the_first_gossip_are_in_the_first_report() {
+    let mut server = Fixture::new();
+    server.sweep(0, true, &[(1, Failing)]);
+    server.reports.merge_due(&server.fleet, at(0));
+    assert_eq!(server.reports.newest[0], None, "a sweep alone casts no vote");
+    server.gossip(100, |_| {});
+    let report = server.planned(100);
+    assert_eq!((report.targets[1], report.cause(1)), (Failing, Some(ProbeFailure::Refused)));
+}
+
+#[test]
+fn repeats_round_trips_and_first_results_are_batched() {
+    let mut server = Fixture::new();
+    server.sweep(0, true, &[]);
+    server.gossip(0, |_| {});
+    server.reports.share(at(0));
+    let snapshot = server.reports.snapshot();
+    assert!(!server.gossip(50, |_| {}));
+    assert!(!server.gossip(100, |report| report.rtt[0] = RttClass(5)));
+    assert!(server.sweep(100, false, &[(0, HEALTHY)]).is_empty());
+    server.reports.share(at(100));
+    assert!(Arc::ptr_eq(&snapshot, &server.reports.snapshot()));
+
+    let early = server.planned(1_000);
+    assert_eq!((early.arrived, early.targets[0], early.rtt[SWEPT]), (at(100), Unseen, RttClass(4)));
+    let late = server.planned(100 + BATCH_DELAY.0);
+    assert_eq!((late.targets[0], late.rtt[SWEPT]), (HEALTHY, RttClass(5)));
+}
+
+#[test]
+fn swept_failure_needs_a_cycle_unless_its_region_is_down() {
+    let mut server = Fixture::new();
+    server.gossip(0, |_| {});
+    assert_eq!(server.sweep(0, true, &[(0, Failing)]), [EndpointIx(0)]);
+    assert!(server.sweep(10, true, &[(0, Failing)]).is_empty(), "it is no longer new");
+    let message = server.message(false, &[(1, Failing)]);
+    assert!(server.reports.record_sweep(&server.fleet, &message, |_| true, at(20)).is_empty());
+    assert_eq!(server.planned(20).targets[..2], [Failing, Failing], "the next regular cycle sees it");
+}
+
+#[test]
+fn results_of_a_silent_stream_expire_and_return_with_it() {
+    let mut server = Fixture::new();
+    server.sweep(0, true, &[(0, Failing)]);
+    server.gossip(0, |_| {});
+    assert_eq!(server.planned(SWEEP_TTL.0).targets[0], Failing);
+    let expired = server.planned(SWEEP_TTL.0 + 1);
+    assert_eq!((expired.targets[0], expired.cause(0), expired.targets[SWEPT]), (Unseen, None, HEALTHY));
+    server.sweep(SWEEP_TTL.0 + 2, false, &[]);
+    assert_eq!(server.planned(SWEEP_TTL.0 + 2).targets[0], Failing);
+}
+
+#[test]
+fn messages_of_a_replaced_stream_are_ignored() {
+    let mut server = Fixture::new();
+    server.gossip(0, |_| {});
+    server.sweep(0, true, &[(0, Failing)]);
+    server.stream = 2;
+    server.sweep(10, true, &[(1, HEALTHY)]);
+    server.stream = 1;
+    server.sweep(20, false, &[(2, Failing)]);
+    server.sweep(30, true, &[(2, Failing)]);
+    assert_eq!(server.planned(30).targets[..SWEPT], [Unseen, HEALTHY, Unseen]);
+}
+
+#[test]
+fn new_revision_keeps_swept_failures_and_maps_old_gossip() {
+    let mut server = Fixture::new();
+    server.gossip(0, |_| {});
+    server.sweep(0, true, &[(0, Failing), (1, HEALTHY)]);
+    let mut old_report = server.healthy_report();
+    old_report.targets[0] = Failing;
+
+    let old = server.fleet.clone();
+    server.fleet.revision = Revision([7; 32]);
+    server.fleet.endpoints.swap(0, 1);
+    server.fleet.endpoints.swap(SWEPT, SWEPT + 1);
+    server.reports.reindex(Some(&old), &server.fleet);
+    assert_eq!(server.planned(10).targets[..2], [HEALTHY, Failing]);
+    assert_eq!(server.reports.record(&server.fleet, old_report, at(20)), Ok(true));
+    assert_eq!(server.planned(20).targets[..5], [HEALTHY, Failing, Unseen, HEALTHY, Failing]);
+}
+
+#[test]
+fn report_longer_than_the_sample_is_discarded() {
+    let mut server = Fixture::new();
+    let mut report = server.healthy_report();
+    report.targets.push(HEALTHY);
+    assert_eq!(server.reports.record(&server.fleet, report, at(0)), Err(DiscardReason::Absurd));
+}
