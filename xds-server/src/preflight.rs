@@ -4,7 +4,7 @@
 //!
 //! A target counts as changed if its address, health check, user path or TLS settings differ, and so does a provider's
 //! changed `apiStatus`. The results decide only whether the configuration is committed, and never affect a verdict. A
-//! dry run sends no probes.
+//! dry run sends no probes. Of more than 4,000 changed targets, that many are probed, spread over all services.
 
 use crate::runtime::{ModelWatch, clock, lock};
 use crate::targets::authenticate;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use tidegate_api::render::counted;
 use tidegate_controller::Model;
 use tidegate_detector::probe::{Assignment, build_target_list};
-use tidegate_domain::{Discovered, Fleet};
+use tidegate_domain::{Discovered, Fleet, HealthCheck, Probing};
 use tidegate_proto::v1::prober_preflight_server::ProberPreflight;
 use tidegate_proto::v1::{
     PreflightReceipt, PreflightReport, PreflightRequest, PreflightResult, Target, WatchPreflights, check,
@@ -29,6 +29,8 @@ const PROBE_WITHIN: Duration = Duration::from_secs(6);
 const REPORT_WITHIN: Duration = Duration::from_secs(7);
 const RECONNECT_WITHIN: Duration = Duration::from_secs(10);
 const RECONNECT_POLL: Duration = Duration::from_millis(100);
+/// Maximum changed targets that are probed. Only a fleet with a sweep can have more.
+const PROBED_MAX: usize = HealthCheck::TARGETS_MAX;
 /// Maximum targets listed in a refusal or as warnings.
 const LISTED_MAX: usize = 20;
 
@@ -38,8 +40,19 @@ pub(crate) struct ChangedTarget {
     target: Target,
     /// The active check of the same address. If that fails too, the endpoint is down and the change is not the cause.
     control: Option<Target>,
+    rank: Rank,
 }
 
+/// The order in which changed targets are chosen if there are too many. Services and regions take turns.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// The number of earlier changed endpoints of the same service in the same region.
+    in_region: usize,
+    /// The number of earlier changed endpoints of the same service with the same `in_region`.
+    in_service: usize,
+}
+
+/// Visits every target of both fleets, so call it on a blocking thread.
 pub(crate) fn changed_targets(old: &Fleet, new: &Fleet, discovered: &Discovered) -> Vec<ChangedTarget> {
     let before = all_targets(old, discovered);
     let after = all_targets(new, discovered);
@@ -48,21 +61,50 @@ pub(crate) fn changed_targets(old: &Fleet, new: &Fleet, discovered: &Discovered)
     for target in before {
         known.entry(address(&target)).or_default().push(target);
     }
+    let mut changed = Vec::new();
+    let mut region_counts = BTreeMap::new();
+    let mut service_counts = BTreeMap::new();
     // A workload without pods is unassigned, because it has no address to probe.
-    let changed = after.into_iter().filter(|target| target.assigned).filter_map(|target| {
+    for (index, target) in after.into_iter().enumerate().filter(|(_, target)| target.assigned) {
         let known = known.get(&address(&target)).map_or(&[][..], Vec::as_slice);
-        let is_new = !known.iter().any(|known| (&known.check, &known.tls) == (&target.check, &target.tls));
+        if known.iter().any(|known| (&known.check, &known.tls) == (&target.check, &target.tls)) {
+            continue;
+        }
         let control = known.iter().find(|known| known.endpoint == target.endpoint).or(known.first());
-        is_new.then(|| ChangedTarget { control: control.cloned(), target })
-    });
-    changed.collect()
+        let mut rank = Rank::default();
+        if let Some(endpoint) = new.endpoints.get(index) {
+            rank.in_region = next_number(&mut region_counts, (endpoint.service, endpoint.region));
+            rank.in_service = next_number(&mut service_counts, (endpoint.service, rank.in_region));
+        }
+        changed.push(ChangedTarget { control: control.cloned(), target, rank });
+    }
+    changed
+}
+
+/// Counts `key`, and returns how often it was counted before.
+fn next_number<K: Ord>(counts: &mut BTreeMap<K, usize>, key: K) -> usize {
+    let count = counts.entry(key).or_default();
+    *count += 1;
+    *count - 1
+}
+
+/// Chooses at most `limit` of the changed targets.
+fn choose(changed: &[ChangedTarget], limit: usize) -> Vec<&ChangedTarget> {
+    let mut chosen: Vec<&ChangedTarget> = changed.iter().collect();
+    if chosen.len() > limit {
+        chosen.sort_by_key(|target| target.rank);
+        chosen.truncate(limit);
+    }
+    chosen
 }
 
 /// The targets of a prober that is assigned everything. Edges are left out: a proxy answers its probe only once it has
 /// the configuration, so a new edge would always fail.
 fn all_targets(fleet: &Fleet, discovered: &Discovered) -> Vec<Target> {
     let all = Assignment { regions: vec![true; fleet.regions.len()], apis: vec![true; fleet.apis.len()] };
-    let mut targets = build_target_list(fleet, &all, &[], discovered).targets;
+    // An endpoint that enters or leaves the sample has not changed, so the list is built as if there were no sweep.
+    let unsampled = Fleet { probing: Probing::default(), ..fleet.clone() };
+    let mut targets = build_target_list(&unsampled, &all, &[], discovered).targets;
     targets.truncate(fleet.first_edge_target());
     targets
 }
@@ -98,18 +140,20 @@ impl Preflight {
         while model.reports.iter().any(Option::is_some) && !is_connected() && Instant::now() < deadline {
             sleep(RECONNECT_POLL).await;
         }
+        let changed_count = changed.len();
+        let changed = choose(changed, PROBED_MAX);
         let controls = changed.iter().filter_map(|changed| changed.control.as_ref());
         let reports =
             self.collect(changed.iter().map(|changed| &changed.target).chain(controls).cloned().collect()).await;
         if reports.is_empty() {
-            let count = counted(changed.len(), "new or changed endpoint");
+            let count = counted(changed_count, "new or changed endpoint");
             let warning = format!("not probed: no prober answered this server, so {count} may be wrong");
             return Findings { failures: Vec::new(), warnings: vec![warning] };
         }
         let mut findings = Findings::default();
         // In each report, the results of the controls follow those of the changed targets, in the same order.
         let mut next_control = changed.len();
-        for (i, ChangedTarget { target, control }) in changed.iter().enumerate() {
+        for (i, ChangedTarget { target, control, .. }) in changed.iter().enumerate() {
             let votes = Votes::of(&reports, i);
             let subject = describe(target);
             let mut control_fails = false;
@@ -134,6 +178,10 @@ impl Preflight {
                 lines.truncate(LISTED_MAX);
                 lines.push(format!("and {omitted} more"));
             }
+        }
+        if changed_count > PROBED_MAX {
+            let warning = format!("only {PROBED_MAX} of {changed_count} new or changed endpoints were probed first");
+            findings.warnings.push(warning);
         }
         findings
     }
@@ -250,5 +298,41 @@ impl ProberPreflight for PreflightService {
             let _ = waiting.send(request.into_inner()).await;
         }
         Ok(Response::new(PreflightReceipt {}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_domain::EndpointIx;
+
+    #[test]
+    fn swept_endpoint_counts_as_changed_only_if_its_probe_changes() {
+        let old = crate::tests::example().unwrap().fleet;
+        let mut new = old.clone();
+        new.probing.sample = vec![EndpointIx(0)];
+        assert!(changed_targets(&old, &new, &Discovered::default()).is_empty());
+        new.endpoints[1].port = 1;
+        let changed = changed_targets(&old, &new, &Discovered::default());
+        let names: Vec<&str> = changed.iter().map(|changed| changed.target.endpoint.as_str()).collect();
+        assert_eq!(names, [new.endpoints[1].name.as_str()]);
+    }
+
+    #[test]
+    fn limited_choice_covers_every_service_in_every_region() {
+        let old = crate::tests::example().unwrap().fleet;
+        let mut new = old.clone();
+        for endpoint in &mut new.endpoints {
+            endpoint.port = 1;
+        }
+        let sites: BTreeSet<_> = new.endpoints.iter().map(|endpoint| (endpoint.service, endpoint.region)).collect();
+        let changed = changed_targets(&old, &new, &Discovered::default());
+        assert!(changed.len() > sites.len());
+        let mut covered = BTreeSet::new();
+        for chosen in choose(&changed, sites.len()) {
+            let endpoint = new.endpoints.iter().find(|e| e.name.as_str() == chosen.target.endpoint).unwrap();
+            assert!(covered.insert((endpoint.service, endpoint.region)));
+        }
+        assert_eq!(covered, sites);
     }
 }
