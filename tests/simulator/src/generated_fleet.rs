@@ -6,8 +6,9 @@
 use anyhow::{Result, ensure};
 use serde::Deserialize;
 use std::fmt::Write;
+use tidegate_domain::{EndpointIx, Fleet, Probing};
 
-/// Upper limit on each count, because addresses are derived from indexes.
+/// Upper limit on each count but that of the endpoints, because addresses are derived from indexes.
 const COUNT_MAX: u32 = 10_000;
 
 /// The size of a generated fleet.
@@ -33,6 +34,10 @@ pub struct FleetSize {
     /// Whether probers also check a user path.
     #[serde(default)]
     pub user_path: bool,
+    /// Probe only this many endpoints of each region at the full rate, however small the fleet is.
+    pub sample_per_region: Option<usize>,
+    /// Probes per second for each prober of a fleet with a sweep.
+    pub probe_budget: Option<u32>,
 }
 
 fn one() -> u32 {
@@ -43,8 +48,10 @@ impl FleetSize {
     fn check(self) -> Result<()> {
         let Self { providers, regions_each, vantages, outside, endpoints, services, .. } = self;
         let regions = u64::from(providers) * u64::from(regions_each);
-        let all = [providers, regions_each, vantages, endpoints, services];
+        let all = [providers, regions_each, vantages, services];
         ensure!(all.iter().all(|n| (1..=COUNT_MAX).contains(n)), "each number must be from 1 to {COUNT_MAX}");
+        ensure!(endpoints as usize <= Probing::ENDPOINTS_MAX, "endpoints: at most {}", Probing::ENDPOINTS_MAX);
+        ensure!(self.sample_per_region != Some(0), "samplePerRegion: write 1 or more");
         ensure!(regions <= 1_000, "providers × regionsEach = {regions}: at most 1000 regions");
         ensure!(outside <= vantages, "outside: {outside} of {vantages} vantages is too many");
         let least = regions * u64::from(services);
@@ -55,6 +62,26 @@ impl FleetSize {
     /// Provider and region numbers of region `i`, round-robin across providers.
     fn region(self, i: u32) -> (u32, u32) {
         (i % self.providers + 1, i / self.providers % self.regions_each + 1)
+    }
+
+    /// A region's capacity in requests per second. It grows with the services, so that each of them has some demand.
+    fn capacity(self) -> u64 {
+        (u64::from(self.services) * 10).max(1_000)
+    }
+
+    /// Applies the sample and the budget to the loaded fleet. The configuration gives no small fleet a sweep.
+    pub fn set_probing(self, fleet: &mut Fleet) {
+        fleet.probing.budget = self.probe_budget.or(fleet.probing.budget);
+        let Some(per_region) = self.sample_per_region else { return };
+        let mut sample = Vec::new();
+        for region in 0..fleet.regions.len() {
+            let inside: Vec<usize> =
+                (0..fleet.endpoints.len()).filter(|at| fleet.endpoints[*at].region.at() == region).collect();
+            let spacing = (inside.len() / per_region).max(1);
+            sample.extend(inside.into_iter().step_by(spacing).take(per_region).map(EndpointIx::from));
+        }
+        sample.sort_unstable();
+        fleet.probing.sample = sample;
     }
 
     /// The configuration, as (path, text) pairs.
@@ -84,8 +111,10 @@ impl FleetSize {
         for i in 0..self.providers * self.regions_each {
             let (p, r) = self.region(i);
             let (jurisdiction, area) = if r % 2 == 1 { ("DE", "europe") } else { ("US", "america") };
-            let spec =
-                format!("{{ jurisdiction: {jurisdiction}, area: {area}, capacity: 1000 rps, costPerMillion: $0.30 }}");
+            let capacity = self.capacity();
+            let spec = format!(
+                "{{ jurisdiction: {jurisdiction}, area: {area}, capacity: {capacity} rps, costPerMillion: $0.30 }}"
+            );
             document(&mut out, "Region", &format!("p{p}/r{r}"), &spec)?;
         }
         document(&mut out, "Region", "outside/hub", "{ jurisdiction: DE, area: europe, vantageOnly: true }")?;
@@ -123,7 +152,7 @@ impl FleetSize {
         let mut out = String::new();
         let regions = self.providers * self.regions_each;
         let user_path = if self.user_path { ", userPath: { path: /ping }" } else { "" };
-        let demand = regions * 1_000 * 2 / 5 / 2 / self.services;
+        let demand = u64::from(regions) * self.capacity() * 2 / 5 / 2 / u64::from(self.services);
         for s in 0..self.services {
             let mut spec = format!(
                 "\n  listener: {{ name: public, address: 0.0.0.0, port: 10000 }}\n  domains: [s{n}.example]\n  routes: \
@@ -136,9 +165,11 @@ impl FleetSize {
                 // Expensive providers carry some traffic too, so every outage is noticed.
                 most = (100 / self.providers + 10).min(100)
             );
-            for i in (0..self.endpoints).filter(|i| i / regions % self.services == s) {
+            // The services take turns, and each turn has one endpoint in every region.
+            let turns = (s * regions..self.endpoints).step_by((regions * self.services) as usize);
+            for i in turns.flat_map(|first| first..(first + regions).min(self.endpoints)) {
                 let (p, r) = self.region(i);
-                let host = format!("10.2.{}.{}", i / 250, i % 250 + 1);
+                let host = format!("10.{}.{}.{}", 2 + i / 62_500 * 10, i / 250 % 250, i % 250 + 1);
                 writeln!(spec, "    - {{ region: p{p}/r{r}, host: {host}, port: 8080 }}")?;
             }
             document(&mut out, "Service", &format!("s{}", s + 1), &spec)?;
@@ -164,6 +195,8 @@ mod tests {
         services: 2,
         apis: false,
         user_path: false,
+        sample_per_region: None,
+        probe_budget: None,
     };
 
     #[test]

@@ -44,6 +44,7 @@ mod servers;
 mod steps;
 mod store;
 mod subscribers;
+mod sweeps;
 #[cfg(test)]
 mod tests;
 mod trace;

@@ -14,15 +14,16 @@ use crate::outcomes::OutcomeCheckers;
 use crate::recovery::RecoveryChecker;
 use crate::run::moment;
 use crate::scenario::{Expect, FailureMode, FaultKind, Scenario};
+use crate::sweeps;
 use crate::traffic_reduction::{ReductionChecker, carried};
 use crate::units::{MILLI, Nanos, SECOND, Share};
 use crate::world::World;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use tidegate_controller::IncomingReport;
+use tidegate_controller::{IncomingReport, IncomingSweep};
 use tidegate_domain::{
     Alarm, ClassIx, CutOffProber, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono, Name, PathFrom, Plan,
-    PlannerState, ProviderIx, RegionIx, Revision, ServiceIx, Subject, VantageIx, VantageReport, Verdict,
+    PlannerState, ProviderIx, RegionIx, Revision, ServiceIx, Subject, TargetState, VantageIx, VantageReport, Verdict,
 };
 
 /// How far a verdict may lag the truth: the time for a repaired location to be declared healthy.
@@ -119,11 +120,15 @@ struct Death {
 #[derive(Debug, Default)]
 pub(crate) struct ServerRecord {
     verdicts: BTreeMap<Subject, Health>,
+    /// The verdicts that were checked last.
+    checked: Option<Arc<Vec<Verdict>>>,
     /// The probers that it considers cut off.
     cut_off: Vec<CutOffProber>,
     /// The latest report per vantage, and an undo log of the reports they replaced, newest last.
     reports: Vec<Option<VantageReport>>,
     undo: VecDeque<(Mono, usize, Option<VantageReport>)>,
+    /// By vantage: the states that its sweep has reported, by target.
+    swept: BTreeMap<usize, Vec<TargetState>>,
     /// When each vantage last came back from silence.
     returned: BTreeMap<VantageIx, Mono>,
 }
@@ -368,6 +373,16 @@ impl Monitor {
             rtt: report.rtt.clone(),
             causes: report.causes.clone(),
         };
+        if fleet.probing.has_sweep() {
+            new.targets = self.servers[server].swept.get(&v).cloned().unwrap_or_default();
+            new.targets.resize(fleet.targets(), TargetState::Unseen);
+            for (position, state) in report.targets.iter().enumerate() {
+                new.targets[sweeps::target_at(fleet, position)] = *state;
+            }
+            for (target, _) in &mut new.causes {
+                *target = sweeps::target_at(fleet, *target as usize) as u32;
+            }
+        }
         let newer = |held: &VantageReport| (held.incarnation, held.sequence) < (new.incarnation, new.sequence);
         let (within, record) = (self.reported_within(), &mut self.servers[server]);
         if record.reports[v].as_ref().is_none_or(newer) {
@@ -376,6 +391,27 @@ impl Monitor {
         }
         while record.undo.front().is_some_and(|(at, ..)| *at + within < arrived) {
             record.undo.pop_front();
+        }
+    }
+
+    /// Records results of a sweep that reached a server.
+    pub(crate) fn swept(&mut self, fleet: &Fleet, server: usize, update: &IncomingSweep, arrived: Mono) {
+        let Some(v) = fleet.vantages.iter().position(|v| v.name.as_str() == update.vantage) else { return };
+        let record = &mut self.servers[server];
+        let states = record.swept.entry(v).or_default();
+        if update.is_complete {
+            states.clear();
+        }
+        states.resize(fleet.targets(), TargetState::Unseen);
+        for (endpoint, state, _) in &update.results {
+            states[*endpoint as usize] = *state;
+        }
+        let Some(report) = &mut record.reports[v] else { return };
+        record.undo.push_back((arrived, v, Some(report.clone())));
+        let gossiped = std::mem::replace(&mut report.targets, states.clone());
+        let sample = fleet.probing.sample.iter().map(|endpoint| endpoint.at());
+        for target in sample.chain(fleet.endpoints.len()..fleet.targets()) {
+            report.targets[target] = gossiped[target];
         }
     }
 
@@ -694,6 +730,11 @@ impl World {
         let (fleet, now) = (Arc::clone(&self.fleet), self.now);
         let mono = self.server_now(server).mono;
         self.monitor.servers[server].cut_off.clone_from(&model.state.cut_off);
+        // One cycle of a large fleet may announce thousands of verdicts, and the first call checks them all.
+        let checked = self.monitor.servers[server].checked.replace(Arc::clone(&model.verdicts));
+        if fleet.probing.has_sweep() && checked.is_some_and(|checked| Arc::ptr_eq(&checked, &model.verdicts)) {
+            return;
+        }
         for verdict in model.verdicts.iter() {
             let before = self.monitor.servers[server].verdicts.insert(verdict.subject, verdict.health);
             if before != Some(verdict.health) && self.monitor.verdict(&fleet, server, verdict, (mono, now)) {

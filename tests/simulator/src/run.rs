@@ -102,7 +102,11 @@ pub fn fleet(scenario: &Scenario) -> Result<Candidate> {
         Some(FleetSource::Directory(dir)) => tidegate_config::load_dir(&scenario.folder.join(dir)),
         Some(FleetSource::Generated(size)) => {
             let documents = size.documents().with_context(|| format!("`{}`: spec.fleet", scenario.name))?;
-            tidegate_config::load_documents(documents)
+            let mut loaded = tidegate_config::load_documents(documents);
+            if let Ok(loaded) = &mut loaded {
+                size.set_probing(&mut loaded.fleet);
+            }
+            loaded
         }
         Some(FleetSource::Text(text)) => tidegate_config::load_documents(vec![("fleet.yaml".to_owned(), text.clone())]),
         None => tidegate_config::load_documents(tidegate_config::example_payroll()),

@@ -6,7 +6,8 @@
 //! `fleet: { providers: 5, regionsEach: 4, vantages: 32, endpoints: 64 }` generates a fleet with names such as `p1`,
 //! `p1/r1`, `v1`, `s1` and `s1-p1-r1-0`. Odd regions are in Germany and even ones in the US, with the client groups
 //! `edge-de` and `edge-us`. `outside: 2` puts two vantages and the server in `outside/hub`, `services` sets the number
-//! of services, and `apis` and `userPath` add those probes.
+//! of services, and `apis` and `userPath` add those probes. A fleet of over 4,000 endpoints has a sweep.
+//! `samplePerRegion` gives one to a smaller fleet, and `probeBudget` sets the probes per second of each prober.
 //!
 //! # Faults
 //!

@@ -128,6 +128,7 @@ impl World {
             }
             Effect::Publish { .. } | Effect::Targets(_) | Effect::Notify(_) | Effect::Acked { .. } => return Ok(()),
             Effect::Detected { .. }
+            | Effect::Suspects(_)
             | Effect::Reply { .. }
             | Effect::Stop { .. }
             | Effect::Canary(_)

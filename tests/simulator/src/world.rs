@@ -18,6 +18,7 @@ use crate::server::Server;
 use crate::servers::{PausePoint, ServerIoEvent, StoreCallRequest};
 use crate::store::SimStore;
 use crate::subscribers::{self, EdgeEvent, Subscriber};
+use crate::sweeps::{self, Sweep};
 use crate::trace::Trace;
 use crate::units::{MILLI, Nanos, SECOND};
 use anyhow::{Context, Result};
@@ -27,12 +28,15 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_controller::{Candidate, Controller, Effect, IncomingReport, Input, Now};
+use tidegate_controller::{Candidate, Controller, Effect, IncomingReport, IncomingSweep, Input, Now};
 use tidegate_detector::gossip::{
     CONFIRM_ATTEMPTS, Config, Effect as Gossip, Event, GossipOutput, Keyring, Node, ReceivedReport, Role, next_start,
 };
-use tidegate_detector::probe::{Effect as ProberEffect, Event as ProberEvent, ProbeKind, ProbeResult, Prober};
+use tidegate_detector::probe::{
+    Effect as ProberEffect, Event as ProberEvent, ProbeKind, ProbeResult, Prober, SweepAnswer, SweepProbe,
+};
 use tidegate_domain::{EndpointIx, Fleet, Mono, Name, RegionIx, Vantage, VantageIx, Wall};
+use tidegate_proto::v1::Suspects;
 
 /// The wall clock at which every run begins (2023-11-14), in Unix milliseconds.
 const START_MS: i64 = 1_700_000_000_000;
@@ -55,6 +59,13 @@ pub(crate) enum ProcessEvent {
         bytes: Vec<u8>,
     },
     ProberEvent(Box<ProberEvent>),
+    /// A probe of the sweep has ended.
+    Swept {
+        probe: SweepProbe,
+        answer: SweepAnswer,
+    },
+    Suspects(Suspects),
+    SweepUpdate(Box<IncomingSweep>),
     Confirmed {
         number: u64,
         reached: bool,
@@ -91,6 +102,7 @@ pub(crate) enum WorldEvent {
 pub(crate) struct Process {
     pub(crate) node: Option<Node>,
     prober: Option<Prober>,
+    pub(crate) sweep: Option<Sweep>,
     address: SocketAddr,
     incarnation: u64,
     /// The number of its last start, as persisted on its disk or in the store.
@@ -163,6 +175,7 @@ impl World {
         let process = |address: &SocketAddr| Process {
             node: None,
             prober: None,
+            sweep: None,
             address: *address,
             incarnation: 0,
             last_start: None,
@@ -294,7 +307,11 @@ impl World {
                 let loaded = self.store.load(&self.candidate)?;
                 self.feed(server, Input::Loaded(Box::new(loaded)))?;
             }
-            None if has_servers => state.prober = Some(prober::new_prober(&fleet, VantageIx::from(process), now)?),
+            None if has_servers => {
+                let (prober, sweep) = prober::new_prober(&fleet, VantageIx::from(process), now)?;
+                state.prober = Some(prober);
+                state.sweep = sweep;
+            }
             None => {}
         }
         self.rewake(process);
@@ -304,6 +321,7 @@ impl World {
     pub(crate) fn kill(&mut self, process: usize) {
         let state = &mut self.processes[process];
         (state.node, state.prober, state.wake_at) = (None, None, None);
+        state.sweep = None;
         state.incarnation += 1;
         state.held.clear();
         if let Some(server) = process.checked_sub(self.server_at) {
@@ -408,6 +426,9 @@ impl World {
                 self.trace.event(self.now, "wake", process, &[]);
                 self.gossip(process, Event::Tick)?;
                 self.feed_prober(process, ProberEvent::Tick)?;
+                if let Some(trust) = self.processes[process].prober.as_ref().map(Prober::trust) {
+                    self.tick_sweep(process, trust)?;
+                }
                 if let Some(server) = process.checked_sub(self.server_at)
                     && self.servers[server].controller.next_deadline().is_some_and(|d| d <= self.mono(process))
                 {
@@ -430,6 +451,24 @@ impl World {
                 // The prober only reports on a tick.
                 self.feed_prober(process, ProberEvent::Tick)?;
             }
+            ProcessEvent::Swept { probe, answer } => {
+                let now = self.mono(process);
+                if let Some(sweep) = &mut self.processes[process].sweep {
+                    // The outcome is needed only for the prober's metrics.
+                    let _ = sweep.sweeper.record(&probe, Ok(answer), now);
+                }
+            }
+            ProcessEvent::Suspects(suspects) => {
+                if let Some(sweep) = &mut self.processes[process].sweep {
+                    sweep.sweeper.suspect(&suspects);
+                }
+            }
+            ProcessEvent::SweepUpdate(update) => {
+                let server = process - self.server_at;
+                let now = self.mono(process);
+                self.monitor.swept(&self.fleet, server, &update, now);
+                self.feed(server, Input::Sweep(*update))?;
+            }
             ProcessEvent::Fed(input) => self.feed(process - self.server_at, *input)?,
             ProcessEvent::Io(event) => self.handle_io_event(process - self.server_at, event)?,
         }
@@ -446,7 +485,10 @@ impl World {
             (None, Some(server)) => self.servers[server].controller.next_deadline(),
             (None, None) => None,
         };
-        let Some(next) = node.next_deadline().into_iter().chain(role_deadline).min() else { return };
+        let sweep_deadline = state.sweep.as_ref().and_then(|sweep| sweep.sweeper.next_deadline());
+        let Some(next) = [node.next_deadline(), role_deadline, sweep_deadline].into_iter().flatten().min() else {
+            return;
+        };
         let at = state.clock.when(next.0).max(self.now + 1);
         if state.wake_at.is_none_or(|w| w > at || w <= self.now) {
             self.processes[process].wake_at = Some(at);
@@ -509,7 +551,8 @@ impl World {
                 ProberEffect::Report(report) => self.gossip(process, Event::Publish(report))?,
                 ProberEffect::Probe { list, target, kind, timeout, .. } => {
                     let limit = timeout.0 * MILLI;
-                    let (after, ended, opened) = self.probe(process, (EndpointIx::from(target), kind), limit);
+                    let index = EndpointIx::from(sweeps::target_at(&self.fleet, target));
+                    let (after, ended, opened) = self.probe(process, (index, kind), limit);
                     let took = Duration::from_nanos(after);
                     let event = ProberEvent::Probed { list, target, kind, started, ended, took, opened };
                     self.send(after, process, ProcessEvent::ProberEvent(Box::new(event)));
@@ -532,7 +575,7 @@ impl World {
     }
 
     /// A probe's duration, result and connect time.
-    fn probe(
+    pub(crate) fn probe(
         &mut self,
         process: usize,
         (target, kind): (EndpointIx, ProbeKind),
@@ -641,6 +684,7 @@ impl World {
             }
             // Simulated edges do not run canaries.
             Effect::Canary(_) => {}
+            Effect::Suspects(request) => self.send_suspects(server, &request),
             Effect::Targets(_) | Effect::Acked { .. } | Effect::Detected { .. } | Effect::Reply { .. } => {}
         }
         Ok(())

@@ -17,6 +17,8 @@ const SMALLER: &[(&str, &[(&str, &str)])] = &[
     ("split", &[("lasts: 10min", "lasts: 2min"), ("    - { at: 240s", "    # "), ("    - { at: 420s", "    # ")]),
     // Thirty vantages and a tenth of the endpoints in the same regions. It ends before full recovery.
     ("scale", &[("lasts: 2min", "lasts: 90s"), ("200, outside: 8, endpoints: 2000", "30, outside: 3, endpoints: 200")]),
+    // Ten services. So small a fleet has a sweep only with `samplePerRegion`.
+    ("many-services", &[("endpoints: 60000, services: 10000", "endpoints: 60, services: 10, samplePerRegion: 5")]),
 ];
 
 fn files() -> Vec<PathBuf> {
@@ -149,7 +151,7 @@ fn expensive_scenarios_pass_in_a_smaller_form() {
         // The scenario's event happened: an outage was detected, or a partition healed.
         let found =
             outcome.losses.iter().filter(|l| l.found.is_some()).count() + outcome.convergences.iter().flatten().count();
-        assert_eq!((outcome.faults, found), (1, 1), "`{name}`");
+        assert_eq!((outcome.faults as usize, found), (scenario.spec.faults.len(), 1), "`{name}`");
         assert_passed(&scenario, &outcome);
     }
 }
