@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_detector::gossip::OwnReport;
 use tidegate_detector::gossip::task::Clock;
-use tidegate_detector::probe::{Effect, Event, ProbeKind, ProbeList, Prober, SkipReason, Target, Tuning};
+use tidegate_detector::probe::{Effect, Event, ProbeKind, ProbeList, Prober, SkipReason, Target, Trust, Tuning};
 use tidegate_domain::{Millis, Mono, TargetState};
 use tidegate_identity::traffic::{BackendSettings, BackendTls};
 use tokio::net::TcpStream;
@@ -67,6 +67,7 @@ pub(crate) struct Engine {
     unreliable_since: Option<Mono>,
     /// Operations in flight, each producing one event. The state machine bounds their number.
     running: JoinSet<Event>,
+    trust: watch::Sender<Trust>,
 }
 
 impl Engine {
@@ -88,7 +89,13 @@ impl Engine {
             user_paths: Vec::new(),
             unreliable_since: None,
             running: JoinSet::new(),
+            trust: watch::Sender::new(Trust::Unreliable),
         }
+    }
+
+    /// The result of the self-check, for the sweep.
+    pub(crate) fn trust(&self) -> watch::Receiver<Trust> {
+        self.trust.subscribe()
     }
 
     #[cfg(test)]
@@ -127,6 +134,8 @@ impl Engine {
                 }
             }
             self.feed(Event::Tick);
+            let trust = self.prober.trust();
+            self.trust.send_if_modified(|known| std::mem::replace(known, trust) != trust);
         }
     }
 
@@ -176,11 +185,11 @@ impl Engine {
                 let clock = self.clock;
                 self.running.spawn(async move {
                     let started = clock.now();
-                    let Some(TimedResult { ended: outcome, at: finished_at, opened }) =
-                        probe(request, to, tls, limit, clock).await
-                    else {
-                        return not_sent(SkipReason::LocalError);
-                    };
+                    let TimedResult { ended: outcome, at: finished_at, opened } =
+                        match probe(request, to, tls, limit, clock).await {
+                            Ok(result) => result,
+                            Err(why) => return not_sent(why),
+                        };
                     let since_start = |at: Mono| Duration::from_nanos(at.0.saturating_sub(started.0));
                     let took = since_start(finished_at);
                     let opened = opened.map(since_start);

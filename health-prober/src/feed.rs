@@ -7,11 +7,11 @@ use backon::BackoffBuilder;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_detector::probe::ProbeList;
+use tidegate_detector::probe::{LIST_BYTES_MAX, ProbeList};
 use tidegate_domain::Name;
 use tidegate_identity::{Identity, check_url, explain_tls_error};
-use tidegate_proto::v1::WatchTargets;
 use tidegate_proto::v1::prober_feed_client::ProberFeedClient;
+use tidegate_proto::v1::{TargetList, WatchTargets};
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 
@@ -79,13 +79,21 @@ impl TargetFeed {
         }
     }
 
+    /// Validates and caches a list on another thread. A large one would hold up the probes.
+    async fn accept(&self, wire: TargetList) -> anyhow::Result<ProbeList> {
+        let current = self.lists.borrow().clone();
+        let folder = self.state_dir.clone();
+        let accept = move || targets::accept(current.as_deref(), wire, folder.as_deref());
+        Ok(tokio::task::spawn_blocking(accept).await??)
+    }
+
     /// Follows one server's stream. Returns whether it opened and why it ended.
     async fn follow(&self, server: &Server) -> (bool, anyhow::Error) {
         let have_revision = self.lists.borrow().as_ref().map(|list| list.revision.0.to_vec()).unwrap_or_default();
         let only = self.servers.len() == 1;
-        let watch = WatchTargets { vantage: self.vantage.to_string(), have_revision, only };
+        let watch = WatchTargets { vantage: self.vantage.to_string(), have_revision, only, sweeps: true };
         let opened = async {
-            let mut client = ProberFeedClient::new(server.connect().await?).max_decoding_message_size(16 << 20);
+            let mut client = ProberFeedClient::new(server.connect().await?).max_decoding_message_size(LIST_BYTES_MAX);
             anyhow::Ok(client.watch(watch).await?.into_inner())
         };
         let mut stream = match opened.await {
@@ -95,12 +103,8 @@ impl TargetFeed {
         tracing::info!(server = %server.uri(), "following the target feed");
         loop {
             match stream.message().await {
-                Ok(Some(wire)) => match targets::checked(&wire) {
+                Ok(Some(wire)) => match self.accept(wire).await {
                     Ok(list) => {
-                        let cached = self.state_dir.as_ref().map(|folder| targets::save_cache(folder, &wire));
-                        if let Some(Err(error)) = cached {
-                            tracing::error!(%error, "using the new target list, but could not cache it");
-                        }
                         self.lists.send_replace(Some(Arc::new(list)));
                     }
                     Err(error) => tracing::error!(%error, "new target list rejected; keeping the current one"),

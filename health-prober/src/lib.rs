@@ -17,6 +17,7 @@ mod measure;
 mod metrics;
 mod preflight;
 mod probe;
+mod sweep;
 mod targets;
 #[cfg(test)]
 mod tests;

@@ -3,8 +3,14 @@
 
 use nix::errno::Errno;
 use nix::ifaddrs::getifaddrs;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::io::{Error, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr};
+
+/// The usual soft limit on open files.
+const DESCRIPTORS_ASSUMED: usize = 1_024;
+/// Far more than all probes in flight need.
+const DESCRIPTORS_WANTED: nix::libc::rlim_t = 65_536;
 
 /// The address families this host can use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +78,20 @@ pub(crate) fn is_local_error(error: &Error, to: IpAddr) -> bool {
     }
 }
 
+/// Whether the process or the host has no file descriptor left.
+pub(crate) fn is_out_of_descriptors(error: &Error) -> bool {
+    matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::EMFILE | Errno::ENFILE))
+}
+
+/// Raises the soft limit on open files as far as the hard limit allows, and returns it. When a provider drops all
+/// packets, every probe of it holds a connection until its timeout, and the usual soft limit is too low for that.
+pub(crate) fn raise_descriptor_limit() -> usize {
+    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return DESCRIPTORS_ASSUMED };
+    let wanted = hard.min(DESCRIPTORS_WANTED);
+    let is_raised = soft < wanted && setrlimit(Resource::RLIMIT_NOFILE, wanted, hard).is_ok();
+    usize::try_from(if is_raised { wanted } else { soft }).unwrap_or(usize::MAX)
+}
+
 /// Whether a lookup failed because the name has no address, and not because the resolver failed.
 ///
 /// The standard library passes on only the text of `getaddrinfo`'s error. These are glibc's and musl's texts for
@@ -116,6 +136,8 @@ mod tests {
         let own = |errno: Errno| is_local_error(&Error::from(errno), v4);
         assert!(own(Errno::EMFILE) && own(Errno::EADDRNOTAVAIL) && own(Errno::EAFNOSUPPORT));
         assert!(!own(Errno::ECONNREFUSED) && !own(Errno::ETIMEDOUT) && !own(Errno::ECONNRESET));
+        assert!(is_out_of_descriptors(&Error::from(Errno::EMFILE)));
+        assert!(!is_out_of_descriptors(&Error::from(Errno::EAFNOSUPPORT)), "that affects only some targets");
         let lost = Error::from(Errno::ENETUNREACH);
         assert_eq!(is_local_error(&lost, v4), !AddressFamilies::now().v4, "an unreachable network is a lost path");
         assert!(!is_local_error(&lost, ips(&["127.0.0.1"])[0]));

@@ -108,7 +108,7 @@ pub(crate) async fn run(count: usize, seconds: u64, by: Protocol) -> anyhow::Res
     let check = HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 2, user_path: None };
     let target = |(i, port): (usize, &u16)| loopback_target(format!("target-{i}"), *port, check.clone());
     let targets = ports.iter().enumerate().map(target).collect();
-    let list = ProbeList { revision: Revision([1; 32]), targets, references: vec![], peers: vec![] };
+    let list = ProbeList { revision: Revision([1; 32]), targets, references: vec![], peers: vec![], sweep: None };
     let (_keep, lists) = watch::channel(Some(Arc::new(list)));
     let metrics = Arc::new(Metrics::new()?);
     let (lateness_tx, mut lateness_rx) = mpsc::unbounded_channel();

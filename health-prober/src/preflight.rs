@@ -144,7 +144,7 @@ impl Check {
     async fn attempt(&self, to: SocketAddr) -> PreflightResult {
         let allowed = Duration::from_millis(self.timeout.0) + ROUND_TRIP_ALLOWANCE;
         let sent = probe(self.request.clone(), to, self.tls.clone(), allowed.min(ATTEMPT_MAX), Clock::start());
-        let Some(result) = sent.await else {
+        let Ok(result) = sent.await else {
             return unknown("the prober cannot read its TLS files or open a socket");
         };
         match result.ended {

@@ -6,7 +6,7 @@
 
 mod grpc;
 
-use crate::local_errors::is_local_error;
+use crate::local_errors::{is_local_error, is_out_of_descriptors};
 use grpc::GrpcRequest;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -18,8 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tidegate_detector::gossip::task::Clock;
-use tidegate_detector::probe::ProbeResult;
-use tidegate_detector::probe::Target;
+use tidegate_detector::probe::{ProbeResult, SkipReason, Target};
 use tidegate_domain::{CheckKind, Mono, UserPath};
 use tidegate_identity::traffic::{BackendSettings, BackendTls, KeyPairPaths};
 use tidegate_proto::v1::VerifiedTls;
@@ -122,16 +121,16 @@ pub(crate) struct TimedResult {
     pub(crate) opened: Option<Mono>,
 }
 
-/// Runs one probe with timeout `limit`. Returns `None` if a local error prevented it.
+/// Runs one probe with timeout `limit`. Fails if a local error prevented it.
 pub(crate) async fn probe(
     probe_request: ProbeRequest,
     to: SocketAddr,
     tls: Connectors,
     limit: Duration,
     clock: Clock,
-) -> Option<TimedResult> {
+) -> Result<TimedResult, SkipReason> {
     if tls.verified.as_ref().is_some_and(|verified| !verified.is_loaded()) {
-        return None;
+        return Err(SkipReason::LocalError);
     }
     let mut opened = None;
     let probing = async {
@@ -139,15 +138,15 @@ pub(crate) async fn probe(
             Ok(stream) => stream,
             Err(error) if is_local_error(&error, to.ip()) => {
                 tracing::debug!(%error, %to, "probe not sent");
-                return None;
+                return Err(if is_out_of_descriptors(&error) { SkipReason::Exhausted } else { SkipReason::LocalError });
             }
-            Err(e) if e.kind() == ErrorKind::ConnectionRefused => return Some((ProbeResult::Refused, None)),
-            Err(_) => return Some((ProbeResult::Connect, None)),
+            Err(e) if e.kind() == ErrorKind::ConnectionRefused => return Ok((ProbeResult::Refused, None)),
+            Err(_) => return Ok((ProbeResult::Connect, None)),
         };
         opened = Some(clock.now());
-        Some(answer(probe_request, stream, tls, limit).await)
+        Ok(answer(probe_request, stream, tls, limit).await)
     };
-    let (ended, rest) = timeout(limit, probing).await.unwrap_or(Some((ProbeResult::Timeout, None)))?;
+    let (ended, rest) = timeout(limit, probing).await.unwrap_or(Ok((ProbeResult::Timeout, None)))?;
     let at = clock.now();
     // Closing with unread bytes or an open stream resets the connection, which the endpoint would log as an error.
     // Drain it first, within limits.
@@ -161,7 +160,7 @@ pub(crate) async fn probe(
         }
         None => {}
     }
-    Some(TimedResult { ended, at, opened })
+    Ok(TimedResult { ended, at, opened })
 }
 
 async fn answer(

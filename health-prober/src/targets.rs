@@ -29,9 +29,34 @@ pub(crate) enum TargetFileError {
 
 /// Validates a list and logs the peers it skips.
 pub(crate) fn checked(wire: &v1::TargetList) -> Result<ProbeList, ListError> {
-    let list = ProbeList::try_from(wire)?;
+    checked_after(None, wire)
+}
+
+fn checked_after(current: Option<&ProbeList>, wire: &v1::TargetList) -> Result<ProbeList, ListError> {
+    let list = ProbeList::after(current, wire)?;
     for peer in skipped_peers(wire) {
         tracing::warn!(%peer, "skipping peer that is not host:port");
+    }
+    Ok(list)
+}
+
+/// Validates the list that a server has sent to replace `current`, and caches it in `folder`.
+pub(crate) fn accept(
+    current: Option<&ProbeList>,
+    mut wire: v1::TargetList,
+    folder: Option<&Path>,
+) -> Result<ProbeList, ListError> {
+    let list = checked_after(current, &wire)?;
+    let Some(folder) = folder else { return Ok(list) };
+    let had_sweep = current.is_some_and(|current| current.revision == list.revision && current.sweep.is_some());
+    let cached = if had_sweep && list.sweep.is_some() {
+        wire.sweep = None;
+        save(&resent_path(folder), &wire)
+    } else {
+        save_cache(folder, &wire)
+    };
+    if let Err(error) = cached {
+        tracing::error!(%error, "using the new target list, but could not cache it");
     }
     Ok(list)
 }
@@ -39,6 +64,12 @@ pub(crate) fn checked(wire: &v1::TargetList) -> Result<ProbeList, ListError> {
 /// Path of the cache file, which holds a SHA-256 followed by the list as protobuf.
 fn cache_path(folder: &Path) -> PathBuf {
     folder.join("targets.bin")
+}
+
+/// Path of the latest list that repeated the cached revision, without its sweep. Discovered pods can change several
+/// times a second, which is too often to write the sweep again.
+fn resent_path(folder: &Path) -> PathBuf {
+    folder.join("targets-resent.bin")
 }
 
 fn io(path: &Path) -> impl Fn(std::io::Error) -> TargetFileError + '_ {
@@ -54,15 +85,19 @@ pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> std::io::Result<()>
 pub(crate) fn write_as(path: &Path, bytes: &[u8], mode: u32) -> std::io::Result<()> {
     let draft = path.with_extension("new");
     // A leftover temporary file could have any mode.
-    match std::fs::remove_file(&draft) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
+    remove_if_present(&draft)?;
     let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&draft)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     std::fs::rename(&draft, path)?;
     std::fs::File::open(folder_of(path))?.sync_all()
+}
+
+fn remove_if_present(path: &Path) -> std::io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// The directory containing `path`, or `.` for a bare name.
@@ -72,8 +107,13 @@ pub(crate) fn folder_of(path: &Path) -> &Path {
 
 /// Caches a list for the next start.
 pub(crate) fn save_cache(folder: &Path, wire: &v1::TargetList) -> Result<(), TargetFileError> {
-    let path = cache_path(folder);
-    write_atomically(&path, &to_cache_bytes(&wire.encode_to_vec())).map_err(io(&path))
+    let resent = resent_path(folder);
+    remove_if_present(&resent).map_err(io(&resent))?;
+    save(&cache_path(folder), wire)
+}
+
+fn save(path: &Path, wire: &v1::TargetList) -> Result<(), TargetFileError> {
+    write_atomically(path, &to_cache_bytes(&wire.encode_to_vec())).map_err(io(path))
 }
 
 /// Prefixes an encoded list with its checksum.
@@ -87,15 +127,27 @@ pub(crate) fn load_cache(folder: &Path) -> Result<Option<ProbeList>, TargetFileE
     if !path.exists() {
         return Ok(None);
     }
-    from_cache_bytes(&path, &std::fs::read(&path).map_err(io(&path))?).map(Some)
+    let list = from_cache_bytes(&path, &std::fs::read(&path).map_err(io(&path))?)?;
+    Ok(Some(load_resent(folder, &list).unwrap_or(list)))
+}
+
+/// The list that was resent after `cached`, if there is a valid one. Otherwise `cached` still serves.
+fn load_resent(folder: &Path, cached: &ProbeList) -> Option<ProbeList> {
+    let path = resent_path(folder);
+    let wire = decode_cache(&path, &std::fs::read(&path).ok()?).ok()?;
+    checked_after(Some(cached), &wire).ok()
 }
 
 pub(crate) fn from_cache_bytes(path: &Path, bytes: &[u8]) -> Result<ProbeList, TargetFileError> {
+    Ok(checked(&decode_cache(path, bytes)?)?)
+}
+
+fn decode_cache(path: &Path, bytes: &[u8]) -> Result<v1::TargetList, TargetFileError> {
     let (hash, body) = bytes.split_at_checked(32).ok_or_else(|| TargetFileError::Hash(path.to_owned()))?;
     if digest(&SHA256, body).as_ref() != hash {
         return Err(TargetFileError::Hash(path.to_owned()));
     }
-    Ok(checked(&v1::TargetList::decode(body)?)?)
+    Ok(v1::TargetList::decode(body)?)
 }
 
 /// Reads a list from a file: JSON if the name ends in `.json`, otherwise the cache format.
@@ -231,5 +283,6 @@ pub(crate) fn from_json(bytes: &[u8]) -> Result<ProbeList, TargetFileError> {
         targets: json.targets.into_iter().map(target).collect(),
         references: json.references.into_iter().map(reference).collect(),
         peers: json.peers,
+        sweep: None,
     })?)
 }

@@ -72,7 +72,7 @@ fn wire_target(endpoint: &str, host: &str, port: u32, kind: Kind, interval_ms: u
 fn wire(revision: u8, ports: &[u32]) -> v1::TargetList {
     let target = |(i, port): (usize, &u32)| wire_target(&format!("e{i}"), "127.0.0.1", *port, TCP, 500, (3, 2));
     let targets = ports.iter().enumerate().map(target).collect();
-    v1::TargetList { format: 1, revision: vec![revision; 32], targets, references: vec![], peers: vec![] }
+    v1::TargetList { format: 1, revision: vec![revision; 32], targets, ..Default::default() }
 }
 
 #[test]
@@ -122,6 +122,7 @@ fn target_lists_keep_their_bytes() {
             reference("v6", "[2001:db8::9]:53", "outside-2"),
         ],
         peers: vec!["192.0.2.7:7946".to_owned(), "[2001:db8::7]:8402".to_owned()],
+        sweep: None,
     };
     let folder = tempfile::tempdir().unwrap();
     targets::save_cache(folder.path(), &list).unwrap();
@@ -247,7 +248,7 @@ async fn refused_hung_and_5xx_targets_fail_and_recover() {
     // The second target is addressed by host name.
     let targets = vec![target("127.0.0.1", first_port), target("localhost", second_port), target("127.0.0.1", refused)];
     let references = vec![Reference { host: "127.0.0.1".to_owned(), port: first_port, network: "n".to_owned() }];
-    let list = ProbeList { revision: Revision([9; 32]), targets, references, peers: vec![] };
+    let list = ProbeList { revision: Revision([9; 32]), targets, references, ..ProbeList::default() };
     let (lists, lists_in) = watch::channel(Some(Arc::new(list.clone())));
     let (engine, mut reports) = engine();
     let running = tokio::spawn(engine.run(lists_in));
@@ -330,7 +331,7 @@ async fn user_path_detects_service_with_only_a_working_health_path() {
     };
     let check = HealthCheck { user_path: Some(user_path), ..check() };
     let target = loopback_target("e".to_owned(), port, check);
-    let list = ProbeList { revision: Revision([9; 32]), targets: vec![target], references: vec![], peers: vec![] };
+    let list = ProbeList { revision: Revision([9; 32]), targets: vec![target], ..ProbeList::default() };
     let (_lists, lists_in) = watch::channel(Some(Arc::new(list)));
     let (engine, mut reports) = engine();
     let metrics = engine.metrics();

@@ -24,7 +24,9 @@ mod tracker;
 pub use list::{LIST_BYTES_MAX, ListError, ProbeList, Reference, skipped_peers};
 pub use machine::{CONFIRM_EVERY, Effect, Event, ProbeResult, Prober, RUNNING_MAX, SkipReason};
 pub use selfcheck::{PAUSE, Trust};
-pub use sweep::{SWEEP_CONNECTIONS_MAX, SweepAnswer, SweepEncoder, SweepError, SweepProbe, SweepResults, Sweeper};
+pub use sweep::{
+    EndpointResult, SWEEP_CONNECTIONS_MAX, SweepAnswer, SweepEncoder, SweepError, SweepProbe, SweepResults, Sweeper,
+};
 pub use sweep_list::SweepList;
 pub use target::{ProbeKind, Target};
 pub use target_list::{Assignment, build_target_list};

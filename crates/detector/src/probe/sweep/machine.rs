@@ -408,7 +408,7 @@ impl Sweeper {
     }
 
     /// References take a few seconds to show that the prober is cut off. The failures of those seconds are its own, and
-    /// cannot be told from the others. The endpoints stay queued, so they are evaluated again first.
+    /// look like the others. The endpoints stay queued, so they are evaluated again first.
     fn forget_failures(&mut self) {
         for slot in &mut self.slots {
             slot.tracker.forget();

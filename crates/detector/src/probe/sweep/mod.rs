@@ -9,5 +9,5 @@ mod results;
 mod slot;
 
 pub use machine::{SWEEP_CONNECTIONS_MAX, SweepProbe, Sweeper};
-pub use results::{SweepEncoder, SweepError, SweepResults};
+pub use results::{EndpointResult, SweepEncoder, SweepError, SweepResults};
 pub use slot::SweepAnswer;

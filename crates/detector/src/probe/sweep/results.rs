@@ -12,6 +12,9 @@ const STATE_BITS: u32 = 3;
 /// Results are compared in blocks of this many, because nearly all blocks are equal.
 const BLOCK: usize = 256;
 
+/// An index among the fleet's endpoints, that endpoint's state, and the cause of its failures.
+pub type EndpointResult = (u32, TargetState, Option<ProbeFailure>);
+
 /// Reason an update was rejected. The results stay as they were.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SweepError {
@@ -87,7 +90,7 @@ impl SweepResults {
     }
 
     /// The endpoints that have a result, in ascending order.
-    pub fn iter(&self) -> impl Iterator<Item = (u32, TargetState, Option<ProbeFailure>)> {
+    pub fn iter(&self) -> impl Iterator<Item = EndpointResult> {
         let seen = (0_u32..).zip(&self.codes).filter(|(_, code)| **code != Code::UNSEEN);
         seen.map(|(endpoint, code)| (endpoint, code.state(), code.cause()))
     }
@@ -105,11 +108,7 @@ impl SweepResults {
 
     /// Applies an update for a fleet with this many `endpoints`. Returns the results that changed, in ascending order.
     /// They include the endpoints that became unseen.
-    pub fn apply(
-        &mut self,
-        update: &v1::SweepUpdate,
-        endpoints: usize,
-    ) -> Result<Vec<(u32, TargetState, Option<ProbeFailure>)>, SweepError> {
+    pub fn apply(&mut self, update: &v1::SweepUpdate, endpoints: usize) -> Result<Vec<EndpointResult>, SweepError> {
         let mut changes = decode(update, endpoints)?;
         if update.complete {
             let mut complete = Self::default();
@@ -181,7 +180,7 @@ impl SweepResults {
 fn decode(update: &v1::SweepUpdate, endpoints: usize) -> Result<Vec<(u32, Code)>, SweepError> {
     let mut results = Vec::new();
     for result in &update.results {
-        let (state, cause) = (result.state, result.cause);
+        let v1::SweepResult { state, cause, .. } = *result;
         let code = Code::from_wire(state, cause).ok_or(SweepError::State { state, cause })?;
         for &endpoint in &result.endpoints {
             if endpoint as usize >= endpoints {

@@ -103,7 +103,7 @@ fn service(service_name: &str, kind: CheckKind) -> Service {
 }
 
 /// Five regions with one endpoint each, checked by HTTP, HTTPS with a user path, TCP, gRPC and gRPC over TLS.
-fn fleet() -> Fleet {
+pub(super) fn fleet() -> Fleet {
     let http = |tls, host: Option<&str>| CheckKind::Http { path: "/up".to_owned(), tls, host: host.map(str::to_owned) };
     let grpc = |service: &str, host: Option<&str>| CheckKind::Grpc {
         service: service.to_owned(),

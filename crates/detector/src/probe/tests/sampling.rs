@@ -1,7 +1,7 @@
 //! Probes of discovered pods.
 
 use super::world::{World, list, target};
-use crate::probe::list::DISCOVERED_HOST;
+use crate::probe::target::DISCOVERED_HOST;
 use crate::probe::{Effect, Event, ProbeList, Target};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
