@@ -2,7 +2,7 @@
 
 use crate::run::{BENCH_PATHS, absolute_paths, cargo, harness, target_dir};
 use crate::setup::{self, Purpose};
-use crate::shell::{output, root, run};
+use crate::shell::{output, root, run, succeeds};
 use crate::{prober, timings, upgrade};
 use anyhow::{Context, Result, bail};
 
@@ -33,6 +33,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
             release_bench(name, &rest)
         }
         "readiness" => readiness(&rest),
+        "scale" => scale(&rest),
         "edge" => {
             setup::proxy_baselines()?;
             release_bench(name, &rest)
@@ -51,7 +52,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
         "timings" => timings::bench(&args),
         "upgrade" => upgrade::bench(&args),
         other => {
-            let known = "`failover`, `stories`, `latency`, `outlive`, `cells`, `dns`, `readiness`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober`, `timings` and `upgrade`";
+            let known = "`failover`, `stories`, `latency`, `outlive`, `cells`, `dns`, `readiness`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`, `xds`, `scale`, `economics`, `plan`, `prober`, `timings` and `upgrade`";
             bail!("unknown benchmark `{other}`; choose one of {known}")
         }
     }
@@ -59,8 +60,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
 
 /// The row `report-year` is measured by a benchmark of the report's crate, whose result the harness then checks.
 fn readiness(args: &[&str]) -> Result<()> {
-    let selects_parts = args.iter().any(|arg| arg.starts_with("--only") || arg.starts_with("--part"));
-    if selects_parts && !args.iter().any(|arg| arg.ends_with("report-year")) {
+    if !includes_row(args, "report-year") {
         return release_bench("readiness", args);
     }
     eprintln!("measuring the residency report over a simulated month and year");
@@ -68,6 +68,30 @@ fn readiness(args: &[&str]) -> Result<()> {
     let file = root().join(target_dir()).join("report-times.json");
     std::fs::write(&file, times).with_context(|| file.display().to_string())?;
     release_bench("readiness", &[&["--report-times", &*file.to_string_lossy()], args].concat())
+}
+
+/// The row `xds-against-go` needs a server that is written in Go. Without it, the harness reports the row as not measured.
+fn scale(args: &[&str]) -> Result<()> {
+    let names_peer = args.iter().any(|arg| arg.starts_with("--go-peer"));
+    if names_peer || !includes_row(args, "xds-against-go") {
+        return release_bench("scale", args);
+    }
+    if !succeeds("go", &["version"]) {
+        eprintln!("Go is not installed, so `xds-against-go` will not be measured");
+        return release_bench("scale", args);
+    }
+    let peer = root().join(target_dir()).join("go-xds").display().to_string();
+    if let Err(error) = run("go", &["build", "-C", "tests/go-xds", "-o", &peer]) {
+        eprintln!("the Go server does not build, so `xds-against-go` will not be measured: {error:#}");
+        return release_bench("scale", args);
+    }
+    release_bench("scale", &[&["--go-peer", peer.as_str()], args].concat())
+}
+
+/// Whether a benchmark with these arguments measures `row`.
+fn includes_row(args: &[&str], row: &str) -> bool {
+    let selects_rows = args.iter().any(|arg| arg.starts_with("--only") || arg.starts_with("--part"));
+    !selects_rows || args.iter().any(|arg| arg.ends_with(row))
 }
 
 /// Runs a benchmark with optimized programs.

@@ -46,7 +46,7 @@ enum Verb {
     Ci,
     /// Runs the repository checks: crate dependencies, import cycles, size limits, leftover macros, error pages and licences.
     Tidy,
-    /// Runs a benchmark: `failover`, `stories`, `latency`, `outlive`, `cells`, `dns`, `readiness`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`, `xds`, `economics`, `plan`, `prober`, `timings`, `upgrade`. Arguments after the name go to it.
+    /// Runs a benchmark: `failover`, `stories`, `latency`, `outlive`, `cells`, `dns`, `readiness`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`, `xds`, `scale`, `economics`, `plan`, `prober`, `timings`, `upgrade`. Arguments after the name go to it.
     Bench {
         name: String,
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

@@ -44,8 +44,17 @@ pub(crate) fn harness(args: &[&str]) -> Result<()> {
 /// Flags of the demo that name a file or folder.
 const DEMO_PATHS: &[&str] = &["--json", "--runs", "--links"];
 /// Flags of benchmarks that name a file or folder. Here `--runs` is a number.
-pub(crate) const BENCH_PATHS: &[&str] =
-    &["--json", "--runs-dir", "--targets", "--plots", "--traces", "--html", "--baseline", "--report-times"];
+pub(crate) const BENCH_PATHS: &[&str] = &[
+    "--json",
+    "--runs-dir",
+    "--targets",
+    "--plots",
+    "--traces",
+    "--html",
+    "--baseline",
+    "--report-times",
+    "--go-peer",
+];
 /// Flags of the simulator that may name a file. The value may also be a scenario's name.
 const SIMULATE_PATHS: &[&str] = &["--scenario"];
 

@@ -10,6 +10,7 @@
 //! - `chaos`: random actions against each database engine, which must lose no acknowledged row.
 //! - `edge`: the proxy's CPU and memory, compared with Envoy, nginx and haproxy.
 //! - `xds`: the server's CPU and memory with many streams.
+//! - `scale`: outages and the server's cost in a fleet of 100,000 endpoints.
 //! - `cells`: partitions between cells, and the takeover of a lock.
 //! - `dns`: moving clients off a dead or drained edge, and `dns-server` compared with gdnsd.
 //! - `readiness`: predictions compared with the losses that they predict, a drill, and the residency report.
@@ -25,6 +26,7 @@ mod mysql;
 mod outlive;
 mod promotion;
 mod readiness;
+mod scale;
 mod testbed;
 mod xds;
 
@@ -55,17 +57,18 @@ const BENCH_SCENARIOS: [&str; 6] =
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct BenchOptions {
     /// `failover`, `stories`, `latency`, `outlive`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`,
-    /// `xds`, `cells`, `dns` or `readiness`.
+    /// `xds`, `scale`, `cells`, `dns` or `readiness`.
     name: String,
     /// Number of repetitions. `failover` and `stories`: runs per scenario (default 20 and 3). `detection`: kills per
     /// loss rate (12). `outlive`: provider outages, rotating through four failure modes (20). `promotion`: instance
     /// kills (20); other faults and Patroni get a fraction of that. `mysql` and `cells`: runs per fault (5).
     /// `latency`: outages (3). `kubernetes`: samples per row (3, and 1 for `application-move`). `edge` and `xds`:
-    /// interleaved rounds (7 and 21). `dns`: outages of each kind, and interleaved rounds (3).
+    /// interleaved rounds (7 and 21). `dns`: outages of each kind, and interleaved rounds (3). `scale`: outages of
+    /// each kind (3), after one more lost endpoint.
     #[arg(long)]
     runs: Option<u32>,
     /// Keep each run's raw files in a subdirectory of this one, for `verify-run`. `chaos` keeps the logs of failed
-    /// rounds here, or else in the temporary directory.
+    /// rounds here, or else in the temporary directory. `scale` keeps its fleets and the processes' logs here.
     #[arg(long)]
     runs_dir: Option<PathBuf>,
     /// Write the results to this file as JSON.
@@ -79,8 +82,8 @@ pub(crate) struct BenchOptions {
     targets: PathBuf,
     /// Run only this section; may be repeated. For `outlive`: `server-in-dead-cloud`, `driver-killed`,
     /// `rolling-upgrade` or `move-of-1000`. For `promotion`: `machine-killed`, `black-holed`, `gray`,
-    /// `postgres-killed`, `switchover`, `pauses`, `store-dead`, `asynchronous` or `gate`. For `kubernetes` and `dns`:
-    /// a row id. For `edge` and `xds`: a row id up to its first dot. For `cells`: `traffic` or
+    /// `postgres-killed`, `switchover`, `pauses`, `store-dead`, `asynchronous` or `gate`. For `kubernetes`, `scale`
+    /// and `dns`: a row id. For `edge` and `xds`: a row id up to its first dot. For `cells`: `traffic` or
     /// `lock-takeover`. For `readiness`: a row id or one case, such as `etcd-member-dead`; an unknown name lists them.
     #[arg(long = "only", alias = "part", value_name = "SECTION")]
     parts: Vec<String>,
@@ -99,6 +102,12 @@ pub(crate) struct BenchOptions {
     /// The output of `cargo bench -p tidegate-report --bench report_year`, for the row `report-year` of `readiness`.
     #[arg(long, value_name = "FILE")]
     report_times: Option<PathBuf>,
+    /// The size of the large fleet in `scale`, for a quick run. Targets are checked only at the default of 100000.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(5_000..=120_000))]
+    endpoints: Option<u32>,
+    /// The program built from `tests/go-xds`, for the row `xds-against-go` of `scale`.
+    #[arg(long, value_name = "PROGRAM")]
+    go_peer: Option<PathBuf>,
     #[command(flatten)]
     chaos: chaos::ChaosOptions,
 }
@@ -106,7 +115,7 @@ pub(crate) struct BenchOptions {
 impl BenchOptions {
     fn runs(&self) -> u32 {
         self.runs.unwrap_or(match self.name.as_str() {
-            "stories" | "latency" | "kubernetes" | "dns" => 3,
+            "stories" | "latency" | "kubernetes" | "dns" | "scale" => 3,
             "mysql" | "cells" => 5,
             "edge" => 7,
             "detection" => 12,
@@ -127,6 +136,8 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
     ensure!(options.scale_down == 1 || kubernetes, "`--scale-down` only applies to `bench kubernetes`");
     ensure!(!options.tls || options.name == "failover", "`--tls` only applies to `bench failover`");
     ensure!(options.baseline.is_none() || options.name == "xds", "`--baseline` only applies to `bench xds`");
+    let has_scale_flags = options.endpoints.is_some() || options.go_peer.is_some();
+    ensure!(!has_scale_flags || options.name == "scale", "`--endpoints` and `--go-peer` only apply to `bench scale`");
     let is_chaos = options.name == "chaos";
     ensure!(!options.chaos.are_set() || is_chaos, "`--duration` and `--engine` only apply to `bench chaos`");
     let is_readiness = options.name == "readiness";
@@ -143,6 +154,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
             "kubernetes" => &kubernetes::ROWS,
             "edge" => &edge::PARTS,
             "xds" => &xds::PARTS,
+            "scale" => &scale::ROWS,
             "cells" => &cells::PARTS,
             "dns" => &dns::ROWS,
             "readiness" => &readiness_parts,
@@ -153,7 +165,8 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
     if options.name == "detection" {
         return detection::bench(&options).await;
     }
-    let targets = read_targets(&options.targets, &options.name)?;
+    let is_resized = options.endpoints.is_some_and(|count| count != scale::ENDPOINTS);
+    let targets = if is_resized { BTreeMap::new() } else { read_targets(&options.targets, &options.name)? };
     let mut runner = BenchRunner::new(&options);
     let measured = match options.name.as_str() {
         "failover" => {
@@ -179,6 +192,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
         "kubernetes" => kubernetes::run(&mut runner, &options).await?,
         "edge" => edge::run(&mut runner, &options).await?,
         "xds" => xds::run(&mut runner, &options).await?,
+        "scale" => scale::run(&mut runner, &options).await?,
         "cells" => cells::run(&mut runner, &options).await?,
         "dns" => dns::run(&mut runner, &options).await?,
         "readiness" => readiness::run(&mut runner, &options).await?,

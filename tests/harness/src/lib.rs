@@ -23,6 +23,7 @@ pub mod etcd;
 mod expect;
 mod fleet_dir;
 pub mod kubernetes;
+pub mod large_fleet;
 mod ledger;
 mod load;
 mod network;

@@ -91,6 +91,11 @@ impl ApiClient {
         // A reload plans every contingency before it responds.
         read(path, request.json(body).timeout(Duration::from_secs(30)).send().await?).await
     }
+    /// The server's Prometheus metrics.
+    pub(crate) async fn metrics(&self) -> anyhow::Result<String> {
+        let response = self.http.get(format!("{}/metrics", self.base())).bearer_auth(&self.token).send().await?;
+        Ok(response.error_for_status()?.text().await?)
+    }
     pub(crate) async fn status(&self) -> anyhow::Result<Status> {
         self.get("/v1/status").await
     }
@@ -248,6 +253,11 @@ impl EventLog {
             self.write(&ServerLine::LeaderElected { t_ns: at, server, term });
         }
         crate::lock(&self.events).push((at, event));
+    }
+    /// The first `wanted` event since `since_ns`, and its time.
+    pub(crate) fn first_since(&self, since_ns: u64, wanted: impl Fn(&EventLine) -> bool) -> Option<(u64, EventLine)> {
+        let events = crate::lock(&self.events);
+        events.iter().find(|(at_ns, event)| *at_ns >= since_ns && wanted(event)).cloned()
     }
     /// Time of the first down verdict on `provider` (or a region) since `since_ns`.
     pub(crate) fn provider_down(&self, provider: &str, since_ns: u64) -> Option<u64> {

@@ -72,21 +72,25 @@ async fn run_subscribers(spec: SubscriberSpec, bytes: Arc<ByteCounters>, lines: 
     while tasks.join_next().await.is_some() {}
 }
 
-fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<ByteCounters>) -> ClientConfig {
-    let group = spec.groups.get(number % spec.groups.len().max(1)).cloned().unwrap_or_default();
-    let node = NodeIdentity {
+/// The identity of the subscriber with this number.
+pub(crate) fn node(group: &str, number: usize) -> NodeIdentity {
+    NodeIdentity {
         id: format!("subscriber-{group}-{number:03}"),
         cluster: "subscribers".to_owned(),
-        region: group,
+        region: group.to_owned(),
         user_agent: "tidegate-stage".to_owned(),
         ..NodeIdentity::default()
-    };
+    }
+}
+
+fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<ByteCounters>) -> ClientConfig {
+    let group = spec.groups.get(number % spec.groups.len().max(1)).cloned().unwrap_or_default();
     let mut servers: Vec<String> = spec.servers.iter().map(|at| format!("http://{at}")).collect();
     if !spec.together {
         servers.rotate_left(number % spec.servers.len().max(1));
     }
     let bytes = Arc::clone(bytes);
-    let edge = ClientConfig::new(servers, node);
+    let edge = ClientConfig::new(servers, node(&group, number));
     ClientConfig {
         keepalive: spec.timeouts.unwrap_or(edge.keepalive),
         connect_timeout: spec.timeouts.unwrap_or(edge.connect_timeout),
@@ -105,26 +109,33 @@ fn config(spec: &SubscriberSpec, number: usize, bytes: &Arc<ByteCounters>) -> Cl
 /// Holds the `connecting` permit until the first response arrives.
 async fn subscriber(config: ClientConfig, lines: Arc<LineWriter>, connecting: OwnedSemaphorePermit) {
     let name = config.node.id.clone();
-    let (mut connecting, mut at) = (Some(connecting), String::new());
+    let mut connecting = Some(connecting);
+    let mut at = String::new();
+    follow(config, move |event| match event {
+        ClientEvent::Update(update) => {
+            connecting.take();
+            lines.write(&received(&name, &at, update));
+        }
+        ClientEvent::Connected { server, .. } => {
+            eprintln!("{name} connected to {server}");
+            at.clone_from(server);
+        }
+        ClientEvent::Disconnected { server, reason } => eprintln!("{name} disconnected from {server}: {reason}"),
+    })
+    .await;
+}
+
+/// Runs one subscriber, which also takes the assignments of its clusters and the routes of its listeners. `observe`
+/// sees each event before it is acknowledged.
+pub(crate) async fn follow(config: ClientConfig, mut observe: impl FnMut(&ClientEvent)) {
+    let name = config.node.id.clone();
     let (client, mut events, _task) = match AdsClient::spawn(config) {
         Ok(all) => all,
         Err(e) => return eprintln!("{name}: {e}"),
     };
     while let Some(event) = events.recv().await {
-        let update = match event {
-            ClientEvent::Update(update) => update,
-            ClientEvent::Connected { server, .. } => {
-                eprintln!("{name} connected to {server}");
-                at = server;
-                continue;
-            }
-            ClientEvent::Disconnected { server, reason } => {
-                eprintln!("{name} disconnected from {server}: {reason}");
-                continue;
-            }
-        };
-        connecting.take();
-        lines.write(&received(&name, &at, &update));
+        observe(&event);
+        let ClientEvent::Update(update) = event else { continue };
         let mut done = client.ack(&update.token).await;
         if update.token.type_url == TypeUrl::Cds {
             // Each assignment is named after its cluster. Existing subscriptions are not requested again.

@@ -9,6 +9,7 @@ use crate::subscribers::SubscriberSpec;
 use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -86,18 +87,15 @@ async fn compare(
     Ok(servers.map(|server| server.samples))
 }
 
-struct Server {
-    _subscribers: Process,
+pub(super) struct Server {
+    streams: Streams,
     process: Process,
-    testbed: BenchTestbed,
-    streams: usize,
-    /// The subscribers' record of responses.
-    raw: PathBuf,
+    pub testbed: BenchTestbed,
     samples: Samples,
 }
 
 impl Server {
-    async fn start(
+    pub(super) async fn start(
         runner: &BenchRunner,
         (name, streams, program): Side<'_>,
         timeouts: Option<Duration>,
@@ -111,31 +109,71 @@ impl Server {
         services.iter_mut().for_each(|service| service["healthCheck"] = check.clone());
         let process = testbed.start_server(&services, program).await?;
         let samples = Samples { memory_without_streams: memory_mib(&process, "VmRSS")?, ..Samples::default() };
-        let (raw, traffic) = (testbed.write("responses.jsonl", "")?, testbed.paths.file("traffic.jsonl"));
-        let (servers, groups) = (vec![testbed.at.ads], vec![GROUP.to_owned()]);
-        let spec =
-            SubscriberSpec { servers, together: true, count: streams, groups, raw: raw.clone(), traffic, timeouts };
-        let spec = testbed.write("subscribers.json", serde_json::to_vec(&spec)?)?;
-        let subscribers = testbed.start("subscribers", "tidegate-stage", "subscribers", &[("", &spec)])?;
-        // Each stream gets one response of each type: CDS, EDS, LDS and RDS.
-        responses(&raw, 4 * streams).await.with_context(|| subscribers.log_tail())?;
-        sleep(Duration::from_secs(2)).await;
-        Ok(Self { _subscribers: subscribers, process, testbed, streams, raw, samples })
+        let streams = Streams::open(&testbed, "subscribers", testbed.at.ads, streams, timeouts).await?;
+        Ok(Self { streams, process, testbed, samples })
     }
 
-    async fn drain(&mut self, service: usize) -> Result<()> {
-        std::fs::File::create(&self.raw)?;
-        let before = self.process.cpu_seconds()?;
-        self.testbed.drain(REGIONS[0], service).await?;
-        responses(&self.raw, self.streams).await?;
-        sleep(SETTLE).await;
-        self.samples.cpu.push((self.process.cpu_seconds()? - before) * 1e3);
+    pub(super) async fn drain(&mut self, service: usize) -> Result<()> {
+        let cpu_ms = self.streams.cpu_ms_for(&self.process, self.testbed.drain(REGIONS[0], service)).await?;
+        self.samples.cpu.push(cpu_ms);
         self.samples.memory.push(memory_mib(&self.process, "VmRSS")?);
         self.samples.memory_peak = memory_mib(&self.process, "VmHWM")?;
-        let all: Vec<ReceivedResponse> = read_lines(&self.raw)?;
-        let only_one = all.len() == self.streams && all.iter().all(|r| r.kind == "EDS" && r.resources.len() == 1);
-        ensure!(only_one, "the drain did not send exactly one assignment to each stream: {} responses", all.len());
         Ok(())
+    }
+
+    /// The CPU time of each drain so far.
+    pub(super) fn cpu_ms(&self) -> &[f64] {
+        &self.samples.cpu
+    }
+}
+
+/// Synthetic subscribers of one server, in a process of their own.
+pub(super) struct Streams {
+    _subscribers: Process,
+    count: usize,
+    /// The subscribers' record of responses.
+    raw: PathBuf,
+}
+
+impl Streams {
+    /// Connects `count` subscribers to `server`, and waits until they have every resource.
+    pub(super) async fn open(
+        testbed: &BenchTestbed,
+        name: &str,
+        server: SocketAddr,
+        count: usize,
+        timeouts: Option<Duration>,
+    ) -> Result<Self> {
+        let raw = testbed.write(&format!("{name}-responses.jsonl"), "")?;
+        let spec = SubscriberSpec {
+            servers: vec![server],
+            together: true,
+            count,
+            groups: vec![GROUP.to_owned()],
+            raw: raw.clone(),
+            traffic: testbed.paths.file(&format!("{name}-traffic.jsonl")),
+            timeouts,
+        };
+        let spec = testbed.write(&format!("{name}.json"), serde_json::to_vec(&spec)?)?;
+        let subscribers = testbed.start(name, "tidegate-stage", "subscribers", &[("", &spec)])?;
+        // Each stream gets one response of each type: CDS, EDS, LDS and RDS.
+        responses(&raw, 4 * count).await.with_context(|| subscribers.log_tail())?;
+        sleep(Duration::from_secs(2)).await;
+        Ok(Self { _subscribers: subscribers, count, raw })
+    }
+
+    /// The CPU time that `server` takes for `change`, which must send exactly one assignment to each stream.
+    pub(super) async fn cpu_ms_for<T>(&self, server: &Process, change: impl Future<Output = Result<T>>) -> Result<f64> {
+        std::fs::File::create(&self.raw)?;
+        let before = server.cpu_seconds()?;
+        change.await?;
+        responses(&self.raw, self.count).await?;
+        sleep(SETTLE).await;
+        let cpu_ms = (server.cpu_seconds()? - before) * 1e3;
+        let all: Vec<ReceivedResponse> = read_lines(&self.raw)?;
+        let only_one = all.len() == self.count && all.iter().all(|r| r.kind == "EDS" && r.resources.len() == 1);
+        ensure!(only_one, "the change did not send exactly one assignment to each stream: {} responses", all.len());
+        Ok(cpu_ms)
     }
 }
 
