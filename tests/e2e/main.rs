@@ -36,6 +36,7 @@ mod released;
 mod reloads;
 mod restart;
 mod rollout;
+mod scale;
 mod start;
 mod store_outage;
 mod tls;

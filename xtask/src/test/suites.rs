@@ -134,6 +134,13 @@ const SUITES: &[Suite] = &[
         also_by_default: &[],
     },
     Suite {
+        name: "scale",
+        about: "a fleet too large to probe at the full rate fails over",
+        package: END_TO_END,
+        modules: &["scale"],
+        also_by_default: &[],
+    },
+    Suite {
         name: "operations",
         about: "rollouts, upgrades, alerts, cost moves and packages",
         package: END_TO_END,
