@@ -14,13 +14,17 @@ use crate::wire::{AgentCommand, AgentResponse, MemberAudit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_domain::{CandidateRejection, DatabaseRecord, FailoverBlocker, Health, MemberId, Millis, Mono, Wall};
+use tidegate_domain::{
+    CandidateRejection, DatabaseRecord, FailoverBlocker, FailoverPhase, Health, MemberId, Millis, Mono, Wall,
+};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 /// Interval between reads of the record when idle.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a record in the phase `Fencing` is used before it is read again.
+const FENCING_READ_MAX_AGE: Millis = Millis(300);
 /// Maximum attempts for an operator request, which is re-evaluated if the primary renews its lease in between.
 const MAX_ATTEMPTS: usize = 5;
 
@@ -111,17 +115,29 @@ pub struct CoordinatorTask {
     pub clock: fn() -> Mono,
 }
 
-/// Each call yields the member, the time at which it was sent, and its result.
-type PendingResponses = JoinSet<(MemberId, Mono, Result<AgentResponse, CallError>)>;
+/// The member that was called, the time at which the call was sent, and its result.
+type FinishedCall = (MemberId, Mono, Result<AgentResponse, CallError>);
+
+/// A record in the phase `Fencing`, and when it was read.
+///
+/// That phase needs several rounds of calls to every agent. A read of a distant store before each step would take much
+/// longer than the calls. An outdated record does no harm: a step is stored only if the record is unchanged, and agents
+/// refuse commands under an earlier stamp.
+struct FencingRead {
+    stored: StoredDatabaseRecord,
+    at: Mono,
+}
 
 /// Calls in flight, and the polling schedule.
 #[derive(Default)]
 struct AgentPolls {
-    responses: PendingResponses,
+    responses: JoinSet<FinishedCall>,
     schedule: PollSchedule,
     audits: BTreeMap<MemberId, MemberAudit>,
     /// The write of a MySQL primary's position, if one is in flight.
     progress: JoinSet<()>,
+    /// Cleared before every write of the record.
+    fencing_read: Option<FencingRead>,
 }
 
 impl CoordinatorTask {
@@ -129,7 +145,7 @@ impl CoordinatorTask {
     pub async fn run(mut self) {
         let mut polls = AgentPolls::default();
         loop {
-            let wake = match self.read().await {
+            let wake = match self.record_for_step(&mut polls).await {
                 Ok(stored) => self.step(stored, &mut polls).await,
                 Err(error) => {
                     if self.snapshot.borrow().read_error != Some(error.to_string()) {
@@ -144,21 +160,47 @@ impl CoordinatorTask {
             let until_next_call = polls.schedule.next(Instant::now()).unwrap_or(POLL_INTERVAL);
             let pause = POLL_INTERVAL.min(until_wake).min(until_next_call);
             tokio::select! {
-                Some(request) = self.requests.recv() => self.serve(request).await,
-                Some(answer) = polls.responses.join_next() => {
-                    if let Ok((member, sent, response)) = answer {
-                        polls.schedule.ended(member, &response);
-                        match &response {
-                            Ok(response) => drop(polls.audits.insert(member, response.audit.clone())),
-                            Err(why) => tracing::debug!(%member, why = why.to_string(), "an agent did not answer"),
-                        }
-                        self.protocol.responded(member, sent, (self.clock)(), response.ok());
+                Some(request) = self.requests.recv() => {
+                    polls.fencing_read = None;
+                    self.serve(request).await;
+                }
+                Some(finished) = polls.responses.join_next() => {
+                    if let Ok(call) = finished {
+                        self.note_response(call, &mut polls);
                     }
                 }
                 changed = self.input.changed() => if changed.is_err() { return },
                 () = sleep(pause) => {}
             }
+            // Responses that arrived together share one read of the store.
+            while let Some(finished) = polls.responses.try_join_next() {
+                if let Ok(call) = finished {
+                    self.note_response(call, &mut polls);
+                }
+            }
         }
+    }
+
+    fn note_response(&mut self, (member, sent, response): FinishedCall, polls: &mut AgentPolls) {
+        polls.schedule.ended(member, &response);
+        match &response {
+            Ok(response) => drop(polls.audits.insert(member, response.audit.clone())),
+            Err(why) => tracing::debug!(%member, why = why.to_string(), "an agent did not answer"),
+        }
+        self.protocol.responded(member, sent, (self.clock)(), response.ok());
+    }
+
+    /// Reads the record, unless a recent [`FencingRead`] has it.
+    async fn record_for_step(&mut self, polls: &mut AgentPolls) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
+        if let Some(read) = &polls.fencing_read
+            && (self.clock)().since(read.at) < FENCING_READ_MAX_AGE
+        {
+            return Ok(read.stored.clone());
+        }
+        let stored = self.read().await?;
+        let is_fencing = stored.record.phase == FailoverPhase::Fencing;
+        polls.fencing_read = is_fencing.then(|| FencingRead { stored: stored.clone(), at: (self.clock)() });
+        Ok(stored)
     }
 
     async fn read(&mut self) -> Result<StoredDatabaseRecord, DatabaseRecordError> {
@@ -233,6 +275,7 @@ impl CoordinatorTask {
                 self.send(&stored.record, &step.commands, &input, polls);
                 return step.wake;
             };
+            polls.fencing_read = None;
             if let (record, PROGRESS) = next {
                 self.send(&stored.record, &step.commands, &input, polls);
                 self.record_progress(stored, record, polls);

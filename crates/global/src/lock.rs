@@ -17,6 +17,8 @@ use tidegate_store::{Clock, Compare, Condition, Op, Row, StoreError, Txn, TxnOut
 
 /// How often to call [`Lock::acquire`] or [`Lock::observe`].
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a contender that waits for the lock reads it. The timeout starts only when it sees the last heartbeat.
+const WAITING_INTERVAL: Duration = Duration::from_millis(200);
 /// A lock may be taken over when its record has been seen unchanged for this long.
 pub const TAKEOVER_TIMEOUT: Millis = Millis(2_500);
 /// Key prefix of everything that locks store.
@@ -156,12 +158,11 @@ struct Holding {
     record: LockRecord,
 }
 
-/// One revision of a lock's record, and when this contender first read it.
-#[derive(Clone, Copy)]
+/// The last read of a lock's record, and when this contender first read that revision.
 struct Sighting {
-    /// `None` if the lock has no record.
-    modified: Option<u64>,
+    found: Observation,
     since: Mono,
+    read_took: Duration,
 }
 
 impl fmt::Debug for Lock {
@@ -171,8 +172,10 @@ impl fmt::Debug for Lock {
 }
 
 /// One read of a lock.
+#[derive(Clone)]
 struct Observation {
     record: LockRecord,
+    /// `None` if the lock has no record.
     modified: Option<u64>,
     incarnation: Incarnation,
     may_take: bool,
@@ -189,6 +192,14 @@ impl Lock {
     pub fn acquire(&mut self) -> Result<LockState, StoreError> {
         // Rewriting the record without a change is the heartbeat.
         self.rewrite(|_| {})?;
+        // The takeover succeeds only if the record is still unchanged, so it needs no further read. If it ends in an
+        // error, the wait restarts as after a failed read.
+        let now = (self.clock)();
+        if let Some(timed_out) = self.seen.take_if(|seen| now >= seen.since + TAKEOVER_TIMEOUT)
+            && self.held.is_none()
+        {
+            self.take(timed_out.found)?;
+        }
         if self.held.is_none() {
             let found = self.read()?;
             if !found.may_take {
@@ -201,6 +212,20 @@ impl Lock {
             // The write failed, because the lock changed after it was read.
             None => Ok(LockState::Taken(self.observe()?)),
         }
+    }
+
+    /// The pause until the next call of [`Self::acquire`], after one that succeeded. With it, a contender takes over
+    /// when the timeout ends, and not up to one interval and one read later.
+    #[must_use]
+    pub fn pause(&self) -> Duration {
+        // A slow read means that the store has stalled, perhaps for the owner too. It then gets a whole interval to
+        // send its heartbeat.
+        let seen = self.seen.as_ref().filter(|seen| self.held.is_none() && seen.read_took < HEARTBEAT_INTERVAL);
+        let Some(seen) = seen else { return HEARTBEAT_INTERVAL };
+        let timeout_ends = seen.since + TAKEOVER_TIMEOUT;
+        let left = time_between((self.clock)(), timeout_ends);
+        let fits_another_read = left >= WAITING_INTERVAL + seen.read_took;
+        if fits_another_read { WAITING_INTERVAL } else { left }
     }
 
     /// Reads the record without taking the lock. The time for which it is seen unchanged counts towards a takeover.
@@ -247,14 +272,16 @@ impl Lock {
         let row = self.store.get(&format!("{RECORDS}{}", self.name))?;
         let record = LockRecord::decode(&self.name, row.as_ref(), incarnation)?;
         let modified = row.map(|row| row.modified);
+        let read_ended = (self.clock)();
         let since = match seen {
-            Some(seen) if seen.modified == modified => seen.since,
-            _ => (self.clock)(),
+            Some(seen) if seen.found.modified == modified => seen.since,
+            _ => read_ended,
         };
-        self.seen = Some(Sighting { modified, since });
         let owner_is_silent = read_began >= since + TAKEOVER_TIMEOUT;
         let may_take = record.owner.is_none() || owner_is_silent;
-        Ok(Observation { record, modified, incarnation, may_take })
+        let found = Observation { record, modified, incarnation, may_take };
+        self.seen = Some(Sighting { found: found.clone(), since, read_took: time_between(read_began, read_ended) });
+        Ok(found)
     }
 
     fn take(&mut self, found: Observation) -> Result<(), StoreError> {
@@ -274,10 +301,95 @@ impl Lock {
     }
 }
 
+/// Zero if `to` is earlier.
+fn time_between(from: Mono, to: Mono) -> Duration {
+    Duration::from_nanos(to.0.saturating_sub(from.0))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_store::Memory;
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use tidegate_store::{Memory, Store};
+
+    /// A store whose reads take virtual time.
+    #[derive(Debug)]
+    struct DistantStore {
+        memory: Memory,
+        now_ms: AtomicU64,
+        get_ms: AtomicU64,
+    }
+
+    impl GlobalStore for DistantStore {
+        fn get(&self, key: &str) -> Result<Option<Row>, StoreError> {
+            self.now_ms.fetch_add(self.get_ms.load(Ordering::SeqCst), Ordering::SeqCst);
+            self.memory.get(key)
+        }
+        fn range(&self, prefix: &str) -> Result<Vec<(String, Row)>, StoreError> {
+            Ok(self.memory.range(prefix)?.1)
+        }
+        fn txn(&self, txn: Txn) -> Result<TxnOutcome, StoreError> {
+            self.memory.txn(txn)
+        }
+    }
+
+    impl DistantStore {
+        fn now(&self) -> Mono {
+            Mono(0) + Millis(self.now_ms.load(Ordering::SeqCst))
+        }
+        fn wait(&self, pause: Duration) {
+            self.now_ms.fetch_add(pause.as_millis() as u64, Ordering::SeqCst);
+        }
+    }
+
+    /// The store, the lock's owner, and a contender that has just read the owner's last heartbeat.
+    fn contested() -> (Arc<DistantStore>, Lock, Lock) {
+        let store =
+            Arc::new(DistantStore { memory: Memory::new(8), now_ms: AtomicU64::new(0), get_ms: AtomicU64::new(150) });
+        let for_clock = Arc::clone(&store);
+        let clock: Clock = Arc::new(move || for_clock.now());
+        let global: Arc<dyn GlobalStore> = store.clone();
+        let mut owner = Lock::new(Arc::clone(&global), "lock", "owner", Arc::clone(&clock));
+        let mut contender = Lock::new(global, "lock", "contender", clock);
+        assert!(holds(&mut owner));
+        assert!(!holds(&mut contender));
+        (store, owner, contender)
+    }
+
+    fn holds(lock: &mut Lock) -> bool {
+        matches!(lock.acquire().unwrap(), LockState::Held(..))
+    }
+
+    #[test]
+    fn contender_takes_over_exactly_when_the_timeout_ends() {
+        let (store, mut owner, mut contender) = contested();
+        let timeout_ends = store.now() + TAKEOVER_TIMEOUT;
+        let has_taken_over = (0..20).any(|_| {
+            store.wait(contender.pause());
+            holds(&mut contender)
+        });
+        assert!(has_taken_over);
+        assert_eq!(store.now(), timeout_ends);
+        assert_eq!(contender.pause(), HEARTBEAT_INTERVAL);
+        assert!(!holds(&mut owner));
+    }
+
+    #[test]
+    fn heartbeat_after_the_last_read_keeps_the_lock() {
+        let (store, mut owner, mut contender) = contested();
+        store.wait(Duration::from_millis(TAKEOVER_TIMEOUT.0));
+        assert!(holds(&mut owner));
+        assert!(!holds(&mut contender));
+        assert!(holds(&mut owner));
+    }
+
+    #[test]
+    fn owner_gets_a_whole_interval_after_the_store_has_stalled() {
+        let (store, _owner, mut contender) = contested();
+        store.get_ms.store(TAKEOVER_TIMEOUT.0, Ordering::SeqCst);
+        assert!(!holds(&mut contender));
+        assert_eq!(contender.pause(), HEARTBEAT_INTERVAL);
+    }
 
     #[test]
     fn stored_bytes_are_stable() {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_global::lock::{Guard, HEARTBEAT_INTERVAL};
 use tidegate_store::StoreError;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// A database's lock is named by this prefix and the database's name.
 pub(crate) const LOCK_PREFIX: &str = "database/";
@@ -53,30 +53,44 @@ impl From<LockAttempt> for LockStatus {
 pub(super) struct DatabaseLock {
     model: ModelWatch,
     status: watch::Sender<LockStatus>,
+    /// Notified when the lock is taken or lost.
+    guard_changed: Arc<Notify>,
 }
 
 /// Returns the lock's status, and the task that keeps it current.
 pub(super) fn contend(
     database: &str,
     deps: &DatabaseDependencies,
+    guard_changed: Arc<Notify>,
 ) -> (watch::Receiver<LockStatus>, LockTask<DatabaseLock>) {
     let name = format!("{LOCK_PREFIX}{database}");
     let contender = Contender::new(Arc::clone(&deps.global), &name, &deps.server_name);
     let (status, receiver) = watch::channel(LockStatus { guard: Err(NotHeld::Pending), error: None });
-    (receiver, LockTask::new(contender, DatabaseLock { model: deps.model.clone(), status }))
+    (receiver, LockTask::new(contender, DatabaseLock { model: deps.model.clone(), status, guard_changed }))
 }
 
 impl LockUser for DatabaseLock {
     fn step(&mut self, lock: &mut Contender) -> Duration {
         let is_leader = self.model.may_coordinate();
         let result = attempt(lock, is_leader);
+        let pause = if is_leader && result.is_ok() { lock.pause() } else { HEARTBEAT_INTERVAL };
+        let token_before = self.token();
         self.status.send_modify(|status| match result {
             Ok(attempt) => *status = attempt.into(),
             // The store checks the guard with every write, so an owner that cannot reach it may keep trying.
             Err(error) if is_leader && status.guard.is_ok() => status.error = Some(error),
             Err(error) => *status = LockStatus { guard: Err(NotHeld::Failed(error.clone())), error: Some(error) },
         });
-        HEARTBEAT_INTERVAL
+        if self.token() != token_before {
+            self.guard_changed.notify_one();
+        }
+        pause
+    }
+}
+
+impl DatabaseLock {
+    fn token(&self) -> Option<u64> {
+        self.status.borrow().guard.as_ref().ok().map(Guard::token)
     }
 }
 

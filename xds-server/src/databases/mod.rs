@@ -57,7 +57,7 @@ use tidegate_readiness::Loss;
 use tidegate_readiness::data::{Outcome, Prediction};
 use tidegate_store::{Op, Store, Txn};
 use tidegate_xds::server::Engine;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -483,9 +483,10 @@ pub(crate) fn run_coordinators(
         }
     }
     let mut lock_statuses = Vec::new();
+    let guard_changed = Arc::new(Notify::new());
     if deps.is_global_separate {
         for managed in all.iter().filter(|managed| managed.database.external.is_none()) {
-            let (status, task) = locks::contend(managed.database.name.as_str(), &deps);
+            let (status, task) = locks::contend(managed.database.name.as_str(), &deps, Arc::clone(&guard_changed));
             lock_statuses.push(status);
             tasks.spawn(task.run().map(drop));
         }
@@ -496,8 +497,10 @@ pub(crate) fn run_coordinators(
         let loaded = all.iter().map(|managed| (*managed.database).clone()).collect();
         tasks.spawn(reload::watch(dir.to_owned(), Arc::clone(&deps.global), loaded, changes));
     }
-    Ok(Supervisor { _tasks: tasks, all, lock_statuses, changed_files, priced_writers: Vec::new(), databases, deps }
-        .run())
+    let priced_writers = Vec::new();
+    let supervisor =
+        Supervisor { _tasks: tasks, all, lock_statuses, guard_changed, changed_files, priced_writers, databases, deps };
+    Ok(supervisor.run())
 }
 
 /// Starts and stops the coordinators as leadership, locks and files change.
@@ -508,6 +511,8 @@ struct Supervisor {
     all: Vec<ManagedDatabase>,
     /// In the order of `all`, without the external databases. Empty unless the global store is separate.
     lock_statuses: Vec<watch::Receiver<LockStatus>>,
+    /// Notified when a lock is taken or lost.
+    guard_changed: Arc<Notify>,
     changed_files: mpsc::Receiver<reload::Files>,
     /// As last sent to the controller.
     priced_writers: Vec<DatabaseWriter>,
@@ -520,7 +525,10 @@ impl Supervisor {
         let mut every = interval(POLL_INTERVAL);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            every.tick().await;
+            tokio::select! {
+                _ = every.tick() => {}
+                () = self.guard_changed.notified() => {}
+            }
             self.apply_changed_files();
             let locks: Vec<LockStatus> = self.lock_statuses.iter().map(|status| status.borrow().clone()).collect();
             let configured = self.all.iter().map(|managed| Arc::clone(&managed.database));

@@ -67,6 +67,11 @@ impl Contender {
         }
     }
 
+    /// The pause until the next call of [`Self::acquire`], after one that succeeded.
+    pub(crate) fn pause(&self) -> Duration {
+        self.lock.pause()
+    }
+
     /// Frees the lock if this server holds it.
     pub(crate) fn release(&mut self) -> Result<(), StoreError> {
         self.last_heartbeat = None;
