@@ -18,8 +18,8 @@ use support::{all_healthy, allow_all, at, dead_providers, large, large_and_plain
 use tidegate_config::{DEFAULT_POLICY, example_payroll, load_documents};
 use tidegate_controller::policy::Bundle;
 use tidegate_domain::{
-    AcceptedValue, Bps, CostState, CycleInput, Economics, Fleet, HealthCheck, InstancePool, Millis, Observations,
-    PicoDollars, PlannerState, Quote, TargetState, Wall, Workload,
+    AcceptedValue, Bps, CostState, CycleInput, Economics, EndpointIx, Fleet, HealthCheck, InstancePool, Millis,
+    Observations, PicoDollars, PlannerState, Quote, TargetState, Wall, Workload,
 };
 use tidegate_planner::cost::{CostInput, evaluate};
 use tidegate_planner::{authorize, cycle};
@@ -84,6 +84,17 @@ fn tight(mut fleet: Fleet) -> Fleet {
     fleet
 }
 
+/// A fleet in 30 regions with 100 endpoints per service, of which every 25th is in the sample.
+fn swept(services: usize) -> Fleet {
+    let mut fleet = large(services, 30, 4);
+    // Ten regions keep their fourth endpoint.
+    fleet.endpoints.retain(|endpoint| endpoint.region.0 < 10 || !endpoint.name.as_str().ends_with("-3"));
+    // The offset changes with the service, so that the sample covers every region.
+    let is_sampled = |index: &usize| index % 25 == index / 100 % 25;
+    fleet.probing.sample = (0..fleet.endpoints.len()).filter(is_sampled).map(EndpointIx::from).collect();
+    fleet
+}
+
 /// A step and its ID. The step returns true on success.
 type Case = (&'static str, Box<dyn Fn() -> bool>);
 
@@ -102,7 +113,7 @@ fn cases(services_max: usize) -> Result<Vec<Case>> {
         let texts = vec![("residency.rego".to_owned(), DEFAULT_POLICY.to_owned())];
         Bundle::compile(black_box(texts)).is_ok_and(|bundle| bundle.mask(&fleet, None).errors.is_empty())
     };
-    // With 30 endpoints each, this many services come closest to the limit of 4,000 endpoints.
+    // With 30 endpoints each, this many services come closest to the 4,000 that are all probed at the full rate.
     let loadable = HealthCheck::TARGETS_MAX / 30;
     Ok(vec![
         ("payroll", planned(input(payroll(), healthy))),
@@ -111,6 +122,8 @@ fn cases(services_max: usize) -> Result<Vec<Case>> {
         ("endpoints_4000.one_price", Box::new(one_price(large_and_plain(loadable, 30)))),
         ("services_1000_regions_30", planned(input(large(1_000, 30, 2), healthy))),
         ("services_1000_regions_30.provider_down", planned(input(large(1_000, 30, 2), first_dead))),
+        ("endpoints_100000", planned(input(swept(services_max / 10), healthy))),
+        ("endpoints_100000.provider_down", planned(input(swept(services_max / 10), first_dead))),
         ("services_10000_regions_30", planned(input(large_and_plain(services_max, 30), healthy))),
         ("services_10000_regions_30.four_splits", planned(input(large(services_max, 30, 2), healthy))),
         ("services_10000_regions_30.shedding", planned(input(tight(large_and_plain(services_max, 30)), first_dead))),

@@ -18,10 +18,7 @@ pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleR
     let mut moves = Vec::new();
     for (split, after) in plan.splits.iter().enumerate() {
         let rings = UsedRings::of(cx, draft, split, after);
-        let mut regions = entries(cx, split, after);
-        for entry in &mut regions {
-            fill_reasons(cx, draft, split, rings, entry);
-        }
+        let mut regions = entries(cx, draft, split, rings, after);
         if any_recovers {
             add_recovery_reasons(cx, split, &recovery, &mut regions);
         }
@@ -96,42 +93,26 @@ fn recovery_times(cx: &PlanningContext) -> Vec<Option<Mono>> {
     up
 }
 
-/// One entry per region of the split, initialised with the most common reason. A large report has a million entries, so
-/// they are updated in place.
-fn entries(cx: &PlanningContext, split: usize, after: &ClassSplit) -> Vec<RegionReport> {
-    let idle = |r: usize| RegionReport {
-        region: r.into(),
-        disposition: Disposition::Idle,
-        reasons: Reason::MoreExpensive.into(),
-    };
-    let mut entries: Vec<RegionReport> = (0..cx.regions).map(idle).collect();
-    for w in &after.weights {
-        if let Some(entry) = entries.get_mut(w.region.at()) {
-            entry.disposition = Disposition::Carries(w.share);
-        }
+/// One entry for each region in which the split's service has endpoints.
+fn entries(
+    cx: &PlanningContext,
+    draft: &Draft,
+    split: usize,
+    rings: UsedRings,
+    after: &ClassSplit,
+) -> Vec<RegionReport> {
+    let present = || cx.all_regions().filter(|region| cx.location(split, *region).status != LocationStatus::Empty);
+    let mut entries = Vec::with_capacity(present().count());
+    for region in present() {
+        let carries = after.weights.iter().find(|w| w.region == region).map(|w| Disposition::Carries(w.share));
+        let (disposition, reasons) = match (excluded_reason(cx, split, region), carries) {
+            (Some(reason), _) => (carries.unwrap_or(Disposition::Excluded), reason.into()),
+            (None, Some(carries)) => (carries, carrying_reasons(cx, split, region).into()),
+            (None, None) => (Disposition::Idle, idle(cx, draft, split, region, rings).into()),
+        };
+        entries.push(RegionReport { region, disposition, reasons });
     }
-    entries.retain(|entry| cx.location(split, entry.region).status != LocationStatus::Empty);
-    entries.shrink_to_fit();
     entries
-}
-
-#[inline]
-fn fill_reasons(cx: &PlanningContext, draft: &Draft, split: usize, rings: UsedRings, entry: &mut RegionReport) {
-    let region = entry.region;
-    let is_idle = entry.disposition == Disposition::Idle;
-    if let Some(reason) = excluded_reason(cx, split, region) {
-        entry.reasons = reason.into();
-        if is_idle {
-            entry.disposition = Disposition::Excluded;
-        }
-    } else if !is_idle {
-        entry.reasons = carrying_reasons(cx, split, region).into();
-    } else {
-        match idle(cx, draft, split, region, rings) {
-            Reason::MoreExpensive => {}
-            reason => entry.reasons = reason.into(),
-        }
-    }
 }
 
 /// The reason that configuration or policy excludes the class from the region, if any.
@@ -286,7 +267,7 @@ fn unfit(cx: &PlanningContext, split: usize, region: RegionIx, health: Health) -
     if health == Health::Down && cx.location(split, region).evicted > 0 && !cx.region_is_down(region) {
         return full(cx, split, region);
     }
-    let failure = cx.q.health.passive_failures.iter().find(|f| (f.service, f.region) == (service, region));
+    let failure = cx.passive_failures(service).iter().find(|f| f.region == region);
     // A region that fails passive checks but is too large to evacuate at once is Degraded on the same evidence.
     let explains = |f: &PassiveFailure| f.health == health || (f.health == Health::Down && health == Health::Degraded);
     let failure = failure.filter(|f| explains(f) && !cx.region_is_down(region));
@@ -324,9 +305,8 @@ fn by_user_path(cx: &PlanningContext, service: ServiceIx, region: RegionIx) -> O
     let gray = |v: &&Verdict| v.health == Health::Degraded;
     let of_region = locations.iter().filter(gray).find(|v| v.subject == Subject::Region(region));
     let location = cx.location_of(service.at(), region);
-    let onwards = || endpoints.iter().zip(endpoint_verdicts).skip(location.first.at());
-    let here = || onwards().filter(|(e, _)| (e.service, e.region) == (service, region)).take(location.total as usize);
-    let verdict = of_region.or_else(|| here().map(|(_, v)| v).find(gray))?;
+    let here = || cx.endpoints_in(service, region).filter(|e| *e >= location.first).take(location.total as usize);
+    let verdict = of_region.or_else(|| here().map(|e| &endpoint_verdicts[e.at()]).find(gray))?;
     let affected = verdict.votes.iter().filter(|v| v.kind == VoteKind::UserPath).count();
     let affected = u16::try_from(affected).unwrap_or(u16::MAX);
     (affected > 0).then_some(Reason::UserPath { affected, eligible: verdict.eligible })
@@ -432,7 +412,8 @@ pub(crate) fn unknown_alarm_times(cx: &PlanningContext) -> Vec<(RegionIx, Mono)>
 
 fn alarms(cx: &PlanningContext, plan: &Plan) -> Vec<Alarm> {
     // A class whose requests go only to regions of unknown health is not known to fail, and pages nobody.
-    let is_stranded = |class: &&ClassIx| (0..cx.groups).any(|group| cx.is_stranded(class.at() * cx.groups + group));
+    let has_no_way_out = |split: usize| cx.is_stranded(split) && !cx.has_unswept_capacity(split);
+    let is_stranded = |class: &&ClassIx| cx.splits_of(**class).any(has_no_way_out);
     let lost = cx.q.health.all_down.iter().chain(&cx.q.health.all_unknown).filter(is_stranded);
     let mut alarms: Vec<Alarm> = lost.map(|class| Alarm::AllDown { class: *class }).collect();
     for (split, s) in plan.splits.iter().enumerate() {
@@ -441,7 +422,7 @@ fn alarms(cx: &PlanningContext, plan: &Plan) -> Vec<Alarm> {
             cx.location(split, r).status == LocationStatus::Unknown
                 && cx.failed_path(split, r).is_some_and(|path| path.service.is_some())
         };
-        if !cx.is_held(cx.service_of(split)) && s.receivers().any(is_lost) {
+        if !cx.q.health.paths.is_empty() && !cx.is_held(cx.service_of(split)) && s.receivers().any(is_lost) {
             alarms.push(Alarm::AllDown { class: s.class });
         }
         match (cx.mode[split], s.serving) {

@@ -28,8 +28,8 @@ pub(crate) fn apply(q: PlanQuery, clients: &Clients, output: &mut CycleOutput) {
     let alarms = &mut output.report.alarms;
     alarms.retain_mut(|alarm| {
         let Alarm::Shedding { class, group, shed } = alarm else { return true };
-        if let Some(lowered) = plan.measured_shed.iter().find(|m| (m.class, m.group) == (*class, *group)) {
-            *shed = lowered.shed;
+        if let Ok(at) = plan.measured_shed.binary_search_by_key(&(*class, *group), |m| (m.class, m.group)) {
+            *shed = plan.measured_shed[at].shed;
         }
         *shed > Bps::ZERO
     });

@@ -35,13 +35,17 @@ pub(crate) fn pod_starts(fleet: &Fleet, view: &Observations, output: &CycleOutpu
         (pods > 0).then_some(PodStart { pool, ready, pods, duration: Millis(0) })
     };
     let starts: Vec<PodStart> = fleet.pools().filter_map(missing).collect();
+    // All workloads are scaled at once, so they share their cluster's start rate.
+    let cluster_at = |pool: PoolIx| fleet.kubernetes.pools[pool.at()].cluster.at();
+    let mut queues = vec![0_u64; fleet.kubernetes.clusters.len()];
+    for start in &starts {
+        let workloads = view.pods.pools[start.pool.at()].workloads();
+        queues[cluster_at(start.pool)] += u64::from(start.pods) * u64::from(workloads);
+    }
     let timed = |start: &PodStart| {
         let placement = fleet.placement_of(start.pool);
         let cluster = fleet.cluster_of(start.pool);
-        // All workloads are scaled at once, so they share the cluster's start rate.
-        let same_cluster = starts.iter().filter(|other| fleet.cluster_of(other.pool) == cluster);
-        let workloads = |pool: PoolIx| u64::from(view.pods.pools[pool.at()].workloads());
-        let queue: u64 = same_cluster.map(|other| u64::from(other.pods) * workloads(other.pool)).sum();
+        let queue = queues[cluster_at(start.pool)];
         // A shared follower has the classes of several services.
         let detections = placement.classes.iter().map(|class| {
             let check = &fleet.services[fleet.classes[class.at()].service.at()].check;

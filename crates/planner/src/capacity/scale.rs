@@ -349,7 +349,8 @@ impl<'a> Sizer<'a> {
             return true;
         }
         let state = &mut self.states[pool.at()];
-        if q.view.pods.receiving.iter().any(|(class, _)| placement.classes.contains(class)) {
+        let receives = |class: &ClassIx| q.view.pods.receiving.binary_search_by_key(class, |(c, _)| *c).is_ok();
+        if placement.classes.iter().any(receives) {
             state.requests_seen = Some(q.now);
         }
         // Light traffic has gaps. A single request must still not outlast the wait before the first step down.
@@ -402,7 +403,11 @@ impl<'a> Sizer<'a> {
     fn demand_is_known(&self, classes: &[ClassIx]) -> bool {
         let q = self.cx.q;
         let pods = &self.cx.q.view.pods;
-        if q.demand.iter().any(|entry| entry.is_estimate && classes.contains(&entry.class)) {
+        let is_estimated = |class: &ClassIx| {
+            let start = q.demand.partition_point(|entry| entry.class < *class);
+            q.demand[start..].iter().take_while(|entry| entry.class == *class).any(|entry| entry.is_estimate)
+        };
+        if classes.iter().any(is_estimated) {
             return false;
         }
         let routed = |&(class, group): &(ClassIx, GroupIx)| {

@@ -13,6 +13,7 @@ pub(crate) mod pods;
 pub(crate) mod previous;
 pub(crate) mod supply;
 mod tables;
+mod unswept;
 mod volumes;
 
 use crate::health::HealthAssessment;
@@ -23,7 +24,8 @@ pub(crate) use tables::demand_table;
 use tables::permission_bits;
 use tidegate_domain::{
     Backends, ClassIx, ClassSplit, CostDecision, CycleInput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono,
-    MoveKind, Observations, PathFailure, PlannedDemand, PlannerState, PolicyMask, RegionIx, ServiceIx, Wall,
+    MoveKind, Observations, PassiveFailure, PathFailure, PlannedDemand, PlannerState, PolicyMask, RegionIx, ServiceIx,
+    Wall,
 };
 
 /// The status of a service in a region.
@@ -51,6 +53,8 @@ pub(crate) struct Location {
     /// The number of its endpoints, and of those that are not Down.
     pub(crate) total: u32,
     pub(crate) living: u32,
+    /// Living endpoints that count as healthy although the sweep has no verdict on them yet.
+    pub(crate) unswept: u32,
     /// The id of the drain that covers it, if any.
     pub(crate) drain: Option<u64>,
     /// Its first endpoint, if it has any.
@@ -82,6 +86,7 @@ impl Location {
         status: LocationStatus::Empty,
         total: 0,
         living: 0,
+        unswept: 0,
         drain: None,
         first: EndpointIx(0),
         was_down: true,
@@ -179,6 +184,10 @@ pub(crate) struct PlanningContext<'a> {
     restored: Vec<Option<Wall>>,
     /// Backend × region: since when an endpoint there has served without interruption. Computed only during recovery.
     serves_since: OnceCell<Vec<Option<Mono>>>,
+    /// Every endpoint, sorted by service, region and index. Computed only if a location is Degraded.
+    endpoints_by_service: OnceCell<Vec<(ServiceIx, RegionIx, EndpointIx)>>,
+    /// Per region: it or its provider is Down.
+    down_regions: Vec<bool>,
     /// By split. Precomputed because a cycle looks these up millions of times.
     split_keys: Vec<SplitKey>,
     /// Class × region: permission bits from the configuration and policy.
@@ -255,6 +264,8 @@ impl<'a> PlanningContext<'a> {
             locations: Vec::new(),
             restored: Vec::new(),
             serves_since: OnceCell::new(),
+            endpoints_by_service: OnceCell::new(),
+            down_regions: tables::down_regions(&q),
             split_keys: (0..fleet.classes.len()).flat_map(|c| (0..groups).map(move |group| key(c, group))).collect(),
             backends,
             pods: Pods::default(),
@@ -348,6 +359,25 @@ impl<'a> PlanningContext<'a> {
     /// The finding that the split's clients cannot reach the region, whether or not they can go elsewhere.
     pub(crate) fn failed_path(&self, split: usize, region: RegionIx) -> Option<&'a PathFailure> {
         PathFailure::blocking(&self.q.health.paths, self.group_of(split), self.service_of(split), region)
+    }
+    /// The service's passive health check failures, sorted by region.
+    pub(crate) fn passive_failures(&self, service: ServiceIx) -> &'a [PassiveFailure] {
+        let all = self.q.health.passive_failures.as_slice();
+        let start = all.partition_point(|failure| failure.service < service);
+        let end = all.partition_point(|failure| failure.service <= service);
+        &all[start..end]
+    }
+    /// The service's endpoints in a region, in index order.
+    pub(crate) fn endpoints_in(&self, service: ServiceIx, region: RegionIx) -> impl Iterator<Item = EndpointIx> {
+        let all = self.endpoints_by_service.get_or_init(|| {
+            let endpoints = self.q.fleet.endpoints.iter().enumerate();
+            let mut all: Vec<_> = endpoints.map(|(i, e)| (e.service, e.region, EndpointIx::from(i))).collect();
+            all.sort_unstable();
+            all
+        });
+        let start = all.partition_point(|(s, r, _)| (*s, *r) < (service, region));
+        let end = all.partition_point(|(s, r, _)| (*s, *r) <= (service, region));
+        all[start..end].iter().map(|(_, _, endpoint)| *endpoint)
     }
     /// Whether the active plan sends the split's requests where they are known to fail, or may no longer go. A region
     /// that is merely Unknown does not count.

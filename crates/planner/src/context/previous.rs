@@ -31,6 +31,7 @@ pub(crate) fn displaced_share(cx: &PlanningContext, split: usize, region: Region
 /// economic move.
 pub(crate) fn comes_back(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
     let service = cx.service_of(split);
-    let failure_followed = cx.q.health.followed_failures.iter().any(|f| f.service == service && f.from == region);
+    let followed = &cx.q.health.followed_failures;
+    let failure_followed = followed.binary_search_by_key(&(service, region), |f| (f.service, f.from)).is_ok();
     failure_followed && is_displaced(cx, split, region)
 }

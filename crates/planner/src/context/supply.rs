@@ -269,7 +269,10 @@ impl PlanningContext<'_> {
         let placement = fleet.placement_of(pool);
         let region = fleet.cluster_of(pool).region;
         let used = self.pods.carrying[self.pod_cell(fleet.kubernetes.pools[pool.at()].placement, region)]
-            || placement.classes.iter().any(|class| self.q.view.pods.receiving.contains(&(*class, region)));
+            || placement
+                .classes
+                .iter()
+                .any(|class| self.q.view.pods.receiving.binary_search(&(*class, region)).is_ok());
         let established = self.q.state.pools.get(pool.at()).map_or(observed.running, |state| state.established);
         let minimum = placement.min_replicas.max(observed.kept_replicas);
         minimum.max(if used { established.max(observed.ready) } else { 0 })

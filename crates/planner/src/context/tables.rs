@@ -3,7 +3,7 @@
 use super::followers::displaced_leaders;
 use super::pods::Assume;
 use super::volumes::endpoints_without_volumes;
-use super::{ANY_MOVE, CONFIG, Location, LocationStatus, PlanningContext, ResumingSplit, SplitMode, bit};
+use super::{ANY_MOVE, CONFIG, Location, LocationStatus, PlanQuery, PlanningContext, ResumingSplit, SplitMode, bit};
 use crate::health::PRESUMED_HEALTHY;
 use std::collections::BTreeSet;
 use tidegate_domain::{
@@ -44,7 +44,7 @@ impl PlanningContext<'_> {
         // Locations with recovering endpoints. Endpoints that are Down only because their region is do not count, since
         // the region may never return.
         let mut recovering = vec![false; self.locations.len()];
-        let region_down: Vec<bool> = (0..self.regions).map(|r| self.region_is_down(RegionIx::from(r))).collect();
+        let region_down = self.down_regions.clone();
         // Idle pools come last: they count only where there is nothing else.
         let idle = self.q.health.idle_endpoints(fleet);
         let absent = match self.q.assume {
@@ -61,12 +61,13 @@ impl PlanningContext<'_> {
         for (i, e, backend) in active_members.chain(idle_members) {
             let at = backend * self.regions + e.region.at();
             let unproven = e.is_discovered() && self.awaits_probes(i, backend);
+            let verdict = self.q.health.endpoints.get(i).copied().unwrap_or_default();
+            let is_unswept = verdict.health == Health::Unknown && self.awaits_sweep(i.into(), &verdict);
             let location = &mut self.locations[at];
             if location.total > 0 && idle.contains(&i) {
                 continue;
             }
             location.starting = unproven && (location.total == 0 || location.starting);
-            let verdict = self.q.health.endpoints.get(i).copied().unwrap_or_default();
             if location.total == 0 {
                 location.first = i.into();
             }
@@ -83,6 +84,10 @@ impl PlanningContext<'_> {
             match health {
                 Health::Healthy => counts[at].healthy += 1,
                 Health::Unknown if unproven => counts[at].healthy += 1,
+                Health::Unknown if is_unswept => {
+                    counts[at].healthy += 1;
+                    location.unswept += 1;
+                }
                 Health::Degraded if self.q.health.is_ejected(i.into()) => {
                     counts[at].ejected += 1;
                     self.all_up = false;
@@ -161,10 +166,9 @@ impl PlanningContext<'_> {
         }
         self.q.health.endpoints.get(endpoint.at()).map_or(Health::Unknown, |e| e.health)
     }
+    #[inline]
     pub(crate) fn region_is_down(&self, region: RegionIx) -> bool {
-        let provider = self.q.fleet.provider_of(region);
-        self.q.health.regions.get(region.at()).is_some_and(|r| r.0 == Health::Down)
-            || self.q.health.providers.get(provider.at()).is_some_and(|p| p.0 == Health::Down)
+        self.down_regions[region.at()]
     }
 
     pub(super) fn apply_intents(&mut self) {
@@ -239,8 +243,8 @@ impl PlanningContext<'_> {
     }
     /// Whether edges see at least half of their requests to the service fail in the region, regardless of its verdict.
     fn is_failing(&self, service: ServiceIx, region: RegionIx) -> bool {
-        let failing = |b: &PassiveFailure| b.health == Health::Down && (b.service, b.region) == (service, region);
-        self.q.health.passive_failures.iter().any(failing)
+        let failing = |failure: &PassiveFailure| failure.health == Health::Down && failure.region == region;
+        self.passive_failures(service).iter().any(failing)
     }
     /// Backend × region: the earliest verdict time among the matching endpoints.
     pub(super) fn since(&self, matches_endpoint: impl Fn(EndpointIx, Health) -> bool) -> Vec<Option<Mono>> {
@@ -309,6 +313,7 @@ impl PlanningContext<'_> {
             // Pods can be started elsewhere, and take load as they become ready: nothing is gained by waiting for the old ones.
             let placed = self.backends.placement(self.backend_of(split)).is_some();
             let lost = all_down.contains(&class)
+                && !self.has_unswept_capacity(split)
                 && !(placed && self.q.assume == Assume::MovesFinished)
                 && (self.weighted_regions(split).next().is_none() || self.is_stranded(split));
             let all_down = (lost && !self.is_held(self.service_of(split))) || !serving;
@@ -330,6 +335,16 @@ impl PlanningContext<'_> {
         sequence.sort_by_cached_key(|s| (self.priority(*s), self.width[*s], *s));
         self.sequence = sequence;
     }
+}
+
+/// Per region: it or its provider is Down.
+pub(super) fn down_regions(q: &PlanQuery) -> Vec<bool> {
+    let is_down = |verdict: Option<&(Health, Mono)>| verdict.is_some_and(|(health, _)| *health == Health::Down);
+    let mut down = Vec::with_capacity(q.fleet.regions.len());
+    for (index, region) in q.fleet.regions.iter().enumerate() {
+        down.push(is_down(q.health.regions.get(index)) || is_down(q.health.providers.get(region.provider.at())));
+    }
+    down
 }
 
 /// Class × region: permission bits from the configuration and policy, built in one pass over the mask.

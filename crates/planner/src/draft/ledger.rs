@@ -472,8 +472,11 @@ pub(crate) fn add_weights(cx: &PlanningContext, ledger: &mut Ledger, split: usiz
 
 /// Divides 10,000 basis points in proportion to `amounts`, which is indexed by region.
 pub(crate) fn weights(amounts: &[u64]) -> Vec<Weight> {
-    let shares = apportion(amounts).into_iter().enumerate().filter(|(_, share)| *share > Bps::ZERO);
-    shares.map(|(r, share)| Weight { region: r.into(), share }).collect()
+    // A split uses few of the regions, and the others could get no share by rounding either.
+    let used = || amounts.iter().copied().enumerate().filter(|(_, amount)| *amount > 0);
+    let used_amounts: Vec<u64> = used().map(|(_, amount)| amount).collect();
+    let shares = used().zip(apportion(&used_amounts)).filter(|(_, share)| *share > Bps::ZERO);
+    shares.map(|((r, _), share)| Weight { region: r.into(), share }).collect()
 }
 
 /// Whether the active plan, if there is one, has the region in the split's weights or spill order.

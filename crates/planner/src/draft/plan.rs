@@ -8,6 +8,7 @@ use tidegate_domain::{Bps, ClassSplit, EndpointIx, Health, MoveKind, Plan, PoolI
 /// Builds the complete plan from a ledger. A split whose row did not change keeps exactly its current weights.
 pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewrite: &[bool]) -> Plan {
     let mut splits = Vec::with_capacity(cx.splits());
+    let mut spill_buffer = Vec::with_capacity(cx.regions);
     for (split, rewrite) in rewrite.iter().enumerate() {
         let class = cx.class_of(split);
         let group = cx.group_of(split);
@@ -23,7 +24,7 @@ pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewri
                     Some(old) if same => (old.serving, old.weights.clone()),
                     Some(_) | None => shares(cx, after, split),
                 };
-                let spill = spill(cx, split, &weights);
+                let spill = spill(cx, split, &weights, &mut spill_buffer);
                 ClassSplit { class, group, serving, weights, spill }
             }
         });
@@ -51,9 +52,9 @@ fn shares(cx: &PlanningContext, ledger: &Ledger, split: usize) -> (Serving, Vec<
 }
 
 /// The regions to which the data plane may fail over on its own: the other permitted, undrained ones, grouped by ring.
-/// Those that are known to fail are listed only when nothing else is left, and then last.
-fn spill(cx: &PlanningContext, split: usize, weights: &[Weight]) -> Vec<Vec<RegionIx>> {
-    let mut order = Vec::with_capacity(cx.regions);
+/// Those that are known to fail are listed only when nothing else is left, and then last. `order` is scratch space.
+fn spill(cx: &PlanningContext, split: usize, weights: &[Weight], order: &mut Vec<RegionIx>) -> Vec<Vec<RegionIx>> {
+    order.clear();
     let all_down = cx.mode[split] == SplitMode::AllDown;
     for region in cx.ranked(split).iter().copied() {
         let location = cx.location(split, region);
@@ -106,7 +107,7 @@ fn excluded_endpoints(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<Endpoi
     let members = || cx.backends.members(cx.q.fleet).filter(|(i, ..)| !idle.contains(i));
     let mut all = Vec::new();
     for (i, e, backend) in members() {
-        if is(i, Health::Healthy) || !used[backend * cx.regions + e.region.at()] {
+        if !used[backend * cx.regions + e.region.at()] || is(i, Health::Healthy) {
             continue;
         }
         let was_excluded = before.binary_search(&i.into()).is_ok();
@@ -145,11 +146,12 @@ fn exclude_incomplete(cx: &PlanningContext, excluded: &mut Vec<EndpointIx>) {
     for pool in cx.incomplete_pools() {
         let Some(endpoint) = healthy_endpoint(pool) else { continue };
         let is_unobserved = cx.pods.supply[pool.at()].backing.is_some_and(|backing| backing.has_unobserved_follower);
-        if is_unobserved && !before.contains(&endpoint) {
+        if is_unobserved && before.binary_search(&endpoint).is_err() {
             continue;
         }
         let is_complete = |other: PoolIx| {
-            let is_included = healthy_endpoint(other).is_some_and(|endpoint| !excluded.contains(&endpoint));
+            let is_included =
+                healthy_endpoint(other).is_some_and(|endpoint| excluded.binary_search(&endpoint).is_err());
             is_included && !cx.pods.supply[other.at()].lacks_follower()
         };
         let placement = fleet.kubernetes.pools[pool.at()].placement;

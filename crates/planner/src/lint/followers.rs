@@ -99,8 +99,7 @@ fn serving_pools(lint: &Lint, leader: PlacementIx, region: RegionIx) -> Vec<Pool
 
 /// Whether the leader's service has listed endpoints in `region`. They take load without calling a follower.
 fn has_listed(lint: &Lint, leader: PlacementIx, region: RegionIx) -> bool {
-    let service = lint.backends.service(lint.backends.of_placement(leader));
-    lint.fleet.endpoints.iter().any(|e| e.service == service && e.region == region && !e.is_discovered())
+    super::pods::listed(lint, leader, region).next().is_some()
 }
 
 /// The load of `backend` in `region` that its shared followers support beside their other leaders. `load_at` gives the

@@ -4,11 +4,12 @@
 //! there cannot hide here. From the cycle's output it trusts only the verdicts and the mass-failure alarms; it verifies
 //! all-down alarms.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use tidegate_domain::{
-    Alarm, Backends, Bps, ClassIx, ClassSplit, CycleInput, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Move,
-    MoveKind, Plan, RegionIx, ServiceIx, Serving,
+    Alarm, Backends, Bps, ClassIx, ClassSplit, CycleInput, CycleOutput, EndpointHealth, EndpointIx, Fleet, GroupIx,
+    Health, Move, MoveKind, Plan, RegionIx, ServiceIx, Serving, TargetState,
 };
 
 mod dns;
@@ -137,9 +138,16 @@ struct Lint<'a> {
     break_glass: BTreeSet<(ServiceIx, RegionIx)>,
     /// Class × jurisdiction: whether policy allows each kind of move.
     policy: Vec<[bool; 3]>,
+    /// Class × jurisdiction: whether the configuration permits it.
+    permitted: Vec<bool>,
+    /// By service: the indexes of its endpoints. Computed on first use.
+    service_endpoints: OnceCell<Vec<Vec<usize>>>,
+    /// The splits with a running economic ramp.
+    economic_ramps: BTreeSet<(ClassIx, GroupIx)>,
     jurisdictions: usize,
     jurisdiction_of: Vec<usize>,
     held_services: BTreeSet<ServiceIx>,
+    /// The classes with an all-down alarm that is justified.
     all_down: BTreeSet<ClassIx>,
     /// Regions that a group's clients cannot reach, according to the cycle: for one service, or for all.
     cut: BTreeSet<(GroupIx, RegionIx, Option<ServiceIx>)>,
@@ -150,7 +158,7 @@ struct Lint<'a> {
     /// Endpoints that respond but are ejected as outliers, according to the cycle.
     ejected: BTreeSet<EndpointIx>,
     /// The endpoint verdicts that the plan is based on.
-    health: &'a [tidegate_domain::EndpointHealth],
+    health: &'a [EndpointHealth],
     paused: bool,
     violations: Vec<Violation>,
 }
@@ -187,6 +195,7 @@ impl<'a> Lint<'a> {
         let backends = Backends::of(fleet);
         let idle = fleet.kubernetes.pools.iter().zip(&output.state.pools).filter(|(_, state)| state.idle);
         let is_down_or_unknown = |(health, _): &(Health, _)| matches!(health, Health::Down | Health::Unknown);
+        let economic_ramps = input.state.ramps.iter().filter(|ramp| ramp.kind == MoveKind::Economic);
         let mut lint = Self {
             input,
             fleet,
@@ -198,10 +207,13 @@ impl<'a> Lint<'a> {
             idle: idle.filter_map(|(pool, _)| Some(pool.endpoint?.at())).collect(),
             break_glass: BTreeSet::new(),
             policy: Vec::new(),
+            permitted: Vec::new(),
+            service_endpoints: OnceCell::new(),
+            economic_ramps: economic_ramps.map(|ramp| (ramp.class, ramp.group)).collect(),
             jurisdictions: 0,
             jurisdiction_of: Vec::new(),
             held_services,
-            all_down,
+            all_down: BTreeSet::new(),
             cut: output.state.paths.iter().filter_map(cut_of).collect(),
             frozen: (0..fleet.providers.len()).map(|p| is_frozen(input, output, p)).collect(),
             down_or_unknown: output.state.regions.iter().map(is_down_or_unknown).collect(),
@@ -213,6 +225,7 @@ impl<'a> Lint<'a> {
         lint.count_endpoints(output);
         lint.read_drains();
         lint.read_policy();
+        lint.all_down = lint.verify_all_down(all_down);
         lint
     }
 
@@ -239,8 +252,9 @@ impl<'a> Lint<'a> {
             site.down += u32::from(down || ejected);
             site.recovering +=
                 u32::from(down && !evicted && state.endpoints.get(i).is_some_and(|h| h.healthy_since.is_some()));
-            site.unknown += u32::from(!forced_down && own == Health::Unknown);
-            site.healthy += u32::from(!forced_down && own == Health::Healthy);
+            let is_unswept = own == Health::Unknown && awaits_sweep(self.input, output, i.into());
+            site.unknown += u32::from(!forced_down && own == Health::Unknown && !is_unswept);
+            site.healthy += u32::from(!forced_down && (own == Health::Healthy || is_unswept));
         }
     }
 
@@ -282,6 +296,9 @@ impl<'a> Lint<'a> {
                 self.policy[class.at() * jurisdictions.len() + l][*kind as usize] = answer.allow;
             }
         }
+        for class in &self.fleet.classes {
+            self.permitted.extend(jurisdictions.iter().map(|jurisdiction| class.permitted.contains(*jurisdiction)));
+        }
         let find = |r: &tidegate_domain::Region| jurisdictions.iter().position(|l| *l == r.jurisdiction).unwrap_or(0);
         self.jurisdiction_of = self.fleet.regions.iter().map(find).collect();
         // A deny that keeps a shared follower out of a country keeps all of its leaders out.
@@ -300,6 +317,20 @@ impl<'a> Lint<'a> {
         }
     }
 
+    fn permits(&self, class: ClassIx, region: RegionIx) -> bool {
+        self.permitted[class.at() * self.jurisdictions + self.jurisdiction_of[region.at()]]
+    }
+    /// The indexes of the service's endpoints.
+    fn endpoints_of(&self, service: ServiceIx) -> &[usize] {
+        let by_service = self.service_endpoints.get_or_init(|| {
+            let mut by_service = vec![Vec::new(); self.fleet.services.len()];
+            for (index, endpoint) in self.fleet.endpoints.iter().enumerate() {
+                by_service[endpoint.service.at()].push(index);
+            }
+            by_service
+        });
+        &by_service[service.at()]
+    }
     fn allowed(&self, class: ClassIx, region: RegionIx, kind: MoveKind) -> bool {
         self.policy[class.at() * self.jurisdictions + self.jurisdiction_of[region.at()]][kind as usize]
     }
@@ -338,15 +369,25 @@ impl<'a> Lint<'a> {
     }
     /// Whether configuration, policy and endpoints allow the class to have weight in the region.
     fn is_candidate(&self, class: ClassIx, region: RegionIx) -> bool {
-        self.fleet.permits(class, region)
+        self.permits(class, region)
             && !self.fleet.regions[region.at()].vantage_only
             && self.site(class, region).total > 0
             && self.allowed_at_all(class, region)
     }
-    /// Verifies an all-down alarm: no permitted, undrained region is known to be alive, or the class is only just
+    /// Keeps the `alarmed` classes for which no permitted, undrained region is known to be alive, or that are only just
     /// recovering.
+    fn verify_all_down(&self, mut alarmed: BTreeSet<ClassIx>) -> BTreeSet<ClassIx> {
+        alarmed.retain(|class| class.at() < self.fleet.classes.len());
+        let mut weighted: BTreeMap<ClassIx, BTreeSet<RegionIx>> = BTreeMap::new();
+        for s in self.input.state.plan.iter().flat_map(|p| &p.splits).filter(|s| alarmed.contains(&s.class)) {
+            weighted.entry(s.class).or_default().extend(s.weights.iter().map(|w| w.region));
+        }
+        let is_recovering = |class: ClassIx| weighted.get(&class).is_some_and(|own| self.is_recovering(class, own));
+        alarmed.retain(|class| self.is_lost(*class) || is_recovering(*class));
+        alarmed
+    }
     fn is_all_down(&self, class: ClassIx) -> bool {
-        self.all_down.contains(&class) && (self.is_lost(class) || self.is_recovering(class))
+        self.all_down.contains(&class)
     }
     fn is_lost(&self, class: ClassIx) -> bool {
         let regions = || (0..self.fleet.regions.len()).map(RegionIx::from).filter(|r| self.is_candidate(class, *r));
@@ -361,13 +402,13 @@ impl<'a> Lint<'a> {
             })
     }
     /// Whether the class is recovering from all-down: the active plan has weight on a region that was and still is
-    /// Down, and the first recovered endpoint has served for less than twice `SafetyRules::up_after`.
-    fn is_recovering(&self, class: ClassIx) -> bool {
+    /// Down, and the first recovered endpoint has served for less than twice `SafetyRules::up_after`. `weighted` has the
+    /// class's regions in the active plan.
+    fn is_recovering(&self, class: ClassIx, weighted: &BTreeSet<RegionIx>) -> bool {
         let mut since = None;
         let mut still_down = BTreeSet::new();
-        let plan = self.input.state.plan.iter().flat_map(|p| &p.splits).filter(|s| s.class == class);
-        let weighted: BTreeSet<RegionIx> = plan.flat_map(|s| s.weights.iter().map(|w| w.region)).collect();
-        for (i, e) in self.fleet.endpoints.iter().enumerate().filter(|(_, e)| e.service == self.service(class)) {
+        for &i in self.endpoints_of(self.service(class)) {
+            let e = &self.fleet.endpoints[i];
             let was = self.input.state.endpoints.get(i).map(|h| h.health);
             let site = self.site(class, e.region);
             if was == Some(Health::Down) && site.down == site.total && weighted.contains(&e.region) {
@@ -438,7 +479,7 @@ impl<'a> Lint<'a> {
                 self.weight(s, w.region);
             }
             for r in s.spill.iter().flatten() {
-                let open = self.fleet.permits(s.class, *r) && self.site(s.class, *r).total > 0;
+                let open = self.permits(s.class, *r) && self.site(s.class, *r).total > 0;
                 if !open || self.is_drained(s.class, *r) || s.share(*r) > Bps::ZERO {
                     self.report(LintRule::Permitted, Some(s), Some(*r), "may not be in the spill order");
                 }
@@ -451,7 +492,7 @@ impl<'a> Lint<'a> {
 
     fn weight(&mut self, s: &ClassSplit, region: RegionIx) {
         let site = self.site(s.class, region);
-        if !self.fleet.permits(s.class, region) || self.fleet.regions[region.at()].vantage_only {
+        if !self.permits(s.class, region) || self.fleet.regions[region.at()].vantage_only {
             self.report(LintRule::Permitted, Some(s), Some(region), "is outside the permitted set");
         } else if site.total == 0 {
             self.report(LintRule::Shape, Some(s), Some(region), "has no endpoint of the service");
@@ -489,11 +530,18 @@ impl<'a> Lint<'a> {
         if !self.plan.excluded_endpoints.is_empty() {
             let members = || self.backends.members(self.fleet).filter(|(i, ..)| !self.idle.contains(i));
             let out: BTreeSet<usize> = self.plan.excluded_endpoints.iter().map(|e| e.at()).collect();
-            let remaining: BTreeSet<_> =
-                members().filter(|(i, ..)| !out.contains(i)).map(|(_, e, b)| (b, e.region)).collect();
-            has_sibling.extend(
-                members().filter(|(i, e, b)| out.contains(i) && remaining.contains(&(*b, e.region))).map(|(i, ..)| i),
-            );
+            // By site: it has an endpoint that is not excluded.
+            let mut remains = vec![false; self.sites.len()];
+            let mut excluded = Vec::new();
+            for (i, e, backend) in members() {
+                let site = backend * self.fleet.regions.len() + e.region.at();
+                if out.contains(&i) {
+                    excluded.push((i, site));
+                } else {
+                    remains[site] = true;
+                }
+            }
+            has_sibling.extend(excluded.into_iter().filter(|(_, site)| remains[*site]).map(|(i, _)| i));
         }
         for e in &self.plan.excluded_endpoints {
             let Some(endpoint) = self.fleet.endpoints.get(e.at()) else {
@@ -510,6 +558,23 @@ impl<'a> Lint<'a> {
             }
         }
     }
+}
+
+/// Whether an Unknown endpoint counts as healthy: it is swept, its region is alive, and no verdict, exclusion or report
+/// speaks against it.
+fn awaits_sweep(input: &CycleInput, output: &CycleOutput, endpoint: EndpointIx) -> bool {
+    if !input.fleet.probing.is_swept(endpoint) {
+        return false;
+    }
+    let state = &output.state;
+    let region = state.regions.get(input.fleet.endpoints[endpoint.at()].region.at());
+    let verdict = state.endpoints.get(endpoint.at()).copied().unwrap_or_default();
+    let mut seen = input.view.reports.iter().flatten().filter_map(|report| report.targets.get(endpoint.at()));
+    matches!(region, Some((Health::Healthy | Health::Degraded, _)))
+        && (verdict.healthy_since.is_some() || verdict == EndpointHealth::default())
+        && state.recent_downs.binary_search_by_key(&endpoint, |(down, _)| *down).is_err()
+        && input.state.plan.as_ref().is_none_or(|plan| plan.excluded_endpoints.binary_search(&endpoint).is_err())
+        && seen.all(|target| matches!(target, TargetState::Unseen | TargetState::Ok))
 }
 
 fn cut_of(path: &tidegate_domain::PathFailure) -> Option<(GroupIx, RegionIx, Option<ServiceIx>)> {

@@ -71,8 +71,7 @@ fn paced(lint: &mut Lint, s: &ClassSplit, old: &ClassSplit, m: &Move) {
         let name = &lint.fleet.regions[r.at()].name;
         violations.push((LintRule::Api, format!("changes {name}, whose provider's API is impaired")));
     }
-    let ramping =
-        input.state.ramps.iter().any(|r| (r.class, r.group, r.kind) == (s.class, s.group, MoveKind::Economic));
+    let ramping = lint.economic_ramps.contains(&(s.class, s.group));
     if m.kind == MoveKind::Economic {
         violations.extend(unproven(lint, s, old).map(|message| (LintRule::Evidence, message.to_owned())));
         if !ramping && moved.is_some_and(|t| t + rules.min_dwell > now) {
@@ -217,9 +216,10 @@ fn over_before(lint: &Lint) -> Vec<bool> {
             measured[lint.backends.of_class(s.class) * regions + w.region.at()] += rate * part;
         }
     }
+    let limits: Vec<u128> = (0..regions).map(|r| lint.input.view.limit(lint.fleet, r.into()) * 10_000).collect();
     let is_over = |at: usize| {
         let site = lint.sites[at];
-        let limit = lint.input.view.limit(lint.fleet, (at % regions).into()) * 10_000;
+        let limit = limits[at % regions];
         let alive = u128::from(site.total - site.down);
         let pods = || super::pods::capacity(lint, at / regions, (at % regions).into(), true);
         let overloads_pods = measured[at] > 0 && pods().is_some_and(|capacity| measured[at] > capacity);

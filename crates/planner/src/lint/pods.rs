@@ -54,10 +54,12 @@ fn pools_in<'a>(lint: &Lint<'a>, placement: PlacementIx, region: RegionIx) -> im
 }
 
 /// The listed endpoints that serve alongside a workload's pods in a region.
-fn listed<'a>(lint: &Lint<'a>, placement: PlacementIx, region: RegionIx) -> impl Iterator<Item = usize> + use<'a> {
+pub(super) fn listed<'a>(lint: &'a Lint<'a>, placement: PlacementIx, region: RegionIx) -> impl Iterator<Item = usize> {
     let service = lint.backends.service(lint.backends.of_placement(placement));
-    let all = lint.fleet.endpoints.iter().enumerate();
-    all.filter(move |(_, e)| (e.service, e.region) == (service, region) && !e.is_discovered()).map(|(i, _)| i)
+    lint.endpoints_of(service).iter().copied().filter(move |index| {
+        let endpoint = &lint.fleet.endpoints[*index];
+        endpoint.region == region && !endpoint.is_discovered()
+    })
 }
 
 /// Checks every change of the desired replicas. `loads` is indexed by backend × region.

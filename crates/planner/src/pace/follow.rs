@@ -9,6 +9,7 @@ use crate::context::{LocationStatus, PlanningContext};
 use crate::draft::Draft;
 use crate::draft::ledger::{ChangedRegions, changed};
 use crate::health::ERRORS_MIN;
+use std::collections::BTreeMap;
 use tidegate_domain::{Bps, Diversion, Health, PassiveFailure, RegionIx, ServiceIx, TrafficStats};
 
 /// Describes a receiver that shows at least half of the origin's excess error rate, or that is slow like the origin.
@@ -22,8 +23,8 @@ pub(crate) fn follows(cx: &PlanningContext, split: usize, losses: &[RegionIx], g
     let by_steps = |f: &PassiveFailure| {
         f.health != Health::Down || cx.location_of(cx.backend_of(split), f.region).status == LocationStatus::Degraded
     };
-    let is_origin = |f: &&PassiveFailure| f.service == service && by_steps(f) && losses.contains(&f.region);
-    let origins = cx.q.health.passive_failures.iter().filter(is_origin);
+    let is_origin = |f: &&PassiveFailure| by_steps(f) && losses.contains(&f.region);
+    let origins = cx.passive_failures(service).iter().filter(is_origin);
     let (slow, with_errors): (Vec<_>, Vec<_>) = origins.partition(|f| f.slowness.is_some());
     errors_follow(cx, service, &with_errors, gains).or_else(|| slowness_follows(cx, service, slow.first()?, gains))
 }
@@ -31,30 +32,30 @@ pub(crate) fn follows(cx: &PlanningContext, split: usize, losses: &[RegionIx], g
 /// The regions that took over traffic from regions failing passive checks, in this cycle or earlier. An entry is
 /// dropped once its failure and any followed failure are gone.
 pub(crate) fn diversions(cx: &PlanningContext, draft: &Draft) -> Vec<Diversion> {
-    let assessment = cx.q.health;
-    let origin_fails =
-        |d: &Diversion| assessment.passive_failures.iter().any(|f| (f.service, f.region) == (d.service, d.from));
+    let origin_fails = |d: &Diversion| cx.passive_failures(d.service).iter().any(|f| f.region == d.from);
+    let followed_failures = &cx.q.health.followed_failures;
     let followed =
-        |d: &Diversion| assessment.followed_failures.iter().any(|f| (f.service, f.from) == (d.service, d.from));
-    let mut all: Vec<Diversion> =
-        cx.q.state.diversions.iter().filter(|d| origin_fails(d) || followed(d)).copied().collect();
-    for split in cx.sequence.iter().copied().filter(|s| draft.changed(*s) && !draft.fresh[*s]) {
+        |d: &Diversion| followed_failures.binary_search_by_key(&(d.service, d.from), |f| (f.service, f.from)).is_ok();
+    let earlier = cx.q.state.diversions.iter().filter(|d| origin_fails(d) || followed(d));
+    let mut all: BTreeMap<_, Diversion> = earlier.map(|d| ((d.service, d.from, d.to), *d)).collect();
+    for split in cx.sequence.iter().copied() {
         let service = cx.service_of(split);
+        let failures = cx.passive_failures(service);
+        if failures.is_empty() || !draft.changed(split) || draft.fresh[split] {
+            continue;
+        }
         let ChangedRegions { gains, losses } = changed(draft.before.row(split), draft.now.row(split));
-        let is_origin_failure =
-            |f: &&PassiveFailure| f.service == service && f.health != Health::Healthy && losses.contains(&f.region);
-        for from in assessment.passive_failures.iter().filter(is_origin_failure).map(|f| f.region) {
+        let is_origin_failure = |f: &&PassiveFailure| f.health != Health::Healthy && losses.contains(&f.region);
+        for from in failures.iter().filter(is_origin_failure).map(|f| f.region) {
             for to in gains.iter().copied() {
-                if let Some(known) = all.iter_mut().find(|d| (d.service, d.from, d.to) == (service, from, to)) {
-                    known.at = cx.q.now;
-                } else {
-                    let since = cx.q.now;
-                    let baseline = error_rate(cx, service, to);
-                    all.push(Diversion { service, from, to, since, at: since, baseline });
-                }
+                let now = cx.q.now;
+                let new =
+                    || Diversion { service, from, to, since: now, at: now, baseline: error_rate(cx, service, to) };
+                all.entry((service, from, to)).or_insert_with(new).at = now;
             }
         }
     }
+    let mut all: Vec<Diversion> = all.into_values().collect();
     all.sort_unstable();
     all
 }

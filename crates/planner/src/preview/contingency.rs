@@ -32,7 +32,11 @@ pub struct Contingency {
 /// The loss of each provider and of each region that has endpoints, edges or DNS servers.
 #[must_use]
 pub fn single_losses(fleet: &Fleet) -> Vec<Vec<Subject>> {
-    let is_used = |region: RegionIx| fleet.has_endpoints(region) || clients::hosts_ingress(fleet, region);
+    let mut has_endpoints = vec![false; fleet.regions.len()];
+    for endpoint in &fleet.endpoints {
+        has_endpoints[endpoint.region.at()] = true;
+    }
+    let is_used = |region: RegionIx| has_endpoints[region.at()] || clients::hosts_ingress(fleet, region);
     let used: Vec<usize> = (0..fleet.regions.len()).filter(|r| is_used((*r).into())).collect();
     let providers = (0..fleet.providers.len()).filter(|p| used.iter().any(|r| fleet.regions[*r].provider.at() == *p));
     let providers = providers.map(|p| vec![Subject::Provider(p.into())]);
@@ -152,33 +156,36 @@ fn assumed_verdicts(input: &CycleInput, lost: &[Subject]) -> HealthAssessment {
     let healths: Vec<Health> = (0..fleet.endpoints.len()).map(assumed).collect();
     let endpoint = |h: &Health| EndpointHealth { health: *h, since: now, ..EndpointHealth::default() };
     let backends = Backends::of(fleet);
-    let alive = |c: ClassIx, r: RegionIx| {
-        let mut members = backends.members(fleet);
-        members.any(|(i, e, backend)| (backend, e.region) == (backends.of_class(c), r) && healths[i] == Health::Healthy)
-    };
+    let regions = fleet.regions.len();
+    // Backend × region.
+    let mut has_healthy = vec![false; backends.count() * regions];
+    for (i, e, backend) in backends.members(fleet) {
+        has_healthy[backend * regions + e.region.at()] |= healths[i] == Health::Healthy;
+    }
+    let alive = |c: ClassIx, r: RegionIx| has_healthy[backends.of_class(c) * regions + r.at()];
     let allowed = |c: ClassIx, r: RegionIx| {
         let jurisdiction = fleet.regions[r.at()].jurisdiction;
         fleet.permits(c, r) && tidegate_domain::MoveKind::ALL.iter().any(|k| mask.allows(c, jurisdiction, *k))
     };
     let can_serve = |c: ClassIx| (0..fleet.regions.len()).map(RegionIx::from).any(|r| allowed(c, r) && alive(c, r));
-    let verdict_on = |includes: &dyn Fn(RegionIx) -> bool| {
-        let mut all = fleet.endpoints.iter().zip(&healths).filter(|(e, _)| includes(e.region)).peekable();
-        let health = if all.peek().is_none() {
-            Health::Unknown
-        } else if all.all(|(_, h)| *h == Health::Down) {
-            Health::Down
-        } else {
-            Health::Healthy
-        };
-        (health, now)
-    };
+    // A region or provider is Unknown without endpoints, and Healthy with a healthy one.
+    let mut region_verdicts = vec![(Health::Unknown, now); regions];
+    let mut provider_verdicts = vec![(Health::Unknown, now); fleet.providers.len()];
+    for (e, own) in fleet.endpoints.iter().zip(&healths) {
+        let provider = fleet.provider_of(e.region);
+        for (health, _) in [&mut region_verdicts[e.region.at()], &mut provider_verdicts[provider.at()]] {
+            if *health != Health::Healthy {
+                *health = *own;
+            }
+        }
+    }
     let mut edge_targets = vec![endpoint(&Health::Healthy); fleet.ingress.target_count()];
     health::mark_lost_edges(fleet, &mut edge_targets, lost, now);
     HealthAssessment {
         edge_targets,
         endpoints: healths.iter().map(endpoint).collect(),
-        regions: (0..fleet.regions.len()).map(|i| verdict_on(&|r| r.at() == i)).collect(),
-        providers: (0..fleet.providers.len()).map(|i| verdict_on(&|r| fleet.provider_of(r).at() == i)).collect(),
+        regions: region_verdicts,
+        providers: provider_verdicts,
         all_down: (0..fleet.classes.len()).map(ClassIx::from).filter(|c| !can_serve(*c)).collect(),
         ..HealthAssessment::default()
     }

@@ -316,19 +316,16 @@ fn failing_alternatives(cx: &PlanningContext, split: usize) -> Option<String> {
     }
     // A backend is the set of endpoints that serves a class: those of its placement, or else of its service.
     let own_backend = cx.backend_of(split);
-    for &region in &alternatives {
-        // If the split's clients cannot reach the region, it fails for them whatever the state of its endpoints.
-        if cx.failed_path(split, region).is_some() {
+    for (index, endpoint, backend) in cx.backends.members(fleet) {
+        if backend != own_backend || !alternatives.contains(&endpoint.region) {
             continue;
         }
-        for (index, endpoint, backend) in cx.backends.members(fleet) {
-            if endpoint.region != region || backend != own_backend {
-                continue;
-            }
-            let is_failing = failing.contains(&index.into()) || health.endpoints[index].health == Health::Down;
-            if !is_failing {
-                return None;
-            }
+        // If the split's clients cannot reach the region, it fails for them whatever the state of its endpoints.
+        let is_failing = cx.failed_path(split, endpoint.region).is_some()
+            || health.endpoints[index].health == Health::Down
+            || failing.contains(&index.into());
+        if !is_failing {
+            return None;
         }
     }
     let names: Vec<String> = alternatives.iter().map(|r| fleet.regions[r.at()].name.to_string()).collect();

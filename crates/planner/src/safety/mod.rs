@@ -22,6 +22,17 @@ use tidegate_domain::{Bps, MoveKind, Plan, RegionIx, Serving, Weight, apportion}
 /// The least gain, in basis points, for which a split that is otherwise unchanged preempts others.
 const PREEMPT_GAIN_MIN: u16 = 100;
 
+/// The results of earlier searches for load to preempt, while the splits are placed in sequence.
+struct Victims {
+    /// By region: no split beyond this position in the sequence has load there, so `preempt` need not look at it.
+    tail: Vec<usize>,
+    /// The priority and width of the splits for which `load` holds.
+    key: (u8, u16),
+    /// By region: the load that those splits may preempt, once it is computed. Until their turn ends, only `preempt`
+    /// changes it.
+    load: Vec<Option<Load>>,
+}
+
 /// Runs the tier over every split.
 pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, before_down: Option<&Plan>) {
     for split in cx.sequence.iter().copied() {
@@ -45,11 +56,10 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, before_down: Option<&
 /// Places the load that no region has, by priority. Whatever remains is shed.
 fn place_unplaced(cx: &PlanningContext, draft: &mut Draft) {
     let mut slack = draft.before.rounding_slack(cx);
-    // By region: no split beyond this position in the sequence has load there, so `preempt` need not look at it.
-    let mut tail = vec![cx.sequence.len(); cx.regions];
+    let mut victims = Victims { tail: vec![cx.sequence.len(); cx.regions], key: (0, 0), load: vec![None; cx.regions] };
     for split in cx.sequence.iter().copied() {
         if cx.mode[split] == SplitMode::Open {
-            refill(cx, draft, split, &mut tail, &slack);
+            refill(cx, draft, split, &mut victims, &slack);
             if draft.before.unplaced[split] > 0 && draft.now.unplaced[split] == 0 {
                 draft.before.remove_rounding_slack(cx, split, &mut slack);
             }
@@ -196,7 +206,7 @@ fn trim(cx: &PlanningContext, draft: &mut Draft) {
 }
 
 /// Places the split's unplaced load. Whatever remains is shed.
-fn refill(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &mut [usize], slack: &[Load]) {
+fn refill(cx: &PlanningContext, draft: &mut Draft, split: usize, victims: &mut Victims, slack: &[Load]) {
     let unplaced = draft.now.unplaced[split];
     let touched = draft.touched[split];
     let held = cx.is_held(cx.service_of(split)) && !draft.fresh[split] && !draft.vacated[split];
@@ -206,7 +216,7 @@ fn refill(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &mut [usi
         return;
     }
     if draft.fresh[split] {
-        return first_weights(cx, draft, split, tail);
+        return first_weights(cx, draft, split, victims);
     }
     let pass = |capped, to| FillPass { kind: MoveKind::Safety, capped, to };
     let row: Vec<u16> = draft.now.row(split).to_vec();
@@ -221,7 +231,7 @@ fn refill(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &mut [usi
         left -= draft.now.fill(cx, split, left, pass(capped, Receivers::Settled));
     }
     if !held {
-        left -= preempt(cx, draft, split, left, touched, tail);
+        left -= preempt(cx, draft, split, left, touched, victims);
     }
     // Load that would otherwise be shed goes to returning regions immediately, without a ramp.
     left -= draft.now.fill(cx, split, left, pass(false, Receivers::Returning));
@@ -241,7 +251,7 @@ fn refill(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &mut [usi
 }
 
 /// Computes the first weights of a split that has none yet. Unknown regions may be used.
-fn first_weights(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &mut [usize]) {
+fn first_weights(cx: &PlanningContext, draft: &mut Draft, split: usize, victims: &mut Victims) {
     let mut left = draft.now.unplaced[split];
     let pass = FillPass { kind: MoveKind::Economic, capped: true, to: Receivers::FitOrUnknown };
     for kind in [MoveKind::Economic, MoveKind::Safety] {
@@ -249,21 +259,31 @@ fn first_weights(cx: &PlanningContext, draft: &mut Draft, split: usize, tail: &m
             left -= draft.now.fill(cx, split, left, FillPass { kind, capped, to: Receivers::FitOrUnknown });
         }
     }
-    left -= preempt(cx, draft, split, left, true, tail);
+    left -= preempt(cx, draft, split, left, true, victims);
     left -= draft.now.fill(cx, split, left, FillPass { kind: MoveKind::Safety, capped: false, to: Receivers::Slow });
     draft.now.unplaced[split] = left;
     draft.now.spread(cx, split, pass);
 }
 
 /// Frees headroom by preempting lower-priority classes (or, at equal priority, those with more usable regions), lowest
-/// first. Their load becomes unplaced and is planned after this split. No split beyond `tail[r]` in the sequence has
-/// load in region `r`.
-fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, touched: bool, tail: &mut [usize]) -> u16 {
+/// first. Their load becomes unplaced and is planned after this split.
+fn preempt(
+    cx: &PlanningContext,
+    draft: &mut Draft,
+    split: usize,
+    want: u16,
+    touched: bool,
+    victims: &mut Victims,
+) -> u16 {
     let per_basis_point = quantum(cx, split);
     let key = |s: usize| (cx.priority(s), cx.width[s]);
     let mut left = want;
     if want == 0 || per_basis_point == 0 {
         return 0;
+    }
+    if victims.key != key(split) {
+        victims.key = key(split);
+        victims.load.fill(None);
     }
     for region in cx.ranked(split) {
         let location = cx.location(split, *region);
@@ -278,12 +298,13 @@ fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, tou
             let after = cx.sequence.iter().rev().take_while(|v| key(**v) > key(split));
             after.map(|v| quantum(cx, *v) * u128::from(draft.now.get(*v, *region))).sum::<u128>()
         };
+        let least = per_basis_point * Load::from(PREEMPT_GAIN_MIN);
         if !touched
-            && (desired < PREEMPT_GAIN_MIN || preemptible_load() < per_basis_point * Load::from(PREEMPT_GAIN_MIN))
+            && (desired < PREEMPT_GAIN_MIN || *victims.load[region.at()].get_or_insert_with(preemptible_load) < least)
         {
             continue;
         }
-        let mut at = tail[region.at()];
+        let mut at = victims.tail[region.at()];
         let mut passed_over = false;
         while at > 0 && draft.now.headroom(cx, split, *region, desired) < desired {
             let victim = cx.sequence[at - 1];
@@ -305,6 +326,11 @@ fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, tou
             let fits = draft.now.headroom(cx, split, *region, desired);
             if most <= fits {
                 passed_over = true;
+                // Only a class with the same endpoints could still make room.
+                let own_load = per_basis_point * Load::from(draft.now.get(split, *region));
+                if draft.now.backend_load(cx, split, *region) == own_load {
+                    break;
+                }
                 at -= 1;
                 continue;
             }
@@ -313,9 +339,12 @@ fn preempt(cx: &PlanningContext, draft: &mut Draft, split: usize, want: u16, tou
             let taken = draft.now.take(cx, victim, *region, amount);
             draft.now.unplaced[victim] += taken;
             draft.touched[victim] = true;
+            if let Some(load) = &mut victims.load[region.at()] {
+                *load -= victim_quantum * Load::from(taken);
+            }
         }
         if !passed_over {
-            tail[region.at()] = at;
+            victims.tail[region.at()] = at;
         }
         let fits = draft.now.headroom(cx, split, *region, desired);
         draft.now.put(cx, split, *region, fits);

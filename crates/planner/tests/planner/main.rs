@@ -21,6 +21,7 @@ mod slow;
 mod small_fleets;
 mod speed;
 mod support;
+mod sweep;
 mod traffic;
 mod user_path;
 mod visibility;

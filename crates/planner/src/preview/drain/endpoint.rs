@@ -39,7 +39,12 @@ pub(super) fn check(
     let output = plan_traffic(with);
     let old = baseline.state.plan.unwrap_or_default();
     let plan = output.state.plan.unwrap_or_default();
-    let forced = |m: &&Move| m.kind == MoveKind::Safety && !baseline.report.moves.contains(m);
+    // Moves are in the order of their splits.
+    let happens_anyway = |m: &Move| {
+        let found = baseline.report.moves.binary_search_by_key(&(m.class, m.group), |own| (own.class, own.group));
+        found.is_ok_and(|at| baseline.report.moves[at] == *m)
+    };
+    let forced = |m: &&Move| m.kind == MoveKind::Safety && !happens_anyway(m);
     let moves: Vec<Move> = output.report.moves.iter().filter(forced).cloned().collect();
     for m in &moves {
         let shed = |plan: &Plan| match plan.split(m.class, m.group).map(|s| s.serving) {
