@@ -402,8 +402,8 @@ impl<'a> Lint<'a> {
             })
     }
     /// Whether the class is recovering from all-down: the active plan has weight on a region that was and still is
-    /// Down, and the first recovered endpoint has served for less than twice `SafetyRules::up_after`. `weighted` has the
-    /// class's regions in the active plan.
+    /// Down, and the first recovered endpoint has served for less than twice `SafetyRules::up_after`. `weighted` has
+    /// the class's regions in the active plan.
     fn is_recovering(&self, class: ClassIx, weighted: &BTreeSet<RegionIx>) -> bool {
         let mut since = None;
         let mut still_down = BTreeSet::new();
