@@ -4,9 +4,11 @@ use crate::engine::{Engine, EngineSinks};
 use crate::feed::{Server, TargetFeed};
 use crate::handshake::run_handshakes;
 use crate::join;
+use crate::local_errors::raise_descriptor_limit;
 use crate::measure::{self, Protocol};
 use crate::metrics::{self, Metrics};
 use crate::probe::connectors;
+use crate::sweep::SweepService;
 use crate::targets;
 use anyhow::{Context, bail};
 use clap::{Args, Parser, Subcommand};
@@ -149,6 +151,7 @@ fn incarnation(state_dir: Option<&Path>) -> anyhow::Result<u64> {
 async fn start_gossip(
     run: &Run,
     identity: Option<Arc<Identity>>,
+    incarnation: u64,
     clock: Clock,
 ) -> anyhow::Result<(Handle, mpsc::Receiver<GossipOutput>, JoinSet<()>)> {
     let advertise = match &run.advertise {
@@ -157,7 +160,7 @@ async fn start_gossip(
     };
     let start = GossipOptions {
         name: run.name.clone(),
-        incarnation: incarnation(run.state_dir.as_deref())?,
+        incarnation,
         bind: run.gossip,
         advertise,
         seeds: run.seed.clone(),
@@ -211,9 +214,11 @@ async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
             () = &mut shutdown => return Ok(()),
         }
     }
+    let descriptor_limit = raise_descriptor_limit();
+    let incarnation = incarnation(run.state_dir.as_deref())?;
     let clock = Clock::start();
     let (handle, mut outputs, mut gossip) = tokio::select! {
-        started = start_gossip(&run, identity.clone(), clock) => started?,
+        started = start_gossip(&run, identity.clone(), incarnation, clock) => started?,
         () = &mut shutdown => return Ok(()),
     };
     let handle = Arc::new(handle);
@@ -229,7 +234,18 @@ async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
     let sinks =
         EngineSinks { report: Box::new(move |report| publisher.publish_report(report)), lateness: Box::new(|_| {}) };
     let tuning = Tuning { margin: Millis(run.timeout_margin_ms), ..Tuning::default() };
-    let engine = Engine::new(clock, tuning, metrics, connectors()?, sinks);
+    let engine = Engine::new(clock, tuning, Arc::clone(&metrics), connectors()?, sinks);
+    let sweep = SweepService {
+        vantage: run.name.clone(),
+        incarnation,
+        servers: servers.clone(),
+        lists: list_out.subscribe(),
+        trust: engine.trust(),
+        tuning,
+        metrics,
+        descriptor_limit,
+    };
+    services.spawn(sweep.run());
     services.spawn(infallible(engine.run(list_out.subscribe())));
     services.spawn(follow_peers(run.seed.clone(), list_out.subscribe(), Arc::clone(&handle)));
     // Without servers, no feed holds the sender. Its receivers must still not see the channel close.

@@ -37,6 +37,7 @@ mod reloads;
 mod restart;
 mod rollout;
 mod scale;
+mod signed_reports;
 mod start;
 mod store_outage;
 mod tls;

@@ -20,10 +20,13 @@ use crate::preflight::Preflight;
 use crate::readiness::{self, Assessor, CertificateProblems, EvidenceSource};
 use crate::retention::{Retention, RetentionGauges, RetentionTask};
 use crate::runtime::server_client::ServerDialer;
+use crate::signed_reports::SignedReports;
 use crate::runtime::{InputSender, ModelWatch, Problem, clock, lock};
 use crate::service_history::ServiceHistory;
 use crate::stale_files::ReloadSources;
 use crate::start;
+use crate::sweeps::SweepStreams;
+use crate::targets::OutdatedProbers;
 use crate::volumes::{VolumeDependencies, Volumes};
 use anyhow::bail;
 use arc_swap::ArcSwap;
@@ -104,6 +107,9 @@ pub(crate) struct App {
     pub(crate) dns: Arc<DnsServers>,
     /// The probers that try new targets before a configuration is committed.
     pub(crate) preflight: Arc<Preflight>,
+    /// The streams on which probers get suspects.
+    pub(crate) sweeps: Arc<SweepStreams>,
+    pub(crate) outdated_probers: Arc<OutdatedProbers>,
     /// The files of earlier reloads.
     pub(crate) reload_sources: Arc<ReloadSources>,
     /// Unredeemed join tokens issued by this server.
@@ -187,6 +193,8 @@ impl App {
             databases: Arc::default(),
             assessor: Arc::default(),
             preflight: Arc::default(),
+            sweeps: Arc::default(),
+            outdated_probers: Arc::default(),
             reload_sources: Arc::default(),
             join_tokens: Arc::default(),
             tickets: Mutex::default(),
@@ -250,6 +258,9 @@ impl App {
         let certificates = self.listener_certificates();
         all.extend(certificates.warning);
         all.extend(certificates.alarm);
+        let signed_reports = self.signed_reports(model);
+        all.extend(signed_reports.warning(clock::wall()));
+        all.extend(signed_reports.alarm(clock::wall()));
         all
     }
 
@@ -266,6 +277,11 @@ impl App {
     /// One message for each member of a store that is dead or cannot be used.
     pub(crate) fn broken_store_members(&self) -> Vec<String> {
         broken_store_members(&self.control_plane.evidence(), clock::mono())
+    }
+
+    pub(crate) fn signed_reports(&self, model: &Model) -> SignedReports {
+        let vantages = model.fleet.vantages.iter().map(|vantage| &vantage.name);
+        SignedReports::of(vantages, &self.gossip.load_full())
     }
 
     /// The certificates of proxies' listeners that expire soon.

@@ -19,6 +19,7 @@ mod audit;
 pub mod backup;
 mod cells;
 pub mod cluster;
+mod connect_timeouts;
 mod control_plane;
 mod cost;
 mod databases;
@@ -43,8 +44,10 @@ mod run;
 mod runtime;
 mod service_history;
 mod shares;
+mod signed_reports;
 mod stale_files;
 mod start;
+mod sweeps;
 mod targets;
 mod volumes;
 

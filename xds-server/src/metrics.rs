@@ -166,6 +166,8 @@ impl Metrics {
             inputs.misplaced,
         )?;
         make.gauge("store_file_bytes", "Size of the store's file in bytes.", store.file_bytes)?;
+        let help = "Bytes of keys, values and blobs written to the store; 0 if the store is etcd.";
+        make.counter("store_written_bytes_total", help)?.inc_by(store.written_bytes);
         let help = "The etcd storage quota in bytes; 0 if unknown or if the store is a directory.";
         make.gauge("store_quota_bytes", help, store.quota_bytes)?;
         let help = "Bytes of disk or etcd quota reserved for safety moves when the store is full.";

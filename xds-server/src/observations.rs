@@ -12,7 +12,7 @@ use tidegate_controller::{
     ClassLoad, EndpointLoad, EndpointLoads, IncomingReport, Input, LoadEvent, RegionLoad, persist,
 };
 use tidegate_detector::gossip::task::{self, Clock, GossipOptions, RunningGossip, Snapshot};
-use tidegate_detector::gossip::{GossipAddress, GossipOutput, KeyFile, Keyring, Role};
+use tidegate_detector::gossip::{GossipAddress, GossipOutput, KeyFile, Keyring, Role, Signing};
 use tidegate_domain::{Millis, Name};
 use tidegate_proto::load::{CERTIFICATE_ENDS, RESPONSE_MS};
 use tidegate_proto::v1::PeerCertificate;
@@ -27,6 +27,7 @@ pub(crate) async fn join(
     flags: &Serve,
     store: Arc<dyn Store>,
     keys: (KeyFile, Keyring),
+    signing: Signing,
     seeds: &[GossipAddress],
 ) -> Result<(u64, RunningGossip)> {
     let name = Name::new(&flags.name)?;
@@ -43,7 +44,7 @@ pub(crate) async fn join(
         wall_ms
     });
     let seeds = seeds.iter().filter_map(GossipAddress::known).collect();
-    let start = GossipOptions { name, incarnation, bind, advertise, seeds, keys, role: Role::Observer };
+    let start = GossipOptions { name, incarnation, bind, advertise, seeds, keys, role: Role::Observer, signing };
     Ok((incarnation, task::start(start, Clock::start()).await?))
 }
 
@@ -95,8 +96,10 @@ fn to_controller_report(report: tidegate_detector::gossip::ReceivedReport) -> In
         states,
         rtt,
         causes,
+        is_signed,
     } = report;
     IncomingReport {
+        is_signed,
         vantage: vantage.to_string(),
         incarnation,
         sequence,

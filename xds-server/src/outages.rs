@@ -50,10 +50,12 @@ pub(crate) fn unreachable_regions(model: &Model) -> BTreeSet<RegionIx> {
 pub(crate) fn failing_endpoints(model: &Model, now: Mono) -> Vec<UnhealthySubject> {
     let fleet = &model.fleet;
     let mut failing = tidegate_planner::unconfirmed_failures(fleet, &model.state, &model.reports, model.cycled);
+    let excluded: BTreeSet<&EndpointIx> = model.plan.iter().flat_map(|plan| &plan.excluded_endpoints).collect();
     failing.retain(|e: &EndpointIx| {
         matches!(region_health(model, fleet.endpoints[e.at()].region), Health::Healthy | Health::Degraded)
-            && model.plan.as_ref().is_none_or(|plan| !plan.excluded_endpoints.contains(e))
+            && !excluded.contains(e)
     });
+    let failing: BTreeSet<EndpointIx> = failing.into_iter().collect();
     let entry = |what: String, since: Mono| UnhealthySubject {
         what,
         health: Health::Unknown.as_str().to_owned(),

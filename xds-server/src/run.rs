@@ -3,6 +3,7 @@
 use crate::adapters::HeadLoader;
 use crate::admission::Groups;
 use crate::app::{App, Stores};
+use crate::connect_timeouts;
 use crate::control_plane::MonitorDependencies;
 use crate::flags::Serve;
 use crate::metrics::Metrics;
@@ -10,6 +11,7 @@ use crate::observations::LoadForwarder;
 use crate::preflight::PreflightService;
 use crate::runtime::{clock, progress_interval};
 use crate::stale_files::NarrowingRecorder;
+use crate::sweeps::SweepService;
 use crate::{
     cells, cluster, databases, discovery, http, observations, ownership, retention, service_history, start, targets,
 };
@@ -30,7 +32,7 @@ use tidegate_store::Store;
 use tidegate_translate::addresses::{misplaced_pools, without_misplaced};
 use tidegate_translate::hosts::{hosts, known, unresolved_locations};
 use tidegate_translate::names::EndpointAddressIndex;
-use tidegate_translate::{CanaryPlan as CanaryOverride, Publisher, ResolvedHosts};
+use tidegate_translate::{CanaryPlan as CanaryOverride, ConnectTimeouts, Publisher, ResolvedHosts};
 use tidegate_xds::server::lrs::{self, LoadConfig};
 use tidegate_xds::server::{ChannelObserver, Engine, EngineConfig, Limits, PeerInfo, TokioClock};
 use tokio::sync::{mpsc, watch};
@@ -96,7 +98,9 @@ pub(crate) async fn serve(mut flags: Serve) -> Result<()> {
     cluster::emit_journal(&*app)?;
     app.peers.cache_candidate(persist::root_of(&candidate.sources), candidate.clone());
     let seeds: Vec<_> = candidate.fleet.vantages.iter().filter_map(|v| v.gossip.parse().ok()).collect();
-    let (incarnation, running_gossip) = observations::join(&app.flags, Arc::clone(&store), keys, &seeds).await?;
+    let signing = start::signing(&app.flags, app.identity.clone());
+    let (incarnation, running_gossip) =
+        observations::join(&app.flags, Arc::clone(&store), keys, signing, &seeds).await?;
     let RunningGossip { handle: gossip, outputs, task: gossip_task, .. } = running_gossip;
     let (fleet_out, fleet_in) = watch::channel(None);
     api_listener.open(&app);
@@ -125,7 +129,9 @@ pub(crate) async fn serve(mut flags: Serve) -> Result<()> {
     app.reload_sources.read_directory(&config_dir, &loaded.candidate, newest_rollout);
     app.names.start(hosts(&loaded.candidate.fleet)).await;
     let pools = discovery::restore(&app.discovery, &*store)?;
-    let mut main_loop = Loop::new(Arc::clone(&app), groups, fleet_out);
+    let (timeouts, update_timeouts) = connect_timeouts::start(Arc::clone(&store), app.model.clone())?;
+    tasks.spawn(update_timeouts);
+    let mut main_loop = Loop::new(Arc::clone(&app), timeouts, groups, fleet_out);
     main_loop.process([Input::Loaded(Box::new(loaded))].into_iter().chain(cost_state).chain(pools).collect());
     let ended = tokio::select! {
         ended = main_loop.run(input_in, load_in) => ended,
@@ -275,8 +281,10 @@ async fn grpc(
         inputs: app.inputs.clone(),
         volumes: app.volumes.records(),
     };
+    let sweeps = SweepService { streams: Arc::clone(&app.sweeps), fleet: fleet.clone(), inputs: app.inputs.clone() };
+    let outdated = Arc::clone(&app.outdated_probers);
     let probers =
-        targets::TargetFeed { fleet, discovered: app.discovery.samples(), servers, joins, handshakes, behind };
+        targets::TargetFeed { fleet, discovered: app.discovery.samples(), servers, joins, handshakes, behind, outdated };
     let preflight = PreflightService { preflight: Arc::clone(&app.preflight), model: app.model.clone() };
     app.engine
         .transport()
@@ -290,6 +298,7 @@ async fn grpc(
         .add_service(app.dns.service())
         .add_service(ProberFeedServer::new(probers))
         .add_service(ProberPreflightServer::new(preflight))
+        .add_service(sweeps.into_server())
         .serve_with_incoming_shutdown(incoming, ending.cancelled_owned())
         .await
         .context("the gRPC server ended")
@@ -317,6 +326,7 @@ struct Loop {
     /// Addresses of the published host names. Some names may have none.
     resolved: ResolvedHosts,
     publisher: Publisher,
+    connect_timeouts: watch::Receiver<ConnectTimeouts>,
     current: Option<CurrentPublication>,
     canary: Option<RunningCanary>,
     /// The generation and variant of the last publication.
@@ -340,7 +350,7 @@ struct Loop {
 }
 
 impl Loop {
-    fn new(app: Arc<App>, groups: Arc<Groups>, fleet_out: watch::Sender<Option<Arc<Fleet>>>) -> Self {
+    fn new(app: Arc<App>, connect_timeouts: watch::Receiver<ConnectTimeouts>, groups: Arc<Groups>, fleet_out: watch::Sender<Option<Arc<Fleet>>>) -> Self {
         let mut controller = app.peers.controller();
         if let Some(cell) = &app.flags.cell {
             controller = controller.in_cell(cell.as_str(), &app.flags.name);
@@ -352,6 +362,7 @@ impl Loop {
             fleet_out,
             resolved: ResolvedHosts::new(),
             publisher: Publisher::default(),
+            connect_timeouts,
             current: None,
             canary: None,
             logged: None,
@@ -424,6 +435,7 @@ impl Loop {
             Some(model) => self.publisher.route(self.app.databases.routes.offer(model)),
             None => false,
         };
+        let has_new_timeouts = self.publisher.set_connect_timeouts(&self.connect_timeouts.borrow());
         let publishes = effects.iter().any(|e| matches!(e, Effect::Publish { .. }));
         let rediscovered = match &model {
             Some(model) => self.rediscover(model, publishes),
@@ -432,7 +444,7 @@ impl Loop {
         for effect in effects {
             self.run_effect(effect);
         }
-        if rerouted || (rediscovered && !publishes) {
+        if rerouted || has_new_timeouts || (rediscovered && !publishes) {
             self.publish();
         }
         if rediscovered {
@@ -495,6 +507,7 @@ impl Loop {
                 self.resolve_at = Instant::now();
                 self.publish();
             }
+            Effect::Suspects(request) => self.app.sweeps.send(request),
             Effect::Targets(fleet) => {
                 self.fleet_out.send_replace(Some(fleet));
             }
@@ -556,7 +569,8 @@ impl Loop {
     fn publish(&mut self) {
         let Some(CurrentPublication { fleet, plan, generation, decision }) = &self.current else { return };
         let (usable, mut misplaced) = without_misplaced(fleet, &self.resolved);
-        let lost = unresolved_locations(fleet, &usable);
+        // The search visits every endpoint, so it is made only if some host name has no address.
+        let lost = if usable.values().any(Vec::is_empty) { unresolved_locations(fleet, &usable) } else { Vec::new() };
         misplaced.extend(misplaced_pools(fleet, self.publisher.discovered()));
         for alarm in lost.iter().chain(&misplaced) {
             tracing::error!(decision, generation, "{alarm}");

@@ -95,6 +95,8 @@ impl OutdatedProbers {
 /// The inputs of one target list.
 #[derive(Debug)]
 struct ListSource {
+    /// The prober has this revision already, and so also its sweep.
+    is_repeat: bool,
     fleet: Arc<Fleet>,
     discovered: Arc<Discovered>,
 }
@@ -176,10 +178,11 @@ impl ProberFeed for TargetFeed {
             // Compare with the prober's current list, not the one it connected with, so that a rollback is sent too.
             // The revision does not cover the addresses of discovered pods.
             let has_new_addresses = !fleet.kubernetes.pools.is_empty() && sent_addresses.as_ref() != Some(&discovered);
-            let changed = prober_revision != fleet.revision.0 || has_new_addresses;
+            let is_repeat = prober_revision == fleet.revision.0;
+            let changed = !is_repeat || has_new_addresses;
             prober_revision = fleet.revision.0.to_vec();
             sent_addresses = Some(Arc::clone(&discovered));
-            changed.then_some(Ok(ListSource { fleet, discovered }))
+            changed.then_some(Ok(ListSource { is_repeat, fleet, discovered }))
         });
         let ends = move |behind: bool| (behind && !is_only_server).then(|| Err(stale_server_error()));
         let end = WatchStream::new(self.behind.clone()).filter_map(ends);
@@ -218,8 +221,15 @@ async fn build_list(
     vantage: String,
     servers: Vec<String>,
 ) -> Result<TargetList, Status> {
-    let ListSource { fleet, discovered } = source?;
-    let built = tokio::task::spawn_blocking(move || list(&fleet, &vantage, &servers, &discovered)).await;
+    let ListSource { is_repeat, fleet, discovered } = source?;
+    let build = move || {
+        let mut built = list(&fleet, &vantage, &servers, &discovered);
+        if is_repeat {
+            built.sweep = None;
+        }
+        built
+    };
+    let built = tokio::task::spawn_blocking(build).await;
     built.map_err(|error| Status::internal(format!("cannot build the target list: {error}")))
 }
 

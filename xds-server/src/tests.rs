@@ -130,6 +130,7 @@ impl TestServer {
                     | Effect::Publish { .. }
                     | Effect::Canary(_)
                     | Effect::Targets(_)
+                    | Effect::Suspects(_)
                     | Effect::Acked { .. }
                     | Effect::Detected { .. } => {}
                     Effect::CommitHead(_) => anyhow::bail!("this fleet has no cells"),
@@ -345,7 +346,7 @@ async fn what_if_uses_current_state_and_rejects_unknown_locations() -> Result<()
     let mut server = TestServer::new()?;
     let fleet = example()?.fleet;
     for vantage in &fleet.vantages {
-        server.process(Input::Report(IncomingReport {
+        server.process(Input::Report(IncomingReport { is_signed: false,
             vantage: vantage.name.to_string(),
             incarnation: 1,
             sequence: 1,

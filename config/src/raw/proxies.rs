@@ -199,7 +199,8 @@ pub(crate) struct UpstreamSpec {
     /// for `http1` and 60 s for `http2`.
     pub(crate) idle_timeout: Option<At<DurationText>>,
     /// Time allowed for connecting, including TLS. Defaults to the shortest per-try timeout, but at least 100 ms and at
-    /// most 500 ms; with TLS, to three times that.
+    /// most 500 ms. With TLS it follows the measured distance to the farthest region, and is three times that default
+    /// until the distance is measured.
     pub(crate) connect_timeout: Option<At<DurationText>>,
     /// Sends requests with the same cookie or header to the same endpoint, as long as the plan's weights allow.
     pub(crate) session_affinity: Option<At<AffinitySpec>>,

@@ -2,6 +2,7 @@
 
 use crate::DrainState;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// `GET /v1/status`: outages, the latest decision, automation state, pending moves and unprotected failure scenarios.
@@ -199,6 +200,9 @@ pub struct Verdicts {
     /// reach, and locations where the edges' requests fail.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<FindingLine>,
+    /// In a large fleet, the number of swept endpoints that `verdicts` leaves out, by health.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub omitted: BTreeMap<String, usize>,
 }
 
 /// An observation that is not a fleet-wide verdict.

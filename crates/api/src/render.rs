@@ -33,6 +33,7 @@ pub fn verdicts(
         api_version: crate::VERSION.to_owned(),
         verdicts: verdicts.iter().map(|v| verdict(fleet, v, reports, now)).collect(),
         findings: found.iter().map(finding).collect(),
+        omitted: BTreeMap::new(),
     }
 }
 

@@ -25,11 +25,11 @@ pub use observe::reports::DiscardReason;
 pub use observe::wants::safe_limit;
 pub use protocol::effect::{
     CanaryPlan, CommandReply, Denial, DenialKind, DetectionLatency, Effect, EventNotification, HeadProposal,
-    LeaderClaim, ServerIdentity,
+    LeaderClaim, ProbeRequest, ServerIdentity,
 };
 pub use protocol::input::{
     CampaignResult, CanaryEdgeState, Candidate, CellInput, ClassLoad, ClusterUpdate, ConnectedEdge, DrainCommand,
-    DrainOwner, DrillCommand, EndpointLoad, EndpointLoads, HeadRead, IncomingReport, Input, LoadEvent, LoadedState,
+    DrainOwner, DrillCommand, EndpointLoad, EndpointLoads, HeadRead, IncomingReport, IncomingSweep, Input, LoadEvent, LoadedState,
     Now, OperatorCommand, QueriedFailure, RampCommand, RegionLoad, ReloadCommand, RestoreCommand, RolloutMode,
     StoreState, Ticket, VolumeHolder, WriteResult,
 };

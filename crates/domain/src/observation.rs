@@ -96,8 +96,14 @@ impl fmt::Display for ProbeFailure {
 }
 
 /// Round-trip time in powers of two of milliseconds: class n means below 2ⁿ ms; 15 is "not measured".
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RttClass(pub u8);
+impl Default for RttClass {
+    /// Not measured. A report may omit its round trips, and those must not read as the fastest.
+    fn default() -> Self {
+        Self(15)
+    }
+}
 impl RttClass {
     /// The midpoint of the class, or `None` if not measured.
     #[must_use]

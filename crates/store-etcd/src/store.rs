@@ -560,6 +560,7 @@ impl Store for Etcd {
         StoreHealth {
             mode,
             file_bytes,
+            written_bytes: 0,
             quota_bytes: usage.quota,
             reserve_bytes: usage.reserve(),
             reserve_wanted: usage.full_reserve(),

@@ -75,7 +75,7 @@ impl Op {
             Self::Put { key, .. } | Self::Delete { key } => key,
         }
     }
-    fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Put { key, value } => key.len() + value.len(),
             Self::Delete { key } => key.len(),
@@ -170,6 +170,8 @@ pub struct StoreHealth {
     pub mode: HealthMode,
     /// Size of the database file in bytes. For a remote store, at the member that answers.
     pub file_bytes: u64,
+    /// The size of the keys, values and new blobs written since the store was opened. Only the embedded store counts it.
+    pub written_bytes: u64,
     /// The size limit. 0 if it is unknown or only the disk limits it.
     pub quota_bytes: u64,
     /// Current size of the reserve. For a remote store, the remaining quota set aside for safety moves.

@@ -139,6 +139,7 @@ impl Store for Memory {
         StoreHealth {
             mode: HealthMode::Good,
             file_bytes: 0,
+            written_bytes: 0,
             quota_bytes: 0,
             reserve_bytes: 0,
             reserve_wanted: 0,

@@ -165,14 +165,18 @@ pub(crate) fn permitted(fleet: &Fleet, class: ClassIx) -> Value {
     }
 }
 
-/// The connect timeout, unless the service sets one: the shortest per-try timeout among its routes, clamped. A longer
-/// one would have no effect, because the attempt ends first. With TLS it is tripled, because the handshake adds up to
-/// two round trips.
-fn connect_ms(service: &Service) -> u64 {
+/// The default connect timeout without TLS: the shortest per-try timeout among the service's routes, clamped. A longer
+/// one would have no effect, because the attempt ends first.
+pub(crate) fn plaintext_connect_ms(service: &Service) -> u64 {
     let timeouts = service.routes.iter().map(|r| r.per_try_timeout.0).filter(|ms| *ms > 0);
+    timeouts.min().unwrap_or(CONNECT_MS_MAX).clamp(CONNECT_MS_MIN, CONNECT_MS_MAX)
+}
+
+/// The connect timeout while no distance is measured. With TLS the default is tripled, because the handshake adds up to
+/// two round trips.
+pub(crate) fn connect_ms(service: &Service) -> u64 {
     let round_trips = if service.uses_upstream_tls() { 3 } else { 1 };
-    let shortest = timeouts.min().unwrap_or(CONNECT_MS_MAX);
-    let default = round_trips * shortest.clamp(CONNECT_MS_MIN, CONNECT_MS_MAX);
+    let default = round_trips * plaintext_connect_ms(service);
     service.upstream.connect_timeout.map_or(default, |time| time.0)
 }
 

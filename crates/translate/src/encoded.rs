@@ -4,10 +4,12 @@
 //! routes when a class's outcome for the group or the group's part in DNS changes; an assignment when its split, its
 //! service's removed endpoints or their addresses change. Groups with identical resources share them.
 
+use crate::connect_timeouts::ConnectTimeouts;
 use crate::endpoints::{self, EndpointsByRegion};
 use crate::frontends::Profile;
 use crate::health::PublicEdge;
 use crate::index::FleetIndex;
+use crate::values::millis;
 use crate::{FleetResources, ResolvedHosts, RouteOutcome, TranslateError, routes, serving, tls};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,6 +45,7 @@ pub struct Encoder {
     cache: Option<ResourceCache>,
     encoded: usize,
     pub(crate) discovered: Discovered,
+    connect_timeouts: ConnectTimeouts,
 }
 
 /// Cached resources for one fleet revision.
@@ -110,6 +113,16 @@ impl Encoder {
         built
     }
 
+    /// Sets the measured connect timeouts for every later call. Returns true if they changed.
+    pub(crate) fn set_connect_timeouts(&mut self, timeouts: &ConnectTimeouts) -> bool {
+        let changed = self.connect_timeouts != *timeouts;
+        if changed {
+            self.connect_timeouts.clone_from(timeouts);
+            self.cache = None;
+        }
+        changed
+    }
+
     /// Number of resources that the last call encoded. The others were cached or shared between groups.
     #[must_use]
     pub fn encoded(&self) -> usize {
@@ -118,6 +131,7 @@ impl Encoder {
 
     fn new_cache(&mut self, fleet: &Fleet) -> Result<ResourceCache, EncodeError> {
         let index = FleetIndex::of(fleet);
+        let connect_ms = self.connect_timeouts.by_class(fleet, &index);
         let mut profiles = Vec::new();
         for profile in Profile::all(fleet) {
             let FleetResources { listeners, clusters, application, secrets } =
@@ -135,8 +149,14 @@ impl Encoder {
             self.encoded += clusters.len() + common.len();
 
             let mut encoded_clusters = BTreeMap::new();
-            for (class, cluster) in &clusters {
-                encoded_clusters.insert(*class, encode(&cluster.name, cluster)?);
+            for (class, mut cluster) in clusters {
+                // The clusters of gRPC clients have no connect timeout.
+                if let Some(ms) = connect_ms[class.at()]
+                    && cluster.connect_timeout.is_some()
+                {
+                    cluster.connect_timeout = millis(ms);
+                }
+                encoded_clusters.insert(class, encode(&cluster.name, &cluster)?);
             }
             profiles.push(ProfileCache {
                 clusters: encoded_clusters,

@@ -5,13 +5,15 @@
 //! content hash can serve as the version.
 //!
 //! Envoy warms a changed cluster again and drains a changed listener, which a new plan must not cause. So clusters and
-//! listeners depend only on the fleet; routes on the fleet, the [`tidegate_domain::Serving`] variant and
-//! [`Plan::dns`]; and assignments on weights, spill rings, shed share and removed endpoints.
+//! listeners depend only on the fleet, and clusters on [`ConnectTimeouts`]; routes on the fleet, the
+//! [`tidegate_domain::Serving`] variant and [`Plan::dns`]; and assignments on weights, spill rings, shed share and
+//! removed endpoints.
 
 mod actions;
 pub mod addresses;
 pub mod bootstrap;
 mod clusters;
+mod connect_timeouts;
 pub mod databases;
 mod encoded;
 mod endpoints;
@@ -42,6 +44,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tidegate_domain::{ClassIx, Discovered, Fleet, GroupIx, Plan, Serving};
 
+pub use connect_timeouts::ConnectTimeouts;
 pub use encoded::{EncodeError, EncodedGroup, Encoder};
 pub use routes::Refusal;
 pub use snapshot::{CanaryPlan, PlanPublishError, Publisher};

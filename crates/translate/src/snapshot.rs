@@ -3,6 +3,7 @@
 //! blocking them.
 
 use crate::addresses::without_misplaced;
+use crate::connect_timeouts::ConnectTimeouts;
 use crate::databases::{self, DatabaseRoute};
 use crate::{EncodeError, EncodedGroup, Encoder, ResolvedHosts};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,6 +60,13 @@ impl Publisher {
         let changed = self.routes != routes;
         self.routes = routes;
         changed
+    }
+
+    /// Sets the measured connect timeouts for every later plan. Returns true if they changed and the caller should
+    /// publish again.
+    pub fn set_connect_timeouts(&mut self, timeouts: &ConnectTimeouts) -> bool {
+        self.canary.set_connect_timeouts(timeouts);
+        self.all.set_connect_timeouts(timeouts)
     }
 
     /// The addresses of discovered pools.

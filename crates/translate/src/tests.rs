@@ -5,6 +5,7 @@
     reason = "tests measure encoding time and read whether real dependencies are required"
 )]
 
+mod connect_timeouts;
 mod databases;
 mod discovered;
 mod draining;

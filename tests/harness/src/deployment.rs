@@ -235,8 +235,6 @@ impl TestDeployment {
             let certificates = Certificates::generate(testbed.paths.file("tls"), &[&topology.host, grpc::DOMAIN])?;
             for service in &mut fleet.services {
                 certificates.secure(service);
-                // The default allows for handshakes over long distances. A comparison needs the same on both sides.
-                service.upstream.connect_timeout = options.baseline.then_some(envoy::BASELINE_CONNECT_TIMEOUT);
             }
             topology.tls = Some(certificates);
         }

@@ -721,7 +721,7 @@ fn members(scenario: &Scenario, fleet: &Fleet) -> Result<Option<Vec<RegionIx>>> 
 }
 
 fn to_controller_report(report: ReceivedReport) -> IncomingReport {
-    let ReceivedReport { vantage, incarnation, sequence, revision_short, own, states, rtt, causes } = report;
+    let ReceivedReport { vantage, incarnation, sequence, revision_short, own, states, rtt, causes, is_signed } = report;
     let (vantage, revision) = (vantage.to_string(), revision_short);
-    IncomingReport { vantage, incarnation, sequence, revision, local_health: own, targets: states, rtt, causes }
+    IncomingReport { is_signed, vantage, incarnation, sequence, revision, local_health: own, targets: states, rtt, causes }
 }

@@ -111,6 +111,17 @@ fn helm_values_follow_the_fleet_and_secrets_stay_private_and_unchanged() {
 }
 
 #[test]
+fn only_a_new_installation_requires_signed_reports() {
+    let home = Home::new();
+    assert_exit(&home.helm(""), 0, "");
+    assert_eq!(home.values("second/tidegate-server")["requireSignedReports"], true);
+    // The directory of an installation from an earlier version has no such file.
+    fs::remove_file(home.path(&format!("{SECRETS}/require-signed-reports"))).expect("the file");
+    assert_exit(&home.helm(""), 0, "");
+    assert!(home.values("second/tidegate-server").get("requireSignedReports").is_none());
+}
+
+#[test]
 fn issuer_gets_certificates_and_no_private_key_is_written() {
     let home = Home::new();
     assert_exit(&home.helm("--issuer corp"), 2, "pass --tls-ca");

@@ -3,6 +3,7 @@
 use super::auth::Caller;
 use super::{JsonResult, Shared, render};
 use crate::app::App;
+use crate::runtime::clock;
 use crate::{outages, start};
 use axum::Json;
 use tidegate_api as api;
@@ -45,6 +46,9 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     checks.checks.extend(app.control_plane.checks(&model));
     checks.checks.extend(app.retention.warning());
     checks.checks.extend(app.listener_certificate_check());
+    if app.identity.is_some() {
+        checks.checks.extend(app.signed_reports(&model).checks(clock::wall()));
+    }
     checks.checks.extend(app.databases.checks(&model));
     checks.checks.extend(app.volumes.checks(&model));
     Ok(Json(checks))

@@ -24,7 +24,7 @@ use utoipa::IntoParams;
 
 /// A page ends after this many decisions, because each takes a request to the store, which may be far away.
 const DECISIONS_MAX: usize = 32;
-/// A page also ends once its blobs are this large.
+/// A page also ends once its blobs are this large, without those of its first decision, which include the fleet.
 const BLOB_BYTES_MAX: usize = 2 << 20;
 
 type Blobs = BTreeMap<BlobHash, Vec<u8>>;
@@ -62,10 +62,14 @@ fn page(retention: &Retention, store: &dyn Store, after: u64) -> Result<JournalP
     let mut entries = Vec::new();
     let mut blobs = Blobs::new();
     let mut decisions = 0;
+    let mut first_decision_bytes = 0;
     let mut source: Option<Box<BlobLookup<'_>>> = None;
     for entry in &verified.entries {
         let blob_bytes: usize = blobs.values().map(Vec::len).sum();
-        if decisions == DECISIONS_MAX || blob_bytes >= BLOB_BYTES_MAX {
+        if decisions == 1 {
+            first_decision_bytes = blob_bytes;
+        }
+        if decisions == DECISIONS_MAX || blob_bytes - first_decision_bytes >= BLOB_BYTES_MAX {
             next = Some(entry.sequence.saturating_sub(1));
             break;
         }

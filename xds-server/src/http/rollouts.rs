@@ -208,7 +208,11 @@ pub(super) async fn apply_prepared(
     let is_restored = is_rollback && was_applied(app, model, &command).await?;
     notes.extend(write.check(admit(model, &command, is_restored).await).await?);
     let discovered = Arc::clone(&app.discovery.samples().borrow());
-    let mut changed = changed_targets(&model.whole_fleet, &command.candidate.fleet, &discovered);
+    let active = Arc::clone(&model.whole_fleet);
+    let candidate = Arc::clone(&command.candidate.fleet);
+    write.check(app.outdated_probers.admit(&active, &candidate, &app.peers.handshakes)).await?;
+    let compared = tokio::task::spawn_blocking(move || changed_targets(&active, &candidate, &discovered));
+    let mut changed = write.check(compared.await.map_err(|e| Box::new(task_failed(&e)))).await?;
     // A follower only redirects the command.
     if skip_probes || !model.is_leader {
         changed.clear();

@@ -18,7 +18,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("identity", &["process"]),
     ("config", &["domain", "process"]),
     ("feeds", &["domain", "process"]),
-    ("detector", &["domain", "process", "proto"]),
+    ("detector", &["domain", "identity", "process", "proto"]),
     ("dns", &["domain", "proto"]),
     ("kubernetes", &["domain", "proto", "volumes"]),
     ("store", &["domain", "proto"]),

@@ -105,7 +105,7 @@ impl Reports {
     }
 
     fn mapped(&self, mapping: &TargetMapping, old: &Fleet, new: &Fleet) -> Vec<Option<VantageReport>> {
-        let absent_rtt = if new.probing.has_sweep() { NOT_MEASURED } else { RttClass::default() };
+        let absent_rtt = NOT_MEASURED;
         let mut newest = vec![None; new.vantages.len()];
         for (report, vantage) in self.newest.iter().zip(&old.vantages) {
             let Some(at) = new.vantage(&vantage.name) else { continue };
@@ -136,7 +136,7 @@ impl Reports {
             // report.
             let is_replacement =
                 report.incarnation != stored.incarnation && arrived.since(stored.arrived) >= REPLACED_AFTER;
-            if !is_newer && !is_replacement {
+            if !report.is_signed && !is_newer && !is_replacement {
                 return Err(DiscardReason::Old);
             }
         }

@@ -30,6 +30,9 @@ pub struct Ticket(pub u64);
 /// A vantage report as delivered by gossip: identified by name, for any fleet revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IncomingReport {
+    /// Gossip has verified that this is the newest report that the vantage signed. It replaces the stored one, whose
+    /// incarnation and sequence may have been forged.
+    pub is_signed: bool,
     pub vantage: String,
     /// Identifies the prober's process start.
     pub incarnation: u64,

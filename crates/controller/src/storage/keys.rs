@@ -23,6 +23,8 @@ pub const CONFIG: &str = "tidegate/v1/config/";
 /// Last resolved addresses of endpoint host names, as documents of name and address lines. Large sets continue under
 /// `/01` and so on. Written outside the journal, because no decision depends on it.
 pub const RESOLVED: &str = "tidegate/v1/resolved";
+/// The measured connect timeouts with TLS, as JSON. Written outside the journal, because no decision depends on them.
+pub const CONNECT_TIMEOUTS: &str = "tidegate/v1/connect-timeouts";
 /// Followed by `CLUSTER/NAMESPACE/DEPLOYMENT`: a pool's last known state, for a server that starts while the agent is
 /// down.
 pub const POOLS: &str = "tidegate/v1/pool/";

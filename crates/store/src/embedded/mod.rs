@@ -76,6 +76,7 @@ impl Embedded {
         let health = Arc::new(Mutex::new(StoreHealth {
             mode: HealthMode::Down,
             file_bytes: 0,
+            written_bytes: 0,
             quota_bytes: 0,
             reserve_bytes: 0,
             reserve_wanted: options.reserve_bytes,

@@ -43,6 +43,7 @@ pub(crate) struct DatabaseOwner {
     health: Arc<Mutex<StoreHealth>>,
     /// Number of times the file was reopened.
     opened: Arc<AtomicU64>,
+    written_bytes: u64,
     latest_revision: u64,
     /// The revision last passed to [`Medium::record_revision`].
     recorded_revision: u64,
@@ -86,6 +87,7 @@ impl DatabaseOwner {
             last_error: None,
             health,
             opened: Arc::default(),
+            written_bytes: 0,
             latest_revision: 0,
             recorded_revision: 0,
             record_at: disk_retry_at,
@@ -383,7 +385,11 @@ impl DatabaseOwner {
 
     pub(crate) fn txn(&mut self, txn: &Txn) -> Result<TxnOutcome, StoreError> {
         let limits = self.limits();
-        self.write(txn.urgency, |w| tables::apply(w, txn, limits))
+        let outcome = self.write(txn.urgency, |w| tables::apply(w, txn, limits))?;
+        if outcome.succeeded {
+            self.written_bytes += txn.ops.iter().map(|op| op.bytes() as u64).sum::<u64>();
+        }
+        Ok(outcome)
     }
     pub(crate) fn revision(&mut self) -> Result<u64, StoreError> {
         Ok(self.read(|txn| tables::meta(txn, "revision"))?.unwrap_or(0))
@@ -405,7 +411,9 @@ impl DatabaseOwner {
         if self.read(|txn| tables::get_blob(txn, hash))?.is_some() {
             return Ok(());
         }
-        self.write(urgency, |w| Ok((tables::put_blob(w, hash, bytes)?, None)))
+        self.write(urgency, |w| Ok((tables::put_blob(w, hash, bytes)?, None)))?;
+        self.written_bytes += bytes.len() as u64;
+        Ok(())
     }
     pub(crate) fn get_blob(&mut self, hash: BlobHash) -> Result<Option<Vec<u8>>, StoreError> {
         let bytes = self.read(|txn| tables::get_blob(txn, hash))?;
@@ -442,6 +450,7 @@ impl DatabaseOwner {
         let health = StoreHealth {
             mode: self.mode,
             file_bytes: self.medium.size().unwrap_or(0),
+            written_bytes: self.written_bytes,
             quota_bytes: 0,
             reserve_bytes: self.medium.reserve_len(),
             reserve_wanted: self.options.reserve_bytes,

@@ -129,6 +129,7 @@ pub(crate) fn fleet() -> Fleet {
         control_plane: None,
         cells: Vec::new(),
         local_cell: None,
+        probing: Default::default(),
     }
 }
 

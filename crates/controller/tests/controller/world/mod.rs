@@ -197,6 +197,7 @@ impl World {
             }
             Effect::Canary(canary) => self.canaries.push(canary),
             Effect::Targets(_) => self.targets += 1,
+            Effect::Suspects(_) => panic!("this fleet has no sweep"),
             Effect::Notify(notification) => self.notifications.push((self.clock, notification)),
             Effect::Reply { ticket, answer } => {
                 assert!(self.answers.insert(ticket.0, answer).is_none(), "each command gets one reply");
@@ -435,7 +436,7 @@ pub fn append_edges(fleet: &Fleet, states: &mut Vec<TargetState>, is_dead: impl 
 
 /// A report from a healthy prober.
 pub fn vantage_report(fleet: &Fleet, vantage: usize, sequence: u64, targets: Vec<TargetState>) -> IncomingReport {
-    IncomingReport {
+    IncomingReport { is_signed: false,
         vantage: fleet.vantages[vantage].name.to_string(),
         incarnation: 1,
         sequence,

@@ -2,6 +2,7 @@
 
 mod corpus;
 mod edge;
+mod fleet;
 #[path = "../../../../../fuzz/replay.rs"]
 mod replay;
 mod values;

@@ -224,6 +224,7 @@ impl Draw {
             control_plane: None,
             cells: Vec::new(),
             local_cell: None,
+            probing: Default::default(),
         }
     }
     pub(crate) fn cell_input(&mut self) -> CycleInput {
