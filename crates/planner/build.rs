@@ -1,5 +1,5 @@
-//! Hashes the sources of the planner and the domain types, so that a replay can distinguish a different planner version
-//! from a tampered record. The hash (128-bit FNV-1a) is not cryptographic.
+//! Hashes the sources of the planner, detection and the domain types, so that a replay can distinguish a different planner
+//! version from a tampered record. The hash (128-bit FNV-1a) is not cryptographic.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -23,7 +23,7 @@ fn main() -> io::Result<()> {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     let mut hash = BASIS;
     let mut take = |bytes: &[u8]| hash = bytes.iter().fold(hash, |h, b| (h ^ u128::from(*b)).wrapping_mul(PRIME));
-    for dir in ["src", "../domain/src"] {
+    for dir in ["src", "../health/src", "../domain/src"] {
         println!("cargo:rerun-if-changed={dir}");
         let dir = root.join(dir);
         let mut files = Vec::new();

@@ -10,7 +10,7 @@
 //!
 //! | Module | Step |
 //! |---|---|
-//! | [`health`] | Turns probers' votes and edges' statistics into verdicts |
+//! | [`health`] | A crate of its own. Turns probers' votes and edges' statistics into verdicts |
 //! | [`why`] | Words reasons, alarms and findings as messages |
 //! | `context` | Builds the tables that the later steps read: permissions, the status of each location, pods and pauses |
 //! | `draft` | Holds the plan under construction, and does the arithmetic of shares and headroom |
@@ -37,7 +37,6 @@
 
 pub mod canary;
 pub mod cost;
-pub mod health;
 pub mod lint;
 pub mod why;
 
@@ -58,10 +57,10 @@ pub use authorize::{Authorized, PlanRejectedError, authorize};
 pub use context::supply::{forbids_region, is_forbidden};
 pub use cycle::cycle;
 pub use edges::outlook::{demand_after_loss, planned_demand};
-pub use health::unconfirmed_failures;
 pub use preview::contingency::{Contingency, contingencies, gaps, simulate_cycle, single_losses, what_if};
 pub use preview::drain::{DnsStep, DrainError, DrainPreview, DrainStep, drain_check};
 pub use remap::{remap_cost_state, remap_state};
+pub use tidegate_health as health;
 
 /// The planner's version. Every decision records it, and must be replayed by the same version.
 pub const VERSION: &str = concat!("kernel-", env!("CARGO_PKG_VERSION"), "+", env!("TIDEGATE_KERNEL_SOURCE"));

@@ -14,7 +14,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("xtask", &[]),
     ("wait", &[]),
     ("api", &["domain"]),
-    ("planner", &["domain"]),
+    ("health", &["domain"]),
+    ("planner", &["domain", "health"]),
     ("identity", &["process"]),
     ("config", &["domain", "process"]),
     ("feeds", &["domain", "process"]),
@@ -86,6 +87,7 @@ const ENCODINGS: &str = "serde serde_json serde-saphyr schemars utoipa prost rin
 /// Libraries that a pure crate must not depend on.
 const PURE_CRATES: &[(&str, &[&str])] = &[
     ("domain", &[IO, ENCODINGS]),
+    ("health", &[IO, ENCODINGS]),
     ("planner", &[IO, ENCODINGS]),
     ("translate", &[IO]),
     ("dns", &[IO]),

@@ -1,8 +1,8 @@
 //! Checks whether a problem follows the traffic. Before each step away from a gray region, the error rate that edges
-//! see at the receivers is compared with that at the origin. The receivers are recorded, so that `health::followed` can
+//! see at the receivers is compared with that at the origin. The receivers are recorded, so that detection can
 //! tell later whether the problem moved with the traffic.
 //!
-//! Passive health check failures themselves are detected in `health::traffic`, which records no new one when every
+//! Passive health check failures themselves are detected in `tidegate-health`, which records no new one when every
 //! measured region has errors.
 
 use crate::context::{LocationStatus, PlanningContext};

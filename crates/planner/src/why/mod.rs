@@ -11,7 +11,7 @@ pub(crate) use edges::{has_lost_ipv4, moved_names};
 pub use next::would_change;
 pub use pods::pool_message;
 
-use crate::health::{hold_down, slowdown};
+use crate::health::{hold_down, slowdown_findings};
 use std::collections::BTreeSet;
 use tidegate_domain::{
     Alarm, ApiCause, ApiImpairment, Bps, CutOffCause, CutOffProber, EndpointIx, Finding, Fleet, FollowedFailure,
@@ -199,7 +199,7 @@ pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
     found.extend(state.outliers.iter().filter_map(|outlier| outlier_finding(outlier, fleet)));
     found.extend(hold_down::findings(state, fleet));
     found.extend(state.followed_failures.iter().filter_map(|followed| followed_finding(followed, fleet)));
-    found.extend(slowdown::findings(state, fleet));
+    found.extend(slowdown_findings(state, fleet));
     found
 }
 

@@ -1,0 +1,100 @@
+//! The inputs that every stage reads, and the time at which the evaluation must be repeated.
+
+use std::cell::{Cell, OnceCell};
+use tidegate_domain::{
+    EndpointHealth, EndpointIx, Fleet, Mono, Observations, PlannerState, PolicyMask, RegionIx, ServiceIx, Subject,
+};
+
+/// The inputs of one evaluation.
+#[derive(Debug)]
+pub(crate) struct Inputs<'a> {
+    pub(crate) fleet: &'a Fleet,
+    pub(crate) mask: &'a PolicyMask,
+    pub(crate) view: &'a Observations,
+    /// The state after the last evaluation.
+    pub(crate) before: &'a PlannerState,
+    pub(crate) now: Mono,
+    /// By endpoint: it is outside the fleet's sample.
+    pub(crate) swept: Vec<bool>,
+    /// The endpoints that are probed at the full rate. Only they are evidence about a region, a provider or a prober,
+    /// because a result of the sweep may be minutes old.
+    pub(crate) sampled: Vec<usize>,
+    /// Built on first use, which only a failure causes.
+    by_service: OnceCell<Vec<Vec<usize>>>,
+    wake: Cell<Option<Mono>>,
+}
+
+impl<'a> Inputs<'a> {
+    pub(crate) fn new(
+        fleet: &'a Fleet,
+        mask: &'a PolicyMask,
+        view: &'a Observations,
+        before: &'a PlannerState,
+        now: Mono,
+    ) -> Self {
+        let has_sweep = fleet.probing.has_sweep();
+        let sampled: Vec<usize> = if has_sweep {
+            fleet.probing.sample.iter().map(|endpoint| endpoint.at()).collect()
+        } else {
+            (0..fleet.endpoints.len()).collect()
+        };
+        let mut swept = vec![has_sweep; fleet.endpoints.len()];
+        for endpoint in &fleet.probing.sample {
+            swept[endpoint.at()] = false;
+        }
+        Self { fleet, mask, view, before, now, swept, sampled, by_service: OnceCell::new(), wake: Cell::new(None) }
+    }
+
+    /// The endpoint's last verdict.
+    #[inline]
+    pub(crate) fn was(&self, endpoint: usize) -> EndpointHealth {
+        self.before.endpoints.get(endpoint).copied().unwrap_or_default()
+    }
+
+    /// The indexes of a service's endpoints, ascending.
+    pub(crate) fn endpoints_of(&self, service: ServiceIx) -> &[usize] {
+        let by_service = self.by_service.get_or_init(|| {
+            let mut all = vec![Vec::new(); self.fleet.services.len()];
+            for (index, endpoint) in self.fleet.endpoints.iter().enumerate() {
+                all[endpoint.service.at()].push(index);
+            }
+            all
+        });
+        by_service.get(service.at()).map_or(&[], Vec::as_slice)
+    }
+
+    /// The indexes of a service's endpoints in one region.
+    pub(crate) fn endpoints_at(&self, service: ServiceIx, region: RegionIx) -> impl Iterator<Item = usize> + Clone {
+        let endpoints = &self.fleet.endpoints;
+        self.endpoints_of(service).iter().copied().filter(move |index| endpoints[*index].region == region)
+    }
+
+    /// Notes that the same observations could give another result at `time`. A time that has passed is ignored.
+    pub(crate) fn wake_at(&self, time: Mono) {
+        if time > self.now && self.wake.get().is_none_or(|earliest| time < earliest) {
+            self.wake.set(Some(time));
+        }
+    }
+
+    /// Like [`Self::wake_at`], for a period that includes its last moment.
+    pub(crate) fn wake_after(&self, last_moment: Mono) {
+        self.wake_at(Mono(last_moment.0.saturating_add(1)));
+    }
+
+    pub(crate) fn earliest_wake(&self) -> Option<Mono> {
+        self.wake.get()
+    }
+}
+
+/// Whether the endpoint is, or is located in, one of these subjects.
+#[must_use]
+pub fn is_within(fleet: &Fleet, endpoint: EndpointIx, subjects: &[Subject]) -> bool {
+    let region = fleet.endpoints[endpoint.at()].region;
+    subjects.contains(&Subject::Endpoint(endpoint)) || is_region_within(fleet, region, subjects)
+}
+
+/// Whether the region, or its provider, is one of these subjects.
+#[must_use]
+pub fn is_region_within(fleet: &Fleet, region: RegionIx, subjects: &[Subject]) -> bool {
+    subjects.contains(&Subject::Region(region)) || subjects.contains(&Subject::Provider(fleet.provider_of(region)))
+}

@@ -1,0 +1,110 @@
+//! Outlier detection: ejects individual endpoints that perform worse than their siblings on real requests, while their
+//! region keeps serving.
+//!
+//! The failure thresholds, ejection time and retries are defined in `stats` and `passive`. An outlier's errors count towards no
+//! region or provider verdict, and are excluded from the region's passive health statistics.
+//!
+//! An endpoint is an outlier if its failure rate exceeds its siblings' by five standard deviations, or if most edges
+//! find it slow and it takes twice as long as its siblings. While the service is already Degraded in the region, the
+//! region is evaluated as a whole.
+
+use super::passive::{aged, wake_to_age};
+use super::stats::{EdgeProblem, EdgeStats, EndpointStats, RegionStats};
+use crate::inputs::Inputs;
+use crate::votes::panel::EndpointVotes;
+use std::collections::BTreeMap;
+use tidegate_domain::{EndpointIx, Health, Outlier, PassiveFailure, RegionIx, ServiceIx, TrafficStats};
+
+/// The endpoints of one service in one region.
+#[derive(Debug, Clone, Copy, Default)]
+struct Siblings {
+    all: u32,
+    /// Endpoints reported as bad by edges or as failing by probers.
+    unhealthy: u32,
+}
+
+impl Siblings {
+    /// Whether, for one unhealthy endpoint, most of the others are healthy.
+    fn mostly_healthy(self) -> bool {
+        (self.all - self.unhealthy) * 2 > self.all.saturating_sub(1)
+    }
+}
+
+/// Returns the current outliers.
+///
+/// INVARIANT: an endpoint is newly ejected only if at least two edges and most of those that used it report it, the
+/// difference is far beyond chance, and most siblings are healthy (test `ejection_requires_all_outlier_conditions`).
+pub(crate) fn evaluate(
+    inputs: &Inputs<'_>,
+    regions: &RegionStats,
+    endpoint_stats: &EndpointStats,
+    counts: &[EndpointVotes],
+    failures: &[PassiveFailure],
+) -> Vec<Outlier> {
+    let Inputs { fleet, before, now, .. } = *inputs;
+    if endpoint_stats.is_empty() && before.outliers.is_empty() {
+        return Vec::new();
+    }
+    // If probers also see it failing, they will see it recover too, so it need not wait out an ejection.
+    let is_dead = |e: EndpointIx| counts.get(e.at()).is_none_or(|c| c.outside_region.is_strong());
+    let previous = before.outliers.iter().filter(|o| !is_dead(o.endpoint));
+    // Expire old ejections first, so that they do not block new ones and a repeated evaluation gives the same result.
+    let mut found: BTreeMap<EndpointIx, PassiveFailure> =
+        previous.filter_map(|o| Some((o.endpoint, aged(o.failure, now)?))).collect();
+    let siblings = siblings(inputs, endpoint_stats, &found, counts);
+    for (endpoint, sum) in endpoint_stats.iter().filter(|(e, _)| !is_dead(**e)) {
+        let Some(config) = fleet.endpoints.get(endpoint.at()) else { continue };
+        let Some(report) = sum.problem() else { continue };
+        let site = (config.service, config.region);
+        let siblings_healthy = siblings.get(&site).is_some_and(|s| s.mostly_healthy());
+        // Where all endpoints have errors, chance makes one look worse now and then.
+        let is_shared = failures.iter().any(|f| (f.service, f.region) == site && f.health != Health::Healthy);
+        let stands_out = || regions.get(&site).is_some_and(|rest| is_worse(&report, sum, rest));
+        if is_shared || !siblings_healthy || !stands_out() {
+            continue;
+        }
+        if let Some(failure) = report.merge(found.get(endpoint), config.service, config.region, sum, now) {
+            found.insert(*endpoint, failure);
+        }
+    }
+    // If every endpoint is unhealthy, one that serves some requests is better than none.
+    for ejection in found.values_mut().filter(|ejection| ejection.health == Health::Degraded) {
+        if siblings.get(&(ejection.service, ejection.region)).is_none_or(|s| s.unhealthy >= s.all) {
+            ejection.health = Health::Healthy;
+        }
+    }
+    let mut outliers = Vec::new();
+    for (endpoint, failure) in found {
+        wake_to_age(inputs, &failure);
+        outliers.push(Outlier { endpoint, failure });
+    }
+    outliers
+}
+
+/// Whether the siblings are healthy and chance does not explain the difference from this endpoint.
+fn is_worse(report: &EdgeProblem, sum: &EdgeStats, rest: &EdgeStats) -> bool {
+    let slow = report.slowness.is_some();
+    let significant = || TrafficStats::is_high_outlier((sum.issued, sum.errors), (rest.issued, rest.errors));
+    rest.is_healthy(slow) && (slow || significant())
+}
+
+/// Sibling counts for each service and region with a current or previous outlier.
+fn siblings(
+    inputs: &Inputs<'_>,
+    endpoint_stats: &EndpointStats,
+    found: &BTreeMap<EndpointIx, PassiveFailure>,
+    counts: &[EndpointVotes],
+) -> BTreeMap<(ServiceIx, RegionIx), Siblings> {
+    let named = endpoint_stats.keys().chain(found.keys()).filter_map(|e| inputs.fleet.endpoints.get(e.at()));
+    let mut all: BTreeMap<(ServiceIx, RegionIx), Siblings> =
+        named.map(|e| ((e.service, e.region), Siblings::default())).collect();
+    for (&(service, region), site) in &mut all {
+        for endpoint in inputs.endpoints_at(service, region).map(EndpointIx::from) {
+            let ejected = found.get(&endpoint).is_some_and(|b| b.health != Health::Healthy);
+            let down = counts[endpoint.at()].outside_region.is_down();
+            site.all += 1;
+            site.unhealthy += u32::from(ejected || down || endpoint_stats.contains_key(&endpoint));
+        }
+    }
+    all
+}

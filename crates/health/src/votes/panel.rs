@@ -1,0 +1,206 @@
+//! The voters on one region, and their votes on each of its endpoints.
+
+use super::tally::{Quorum, VoteOutcome, VoteTally};
+use super::views::RegionView;
+use crate::inputs::Inputs;
+use crate::voters::assignment::assigned;
+use crate::voters::eligibility::Voter;
+use std::collections::BTreeMap;
+use tidegate_domain::{EndpointIx, RegionIx, TargetState, Vote, VoteKind};
+
+/// The vantages that probe one region: first those outside its provider, then those in the provider's other regions,
+/// then those inside it.
+#[derive(Debug, Clone)]
+pub(crate) struct RegionVoters<'a> {
+    pub(crate) members: Vec<Voter<'a>>,
+    /// Number of `members` outside the provider. These are the voters on the provider.
+    pub(crate) foreign: usize,
+    /// Number of `members` outside the region.
+    pub(crate) outside: usize,
+    /// Positions in `members` of the eligible voters outside the region or, if there are none, inside it.
+    eligible: Vec<usize>,
+    /// The counts if all eligible voters see a target healthy, which is the common case.
+    all_healthy: EndpointVotes,
+    /// The counts if they all see it failing.
+    all_failing: EndpointVotes,
+    /// The counts for each other combination of states that was met. A large fleet has few different ones.
+    known: BTreeMap<Vec<u8>, EndpointVotes>,
+    /// The members' states for the endpoint that is being counted.
+    states: Vec<u8>,
+    /// Positions in `members`, sorted by vantage.
+    by_vantage: Vec<usize>,
+}
+impl<'a> RegionVoters<'a> {
+    pub(crate) fn of(inputs: &'a Inputs<'_>, region: RegionIx, all: &[Voter<'a>], rule: &Quorum) -> Self {
+        let fleet = inputs.fleet;
+        let own = fleet.provider_of(region);
+        let mut members: Vec<Voter<'a>> = assigned(fleet, region).iter().map(|v| all[v.at()]).collect();
+        for member in &mut members {
+            extend_sample(inputs, region, member);
+        }
+        // Sorted by provider, so that counting different providers needs no set.
+        members.sort_by_key(|m| (m.provider == own, m.region == region, m.provider, m.vantage));
+        let foreign = members.iter().filter(|m| m.provider != own).count();
+        let outside = members.iter().filter(|m| m.region != region).count();
+        let last = if members[..outside].iter().any(|m| m.targets.is_some()) { outside } else { members.len() };
+        let eligible = (0..last).filter(|m| members[*m].targets.is_some()).collect();
+        let all_healthy = EndpointVotes::of(&members, foreign, outside, rule, |_| TargetState::Ok);
+        let all_failing = EndpointVotes::of(&members, foreign, outside, rule, |_| TargetState::Failing);
+        let mut by_vantage: Vec<usize> = (0..members.len()).collect();
+        by_vantage.sort_by_key(|m| members[*m].vantage);
+        Self {
+            members,
+            foreign,
+            outside,
+            eligible,
+            all_healthy,
+            all_failing,
+            known: BTreeMap::new(),
+            states: Vec::new(),
+            by_vantage,
+        }
+    }
+    /// Whether enough voters are eligible now to declare the region down if its whole provider fails.
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.all_failing.outside_provider.is_down()
+    }
+    /// Counts the votes on `endpoint`.
+    #[inline]
+    pub(crate) fn count(&mut self, endpoint: EndpointIx, is_swept: bool, rule: &Quorum) -> EndpointVotes {
+        let all_see = |state| self.eligible.iter().all(|member| self.members[*member].sees(endpoint) == state);
+        if all_see(TargetState::Ok) {
+            return self.all_healthy;
+        }
+        if !self.all_failing.uses_inside && self.has_quorum() && all_see(TargetState::Failing) {
+            return EndpointVotes { all_healthy: false, ..self.all_failing };
+        }
+        let votes = self.count_mixed(endpoint, rule);
+        // Probers reach a swept endpoint at different times, so a missing result is no cause for suspicion.
+        let is_unsuspected = |state: &u8| *state == TargetState::Ok as u8 || *state == TargetState::Unseen as u8;
+        EndpointVotes { all_healthy: is_swept && self.states.iter().all(is_unsuspected), ..votes }
+    }
+    fn count_mixed(&mut self, endpoint: EndpointIx, rule: &Quorum) -> EndpointVotes {
+        self.states.clear();
+        self.states.extend(self.members.iter().map(|member| member.sees(endpoint) as u8));
+        if let Some(votes) = self.known.get(&self.states) {
+            return *votes;
+        }
+        let votes = EndpointVotes::of(&self.members, self.foreign, self.outside, rule, |voter| voter.sees(endpoint));
+        self.known.insert(self.states.clone(), votes);
+        votes
+    }
+    /// The members that count: those outside the region and, if `uses_inside`, the rest.
+    pub(crate) fn counted(&self, uses_inside: bool) -> &[Voter<'a>] {
+        if uses_inside { &self.members } else { &self.members[..self.outside] }
+    }
+    /// The votes on `endpoint`, by vantage.
+    pub(crate) fn votes(&self, endpoint: EndpointIx, uses_inside: bool) -> Vec<Vote> {
+        let to_vote = |m: &usize| {
+            let member = &self.members[*m];
+            member.vote(match member.sees(endpoint) {
+                TargetState::Unseen => VoteKind::Unseen,
+                TargetState::Ok => VoteKind::Up,
+                TargetState::Slow => VoteKind::Slow,
+                TargetState::UserPath => VoteKind::UserPath,
+                TargetState::Failing => VoteKind::Down,
+            })
+        };
+        self.by_vantage.iter().filter(|m| **m < self.counted(uses_inside).len()).map(to_vote).collect()
+    }
+}
+
+/// The votes on one endpoint, and their outcome.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct EndpointVotes {
+    /// Every eligible voter sees it healthy or, if it is swept, has yet to probe it.
+    pub(crate) all_healthy: bool,
+    /// It represents an idle pool, and counts in no verdict.
+    pub(crate) idle: bool,
+    /// Its probes fail because its pool has no address, and so it counts in no verdict on its region or provider.
+    pub(crate) withdrawn: bool,
+    /// Its probes time out as part of a slowdown that all regions share.
+    stalled: bool,
+    /// The outcome rests on vantages inside the region too.
+    pub(crate) uses_inside: bool,
+    /// The votes behind `outside_region`.
+    pub(crate) tally: VoteTally,
+    pub(crate) outside_region: VoteOutcome,
+    pub(crate) outside_provider: VoteOutcome,
+}
+impl EndpointVotes {
+    /// Leaves the endpoint without a verdict, unless enough voters still get a response.
+    pub(crate) fn excuse_timeouts(&mut self) {
+        self.stalled = true;
+        for outcome in [&mut self.outside_region, &mut self.outside_provider] {
+            if !matches!(outcome, VoteOutcome::Healthy | VoteOutcome::Slow) {
+                *outcome = VoteOutcome::NoQuorum;
+            }
+        }
+    }
+    /// What `voter` sees of `endpoint`, which these votes are on. An excused timeout counts as no result.
+    pub(crate) fn seen_by(&self, voter: &Voter<'_>, endpoint: EndpointIx) -> TargetState {
+        match voter.sees(endpoint) {
+            TargetState::Failing if self.stalled => TargetState::Unseen,
+            state => state,
+        }
+    }
+    /// `foreign` and `outside` divide the `members` as in [`RegionVoters`].
+    fn of<'a>(
+        members: &[Voter<'a>],
+        foreign: usize,
+        outside: usize,
+        rule: &Quorum,
+        sees: impl Fn(&Voter<'a>) -> TargetState,
+    ) -> Self {
+        let mut tally = VoteTally::default();
+        tally.add(&members[..foreign], &sees);
+        let outside_provider = tally.outcome(rule);
+        let mut everyone = tally;
+        tally.add(&members[foreign..outside], &sees);
+        let outside_region = tally.outcome(rule);
+        let votes = Self {
+            all_healthy: true,
+            idle: false,
+            withdrawn: false,
+            stalled: false,
+            uses_inside: false,
+            tally,
+            outside_region,
+            outside_provider,
+        };
+        if !matches!(outside_region, VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed) {
+            return votes;
+        }
+        everyone.add(&members[foreign..], &sees);
+        let outside_region = if everyone.down > tally.down && everyone.is_unanimously_down(rule) {
+            // A neighbour's failed probe rules out the network between regions, which is all that a second provider's
+            // vote is needed for.
+            VoteOutcome::Down { strong: true }
+        } else if tally.probed() == 0 && everyone.probed() > 0 {
+            // A vantage inside cannot see a cut at the region's border, so it counts only when no other has a result.
+            everyone.outcome_without_quorum(rule)
+        } else {
+            return votes;
+        };
+        Self { uses_inside: true, tally: everyone, outside_region, ..votes }
+    }
+}
+
+/// Lets a voter presume that a region's swept endpoints fail while the region's sample fails for it. Its own results for
+/// them may be minutes old, and would otherwise outvote the outage.
+pub(crate) fn extend_sample<'a>(inputs: &'a Inputs<'_>, region: RegionIx, voter: &mut Voter<'a>) {
+    if !inputs.fleet.probing.has_sweep() {
+        return;
+    }
+    let mut view = RegionView::default();
+    for &index in &inputs.sampled {
+        let endpoint = &inputs.fleet.endpoints[index];
+        // A pool's pods may be absent on purpose.
+        if endpoint.region == region && !endpoint.is_discovered() {
+            view.add(voter.sees(index.into()));
+        }
+    }
+    if view.vote() == VoteKind::Down {
+        voter.presumed_failing = &inputs.swept;
+    }
+}
