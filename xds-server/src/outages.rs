@@ -6,6 +6,7 @@ use tidegate_api::UnhealthySubject;
 use tidegate_api::render::counted;
 use tidegate_controller::Model;
 use tidegate_domain::{EndpointIx, Health, Mono, RegionIx, ServiceIx, Subject};
+use tidegate_planner::health::Failures;
 
 /// Maximum endpoints that `status` names. The rest are counted.
 const NAMED_MAX: usize = 10;
@@ -49,13 +50,13 @@ pub(crate) fn unreachable_regions(model: &Model) -> BTreeSet<RegionIx> {
 /// is Unknown or Down has its own entry.
 pub(crate) fn failing_endpoints(model: &Model, now: Mono) -> Vec<UnhealthySubject> {
     let fleet = &model.fleet;
-    let mut failing = tidegate_planner::unconfirmed_failures(fleet, &model.state, &model.reports, model.cycled);
+    let failures = Failures::of(fleet, &model.state, &model.reports, model.cycled);
     let excluded: BTreeSet<&EndpointIx> = model.plan.iter().flat_map(|plan| &plan.excluded_endpoints).collect();
-    failing.retain(|e: &EndpointIx| {
-        matches!(region_health(model, fleet.endpoints[e.at()].region), Health::Healthy | Health::Degraded)
-            && !excluded.contains(e)
-    });
-    let failing: BTreeSet<EndpointIx> = failing.into_iter().collect();
+    let is_routed = |endpoint: &EndpointIx| {
+        let region = region_health(model, fleet.endpoints[endpoint.at()].region);
+        matches!(region, Health::Healthy | Health::Degraded) && !excluded.contains(endpoint)
+    };
+    let failing: BTreeSet<EndpointIx> = failures.unconfirmed().filter(is_routed).collect();
     let entry = |what: String, since: Mono| UnhealthySubject {
         what,
         health: Health::Unknown.as_str().to_owned(),

@@ -283,8 +283,15 @@ async fn grpc(
     };
     let sweeps = SweepService { streams: Arc::clone(&app.sweeps), fleet: fleet.clone(), inputs: app.inputs.clone() };
     let outdated = Arc::clone(&app.outdated_probers);
-    let probers =
-        targets::TargetFeed { fleet, discovered: app.discovery.samples(), servers, joins, handshakes, behind, outdated };
+    let probers = targets::TargetFeed {
+        fleet,
+        discovered: app.discovery.samples(),
+        servers,
+        joins,
+        handshakes,
+        behind,
+        outdated,
+    };
     let preflight = PreflightService { preflight: Arc::clone(&app.preflight), model: app.model.clone() };
     app.engine
         .transport()
@@ -350,7 +357,12 @@ struct Loop {
 }
 
 impl Loop {
-    fn new(app: Arc<App>, connect_timeouts: watch::Receiver<ConnectTimeouts>, groups: Arc<Groups>, fleet_out: watch::Sender<Option<Arc<Fleet>>>) -> Self {
+    fn new(
+        app: Arc<App>,
+        connect_timeouts: watch::Receiver<ConnectTimeouts>,
+        groups: Arc<Groups>,
+        fleet_out: watch::Sender<Option<Arc<Fleet>>>,
+    ) -> Self {
         let mut controller = app.peers.controller();
         if let Some(cell) = &app.flags.cell {
             controller = controller.in_cell(cell.as_str(), &app.flags.name);

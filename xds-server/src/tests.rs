@@ -346,7 +346,8 @@ async fn what_if_uses_current_state_and_rejects_unknown_locations() -> Result<()
     let mut server = TestServer::new()?;
     let fleet = example()?.fleet;
     for vantage in &fleet.vantages {
-        server.process(Input::Report(IncomingReport { is_signed: false,
+        server.process(Input::Report(IncomingReport {
+            is_signed: false,
             vantage: vantage.name.to_string(),
             incarnation: 1,
             sequence: 1,

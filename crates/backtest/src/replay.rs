@@ -116,7 +116,8 @@ impl<'a> ReplayRunner<'a> {
         let fleet = &case.fleet;
         let outcome = policy.evaluate(&case.fleet)?;
         let tick = case.time(1).0;
-        let reports = fleet.vantages.iter().zip(&case.rtts).map(|(vantage, rtts)| IncomingReport { is_signed: false,
+        let reports = fleet.vantages.iter().zip(&case.rtts).map(|(vantage, rtts)| IncomingReport {
+            is_signed: false,
             vantage: vantage.name.to_string(),
             incarnation: 1,
             sequence: 0,

@@ -2,7 +2,7 @@
 
 use crate::context::pods::LOAD_PER_MILLI_RPS;
 use crate::context::previous::is_displaced;
-use crate::context::{LocationStatus, PlanningContext, SplitMode};
+use crate::context::{Action, LocationStatus, PlanningContext, SplitMode};
 use crate::draft::Draft;
 use crate::draft::ledger::quantum;
 use tidegate_domain::{
@@ -380,8 +380,7 @@ fn move_cause(
     {
         return Reason::Cost(Box::new(decision.clone()));
     }
-    let unavailable =
-        matches!(location.status, LocationStatus::Down | LocationStatus::Unreachable) || location.drain.is_some();
+    let unavailable = location.status.permits(Action::LeaveAtOnce) || location.drain.is_some();
     if !unavailable && let Some(to) = recovered {
         return Reason::Unfit { subject: Subject::Region(to), health: Health::Healthy };
     }

@@ -6,7 +6,7 @@
 
 use crate::context::pods::{Counted, Load};
 use crate::context::supply::is_overload;
-use crate::context::{LocationStatus, PlanQuery, PlanningContext};
+use crate::context::{Action, PlanQuery, PlanningContext};
 use crate::edges::Clients;
 use tidegate_domain::plan::MeasuredShed;
 use tidegate_domain::{
@@ -90,7 +90,7 @@ impl ActualLoads<'_> {
     fn free(&self, index: usize, region: RegionIx) -> Load {
         let cx = self.cx;
         let location = cx.location(index, region);
-        let is_alive = matches!(location.status, LocationStatus::Healthy | LocationStatus::Degraded);
+        let is_alive = location.status.permits(Action::ReceiveOverflow);
         if !is_alive || location.drain.is_some() || !cx.may(index, region, MoveKind::Safety) {
             return 0;
         }

@@ -144,7 +144,8 @@ fn verdict_is_checked_against_reports_fresh_when_it_was_made() {
                 true => TargetState::Ok,
                 false => TargetState::Failing,
             };
-            let report = IncomingReport { is_signed: false,
+            let report = IncomingReport {
+                is_signed: false,
                 vantage: name.to_owned(),
                 incarnation: 1,
                 sequence: sequence as u64,

@@ -723,5 +723,15 @@ fn members(scenario: &Scenario, fleet: &Fleet) -> Result<Option<Vec<RegionIx>>> 
 fn to_controller_report(report: ReceivedReport) -> IncomingReport {
     let ReceivedReport { vantage, incarnation, sequence, revision_short, own, states, rtt, causes, is_signed } = report;
     let (vantage, revision) = (vantage.to_string(), revision_short);
-    IncomingReport { is_signed, vantage, incarnation, sequence, revision, local_health: own, targets: states, rtt, causes }
+    IncomingReport {
+        is_signed,
+        vantage,
+        incarnation,
+        sequence,
+        revision,
+        local_health: own,
+        targets: states,
+        rtt,
+        causes,
+    }
 }

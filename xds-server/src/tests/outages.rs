@@ -45,7 +45,8 @@ fn two_clouds(probers: &[&str], targets: [TargetState; 3]) -> Result<TestServer>
     let loaded = persist::load(&*server.app.store, candidate, "0.0.0")?;
     server.process(Input::Loaded(Box::new(loaded)))?;
     for prober in probers {
-        server.process(Input::Report(IncomingReport { is_signed: false,
+        server.process(Input::Report(IncomingReport {
+            is_signed: false,
             vantage: (*prober).to_owned(),
             incarnation: 1,
             sequence: 1,

@@ -29,7 +29,8 @@ impl Fixture {
     fn healthy_report(&mut self) -> IncomingReport {
         self.sequence += 1;
         let count = self.fleet.targets() - SWEPT;
-        IncomingReport { is_signed: false,
+        IncomingReport {
+            is_signed: false,
             vantage: self.fleet.vantages[0].name.to_string(),
             incarnation: 1,
             sequence: self.sequence,

@@ -5,9 +5,8 @@ use crate::protocol::input::Now;
 use crate::state::context::Context;
 use crate::state::current::ActiveConfig;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{
-    Backends, ClassIx, Endpoint, Fleet, GroupIx, Health, MoveKind, Name, PathFailure, PolicyMask, RegionIx,
-};
+use tidegate_domain::{Backends, ClassIx, Endpoint, Fleet, MoveKind, Name, PolicyMask, RegionIx};
+use tidegate_planner::health::Failures;
 
 /// Identifies an endpoint across revisions. One with a new address is not known to fail.
 type EndpointKey<'a> = (&'a Name, &'a str, u16);
@@ -21,16 +20,8 @@ pub(super) fn warnings(cx: Context, live: &ActiveConfig, fleet: &Fleet, mask: &P
     let old = &*live.fleet;
     let state = &*cx.current.state;
     let reports = cx.view(&cx.current.intents, now).reports;
-    let unconfirmed = tidegate_planner::unconfirmed_failures(old, state, &reports, now.mono);
-    let is_failing = |(index, endpoint): &(usize, &Endpoint)| {
-        let is_cut = |group| {
-            PathFailure::blocking(&state.paths, GroupIx::from(group), endpoint.service, endpoint.region).is_some()
-        };
-        unconfirmed.contains(&(*index).into())
-            || state.endpoints.get(*index).is_some_and(|verdict| verdict.health == Health::Down)
-            || state.regions.get(endpoint.region.at()).is_some_and(|(health, _)| *health == Health::Down)
-            || (!state.paths.is_empty() && (0..old.groups.len()).all(is_cut))
-    };
+    let failures = Failures::of(old, state, &reports, now.mono);
+    let is_failing = |(index, _): &(usize, &Endpoint)| failures.for_all((*index).into()).is_some();
     let failing: BTreeSet<EndpointKey> =
         old.endpoints.iter().enumerate().filter(is_failing).map(|(_, endpoint)| key(endpoint)).collect();
     if failing.is_empty() {

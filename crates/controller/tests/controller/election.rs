@@ -190,7 +190,11 @@ impl ServerCluster {
             Effect::CommitHead(_) => panic!("this fleet has no cells"),
             Effect::Stop { why } => panic!("a clustered server stopped permanently: {why}"),
             Effect::Canary(canary) => self.servers[i].canaries.push(canary),
-            Effect::Targets(_) | Effect::Suspects(_) | Effect::Notify(_) | Effect::Detected { .. } | Effect::Acked { .. } => {}
+            Effect::Targets(_)
+            | Effect::Suspects(_)
+            | Effect::Notify(_)
+            | Effect::Detected { .. }
+            | Effect::Acked { .. } => {}
         }
     }
 

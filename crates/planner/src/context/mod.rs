@@ -17,6 +17,7 @@ mod unswept;
 mod volumes;
 
 use crate::health::HealthAssessment;
+pub(crate) use crate::health::actions::{Action, LocationStatus};
 use pods::{Assume, Load, Pods};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -28,24 +29,6 @@ use tidegate_domain::{
     Wall,
 };
 
-/// The status of a service in a region.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LocationStatus {
-    /// It has no endpoint there.
-    Empty,
-    /// Healthy: may receive traffic.
-    Healthy,
-    /// Degraded: keeps its traffic, and receives more only if that would otherwise be shed.
-    Degraded,
-    /// Unknown: keeps its traffic and receives no more.
-    Unknown,
-    /// Alive, but unreachable for the group's clients.
-    Unreachable,
-    /// Down, but not acted on, because of a mass-failure hold or because safety moves are paused.
-    Held,
-    Down,
-}
-
 /// One backend in one region.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Location {
@@ -53,8 +36,6 @@ pub(crate) struct Location {
     /// The number of its endpoints, and of those that are not Down.
     pub(crate) total: u32,
     pub(crate) living: u32,
-    /// Living endpoints that count as healthy although the sweep has no verdict on them yet.
-    pub(crate) unswept: u32,
     /// The id of the drain that covers it, if any.
     pub(crate) drain: Option<u64>,
     /// Its first endpoint, if it has any.
@@ -86,7 +67,6 @@ impl Location {
         status: LocationStatus::Empty,
         total: 0,
         living: 0,
-        unswept: 0,
         drain: None,
         first: EndpointIx(0),
         was_down: true,

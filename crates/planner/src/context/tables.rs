@@ -3,7 +3,9 @@
 use super::followers::displaced_leaders;
 use super::pods::Assume;
 use super::volumes::endpoints_without_volumes;
-use super::{ANY_MOVE, CONFIG, Location, LocationStatus, PlanQuery, PlanningContext, ResumingSplit, SplitMode, bit};
+use super::{
+    ANY_MOVE, Action, CONFIG, Location, LocationStatus, PlanQuery, PlanningContext, ResumingSplit, SplitMode, bit,
+};
 use crate::health::PRESUMED_HEALTHY;
 use std::collections::BTreeSet;
 use tidegate_domain::{
@@ -83,11 +85,7 @@ impl PlanningContext<'_> {
             let health = if region_down[e.region.at()] { Health::Down } else { verdict.health };
             match health {
                 Health::Healthy => counts[at].healthy += 1,
-                Health::Unknown if unproven => counts[at].healthy += 1,
-                Health::Unknown if is_unswept => {
-                    counts[at].healthy += 1;
-                    location.unswept += 1;
-                }
+                Health::Unknown if unproven || is_unswept => counts[at].healthy += 1,
                 Health::Degraded if self.q.health.is_ejected(i.into()) => {
                     counts[at].ejected += 1;
                     self.all_up = false;
@@ -218,7 +216,7 @@ impl PlanningContext<'_> {
         let since = self.since(|_, health| health == Health::Degraded);
         let fails = |at: usize| self.is_failing(self.backends.service(at / regions), RegionIx::from(at % regions));
         let mut slow: Vec<(usize, bool)> = (0..self.locations.len())
-            .filter(|at| self.locations[*at].status == LocationStatus::Degraded)
+            .filter(|at| self.locations[*at].status.permits(Action::LeaveInSteps))
             .map(|at| (at, fails(at)))
             .collect();
         // By backend; within one, failing locations come first, and then the longest degraded.
@@ -232,7 +230,7 @@ impl PlanningContext<'_> {
         for (at, fails) in slow {
             let backend = at / regions;
             let part = capacity(at);
-            let is_healthy = |other: &Location| other.status == LocationStatus::Healthy && other.drain.is_none();
+            let is_healthy = |other: &Location| other.status.permits(Action::Receive) && other.drain.is_none();
             let has_healthy_sibling = || self.locations[cells(backend)].iter().any(is_healthy);
             let within_half = (removed[backend] + part).saturating_mul(2) <= total[backend];
             if within_half || ((fails || removed[backend] == 0) && has_healthy_sibling()) {
@@ -276,7 +274,7 @@ impl PlanningContext<'_> {
             let known = |r: &RegionIx| {
                 // Pods are started for the goal. The traffic waits until probers have seen them respond.
                 let location = self.location(split, *r);
-                matches!(location.status, LocationStatus::Healthy | LocationStatus::Degraded)
+                location.status.permits(Action::ReceiveOverflow)
                     && !(location.starting && self.q.assume == Assume::ReadyPods)
             };
             let has_alternative = || self.all_regions().any(|r| open(&r) && known(&r) && !unreachable(&r));
@@ -306,14 +304,11 @@ impl PlanningContext<'_> {
                 let location = self.location(split, r);
                 let unknown = location.status == LocationStatus::Unknown
                     && candidates().any(|r| evicted(self.location(split, r)));
-                location.drain.is_none()
-                    && !matches!(location.status, LocationStatus::Down | LocationStatus::Unreachable)
-                    && !unknown
+                location.drain.is_none() && !location.status.permits(Action::LeaveAtOnce) && !unknown
             });
             // Pods can be started elsewhere, and take load as they become ready: nothing is gained by waiting for the old ones.
             let placed = self.backends.placement(self.backend_of(split)).is_some();
             let lost = all_down.contains(&class)
-                && !self.has_unswept_capacity(split)
                 && !(placed && self.q.assume == Assume::MovesFinished)
                 && (self.weighted_regions(split).next().is_none() || self.is_stranded(split));
             let all_down = (lost && !self.is_held(self.service_of(split))) || !serving;

@@ -4,7 +4,7 @@
 //! locations would too, and no traffic could move there in an outage. So the sample speaks for them: while it finds
 //! their region alive, they count as healthy.
 
-use super::{LocationStatus, PlanningContext};
+use super::PlanningContext;
 use tidegate_domain::{EndpointHealth, EndpointIx, Health, TargetState, VantageReport};
 
 impl PlanningContext<'_> {
@@ -29,16 +29,5 @@ impl PlanningContext<'_> {
             !matches!(state, TargetState::Unseen | TargetState::Ok)
         };
         !has_failed && !has_recent_down && !is_excluded && !q.view.reports.iter().flatten().any(finds_fault)
-    }
-
-    /// Whether the split can be served by such endpoints. Its class is then not all-down.
-    pub(crate) fn has_unswept_capacity(&self, split: usize) -> bool {
-        self.all_regions().any(|region| {
-            let location = self.location(split, region);
-            location.unswept > 0
-                && location.drain.is_none()
-                && matches!(location.status, LocationStatus::Healthy | LocationStatus::Degraded)
-                && self.is_candidate(split, region)
-        })
     }
 }

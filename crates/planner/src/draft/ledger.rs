@@ -4,7 +4,7 @@
 
 use crate::context::pods::Load;
 use crate::context::previous::comes_back;
-use crate::context::{Location, LocationStatus, PlanningContext, SplitMode};
+use crate::context::{Action, Location, LocationStatus, PlanningContext, SplitMode};
 
 use tidegate_domain::{Bps, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
 
@@ -337,16 +337,8 @@ pub(crate) fn changed(before: &[u16], after: &[u16]) -> ChangedRegions {
 
 /// Whether a region's share may be changed only by the rule that applies to its status.
 pub(crate) fn pinned(location: &Location) -> bool {
-    match location.status {
-        LocationStatus::Degraded
-        | LocationStatus::Unknown
-        | LocationStatus::Unreachable
-        | LocationStatus::Held
-        | LocationStatus::Down => true,
-        LocationStatus::Empty | LocationStatus::Healthy => {
-            location.drain.is_some() || location.frozen || location.pods_held
-        }
-    }
+    let is_open = location.status == LocationStatus::Empty || location.status.permits(Action::Receive);
+    !is_open || location.drain.is_some() || location.frozen || location.pods_held
 }
 
 /// Whether an impaired provider API or the state of its pods keeps the pass out of the region. A first plan is exempt.
@@ -370,7 +362,7 @@ pub(crate) fn receives(cx: &PlanningContext, split: usize, region: RegionIx, pas
     let returning = || cx.is_returning(cx.backend_of(split), region);
     match location.status {
         LocationStatus::Empty => false,
-        LocationStatus::Healthy => match pass.to {
+        status if status.permits(Action::Receive) => match pass.to {
             Receivers::Settled => !returning(),
             Receivers::Returning => returning(),
             Receivers::Slow | Receivers::Listed => false,
@@ -386,8 +378,8 @@ pub(crate) fn receives(cx: &PlanningContext, split: usize, region: RegionIx, pas
             was_listed(cx, split, region) && cx.failed_path(split, region).is_none()
         }
         LocationStatus::Unknown => matches!(pass.to, Receivers::FitOrUnknown | Receivers::Any),
-        LocationStatus::Degraded => matches!(pass.to, Receivers::Slow | Receivers::Any),
-        LocationStatus::Unreachable | LocationStatus::Held | LocationStatus::Down => pass.to == Receivers::Any,
+        status if pass.to == Receivers::Slow => status.permits(Action::ReceiveOverflow),
+        _ => pass.to == Receivers::Any,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Turns the finished ledger into a plan: weights, spill orders and excluded endpoints.
 
 use super::ledger::{Ledger, was_listed, weights};
-use crate::context::{LocationStatus, PlanningContext, SplitMode};
+use crate::context::{Action, LocationStatus, PlanningContext, SplitMode};
 use std::collections::BTreeSet;
 use tidegate_domain::{Bps, ClassSplit, EndpointIx, Health, MoveKind, Plan, PoolIx, RegionIx, Serving, Weight};
 
@@ -42,9 +42,7 @@ fn shares(cx: &PlanningContext, ledger: &Ledger, split: usize) -> (Serving, Vec<
         // Everything is shed. The weights say where the first request goes once something fits again.
         let live = |r: &&RegionIx| {
             let location = cx.location(split, **r);
-            cx.is_candidate(split, **r)
-                && location.drain.is_none()
-                && !matches!(location.status, LocationStatus::Down | LocationStatus::Unreachable)
+            cx.is_candidate(split, **r) && location.drain.is_none() && !location.status.permits(Action::LeaveAtOnce)
         };
         weights.extend(cx.ranked(split).iter().find(live).map(|r| Weight { region: *r, share: Bps::FULL }));
     }
@@ -172,7 +170,7 @@ fn should_exclude(cx: &PlanningContext, endpoint: EndpointIx, status: LocationSt
         || cx.q.view.is_endpoint_drained(endpoint)
         || (cx.safety_on && cx.q.view.cost.is_evicted(endpoint));
     let is_ejected = cx.q.health.is_ejected(endpoint) && (!is_held || was_excluded);
-    let has_live_sibling = !matches!(status, LocationStatus::Down | LocationStatus::Held | LocationStatus::Empty);
+    let has_live_sibling = status.permits(Action::RemoveEndpoints);
     if has_live_sibling && ((health == Health::Down && acts_on_down) || is_ejected) {
         return true;
     }

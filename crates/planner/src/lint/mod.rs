@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use tidegate_domain::{
     Alarm, Backends, Bps, ClassIx, ClassSplit, CycleInput, CycleOutput, EndpointHealth, EndpointIx, Fleet, GroupIx,
-    Health, Move, MoveKind, Plan, RegionIx, ServiceIx, Serving, TargetState,
+    Health, Move, MoveKind, Plan, RegionIx, ServiceIx, Serving, TargetState, WeightSnapshot,
 };
 
 mod dns;
@@ -350,6 +350,18 @@ impl<'a> Lint<'a> {
     fn is_held(&self, class: ClassIx) -> bool {
         self.paused || self.held_services.contains(&self.service(class))
     }
+    /// Whether a mass-failure hold returns the split to its weights from before the first Down. No region of the class may
+    /// be known to be alive then.
+    fn is_undone(&self, s: &ClassSplit) -> bool {
+        let is_earlier = |snapshot: &WeightSnapshot| {
+            let Some(earlier) = snapshot.plan.split(s.class, s.group) else { return false };
+            s.weights.iter().all(|weight| earlier.share(weight.region) > Bps::ZERO)
+        };
+        !self.paused
+            && self.held_services.contains(&self.service(s.class))
+            && self.input.state.before_downs.iter().any(is_earlier)
+            && self.is_lost(s.class)
+    }
     /// Whether the region is alive but unreachable for the split's clients, and they can reach another live region.
     fn is_cut(&self, s: &ClassSplit, region: RegionIx) -> bool {
         let alive = |r: RegionIx| {
@@ -503,7 +515,8 @@ impl<'a> Lint<'a> {
         let all_down = self.is_all_down(s.class);
         // One basis point is allowed for rounding.
         let gains = demand_share(Some(s), region) > demand_share(old, region) + 1;
-        if site.down == site.total && site.total > 0 && !all_down && (gains || !self.is_held(s.class)) {
+        let is_down = site.down == site.total && site.total > 0;
+        if is_down && !all_down && (gains || !self.is_held(s.class)) && !self.is_undone(s) {
             self.report(LintRule::Down, Some(s), Some(region), "is Down but has weight");
         }
         if !all_down && self.is_cut(s, region) {

@@ -191,6 +191,7 @@ fn is_cause(lint: &Lint, s: &ClassSplit, over: &[bool]) -> bool {
     };
     let backend = lint.backends.of_class(s.class);
     lint.is_all_down(s.class)
+        || lint.is_undone(s)
         || shed(old) + shed(s) > 0
         || old
             .weights

@@ -309,7 +309,7 @@ fn check_remaining_regions(cx: &PlanningContext, drain: &Drain) -> Result<(), Dr
 /// the message of a refusal: such regions have no Down verdict, so the operator needs to be told why they do not count.
 fn failing_alternatives(cx: &PlanningContext, split: usize) -> Option<String> {
     let PlanQuery { fleet, state, view, health, now, .. } = cx.q;
-    let failing = health::unconfirmed_failures(fleet, state, &view.reports, now);
+    let failures = health::Failures::of(fleet, state, &view.reports, now);
     let alternatives: Vec<RegionIx> = cx.all_regions().filter(|region| is_alternative(cx, split, *region)).collect();
     if alternatives.is_empty() {
         return None;
@@ -320,10 +320,9 @@ fn failing_alternatives(cx: &PlanningContext, split: usize) -> Option<String> {
         if backend != own_backend || !alternatives.contains(&endpoint.region) {
             continue;
         }
-        // If the split's clients cannot reach the region, it fails for them whatever the state of its endpoints.
-        let is_failing = cx.failed_path(split, endpoint.region).is_some()
-            || health.endpoints[index].health == Health::Down
-            || failing.contains(&index.into());
+        // This evaluation can be one cycle ahead of the state.
+        let is_failing = health.endpoints[index].health == Health::Down
+            || failures.for_group(index.into(), cx.group_of(split)).is_some();
         if !is_failing {
             return None;
         }

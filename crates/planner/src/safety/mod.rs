@@ -14,7 +14,7 @@ mod relocate;
 
 use crate::context::pauses::has_break_glass;
 use crate::context::pods::Load;
-use crate::context::{Location, LocationStatus, PlanningContext, SplitMode};
+use crate::context::{Action, Location, LocationStatus, PlanningContext, SplitMode};
 use crate::draft::Draft;
 use crate::draft::ledger::{ActiveLoads, FillPass, Receivers, add_weights, quantum};
 use tidegate_domain::{Bps, MoveKind, Plan, RegionIx, Serving, Weight, apportion};
@@ -38,7 +38,10 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, before_down: Option<&
     for split in cx.sequence.iter().copied() {
         match cx.mode[split] {
             SplitMode::AllDown => fail_open(cx, draft, split, before_down),
-            SplitMode::Open => vacate(cx, draft, split),
+            SplitMode::Open => {
+                undo_first_moves(cx, draft, split, before_down);
+                vacate(cx, draft, split);
+            }
             SplitMode::WrongJurisdiction | SplitMode::NoRegion => {}
         }
     }
@@ -92,6 +95,31 @@ pub(crate) fn resume_after_all_down(cx: &mut PlanningContext, before_down: Optio
     }
 }
 
+/// Returns a split to its weights from before the first Down, if the mass-failure hold has found that Down to be a false
+/// alarm too. Otherwise the hold would keep the traffic half moved.
+fn undo_first_moves(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down: Option<&Plan>) {
+    if !cx.safety_on || cx.q.health.undone_services.binary_search(&cx.service_of(split)).is_err() {
+        return;
+    }
+    let Some(earlier) = before_down.and_then(|plan| plan.split(cx.class_of(split), cx.group_of(split))) else { return };
+    let Serving::Routed { shed } = earlier.serving else { return };
+    let is_still_open = |weight: &Weight| {
+        let region = weight.region;
+        region.at() < cx.regions
+            && cx.may(split, region, MoveKind::Safety)
+            && cx.location(split, region).drain.is_none()
+    };
+    let has_moved = cx.active_split(split).is_some_and(|active| active.weights != earlier.weights);
+    if !has_moved || earlier.weights.is_empty() || !earlier.weights.iter().all(is_still_open) {
+        return;
+    }
+    for region in cx.all_regions() {
+        draft.now.take(cx, split, region, 10_000);
+    }
+    add_weights(cx, &mut draft.now, split, &earlier.weights, shed);
+    draft.touched[split] = true;
+}
+
 /// Removes all load from regions that are Down, unreachable for the split's clients, or no longer permitted.
 fn vacate(cx: &PlanningContext, draft: &mut Draft, split: usize) {
     if draft.fresh[split] {
@@ -102,9 +130,7 @@ fn vacate(cx: &PlanningContext, draft: &mut Draft, split: usize) {
     }
     // A split that sheds everything still names a region, and that must not be a lost one either.
     for region in cx.weighted_regions(split) {
-        if cx.is_candidate(split, region)
-            && !matches!(cx.location(split, region).status, LocationStatus::Down | LocationStatus::Unreachable)
-        {
+        if cx.is_candidate(split, region) && !cx.location(split, region).status.permits(Action::LeaveAtOnce) {
             continue;
         }
         draft.now.unplaced[split] += draft.now.take(cx, split, region, 10_000);
@@ -287,7 +313,7 @@ fn preempt(
     }
     for region in cx.ranked(split) {
         let location = cx.location(split, *region);
-        let fit = location.status == LocationStatus::Healthy && location.drain.is_none();
+        let fit = location.status.permits(Action::Receive) && location.drain.is_none();
         let open = !cx.q.view.held_receivers.contains(region);
         if left == 0 || !fit || !open || !cx.may(split, *region, MoveKind::Safety) {
             continue;

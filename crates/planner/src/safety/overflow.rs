@@ -5,7 +5,7 @@
 
 use crate::context::pods::{Counted, Load};
 use crate::context::supply::is_overload;
-use crate::context::{LocationStatus, PlanningContext, SplitMode};
+use crate::context::{Action, PlanningContext, SplitMode};
 use crate::draft::Draft;
 use crate::draft::ledger::{FillPass, Receivers, quantum, receives};
 use tidegate_domain::{MoveKind, PlacementIx, RegionIx};
@@ -56,7 +56,7 @@ fn move_excess(cx: &PlanningContext, draft: &mut Draft, split: usize, from: Regi
         && !draft.fresh[split]
         && !cx.is_held(cx.service_of(split))
         && !cx.q.fleet.is_single_site(cx.class_of(split))
-        && matches!(location.status, LocationStatus::Healthy | LocationStatus::Degraded)
+        && location.status.permits(Action::ReceiveOverflow)
         && !location.pods_held;
     if !is_movable || quantum(cx, split) == 0 {
         return false;

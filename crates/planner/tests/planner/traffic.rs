@@ -239,7 +239,7 @@ fn successful_edge_requests_sustain_the_mass_failure_hold() {
 fn check_that_fails_everywhere_at_once_brings_the_earlier_weights_back() {
     let all = ["aws/eu-central-1", "azure/germanywest", "gcp/europe-west3"];
     for (rest_after, errors, services, restored) in
-        [(0, 0, 1, true), (5_000, 0, 1, false), (0, 20, 1, false), (0, 0, 2, false)]
+        [(0, 0, 1, true), (5_000, 0, 1, false), (0, 20, 1, false), (0, 0, 2, true)]
     {
         let mut w = World::settled(two_services());
         let traffic = all.map(|name| row(&w.fleet, "edge-de", name, [if name == all[0] { errors } else { 0 }; 3]));

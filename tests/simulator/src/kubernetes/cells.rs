@@ -237,7 +237,8 @@ impl World {
                 }
             }
             let references = if self.isolated.contains(provider(vantage.region)) { 0 } else { 3 };
-            inputs.push(Input::Report(IncomingReport { is_signed: false,
+            inputs.push(Input::Report(IncomingReport {
+                is_signed: false,
                 vantage: vantage.name.to_string(),
                 incarnation: 1,
                 sequence: now,

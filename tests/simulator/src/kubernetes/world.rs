@@ -262,7 +262,8 @@ impl World {
             targets[endpoint.at()] = *state;
         }
         let alive = fleet.vantages.iter().filter(|vantage| !is_down(self, vantage.region));
-        let report = |vantage: &tidegate_domain::Vantage| IncomingReport { is_signed: false,
+        let report = |vantage: &tidegate_domain::Vantage| IncomingReport {
+            is_signed: false,
             vantage: vantage.name.to_string(),
             incarnation: 1,
             sequence: now,

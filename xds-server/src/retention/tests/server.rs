@@ -123,7 +123,8 @@ impl Server {
         targets[0] = first;
         self.reports += 1;
         let reports = fleet.vantages.iter().map(|vantage| {
-            Input::Report(IncomingReport { is_signed: false,
+            Input::Report(IncomingReport {
+                is_signed: false,
                 vantage: vantage.name.to_string(),
                 incarnation: 1,
                 sequence: self.reports,

@@ -436,7 +436,8 @@ pub fn append_edges(fleet: &Fleet, states: &mut Vec<TargetState>, is_dead: impl 
 
 /// A report from a healthy prober.
 pub fn vantage_report(fleet: &Fleet, vantage: usize, sequence: u64, targets: Vec<TargetState>) -> IncomingReport {
-    IncomingReport { is_signed: false,
+    IncomingReport {
+        is_signed: false,
         vantage: fleet.vantages[vantage].name.to_string(),
         incarnation: 1,
         sequence,
