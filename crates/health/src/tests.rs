@@ -100,3 +100,23 @@ fn provider_is_down_when_two_or_all_regions_are() {
         assert_eq!(provider_health(regions.iter().copied(), false), expected, "{regions:?}");
     }
 }
+
+#[test]
+fn documented_actions_are_those_of_the_table() {
+    use crate::actions::{Action, LocationStatus};
+    let page = include_str!("../../../docs/concepts/detection.md");
+    let wording = |action: &Action| match action {
+        Action::LeaveAtOnce => "leave at once",
+        Action::LeaveInSteps => "leave in steps",
+        Action::Receive => "receive traffic",
+        Action::ReceiveOverflow => "receive overflow",
+        Action::RemoveEndpoints => "remove endpoints",
+    };
+    use LocationStatus::{Degraded, Down, Healthy, Held, Unknown, Unreachable};
+    for status in [Healthy, Degraded, Unknown, Unreachable, Held, Down] {
+        let row = page.lines().find(|line| line.starts_with(&format!("| {status:?} |"))).unwrap();
+        let actions: Vec<&str> = status.actions().iter().map(wording).collect();
+        let expected = if actions.is_empty() { "none".to_owned() } else { actions.join(", ") };
+        assert!(row.ends_with(&format!("| {expected} |")), "{row}");
+    }
+}

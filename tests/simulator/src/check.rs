@@ -150,9 +150,10 @@ impl Evidence<'_> {
         eligible * 2 >= voters && agree * 3 >= eligible * 2 && providers.len() >= 2
     }
 
-    /// Whether 60 % of the region's endpoints fail, across two services if it has that many.
+    /// Whether 60 % of the region's sampled endpoints fail, across two services if it has that many.
     fn region_fails(fleet: &Fleet, region: RegionIx, fails: impl Fn(usize) -> bool) -> bool {
-        let endpoints = (0..fleet.endpoints.len()).filter(|e| fleet.endpoints[*e].region == region);
+        let counts = |e: &usize| fleet.endpoints[*e].region == region && !fleet.probing.is_swept((*e).into());
+        let endpoints = (0..fleet.endpoints.len()).filter(counts);
         let (mut total, mut failing, mut services, mut failing_services) = (0, 0, BTreeSet::new(), BTreeSet::new());
         for endpoint in endpoints {
             total += 1;
