@@ -18,6 +18,8 @@ const HEARTBEAT: Duration = Duration::from_millis(900);
 /// A stream that lasted this long was accepted. A server may also end one just after it opened, and each new stream
 /// begins with a complete update, so those attempts must back off.
 const ESTABLISHED_AFTER: Duration = Duration::from_secs(5);
+/// The longest wait between two streams, including jitter. A server stops counting our results after twice as long.
+const RECONNECT_WITHIN: Duration = Duration::from_secs(5);
 
 /// The sweep's results at one moment.
 #[derive(Debug)]
@@ -54,7 +56,8 @@ impl SweepStream {
             if started.elapsed() >= ESTABLISHED_AFTER {
                 delays = backoff();
             }
-            sleep(delays.next().unwrap_or(ESTABLISHED_AFTER)).await;
+            let delay = delays.next().unwrap_or(RECONNECT_WITHIN);
+            sleep(delay.min(RECONNECT_WITHIN)).await;
         }
     }
 
