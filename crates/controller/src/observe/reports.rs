@@ -105,7 +105,6 @@ impl Reports {
     }
 
     fn mapped(&self, mapping: &TargetMapping, old: &Fleet, new: &Fleet) -> Vec<Option<VantageReport>> {
-        let absent_rtt = NOT_MEASURED;
         let mut newest = vec![None; new.vantages.len()];
         for (report, vantage) in self.newest.iter().zip(&old.vantages) {
             let Some(at) = new.vantage(&vantage.name) else { continue };
@@ -113,7 +112,7 @@ impl Reports {
                 vantage: at,
                 revision: new.revision,
                 targets: mapping.apply(&r.targets, new.targets(), TargetState::Unseen),
-                rtt: mapping.apply(&r.rtt, new.targets(), absent_rtt),
+                rtt: mapping.apply(&r.rtt, new.targets(), NOT_MEASURED),
                 causes: mapping.apply_sparse(&r.causes),
                 ..*r
             });
@@ -177,7 +176,7 @@ impl Reports {
             return Ok(self.insert_sample(fleet, header, sample));
         }
         let targets = mapping.apply(&targets, fleet.targets(), TargetState::Unseen);
-        let rtt = mapping.apply(&rtt, fleet.targets(), RttClass::default());
+        let rtt = mapping.apply(&rtt, fleet.targets(), NOT_MEASURED);
         let report = VantageReport { targets, rtt, causes, ..header };
         let same = self.newest[vantage.at()].as_ref().is_some_and(|stored| is_repeated(fleet, stored, &report));
         self.store(fleet, report, arrived);
