@@ -33,10 +33,10 @@ pub(crate) fn configuration(
     }
     current.documents_stored = stored.is_some() && current.documents_root == stored;
     current.documents = sources;
+    // A question that the policy failed to answer is asked again, because the failure may have passed.
+    let is_reusable = |mask: &PolicyMask| mask.bundle == bundle.hash() && mask.unanswered.is_empty();
     let mask = match &current.live {
-        Some(live) if same_documents && live.whole == fleet && live.mask.bundle == bundle.hash() => {
-            Arc::clone(&live.mask)
-        }
+        Some(live) if same_documents && live.whole == fleet && is_reusable(&live.mask) => Arc::clone(&live.mask),
         Some(_) | None => Arc::new(bundle.mask(&fleet, None).mask),
     };
     (fleet, bundle, mask)

@@ -15,6 +15,9 @@ use tidegate_domain::{CycleInput, Fleet, PolicyMask};
 
 /// A chain whose deltas have reached this many bytes ends early, because every archive file repeats its current chain.
 const DELTA_BYTES_MAX: usize = 2 << 20;
+/// Chains of plans are shorter than those of inputs. A follower or a new leader without a chain in its cache reads it
+/// from etcd one delta after another, while a failover waits.
+const PLAN_DELTAS_MAX: usize = 16;
 
 /// The values of the last decision, which the next one refers to instead of storing them again.
 ///
@@ -59,7 +62,7 @@ impl Recorder {
         let state = state.clone();
         let view = view.clone();
         let parts = InputParts { fleet: fleet_root, mask: mask_root, state, view, now: *now };
-        let own = self.input.add(encode_input_parts(&parts), &[fleet_root, mask_root])?;
+        let own = self.input.add(encode_input_parts(&parts), &[fleet_root, mask_root], DELTAS_MAX)?;
         self.config = Some(config);
         blobs.extend(own.blobs);
         Ok(ChunkedInput { root: own.root, fleet: fleet_root, blobs })
@@ -68,7 +71,7 @@ impl Recorder {
     /// Returns the blobs of the plan that was made from the last input.
     pub fn add_plan(&mut self, plan: &CommittedPlan) -> Result<Chunked, BlobError> {
         let bytes = encode_committed_plan(plan);
-        if self.config.is_none() { chunk(&bytes) } else { self.plan.add(bytes, &[]) }
+        if self.config.is_none() { chunk(&bytes) } else { self.plan.add(bytes, &[], PLAN_DELTAS_MAX) }
     }
 }
 
@@ -99,8 +102,8 @@ struct Chain {
 
 impl Chain {
     /// Stores the next version. `uses` are the roots of the values that it refers to.
-    fn add(&mut self, bytes: Vec<u8>, uses: &[BlobHash]) -> Result<Chunked, BlobError> {
-        let stored = match self.next_delta(&bytes, uses) {
+    fn add(&mut self, bytes: Vec<u8>, uses: &[BlobHash], deltas_max: usize) -> Result<Chunked, BlobError> {
+        let stored = match self.next_delta(&bytes, uses, deltas_max) {
             Some(stored) => {
                 self.deltas += 1;
                 self.delta_bytes += stored.blobs.iter().map(|(_, blob)| blob.len()).sum::<usize>();
@@ -117,9 +120,9 @@ impl Chain {
     }
 
     /// `None` if a checkpoint is due, or if the change does not fit in one blob.
-    fn next_delta(&self, bytes: &[u8], uses: &[BlobHash]) -> Option<Chunked> {
+    fn next_delta(&self, bytes: &[u8], uses: &[BlobHash], deltas_max: usize) -> Option<Chunked> {
         let base = self.root?;
-        if self.deltas >= DELTAS_MAX || self.delta_bytes >= DELTA_BYTES_MAX {
+        if self.deltas >= deltas_max || self.delta_bytes >= DELTA_BYTES_MAX {
             return None;
         }
         let patch = diff(&self.newest, bytes).finish()?;

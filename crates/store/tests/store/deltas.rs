@@ -88,6 +88,7 @@ struct History {
 
 struct Recorded {
     input: BlobHash,
+    plan: BlobHash,
     bytes: usize,
 }
 
@@ -105,7 +106,7 @@ impl History {
         }
         assert!(read_input(stored_input.root, |hash| self.get(hash)).unwrap() == *input);
         assert!(assemble(stored_plan.root, |hash| self.get(hash)).unwrap() == encode_committed_plan(&plan));
-        Recorded { input: stored_input.root, bytes }
+        Recorded { input: stored_input.root, plan: stored_plan.root, bytes }
     }
 
     fn get(&self, hash: BlobHash) -> Option<Vec<u8>> {
@@ -136,14 +137,19 @@ fn checkpoint_ends_every_chain() {
     let mut input = input(1);
     let mut history = History::default();
     let mut checkpoints = Vec::new();
+    let mut plan_checkpoints = Vec::new();
     for decision in 0..DELTAS_MAX + 3 {
-        let root = history.record(&input).input;
-        if history.base(root).is_none() {
+        let recorded = history.record(&input);
+        if history.base(recorded.input).is_none() {
             checkpoints.push(decision);
+        }
+        if history.base(recorded.plan).is_none() {
+            plan_checkpoints.push(decision);
         }
         lose(&mut input, decision);
     }
     assert_eq!(checkpoints, [0, DELTAS_MAX + 1]);
+    assert_eq!(plan_checkpoints, [0, 17, 34, 51]);
 }
 
 #[test]
