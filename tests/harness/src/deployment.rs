@@ -3,6 +3,7 @@
 
 mod cells;
 mod clusters;
+mod connect_timeout;
 mod control;
 pub mod dns;
 mod machines;
@@ -281,6 +282,9 @@ impl TestDeployment {
             self.start_control(&config.server_flags, timeline).await?;
         }
         self.start_proxies(timeline).await?;
+        if self.options.tls && self.options.baseline {
+            self.await_derived_connect_timeout(timeline).await?;
+        }
         if self.options.control && self.options.subscribers > 0 {
             let spec = SubscriberSpec {
                 timeouts: None,

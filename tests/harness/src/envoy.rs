@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tidegate_domain::Millis;
 
-const BASELINE_CONNECT_TIMEOUT: Millis = Millis(250);
+pub(crate) const BASELINE_CONNECT_TIMEOUT: Millis = Millis(250);
 
 /// Finds Envoy through `TIDEGATE_ENVOY`, on PATH, or where `cargo xtask setup` installs it.
 pub(crate) fn find() -> Option<PathBuf> {
