@@ -2,7 +2,7 @@
 
 use super::*;
 
-const CELLS: &str = "\
+pub(super) const CELLS: &str = "\
 apiVersion: tidegate/v1
 kind: Cell
 name: east

@@ -103,3 +103,11 @@ fn services_with_the_same_domain_get_one_error_each() {
     let errors = load_documents(files).map(drop).unwrap_err();
     assert_eq!(errors.errors(), 4, "{errors}");
 }
+
+#[test]
+fn cells_are_refused_with_a_sweep() {
+    let mut files = large(&[]);
+    files.push(("cells.yaml".to_owned(), super::cells::CELLS.to_owned()));
+    let errors = load_documents(files).map(drop).unwrap_err();
+    assert!(errors.to_string().contains("a fleet with cells can have at most 4000 probe targets"), "{errors}");
+}
