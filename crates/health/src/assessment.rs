@@ -1,11 +1,11 @@
 //! The result of an evaluation, and its variants for what-if queries.
 
+use crate::aggregate::provider_health;
 use crate::detectable::missing_quorum;
 use crate::findings::edges::mark_lost_edges;
 use crate::findings::unservable::UnservableClasses;
 use crate::inputs::is_within;
 use crate::transition;
-use crate::verdicts::aggregate::provider_health;
 use crate::votes::idle;
 use std::collections::BTreeSet;
 use tidegate_domain::{
@@ -54,8 +54,9 @@ pub struct HealthAssessment {
     /// Services under a mass-failure hold: more than half of their capacity is voted Down and a probe period has
     /// passed, but the votes are still not strong enough. The affected endpoints are Unknown.
     pub held_services: Vec<ServiceIx>,
-    /// The held services whose first Downs were part of the same false alarm. Their traffic returns to where it was.
-    pub undone_services: Vec<ServiceIx>,
+    /// The held services whose first Downs were part of the same false alarm. Their traffic returns to where it was
+    /// at the given time. Sorted.
+    pub undone_services: Vec<(ServiceIx, Mono)>,
     /// Classes for which every permitted region with endpoints of the service is Down or Unknown, and at least one is
     /// Down. A region also counts as Down for a class if all of the service's endpoints in it are.
     pub all_down: Vec<ClassIx>,
@@ -152,7 +153,7 @@ impl HealthAssessment {
             }
         }
         mark_lost_edges(fleet, &mut self.edge_targets, lost_subjects, now);
-        let unservable = UnservableClasses::of(fleet, &self.endpoints, &self.regions, &self.idle);
+        let unservable = UnservableClasses::of(fleet, &self.endpoints, &self.regions, &self.idle, |_| true);
         self.all_down = unservable.all_down;
         self.all_unknown = unservable.all_unknown;
         self

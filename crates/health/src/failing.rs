@@ -45,8 +45,8 @@ impl<'a> Failures<'a> {
     /// Why the endpoint fails for all clients, if it does.
     #[must_use]
     pub fn for_all(&self, endpoint: EndpointIx) -> Option<Failure> {
-        let mut groups = (0..self.fleet.groups.len()).map(GroupIx::from);
-        let is_cut_for_all = || !self.state.paths.is_empty() && groups.all(|group| self.is_cut(endpoint, group));
+        let is_cut = |group: usize| self.is_cut(endpoint, group.into());
+        let is_cut_for_all = || !self.state.paths.is_empty() && (0..self.fleet.groups.len()).all(is_cut);
         self.by_probes(endpoint).or_else(|| is_cut_for_all().then_some(Failure::Unreachable))
     }
 

@@ -19,6 +19,8 @@ pub(crate) struct Inputs<'a> {
     /// The endpoints that are probed at the full rate. Only they are evidence about a region, a provider or a prober,
     /// because a result of the sweep may be minutes old.
     pub(crate) sampled: Vec<usize>,
+    /// By region: the listed endpoints for each one in the sample. Empty without a sweep.
+    weights: Vec<u32>,
     /// Built on first use, which only a failure causes.
     by_service: OnceCell<Vec<Vec<usize>>>,
     wake: Cell<Option<Mono>>,
@@ -42,7 +44,27 @@ impl<'a> Inputs<'a> {
         for endpoint in &fleet.probing.sample {
             swept[endpoint.at()] = false;
         }
-        Self { fleet, mask, view, before, now, swept, sampled, by_service: OnceCell::new(), wake: Cell::new(None) }
+        let weights = if has_sweep { sample_weights(fleet, &swept) } else { Vec::new() };
+        Self {
+            fleet,
+            mask,
+            view,
+            before,
+            now,
+            swept,
+            sampled,
+            weights,
+            by_service: OnceCell::new(),
+            wake: Cell::new(None),
+        }
+    }
+
+    /// How many endpoints a sampled one stands for. Every pool is in the sample, so a few pools would otherwise outvote
+    /// thousands of listed endpoints.
+    #[inline]
+    pub(crate) fn weight(&self, endpoint: usize) -> u32 {
+        let endpoint = &self.fleet.endpoints[endpoint];
+        self.weights.get(endpoint.region.at()).filter(|_| !endpoint.is_discovered()).copied().unwrap_or(1)
     }
 
     /// The endpoint's last verdict.
@@ -84,6 +106,18 @@ impl<'a> Inputs<'a> {
     pub(crate) fn earliest_wake(&self) -> Option<Mono> {
         self.wake.get()
     }
+}
+
+fn sample_weights(fleet: &Fleet, swept: &[bool]) -> Vec<u32> {
+    let mut listed = vec![0_u32; fleet.regions.len()];
+    let mut sampled = listed.clone();
+    for (endpoint, is_swept) in fleet.endpoints.iter().zip(swept) {
+        if *is_swept || !endpoint.is_discovered() {
+            listed[endpoint.region.at()] += 1;
+            sampled[endpoint.region.at()] += u32::from(!is_swept);
+        }
+    }
+    listed.iter().zip(sampled).map(|(listed, sampled)| listed.div_ceil(sampled.max(1))).collect()
 }
 
 /// Whether the endpoint is, or is located in, one of these subjects.

@@ -17,6 +17,7 @@
 pub mod actions;
 pub mod hold_down;
 
+mod aggregate;
 mod assessment;
 mod detectable;
 mod evidence;
@@ -31,6 +32,7 @@ mod verdicts;
 mod voters;
 mod votes;
 
+pub use aggregate::REGION_DOWN_PERCENT;
 pub use assessment::HealthAssessment;
 pub use detectable::{Detectability, detectability, missing_quorum, undetectable_edges, unhandled_losses};
 pub use failing::{Failure, Failures};
@@ -43,7 +45,6 @@ pub use transition::PRESUMED_HEALTHY;
 pub use voters::assignment::{PROBE_FROM, PROBE_FROM_ALL, api_probers, assigned, probe_assignments, probers_near};
 pub use voters::eligibility::{is_watched_by_minority, not_eligible};
 pub use votes::tally::{Fraction, Quorum};
-pub use votes::views::REGION_DOWN_PERCENT;
 
 use inputs::Inputs;
 use tidegate_domain::{Fleet, Mono, Observations, PlannerState, PolicyMask};

@@ -1,7 +1,7 @@
 //! Unit tests of the transitions and aggregates. The planner's tests cover whole evaluations.
 
+use crate::aggregate::{RegionCounts, provider_health};
 use crate::transition::{PRESUMED_HEALTHY, step};
-use crate::verdicts::aggregate::{RegionCounts, provider_health};
 use crate::votes::tally::VoteOutcome;
 use tidegate_domain::{EndpointHealth, Health, Millis, Mono, ServiceIx};
 
@@ -64,7 +64,7 @@ fn shared_region_is_down_only_if_two_services_are() {
     let region_health = |healths: &[(u32, Health)]| {
         let mut c = RegionCounts::default();
         for (s, h) in healths {
-            c.add(ServiceIx(*s), *h);
+            c.add(ServiceIx(*s), *h, 1);
         }
         c.health()
     };

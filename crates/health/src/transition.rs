@@ -24,6 +24,11 @@ pub(crate) struct Transition {
     pub(crate) wake: Option<Mono>,
 }
 
+impl Transition {
+    /// The state of an endpoint on which no quorum has voted yet.
+    pub(crate) const UNPROBED: Self = Self { health: Health::Unknown, healthy_since: Some(NO_QUORUM_YET), wake: None };
+}
+
 /// Whether `was` has never been evaluated.
 pub(crate) fn is_unevaluated(was: &EndpointHealth) -> bool {
     *was == EndpointHealth::default()

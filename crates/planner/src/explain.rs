@@ -411,8 +411,7 @@ pub(crate) fn unknown_alarm_times(cx: &PlanningContext) -> Vec<(RegionIx, Mono)>
 
 fn alarms(cx: &PlanningContext, plan: &Plan) -> Vec<Alarm> {
     // A class whose requests go only to regions of unknown health is not known to fail, and pages nobody.
-    let has_no_way_out = |split: usize| cx.is_stranded(split) && !cx.has_unswept_capacity(split);
-    let is_stranded = |class: &&ClassIx| cx.splits_of(**class).any(has_no_way_out);
+    let is_stranded = |class: &&ClassIx| cx.splits_of(**class).any(|split| cx.is_stranded(split));
     let lost = cx.q.health.all_down.iter().chain(&cx.q.health.all_unknown).filter(is_stranded);
     let mut alarms: Vec<Alarm> = lost.map(|class| Alarm::AllDown { class: *class }).collect();
     for (split, s) in plan.splits.iter().enumerate() {

@@ -47,7 +47,9 @@ pub(crate) fn find(
         apis: api::evaluate(inputs, &voters.all),
         partition: partition::evaluate(inputs, regions),
         edges: edges::evaluate(inputs, &voters.all, &votes.visibility, regions, &paths),
-        unservable: UnservableClasses::of(inputs.fleet, endpoints, regions, &votes.idle_pools),
+        unservable: UnservableClasses::of(inputs.fleet, endpoints, regions, &votes.idle_pools, |e| {
+            votes.endpoints[e].all_healthy
+        }),
         paths,
     }
 }

@@ -116,7 +116,10 @@ fn suspect_sites(
             let unseen = || members.clone().map(|_| RegionView::default()).collect();
             let views = sites.entry((region, service)).or_insert_with(unseen);
             for (member, view) in members.zip(views) {
-                view.add(counts[i].seen_by(member, i.into()));
+                // The sample speaks for an endpoint that the sweep has not reached. A finding could not end otherwise.
+                let is_presumed_up =
+                    inputs.swept[i] && member.reaches_sample && member.sees(i.into()) == TargetState::Unseen;
+                view.add(if is_presumed_up { TargetState::Ok } else { counts[i].seen_by(member, i.into()) });
             }
         }
     }

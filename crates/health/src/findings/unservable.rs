@@ -25,11 +25,13 @@ pub(crate) struct UnservableClasses {
 }
 
 impl UnservableClasses {
+    /// `is_unsuspected` tells whether no prober sees a problem with the endpoint of that index.
     pub(crate) fn of(
         fleet: &Fleet,
         endpoints: &[EndpointHealth],
         regions: &[(Health, Mono)],
         idle_pools: &[bool],
+        is_unsuspected: impl Fn(usize) -> bool,
     ) -> Self {
         let mut found = Self::default();
         if endpoints.iter().all(|e| !matches!(e.health, Health::Down | Health::Unknown)) {
@@ -44,8 +46,9 @@ impl UnservableClasses {
             let verdict = &endpoints[i];
             count.all += 1;
             count.down += u32::from(verdict.health == Health::Down);
-            // An endpoint that the sweep has yet to reach is presumed to serve.
-            let awaits_sweep = || transition::never_had_quorum(verdict) && fleet.probing.is_swept(i.into());
+            // A swept endpoint without a result is presumed to serve, also after the results have expired.
+            let awaits_sweep =
+                || !transition::has_failed(verdict) && is_unsuspected(i) && fleet.probing.is_swept(i.into());
             count.unknown += u32::from(verdict.health == Health::Unknown && !awaits_sweep());
             count.known += u32::from(!transition::never_had_quorum(verdict));
         }

@@ -78,16 +78,20 @@ pub(crate) fn evaluate(
         let only_times_out = is_failing && failures(&probers, e).all(|report| times_out(report, e));
         only_times_out.then_some(until)
     };
-    let is_suspect = |e: usize| {
-        let state = probed(e).filter(|_| !inputs.swept[e])?;
-        (state.responds || excused(e).is_some()).then_some(state.is_suspect)
-    };
+    let is_suspect = |e: usize| probed(e).filter(|p| p.responds || excused(e).is_some()).map(|p| p.is_suspect);
     let has_signs = |(_, report): &Prober<'_>| {
         report.causes.iter().any(|(_, cause)| cause.is_timeout())
             || report.targets.iter().fold(false, |any, state| any | (*state == TargetState::Slow))
     };
-    let seen =
-        if probers.iter().any(has_signs) { probed_extents(fleet, &probers, &is_suspect) } else { Extents::default() };
+    let mut seen = Extents::default();
+    if probers.iter().any(has_signs) {
+        seen = probed_extents(fleet, &probers, &is_suspect);
+        if fleet.probing.has_sweep() {
+            // Most results of the sweep are older than the stall, and would hide it in the fleet as a whole.
+            let of_sample = |e: usize| if inputs.swept[e] { None } else { is_suspect(e) };
+            seen.fleet = probed_extents(fleet, &probers, &of_sample).fleet;
+        }
+    }
     let next = |service: ServiceIx| {
         let earlier = before.slowdowns.binary_search_by_key(&service, |s| s.service).ok();
         let of = |extents: &BTreeMap<ServiceIx, Extent>| extents.get(&service).copied().unwrap_or_default();

@@ -16,8 +16,8 @@ pub(crate) struct HoldRecord {
     pub(crate) recent_downs: Vec<(EndpointIx, Mono)>,
     /// The services under a mass-failure hold.
     pub(crate) held_services: Vec<ServiceIx>,
-    /// Those of them whose first moves are undone.
-    pub(crate) undone_services: Vec<ServiceIx>,
+    /// Those of them whose first moves are undone, each with the time of its first Down.
+    pub(crate) undone_services: Vec<(ServiceIx, Mono)>,
 }
 
 impl HoldRecord {
@@ -55,28 +55,32 @@ impl HoldRecord {
         }
         let held = (0..overdue.len()).filter(|service| overdue[*service] && !waiting[*service]);
         let held_services: Vec<ServiceIx> = held.map(ServiceIx::from).collect();
-        let undone = held_services.iter().filter(|service| is_one_false_alarm(proposal, verdicts, **service));
-        let undone_services = undone.copied().collect();
+        let undone = |service: &ServiceIx| Some((*service, false_alarm_onset(proposal, verdicts, *service)?));
+        let undone_services = held_services.iter().filter_map(undone).collect();
         Self { recent_downs, held_services, undone_services }
     }
 }
 
-/// Whether the held service's first Downs have the same cause as those that successful requests now contradict: every
-/// endpoint fails its checks, the first did so only just now, and no request failed there.
-fn is_one_false_alarm(proposal: &Proposal<'_>, verdicts: &[EndpointHealth], service: ServiceIx) -> bool {
+/// The time of the held service's first Down, if that has the same cause as the Downs that successful requests now
+/// contradict: every endpoint fails its checks, the first did so only just now, and no request failed there.
+fn false_alarm_onset(proposal: &Proposal<'_>, verdicts: &[EndpointHealth], service: ServiceIx) -> Option<Mono> {
     let evidence = &proposal.evidence;
+    let now = evidence.inputs.now;
     let mut first_down: Option<Mono> = None;
     for &endpoint in evidence.inputs.endpoints_of(service).iter().filter(|e| !evidence.votes[**e].idle) {
-        match proposal.endpoints[endpoint] {
-            Proposed::NotDown => return false,
+        let is_down = verdicts[endpoint].health == Health::Down;
+        let down_at = match proposal.endpoints[endpoint] {
+            Proposed::NotDown => return None,
+            Proposed::StaysDown => proposal.recently_down_at(endpoint),
+            Proposed::GoesDown if is_down => Some(now),
+            Proposed::GoesDown if evidence.votes[endpoint].outside_region.is_strong() => None,
             // Disputed votes may be the probers' own problem, and say nothing about the first Downs.
-            Proposed::GoesDown if !evidence.votes[endpoint].outside_region.is_strong() => return false,
-            Proposed::GoesDown => {}
-            Proposed::StaysDown => first_down = first_down.into_iter().chain(proposal.recently_down_at(endpoint)).min(),
+            Proposed::GoesDown => return None,
+        };
+        if is_down && evidence.signals[endpoint].has_errors {
+            return None;
         }
-        if verdicts[endpoint].health == Health::Down && evidence.signals[endpoint].has_errors {
-            return false;
-        }
+        first_down = first_down.into_iter().chain(down_at).min();
     }
-    first_down.is_some_and(|time| evidence.inputs.now <= time + ONSET_MAX)
+    first_down.filter(|time| now <= *time + ONSET_MAX)
 }

@@ -2,8 +2,8 @@
 //!
 //! Only current votes take a location down. Once it is Down, endpoints that are still recovering keep it so.
 
-use super::aggregate::{PROVIDER_FAILURE_SPREAD, RegionCounts, provider_health};
 use super::own::OwnEvidence;
+use crate::aggregate::{PROVIDER_FAILURE_SPREAD, RegionCounts, provider_health};
 use crate::inputs::Inputs;
 use crate::votes::tally::VoteOutcome;
 use tidegate_domain::{Fleet, Health, Mono};
@@ -104,7 +104,7 @@ fn count(evidence: &OwnEvidence<'_>, part: impl Fn(usize) -> Health) -> Vec<Regi
             continue;
         }
         let endpoint = &fleet.endpoints[index];
-        counts[endpoint.region.at()].add(endpoint.service, part(index));
+        counts[endpoint.region.at()].add(endpoint.service, part(index), evidence.inputs.weight(index));
     }
     counts
 }

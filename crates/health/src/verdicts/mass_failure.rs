@@ -209,11 +209,22 @@ impl<'a> Hold<'a> {
 
         let is_down = |endpoint: usize| self.is_down[endpoint] || regions[region_of(endpoint)] == Health::Down;
         let stakes = self.stakes(fleet.providers.len(), provider_of, is_down);
-        still_down.with_providers(evidence, regions.clone(), |endpoint| {
+        let mut admitted = still_down.with_providers(evidence, regions.clone(), |endpoint| {
             let votes = evidence.votes[endpoint].outside_provider;
             let is_reported = reported(endpoint).outside_provider;
             self.counts(stakes[provider_of(endpoint)], endpoint, is_down(endpoint), votes, is_reported)
-        })
+        });
+        // Degraded marks a provider's failure as old, and so shapes the next proposal. The hold must not change that mark.
+        for (provider, health) in admitted.providers.iter_mut().enumerate() {
+            let was_degraded =
+                evidence.inputs.before.providers.get(provider).is_some_and(|was| was.0 == Health::Degraded);
+            *health = match (locations.providers[provider], *health) {
+                (Health::Down, Health::Degraded) if !was_degraded => Health::Unknown,
+                (Health::Degraded, Health::Healthy | Health::Unknown) => Health::Degraded,
+                (_, admitted) => admitted,
+            };
+        }
+        admitted
     }
 
     /// The stake of each of `count` locations.

@@ -10,7 +10,6 @@
 //! INVARIANT: each step builds on the results of those before it, and not on the earlier verdicts that they replace. So
 //! evaluating the result again changes nothing (test `repeated_evaluation_changes_nothing`).
 
-pub(crate) mod aggregate;
 mod hold_record;
 mod locations;
 mod mass_failure;

@@ -1,6 +1,6 @@
 //! Each endpoint's next state by its own votes and requests, before its region or the mass-failure hold has a say.
 
-use super::aggregate::RegionCounts;
+use crate::aggregate::RegionCounts;
 use crate::inputs::Inputs;
 use crate::requests::signal::{self, PassiveSignal};
 use crate::transition::{self, PRESUMED_HEALTHY, Transition};
@@ -53,7 +53,9 @@ impl<'a> OwnEvidence<'a> {
             evidence.is_steady[index] = is_steady;
             match (inputs.swept[index], is_steady) {
                 (true, _) => {}
-                (false, true) => evidence.steady[endpoint.region.at()].add(endpoint.service, Health::Healthy),
+                (false, true) => {
+                    evidence.steady[endpoint.region.at()].add(endpoint.service, Health::Healthy, inputs.weight(index));
+                }
                 (false, false) => evidence.changing.push(index),
             }
         }
@@ -76,12 +78,22 @@ impl<'a> OwnEvidence<'a> {
         let votes = self.votes[endpoint].outside_region;
         let signal = self.signals[endpoint];
         let outcome = signal::worse(votes, signal);
+        if outcome == VoteOutcome::NoQuorum && was.health == Health::Down && self.failed_only_by_presumption(endpoint) {
+            return Transition::UNPROBED;
+        }
         let mut step = transition::step(was, outcome, self.inputs.now, self.inputs.fleet.rules.up_after);
         // Probers see it healthy, so it recovers as soon as the passive failure ends.
         if signal.is_outlier && step.health == Health::Degraded && votes == VoteOutcome::Healthy {
             step.healthy_since = Some(PRESUMED_HEALTHY);
         }
         step
+    }
+
+    /// Whether a swept endpoint is Down with its region, and no prober has a result for it. It returns with the region.
+    fn failed_only_by_presumption(&self, endpoint: usize) -> bool {
+        let region = self.inputs.before.regions.get(self.region_of(endpoint).at());
+        let is_region_down = region.is_some_and(|(health, _)| *health == Health::Down);
+        self.inputs.swept[endpoint] && self.votes[endpoint].all_healthy && is_region_down
     }
 
     /// The endpoint's next state if its region is Down, which makes it Down too.

@@ -25,6 +25,8 @@ pub(crate) struct Voter<'a> {
     pub(crate) arrived: Option<Mono>,
     /// By endpoint: it counts as failing whatever the report says. Empty unless a region's sample fails for this voter.
     pub(crate) presumed_failing: &'a [bool],
+    /// In a fleet with a sweep: the sample of the region that it votes on responds to it.
+    pub(crate) reaches_sample: bool,
 }
 impl Voter<'_> {
     /// Its vote: `seen` if it is eligible, otherwise the reason it is not.
@@ -115,6 +117,7 @@ pub(crate) fn all_voters<'a>(inputs: &Inputs<'a>) -> Vec<Voter<'a>> {
             age: report.map(|report| now.since(report.arrived)),
             arrived: report.map(|report| report.arrived),
             presumed_failing: &[],
+            reaches_sample: false,
         }
     };
     (0..fleet.vantages.len()).map(voter).collect()

@@ -1,12 +1,12 @@
 //! The voters on one region, and their votes on each of its endpoints.
 
 use super::tally::{Quorum, VoteOutcome, VoteTally};
-use super::views::RegionView;
+use crate::aggregate::RegionCounts;
 use crate::inputs::Inputs;
 use crate::voters::assignment::assigned;
 use crate::voters::eligibility::Voter;
 use std::collections::BTreeMap;
-use tidegate_domain::{EndpointIx, RegionIx, TargetState, Vote, VoteKind};
+use tidegate_domain::{EndpointIx, Health, RegionIx, TargetState, Vote, VoteKind};
 
 /// The vantages that probe one region: first those outside its provider, then those in the provider's other regions,
 /// then those inside it.
@@ -192,15 +192,22 @@ pub(crate) fn extend_sample<'a>(inputs: &'a Inputs<'_>, region: RegionIx, voter:
     if !inputs.fleet.probing.has_sweep() {
         return;
     }
-    let mut view = RegionView::default();
+    let mut counts = RegionCounts::default();
     for &index in &inputs.sampled {
         let endpoint = &inputs.fleet.endpoints[index];
-        // A pool's pods may be absent on purpose.
-        if endpoint.region == region && !endpoint.is_discovered() {
-            view.add(voter.sees(index.into()));
+        // A pool's pods may be absent on purpose, and so may an instance that is drained or has an eviction notice.
+        if endpoint.region != region || endpoint.is_discovered() || inputs.view.is_withdrawn(index.into()) {
+            continue;
         }
+        let health = match voter.sees(index.into()) {
+            TargetState::Unseen => Health::Unknown,
+            TargetState::Failing => Health::Down,
+            TargetState::Ok | TargetState::Slow | TargetState::UserPath => Health::Healthy,
+        };
+        counts.add(endpoint.service, health, 1);
     }
-    if view.vote() == VoteKind::Down {
+    if counts.health() == Health::Down {
         voter.presumed_failing = &inputs.swept;
     }
+    voter.reaches_sample = counts.all > 0 && counts.health() == Health::Healthy;
 }

@@ -1,16 +1,9 @@
 //! Each voter's view of a whole region, or of one service in it.
 
 use super::panel::{EndpointVotes, RegionVoters};
+use crate::aggregate::reaches_threshold;
 use crate::inputs::Inputs;
 use tidegate_domain::{TargetState, VoteKind};
-
-/// A region is Down when this percentage of its endpoints is.
-pub const REGION_DOWN_PERCENT: u64 = 60;
-
-/// Whether `n` of `all` reaches [`REGION_DOWN_PERCENT`].
-pub(crate) fn reaches_threshold(n: u32, all: u32) -> bool {
-    all > 0 && u64::from(n) * 100 >= u64::from(all) * REGION_DOWN_PERCENT
-}
 
 /// One voter's view of one region, or of one service in it.
 #[derive(Debug, Clone, Copy, Default)]

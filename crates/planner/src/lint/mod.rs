@@ -360,7 +360,7 @@ impl<'a> Lint<'a> {
         !self.paused
             && self.held_services.contains(&self.service(s.class))
             && self.input.state.before_downs.iter().any(is_earlier)
-            && self.is_lost(s.class)
+            && self.has_no_live_region(s.class)
     }
     /// Whether the region is alive but unreachable for the split's clients, and they can reach another live region.
     fn is_cut(&self, s: &ClassSplit, region: RegionIx) -> bool {
@@ -405,13 +405,17 @@ impl<'a> Lint<'a> {
         let regions = || (0..self.fleet.regions.len()).map(RegionIx::from).filter(|r| self.is_candidate(class, *r));
         // If the regions are merely Unknown, the weights stay anyway, so no exemption is needed.
         let gone = |r: RegionIx| self.site(class, r).down == self.site(class, r).total || self.is_drained(class, r);
-        regions().any(gone)
-            && regions().all(|r| {
-                let site = self.site(class, r);
-                let unknown =
-                    2 * site.unknown > site.total - site.down || self.down_or_unknown.get(r.at()).is_none_or(|d| *d);
-                self.is_drained(class, r) || unknown || site.down == site.total
-            })
+        regions().any(gone) && self.has_no_live_region(class)
+    }
+    /// Whether every region that the class may use is Down, Unknown or drained.
+    fn has_no_live_region(&self, class: ClassIx) -> bool {
+        let mut regions = (0..self.fleet.regions.len()).map(RegionIx::from).filter(|r| self.is_candidate(class, *r));
+        regions.all(|r| {
+            let site = self.site(class, r);
+            let unknown =
+                2 * site.unknown > site.total - site.down || self.down_or_unknown.get(r.at()).is_none_or(|d| *d);
+            self.is_drained(class, r) || unknown || site.down == site.total
+        })
     }
     /// Whether the class is recovering from all-down: the active plan has weight on a region that was and still is
     /// Down, and the first recovered endpoint has served for less than twice `SafetyRules::up_after`. `weighted` has

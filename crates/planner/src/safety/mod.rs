@@ -39,7 +39,7 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft, before_down: Option<&
         match cx.mode[split] {
             SplitMode::AllDown => fail_open(cx, draft, split, before_down),
             SplitMode::Open => {
-                undo_first_moves(cx, draft, split, before_down);
+                undo_first_moves(cx, draft, split);
                 vacate(cx, draft, split);
             }
             SplitMode::WrongJurisdiction | SplitMode::NoRegion => {}
@@ -97,17 +97,20 @@ pub(crate) fn resume_after_all_down(cx: &mut PlanningContext, before_down: Optio
 
 /// Returns a split to its weights from before the first Down, if the mass-failure hold has found that Down to be a false
 /// alarm too. Otherwise the hold would keep the traffic half moved.
-fn undo_first_moves(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down: Option<&Plan>) {
-    if !cx.safety_on || cx.q.health.undone_services.binary_search(&cx.service_of(split)).is_err() {
-        return;
-    }
-    let Some(earlier) = before_down.and_then(|plan| plan.split(cx.class_of(split), cx.group_of(split))) else { return };
+fn undo_first_moves(cx: &PlanningContext, draft: &mut Draft, split: usize) {
+    let undone = &cx.q.health.undone_services;
+    let Ok(at) = undone.binary_search_by_key(&cx.service_of(split), |(service, _)| *service) else { return };
+    let (_, first_down) = undone[at];
+    let snapshot = cx.q.state.before_downs.iter().rfind(|snapshot| cx.safety_on && snapshot.at <= first_down);
+    let Some(earlier) = snapshot.and_then(|s| s.plan.split(cx.class_of(split), cx.group_of(split))) else { return };
     let Serving::Routed { shed } = earlier.serving else { return };
     let is_still_open = |weight: &Weight| {
         let region = weight.region;
         region.at() < cx.regions
+            && cx.is_candidate(split, region)
             && cx.may(split, region, MoveKind::Safety)
             && cx.location(split, region).drain.is_none()
+            && cx.failed_path(split, region).is_none()
     };
     let has_moved = cx.active_split(split).is_some_and(|active| active.weights != earlier.weights);
     if !has_moved || earlier.weights.is_empty() || !earlier.weights.iter().all(is_still_open) {

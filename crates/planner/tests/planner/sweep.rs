@@ -75,3 +75,42 @@ fn excluded_swept_endpoint_stays_excluded_without_results() {
     assert_eq!(excluded(&w), [SWEPT]);
     assert_eq!(w.share("shop/eu", "edge-de", "aws/eu-central-1"), 10_000);
 }
+
+fn health_of(w: &World, endpoint: EndpointIx) -> Health {
+    w.state.endpoints[endpoint.at()].health
+}
+
+#[test]
+fn outage_moves_traffic_after_the_results_of_the_sweep_have_expired() {
+    let mut w = World::settled(swept_fleet());
+    run_with_swept(&mut w, TargetState::Unseen);
+    w.dead = vec![AWS];
+    run_with_swept(&mut w, TargetState::Unseen);
+    assert_eq!(w.share("shop/eu", "edge-de", "azure/germanywest"), 10_000);
+    assert!(w.report().alarms.is_empty(), "{:?}", w.report().alarms);
+}
+
+#[test]
+fn old_results_of_the_sweep_do_not_outvote_an_outage() {
+    let mut w = World::settled(swept_fleet());
+    w.dead = vec![AWS];
+    run_with_swept(&mut w, TargetState::Ok);
+    let verdict = w.state.endpoints[SWEPT.at()];
+    assert_eq!((verdict.health, verdict.healthy_since), (Health::Down, None));
+}
+
+#[test]
+fn unswept_endpoints_return_with_their_region() {
+    let mut w = World::new(swept_fleet());
+    run_with_swept(&mut w, TargetState::Unseen);
+    w.dead = vec![AWS];
+    run_with_swept(&mut w, TargetState::Unseen);
+    assert_eq!(health_of(&w, SWEPT), Health::Down);
+    w.dead.clear();
+    for _ in 0..4 {
+        run_with_swept(&mut w, TargetState::Unseen);
+    }
+    w.dead = vec![RegionIx(1), RegionIx(2)];
+    run_with_swept(&mut w, TargetState::Unseen);
+    assert_eq!(w.share("shop/eu", "edge-de", "aws/eu-central-1"), 10_000);
+}

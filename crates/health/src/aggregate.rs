@@ -1,7 +1,14 @@
 //! The rules by which endpoints make up a region's health, and regions a provider's.
 
-use crate::votes::views::reaches_threshold;
 use tidegate_domain::{Health, Millis, ServiceIx};
+
+/// A region is Down when this percentage of its endpoints is.
+pub const REGION_DOWN_PERCENT: u64 = 60;
+
+/// Whether `n` of `all` reaches [`REGION_DOWN_PERCENT`].
+pub(crate) fn reaches_threshold(n: u32, all: u32) -> bool {
+    all > 0 && u64::from(n) * 100 >= u64::from(all) * REGION_DOWN_PERCENT
+}
 
 /// Counts of one region's endpoints by health.
 #[derive(Debug, Clone, Copy, Default)]
@@ -17,17 +24,18 @@ pub(crate) struct RegionCounts {
 }
 
 impl RegionCounts {
+    /// Counts an endpoint that stands for `weight` endpoints.
     #[inline]
-    pub(crate) fn add(&mut self, service: ServiceIx, health: Health) {
-        self.all += 1;
+    pub(crate) fn add(&mut self, service: ServiceIx, health: Health, weight: u32) {
+        self.all += weight;
         self.several_services |= *self.service.get_or_insert(service) != service;
         match health {
             Health::Down => {
-                self.down += 1;
+                self.down += weight;
                 self.several_down_services |= *self.down_service.get_or_insert(service) != service;
             }
-            Health::Unknown => self.unknown += 1,
-            Health::Degraded => self.degraded += 1,
+            Health::Unknown => self.unknown += weight,
+            Health::Degraded => self.degraded += weight,
             Health::Healthy => {}
         }
     }
