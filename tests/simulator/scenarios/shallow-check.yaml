@@ -10,7 +10,6 @@ spec:
     - { at: 40s..50s, lasts: 40s, what: lies, of: aws/us-east-1, share: 100 % }
     - { at: 240s..250s, lasts: 40s, what: lies, of: aws/eu-central-1, share: 100 % }
     - { at: 440s..450s, lasts: 40s, what: lies, of: azure, share: 60 % }
-  # When 60% of requests fail across a provider, edges eject its endpoints and send too few requests to show more than a
-  # gray failure, so traffic leaves in steps. That misses the 15 s target (docs/concepts/detection.md). The 25 s limit
-  # only catches regressions.
-  expect: { falseVerdicts: 0, falseFindings: 0, lighterWithin: 10s, movedWithin: 25s }
+  # When 60% of requests fail across a provider, edges eject its endpoints, and only several of their retries together
+  # show more than a gray failure.
+  expect: { falseVerdicts: 0, falseFindings: 0, lighterWithin: 10s, movedWithin: 15s }

@@ -10,6 +10,7 @@ pub(crate) mod detection_time;
 pub(crate) mod economy;
 pub(crate) mod edge_drains;
 pub(crate) mod endpoints;
+pub(crate) mod error_runs;
 pub(crate) mod errors;
 pub(crate) mod failing_sites;
 #[cfg(test)]

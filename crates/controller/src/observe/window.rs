@@ -5,6 +5,7 @@
 
 use crate::observe::baseline::{self, Key, LatencyBaselines, LatencySum};
 use crate::observe::config_diff::AffectedRequests;
+use crate::observe::error_runs::ErrorRuns;
 use crate::observe::names::NameIndex;
 use crate::observe::outliers::{self, EndpointTotals, OutlierSplit};
 use crate::observe::sample::{RequestCounts, Site};
@@ -100,6 +101,7 @@ pub(crate) struct Edge {
     group: GroupIx,
     reports: VecDeque<Report>,
     streaks: FailureStreaks,
+    error_runs: ErrorRuns,
 }
 
 impl Edge {
@@ -218,7 +220,12 @@ impl TrafficWindow {
             |load: &ClassLoad| Some((names.class(&load.class)?, canary::request_stats(slice::from_ref(load))));
         let late = classes.iter().any(|class| class.interval > LATE);
         let classes = sorted::folded(classes.iter().filter_map(by_class).collect(), RequestStats::append);
-        let new_edge = || Edge { group, reports: VecDeque::new(), streaks: FailureStreaks::default() };
+        let new_edge = || Edge {
+            group,
+            reports: VecDeque::new(),
+            streaks: FailureStreaks::default(),
+            error_runs: ErrorRuns::default(),
+        };
         let known = self.edges.entry(edge.clone()).or_insert_with(new_edge);
         known.group = group;
         // A stalled edge times out on responses that were waiting for it, and then sends its backlog in one burst.
@@ -232,6 +239,7 @@ impl TrafficWindow {
             }
         }
         known.streaks.record(&sites, now);
+        known.error_runs.record(&sites, now);
         known.reports.push_back(Report { at: now, late, stats, classes, sites, endpoints });
         if known.reports.len() > REPORTS_MAX {
             known.reports.pop_front();
@@ -325,11 +333,15 @@ impl TrafficWindow {
             outlier_rows.extend(rows);
             split_sites.insert(site, rest);
         }
-        if !split_sites.is_empty() {
-            sums.retain(|(site, _), _| !split_sites.contains_key(site));
-            sums.extend(split_sites.into_values().flatten().map(|t| (((t.service, t.region), t.group), t)));
+        let mut replaced_sites = self.failing_run_traffic(&sums, now);
+        let with_runs: BTreeSet<Site> = replaced_sites.keys().copied().collect();
+        // Where an outlier explains the errors, the site's rows are those of the other endpoints.
+        replaced_sites.extend(split_sites);
+        if !replaced_sites.is_empty() {
+            sums.retain(|(site, _), _| !replaced_sites.contains_key(site));
+            sums.extend(replaced_sites.into_values().flatten().map(|t| (((t.service, t.region), t.group), t)));
         }
-        for row in self.streak_traffic(&sums, now) {
+        for row in self.streak_traffic(&sums, &with_runs, now) {
             let key = ((row.service, row.region), row.group);
             let mut sum = sums.remove(&key);
             accumulate(&mut sum, Some(row));
@@ -343,12 +355,17 @@ impl TrafficWindow {
     ///
     /// Among many edges a few see several failures in a row by chance, so a site is left out if any edge has a success
     /// there. It is also left out if no other region is measured, since the requests may then fail everywhere.
-    fn streak_traffic(&self, measured: &BTreeMap<(Site, GroupIx), TrafficStats>, now: Mono) -> Vec<TrafficStats> {
+    fn streak_traffic(
+        &self,
+        measured: &BTreeMap<(Site, GroupIx), TrafficStats>,
+        with_runs: &BTreeSet<Site>,
+        now: Mono,
+    ) -> Vec<TrafficStats> {
         let in_window = |edge: &Edge, site: Site| edge.totals(RowSelector::Rest(site, &[]), now).sum;
         let mut rows: BTreeMap<Site, Vec<TrafficStats>> = BTreeMap::new();
         for edge in self.edges.values() {
             for (site, sum) in edge.streaks.lasting(now) {
-                if in_window(edge, site).issued >= TrafficStats::SAMPLES_MIN {
+                if in_window(edge, site).issued >= TrafficStats::SAMPLES_MIN || with_runs.contains(&site) {
                     continue;
                 }
                 let (service, region) = site;
@@ -361,13 +378,40 @@ impl TrafficWindow {
             let mut counts = self.edges.values().map(|edge| in_window(edge, site));
             counts.any(|sum| sum.issued > sum.errors)
         };
-        let has_measured_sibling = |(service, region): Site| {
-            let first_key = ((service, RegionIx(0)), GroupIx(0));
-            let later_rows = measured.range(first_key..).map(|(_, row)| row);
-            later_rows.take_while(|row| row.service == service).any(|row| row.region != region)
-        };
-        rows.retain(|site, _| has_measured_sibling(*site) && !has_success(*site));
+        rows.retain(|site, _| has_measured_sibling(measured, *site) && !has_success(*site));
         rows.into_values().flatten().collect()
+    }
+
+    /// Returns rows by group for each site that fails some requests, and most of them if each edge is counted over its
+    /// whole run of errors. They replace the site's rows in `measured`.
+    fn failing_run_traffic(
+        &self,
+        measured: &BTreeMap<(Site, GroupIx), TrafficStats>,
+        now: Mono,
+    ) -> BTreeMap<Site, Vec<TrafficStats>> {
+        let runs = self.edges.values().flat_map(|edge| edge.error_runs.lasting(now));
+        // A site that fails every request has a streak instead.
+        let partial_runs = runs.filter(|(_, run)| run.errors < run.issued).map(|(site, _)| site);
+        let sites: BTreeSet<Site> = partial_runs.filter(|site| has_measured_sibling(measured, *site)).collect();
+        let mut failing = BTreeMap::new();
+        for site @ (service, region) in sites {
+            let mut by_group: BTreeMap<GroupIx, Option<TrafficStats>> = BTreeMap::new();
+            for edge in self.edges.values() {
+                let mut totals = edge.totals(RowSelector::Rest(site, &[]), now);
+                if let Some((_, run)) = edge.error_runs.lasting(now).find(|(other, _)| *other == site) {
+                    totals = WindowTotals { sum: run, answered: totals.answered, ..WindowTotals::default() };
+                }
+                let row = edge_traffic((edge.group, service, region), &totals, None, TrafficStats::SAMPLES_MIN, now);
+                accumulate(by_group.entry(edge.group).or_default(), row);
+            }
+            let rows: Vec<TrafficStats> = by_group.into_values().flatten().collect();
+            let issued = rows.iter().map(|row| row.issued).fold(0, u64::saturating_add);
+            let errors = rows.iter().map(|row| row.errors).fold(0, u64::saturating_add);
+            if TrafficStats::rate(issued, errors) >= TrafficStats::FAILING_RATE {
+                failing.insert(site, rows);
+            }
+        }
+        failing
     }
 
     /// Sums traffic per site and group.
@@ -457,6 +501,13 @@ impl TrafficWindow {
             |((endpoint, _), traffic): (_, Option<TrafficStats>)| Some(EndpointTraffic { endpoint, traffic: traffic? });
         Some(OutlierSplit { rest, rows: rows.into_iter().filter_map(row).collect() })
     }
+}
+
+/// Whether the site's service is measured in another region.
+fn has_measured_sibling(measured: &BTreeMap<(Site, GroupIx), TrafficStats>, (service, region): Site) -> bool {
+    let first_key = ((service, RegionIx(0)), GroupIx(0));
+    let later_rows = measured.range(first_key..).map(|(_, row)| row);
+    later_rows.take_while(|row| row.service == service).any(|row| row.region != region)
 }
 
 /// Returns one edge's traffic row, if it has enough samples.

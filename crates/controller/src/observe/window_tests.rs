@@ -122,6 +122,21 @@ fn ejected_site_that_fails_every_retry_is_failing() {
 }
 
 #[test]
+fn bursts_with_errors_count_together_if_most_of_their_requests_fail() {
+    let bursts = |errors: u64| -> Vec<Sent> {
+        let of_edge = |edge: &'static str| [0, 6].map(|second| Sent { edge, second, issued: 15, errors });
+        ["a", "b", "c"].into_iter().flat_map(of_edge).collect()
+    };
+    assert_eq!(row_after(&bursts(9), 100, 5), None, "one burst is too small");
+    let row = row_after(&bursts(9), 100, 6).unwrap();
+    assert_eq!((row.edges, row.failing, row.issued, row.errors), (3, 3, 90, 54));
+    assert_eq!(row_after(&bursts(6), 100, 6), None, "most requests succeed");
+    let repaired = ["a", "b", "c"].map(|edge| Sent { edge, second: 7, issued: 10, errors: 0 });
+    let row = row_after(&[bursts(15), repaired.to_vec()].concat(), 100, 12);
+    assert!(row.is_none_or(|row| row.errors == 0), "successes end the runs: {row:?}");
+}
+
+#[test]
 fn few_failures_count_only_if_they_are_unbroken_and_the_site_is_to_blame() {
     let with = |more: Sent| [ejection_and_retries(), vec![more]].concat();
     let success = |edge: &'static str, second: u64| with(Sent { edge, second, issued: 1, errors: 0 });
