@@ -153,9 +153,14 @@ impl HealthAssessment {
             }
         }
         mark_lost_edges(fleet, &mut self.edge_targets, lost_subjects, now);
+        self.update_unservable_classes(fleet);
+        self
+    }
+
+    /// Derives [`Self::all_down`] and [`Self::all_unknown`] again, after a what-if query has changed verdicts.
+    pub fn update_unservable_classes(&mut self, fleet: &Fleet) {
         let unservable = UnservableClasses::of(fleet, &self.endpoints, &self.regions, &self.idle, |_| true);
         self.all_down = unservable.all_down;
         self.all_unknown = unservable.all_unknown;
-        self
     }
 }

@@ -30,7 +30,7 @@ impl HoldRecord {
         let mut overdue = waiting.clone();
         for (index, proposed) in proposal.endpoints.iter().enumerate() {
             let time = match proposed {
-                Proposed::NotDown => None,
+                Proposed::Nothing => None,
                 Proposed::StaysDown => proposal.recently_down_at(index),
                 Proposed::GoesDown if verdicts[index].health == Health::Down => Some(now),
                 Proposed::GoesDown => Some(proposal.proposed_at(index)),
@@ -70,7 +70,7 @@ fn false_alarm_onset(proposal: &Proposal<'_>, verdicts: &[EndpointHealth], servi
     for &endpoint in evidence.inputs.endpoints_of(service).iter().filter(|e| !evidence.votes[**e].idle) {
         let is_down = verdicts[endpoint].health == Health::Down;
         let down_at = match proposal.endpoints[endpoint] {
-            Proposed::NotDown => return None,
+            Proposed::Nothing => return None,
             Proposed::StaysDown => proposal.recently_down_at(endpoint),
             Proposed::GoesDown if is_down => Some(now),
             Proposed::GoesDown if evidence.votes[endpoint].outside_region.is_strong() => None,

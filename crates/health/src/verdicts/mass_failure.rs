@@ -52,7 +52,7 @@ impl MassFailure {
             let was_serving = proposed != Proposed::StaysDown || proposal.recently_down_at(index).is_some();
             site.all += 1;
             site.serving += u32::from(was_serving);
-            site.lost += u32::from(was_serving && proposed != Proposed::NotDown);
+            site.lost += u32::from(was_serving && proposed != Proposed::Nothing);
         }
         let permitted = permitted_sites(evidence.inputs);
         for (service, is_mass) in services.iter_mut().enumerate().filter(|(_, is_losing)| **is_losing) {

@@ -7,7 +7,7 @@ use tidegate_domain::{Health, Mono};
 /// What the evidence would do to one endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Proposed {
-    NotDown,
+    Nothing,
     /// It was Down, and has not recovered.
     StaysDown,
     /// It would go Down, by its own evidence or with its region.
@@ -34,7 +34,7 @@ impl<'a> Proposal<'a> {
         let regions = still_down.region_health(&evidence, |_| true);
         let locations = still_down.with_providers(&evidence, regions, |_| true);
 
-        let mut endpoints = vec![Proposed::NotDown; inputs.fleet.endpoints.len()];
+        let mut endpoints = vec![Proposed::Nothing; inputs.fleet.endpoints.len()];
         let mut new_downs = Vec::new();
         for (index, proposed) in endpoints.iter_mut().enumerate() {
             let region = evidence.region_of(index);
