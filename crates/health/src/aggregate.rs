@@ -24,7 +24,7 @@ pub(crate) struct RegionCounts {
 }
 
 impl RegionCounts {
-    /// Counts an endpoint that stands for `weight` endpoints.
+    /// Counts an endpoint that represents `weight` endpoints.
     #[inline]
     pub(crate) fn add(&mut self, service: ServiceIx, health: Health, weight: u32) {
         self.all += weight;

@@ -1,9 +1,12 @@
 //! The one definition of an endpoint that is failing, with or without a verdict. Warnings, refusals and alerts use it.
 //! It moves no traffic.
 
+use crate::transition::PRESUMED_HEALTHY;
 use crate::voters::eligibility::not_eligible;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    EndpointIx, Fleet, GroupIx, Health, Mono, PathFailure, PlannerState, TargetState, VantageReport,
+    ClassIx, EndpointIx, Fleet, GroupIx, Health, Mono, PathFailure, PlannerState, RegionIx, ServiceIx, TargetState,
+    VantageReport,
 };
 
 /// Why requests to an endpoint are expected to fail.
@@ -76,4 +79,27 @@ impl<'a> Failures<'a> {
         let endpoint = &self.fleet.endpoints[endpoint.at()];
         PathFailure::blocking(&self.state.paths, group, endpoint.service, endpoint.region).is_some()
     }
+}
+
+/// The classes whose traffic all goes to endpoints that pass their checks, and are Down only with their region or
+/// provider. Their requests succeed, although no permitted region is up.
+#[must_use]
+pub fn spared_classes(fleet: &Fleet, state: &PlannerState) -> BTreeSet<ClassIx> {
+    let mut is_spared: BTreeMap<(ServiceIx, RegionIx), bool> = BTreeMap::new();
+    for (endpoint, verdict) in fleet.endpoints.iter().zip(&state.endpoints).filter(|(_, v)| v.health == Health::Down) {
+        let passes_checks = verdict.healthy_since == Some(PRESUMED_HEALTHY);
+        *is_spared.entry((endpoint.service, endpoint.region)).or_insert(true) &= passes_checks;
+    }
+    let mut served = BTreeSet::new();
+    let mut failing = BTreeSet::new();
+    for split in state.plan.iter().flat_map(|plan| &plan.splits) {
+        let service = fleet.classes[split.class.at()].service;
+        for region in split.receivers() {
+            let is_cut = PathFailure::blocking(&state.paths, split.group, service, region).is_some();
+            let works = is_spared.get(&(service, region)) == Some(&true) && !is_cut;
+            let classes = if works { &mut served } else { &mut failing };
+            classes.insert(split.class);
+        }
+    }
+    &served - &failing
 }

@@ -59,12 +59,15 @@ impl<'a> Inputs<'a> {
         }
     }
 
-    /// How many endpoints a sampled one stands for. Every pool is in the sample, so a few pools would otherwise outvote
+    /// How many endpoints a sampled one represents. Every pool is in the sample, so a few pools would otherwise outvote
     /// thousands of listed endpoints.
     #[inline]
     pub(crate) fn weight(&self, endpoint: usize) -> u32 {
         let endpoint = &self.fleet.endpoints[endpoint];
-        self.weights.get(endpoint.region.at()).filter(|_| !endpoint.is_discovered()).copied().unwrap_or(1)
+        match self.weights.get(endpoint.region.at()) {
+            Some(weight) if !endpoint.is_discovered() => *weight,
+            _ => 1,
+        }
     }
 
     /// The endpoint's last verdict.

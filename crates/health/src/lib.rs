@@ -7,7 +7,7 @@
 //! | `voters` | Which probers may vote? |
 //! | `votes` | What does their quorum say about each endpoint? |
 //! | `requests` | What do real requests say, and is a slowdown shared by all regions? |
-//! | `verdicts` | Which endpoints, regions and providers are down, and is that too many to believe? |
+//! | `verdicts` | Which endpoints, regions and providers are down, and is that too many to accept? |
 //! | `findings` | What else is wrong: paths, provider APIs, gossip or edges? |
 //!
 //! [`actions`] has the table of what each result permits. `evidence` records the votes for `explain`.
@@ -35,7 +35,7 @@ mod votes;
 pub use aggregate::REGION_DOWN_PERCENT;
 pub use assessment::HealthAssessment;
 pub use detectable::{Detectability, detectability, missing_quorum, undetectable_edges, unhandled_losses};
-pub use failing::{Failure, Failures};
+pub use failing::{Failure, Failures, spared_classes};
 pub use findings::edges::{edge_healths, mark_lost_edges};
 pub use inputs::{is_region_within, is_within};
 pub use requests::passive::ends as passive_failure_ends;

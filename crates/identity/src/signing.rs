@@ -79,7 +79,7 @@ impl VerifyingKey {
             return false;
         }
         let mapping = self.algorithms.mapping.iter().find(|(mapped, _)| *mapped == scheme);
-        // As in TLS 1.3, a scheme stands for its first algorithm only.
+        // As in TLS 1.3, a scheme means its first algorithm only.
         let Some(algorithm) = mapping.and_then(|(_, algorithms)| algorithms.first()) else { return false };
         algorithm.verify_signature(&self.public_key, message, signed).is_ok()
     }

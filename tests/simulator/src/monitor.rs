@@ -674,7 +674,7 @@ impl World {
     pub(crate) fn published(&mut self, plan: &Arc<Plan>, generation: u64, decision: u64) {
         let (fleet, now) = (Arc::clone(&self.fleet), self.now);
         let Some(model) = self.servers[0].controller.model() else { return };
-        let alarms: Vec<_> = model.alarms.iter().map(|a| a.alarm.clone()).collect();
+        let alarms = model.report.alarms.clone();
         let committed = self.store.committed().ok().flatten();
         let (start, decided) = (self.incarnation(self.server_at()), committed.as_ref().map_or(0, |c| c.term));
         let stamp = PublicationStamp { generation, term: model.term, decided, start };

@@ -43,6 +43,8 @@ struct PairDemand {
     level: Option<u64>,
     /// When the rate dropped below the level, and the highest rate since then.
     lower: Option<(Mono, u64)>,
+    /// Since when the rate has been above the floor without a level.
+    above_since: Option<Mono>,
     /// The end of the last report that counted a request.
     counted: Mono,
 }
@@ -86,7 +88,10 @@ impl Demand {
     /// Updates the levels from the current rates.
     pub(crate) fn settle(&mut self, fleet: &Fleet, now: Mono) {
         for ((class, group), pair) in &mut self.pairs {
-            pair.settle(noise_floor(fleet.demand(*class, *group).0), now);
+            let declared = fleet.demand(*class, *group).0;
+            if !pair.may_be_chance(declared, now) {
+                pair.settle(noise_floor(declared), now);
+            }
         }
         for pair in self.loads.values_mut() {
             let quiet = now.since(pair.counted);
@@ -198,6 +203,18 @@ impl PairDemand {
         self.buckets.range(from..end).map(|(_, count)| *count).fold(0, u64::saturating_add) / WINDOW
     }
 
+    /// Whether a first excess over the floor is still too brief to count. A small class passes its floor by chance now
+    /// and then, but not for a whole window.
+    fn may_be_chance(&mut self, declared: u64, now: Mono) -> bool {
+        let rate = self.rate(now);
+        if self.level.is_some() || rate <= noise_floor(declared) {
+            self.above_since = None;
+            return false;
+        }
+        let since = *self.above_since.get_or_insert(now);
+        rate <= declared.saturating_add(noise(declared)) && now.since(since) < Millis(WINDOW * BUCKET_MS)
+    }
+
     /// Updates the level. A rate up to `floor` has none.
     fn settle(&mut self, floor: u64, now: Mono) {
         let rate = self.rate(now);
@@ -230,12 +247,15 @@ impl PairDemand {
 
 /// The highest rate that does not count as more than the `declared` demand.
 fn noise_floor(declared: u64) -> u64 {
-    // The standard deviation of a count of random arrivals is its square root.
-    let noise = NOISE_DEVIATIONS * (declared.saturating_mul(1_000) / WINDOW).isqrt();
     // A small class is noisy, but many can rise together, and a quarter more fills a region at the default safe
     // utilisation. So at most a quarter of the declared demand is dismissed as noise.
-    let margin = noise.clamp(declared / 8, declared / 4).max(MIN_EXCESS);
+    let margin = noise(declared).clamp(declared / 8, declared / 4).max(MIN_EXCESS);
     declared.saturating_add(margin)
+}
+
+/// The excess over `declared` that random arrivals can cause. The standard deviation of their count is its square root.
+fn noise(declared: u64) -> u64 {
+    NOISE_DEVIATIONS * (declared.saturating_mul(1_000) / WINDOW).isqrt()
 }
 
 /// Rounds up to a scale with sixteen steps per doubling.

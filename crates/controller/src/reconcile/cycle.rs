@@ -3,7 +3,8 @@
 use crate::state::change::StateChange;
 use crate::state::decisions::Decisions;
 use tidegate_domain::{
-    Alarm, Bps, CycleInput, CycleOutput, EdgeShare, EdgeState, EdgeStatus, MoveKind, Plan, PlannerState, Serving,
+    Alarm, Bps, CycleInput, CycleOutput, EdgeShare, EdgeState, EdgeStatus, EndpointHealth, MoveKind, Plan,
+    PlannerState, Serving,
 };
 
 /// The effect of a cycle on the plan.
@@ -118,11 +119,13 @@ pub(crate) fn keep_measured_shed(input: &CycleInput, output: &mut CycleOutput) {
 }
 
 /// Whether the measured load can have had an effect on the output: it only moves load between pods, lowers shedding,
-/// and is inherited with a group's clients.
+/// and is inherited with a group's clients. A hold-down is waived to avoid shedding, which the output then does not show.
 pub(crate) fn depends_on_load(input: &CycleInput, output: &CycleOutput) -> bool {
     let mut splits = output.state.plan.iter().flat_map(|plan| &plan.splits);
     let sheds = splits.any(|split| matches!(split.serving, Serving::Routed { shed } if shed > Bps::ZERO));
-    sheds || !input.fleet.kubernetes.placements.is_empty() || !input.fleet.ingress.names.is_empty()
+    let holds_down = input.state.endpoints.iter().any(EndpointHealth::is_held_down)
+        || input.state.paths.iter().any(|path| path.recoveries > 0);
+    sheds || holds_down || !input.fleet.kubernetes.placements.is_empty() || !input.fleet.ingress.names.is_empty()
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use crate::storage::outbox::Outbox;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
-    CycleOutput, CycleReport, EdgeState, EndpointIx, Finding, Fleet, Health, Mono, Observations, PlannerState, PodView,
-    Subject, Verdict,
+    Alarm, CycleOutput, CycleReport, EdgeState, EndpointIx, Finding, Fleet, Health, Mono, Observations, PlannerState,
+    PodView, Subject, Verdict,
 };
 use tidegate_store::record::EventKind;
 
@@ -136,7 +136,13 @@ impl Findings {
         if let Some(plan) = &state.plan {
             self.edges.adopt_names(plan, &live.fleet, &mut announcer);
         }
-        self.update_alarms(&live.fleet, &current.intents.drains, &report, out, now);
+        self.update_alarms(
+            &live.fleet,
+            &current.intents.drains,
+            &raised_alarms(&live.fleet, &state, &report),
+            out,
+            now,
+        );
         self.reannounce = false;
         current.state = Arc::new(state);
         self.verdicts = Arc::new(verdicts);
@@ -184,7 +190,7 @@ impl Findings {
         &mut self,
         fleet: &Fleet,
         drains: &[tidegate_domain::Drain],
-        report: &CycleReport,
+        alarms: &[Alarm],
         out: &mut Outbox,
         now: Now,
     ) {
@@ -192,8 +198,8 @@ impl Findings {
         let mut lines: Vec<AlarmLine> = Vec::new();
         // Of equal texts, the first one counts.
         let raised: BTreeMap<&str, Mono> = previous.iter().rev().map(|old| (old.text.as_str(), old.since)).collect();
-        let texts = crate::state::intents::alarm_messages(&report.alarms, fleet, drains);
-        for (alarm, text) in report.alarms.iter().zip(texts) {
+        let texts = crate::state::intents::alarm_messages(alarms, fleet, drains);
+        for (alarm, text) in alarms.iter().zip(texts) {
             let stored = raised.get(text.as_str()).copied();
             if self.reannounce || stored.is_none() {
                 out.note(now, "kernel", "", EventKind::AlarmRaised { alarm: text.clone() });
@@ -246,4 +252,11 @@ fn should_reannounce(fleet: &Fleet, state: &PlannerState, verdict: &Verdict) -> 
     let region = |e: EndpointIx| state.regions.get(fleet.endpoints[e.at()].region.at()).map(|(health, _)| *health);
     let follows_region = matches!(verdict.subject, Subject::Endpoint(e) if region(e) == Some(verdict.health));
     verdict.health != Health::Healthy && !follows_region
+}
+
+/// The report's alarms, without `AllDown` for a class whose requests still succeed. Its region's verdict pages already.
+fn raised_alarms(fleet: &Fleet, state: &PlannerState, report: &CycleReport) -> Vec<Alarm> {
+    let spared = std::cell::LazyCell::new(|| tidegate_planner::health::spared_classes(fleet, state));
+    let is_raised = |alarm: &&Alarm| !matches!(alarm, Alarm::AllDown { class } if spared.contains(class));
+    report.alarms.iter().filter(is_raised).cloned().collect()
 }

@@ -11,6 +11,7 @@ struct EndpointCounts {
     all: u32,
     down: u32,
     unknown: u32,
+    responding: u32,
     /// Those that have ever had a verdict.
     known: u32,
 }
@@ -50,6 +51,7 @@ impl UnservableClasses {
             let awaits_sweep =
                 || !transition::has_failed(verdict) && is_unsuspected(i) && fleet.probing.is_swept(i.into());
             count.unknown += u32::from(verdict.health == Health::Unknown && !awaits_sweep());
+            count.responding += u32::from(matches!(verdict.health, Health::Healthy | Health::Degraded));
             count.known += u32::from(!transition::never_had_quorum(verdict));
         }
         'classes: for class in (0..fleet.classes.len()).map(ClassIx::from) {
@@ -57,10 +59,12 @@ impl UnservableClasses {
             let mut any_down = false;
             let mut any_known = false;
             for r in (0..width).filter(|r| fleet.permits(class, RegionIx::from(*r))) {
-                let EndpointCounts { all, down, unknown, known } = counts[backend * width + r];
+                let EndpointCounts { all, down, unknown, responding, known } = counts[backend * width + r];
                 let (region_health, _) = regions[r];
                 let is_down = region_health == Health::Down || (all > 0 && down == all);
-                let can_serve = all > 0 && !is_down && region_health != Health::Unknown && down + unknown < all;
+                // Another service's failure can make the region Unknown while all these endpoints respond.
+                let is_doubted = region_health == Health::Unknown && responding < all;
+                let can_serve = all > 0 && !is_down && !is_doubted && down + unknown < all;
                 if can_serve {
                     continue 'classes;
                 }

@@ -12,6 +12,7 @@ use super::passive::{aged, wake_to_age};
 use super::stats::{EdgeProblem, EdgeStats, EndpointStats, RegionStats};
 use crate::inputs::Inputs;
 use crate::votes::panel::EndpointVotes;
+use crate::votes::tally::VoteOutcome;
 use std::collections::BTreeMap;
 use tidegate_domain::{EndpointIx, Health, Outlier, PassiveFailure, RegionIx, ServiceIx, TrafficStats};
 
@@ -46,7 +47,16 @@ pub(crate) fn evaluate(
         return Vec::new();
     }
     // If probers also see it failing, they will see it recover too, so it need not wait out an ejection.
-    let is_dead = |e: EndpointIx| counts.get(e.at()).is_none_or(|c| c.outside_region.is_strong());
+    let is_dead = |endpoint: EndpointIx| {
+        let Some(votes) = counts.get(endpoint.at()).map(|c| c.outside_region) else { return true };
+        votes.is_strong() || (votes == VoteOutcome::Unconfirmed && inputs.was(endpoint.at()).health == Health::Down)
+    };
+    // The statistics still hold the errors of an outage whose end the probers have seen.
+    let has_just_recovered = |endpoint: EndpointIx| {
+        let was = inputs.was(endpoint.at());
+        let is_new_verdict = was.health == Health::Healthy && now < was.since + TrafficStats::WINDOW;
+        (is_new_verdict || was.health == Health::Down) && counts[endpoint.at()].outside_region == VoteOutcome::Healthy
+    };
     let previous = before.outliers.iter().filter(|o| !is_dead(o.endpoint));
     // Expire old ejections first, so that they do not block new ones and a repeated evaluation gives the same result.
     let mut found: BTreeMap<EndpointIx, PassiveFailure> =
@@ -60,7 +70,8 @@ pub(crate) fn evaluate(
         // Where all endpoints have errors, chance makes one look worse now and then.
         let is_shared = failures.iter().any(|f| (f.service, f.region) == site && f.health != Health::Healthy);
         let stands_out = || regions.get(&site).is_some_and(|rest| is_worse(&report, sum, rest));
-        if is_shared || !siblings_healthy || !stands_out() {
+        let is_outdated = !found.contains_key(endpoint) && has_just_recovered(*endpoint);
+        if is_shared || is_outdated || !siblings_healthy || !stands_out() {
             continue;
         }
         if let Some(failure) = report.merge(found.get(endpoint), config.service, config.region, sum, now) {

@@ -78,7 +78,12 @@ pub(crate) fn evaluate(
         let only_times_out = is_failing && failures(&probers, e).all(|report| times_out(report, e));
         only_times_out.then_some(until)
     };
-    let is_suspect = |e: usize| probed(e).filter(|p| p.responds || excused(e).is_some()).map(|p| p.is_suspect);
+    // Sites that were unreachable already are no sign of a stall, just as those that are Down.
+    let unreachable: BTreeSet<(RegionIx, ServiceIx)> =
+        before.paths.iter().filter_map(|path| Some((path.to, path.service?))).collect();
+    let is_unreachable = |e: usize| unreachable.contains(&(fleet.endpoints[e].region, fleet.endpoints[e].service));
+    let may_stall = |e: usize| excused(e).is_some() && !is_unreachable(e);
+    let is_suspect = |e: usize| probed(e).filter(|p| p.responds || may_stall(e)).map(|p| p.is_suspect);
     let has_signs = |(_, report): &Prober<'_>| {
         report.causes.iter().any(|(_, cause)| cause.is_timeout())
             || report.targets.iter().fold(false, |any, state| any | (*state == TargetState::Slow))

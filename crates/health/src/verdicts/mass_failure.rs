@@ -158,9 +158,9 @@ impl<'a> Hold<'a> {
         let is_down = proposal.endpoints.iter().map(|proposed| *proposed == Proposed::StaysDown).collect();
         let mut hold = Self { proposal, mass, is_down };
         for &endpoint in proposal.new_downs.iter().filter(|e| evidence.health[**e] == Health::Down) {
-            let is_believed = !mass.includes(evidence.inputs, endpoint)
+            let is_accepted = !mass.includes(evidence.inputs, endpoint)
                 || hold.is_beyond_doubt(endpoint, false, evidence.votes[endpoint].outside_region);
-            hold.is_down[endpoint] = is_believed && !proposal.awaits_fleet_reports(endpoint);
+            hold.is_down[endpoint] = is_accepted && !proposal.awaits_fleet_reports(endpoint);
         }
         hold
     }

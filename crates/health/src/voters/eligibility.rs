@@ -7,6 +7,9 @@ use tidegate_domain::{
     VoteKind,
 };
 
+/// Probers report every second, so the reports of those that are alive are no further apart than this.
+const LAG_MAX: Millis = Millis(1_500);
+
 /// One configured vantage and its current eligibility.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Voter<'a> {
@@ -23,6 +26,8 @@ pub(crate) struct Voter<'a> {
     pub(crate) age: Option<Millis>,
     /// When its newest report arrived.
     pub(crate) arrived: Option<Mono>,
+    /// Its report is still fresh, but much older than the newest, so it may have fallen silent.
+    pub(crate) is_lagging: bool,
     /// By endpoint: it counts as failing whatever the report says. Empty unless a region's sample fails for this voter.
     pub(crate) presumed_failing: &'a [bool],
     /// In a fleet with a sweep: the sample of the region that it votes on responds to it.
@@ -98,10 +103,11 @@ pub(crate) fn reaches_references(fleet: &Fleet, report: &VantageReport) -> bool 
 pub(crate) fn all_voters<'a>(inputs: &Inputs<'a>) -> Vec<Voter<'a>> {
     let Inputs { fleet, view, now, .. } = *inputs;
     let needed = required_references(fleet);
+    let newest = view.reports.iter().flatten().map(|report| report.arrived).max();
     let voter = |index: usize| {
         let report = view.reports.get(index).and_then(Option::as_ref);
         let ineligible = ineligibility(fleet, report, needed, now);
-        let eligible_report = report.filter(|_| ineligible.is_none());
+        let eligible_report = if ineligible.is_none() { report } else { None };
         if let Some(report) = eligible_report {
             inputs.wake_after(report.arrived + fleet.rules.report_max_age);
         }
@@ -116,6 +122,7 @@ pub(crate) fn all_voters<'a>(inputs: &Inputs<'a>) -> Vec<Voter<'a>> {
             isolated: fleet.references.is_empty() && !report.is_some_and(|r| reaches_beyond(inputs, provider, r)),
             age: report.map(|report| now.since(report.arrived)),
             arrived: report.map(|report| report.arrived),
+            is_lagging: report.is_some_and(|report| Some(report.arrived + LAG_MAX) < newest),
             presumed_failing: &[],
             reaches_sample: false,
         }

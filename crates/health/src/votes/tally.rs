@@ -38,6 +38,8 @@ pub(crate) struct VoteTally {
     pub(crate) voters: u16,
     pub(crate) eligible: u16,
     eligible_providers: u16,
+    /// Eligible voters that get a response, but may have fallen silent since.
+    lagging: u16,
     up: u16,
     slow: u16,
     pub(crate) down: u16,
@@ -87,6 +89,7 @@ impl VoteTally {
                     ANY | DOWN
                 }
             };
+            self.lagging += u16::from(m.is_lagging && bits & ANSWERS != 0);
             let new_kinds = bits & !counted;
             counted |= bits;
             self.eligible_providers += u16::from(new_kinds & ANY != 0);
@@ -104,7 +107,9 @@ impl VoteTally {
         self.answers() + self.down + self.isolated_down
     }
     fn enough_are_eligible(&self, rule: &Quorum) -> bool {
-        self.eligible > 0 && reaches(self.eligible, self.voters, rule.eligible)
+        // When a partition hides most voters, their reports expire one by one. The last of them must not make up a quorum
+        // for the few that are left (test `reports_that_expire_one_by_one_form_no_quorum`).
+        self.eligible > 0 && reaches(self.eligible - self.lagging, self.voters, rule.eligible)
     }
     pub(crate) fn is_unanimously_down(&self, rule: &Quorum) -> bool {
         self.down >= 2 && self.down == self.eligible && self.answers() == 0 && self.enough_are_eligible(rule)

@@ -439,9 +439,16 @@ impl<'a> PlanningContext<'a> {
         alive.min(self.pod_limit(backend, region, goal))
     }
     /// How much of a region's limit `load` uses. A backend that has lost half of its endpoints there has lost half of
-    /// the capacity behind them, so its load counts twice.
+    /// the capacity behind them, so its load counts twice. A class that fails open to dead endpoints uses none, and
+    /// must not make a live one shed.
     #[inline]
     pub(crate) fn usage(&self, backend: usize, region: RegionIx, load: Load) -> Load {
+        let is_dead = |location: &Location| {
+            location.status == LocationStatus::Down && location.recovering == 0 && !location.evicted_alive
+        };
+        if !self.all_up && is_dead(self.location_of(backend, region)) {
+            return 0;
+        }
         self.reduced(backend, region).map_or(load, |(living, total)| load * total / living)
     }
     /// The inverse of [`Self::usage`]: the backend's load that uses this much of the region's limit.

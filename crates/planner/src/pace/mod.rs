@@ -373,8 +373,13 @@ fn economic_gate(
         return None;
     }
     let owed = |r: &RegionIx| cx.returning[r.at()] || is_displaced(cx, split, *r);
-    if !cx.is_cost_managed(split) && !is_worthwhile(cx, split, row, want) && !gains.iter().any(owed) {
-        return Some(Blocker { reason: Reason::BelowMargin { margin: rules.economic_margin }, until: None });
+    if !cx.is_cost_managed(split) && !gains.iter().any(owed) {
+        if !is_worthwhile(cx, split, row, want) {
+            return Some(Blocker { reason: Reason::BelowMargin { margin: rules.economic_margin }, until: None });
+        }
+        if let Some(until) = unsettled.reserved_until(cx, gains) {
+            return Some(Blocker { reason: Reason::SafetyFirst, until: Some(until) });
+        }
     }
     let moved = cx.q.state.moved.get(cx.class_of(split).at()).copied().flatten()?;
     let dwell_ends = moved + rules.min_dwell;

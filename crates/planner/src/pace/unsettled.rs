@@ -2,8 +2,8 @@
 //!
 //! Interference is tracked by class and by receiving region, never for the fleet as a whole.
 
-use crate::context::PlanningContext;
-use crate::context::previous::is_ramping;
+use crate::context::previous::{is_displaced, is_ramping};
+use crate::context::{Action, PlanningContext};
 use crate::draft::Draft;
 use crate::draft::ledger::drained;
 use tidegate_domain::{Millis, Mono, MoveKind, RegionIx, Wall};
@@ -20,6 +20,8 @@ pub(super) struct UnsettledMoves {
     region: Vec<Option<Mono>>,
     /// Per region: a shed split may use it.
     wanted: Vec<bool>,
+    /// Per region: the latest move of a class that has left it because its service fails there.
+    vacated: Vec<Option<Mono>>,
     /// No economic move may begin or go on anywhere.
     all_blocked: bool,
 }
@@ -62,8 +64,18 @@ impl UnsettledMoves {
         let is_settling = |s: usize| class[cx.class_of(s).at()].is_some();
         let is_draining = |s: &usize| drained(cx, &draft.now, *s) > 0 || (is_settling(*s) && has_drain(*s));
         let draining = !cx.q.view.intents.drains.is_empty() && cx.sequence.iter().any(is_draining);
-        let quiet = cx.safety_on && cx.held_services.is_empty() && cx.resuming.is_empty() && !draining;
-        Self { class, region, wanted, all_blocked: !quiet }
+        // In a stall, endpoints are Unknown at random, and every goal with them.
+        let stalls = cx.q.health.slowdowns.iter().any(|slowdown| slowdown.stalled_until > cx.q.now);
+        let quiet = cx.safety_on && cx.held_services.is_empty() && cx.resuming.is_empty() && !draining && !stalls;
+        Self { class, region, wanted, vacated: vacated_regions(cx, draft), all_blocked: !quiet }
+    }
+
+    /// The time until which the headroom in `gains` is kept for a class that an outage has displaced. That class needs
+    /// it again after the repair, so whatever took it would have to move twice.
+    pub(super) fn reserved_until(&self, cx: &PlanningContext, gains: &[RegionIx]) -> Option<Mono> {
+        let newest = gains.iter().filter_map(|region| self.vacated[region.at()]).max()?;
+        let until = newest + cx.q.fleet.rules.min_dwell;
+        (until > cx.q.now).then_some(until)
     }
 
     /// The time until which moves affecting the split's class or destinations are still settling.
@@ -100,4 +112,27 @@ impl UnsettledMoves {
             || cx.has_recovering_location(cx.service_of(split))
             || gains.iter().any(|r| self.wanted[r.at()] || cx.region_is_recovering(*r))
     }
+}
+
+/// See [`UnsettledMoves::vacated`].
+fn vacated_regions(cx: &PlanningContext, draft: &Draft) -> Vec<Option<Mono>> {
+    let mut vacated = vec![None; cx.regions];
+    if !cx.any_unavailable {
+        return vacated;
+    }
+    for split in cx.sequence.iter().copied() {
+        let forced = cx.q.state.forced.get(cx.class_of(split).at()).copied().flatten();
+        let moved = if draft.was_moved(split) { Some(cx.q.now) } else { forced };
+        if moved.is_none() {
+            continue;
+        }
+        // Nothing can move into a region that is Down as a whole.
+        for region in cx.all_regions().filter(|region| !cx.region_is_down(*region)) {
+            let has_left = || draft.before.get(split, region) > 0 || is_displaced(cx, split, region);
+            if cx.location(split, region).status.permits(Action::LeaveAtOnce) && has_left() {
+                vacated[region.at()] = vacated[region.at()].max(moved);
+            }
+        }
+    }
+    vacated
 }

@@ -150,8 +150,14 @@ fn fail_open(cx: &PlanningContext, draft: &mut Draft, split: usize, before_down:
     let weights_of = |p: Option<&Plan>| p.and_then(|p| p.split(class, group)).map(|s| s.weights.clone());
     // A recovering split already has its earlier weights. The snapshot changes as endpoints return.
     let is_resuming = cx.resuming.binary_search_by_key(&split, |resuming| resuming.split).is_ok();
-    let earlier = if is_resuming { Vec::new() } else { weights_of(before_down).unwrap_or_default() };
     let active = weights_of(cx.q.state.plan.as_ref()).unwrap_or_default();
+    // So does one whose regions were all Down before. The snapshot also changes as the Downs leave the window.
+    let was_down = |w: &Weight| {
+        let location = (w.region.at() < cx.regions).then(|| cx.location(split, w.region));
+        location.is_some_and(|location| location.status == LocationStatus::Down && location.was_down)
+    };
+    let has_returned = is_resuming || (!active.is_empty() && active.iter().all(was_down));
+    let earlier = if has_returned { Vec::new() } else { weights_of(before_down).unwrap_or_default() };
     let permitted = |r: RegionIx| r.at() < cx.regions && cx.is_candidate(split, r);
     // Do not fail open to pods that have yet to start, since the first one would get all the traffic.
     let running = |r: RegionIx| permitted(r) && !cx.location(split, r).starting;

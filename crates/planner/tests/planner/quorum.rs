@@ -243,6 +243,23 @@ fn a_weaker_rule_is_caught() {
     assert!(caught(weak, &worlds), "a rule that accepts one vote of eight is caught");
 }
 
+/// Two probers see everything in AWS fail. The server stops hearing the other six, whose reports expire at different times.
+#[test]
+fn reports_that_expire_one_by_one_form_no_quorum() {
+    let fleet = payroll();
+    let minority = [vantage(&fleet, "azure-1"), vantage(&fleet, "gcp-1")];
+    let mut run = Run::healthy(fleet.clone());
+    for now in (3_000..5_000).step_by(100) {
+        let in_aws = |e: EndpointIx| fleet.provider_of(fleet.endpoints[e.at()].region).at() == 0;
+        let mut view = view_of(&fleet, at(now), |v, e| failing_if(minority.contains(&v) && in_aws(e)));
+        for report in view.reports.iter_mut().flatten().filter(|report| !minority.contains(&report.vantage)) {
+            report.arrived = at(200 * report.vantage.at() as u64);
+        }
+        let result = run.evaluate(&view, now);
+        assert!(result.recent_downs.is_empty(), "at {now} ms: {:?}", result.recent_downs);
+    }
+}
+
 #[test]
 fn one_provider_voting_everything_down_changes_nothing() {
     let fleet = payroll();

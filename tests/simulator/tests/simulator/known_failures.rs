@@ -1,4 +1,4 @@
-//! The generated fleets among seeds 0 to 9,999 that break an expectation because of a fault in Tidegate.
+//! The generated fleets that are known to break an expectation because of a fault in Tidegate.
 //!
 //! Each test checks that its seed still fails in the way that is described, and `cargo xtask test` lists it as a known
 //! failure. `cargo xtask simulate --scenario fleets --seeds N..N+1 --trace` shows what happens. When a change fixes a seed,
@@ -25,14 +25,10 @@ macro_rules! known_failures {
     };
 }
 
+// In the first three, too few probers are left to move traffic alone, and the split sends too few requests to confirm them.
 known_failures! {
-    seed_2781_makes_a_safety_move_as_a_stall_begins: 2781 => "moved by a stall",
-    seed_5146_pages_because_a_verdict_takes_working_endpoints_down: 5146 => "false page",
-    seed_6337_pages_because_a_verdict_takes_working_endpoints_down: 6337 => "false page",
-    seed_6772_moves_a_weight_over_30_s_after_the_last_outage: 6772 => "unsettled",
-    seed_7912_moves_a_weight_late_and_during_a_stall: 7912 => "moved by a stall",
-    seed_9000_moves_a_weight_over_30_s_after_the_last_outage: 9000 => "unsettled",
-    seed_9316_moves_a_weight_late_and_during_a_stall: 9316 => "moved by a stall",
-    seed_9357_moves_a_weight_over_30_s_after_the_last_outage: 9357 => "unsettled",
-    seed_9573_predicts_more_unserved_load_than_there_is: 9573 => "wrong prediction",
+    seed_11400_keeps_a_tiny_weight_on_a_dead_region: 11400 => "failover",
+    seed_17861_leaves_a_dead_region_late_while_it_sheds_almost_everything: 17861 => "failover",
+    seed_24050_leaves_a_dead_region_late_with_one_per_cent_of_its_traffic: 24050 => "failover",
+    seed_20361_predicts_a_rounding_error_as_a_gap: 20361 => "wrong prediction",
 }

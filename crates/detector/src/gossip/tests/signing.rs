@@ -117,7 +117,7 @@ fn changed_report_or_digest_casts_no_vote() {
     other_digest[0] = encode_full("v1", 5, 1, &failing).unwrap();
     assert_eq!(votes(&mut verifier, &other_digest, after(0)), Err(SignatureError::Mismatch));
 
-    // The forged full report is still waiting, but the genuine digest does not vouch for it.
+    // The forged full report is still waiting, but the genuine digest has another hash.
     assert_eq!(votes(&mut verifier, &genuine[1..], after(0)), Ok(0));
     assert_eq!(votes(&mut verifier, &genuine[..1], after(0)), Ok(1));
 }
