@@ -69,11 +69,13 @@ fn load_report_matches_golden_bytes() {
     locality.begin(&host);
     locality.answered(&host, 20);
     locality.answered(&host, 410);
+    // A second reading would leave the endpoint out as idle.
+    let totals = shared.totals();
     for (file, report_endpoint_granularity) in [("load-report", false), ("load-report-endpoints", true)] {
         let mut reporter = LoadReportState::new(NodeIdentity::default());
         let settings = LoadStatsResponse { send_all_clusters: true, report_endpoint_granularity, ..Default::default() };
         reporter.on_response(settings);
-        let report = reporter.report(shared.totals(), Duration::from_millis(1_250));
+        let report = reporter.report(totals.clone(), Duration::from_millis(1_250));
         golden(file, &report.encode_to_vec());
     }
 }

@@ -44,7 +44,6 @@ mod servers;
 mod steps;
 mod store;
 mod subscribers;
-mod sweeps;
 #[cfg(test)]
 mod tests;
 mod trace;

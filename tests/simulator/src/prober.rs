@@ -1,6 +1,6 @@
 //! Sets up the real prober state machine for the simulation.
 
-use crate::sweeps::Sweep;
+use crate::world::sweeps::Sweep;
 use anyhow::Result;
 use std::sync::Arc;
 use tidegate_detector::probe::{Assignment, Event, ProbeList, Prober, Tuning, build_target_list};

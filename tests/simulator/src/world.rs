@@ -3,6 +3,8 @@
 //! Every process runs production code: gossip, the prober, and the controller with its planner. All randomness comes
 //! from the seed.
 
+pub(crate) mod sweeps;
+
 use crate::bandwidth::BandwidthMeter;
 use crate::burst_loss::exponential;
 use crate::clock::Clock;
@@ -18,7 +20,6 @@ use crate::server::Server;
 use crate::servers::{PausePoint, ServerIoEvent, StoreCallRequest};
 use crate::store::SimStore;
 use crate::subscribers::{self, EdgeEvent, Subscriber};
-use crate::sweeps::{self, Sweep};
 use crate::trace::Trace;
 use crate::units::{MILLI, Nanos, SECOND};
 use anyhow::{Context, Result};
@@ -28,6 +29,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use sweeps::Sweep;
 use tidegate_controller::{Candidate, Controller, Effect, IncomingReport, IncomingSweep, Input, Now};
 use tidegate_detector::gossip::{
     CONFIRM_ATTEMPTS, Config, Effect as Gossip, Event, GossipOutput, Keyring, Node, ReceivedReport, Role, next_start,

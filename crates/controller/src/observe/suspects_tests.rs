@@ -1,3 +1,5 @@
+//! Tests of the choice and the pacing of suspects.
+
 use super::*;
 use crate::observe::fixtures::{at, class_load, region_load, sampled_fleet};
 use crate::protocol::input::EndpointLoad;

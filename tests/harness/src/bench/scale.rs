@@ -229,9 +229,9 @@ impl FleetRun<'_> {
     }
 }
 
-/// Times `tidegate config check` on both fleets in turn, while nothing else runs.
+/// Times `config check` on both fleets in turn, while nothing else runs.
 async fn config_check(runner: &BenchRunner, large: FleetSize, small: FleetSize) -> Result<[BenchRow; 3]> {
-    runner.timeline.always("timing `tidegate config check`");
+    runner.timeline.always("timing `config check`");
     let large_dir = fresh_dir(runner, "config-check-large");
     let small_dir = fresh_dir(runner, "config-check-small");
     Layout::reserve(large)?.write(&large_dir)?;
