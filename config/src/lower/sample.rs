@@ -64,7 +64,8 @@ pub(super) fn lower(raw: &Raw, built: &PartialFleet, sink: &mut Sink) -> Probing
              {probes}"
         );
         let hint = format!(
-            "set `probeBudget` in the Rules document to {} or more, or raise the health checks' `interval`",
+            "set `probeBudget` in the Rules document to {} or more, so that half is left for the sweep, or raise the \
+             health checks' `interval`",
             probes.saturating_mul(2)
         );
         let position = raw.rules.first().map(|doc| {

@@ -291,7 +291,8 @@ impl Model {
             Some(VoteKind::Stale) => format!("its newest report is {} old", now.since(report.arrived)),
             Some(VoteKind::CutOff) => format!("reaches only {} references", report.local_health.references_reached),
             Some(VoteKind::Unreliable) => {
-                "its local health is poor: its loop ran late, or it was cut off just before".to_owned()
+                "its local health is poor: its loop ran late, it ran out of file descriptors, or it was just cut off"
+                    .to_owned()
             }
             Some(VoteKind::OtherRevision) => "reports on another fleet revision".to_owned(),
             Some(
