@@ -310,7 +310,8 @@ impl World {
                 self.feed(server, Input::Loaded(Box::new(loaded)))?;
             }
             None if has_servers => {
-                let (prober, sweep) = prober::new_prober(&fleet, VantageIx::from(process), now)?;
+                let (prober, list) = prober::new_prober(&fleet, VantageIx::from(process), now)?;
+                let sweep = Sweep::new(fleet.vantages[process].name.as_str(), &list);
                 state.prober = Some(prober);
                 state.sweep = sweep;
             }
