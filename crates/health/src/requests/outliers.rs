@@ -69,9 +69,9 @@ pub(crate) fn evaluate(
         let siblings_healthy = siblings.get(&site).is_some_and(|s| s.mostly_healthy());
         // Where all endpoints have errors, chance makes one look worse now and then.
         let is_shared = failures.iter().any(|f| (f.service, f.region) == site && f.health != Health::Healthy);
-        let stands_out = || regions.get(&site).is_some_and(|rest| is_worse(&report, sum, rest));
+        let is_outlier = || regions.get(&site).is_some_and(|rest| is_worse(&report, sum, rest));
         let is_outdated = !found.contains_key(endpoint) && has_just_recovered(*endpoint);
-        if is_shared || is_outdated || !siblings_healthy || !stands_out() {
+        if is_shared || is_outdated || !siblings_healthy || !is_outlier() {
             continue;
         }
         if let Some(failure) = report.merge(found.get(endpoint), config.service, config.region, sum, now) {
