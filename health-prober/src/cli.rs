@@ -207,6 +207,10 @@ async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
     let mut shutdown = std::pin::pin!(shutdown_signal()?);
     // Keep probing and gossiping even if the certificate files are not valid yet.
     let identity = Identity::open_or_wait(&tls, ComponentRole::Prober, Some(run.name.as_str()))?;
+    // Another component's certificate is a mistake in the flags, which no waiting corrects.
+    if let Some(identity) = &identity {
+        identity.check_owner()?;
+    }
     let (list_out, servers) = lists(&run, identity.as_ref())?;
     if let Some(token) = &run.join_token {
         tokio::select! {

@@ -1,7 +1,7 @@
 //! The probe loop: one task that runs [`Prober`] with a clock, sockets and a resolver, and records metrics. All
 //! decisions are made by the state machine.
 
-use crate::local_errors::{AddressFamilies, is_name_denied};
+use crate::local_errors::{AddressFamilies, is_name_denied, log_descriptor_shortage};
 use crate::metrics::Metrics;
 use crate::probe::{Connectors, ProbeRequest, TimedResult, backend_settings, connectors, probe};
 use std::collections::BTreeMap;
@@ -199,6 +199,9 @@ impl Engine {
             Effect::Reference { list, index, to, timeout: limit } => {
                 self.running.spawn(async move {
                     let opened = timeout(Duration::from_millis(limit.0), TcpStream::connect(to)).await;
+                    if let Ok(Err(error)) = &opened {
+                        log_descriptor_shortage(error);
+                    }
                     Event::Reference { list, index, started: now, reached: matches!(opened, Ok(Ok(_))) }
                 });
             }
@@ -248,7 +251,11 @@ impl Engine {
         }
         self.unreliable_since = report.own.unreliable.then_some(now);
         self.metrics.self_doubt.set(i64::from(report.own.unreliable));
-        self.metrics.references.set(i64::from(report.own.references_reached));
+        let reached = i64::from(report.own.references_reached);
+        if reached != self.metrics.references.get() {
+            tracing::info!(reached, "the number of reachable references changed");
+        }
+        self.metrics.references.set(reached);
         (self.sinks.report)(report);
     }
 }

@@ -13,6 +13,7 @@ pub mod fuzzing;
 mod handshake;
 mod join;
 mod local_errors;
+mod log_limit;
 mod measure;
 mod metrics;
 mod preflight;

@@ -1,11 +1,13 @@
 //! Recognises connection failures caused by this host: a missing address family, or exhausted file descriptors, ports
 //! or memory. Such failures say nothing about the target.
 
+use crate::log_limit::OncePerMinute;
 use nix::errno::Errno;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::io::{Error, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr};
+use std::time::SystemTime;
 
 /// The usual soft limit on open files.
 const DESCRIPTORS_ASSUMED: usize = 1_024;
@@ -81,6 +83,14 @@ pub(crate) fn is_local_error(error: &Error, to: IpAddr) -> bool {
 /// Whether the process or the host has no file descriptor left.
 pub(crate) fn is_out_of_descriptors(error: &Error) -> bool {
     matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::EMFILE | Errno::ENFILE))
+}
+
+/// Logs a lack of file descriptors, at most once a minute. A report cannot carry this cause to the servers.
+pub(crate) fn log_descriptor_shortage(error: &Error) {
+    static LIMIT: OncePerMinute = OncePerMinute::new();
+    if is_out_of_descriptors(error) && LIMIT.admits(SystemTime::now()) {
+        tracing::warn!(%error, "out of file descriptors; raise the limit on open files (LimitNOFILE, or ulimit -n)");
+    }
 }
 
 /// Raises the soft limit on open files as far as the hard limit allows, and returns it. When a provider drops all

@@ -157,7 +157,7 @@ impl Check {
             ProbeResult::Tls => failed("TLS handshake failed"),
             ProbeResult::Status(code) => failed(format!("HTTP status {code}")),
             ProbeResult::NotServing => failed("gRPC status is not SERVING"),
-            ProbeResult::Protocol => failed("no valid response in the check's protocol"),
+            ProbeResult::Protocol => failed("connection reset, or no valid response in the check's protocol"),
         }
     }
 }

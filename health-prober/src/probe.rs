@@ -6,7 +6,8 @@
 
 mod grpc;
 
-use crate::local_errors::{is_local_error, is_out_of_descriptors};
+use crate::local_errors::{is_local_error, is_out_of_descriptors, log_descriptor_shortage};
+use crate::log_limit::OncePerMinute;
 use grpc::GrpcRequest;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -15,8 +16,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use std::io::ErrorKind;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tidegate_detector::gossip::task::Clock;
 use tidegate_detector::probe::{ProbeResult, SkipReason, Target};
 use tidegate_domain::{CheckKind, Mono, UserPath};
@@ -138,6 +138,7 @@ pub(crate) async fn probe(
             Ok(stream) => stream,
             Err(error) if is_local_error(&error, to.ip()) => {
                 tracing::debug!(%error, %to, "probe not sent");
+                log_descriptor_shortage(&error);
                 return Err(if is_out_of_descriptors(&error) { SkipReason::Exhausted } else { SkipReason::LocalError });
             }
             Err(e) if e.kind() == ErrorKind::ConnectionRefused => return Ok((ProbeResult::Refused, None)),
@@ -265,11 +266,9 @@ impl Connectors {
 
 /// Logs why an endpoint's certificate was rejected, at most once a minute across all endpoints.
 fn log_rejection(endpoint: SocketAddr, error: &std::io::Error) {
-    static LAST_MINUTE: AtomicU64 = AtomicU64::new(0);
+    static LIMIT: OncePerMinute = OncePerMinute::new();
     let Some(why) = BackendTls::rejection(error) else { return };
-    let minute = UnixTime::now().as_secs() / 60;
-    let last_logged_minute = LAST_MINUTE.swap(minute, Ordering::Relaxed);
-    if last_logged_minute != minute {
+    if LIMIT.admits(SystemTime::now()) {
         tracing::warn!(%endpoint, "the probe failed: {why}");
     }
 }
@@ -402,6 +401,21 @@ mod tests {
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
         };
         assert_eq!(tokio::join!(ended(https(None), at, Duration::from_secs(5)), plain).0, ProbeResult::Tls);
+    }
+
+    #[tokio::test]
+    async fn reset_after_the_request_is_named() {
+        let (listener, at) = listener().await;
+        // Closing a connection with unread bytes resets it.
+        let reset = async move {
+            let (mut stream, _) = listener.accept().await.expect("a probe");
+            stream.read_u8().await.expect("a request");
+        };
+        let kind = CheckKind::Http { path: "/healthz".to_owned(), tls: false, host: None };
+        let request = ProbeRequest::new(&kind, "127.0.0.1", 80).expect("a valid request");
+        let (result, ()) = tokio::join!(ended(request, at, Duration::from_secs(5)), reset);
+        let cause = result.cause(true).expect("a failure").to_string();
+        assert!(cause.starts_with("connection reset"), "{cause}");
     }
 
     #[test]

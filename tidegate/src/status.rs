@@ -5,8 +5,8 @@ use crate::args::Output;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::ui::{Paragraph, age, out, paragraphs, percent, show, state, terminal_width, when};
-use tidegate_api::render::plain_label;
 use tidegate_api::render::readiness::abridged;
+use tidegate_api::render::{plain_label, short_summary};
 use tidegate_api::{
     ClassShare, FailingRequests, FreezeState, LeaderStatus, Protection, Status, SwitchState, UnhealthySubject,
 };
@@ -25,7 +25,10 @@ fn print_status(status: &Status) {
     print_section("leader", status.leader.as_ref().map(|row| leader(row, status)));
     let down: Vec<String> = status.unhealthy.iter().map(unhealthy).collect();
     print_line("down", if down.is_empty() { "nothing".to_owned() } else { down.join("; ") });
-    let decision = status.decision.as_ref().map(|d| format!("#{} at {}: {}", d.id, when(d.at_ms), d.summary));
+    let decision = status
+        .decision
+        .as_ref()
+        .map(|d| format!("#{} at {}: {}", d.id, when(d.at_ms), short_summary(d.id, &d.summary)));
     print_line("decision", decision.unwrap_or_else(|| "none yet".to_owned()));
     out!(
         "automation   safety {} · economic {}",

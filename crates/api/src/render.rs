@@ -279,6 +279,22 @@ pub fn changes(fleet: &Fleet, before: &Plan, after: &Plan) -> Vec<crate::SplitCh
     after.splits.iter().filter(|s| old_weights(s) != s.weights).map(change).collect()
 }
 
+/// Maximum bytes of a decision's summary outside the commands that show decisions.
+const SUMMARY_MAX: usize = 240;
+
+/// The beginning of a decision's summary, and the command that shows the rest. A short summary stays whole.
+#[must_use]
+pub fn short_summary(decision: u64, summary: &str) -> String {
+    if summary.len() <= SUMMARY_MAX {
+        return summary.to_owned();
+    }
+    // End after a whole item of a list, or else after a word.
+    let last_start_of =
+        |separator: &str| summary.match_indices(separator).map(|(at, _)| at).filter(|at| *at <= SUMMARY_MAX).max();
+    let end = last_start_of(", ").or_else(|| last_start_of(" ")).unwrap_or(summary.len());
+    format!("{}, and more: see `tidegate explain decision {decision}`", &summary[..end])
+}
+
 /// Formats a count with a singular or plural noun.
 #[must_use]
 pub fn counted(count: usize, noun: &str) -> String {
@@ -530,7 +546,15 @@ pub fn alarm_kind(alarm: &Alarm) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use super::counted;
+    use super::{counted, short_summary};
+
+    #[test]
+    fn long_summary_ends_after_a_whole_move() {
+        let summary = |moves: usize| format!("safety (down): {}", vec!["moves 50 % of a/b for de"; moves].join(", "));
+        assert_eq!(short_summary(9, &summary(8)), summary(8));
+        let expected = format!("{}, and more: see `tidegate explain decision 9`", summary(8));
+        assert_eq!(short_summary(9, &summary(16)), expected);
+    }
 
     #[test]
     fn counted_pluralizes() {

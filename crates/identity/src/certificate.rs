@@ -100,3 +100,10 @@ pub fn day(seconds: i64) -> String {
     OffsetDateTime::from_unix_timestamp(seconds)
         .map_or_else(|_| "a date out of range".to_owned(), |at| at.date().to_string())
 }
+
+/// Formats seconds since 1970 as a UTC date and time, such as `2026-12-24 at 18:05 UTC`.
+#[must_use]
+pub fn day_and_time(seconds: i64) -> String {
+    let minute_of_day = seconds.rem_euclid(86_400) / 60;
+    format!("{} at {:02}:{:02} UTC", day(seconds), minute_of_day / 60, minute_of_day % 60)
+}

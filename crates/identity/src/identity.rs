@@ -100,8 +100,17 @@ impl Identity {
         self.reload_status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Rejects a certificate for another role or name, and an expired one while the current one is still valid.
-    fn validate(&self, loaded: &LoadedTls) -> Result<(), IdentityError> {
+    /// Fails if the files hold another component's certificate. Files that cannot be loaded pass, because they may be
+    /// in the middle of a replacement.
+    pub fn check_owner(&self) -> Result<(), IdentityError> {
+        match self.args.read().and_then(|files| LoadedTls::of(&self.args, files)) {
+            Ok(loaded) => self.validate_owner(&loaded),
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Rejects a certificate for another role or name.
+    fn validate_owner(&self, loaded: &LoadedTls) -> Result<(), IdentityError> {
         let Some(own) = &loaded.own else { return Ok(()) };
         let file = self.args.cert_path();
         if let Some((role, name)) = &self.wanted {
@@ -116,9 +125,17 @@ impl Identity {
             expect(Some(&component.to_string()), *role, name.as_deref())
                 .map_err(|why| IdentityError(format!("{file}: {why}")))?;
         }
+        Ok(())
+    }
+
+    /// Rejects another component's certificate, and an expired one while the current one is still valid.
+    fn validate(&self, loaded: &LoadedTls) -> Result<(), IdentityError> {
+        self.validate_owner(loaded)?;
+        let Some(own) = &loaded.own else { return Ok(()) };
         if own.certificate.not_after > now() {
             return Ok(());
         }
+        let file = self.args.cert_path();
         let message = format!("the certificate in {file} expired on {}: replace it", day(own.certificate.not_after));
         if self.expiry().is_some_and(|expiry| expiry > now()) {
             return Err(IdentityError(message));

@@ -22,7 +22,7 @@ pub mod traffic;
 mod verify;
 
 pub use access::TlsArgs;
-pub use certificate::{Certificate, day};
+pub use certificate::{Certificate, day, day_and_time};
 pub use connect::{
     ConnectError, check_url, connect, connect_to, connect_to_cluster, error_chain, explain_tls_error, is_local_address,
     refuse_plain_text,

@@ -249,6 +249,23 @@ async fn reload_keeps_connections_and_rejects_bad_files() {
 }
 
 #[test]
+fn owner_check_fails_only_for_another_components_certificate() {
+    let pki = Pki::new();
+    let check_owner = |args: &TlsArgs| {
+        let identity = Identity::open_or_wait(args, ComponentRole::Prober, Some("p-3")).unwrap().unwrap();
+        identity.check_owner()
+    };
+    let error = check_owner(&pki.issue(ComponentRole::Prober, "p-2", &[], 0)).unwrap_err().to_string();
+    assert!(error.contains("prober-p-2.pem: the certificate is of `prober/p-2`, but only `prober/p-3`"), "{error}");
+    assert!(check_owner(&pki.edge()).is_err());
+
+    let expired = pki.issue(ComponentRole::Prober, "p-3", &[], 20);
+    assert_eq!(check_owner(&expired), Ok(()));
+    fs::remove_file(expired.tls_cert.as_ref().unwrap()).unwrap();
+    assert_eq!(check_owner(&expired), Ok(()), "the file may be about to arrive");
+}
+
+#[test]
 fn errors_name_the_file_and_give_a_hint() {
     let pki = Pki::new();
     let args = pki.server();

@@ -47,8 +47,13 @@ pub(super) async fn members(_: Caller, app: Shared) -> JsonResult<api::Members> 
     let gossip = app.gossip.load_full();
     let now = clock::mono();
     let gossip_members: Vec<(&str, bool)> = gossip.members.iter().map(|m| (m.name.as_str(), m.suspect)).collect();
-    let mut members =
-        api_render::members(&model.fleet, &gossip_members, &model.reports, |i| model.ineligible_reason(i, now), now);
+    let signed_reports = app.signed_reports(&model);
+    let ineligible_reason = |vantage: usize| {
+        let reason = model.ineligible_reason(vantage, now)?;
+        // The controller never sees a refused report, so it takes the prober for silent.
+        Some(signed_reports.refusal(&model.fleet.vantages[vantage].name).unwrap_or(reason))
+    };
+    let mut members = api_render::members(&model.fleet, &gossip_members, &model.reports, ineligible_reason, now);
     app.peers.handshakes.fill(&mut members.members, now);
     Ok(Json(api::Members { servers: render::servers(&app, &model), ..members }))
 }
@@ -108,7 +113,7 @@ pub(super) async fn explain_service(_: Caller, app: Shared, name: PathParams<Str
     };
     let in_service = |split: &SplitReport, fleet: &Fleet| fleet.classes[split.class.at()].service.at() == at;
     let locations = api_render::locations(fleet, &model.report, in_service, tidegate_planner::why::reason_message);
-    let mut messages = fleet_messages(&model);
+    let mut messages = fleet_messages(&model, model.waits_of(ServiceIx::from(at)));
     for ((class, country), reason) in &model.mask.excluded {
         if fleet.classes[class.at()].service.at() == at {
             messages.push(format!("the policy denies {country} to {}: {reason}", fleet.class_name(*class)));
@@ -165,7 +170,11 @@ async fn explain_subject(app: &Arc<App>, kind: &str, name: &str) -> JsonResult<a
     let verdict = model.verdicts.iter().find(|v| v.subject == about);
     let describe = |v: &Verdict| format!("it is {}: {}", v.health.as_str(), v.evidence(fleet, &model.findings()));
     let mut messages = vec![verdict.map_or_else(|| "it has no endpoints, so there is no verdict".to_owned(), describe)];
-    messages.extend(fleet_messages(&model));
+    let waits = match about {
+        Subject::Endpoint(e) => model.waits_of(fleet.endpoints[e.at()].service),
+        Subject::Provider(_) | Subject::Region(_) => model.waits(),
+    };
+    messages.extend(fleet_messages(&model, waits));
     let is_relevant = |subject: Subject| api_render::concerns(fleet, about, subject);
     let drains = model.intents.drains.iter().filter(|d| d.scope.subject().is_some_and(is_relevant));
     messages.extend(drains.map(|d| format!("drain #{} of {} by {}: {}", d.id, d.scope.name(fleet), d.by.0, d.reason)));
@@ -176,12 +185,15 @@ async fn explain_subject(app: &Arc<App>, kind: &str, name: &str) -> JsonResult<a
     Ok(Json(api::Explanation { would_change, recent_events, ..explanation }))
 }
 
-fn fleet_messages(model: &Model) -> Vec<String> {
+/// The alarms, the findings and the last decision, followed by `waits`.
+fn fleet_messages(model: &Model, waits: Vec<String>) -> Vec<String> {
     let fleet = &model.fleet;
     let mut messages = abridge::messages(fleet, model.alarms.iter().map(|a| format!("alarm: {}", a.text)).collect());
     messages.extend(api_render::finding_messages(&abridge::findings(model)));
-    messages.extend(model.decision.as_ref().map(|d| format!("last decision #{}: {}", d.id, d.summary)));
-    messages.extend(abridge::messages(fleet, model.waits()).into_iter().map(|w| format!("waiting: {w}")));
+    if let Some(last) = &model.decision {
+        messages.push(format!("last decision #{}: {}", last.id, api_render::short_summary(last.id, &last.summary)));
+    }
+    messages.extend(abridge::messages(fleet, waits).into_iter().map(|w| format!("waiting: {w}")));
     messages
 }
 

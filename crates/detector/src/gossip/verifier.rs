@@ -29,6 +29,8 @@ const FULL_WITHIN: Millis = Millis(2_000);
 const UNPROVEN_MAX: usize = 4;
 /// Incarnations of one vantage whose highest sequence is remembered. The least recently used is dropped.
 const INCARNATIONS_MAX: usize = 256;
+/// The problem of a vantage whose reports claim no signature.
+pub(crate) const UNSIGNED: &str = "it does not sign: it has no usable certificate, or is older than 0.3.0";
 
 /// Whether a vantage signs, as one server sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -192,7 +194,7 @@ impl VantageState {
         }
         match &self.refusal {
             Some(error) => SignatureStatus { problem: Some(error.to_string()), certificate_ends },
-            None => SignatureStatus { problem: Some("it does not sign".to_owned()), certificate_ends: None },
+            None => SignatureStatus { problem: Some(UNSIGNED.to_owned()), certificate_ends: None },
         }
     }
 }

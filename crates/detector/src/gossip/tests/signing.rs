@@ -252,7 +252,10 @@ fn rolled_back_prober_votes_unless_signatures_are_required() {
         world.keep_publishing(1..2, &report(TargetState::Slow), 15_000);
         let has_voted = take_delivered(&mut world).iter().any(|report| report.states[0] == TargetState::Slow);
         assert_eq!(has_voted, !is_required);
-        assert_eq!(world.node(0).signatures(world.now)[&name(1)].problem.as_deref(), Some("it does not sign"));
+        assert_eq!(
+            world.node(0).signatures(world.now)[&name(1)].problem.as_deref(),
+            Some(crate::gossip::verifier::UNSIGNED)
+        );
     }
 }
 
