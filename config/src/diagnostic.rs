@@ -172,14 +172,13 @@ impl Sink {
         let hint = hint.to_owned();
         self.diagnostics.push(Diagnostic { file, line, key, what, hint, severity });
     }
+    pub(crate) fn has_errors(&self) -> bool {
+        self.diagnostics.iter().any(|d| d.severity == Severity::Error)
+    }
     /// Returns the warnings, or all diagnostics if there is an error.
     pub(crate) fn finish(mut self) -> Result<Vec<Diagnostic>, Diagnostics> {
         self.diagnostics.sort_by(|a, b| (&a.file, a.line, &a.key, &a.what).cmp(&(&b.file, b.line, &b.key, &b.what)));
         self.diagnostics.dedup();
-        if self.diagnostics.iter().any(|d| d.severity == Severity::Error) {
-            Err(Diagnostics { diagnostics: self.diagnostics })
-        } else {
-            Ok(self.diagnostics)
-        }
+        if self.has_errors() { Err(Diagnostics { diagnostics: self.diagnostics }) } else { Ok(self.diagnostics) }
     }
 }

@@ -23,7 +23,9 @@ pub fn load_dir(path: &Path) -> Result<Loaded, Diagnostics> {
         }
         _ => walk(path, "", 0, &mut documents, &mut sink),
     }
-    if documents.is_empty() {
+    // A file that is too large or unreadable has its own error, and may well be the configuration.
+    let has_refused_file = path.exists() && sink.has_errors();
+    if documents.is_empty() && !has_refused_file {
         let hint = "use a directory with .yaml files; `tidegate init DIR` writes one";
         sink.file(&path.display().to_string(), "there is no configuration here", hint);
     }

@@ -89,3 +89,15 @@ fn refusals_name_the_limit() {
         assert!(errors.contains(limit), "{limit}: {errors}");
     }
 }
+
+#[test]
+fn refused_file_is_not_reported_as_a_missing_configuration() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("huge.yaml");
+    fs::File::create(&file).unwrap().set_len(202_000_000).unwrap();
+    for path in [dir.path(), file.as_path()] {
+        let errors = load_dir(path).unwrap_err();
+        assert_eq!(errors.errors(), 1, "{errors}");
+        assert!(errors.to_string().contains("too large"), "{errors}");
+    }
+}

@@ -12,7 +12,9 @@ pub(super) struct SweepSummary {
     budget: u32,
     sampled_endpoints: usize,
     swept_endpoints: usize,
-    /// The time in which the busiest prober probes each of its swept endpoints once.
+    /// The longest `interval` among the health checks of swept endpoints.
+    interval_ms: u64,
+    /// The longest time between two health checks of a swept endpoint by one prober.
     sweep_ms: u64,
     /// For a region or a provider.
     region_ms: u64,
@@ -29,18 +31,25 @@ impl SweepSummary {
         if !probing.has_sweep() {
             return None;
         }
-        let mut swept_by_region = vec![0; fleet.regions.len()];
+        let mut probes_by_region = vec![0_u64; fleet.regions.len()];
         let mut confirmation = Millis(0);
+        let mut interval = Millis(0);
         for endpoint in (0..fleet.endpoints.len()).map(EndpointIx::from).filter(|e| probing.is_swept(*e)) {
-            swept_by_region[fleet.endpoints[endpoint.at()].region.at()] += 1;
-            confirmation = confirmation.max(fleet.check_of(endpoint).confirmation_time());
+            let check = fleet.check_of(endpoint);
+            let probes = 1 + u64::from(check.user_path.is_some());
+            probes_by_region[fleet.endpoints[endpoint.at()].region.at()] += probes;
+            confirmation = confirmation.max(check.confirmation_time());
+            interval = interval.max(check.interval);
         }
         let sampled_times = probing.sample.iter().map(|e| fleet.check_of(*e).full_rate_detection_time().0);
-        let sweep_ms = longest_sweep_ms(fleet, &swept_by_region);
+        let round_ms = longest_round_ms(fleet, &probes_by_region);
+        // The sweep skips an endpoint until its interval has passed, and may then take a whole round to return to it.
+        let sweep_ms = if interval.0 > round_ms { interval.0 + round_ms } else { round_ms };
         Some(Self {
             budget: probing.budget_or_default(),
             sampled_endpoints: probing.sample.len(),
             swept_endpoints: fleet.endpoints.len() - probing.sample.len(),
+            interval_ms: interval.0,
             sweep_ms,
             region_ms: sampled_times.max().unwrap_or(0),
             reported_endpoint_ms: confirmation.0,
@@ -53,26 +62,41 @@ impl SweepSummary {
         let ok = state("ok");
         out!(
             "{ok} with {budget} probes per second each, probers check {sampled_endpoints} endpoints at the full rate \
-             (--sample lists them), and the other {swept_endpoints} every {}",
-            Millis(self.sweep_ms)
+             (--sample lists them), and the other {swept_endpoints} at least every {}",
+            rounded_up(self.sweep_ms)
         );
-        out!("{ok} probers report a dead region or provider within {}", Millis(self.region_ms));
-        out!("{ok} probers report a dead endpoint within {} after a proxy does", Millis(self.reported_endpoint_ms));
-        out!("{ok} probers report a dead endpoint without traffic within {}", Millis(self.idle_endpoint_ms));
+        let interval = Millis(self.interval_ms);
+        out!("{ok} a failed probe is repeated after the health check's `interval`, which is up to {interval}");
+        out!("{ok} probers report a dead region or provider within {}", rounded_up(self.region_ms));
+        out!("{ok} probers report a dead endpoint within {} after a proxy does", rounded_up(self.reported_endpoint_ms));
+        out!("{ok} probers report a dead endpoint without traffic within {}", rounded_up(self.idle_endpoint_ms));
     }
+}
+
+/// Rounds an upper bound to the precision with which [`Millis`] is printed. Printing alone would round it down.
+fn rounded_up(ms: u64) -> Millis {
+    let precision = match ms {
+        0..1_000 => 1,
+        1_000..120_000 => 100,
+        120_000..7_200_000 => 60_000,
+        _ => 3_600_000,
+    };
+    Millis(ms.next_multiple_of(precision))
 }
 
 /// The part of a fleet that one prober probes.
 #[derive(Debug, Clone, Default)]
 struct ProberShare {
     sample: Vec<EndpointIx>,
+    /// Health checks and user paths in one round of its sweep.
     swept: u64,
 }
 
-fn longest_sweep_ms(fleet: &Fleet, swept_by_region: &[u64]) -> u64 {
+/// The time that the budget lets the busiest prober take for one round of its sweep.
+fn longest_round_ms(fleet: &Fleet, probes_by_region: &[u64]) -> u64 {
     let probers: Vec<_> = (0..fleet.regions.len()).map(|region| assigned(fleet, RegionIx::from(region))).collect();
     let mut shares = vec![ProberShare::default(); fleet.vantages.len()];
-    for (of_region, swept) in probers.iter().zip(swept_by_region) {
+    for (of_region, swept) in probers.iter().zip(probes_by_region) {
         for prober in of_region {
             shares[prober.at()].swept += swept;
         }
@@ -82,11 +106,11 @@ fn longest_sweep_ms(fleet: &Fleet, swept_by_region: &[u64]) -> u64 {
             shares[prober.at()].sample.push(*endpoint);
         }
     }
-    let sweep_ms = |share: &ProberShare| {
+    let round_ms = |share: &ProberShare| {
         let rate = Probing::sweep_rate(fleet.probing.budget_or_default(), fleet.full_rate_probes(&share.sample));
         (share.swept * 1_000).div_ceil(u64::from(rate))
     };
-    shares.iter().map(sweep_ms).max().unwrap_or(0)
+    shares.iter().map(round_ms).max().unwrap_or(0)
 }
 
 /// An endpoint that is probed at the full rate.

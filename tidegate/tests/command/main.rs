@@ -132,6 +132,20 @@ fn check_gives_the_detection_times_and_the_sample_of_a_large_fleet() {
 }
 
 #[test]
+fn check_counts_a_long_interval_in_the_time_of_the_sweep() {
+    let home = tempfile::tempdir().unwrap();
+    let endpoint = |i| format!("    - {{ region: aws/us-east-1, host: h{i}.example, port: 10000 }}\n");
+    let endpoints = format!("  endpoints:\n{}", (0..4_000).map(endpoint).collect::<String>());
+    let edits =
+        [("service.yaml", "  endpoints:\n", endpoints.as_str()), ("service.yaml", "interval: 500ms", "interval: 10m")];
+    let out = run(&["config", "check", shown(&fleet(home.path(), "slow", &edits))]);
+    // One round takes about 2 s and the timeout is 400 ms. Both count as a further minute.
+    for figure in ["at least every 11 min", "within 11 min after a proxy does", "without traffic within 21 min"] {
+        assert!(stdout(&out).contains(figure), "{figure}: {out:?}");
+    }
+}
+
+#[test]
 fn watch_is_rejected_for_writes() {
     // No server is needed, because the command fails before sending anything. Nothing listens at this address.
     for line in [
