@@ -4,9 +4,12 @@
 //! thread starts with the first list that has a sweep.
 
 mod hosts;
+mod servers;
 mod stream;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use servers::SweepServers;
 
 use crate::feed::Server;
 use crate::metrics::Metrics;
@@ -40,7 +43,7 @@ pub(crate) struct SweepService {
     pub(crate) vantage: Name,
     /// The same number as in the gossiped reports.
     pub(crate) incarnation: u64,
-    pub(crate) servers: Vec<Server>,
+    pub(crate) servers: SweepServers,
     pub(crate) lists: watch::Receiver<Option<Arc<ProbeList>>>,
     pub(crate) trust: watch::Receiver<Trust>,
     pub(crate) tuning: Tuning,
@@ -56,12 +59,15 @@ impl SweepService {
         self.lists.wait_for(has_sweep).await.map(drop).context("the target feed has ended")?;
         let (snapshots, latest) = watch::channel(None);
         let (suspects_tx, suspects) = mpsc::channel(SUSPECT_MESSAGES_MAX);
+        let encoder = SweepEncoder::new(self.vantage.to_string(), self.incarnation);
+        let new_stream = move |server: Server| SweepStream {
+            server,
+            encoder: encoder.clone(),
+            snapshots: latest.clone(),
+            suspects: suspects_tx.clone(),
+        };
         let mut streams = JoinSet::new();
-        for server in self.servers {
-            let encoder = SweepEncoder::new(self.vantage.to_string(), self.incarnation);
-            let stream = SweepStream { server, encoder, snapshots: latest.clone(), suspects: suspects_tx.clone() };
-            streams.spawn(stream.run());
-        }
+        streams.spawn(self.servers.follow(self.lists.clone(), new_stream));
         // The sample must never lack a descriptor because of the sweep.
         let connections_max = SWEEP_CONNECTIONS_MAX.min(self.descriptor_limit / 4);
         let sweep = SweepLoop {

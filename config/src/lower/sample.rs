@@ -33,17 +33,6 @@ pub(super) fn lower(raw: &Raw, built: &PartialFleet, sink: &mut Sink) -> Probing
         sink.fleet_wide(Severity::Error, last_of(raw, "Service"), "", what, "split the fleet");
         return probing;
     }
-    // A prober streams its sweep to the servers of its own cell only, so no cell would have a quorum on a swept endpoint.
-    if !fleet.cells.is_empty() {
-        let what = format!(
-            "a fleet with cells can have at most {} probe targets, and this one has {}",
-            HealthCheck::TARGETS_MAX,
-            fleet.targets()
-        );
-        let hint = "list load balancers or Placements instead of single endpoints, or run without cells";
-        sink.fleet_wide(Severity::Error, None, "", what, hint);
-        return probing;
-    }
     let budget = probing.budget_or_default();
     probing.sample = choose(fleet, budget);
     let targets = full_rate_targets(fleet, &probing.sample);

@@ -49,9 +49,15 @@ impl SweepStream {
                 return;
             }
             let started = Instant::now();
-            if let Err(error) = self.exchange().await {
-                let error = explain_tls_error(&format!("{error:#}"));
-                tracing::warn!(server = %self.server.uri(), error, "the sweep's stream ended; reconnecting");
+            match self.exchange().await {
+                Ok(()) => {}
+                Err(error) if is_duplicate(&error) => {
+                    tracing::debug!(server = %self.server.uri(), "the server already gets the sweep at another URL");
+                }
+                Err(error) => {
+                    let error = explain_tls_error(&format!("{error:#}"));
+                    tracing::warn!(server = %self.server.uri(), error, "the sweep's stream ended; reconnecting");
+                }
             }
             if started.elapsed() >= ESTABLISHED_AFTER {
                 delays = backoff();
@@ -72,6 +78,12 @@ impl SweepStream {
             ended = send_updates(self.encoder.clone(), &mut self.snapshots, updates) => ended,
         }
     }
+}
+
+/// A flag and a `Cell` document can name one server by different URLs. The server then accepts only one stream, and the
+/// other takes over if that one fails.
+fn is_duplicate(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<tonic::Status>().is_some_and(|status| status.code() == tonic::Code::AlreadyExists)
 }
 
 async fn send_updates(

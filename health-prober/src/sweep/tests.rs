@@ -1,6 +1,6 @@
 //! The sweep on loopback, with real backends and a real stream.
 
-use super::SweepService;
+use super::{SweepServers, SweepService};
 use crate::feed::Server;
 use crate::metrics::Metrics;
 use crate::targets;
@@ -31,7 +31,7 @@ fn swept_list(revision: u8, ports: &[u16]) -> v1::TargetList {
         group.hosts.push("127.0.0.1".to_owned());
         group.ports.push(u32::from(*port));
     }
-    let sweep = Some(v1::Sweep { budget: 200, groups: vec![group] });
+    let sweep = Some(v1::Sweep { budget: 200, groups: vec![group], servers: Vec::new() });
     v1::TargetList { format: 2, revision: vec![revision; 32], sweep, ..Default::default() }
 }
 
@@ -98,14 +98,16 @@ async fn backend(is_up: Arc<AtomicBool>) -> u16 {
 async fn results_reach_every_server_and_suspects_are_probed() {
     let is_up = Arc::new(AtomicBool::new(true));
     let ports = [backend(Arc::clone(&is_up)).await, backend(Arc::new(AtomicBool::new(false))).await];
-    let list = ProbeList::try_from(&swept_list(7, &ports)).unwrap();
-    let (_lists, lists) = watch::channel(Some(Arc::new(list)));
     let (first_server, mut first_streams) = fake_server().await;
     let (second_server, mut second_streams) = fake_server().await;
+    // The second server is in another cell, so only the list names it.
+    let mut wire = swept_list(7, &ports);
+    wire.sweep.as_mut().unwrap().servers = vec![second_server.uri().to_string()];
+    let (lists_out, lists) = watch::channel(Some(Arc::new(ProbeList::try_from(&wire).unwrap())));
     let service = SweepService {
         vantage: Name::new("v1").unwrap(),
         incarnation: 5,
-        servers: vec![first_server, second_server],
+        servers: SweepServers { from_flags: vec![first_server], identity: None, insecure_plaintext: false },
         lists,
         trust: watch::channel(Trust::Trusted).1,
         tuning: Tuning::default(),
@@ -132,6 +134,11 @@ async fn results_reach_every_server_and_suspects_are_probed() {
 
         let heartbeat = reopened.apply_next().await;
         assert!(!heartbeat.complete && heartbeat.results.is_empty());
+
+        // The next revision has no cells. That ends the second stream, and the first goes on.
+        lists_out.send_replace(Some(Arc::new(ProbeList::try_from(&swept_list(8, &ports)).unwrap())));
+        while let Ok(Some(_)) = second.updates.message().await {}
+        while reopened.apply_next().await.revision != [8; 32] {}
     };
     tokio::time::timeout(Duration::from_secs(60), scenario).await.expect("every step completes");
     running.abort();

@@ -115,7 +115,9 @@ fn build_sweep(fleet: &Fleet, assignment: &Assignment, tls_by_class: &[Option<Ve
         group.hosts.push(endpoint.host.clone());
         group.ports.push(u32::from(endpoint.port));
     }
-    Sweep { budget: fleet.probing.budget_or_default(), groups: groups.into_values().collect() }
+    // Each cell decides on every endpoint for itself, but a prober is started with the servers of one cell only.
+    let servers = fleet.cells.iter().flat_map(|cell| &cell.servers).cloned().collect();
+    Sweep { budget: fleet.probing.budget_or_default(), groups: groups.into_values().collect(), servers }
 }
 
 /// Probes use the proxies' TLS settings if the service states them. They then fail exactly when requests would.
