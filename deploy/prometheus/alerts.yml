@@ -469,6 +469,14 @@ groups:
           summary: "{{ $value }} vantages are silent at {{ $labels.instance }}: more than half"
           description: The health of most regions becomes unknown. Weights do not change, and an outage would go undetected.
           runbook: docs/runbooks/prober-not-eligible.md
+      - alert: TidegateSweepMissing
+        expr: tidegate_vantage_sweep_missing == 1
+        for: 2m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} gets no sweep from the prober {{ $labels.vantage }}"
+          description: Its votes on endpoints outside the sample are missing. Without enough of them, dead endpoints stay in use.
+          runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateProberDoubtsItself
         expr: tidegate_prober_self_doubt == 1
         for: 1m

@@ -876,6 +876,20 @@ tests:
               summary: 's1 gets no valid signature from the prober aws-1'
               description: 'Its reports arrive, but it has no vote.'
               runbook: 'docs/runbooks/certificates.md'
+  - name: TidegateSweepMissing fires, but not for a stream that reconnects
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_vantage_sweep_missing{instance="s1",vantage="aws-1"}', values: '1x20' }
+      - { series: 'tidegate_vantage_sweep_missing{instance="s1",vantage="gcp-1"}', values: '0x9 1 0x9' }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: TidegateSweepMissing
+        exp_alerts:
+          - exp_labels: { instance: "s1", vantage: "aws-1", severity: "ticket" }
+            exp_annotations:
+              summary: 's1 gets no sweep from the prober aws-1'
+              description: 'Its votes on endpoints outside the sample are missing. Without enough of them, dead endpoints stay in use.'
+              runbook: 'docs/runbooks/prober-not-eligible.md'
   - name: TidegateGossipForged fires
     interval: 5s
     input_series:

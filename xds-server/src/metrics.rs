@@ -10,6 +10,7 @@ mod readiness;
 use crate::cells::problems::ProblemKind;
 use crate::dns::DnsConnection;
 use crate::runtime::{Problem, clock};
+use crate::sweeps::{MissingSweeps, SweepStreams};
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use prometheus::{Opts, Registry, TextEncoder};
@@ -57,6 +58,7 @@ pub(crate) struct ScrapeInputs<'a> {
     pub(crate) unresolved: usize,
     pub(crate) misplaced: usize,
     pub(crate) gossip: &'a Snapshot,
+    pub(crate) sweeps: &'a SweepStreams,
     /// Servers sharing the store.
     pub(crate) servers: &'a [ServerLine],
     /// All live servers and probers.
@@ -189,6 +191,7 @@ impl Metrics {
             overrides(&make, model)?;
             observations(&make, model)?;
             signatures(&make, model, inputs.gossip)?;
+            sweeps(&make, model, inputs.sweeps)?;
             let dropped_splits = splits(&make, model)?;
             let dropped_names = dns::export(&make, model, inputs.dns_servers)?;
             let dropped = dropped_splits + dropped_names;
@@ -235,6 +238,17 @@ fn signatures(make: &MetricBuilder<'_>, model: &Model, gossip: &Snapshot) -> any
         if let Some(at) = status.certificate_ends {
             ends.with_label_values(&[vantage.name.as_str()]).set(at);
         }
+    }
+    Ok(())
+}
+
+/// Exports whose sweep is missing. A fleet without a sweep exports zeros, so that alert rules always find the series.
+fn sweeps(make: &MetricBuilder<'_>, model: &Model, streams: &SweepStreams) -> anyhow::Result<()> {
+    let missing = MissingSweeps::of(model, streams, clock::mono());
+    let help = "1 if the vantage reports by gossip, but does not stream its sweep to this server.";
+    let gauge = make.vec("vantage_sweep_missing", help, &["vantage"])?;
+    for vantage in &model.fleet.vantages {
+        gauge.with_label_values(&[vantage.name.as_str()]).set(i64::from(missing.contains(&vantage.name)));
     }
     Ok(())
 }

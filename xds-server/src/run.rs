@@ -99,8 +99,8 @@ pub(crate) async fn serve(mut flags: Serve) -> Result<()> {
     app.peers.cache_candidate(persist::root_of(&candidate.sources), candidate.clone());
     let seeds: Vec<_> = candidate.fleet.vantages.iter().filter_map(|v| v.gossip.parse().ok()).collect();
     let signing = start::signing(&app.flags, app.identity.clone());
-    let (incarnation, running_gossip) =
-        observations::join(&app.flags, Arc::clone(&store), keys, signing, &seeds).await?;
+    let joining = observations::join(&app.flags, Arc::clone(&store), keys, signing, &seeds);
+    let (incarnation, running_gossip) = joining.await?;
     let RunningGossip { handle: gossip, outputs, task: gossip_task, .. } = running_gossip;
     let (fleet_out, fleet_in) = watch::channel(None);
     api_listener.open(&app);

@@ -1,6 +1,10 @@
 //! Receives the results of the probers' sweeps, and sends them the endpoints to probe at once.
 
-use crate::runtime::{InputSender, lock};
+mod missing;
+
+pub(crate) use missing::MissingSweeps;
+
+use crate::runtime::{InputSender, clock, lock};
 use crate::targets::{authenticate, require_configured};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_controller::{IncomingSweep, Input, ProbeRequest};
 use tidegate_detector::probe::SweepResults;
-use tidegate_domain::{Fleet, Probing};
+use tidegate_domain::{Fleet, Millis, Mono, Probing};
 use tidegate_proto::v1::prober_sweep_server::{ProberSweep, ProberSweepServer};
 use tidegate_proto::v1::{Suspects, SweepUpdate};
 use tokio::sync::{mpsc, watch};
@@ -20,6 +24,8 @@ use tonic::{Request, Response, Status, Streaming};
 const UPDATE_BYTES_MAX: usize = 1 << 20;
 /// A prober sends an update every second. A stream is closed after this long without one.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A stream counts as live for this long after an update.
+const LIVE_FOR: Millis = Millis(3_000);
 /// The pause after each update, which limits the work that one prober can cause.
 const UPDATE_SPACING: Duration = Duration::from_millis(10);
 /// Messages with suspects that may wait for one prober. Further ones are dropped, and left to the sweep.
@@ -27,10 +33,24 @@ const SUSPECT_MESSAGES_MAX: usize = 64;
 
 type SuspectSender = mpsc::Sender<Result<Suspects, Status>>;
 
+#[derive(Debug)]
+struct OpenStream {
+    sender: SuspectSender,
+    /// Identifies the prober's process.
+    incarnation: u64,
+    updated_at: Mono,
+}
+
+impl OpenStream {
+    fn is_live(&self, now: Mono) -> bool {
+        !self.sender.is_closed() && now.since(self.updated_at) < LIVE_FOR
+    }
+}
+
 /// The newest sweep stream of each prober.
 #[derive(Debug, Default)]
 pub(crate) struct SweepStreams {
-    senders: Mutex<BTreeMap<String, SuspectSender>>,
+    by_vantage: Mutex<BTreeMap<String, OpenStream>>,
     last_number: AtomicU64,
 }
 
@@ -40,22 +60,40 @@ impl SweepStreams {
         let ProbeRequest { vantage, revision, endpoints } = request;
         let endpoints = endpoints.into_iter().map(|endpoint| endpoint.0).collect();
         let suspects = Suspects { revision: revision.0.to_vec(), endpoints };
-        if let Some(sender) = lock(&self.senders).get(vantage.as_str())
-            && sender.try_send(Ok(suspects)).is_err()
+        if let Some(stream) = lock(&self.by_vantage).get(vantage.as_str())
+            && stream.sender.try_send(Ok(suspects)).is_err()
         {
             tracing::debug!(%vantage, "suspects dropped: the prober's stream is closed or full");
         }
     }
 
     /// Registers a stream, and ends the prober's earlier one. Returns the new stream's number.
-    fn open(&self, vantage: &str, sender: SuspectSender) -> u64 {
-        let mut senders = lock(&self.senders);
-        senders.retain(|_, sender| !sender.is_closed());
-        if let Some(earlier) = senders.insert(vantage.to_owned(), sender) {
-            // If its queue is full, the stream ends when it falls silent.
-            let _ = earlier.try_send(Err(Status::aborted("a newer stream of this vantage has replaced this one")));
+    fn open(&self, vantage: &str, stream: OpenStream) -> Result<u64, Status> {
+        let mut streams = lock(&self.by_vantage);
+        streams.retain(|_, known| !known.sender.is_closed());
+        // A prober may know this server by two URLs. Its two streams would otherwise replace each other forever.
+        if let Some(earlier) = streams.get(vantage)
+            && earlier.incarnation == stream.incarnation
+            && earlier.is_live(stream.updated_at)
+        {
+            return Err(Status::already_exists("this prober already has a live stream to this server"));
         }
-        self.last_number.fetch_add(1, Ordering::Relaxed) + 1
+        if let Some(earlier) = streams.insert(vantage.to_owned(), stream) {
+            let replaced = Status::aborted("a newer stream of this vantage has replaced this one");
+            // If its queue is full, the stream ends when it falls silent.
+            let _ = earlier.sender.try_send(Err(replaced));
+        }
+        Ok(self.last_number.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    fn record_update(&self, vantage: &str, now: Mono) {
+        if let Some(stream) = lock(&self.by_vantage).get_mut(vantage) {
+            stream.updated_at = now;
+        }
+    }
+
+    fn is_live(&self, vantage: &str, now: Mono) -> bool {
+        lock(&self.by_vantage).get(vantage).is_some_and(|stream| stream.is_live(now))
     }
 }
 
@@ -110,7 +148,13 @@ impl SweepSession {
     }
 
     /// Forwards `first` and the rest of the stream. Returns the reason for the end.
-    async fn run(mut self, first: SweepUpdate, mut updates: Streaming<SweepUpdate>, inputs: InputSender) -> Status {
+    async fn run(
+        mut self,
+        first: SweepUpdate,
+        mut updates: Streaming<SweepUpdate>,
+        inputs: InputSender,
+        streams: Arc<SweepStreams>,
+    ) -> Status {
         let mut update = first;
         loop {
             let sweep = match self.receive(&update) {
@@ -120,6 +164,7 @@ impl SweepSession {
                     return status;
                 }
             };
+            streams.record_update(&self.vantage, clock::mono());
             if let Some(sweep) = sweep
                 && inputs.send(Input::Sweep(sweep)).await.is_err()
             {
@@ -169,12 +214,14 @@ impl ProberSweep for SweepService {
         require_configured(&self.fleet, &first.vantage)?;
 
         let (sender, receiver) = mpsc::channel(SUSPECT_MESSAGES_MAX);
-        let number = self.streams.open(&first.vantage, sender.clone());
+        let stream = OpenStream { sender: sender.clone(), incarnation: first.incarnation, updated_at: clock::mono() };
+        let number = self.streams.open(&first.vantage, stream)?;
         let session = SweepSession::new(first.vantage.clone(), number, self.fleet.clone());
         let inputs = self.inputs.clone();
+        let streams = Arc::clone(&self.streams);
         tokio::spawn(async move {
             let status = tokio::select! {
-                status = session.run(first, updates, inputs) => status,
+                status = session.run(first, updates, inputs, streams) => status,
                 () = sender.closed() => return,
             };
             // The prober may have gone already.
@@ -257,11 +304,32 @@ mod tests {
     }
 
     #[test]
+    fn second_stream_of_a_process_is_refused_until_the_first_falls_silent() {
+        let streams = SweepStreams::default();
+        let (sender, receiver) = mpsc::channel(1);
+        let open_at =
+            |updated_at| streams.open("first", OpenStream { sender: sender.clone(), incarnation: 1, updated_at });
+        open_at(Mono(0)).unwrap();
+        let updated = Mono(0) + LIVE_FOR;
+        streams.record_update("first", updated);
+        assert_eq!(open_at(updated).unwrap_err().code(), tonic::Code::AlreadyExists);
+
+        let silent = updated + LIVE_FOR;
+        assert!(!streams.is_live("first", silent));
+        open_at(silent).unwrap();
+        assert!(streams.is_live("first", silent));
+        drop(receiver);
+        assert!(!streams.is_live("first", silent));
+    }
+
+    #[test]
     fn suspects_go_to_the_newest_stream() {
         let streams = SweepStreams::default();
         let (old_sender, mut old) = mpsc::channel(1);
         let (new_sender, mut new) = mpsc::channel(1);
-        assert!(streams.open("first", old_sender) < streams.open("first", new_sender));
+        let old_stream = OpenStream { sender: old_sender, incarnation: 1, updated_at: Mono(0) };
+        let new_stream = OpenStream { sender: new_sender, incarnation: 2, updated_at: Mono(0) };
+        assert!(streams.open("first", old_stream).unwrap() < streams.open("first", new_stream).unwrap());
         let vantage = tidegate_domain::Name::new("first").unwrap();
         streams.send(ProbeRequest { vantage, revision: Revision([7; 32]), endpoints: vec![EndpointIx(3)] });
         assert_eq!(old.try_recv().unwrap().unwrap_err().code(), tonic::Code::Aborted);
