@@ -1,5 +1,6 @@
 //! The store on a real etcd: backend conformance, a server running on it, authentication, and commit latency.
 
+mod large_fleet;
 mod ownership;
 
 use anyhow::{Context, Result, ensure};
