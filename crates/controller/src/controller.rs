@@ -311,10 +311,13 @@ impl Controller {
             let until = self.observed.loads.covered_until(edge).unwrap_or(at);
             self.observed.demand.record(&self.observed.names, group, classes, until);
             self.observed.record_errors(classes, at);
+            // A canary's errors may come from its configuration. They raise suspicion all the same, because only probes
+            // can take a suspect down.
+            let Observers { names, suspects, window, reports, .. } = &mut self.observed;
+            let failing = suspects.record_load(&live.fleet, &self.current.state, names, classes, endpoints, at);
+            self.schedule.dirty |= reports.confirm_faults(&failing, at);
             if !self.rollouts.take_canary_report(load, at) {
-                let Observers { names, suspects, window, .. } = &mut self.observed;
                 window.record(&live.fleet, names, load, at);
-                suspects.record_load(&live.fleet, &self.current.state, names, classes, endpoints, at);
                 self.schedule.dirty |= self.observed.record_signals(&live.fleet, edge, group, classes, at);
             }
         }

@@ -29,6 +29,7 @@ pub(crate) mod solver;
 pub(crate) mod sorted;
 pub(crate) mod streaks;
 pub(crate) mod suspects;
+pub(crate) mod swept_faults;
 pub(crate) mod target_mapping;
 pub(crate) mod wants;
 pub(crate) mod window;

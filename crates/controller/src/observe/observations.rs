@@ -54,7 +54,7 @@ impl Observers {
     pub(crate) fn reindex(&mut self, old: Option<&Fleet>, new: &Fleet) {
         self.names = NameIndex::of(new);
         self.reports.reindex(old, new);
-        self.suspects = Suspects::of(new);
+        self.suspects.reindex(old, new);
         self.signals = Signals::default();
         self.resolver_caches.switch_fleet(old, new);
         if let Some(old) = old {
@@ -66,6 +66,9 @@ impl Observers {
 
     /// Brings the time-dependent observations up to date before a cycle.
     pub(crate) fn refresh(&mut self, fleet: &Fleet, state: &PlannerState, now: Mono) {
+        // The other probers may have no result for these endpoints, or one from before the outage.
+        let lasting_faults = self.reports.follow_outages(fleet, state, now);
+        self.suspects.record_probe_failures(&lasting_faults, now);
         self.reports.merge_due(fleet, now);
         self.clusters.expect(fleet, now);
         self.note_lost_groups(fleet, state, now);

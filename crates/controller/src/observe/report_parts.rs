@@ -3,10 +3,13 @@
 //!
 //! Merging them visits every endpoint. Changes that move no traffic are therefore collected, and merged together.
 
+use crate::observe::swept_faults::SweptFaults;
 use crate::observe::target_mapping::TargetMapping;
 use crate::protocol::input::IncomingSweep;
 use std::collections::BTreeMap;
-use tidegate_domain::{EndpointIx, Fleet, Millis, Mono, ProbeFailure, RttClass, TargetState, VantageReport};
+use tidegate_domain::{
+    EndpointIx, Fleet, Millis, Mono, PlannerState, ProbeFailure, RttClass, TargetState, VantageReport,
+};
 
 /// The round trip of a swept endpoint.
 pub(crate) const NOT_MEASURED: RttClass = RttClass(15);
@@ -60,6 +63,7 @@ struct SweptResults {
 pub(crate) struct ReportParts {
     pub(crate) sample: SampleResults,
     swept: SweptResults,
+    faults: SweptFaults,
     /// When the changes since the last merge must reach the planner.
     merge_at: Option<Mono>,
 }
@@ -78,7 +82,8 @@ impl ReportParts {
             causes: mapping.apply_sparse(&causes).into_iter().collect(),
             ..self.swept
         };
-        Self { sample, swept, merge_at: self.merge_at }
+        let faults = self.faults.reindexed(|endpoint| mapping.endpoint(endpoint));
+        Self { sample, swept, faults, merge_at: self.merge_at }
     }
 
     /// Replaces the sample. Returns whether a state changed, in which case the caller must merge.
@@ -115,6 +120,7 @@ impl ReportParts {
             let Some(slot) = self.swept.states.get_mut(endpoint as usize) else { continue };
             let before = replaced.get(endpoint as usize).copied().unwrap_or(*slot);
             *slot = state;
+            self.faults.record(EndpointIx(endpoint), state, now);
             match cause {
                 Some(cause) => self.swept.causes.insert(endpoint, cause),
                 None => self.swept.causes.remove(&endpoint),
@@ -126,7 +132,31 @@ impl ReportParts {
             let can_wait = before == state || (before == TargetState::Unseen && state == TargetState::Ok);
             self.merge_by(if can_wait { now + BATCH_DELAY } else { now });
         }
+        if sweep.is_complete {
+            self.faults.keep_only(&self.swept.states);
+        }
         failures
+    }
+
+    /// Withholds the faults of regions that are Down. Returns those that count again, because they outlasted an outage.
+    pub(crate) fn follow_outages(&mut self, fleet: &Fleet, state: &PlannerState, now: Mono) -> Vec<EndpointIx> {
+        let has_withheld = self.faults.withhold(fleet, state);
+        // A silent stream would not have shown the end of a fault.
+        let is_heard = self.swept.heard.is_some();
+        let lasting = if is_heard { self.faults.confirm_lasting(fleet, state, now) } else { Vec::new() };
+        if has_withheld || !lasting.is_empty() {
+            self.merge_by(now);
+        }
+        lasting
+    }
+
+    /// Counts the endpoint's fault again if it is withheld, and returns whether it was.
+    pub(crate) fn confirm_fault(&mut self, endpoint: EndpointIx, now: Mono) -> bool {
+        let was_withheld = self.faults.confirm(endpoint, now);
+        if was_withheld {
+            self.merge_by(now);
+        }
+        was_withheld
     }
 
     /// Stops counting the results of a silent stream. Old failures would otherwise add up to a quorum.
@@ -153,8 +183,13 @@ impl ReportParts {
         let mut causes = self.sample.causes.clone();
         if self.swept.heard.is_some() {
             targets.extend_from_slice(&self.swept.states);
+            let withheld = self.faults.withheld();
+            for endpoint in withheld {
+                targets[endpoint.at()] = TargetState::Unseen;
+            }
+            let is_shown = |at: u32| !self.sample.covers(at) && !withheld.contains(&EndpointIx(at));
             let swept_causes = self.swept.causes.iter().map(|(at, cause)| (*at, *cause));
-            causes.extend(swept_causes.filter(|(at, _)| !self.sample.covers(*at)));
+            causes.extend(swept_causes.filter(|(at, _)| is_shown(*at)));
             causes.sort_by_key(|(at, _)| *at);
         }
         targets.resize(fleet.targets(), TargetState::Unseen);

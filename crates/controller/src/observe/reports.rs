@@ -11,7 +11,8 @@ use crate::protocol::input::{IncomingReport, IncomingSweep};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
-    EndpointIx, Fleet, Millis, Mono, Name, RegionIx, RttClass, TargetState, VantageHealth, VantageIx, VantageReport,
+    EndpointIx, Fleet, Millis, Mono, Name, PlannerState, RegionIx, RttClass, TargetState, VantageHealth, VantageIx,
+    VantageReport,
 };
 use tidegate_planner::health::not_eligible;
 
@@ -223,8 +224,25 @@ impl Reports {
         if failures.is_empty() || not_eligible(fleet, self.newest[vantage.at()].as_ref(), now).is_some() {
             return Vec::new();
         }
+        self.confirm_faults(&failures, now);
         self.merge(fleet, vantage.at(), now);
         failures
+    }
+
+    /// Withholds the swept faults that an outage explains. Returns those that count again, because they outlasted it.
+    pub(crate) fn follow_outages(&mut self, fleet: &Fleet, state: &PlannerState, now: Mono) -> Vec<EndpointIx> {
+        self.parts.iter_mut().flat_map(|parts| parts.follow_outages(fleet, state, now)).collect()
+    }
+
+    /// Counts all withheld faults of endpoints that are newly seen failing. Returns whether there were any.
+    pub(crate) fn confirm_faults(&mut self, endpoints: &[EndpointIx], now: Mono) -> bool {
+        let mut has_confirmed = false;
+        for parts in &mut self.parts {
+            for endpoint in endpoints {
+                has_confirmed |= parts.confirm_fault(*endpoint, now);
+            }
+        }
+        has_confirmed
     }
 
     /// Merges the changes that could wait, and drops the results of lost sweep streams. Call it before a cycle.

@@ -4,7 +4,7 @@ use super::*;
 use crate::observe::fixtures::{at, sampled_fleet};
 use crate::observe::report_parts::{BATCH_DELAY, SWEEP_TTL};
 use tidegate_domain::TargetState::{Failing, Unseen};
-use tidegate_domain::{ProbeFailure, Revision};
+use tidegate_domain::{Health, ProbeFailure, Revision};
 
 /// The number of swept endpoints, and so the index of the first sampled one.
 const SWEPT: usize = 3;
@@ -66,6 +66,26 @@ impl Fixture {
     fn sweep(&mut self, ms: u64, is_complete: bool, results: &[(u32, TargetState)]) -> Vec<EndpointIx> {
         let message = self.message(is_complete, results);
         self.reports.record_sweep(&self.fleet, &message, |_| false, at(ms))
+    }
+
+    /// Prepares a cycle at `ms` in which every region has had `health` since `since_ms`. Returns the lasting faults.
+    fn follow(&mut self, ms: u64, health: Health, since_ms: u64) -> Vec<EndpointIx> {
+        self.sweep(ms, false, &[]);
+        let regions = vec![(health, at(since_ms)); self.fleet.regions.len()];
+        let state = PlannerState { regions, ..PlannerState::default() };
+        self.reports.follow_outages(&self.fleet, &state, at(ms))
+    }
+
+    /// A server whose regions are Down from 60 s to 100 s. Endpoint 0 failed long before, 1 just before, and 2 meanwhile.
+    fn after_outage() -> Self {
+        let mut server = Self::new();
+        server.gossip(0, |_| {});
+        server.sweep(0, true, &[(0, Failing)]);
+        server.sweep(59_000, false, &[(1, Failing)]);
+        server.sweep(70_000, false, &[(2, Failing)]);
+        assert!(server.follow(99_000, Health::Down, 60_000).is_empty());
+        assert!(server.follow(100_000, Health::Healthy, 100_000).is_empty());
+        server
     }
 
     /// The report that a cycle would read.
@@ -181,4 +201,46 @@ fn report_longer_than_the_sample_is_discarded() {
     let mut report = server.healthy_report();
     report.targets.push(HEALTHY);
     assert_eq!(server.reports.record(&server.fleet, report, at(0)), Err(DiscardReason::Absurd));
+}
+
+#[test]
+fn only_failures_from_before_an_outage_count_when_the_region_returns() {
+    let mut server = Fixture::after_outage();
+    let report = server.planned(100_000);
+    assert_eq!(report.targets[..SWEPT], [Failing, Unseen, Unseen]);
+    assert_eq!((report.cause(0), report.cause(1)), (Some(ProbeFailure::Refused), None));
+
+    server.stream = 2;
+    server.sweep(100_500, true, &[(0, Failing), (1, Failing), (2, HEALTHY)]);
+    assert_eq!(server.planned(100_500).targets[..SWEPT], [Failing, Unseen, HEALTHY]);
+}
+
+#[test]
+fn failure_counts_again_after_a_round_of_rechecks_in_which_none_ended() {
+    let mut server = Fixture::after_outage();
+    // The sweep is left one probe a second, so it needs 12 s for three rechecks, and 8 s for two.
+    server.fleet.probing.budget = Some(1);
+    assert!(server.follow(111_000, Health::Healthy, 100_000).is_empty());
+    server.sweep(111_000, false, &[(1, HEALTHY)]);
+    assert!(server.follow(118_000, Health::Healthy, 100_000).is_empty());
+    assert_eq!(server.follow(200_000, Health::Healthy, 100_000), [EndpointIx(2)]);
+    assert_eq!(server.planned(200_000).targets[..SWEPT], [Failing, HEALTHY, Failing]);
+}
+
+#[test]
+fn withheld_failure_counts_at_once_when_a_proxy_sees_it() {
+    let mut server = Fixture::after_outage();
+    assert!(server.reports.confirm_faults(&[EndpointIx(2)], at(100_000)));
+    assert_eq!(server.planned(100_000).targets[..SWEPT], [Failing, Unseen, Failing]);
+    assert!(!server.reports.confirm_faults(&[EndpointIx(2)], at(101_000)), "a repeat needs no cycle");
+}
+
+#[test]
+fn withheld_failures_follow_their_endpoints_into_a_new_revision() {
+    let mut server = Fixture::after_outage();
+    let old = server.fleet.clone();
+    server.fleet.revision = Revision([7; 32]);
+    server.fleet.endpoints.swap(0, 2);
+    server.reports.reindex(Some(&old), &server.fleet);
+    assert_eq!(server.planned(100_000).targets[..SWEPT], [Unseen, Unseen, Failing]);
 }

@@ -4,6 +4,7 @@
 
 use crate::observe::names::NameIndex;
 use crate::observe::sample::Site;
+use crate::observe::target_mapping::TargetMapping;
 use crate::protocol::effect::ProbeRequest;
 use crate::protocol::input::{ClassLoad, EndpointLoads};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +49,7 @@ impl SuspectQueue {
     }
 }
 
-/// Indexed by the current fleet, and cleared when it changes.
+/// Indexed by the current fleet.
 #[derive(Debug, Default)]
 pub(crate) struct Suspects {
     /// The swept endpoints of each site.
@@ -81,6 +82,23 @@ impl Suspects {
         suspects
     }
 
+    /// Switches to the fleet `new`. Waiting suspects stay, because a proxy that has ejected one reports nothing more.
+    pub(crate) fn reindex(&mut self, old: Option<&Fleet>, new: &Fleet) {
+        let before = std::mem::replace(self, Self::of(new));
+        let Some(old) = old else { return };
+        if before.likely.members.is_empty() && before.possible.members.is_empty() {
+            return;
+        }
+        let mapping = TargetMapping::between(old, new);
+        for (waiting, queue) in [(before.likely, &mut self.likely), (before.possible, &mut self.possible)] {
+            for (due, endpoint) in waiting.by_due_time {
+                if let Some(endpoint) = mapping.endpoint(endpoint).filter(|at| new.probing.is_swept(*at)) {
+                    queue.push(endpoint, &self.sent, due);
+                }
+            }
+        }
+    }
+
     /// Suspects the endpoints that one prober began to see failing.
     pub(crate) fn record_probe_failures(&mut self, endpoints: &[EndpointIx], now: Mono) {
         for endpoint in endpoints {
@@ -90,6 +108,8 @@ impl Suspects {
 
     /// Suspects the endpoints that have errors in a load report. If a site has errors and none of its endpoints does,
     /// the proxy gives no detail or the report was cut short, and all the site's endpoints are suspected.
+    ///
+    /// Returns the suspects that failed at least half of their requests.
     pub(crate) fn record_load(
         &mut self,
         fleet: &Fleet,
@@ -98,9 +118,10 @@ impl Suspects {
         classes: &[ClassLoad],
         endpoints: &EndpointLoads,
         now: Mono,
-    ) {
+    ) -> Vec<EndpointIx> {
+        let mut mostly_failing = Vec::new();
         if self.swept.is_empty() {
-            return;
+            return mostly_failing;
         }
         let rows = if endpoints.revision == fleet.revision { endpoints.rows.as_slice() } else { &[] };
         let mut explained_sites = BTreeSet::new();
@@ -114,6 +135,9 @@ impl Suspects {
             let mostly_fails = row.errors.saturating_mul(2) >= row.issued;
             let queue = if mostly_fails { &mut self.likely } else { &mut self.possible };
             queue.push(row.endpoint, &self.sent, now);
+            if mostly_fails {
+                mostly_failing.push(row.endpoint);
+            }
         }
         for class in classes {
             for load in class.regions.iter().filter(|load| load.errors > 0) {
@@ -129,6 +153,7 @@ impl Suspects {
                 }
             }
         }
+        mostly_failing
     }
 
     /// Takes the suspects that are due and within the rate limit. Each goes to those of its probers that do not report

@@ -116,3 +116,13 @@ fn failure_seen_by_one_prober_goes_to_the_others() {
     let asked: Vec<VantageIx> = requests.iter().filter_map(|request| server.fleet.vantage(&request.vantage)).collect();
     assert_eq!(asked, others);
 }
+
+#[test]
+fn waiting_suspect_follows_its_endpoint_into_a_new_configuration() {
+    let mut server = Fixture::new(3);
+    server.load(0, &[(0, 1, 1)]);
+    let old = server.fleet.clone();
+    server.fleet.endpoints.swap(0, 2);
+    server.suspects.reindex(Some(&old), &server.fleet);
+    assert_eq!(server.sent(0), [2]);
+}

@@ -1,7 +1,7 @@
 //! Maps the target indexes of one list to those of another: between two revisions, or from gossip to the fleet.
 
 use std::collections::BTreeMap;
-use tidegate_domain::{EdgeTarget, Fleet, Name, ProviderApi, Revision};
+use tidegate_domain::{EdgeTarget, EndpointIx, Fleet, Name, ProviderApi, Revision};
 
 /// Maps the indexes of a list of targets to the target indexes of the current fleet.
 #[derive(Debug, Clone, Default)]
@@ -62,6 +62,11 @@ impl TargetMapping {
 
     fn new_index(&self, old_index: usize) -> Option<usize> {
         self.to_new.get(old_index).copied().flatten()
+    }
+
+    /// The endpoint's new index, unless it is gone or has moved.
+    pub(crate) fn endpoint(&self, old: EndpointIx) -> Option<EndpointIx> {
+        self.new_index(old.at()).map(EndpointIx::from)
     }
 
     /// Maps a list of (target index, value), dropping the targets that are gone.

@@ -150,6 +150,9 @@ fn drained_targets(fleet: &Fleet, state: &PlannerState, drain: &Drain) -> Vec<Dr
 
 /// Whether the drain's targets have failed: none is known to be alive, and those that a prober sees are down or
 /// failing. One prober suffices, because an operator has asked for the move. Silence alone does not.
+///
+/// This asks less than the health crate's `Failures`. It covers edges, and counts probers that may not vote. It also
+/// accepts a target that only its own region still reaches, since a cut at the region's border is a reason to drain.
 fn appears_dead(fleet: &Fleet, state: &PlannerState, view: &Observations, drain: &Drain, now: Now) -> bool {
     let recent_reports =
         || view.reports.iter().flatten().filter(|report| now.mono.since(report.arrived) <= fleet.rules.report_max_age);

@@ -68,6 +68,28 @@ fn assert_rolled_back(w: &mut World, old: Revision, fragment: &str) {
 }
 
 #[test]
+fn errors_of_the_canary_edge_make_a_swept_endpoint_a_suspect() {
+    let swept = EndpointIx(0);
+    let with_sweep = |mut candidate: Candidate| {
+        let fleet = Arc::make_mut(&mut candidate.fleet);
+        fleet.probing.sample = (1..fleet.endpoints.len()).map(EndpointIx::from).collect();
+        candidate
+    };
+    let mut w = World::settled(with_sweep(payroll(&[])));
+    w.edges = true;
+    w.run(6_000);
+    begin(&mut w, &with_sweep(repriced()));
+    assert!(w.suspects.is_empty());
+
+    let edge = running_canary(&w).unwrap().edge;
+    let row = EndpointLoad { endpoint: swept, issued: 5, errors: 5, timed: 0, took: Millis(0) };
+    let endpoints = EndpointLoads { revision: w.fleet().revision, rows: vec![row] };
+    let report = LoadEvent::Reported { edge, group: "edge-de".to_owned(), stream: 1, classes: Vec::new(), endpoints };
+    w.feed(vec![Input::Load(report)]);
+    assert!(w.suspects.contains(&swept));
+}
+
+#[test]
 fn healthy_canary_is_promoted_to_all_edges() {
     let (mut w, new) = (settled(), repriced());
     let (generation, published) = (w.model().generation, w.published.len());

@@ -104,6 +104,8 @@ pub struct World {
     pub published: Vec<Published>,
     pub notifications: Vec<(u64, EventNotification)>,
     pub targets: usize,
+    /// The swept endpoints that probers were asked to check.
+    pub suspects: BTreeSet<EndpointIx>,
     /// Canary plans in order. `None` ends a canary.
     pub canaries: Vec<Option<CanaryPlan>>,
     pub acked: Vec<(u64, Millis)>,
@@ -197,7 +199,7 @@ impl World {
             }
             Effect::Canary(canary) => self.canaries.push(canary),
             Effect::Targets(_) => self.targets += 1,
-            Effect::Suspects(_) => panic!("this fleet has no sweep"),
+            Effect::Suspects(request) => self.suspects.extend(request.endpoints),
             Effect::Notify(notification) => self.notifications.push((self.clock, notification)),
             Effect::Reply { ticket, answer } => {
                 assert!(self.answers.insert(ticket.0, answer).is_none(), "each command gets one reply");
@@ -312,7 +314,8 @@ impl World {
     pub fn report(&self, v: usize) -> IncomingReport {
         let Prober { targets, sequence } = &self.probers[v];
         let fleet = &self.candidate.fleet;
-        let mut states: Vec<TargetState> = targets.iter().map(|target| target.state).collect();
+        let gossiped = (0..targets.len()).filter(|index| !fleet.probing.is_swept(EndpointIx::from(*index)));
+        let mut states: Vec<TargetState> = gossiped.map(|index| targets[index].state).collect();
         append_edges(fleet, &mut states, |edge| {
             self.dead_groups.contains(edge.group.as_str()) || edge.region.is_some_and(|r| self.dead.contains(&r))
         });

@@ -35,6 +35,8 @@ const LATE: Millis = Millis(100);
 const EXHAUSTED_PAUSE: Millis = Millis(1_000);
 /// The most slots that one turn of the sweep passes over, because they are queued or were probed just before.
 const SKIPS_MAX: usize = 256;
+/// The most suspects that wait for the list of their revision.
+const EARLY_SUSPECTS_MAX: usize = 2_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lane {
@@ -106,6 +108,8 @@ pub struct Sweeper {
     running: [usize; 3],
     /// Falls with each suspect, so that the newest goes first.
     suspect_rank: u64,
+    /// The suspects of another revision, newest first. A server names them long before a large new list is loaded.
+    early_suspects: v1::Suspects,
     /// The last recheck passed. Many endpoints may be back then, so rechecks get the turns that nobody else needs.
     is_recovering: bool,
     trust: Trust,
@@ -138,6 +142,7 @@ impl Sweeper {
             turn: 0,
             running: [0; 3],
             suspect_rank: u64::MAX,
+            early_suspects: v1::Suspects::default(),
             is_recovering: false,
             trust: Trust::Trusted,
             trusted_since: Mono(0),
@@ -174,6 +179,8 @@ impl Sweeper {
         if !Arc::ptr_eq(&self.list, &sweep) {
             self.switch(sweep);
         }
+        let early = std::mem::take(&mut self.early_suspects);
+        self.suspect(&early);
     }
 
     /// Takes over [`Prober::trust`](crate::probe::Prober::trust). Only a trusted prober starts probes and records
@@ -189,10 +196,11 @@ impl Sweeper {
         }
     }
 
-    /// Queues endpoints that others see fail, ahead of earlier suspects. Those of another revision, and those that this
-    /// prober does not sweep, are ignored.
+    /// Queues endpoints that others see fail, ahead of earlier suspects. Those of another revision wait for its list.
+    /// Those that this prober does not sweep are ignored.
     pub fn suspect(&mut self, suspects: &v1::Suspects) {
         if self.revision.is_none_or(|revision| suspects.revision != revision.0) {
+            self.keep_for_later(suspects);
             return;
         }
         for endpoint in suspects.endpoints.iter().rev() {
@@ -204,6 +212,14 @@ impl Sweeper {
                 self.suspect_slot(at, position);
             }
         }
+    }
+
+    fn keep_for_later(&mut self, suspects: &v1::Suspects) {
+        let earlier = std::mem::replace(&mut self.early_suspects, suspects.clone());
+        if earlier.revision == suspects.revision {
+            self.early_suspects.endpoints.extend(earlier.endpoints);
+        }
+        self.early_suspects.endpoints.truncate(EARLY_SUSPECTS_MAX);
     }
 
     /// Returns the probes to start now.
