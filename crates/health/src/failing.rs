@@ -86,7 +86,11 @@ impl<'a> Failures<'a> {
 #[must_use]
 pub fn spared_classes(fleet: &Fleet, state: &PlannerState) -> BTreeSet<ClassIx> {
     let mut is_spared: BTreeMap<(ServiceIx, RegionIx), bool> = BTreeMap::new();
-    for (endpoint, verdict) in fleet.endpoints.iter().zip(&state.endpoints).filter(|(_, v)| v.health == Health::Down) {
+    let excluded = state.plan.as_ref().map(|plan| plan.excluded_endpoints.as_slice()).unwrap_or_default();
+    for (index, (endpoint, verdict)) in fleet.endpoints.iter().zip(&state.endpoints).enumerate() {
+        if verdict.health != Health::Down || excluded.binary_search(&index.into()).is_ok() {
+            continue;
+        }
         let passes_checks = verdict.healthy_since == Some(PRESUMED_HEALTHY);
         *is_spared.entry((endpoint.service, endpoint.region)).or_insert(true) &= passes_checks;
     }

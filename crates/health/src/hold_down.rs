@@ -13,11 +13,26 @@ use tidegate_domain::{
 /// INVARIANT: a hold-down never keeps a class all-down or shed (test `last_region_is_not_held_down`).
 #[must_use]
 pub fn waived(input: &CycleInput, output: &CycleOutput) -> Option<CycleInput> {
+    waived_for(input, output, || unserved_classes(&input.fleet, output))
+}
+
+/// The input without any hold-down of an endpoint or path, if `output` sheds and has one. A class that is kept out of
+/// its own region may take the room that another class needs. Only planning again shows whether that is so.
+#[must_use]
+pub fn waived_for_all(input: &CycleInput, output: &CycleOutput) -> Option<CycleInput> {
+    if !output.report.alarms.iter().any(|alarm| matches!(alarm, Alarm::Shedding { .. })) {
+        return None;
+    }
+    waived_for(input, output, || (0..input.fleet.classes.len()).map(ClassIx::from).collect())
+}
+
+/// Waives the hold-down of what the `needy` classes could use.
+fn waived_for(input: &CycleInput, output: &CycleOutput, needy: impl Fn() -> BTreeSet<ClassIx>) -> Option<CycleInput> {
     let fleet = &*input.fleet;
-    let mut waived = waived_endpoints(input, output);
+    let mut waived = waived_endpoints(input, output, &needy);
     let has_recovered =
         |p: &&PathFailure| p.healthy_since.is_some_and(|since| since + fleet.rules.up_after <= input.now);
-    let unserved = std::cell::LazyCell::new(|| unserved_classes(fleet, output));
+    let unserved = std::cell::LazyCell::new(needy);
     for path in output.state.paths.iter().filter(has_recovered) {
         let serves = |c: &ClassIx| path.service.is_none_or(|s| s == fleet.classes[c.at()].service);
         if unserved.iter().any(|c| serves(c) && fleet.permits(*c, path.to)) {
@@ -54,7 +69,7 @@ fn needed_edge_targets(input: &CycleInput, output: &CycleOutput) -> Vec<usize> {
     needed
 }
 
-fn waived_endpoints(input: &CycleInput, output: &CycleOutput) -> Option<CycleInput> {
+fn waived_endpoints(input: &CycleInput, output: &CycleOutput, needy: impl Fn() -> BTreeSet<ClassIx>) -> Option<CycleInput> {
     let fleet = &*input.fleet;
     let state = &output.state;
     let endpoints = || fleet.endpoints.iter().zip(&state.endpoints);
@@ -65,7 +80,7 @@ fn waived_endpoints(input: &CycleInput, output: &CycleOutput) -> Option<CycleInp
     if !state.endpoints.iter().any(is_held) {
         return None;
     }
-    let unserved = unserved_classes(fleet, output);
+    let unserved = needy();
     let is_needed = |e: &Endpoint| {
         fleet.services[e.service.at()].classes.iter().any(|c| unserved.contains(c) && fleet.permits(*c, e.region))
     };

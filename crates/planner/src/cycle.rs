@@ -14,7 +14,7 @@ use crate::measured;
 use crate::pace::{self, failback, follow, reversals};
 use crate::safety;
 use tidegate_domain::{
-    CycleInput, CycleOutput, EdgeState, EndpointIx, Mono, Move, MoveKind, PlannerState, Subject, WeightSnapshot,
+    Alarm, CycleInput, CycleOutput, EdgeState, EndpointIx, Mono, Move, MoveKind, PlannerState, Subject, WeightSnapshot,
 };
 
 /// Evaluates health, plans and explains the result. Depends only on `input`.
@@ -24,9 +24,24 @@ pub fn cycle(input: &CycleInput) -> CycleOutput {
     // An endpoint that flaps is held Down for longer. If a class cannot be served without it, plan again without that
     // delay.
     match hold_down::waived(input, &output) {
-        Some(without_hold_down) => evaluate_and_decide(&without_hold_down),
-        None => output,
+        Some(without_hold_down) => make_room(&without_hold_down, evaluate_and_decide(&without_hold_down)),
+        None => make_room(input, output),
     }
+}
+
+/// The least reduction in shedding, in basis points summed over all splits, that ends every hold-down.
+const ROOM_GAIN_MIN: u64 = 100;
+
+/// Replaces `output` with a plan without hold-downs, if that sheds less.
+fn make_room(input: &CycleInput, output: CycleOutput) -> CycleOutput {
+    let Some(without_hold_downs) = hold_down::waived_for_all(input, &output) else { return output };
+    let trial = evaluate_and_decide(&without_hold_downs);
+    if total_shed(&trial) + ROOM_GAIN_MIN <= total_shed(&output) { trial } else { output }
+}
+
+fn total_shed(output: &CycleOutput) -> u64 {
+    let shed = |alarm: &Alarm| if let Alarm::Shedding { shed, .. } = alarm { u64::from(shed.get()) } else { 0 };
+    output.report.alarms.iter().map(shed).sum()
 }
 
 fn evaluate_and_decide(input: &CycleInput) -> CycleOutput {

@@ -712,7 +712,7 @@ impl World {
         };
         let CycleOutput { state: found, report, .. } = tidegate_planner::cycle(&input);
         let Some(before) = self.monitor.plan.clone() else { return report.alarms };
-        let kinds = move_kinds(&fleet, &decision);
+        let kinds = move_kinds(&fleet, &decision, &report.moves);
         let undone = self.monitor.undo.decided(decision.term, (&input, &found), (&before, plan), &kinds);
         self.monitor.check(now, undone);
         let open = |c, g, r| [&input.state, &found].into_iter().all(|s| is_open(&fleet, s, c, g, r));

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | Fail or hang | One |
 //! | None, but the health query, another group's requests or the group's requests to other services there show a failure | One |
+//! | None, because the plan sends under a tenth of them there | One, and only where no quorum is possible |
 //! | None | Two, one of which may be anywhere, and only where no quorum is possible |
 //! | Succeed | Nothing moves |
 //!
@@ -28,8 +29,12 @@ use crate::votes::tally::VoteOutcome;
 use crate::votes::views::RegionView;
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    EndpointHealth, GroupIx, Health, PathFailure, PathFrom, RegionIx, SiteSignal, TargetState, VantageIx, VoteKind,
+    Bps, EndpointHealth, GroupIx, Health, PathFailure, PathFrom, RegionIx, Serving, SiteSignal, TargetState, VantageIx,
+    VoteKind,
 };
+
+/// A site with less of each class than this many basis points may go without requests for many seconds.
+const SMALL_SHARE: u64 = 1_000;
 
 /// Returns the findings, except where one of the `region_paths` covers the whole region.
 pub(crate) fn evaluate(
@@ -56,7 +61,10 @@ pub(crate) fn evaluate(
             }
             let witnesses = Witnesses::of(&panels[to.at()], own, views, &near, (to, service));
             let previous = PathFailure::find(&before.paths, from, to, Some(service));
-            let evidence = by_region.evidence(&view.signals, group, (to, service));
+            let evidence = match by_region.evidence(&view.signals, group, (to, service)) {
+                Evidence::None if has_small_share(inputs, group, (to, service)) => Evidence::TooFewRequests,
+                evidence => evidence,
+            };
             let (since, healthy_since) = match previous {
                 None if witnesses.start_a_finding(evidence, visibility.is_low(fleet.provider_of(to))) => (now, None),
                 None => continue,
@@ -80,6 +88,21 @@ pub(crate) fn evaluate(
         }
     }
     found
+}
+
+/// Whether the site has weight for the group, but gets less than [`SMALL_SHARE`] of every class.
+fn has_small_share(inputs: &Inputs<'_>, group: GroupIx, site: Site) -> bool {
+    let (region, service) = site;
+    let Some(plan) = &inputs.before.plan else { return false };
+    let share_of_demand = |class| {
+        let split = plan.split(class, group)?;
+        let Serving::Routed { shed } = split.serving else { return None };
+        let share = split.share(region);
+        let admitted = u64::from(Bps::FULL.get() - shed.get());
+        (share > Bps::ZERO && admitted > 0).then(|| share.of(admitted))
+    };
+    let classes = inputs.fleet.services[service.at()].classes.iter().copied();
+    classes.filter_map(share_of_demand).max().is_some_and(|largest| largest < SMALL_SHARE)
 }
 
 /// Each prober's view of the sites that are not Down, and that a prober sees failing or that already have a finding.
@@ -140,6 +163,8 @@ fn own_voters<'a>(inputs: &'a Inputs<'_>, own: &[OwnProber<'a>], region: RegionI
 enum Evidence {
     Confirms,
     Contradicts,
+    /// Nothing, and little traffic is at stake: requests would be slow to confirm a failure, and a mistake costs little.
+    TooFewRequests,
     None,
 }
 
@@ -243,15 +268,16 @@ impl Witnesses {
     }
 
     /// INVARIANT: a finding needs a prober and a second source, two probers where no quorum is possible, or two of the
-    /// cell's own. Successful requests from the group prevent it (test
-    /// `finding_needs_two_sources_and_no_successful_requests`).
+    /// cell's own. One prober alone moves only a small share. Successful requests from the group prevent it (tests
+    /// `finding_needs_two_sources_and_no_successful_requests` and `one_prober_alone_moves_only_a_small_share`).
     fn start_a_finding(&self, evidence: Evidence, low_visibility: bool) -> bool {
         match evidence {
-            Evidence::Confirms | Evidence::None if self.own.is_some_and(Tally::fails) => true,
-            Evidence::None if self.own.is_some_and(Tally::responds) => false,
-            Evidence::Confirms => self.near.fails() || self.foreign.fails(),
-            Evidence::None => !self.has_quorum && !low_visibility && self.near.fails() && self.failing >= NEAR_MIN,
             Evidence::Contradicts => false,
+            _ if self.own.is_some_and(Tally::fails) => true,
+            Evidence::Confirms => self.near.fails() || self.foreign.fails(),
+            _ if self.own.is_some_and(Tally::responds) || self.has_quorum => false,
+            Evidence::TooFewRequests => self.near.fails(),
+            Evidence::None => !low_visibility && self.near.fails() && self.failing >= NEAR_MIN,
         }
     }
 

@@ -1,7 +1,8 @@
 //! Turns the finished ledger into a plan: weights, spill orders and excluded endpoints.
 
 use super::ledger::{Ledger, was_listed, weights};
-use crate::context::{Action, LocationStatus, PlanningContext, SplitMode};
+use crate::context::{Action, Location, LocationStatus, PlanningContext, SplitMode};
+use crate::health::PRESUMED_HEALTHY;
 use std::collections::BTreeSet;
 use tidegate_domain::{Bps, ClassSplit, EndpointIx, Health, MoveKind, Plan, PoolIx, RegionIx, Serving, Weight};
 
@@ -109,7 +110,7 @@ fn excluded_endpoints(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<Endpoi
             continue;
         }
         let was_excluded = before.binary_search(&i.into()).is_ok();
-        if should_exclude(cx, i.into(), cx.location_of(backend, e.region).status, was_excluded) {
+        if should_exclude(cx, i.into(), cx.location_of(backend, e.region), was_excluded) {
             all.push(i);
         }
     }
@@ -160,17 +161,22 @@ fn exclude_incomplete(cx: &PlanningContext, excluded: &mut Vec<EndpointIx>) {
     }
 }
 
-/// Whether to exclude an endpoint that is not Healthy, given the `status` of its location.
-fn should_exclude(cx: &PlanningContext, endpoint: EndpointIx, status: LocationStatus, was_excluded: bool) -> bool {
+/// Whether to exclude an endpoint that is not Healthy, given its `location`.
+fn should_exclude(cx: &PlanningContext, endpoint: EndpointIx, location: &Location, was_excluded: bool) -> bool {
+    let status = location.status;
     let health = cx.health_of(endpoint);
     let is_held = cx.is_held(cx.q.fleet.endpoints[endpoint.at()].service);
-    let responds_again = cx.q.health.endpoints.get(endpoint.at()).is_some_and(|h| h.healthy_since.is_some());
+    let healthy_since = cx.q.health.endpoints.get(endpoint.at()).and_then(|h| h.healthy_since);
+    let responds_again = healthy_since.is_some();
     let acts_on_down = (!is_held && !responds_again)
         || was_excluded
         || cx.q.view.is_endpoint_drained(endpoint)
         || (cx.safety_on && cx.q.view.cost.is_evicted(endpoint));
     let is_ejected = cx.q.health.is_ejected(endpoint) && (!is_held || was_excluded);
-    let has_live_sibling = status.permits(Action::RemoveEndpoints);
+    // A class that fails open to a Down region is still served by the endpoints that are Down only with the region.
+    let has_spared_sibling =
+        status == LocationStatus::Down && location.spared > 0 && healthy_since != Some(PRESUMED_HEALTHY);
+    let has_live_sibling = status.permits(Action::RemoveEndpoints) || has_spared_sibling;
     if has_live_sibling && ((health == Health::Down && acts_on_down) || is_ejected) {
         return true;
     }

@@ -101,11 +101,15 @@ pub(super) fn run(cx: &PlanningContext, draft: &mut Draft, slack: &[Load]) {
                 searches -= 1;
                 let least = floor.max(quantum(cx, split) * Load::from(min_gain));
                 // A chain that keeps every class within its provider share comes first.
-                let mut applies = |capped| {
+                let mut applies = |least, capped| {
                     let chain = search(cx, &draft.now, split, least, capped);
                     chain.is_some_and(|chain| apply_chain(cx, draft, split, &chain, min_gain))
                 };
-                let is_applied = (any_cap && applies(true)) || applies(false);
+                let mut is_applied = (any_cap && applies(least, true)) || applies(least, false);
+                // Rounding can divide the room for the last basis point between two regions. Any move then joins it.
+                if !is_applied && is_small && left == 1 {
+                    is_applied = applies(1, false);
+                }
                 if !is_applied {
                     break;
                 }

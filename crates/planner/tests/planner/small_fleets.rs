@@ -108,6 +108,21 @@ fn finding_needs_two_sources_and_no_successful_requests() {
 }
 
 #[test]
+fn one_prober_alone_moves_only_a_small_share() {
+    // The capacity of aws/a leaves 5% or 40% of one class to gcp/a.
+    for (capacity, leaves) in [(24_375, true), (20_000, false)] {
+        let mut fleet = fleet(TWO_CLOUDS, 1, true);
+        fleet.regions[0].capacity = MilliRps(capacity);
+        let mut w = World::settled(fleet);
+        let uses_gcp = |w: &World| ["web/all", "api/all"].iter().any(|class| w.share(class, "edge", "gcp/a") > 0);
+        assert!(uses_gcp(&w), "{capacity}");
+        w.kill("gcp");
+        w.run(1_000);
+        assert_eq!(uses_gcp(&w), !leaves, "{capacity}");
+    }
+}
+
+#[test]
 fn edges_and_health_query_move_nothing_without_a_prober() {
     let mut w = World::settled(fleet(TWO_CLOUDS, 1, true));
     let (before, signals) = (w.plan().clone(), [false, true].map(|edges| signal(&w.fleet, "aws/a", edges, true)));

@@ -5,7 +5,7 @@ use super::Evidence;
 use super::limits::capacity_used;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Bps, ClassIx, ClassSplit, CycleInput, Fleet, GroupIx, Health, Mono, MoveKind, PathFrom, Plan, PlannerState,
+    Bps, ClassIx, ClassSplit, CycleInput, Fleet, GroupIx, Health, Mono, Move, MoveKind, PathFrom, Plan, PlannerState,
     ProviderIx, RegionIx, Serving, TargetState, Vantage,
 };
 use tidegate_store::record::{Decision, MoveSummary};
@@ -18,13 +18,19 @@ const ONE_RAMP: u64 = 6;
 /// The recorded kind of each move in a decision.
 pub type MoveKinds = BTreeMap<(ClassIx, GroupIx), MoveKind>;
 
-/// Resolves the names in a decision's moves.
+/// Resolves the names in a decision's moves. A large decision lists only its first moves, and the rest are those of its
+/// replay.
 #[must_use]
-pub fn move_kinds(fleet: &Fleet, decision: &Decision) -> MoveKinds {
+pub fn move_kinds(fleet: &Fleet, decision: &Decision, replayed: &[Move]) -> MoveKinds {
     let classes: BTreeMap<String, ClassIx> =
         (0..fleet.classes.len()).map(ClassIx::from).map(|c| (fleet.class_name(c), c)).collect();
     let kind = |m: &MoveSummary| Some(((*classes.get(&m.class)?, fleet.group(&m.group)?), m.kind));
-    decision.moves.iter().filter_map(kind).collect()
+    let mut kinds: MoveKinds = decision.moves.iter().filter_map(kind).collect();
+    if !kinds.is_empty() {
+        let unlisted = replayed.iter().skip(decision.moves.len());
+        kinds.extend(unlisted.map(|m| ((m.class, m.group), m.kind)));
+    }
+    kinds
 }
 
 /// Tracks when each class last moved.

@@ -155,7 +155,7 @@ impl World {
                 self.violate(&format!("I12: decision {} does not replay", decision.id));
             }
             let Some(plans) = input.state.plan.as_ref().zip(output.state.plan.as_ref()) else { continue };
-            let kinds = move_kinds(&input.fleet, decision);
+            let kinds = move_kinds(&input.fleet, decision, &output.report.moves);
             if let Err(violation) = undo.decided(decision.term, (&input, &output.state), plans, &kinds) {
                 self.violate(&violation);
             }

@@ -71,7 +71,7 @@ fn every_scenario_holds_for_one_seed() {
 fn generated_fleets_hold() {
     let found_a_bug = [
         56, 77, 91, 102, 146, 172, 247, 264, 358, 393, 1230, 1344, 1594, 2521, 2648, 2697, 3298, 4550, 5313, 6061,
-        7005, 7555, 2781, 5146, 6337, 6772, 7912, 9000, 9316, 9357, 9573, 13682, 14868, 19889, 23156,
+        7005, 7555, 2781, 5146, 6337, 6772, 7912, 9000, 9316, 9357, 9573, 13682, 14868, 19889, 23156, 11400, 17861, 20361, 24050, 25644, 26076,
     ];
     let outcomes = fleets::run_all(GeneratedCase::new, &(0..24).chain(found_a_bug).collect::<Vec<_>>());
     for Outcome { seed, broken, .. } in &outcomes {
