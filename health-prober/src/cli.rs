@@ -8,7 +8,7 @@ use crate::local_errors::raise_descriptor_limit;
 use crate::measure::{self, Protocol};
 use crate::metrics::{self, Metrics};
 use crate::probe::connectors;
-use crate::sweep::SweepService;
+use crate::sweep::{SweepServers, SweepService};
 use crate::targets;
 use anyhow::{Context, bail};
 use clap::{Args, Parser, Subcommand};
@@ -233,7 +233,7 @@ async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
         let shared = (Arc::clone(&metrics), handle.snapshot(), identity.clone());
         services.spawn(metrics::serve(listener, shared, list_out.subscribe()));
     }
-    services.spawn(infallible(Identity::watch(identity)));
+    services.spawn(infallible(Identity::watch(identity.clone())));
     let publisher = Arc::clone(&handle);
     let sinks =
         EngineSinks { report: Box::new(move |report| publisher.publish_report(report)), lateness: Box::new(|_| {}) };
@@ -242,7 +242,7 @@ async fn serve(run: Run, tls: TlsArgs) -> anyhow::Result<()> {
     let sweep = SweepService {
         vantage: run.name.clone(),
         incarnation,
-        servers: servers.clone(),
+        servers: SweepServers { from_flags: servers.clone(), identity, insecure_plaintext: run.insecure_plaintext },
         lists: list_out.subscribe(),
         trust: engine.trust(),
         tuning,

@@ -126,7 +126,7 @@ fn title(check: &str) -> &str {
 fn help(check: &str) -> &'static str {
     match check {
         "a plan is committed" => "docs/runbooks/plan-refused.md",
-        "vantages vote" => "docs/runbooks/prober-not-eligible.md",
+        "vantages vote" | "the probers' sweeps arrive" => "docs/runbooks/prober-not-eligible.md",
         "edges are connected" => "docs/reference/envoy.md",
         "edges hold the committed plan" | "no edge refuses a resource" => "docs/runbooks/nack.md",
         "every single loss would be detected" | "the health query works" => "docs/concepts/detection.md",

@@ -34,6 +34,13 @@ impl SignedReports {
         Self { is_required: gossip.requires_signatures, reporting, silent }
     }
 
+    /// Why this server refuses the reports of `vantage`. `None` if it accepts them, or gets none.
+    pub(crate) fn refusal(&self, vantage: &Name) -> Option<String> {
+        let (_, status) = self.reporting.iter().find(|(name, _)| name == vantage)?;
+        let problem = status.problem.as_ref()?;
+        self.is_required.then(|| format!("its reports have no valid signature: {problem}"))
+    }
+
     /// The checks of a server that has certificates.
     pub(crate) fn checks(&self, now: Wall) -> Vec<CheckLine> {
         let mut checks = vec![self.signature_check()];
@@ -88,22 +95,27 @@ impl SignedReports {
         Some(Problem { alert: "TidegateCertificateEndsNow", message })
     }
 
-    /// Names the probers whose certificates expire within this many seconds.
+    /// Names the probers whose certificates have expired, or expire within this many seconds.
     fn expiring(&self, within: i64, now: Wall) -> Option<String> {
         let now_seconds = now.0.div_euclid(1_000);
-        let mut probers = Vec::new();
+        let mut expired = Vec::new();
+        let mut expiring = Vec::new();
         for (vantage, status) in &self.reporting {
             if let Some(ends) = status.certificate_ends
                 && ends < now_seconds + within
             {
-                probers.push(format!("{vantage} on {}", tidegate_identity::day(ends)));
+                let probers = if ends < now_seconds { &mut expired } else { &mut expiring };
+                probers.push(format!("{vantage} on {}", tidegate_identity::day_and_time(ends)));
             }
         }
-        if probers.is_empty() {
-            return None;
-        }
         let loss = if self.is_required { "vote" } else { "signature" };
-        Some(format!("a prober's {loss} ends with its certificate: {}", probers.join(", ")))
+        let mut messages = Vec::new();
+        for (verb, probers) in [("has ended", expired), ("ends", expiring)] {
+            if !probers.is_empty() {
+                messages.push(format!("a prober's {loss} {verb} with its certificate: {}", probers.join(", ")));
+            }
+        }
+        (!messages.is_empty()).then(|| messages.join("; "))
     }
 }
 
@@ -141,11 +153,32 @@ mod tests {
     }
 
     #[test]
+    fn refusal_is_named_only_if_signatures_are_required() {
+        let expired = SignatureStatus { problem: Some("it expired".to_owned()), certificate_ends: None };
+        let refusal = |is_required, name: &str| {
+            let reports = fleet(is_required, Some(expired.clone()));
+            reports.refusal(&Name::new(name).unwrap())
+        };
+        assert_eq!(refusal(true, "b").as_deref(), Some("its reports have no valid signature: it expired"));
+        assert_eq!(refusal(true, "a"), None);
+        assert_eq!(refusal(false, "b"), None);
+    }
+
+    #[test]
+    fn alarm_separates_expired_certificates_from_expiring_ones() {
+        let expired = SignatureStatus { problem: None, certificate_ends: Some(28 * DAY_SECONDS + 3_900) };
+        let alarm = fleet(true, Some(expired)).alarm(Wall(29 * DAY_SECONDS * 1_000)).unwrap();
+        let expected = "a prober's vote has ended with its certificate: b on 1970-01-29 at 01:05 UTC; \
+                        a prober's vote ends with its certificate: a on 1970-01-31 at 00:00 UTC";
+        assert_eq!(alarm.message, expected);
+    }
+
+    #[test]
     fn expiry_warns_at_three_weeks_and_alarms_at_three_days() {
         let on_day = |day: i64| Wall(day * DAY_SECONDS * 1_000);
         let required = fleet(true, None);
         assert!(required.warning(on_day(9)).is_none());
-        assert!(required.checks(on_day(10))[1].found.ends_with("a on 1970-01-31"));
+        assert!(required.checks(on_day(10))[1].found.ends_with("a on 1970-01-31 at 00:00 UTC"));
         assert!(required.alarm(on_day(27)).is_none());
         assert!(required.alarm(on_day(28)).is_some());
         assert!(fleet(false, None).alarm(on_day(28)).is_none(), "the vote goes on without a signature");

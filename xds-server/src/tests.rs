@@ -525,6 +525,7 @@ async fn scrape_is_consistent_and_counters_are_typed() -> Result<()> {
                 gossip,
                 servers,
                 components,
+                sweeps: &app.sweeps,
                 cell_problems: &[],
                 dns_servers: &[],
                 readiness: &app.assessor.latest(),

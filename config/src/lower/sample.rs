@@ -48,8 +48,9 @@ pub(super) fn lower(raw: &Raw, built: &PartialFleet, sink: &mut Sink) -> Probing
                     split the fleet";
         sink.fleet_wide(Severity::Error, None, "", what, hint);
     } else if probes >= budget {
+        let noun = if budget == 1 { "probe" } else { "probes" };
         let what = format!(
-            "a budget of {budget} probes per second leaves nothing for the sweep, because the smallest sample needs \
+            "a budget of {budget} {noun} per second leaves nothing for the sweep, because the smallest sample needs \
              {probes}"
         );
         let hint = format!(

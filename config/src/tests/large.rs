@@ -83,6 +83,8 @@ fn budget_below_the_smallest_sample_is_refused() {
     let errors = load_documents(with_budget(20)).map(drop).unwrap_err();
     assert_eq!(errors.errors(), 1, "{errors}");
     assert!(errors.to_string().contains("spec.probeBudget: a budget of 20 probes per second leaves nothing"));
+    let errors = load_documents(with_budget(1)).map(drop).unwrap_err().to_string();
+    assert!(errors.contains("of 1 probe per second") && errors.contains("so that half is left"), "{errors}");
 }
 
 #[test]
@@ -105,9 +107,13 @@ fn services_with_the_same_domain_get_one_error_each() {
 }
 
 #[test]
-fn cells_are_refused_with_a_sweep() {
+fn every_cell_has_the_sample_and_the_revision_of_the_whole_fleet() {
     let mut files = large(&[]);
     files.push(("cells.yaml".to_owned(), super::cells::CELLS.to_owned()));
-    let errors = load_documents(files).map(drop).unwrap_err();
-    assert!(errors.to_string().contains("a fleet with cells can have at most 4000 probe targets"), "{errors}");
+    let fleet = load_documents(files).unwrap().fleet;
+    assert!(fleet.probing.has_sweep() && fleet.cells.len() == 2);
+    for cell in &fleet.cells {
+        let own = fleet.for_cell(&cell.name, &[]);
+        assert_eq!((&own.probing, own.revision, &own.cells), (&fleet.probing, fleet.revision, &fleet.cells));
+    }
 }

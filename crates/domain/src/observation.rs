@@ -87,8 +87,8 @@ impl fmt::Display for ProbeFailure {
             Self::Unreachable => "unreachable",
             Self::NoConnection => "time-out, no connection",
             Self::NoAnswer => "time-out, no answer",
-            Self::Tls => "no TLS",
-            Self::Protocol => "no such protocol",
+            Self::Tls => "TLS handshake failed",
+            Self::Protocol => "connection reset or no valid response",
             Self::NotServing => "not serving",
             Self::Status(status) => return write!(f, "{status}"),
         })

@@ -69,7 +69,11 @@ fn needed_edge_targets(input: &CycleInput, output: &CycleOutput) -> Vec<usize> {
     needed
 }
 
-fn waived_endpoints(input: &CycleInput, output: &CycleOutput, needy: impl Fn() -> BTreeSet<ClassIx>) -> Option<CycleInput> {
+fn waived_endpoints(
+    input: &CycleInput,
+    output: &CycleOutput,
+    needy: impl Fn() -> BTreeSet<ClassIx>,
+) -> Option<CycleInput> {
     let fleet = &*input.fleet;
     let state = &output.state;
     let endpoints = || fleet.endpoints.iter().zip(&state.endpoints);

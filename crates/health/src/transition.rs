@@ -106,13 +106,13 @@ fn held_down(was: &EndpointHealth, outcome: VoteOutcome, now: Mono, up_after: Mi
     }
 }
 
-/// The verdict to store after `step`. A recovery from a `passive` failure is not counted, since those have their own
-/// exponential hold time.
+/// The verdict to store after `step`. A recovery that `is_excused` does not count as a flap. Passive failures have their
+/// own exponential hold time, and a swept endpoint that returns with its region has proved nothing.
 #[inline]
 pub(crate) fn apply(
     was: &EndpointHealth,
     step: Transition,
-    passive: bool,
+    is_excused: bool,
     now: Mono,
     up_after: Millis,
 ) -> EndpointHealth {
@@ -122,7 +122,7 @@ pub(crate) fn apply(
     if serves(was) && !same {
         let periods = now.since(was.since).0 / up_after.0.saturating_mul(STABLE_FACTOR).max(1);
         new.recoveries = was.recoveries.saturating_sub(u8::try_from(periods).unwrap_or(u8::MAX));
-    } else if has_failed(was) && !has_failed(&new) && !passive {
+    } else if has_failed(was) && !has_failed(&new) && !is_excused {
         new.recoveries = was.recoveries.saturating_add(1).min(EndpointHealth::RECOVERIES_MAX);
     }
     new

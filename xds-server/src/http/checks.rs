@@ -4,6 +4,7 @@ use super::auth::Caller;
 use super::{JsonResult, Shared, render};
 use crate::app::App;
 use crate::runtime::clock;
+use crate::sweeps::MissingSweeps;
 use crate::{outages, start};
 use axum::Json;
 use tidegate_api as api;
@@ -49,6 +50,7 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     if app.identity.is_some() {
         checks.checks.extend(app.signed_reports(&model).checks(clock::wall()));
     }
+    checks.checks.extend(MissingSweeps::of(&model, &app.sweeps, clock::mono()).check());
     checks.checks.extend(app.databases.checks(&model));
     checks.checks.extend(app.volumes.checks(&model));
     Ok(Json(checks))

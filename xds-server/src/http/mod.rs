@@ -252,6 +252,7 @@ async fn metrics(app: Shared) -> Result<String, HttpError> {
         unresolved: app.unresolved.load().len(),
         misplaced: app.misplaced.load().len(),
         gossip: &app.gossip.load_full(),
+        sweeps: &app.sweeps,
         servers: &app.peers.lines(""),
         components: &app.peers.components(),
         dns_servers: &app.dns.connections(),

@@ -13,7 +13,7 @@ use tidegate_cells::{CellState, Phase};
 use tidegate_domain::{
     Alarm, Bps, CellView, ClassIx, CycleReport, Disposition, DnsNameIx, Drain, EdgeIx, EdgeVerdict, EndpointTraffic,
     Finding, Fleet, GroupIx, Health, Intents, LostMember, MilliRps, Mono, Plan, PlannerState, PodView, PolicyMask,
-    Reason, Serving, SplitReport, TrafficStats, VantageReport, Verdict, VoteKind, Wall,
+    Reason, ServiceIx, Serving, SplitReport, TrafficStats, VantageReport, Verdict, VoteKind, Wall,
 };
 use tidegate_store::record::{LeaderRow, Rollout};
 
@@ -225,22 +225,36 @@ impl Model {
     /// rejected on cost come last, because a large fleet always has some.
     #[must_use]
     pub fn waits(&self) -> Vec<String> {
-        let mut all = self.non_cost_waits();
-        all.extend(self.name_waits(|_| true));
-        all.extend(self.waits_for(|reason| matches!(reason, Reason::Cost(_))));
+        self.class_waits(|_| true)
+    }
+
+    /// Like [`Self::waits`], for one service's splits and the DNS names that lead to it.
+    #[must_use]
+    pub fn waits_of(&self, service: ServiceIx) -> Vec<String> {
+        self.class_waits(|class| self.fleet.classes[class.at()].service == service)
+    }
+
+    fn class_waits(&self, is_wanted: impl Fn(ClassIx) -> bool) -> Vec<String> {
+        let has_wanted_class = |name: DnsNameIx| {
+            let name = self.fleet.ingress.names.get(name.at());
+            name.is_some_and(|name| name.classes.iter().any(|class| is_wanted(*class)))
+        };
+        let mut all = self.waits_for(|class, reason| is_wanted(class) && !matches!(reason, Reason::Cost(_)));
+        all.extend(self.name_waits(has_wanted_class));
+        all.extend(self.waits_for(|class, reason| is_wanted(class) && matches!(reason, Reason::Cost(_))));
         all
     }
 
     fn non_cost_waits(&self) -> Vec<String> {
-        self.waits_for(|reason| !matches!(reason, Reason::Cost(_)))
+        self.waits_for(|_, reason| !matches!(reason, Reason::Cost(_)))
     }
 
-    fn waits_for(&self, filter: impl Fn(&Reason) -> bool) -> Vec<String> {
+    fn waits_for(&self, filter: impl Fn(ClassIx, &Reason) -> bool) -> Vec<String> {
         let fleet = &self.fleet;
         let mut all: Vec<String> = Vec::new();
         for split in self.report.splits.iter().filter(|split| !self.is_forbidden(split)) {
             let first = all.len();
-            for reason in split.waits.iter().filter(|reason| filter(reason)) {
+            for reason in split.waits.iter().filter(|reason| filter(split.class, reason)) {
                 let class = fleet.class_name(split.class);
                 let group = &fleet.groups[split.group.at()].name;
                 let text = format!("{class} at {group}: {}", tidegate_planner::why::reason_message(reason, fleet));
@@ -291,7 +305,8 @@ impl Model {
             Some(VoteKind::Stale) => format!("its newest report is {} old", now.since(report.arrived)),
             Some(VoteKind::CutOff) => format!("reaches only {} references", report.local_health.references_reached),
             Some(VoteKind::Unreliable) => {
-                "its local health is poor: its loop ran late, it ran out of file descriptors, or it was just cut off"
+                "its local health is poor: its loop ran late, it ran out of file descriptors, or it was just cut off; \
+                 see its log"
                     .to_owned()
             }
             Some(VoteKind::OtherRevision) => "reports on another fleet revision".to_owned(),

@@ -165,7 +165,8 @@ fn sweep_list(wire: &v1::Sweep) -> Result<SweepList, ListError> {
             endpoints.push(SweptEndpoint::new(index, number, name, &group.hosts[at], port));
         }
     }
-    SweepList::new(wire.budget, groups, endpoints).map_err(|name| ListError::Target(name, "it is in the sweep twice"))
+    SweepList::new(wire.budget, wire.servers.clone(), groups, endpoints)
+        .map_err(|name| ListError::Target(name, "it is in the sweep twice"))
 }
 
 /// Validates an address and returns its port.

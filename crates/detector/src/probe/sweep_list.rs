@@ -48,6 +48,8 @@ impl SweptEndpoint {
 pub struct SweepList {
     /// Probes per second, including those at the full rate.
     pub(crate) budget: u32,
+    /// The gRPC URLs of all cells' servers, which need the results.
+    pub servers: Vec<String>,
     pub(crate) endpoints: Vec<SweptEndpoint>,
     groups: Vec<SweptGroup>,
     /// The positions, sorted by the endpoints' indexes.
@@ -56,7 +58,12 @@ pub struct SweepList {
 
 impl SweepList {
     /// Fails with the name of an endpoint whose name or index is not unique.
-    pub(crate) fn new(budget: u32, groups: Vec<SweptGroup>, mut endpoints: Vec<SweptEndpoint>) -> Result<Self, String> {
+    pub(crate) fn new(
+        budget: u32,
+        servers: Vec<String>,
+        groups: Vec<SweptGroup>,
+        mut endpoints: Vec<SweptEndpoint>,
+    ) -> Result<Self, String> {
         endpoints.sort_unstable_by(|a, b| a.sort_key().cmp(&b.sort_key()));
         if let Some(pair) = endpoints.windows(2).find(|pair| pair[0].name == pair[1].name) {
             return Err(pair[0].name.to_string());
@@ -67,7 +74,7 @@ impl SweepList {
         if let Some(pair) = by_index.windows(2).find(|pair| index_at(pair[0]) == index_at(pair[1])) {
             return Err(endpoints[pair[0] as usize].name.to_string());
         }
-        Ok(Self { budget, endpoints, groups, by_index })
+        Ok(Self { budget, servers, endpoints, groups, by_index })
     }
 
     /// The number of endpoints.

@@ -115,6 +115,15 @@ impl<'a> OwnEvidence<'a> {
     pub(super) fn apply(&self, endpoint: usize, step: Transition) -> EndpointHealth {
         let Inputs { fleet, now, .. } = *self.inputs;
         let is_passive = self.signals[endpoint].status.is_some();
-        transition::apply(&self.inputs.was(endpoint), step, is_passive, now, fleet.rules.up_after)
+        let is_excused = is_passive || self.returns_with_region(endpoint);
+        transition::apply(&self.inputs.was(endpoint), step, is_excused, now, fleet.rules.up_after)
+    }
+
+    /// Whether a swept endpoint's verdict dates from its region's outage. It then returns without results, or on ones
+    /// from before the outage, and may have been dead all along.
+    fn returns_with_region(&self, endpoint: usize) -> bool {
+        let region = self.inputs.before.regions.get(self.region_of(endpoint).at());
+        let Some((health, since)) = region else { return false };
+        self.inputs.swept[endpoint] && (*health == Health::Down || self.inputs.was(endpoint).since <= *since)
     }
 }

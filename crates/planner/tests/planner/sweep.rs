@@ -100,6 +100,24 @@ fn old_results_of_the_sweep_do_not_outvote_an_outage() {
 }
 
 #[test]
+fn return_with_the_region_is_no_flap_of_a_swept_endpoint() {
+    for old_result in [TargetState::Unseen, TargetState::Ok] {
+        let mut w = World::new(swept_fleet());
+        run_with_swept(&mut w, old_result);
+        w.dead = vec![AWS];
+        run_with_swept(&mut w, old_result);
+        w.dead.clear();
+        for _ in 0..4 {
+            run_with_swept(&mut w, old_result);
+        }
+        assert_ne!(health_of(&w, SWEPT), Health::Down);
+        run_with_swept(&mut w, TargetState::Failing);
+        assert_eq!(health_of(&w, SWEPT), Health::Down);
+        assert!(!w.state.endpoints[SWEPT.at()].is_held_down(), "{old_result:?}");
+    }
+}
+
+#[test]
 fn unswept_endpoints_return_with_their_region() {
     let mut w = World::new(swept_fleet());
     run_with_swept(&mut w, TargetState::Unseen);

@@ -79,6 +79,15 @@ fn suspects_of_another_revision_or_share_are_ignored() {
 }
 
 #[test]
+fn suspect_that_arrives_before_its_list_is_probed_first() {
+    let mut world = SweepWorld::new(&swept_list(1, 5_000, 100));
+    world.sweeper.suspect(&v1::Suspects { revision: vec![2; 32], endpoints: vec![77] });
+    world.load(&swept_list(2, 5_000, 100));
+    world.run(100);
+    assert_eq!(world.started[0].endpoint, 77);
+}
+
+#[test]
 fn black_holed_provider_starves_neither_the_sweep_nor_a_new_suspect() {
     let is_lost = |endpoint: u32| endpoint < 33_000;
     let mut world = SweepWorld::new(&swept_list(1, 100_000, 2_000));

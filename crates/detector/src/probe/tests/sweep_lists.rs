@@ -4,7 +4,7 @@ use super::lists::fleet;
 use super::sweep_world::{check, group, swept_list};
 use crate::probe::{Assignment, ProbeList, build_target_list};
 use std::sync::Arc;
-use tidegate_domain::{Discovered, EndpointIx, Fleet};
+use tidegate_domain::{Cell, Discovered, EndpointIx, Fleet, Name};
 use tidegate_proto::v1;
 
 fn built(fleet: &Fleet, regions: Vec<bool>) -> v1::TargetList {
@@ -31,6 +31,18 @@ fn sample_is_in_the_targets_and_the_share_is_in_the_sweep() {
         let position = sweep.position_of_index(index).unwrap();
         assert_eq!(sweep.target(position), small.targets[index as usize], "it gets the same requests");
     }
+}
+
+#[test]
+fn sweep_names_the_servers_of_every_cell() {
+    let mut fleet = fleet();
+    fleet.probing.sample = vec![EndpointIx(2)];
+    for name in ["east", "west"] {
+        let servers = vec![format!("https://{name}.example:8401")];
+        fleet.cells.push(Cell { name: Name::new(name).unwrap(), groups: Vec::new(), regions: Vec::new(), servers });
+    }
+    let list = ProbeList::try_from(&built(&fleet, vec![true; 5])).unwrap();
+    assert_eq!(list.sweep.unwrap().servers, ["https://east.example:8401", "https://west.example:8401"]);
 }
 
 #[test]

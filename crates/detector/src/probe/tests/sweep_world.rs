@@ -22,7 +22,7 @@ pub(super) fn swept_list(revision: u8, endpoints: u32, budget: u32) -> v1::Targe
         hosts: vec!["10.0.0.1".to_owned(); endpoints as usize],
         ports: vec![80; endpoints as usize],
     };
-    let sweep = Some(v1::Sweep { budget, groups: vec![group] });
+    let sweep = Some(v1::Sweep { budget, servers: Vec::new(), groups: vec![group] });
     v1::TargetList { format: 2, revision: vec![revision; 32], sweep, ..Default::default() }
 }
 
