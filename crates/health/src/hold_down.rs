@@ -3,8 +3,8 @@
 use crate::transition::PRESUMED_HEALTHY;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Alarm, ClassIx, CycleInput, CycleOutput, Endpoint, EndpointHealth, Finding, Fleet, Health, PathFailure,
-    PlannerState, RegionIx,
+    Alarm, Bps, ClassIx, CycleInput, CycleOutput, Endpoint, EndpointHealth, Finding, Fleet, Health, PathFailure,
+    PlannerState, RegionIx, Serving,
 };
 
 /// The input to plan again from, if `output` holds down endpoints, paths or edges that are needed. An endpoint that
@@ -16,14 +16,22 @@ pub fn waived(input: &CycleInput, output: &CycleOutput) -> Option<CycleInput> {
     waived_for(input, output, || unserved_classes(&input.fleet, output))
 }
 
-/// The input without any hold-down of an endpoint or path, if `output` sheds and has one. A class that is kept out of
-/// its own region may take the room that another class needs. Only planning again shows whether that is so.
+/// The input without the hold-downs of the classes that share a region with one that is shed. A class that is kept out
+/// of its own region may take the room that another needs. Only planning again shows whether that is so.
 #[must_use]
-pub fn waived_for_all(input: &CycleInput, output: &CycleOutput) -> Option<CycleInput> {
+pub fn waived_for_neighbours(input: &CycleInput, output: &CycleOutput) -> Option<CycleInput> {
     if !output.report.alarms.iter().any(|alarm| matches!(alarm, Alarm::Shedding { .. })) {
         return None;
     }
-    waived_for(input, output, || (0..input.fleet.classes.len()).map(ClassIx::from).collect())
+    waived_for(input, output, || neighbours_of_shed_classes(output))
+}
+
+fn neighbours_of_shed_classes(output: &CycleOutput) -> BTreeSet<ClassIx> {
+    let splits = || output.state.plan.iter().flat_map(|plan| &plan.splits);
+    let shed = splits().filter(|split| matches!(split.serving, Serving::Routed { shed } if shed > Bps::ZERO));
+    let full: BTreeSet<RegionIx> = shed.flat_map(|split| &split.weights).map(|weight| weight.region).collect();
+    let neighbours = splits().filter(|split| split.receivers().any(|region| full.contains(&region)));
+    neighbours.map(|split| split.class).collect()
 }
 
 /// Waives the hold-down of what the `needy` classes could use.

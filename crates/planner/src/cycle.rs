@@ -29,12 +29,12 @@ pub fn cycle(input: &CycleInput) -> CycleOutput {
     }
 }
 
-/// The least reduction in shedding, in basis points summed over all splits, that ends every hold-down.
+/// The least reduction in shedding, in basis points summed over all splits, that ends hold-downs.
 const ROOM_GAIN_MIN: u64 = 100;
 
-/// Replaces `output` with a plan without hold-downs, if that sheds less.
+/// Replaces `output` with a plan without the hold-downs of a shed class's neighbours, if that sheds less.
 fn make_room(input: &CycleInput, output: CycleOutput) -> CycleOutput {
-    let Some(without_hold_downs) = hold_down::waived_for_all(input, &output) else { return output };
+    let Some(without_hold_downs) = hold_down::waived_for_neighbours(input, &output) else { return output };
     let trial = evaluate_and_decide(&without_hold_downs);
     if total_shed(&trial) + ROOM_GAIN_MIN <= total_shed(&output) { trial } else { output }
 }

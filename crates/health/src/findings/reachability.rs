@@ -36,6 +36,9 @@ use tidegate_domain::{
 /// A site with less of each class than this many basis points may go without requests for many seconds.
 const SMALL_SHARE: u64 = 1_000;
 
+/// Each prober's view, by site.
+type SuspectSites = BTreeMap<Site, Vec<RegionView>>;
+
 /// Returns the findings, except where one of the `region_paths` covers the whole region.
 pub(crate) fn evaluate(
     inputs: &Inputs<'_>,
@@ -62,7 +65,7 @@ pub(crate) fn evaluate(
             let witnesses = Witnesses::of(&panels[to.at()], own, views, &near, (to, service));
             let previous = PathFailure::find(&before.paths, from, to, Some(service));
             let evidence = match by_region.evidence(&view.signals, group, (to, service)) {
-                Evidence::None if has_small_share(inputs, group, (to, service)) => Evidence::TooFewRequests,
+                Evidence::None if has_small_share(inputs, group, (to, service), &sites) => Evidence::TooFewRequests,
                 evidence => evidence,
             };
             let (since, healthy_since) = match previous {
@@ -90,19 +93,23 @@ pub(crate) fn evaluate(
     found
 }
 
-/// Whether the site has weight for the group, but gets less than [`SMALL_SHARE`] of every class.
-fn has_small_share(inputs: &Inputs<'_>, group: GroupIx, site: Site) -> bool {
+/// Whether the site has weight for the group, and all `suspects` together get less than [`SMALL_SHARE`] of each class
+/// that uses it.
+fn has_small_share(inputs: &Inputs<'_>, group: GroupIx, site: Site, suspects: &SuspectSites) -> bool {
     let (region, service) = site;
     let Some(plan) = &inputs.before.plan else { return false };
-    let share_of_demand = |class| {
+    let share_at_stake = |class| {
         let split = plan.split(class, group)?;
         let Serving::Routed { shed } = split.serving else { return None };
-        let share = split.share(region);
         let admitted = u64::from(Bps::FULL.get() - shed.get());
-        (share > Bps::ZERO && admitted > 0).then(|| share.of(admitted))
+        if admitted == 0 || split.share(region) == Bps::ZERO {
+            return None;
+        }
+        let suspected = split.weights.iter().filter(|weight| suspects.contains_key(&(weight.region, service)));
+        Some(suspected.map(|weight| weight.share.of(admitted)).sum::<u64>())
     };
     let classes = inputs.fleet.services[service.at()].classes.iter().copied();
-    classes.filter_map(share_of_demand).max().is_some_and(|largest| largest < SMALL_SHARE)
+    classes.filter_map(share_at_stake).max().is_some_and(|largest| largest < SMALL_SHARE)
 }
 
 /// Each prober's view of the sites that are not Down, and that a prober sees failing or that already have a finding.
@@ -112,7 +119,7 @@ fn suspect_sites(
     votes: &Votes<'_>,
     own: &[OwnProber<'_>],
     verdicts: &[EndpointHealth],
-) -> BTreeMap<Site, Vec<RegionView>> {
+) -> SuspectSites {
     let Inputs { fleet, view, before, .. } = *inputs;
     let counts = &votes.endpoints;
     // Endpoints that are Down or drained are already out of the routes, so only the others count.
@@ -132,7 +139,7 @@ fn suspect_sites(
     suspects.sort_unstable();
     suspects.dedup();
 
-    let mut sites: BTreeMap<Site, Vec<RegionView>> = BTreeMap::new();
+    let mut sites = SuspectSites::new();
     for (region, service) in suspects {
         for i in inputs.endpoints_at(service, region).filter(|i| is_alive(*i)) {
             let members = votes.panels[region.at()].members.iter().chain(&own_by_region[region.at()]);

@@ -174,8 +174,10 @@ fn should_exclude(cx: &PlanningContext, endpoint: EndpointIx, location: &Locatio
         || (cx.safety_on && cx.q.view.cost.is_evicted(endpoint));
     let is_ejected = cx.q.health.is_ejected(endpoint) && (!is_held || was_excluded);
     // A class that fails open to a Down region is still served by the endpoints that are Down only with the region.
-    let has_spared_sibling =
-        status == LocationStatus::Down && location.spared > 0 && healthy_since != Some(PRESUMED_HEALTHY);
+    // A swept endpoint may be Down there only for want of a result.
+    let has_failed =
+        healthy_since != Some(PRESUMED_HEALTHY) && (was_excluded || !cx.q.fleet.probing.is_swept(endpoint));
+    let has_spared_sibling = status == LocationStatus::Down && location.spared > 0 && has_failed;
     let has_live_sibling = status.permits(Action::RemoveEndpoints) || has_spared_sibling;
     if has_live_sibling && ((health == Health::Down && acts_on_down) || is_ejected) {
         return true;
