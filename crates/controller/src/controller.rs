@@ -204,6 +204,7 @@ impl Controller {
         let Some(fleet) = self.current.fleet() else { return };
         let Observers { suspects, reports, .. } = &mut self.observed;
         for request in suspects.take_due(fleet, &self.current.state, &reports.newest, now.mono) {
+            reports.note_request(fleet, &request, now.mono);
             self.out.push(Effect::Suspects(request));
         }
     }
@@ -313,9 +314,8 @@ impl Controller {
             self.observed.record_errors(classes, at);
             // A canary's errors may come from its configuration. They raise suspicion all the same, because only probes
             // can take a suspect down.
-            let Observers { names, suspects, window, reports, .. } = &mut self.observed;
-            let failing = suspects.record_load(&live.fleet, &self.current.state, names, classes, endpoints, at);
-            self.schedule.dirty |= reports.confirm_faults(&failing, at);
+            let Observers { names, suspects, window, .. } = &mut self.observed;
+            suspects.record_load(&live.fleet, &self.current.state, names, classes, endpoints, at);
             if !self.rollouts.take_canary_report(load, at) {
                 window.record(&live.fleet, names, load, at);
                 self.schedule.dirty |= self.observed.record_signals(&live.fleet, edge, group, classes, at);

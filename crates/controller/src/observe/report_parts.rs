@@ -150,13 +150,11 @@ impl ReportParts {
         lasting
     }
 
-    /// Counts the endpoint's fault again if it is withheld, and returns whether it was.
-    pub(crate) fn confirm_fault(&mut self, endpoint: EndpointIx, now: Mono) -> bool {
-        let was_withheld = self.faults.confirm(endpoint, now);
-        if was_withheld {
-            self.merge_by(now);
+    /// Notes that the prober was asked to probe these endpoints at once.
+    pub(crate) fn note_request(&mut self, endpoints: &[EndpointIx], now: Mono) {
+        for endpoint in endpoints {
+            self.faults.note_request(*endpoint, now);
         }
-        was_withheld
     }
 
     /// Stops counting the results of a silent stream. Old failures would otherwise add up to a quorum.
@@ -184,10 +182,10 @@ impl ReportParts {
         if self.swept.heard.is_some() {
             targets.extend_from_slice(&self.swept.states);
             let withheld = self.faults.withheld();
-            for endpoint in withheld {
+            for endpoint in withheld.keys() {
                 targets[endpoint.at()] = TargetState::Unseen;
             }
-            let is_shown = |at: u32| !self.sample.covers(at) && !withheld.contains(&EndpointIx(at));
+            let is_shown = |at: u32| !self.sample.covers(at) && !withheld.contains_key(&EndpointIx(at));
             let swept_causes = self.swept.causes.iter().map(|(at, cause)| (*at, *cause));
             causes.extend(swept_causes.filter(|(at, _)| is_shown(*at)));
             causes.sort_by_key(|(at, _)| *at);

@@ -7,6 +7,7 @@ use crate::observe::detection_time::FailureOnsets;
 use crate::observe::report_parts::{NOT_MEASURED, ReportParts, SampleResults};
 use crate::observe::sample::Site;
 use crate::observe::target_mapping::TargetMapping;
+use crate::protocol::effect::ProbeRequest;
 use crate::protocol::input::{IncomingReport, IncomingSweep};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -224,7 +225,6 @@ impl Reports {
         if failures.is_empty() || not_eligible(fleet, self.newest[vantage.at()].as_ref(), now).is_some() {
             return Vec::new();
         }
-        self.confirm_faults(&failures, now);
         self.merge(fleet, vantage.at(), now);
         failures
     }
@@ -234,15 +234,11 @@ impl Reports {
         self.parts.iter_mut().flat_map(|parts| parts.follow_outages(fleet, state, now)).collect()
     }
 
-    /// Counts all withheld faults of endpoints that are newly seen failing. Returns whether there were any.
-    pub(crate) fn confirm_faults(&mut self, endpoints: &[EndpointIx], now: Mono) -> bool {
-        let mut has_confirmed = false;
-        for parts in &mut self.parts {
-            for endpoint in endpoints {
-                has_confirmed |= parts.confirm_fault(*endpoint, now);
-            }
+    /// Notes that a prober was asked to probe suspects at once.
+    pub(crate) fn note_request(&mut self, fleet: &Fleet, request: &ProbeRequest, now: Mono) {
+        if let Some(vantage) = fleet.vantage(&request.vantage) {
+            self.parts[vantage.at()].note_request(&request.endpoints, now);
         }
-        has_confirmed
     }
 
     /// Merges the changes that could wait, and drops the results of lost sweep streams. Call it before a cycle.

@@ -76,6 +76,14 @@ impl Fixture {
         self.reports.follow_outages(&self.fleet, &state, at(ms))
     }
 
+    /// Notes a request to the first vantage to probe these suspects.
+    fn request(&mut self, ms: u64, endpoints: &[u32]) {
+        let vantage = self.fleet.vantages[0].name.clone();
+        let endpoints = endpoints.iter().copied().map(EndpointIx).collect();
+        let request = ProbeRequest { vantage, revision: self.fleet.revision, endpoints };
+        self.reports.note_request(&self.fleet, &request, at(ms));
+    }
+
     /// A server whose regions are Down from 60 s to 100 s. Endpoint 0 failed long before, 1 just before, and 2 meanwhile.
     fn after_outage() -> Self {
         let mut server = Self::new();
@@ -228,11 +236,32 @@ fn failure_counts_again_after_a_round_of_rechecks_in_which_none_ended() {
 }
 
 #[test]
-fn withheld_failure_counts_at_once_when_a_proxy_sees_it() {
+fn withheld_failure_of_a_suspect_counts_only_if_it_outlasts_new_probes() {
     let mut server = Fixture::after_outage();
-    assert!(server.reports.confirm_faults(&[EndpointIx(2)], at(100_000)));
-    assert_eq!(server.planned(100_000).targets[..SWEPT], [Failing, Unseen, Failing]);
-    assert!(!server.reports.confirm_faults(&[EndpointIx(2)], at(101_000)), "a repeat needs no cycle");
+    // A round of rechecks then takes longer than this test.
+    server.fleet.probing.budget = Some(1);
+    server.request(100_000, &[1, 2]);
+    assert!(server.follow(101_000, Health::Healthy, 100_000).is_empty());
+    assert_eq!(server.planned(101_000).targets[..SWEPT], [Failing, Unseen, Unseen]);
+
+    server.sweep(101_500, false, &[(1, HEALTHY)]);
+    server.request(106_000, &[2]);
+    assert_eq!(server.follow(107_000, Health::Healthy, 100_000), [EndpointIx(2)]);
+    assert_eq!(server.planned(107_000).targets[..SWEPT], [Failing, HEALTHY, Failing]);
+}
+
+#[test]
+fn request_is_forgotten_in_another_outage_and_with_a_new_stream() {
+    let mut server = Fixture::after_outage();
+    server.fleet.probing.budget = Some(1);
+    server.request(100_000, &[1]);
+    server.follow(101_000, Health::Down, 101_000);
+    assert!(server.follow(110_000, Health::Healthy, 110_000).is_empty());
+
+    server.request(110_000, &[1]);
+    server.stream = 2;
+    server.sweep(111_000, true, &[(0, Failing), (1, Failing), (2, Failing)]);
+    assert!(server.follow(117_000, Health::Healthy, 110_000).is_empty());
 }
 
 #[test]

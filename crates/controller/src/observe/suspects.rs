@@ -108,8 +108,6 @@ impl Suspects {
 
     /// Suspects the endpoints that have errors in a load report. If a site has errors and none of its endpoints does,
     /// the proxy gives no detail or the report was cut short, and all the site's endpoints are suspected.
-    ///
-    /// Returns the suspects that failed at least half of their requests.
     pub(crate) fn record_load(
         &mut self,
         fleet: &Fleet,
@@ -118,10 +116,9 @@ impl Suspects {
         classes: &[ClassLoad],
         endpoints: &EndpointLoads,
         now: Mono,
-    ) -> Vec<EndpointIx> {
-        let mut mostly_failing = Vec::new();
+    ) {
         if self.swept.is_empty() {
-            return mostly_failing;
+            return;
         }
         let rows = if endpoints.revision == fleet.revision { endpoints.rows.as_slice() } else { &[] };
         let mut explained_sites = BTreeSet::new();
@@ -135,9 +132,6 @@ impl Suspects {
             let mostly_fails = row.errors.saturating_mul(2) >= row.issued;
             let queue = if mostly_fails { &mut self.likely } else { &mut self.possible };
             queue.push(row.endpoint, &self.sent, now);
-            if mostly_fails {
-                mostly_failing.push(row.endpoint);
-            }
         }
         for class in classes {
             for load in class.regions.iter().filter(|load| load.errors > 0) {
@@ -153,11 +147,10 @@ impl Suspects {
                 }
             }
         }
-        mostly_failing
     }
 
     /// Takes the suspects that are due and within the rate limit. Each goes to those of its probers that do not report
-    /// it as failing yet.
+    /// it as failing yet. A withheld failure is not in `reports`, so its prober is asked too.
     pub(crate) fn take_due(
         &mut self,
         fleet: &Fleet,

@@ -104,6 +104,11 @@ impl TargetTracker {
         self.state == TargetState::Failing || self.history.is_intermittent()
     }
 
+    /// Whether the target is failing or slow, but answered its latest probe.
+    pub(crate) fn answers_again(&self) -> bool {
+        matches!(self.state, TargetState::Failing | TargetState::Slow) && self.failed == 0
+    }
+
     pub(crate) fn has_answered(&self) -> bool {
         self.samples > 0
     }

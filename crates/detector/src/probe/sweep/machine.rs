@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | Urgent | Suspects, and endpoints whose result is not settled | A half |
 //! | Sweep | All other endpoints, in turn | A quarter |
-//! | Recheck | Endpoints that are settled as failing or slow | A quarter |
+//! | Recheck | Endpoints that are failing or slow | A quarter |
 
 use crate::probe::hash::hash_name;
 use crate::probe::list::ProbeList;
@@ -205,7 +205,10 @@ impl Sweeper {
         }
         for endpoint in suspects.endpoints.iter().rev() {
             let Some(position) = self.list.position_of_index(*endpoint) else { continue };
-            if self.slots[self.slots_of(position).start].is_failing() {
+            // The failure may be from an outage that has ended. The user path waits until the endpoint has recovered.
+            let health_slot = self.slots_of(position).start;
+            if self.slots[health_slot].is_failing() {
+                self.suspect_slot(health_slot, position);
                 continue;
             }
             for at in self.slots_of(position).rev() {
@@ -326,7 +329,8 @@ impl Sweeper {
 
     fn suspect_slot(&mut self, at: usize, position: usize) {
         let slot = &mut self.slots[at];
-        slot.owed = self.list.check(position, slot.kind).unhealthy_after;
+        let check = self.list.check(position, slot.kind);
+        slot.owed = if slot.is_failing() { check.healthy_after } else { check.unhealthy_after };
         let is_under_way = matches!(slot.phase, Phase::Running(_) | Phase::Queued(Ticket::FollowUp(_)));
         if !is_under_way {
             self.suspect_rank -= 1;

@@ -10,6 +10,8 @@ pub(super) enum Ticket {
     FollowUp(Mono),
     /// A server has named the endpoint as a suspect. The lowest rank goes first.
     Suspect(u64),
+    /// The endpoint has begun to recover, and the next probe is due at this time.
+    Recovery(Mono),
     /// The result is settled but not healthy, and the next probe is due at this time.
     Recheck(Mono),
 }
@@ -18,6 +20,7 @@ pub(super) enum Ticket {
 pub(super) struct Queues {
     follow_ups: BTreeSet<(Mono, usize)>,
     suspects: BTreeSet<(u64, usize)>,
+    recoveries: BTreeSet<(Mono, usize)>,
     rechecks: BTreeSet<(Mono, usize)>,
 }
 
@@ -26,6 +29,7 @@ impl Queues {
         match ticket {
             Ticket::FollowUp(due) => self.follow_ups.insert((due, slot)),
             Ticket::Suspect(rank) => self.suspects.insert((rank, slot)),
+            Ticket::Recovery(due) => self.recoveries.insert((due, slot)),
             Ticket::Recheck(due) => self.rechecks.insert((due, slot)),
         };
     }
@@ -34,18 +38,21 @@ impl Queues {
         match ticket {
             Ticket::FollowUp(due) => self.follow_ups.remove(&(due, slot)),
             Ticket::Suspect(rank) => self.suspects.remove(&(rank, slot)),
+            Ticket::Recovery(due) => self.recoveries.remove(&(due, slot)),
             Ticket::Recheck(due) => self.rechecks.remove(&(due, slot)),
         };
     }
 
     /// Follow-ups go before new suspects. In a flood of suspects, those that were begun then still settle in time.
+    /// Recoveries go last, because they fill this lane for minutes after a large outage.
     pub(super) fn first_urgent(&self, now: Mono) -> Option<usize> {
         let suspect = self.suspects.first().map(|(_, slot)| *slot);
-        first_due(&self.follow_ups, now).or(suspect)
+        first_due(&self.follow_ups, now).or(suspect).or_else(|| first_due(&self.recoveries, now))
     }
 
+    /// Recoveries go first here, so that a flood of suspects cannot hold them up.
     pub(super) fn first_recheck(&self, now: Mono) -> Option<usize> {
-        first_due(&self.rechecks, now)
+        first_due(&self.recoveries, now).or_else(|| first_due(&self.rechecks, now))
     }
 }
 

@@ -97,14 +97,18 @@ impl Slot {
         }
         self.cause = ended.cause(opened.is_some()).or(self.cause);
         self.tracker.record(ended.outcome(took), check, tuning);
-        self.owed = if self.is_failing() { 0 } else { self.owed.saturating_sub(1) };
+        let is_confirmed = self.is_failing() && !self.tracker.answers_again();
+        self.owed = if is_confirmed { 0 } else { self.owed.saturating_sub(1) };
         Ok(ended)
     }
 
     /// The phase that follows a recorded result.
     pub(super) fn next_phase(&self, check: &HealthCheck) -> Phase {
-        if self.owed > 0 || !self.tracker.is_settled(check) {
+        if self.owed > 0 {
             Phase::Queued(Ticket::FollowUp(self.due))
+        } else if !self.tracker.is_settled(check) {
+            let answers_again = self.tracker.answers_again();
+            Phase::Queued(if answers_again { Ticket::Recovery(self.due) } else { Ticket::FollowUp(self.due) })
         } else if self.tracker.state() == TargetState::Ok {
             Phase::Idle
         } else {

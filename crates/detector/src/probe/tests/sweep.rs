@@ -57,6 +57,22 @@ fn dead_suspect_fails_at_once_and_recovers_ahead_of_the_sweep() {
 }
 
 #[test]
+fn failing_suspect_is_cleared_ahead_of_a_large_recovery() {
+    let mut world = SweepWorld::new(&swept_list(1, 1_000, 400));
+    world.behaviour = Box::new(|_, _| Behaviour::Refuses);
+    world.run(30_000);
+    let last_in_line = world.started.last().unwrap().endpoint;
+    world.behaviour = Box::new(|_, _| HEALTHY);
+    world.run(1_500);
+    assert_eq!(world.state(last_in_line), TargetState::Failing);
+
+    world.suspect([last_in_line]);
+    world.run(1_500);
+    assert_eq!(world.state(last_in_line), TargetState::Ok);
+    assert!(world.count(TargetState::Failing) > 500, "most of the others still wait");
+}
+
+#[test]
 fn failed_sweep_probe_is_confirmed_at_the_checks_interval() {
     let mut world = SweepWorld::new(&swept_list(1, 5_000, 100));
     world.behaviour = Box::new(|_, _| Behaviour::Refuses);
