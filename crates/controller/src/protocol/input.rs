@@ -631,7 +631,7 @@ pub struct LoadedState {
     pub term: u64,
     /// The last committed plan.
     pub committed: Option<CommittedPlan>,
-    /// The fleet that the plan belongs to.
+    /// The fleet that the plan belongs to. It may be left out if the candidate has its revision.
     pub committed_fleet: Option<Fleet>,
     /// Journal sequence of the plan's decision, or 0 if there is none.
     pub decision_sequence: u64,

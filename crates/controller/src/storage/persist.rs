@@ -415,8 +415,9 @@ pub fn load_of(
     let documents = heads.documents()?;
     // A follower loads every new plan, and a large fleet takes longer to read than a failover may. The stored fleet is
     // needed only to translate the plan's indexes. Without stored documents, the candidate may not be put to use.
+    // A cell's own part of the fleet has the revision of the whole.
     let fleet = &candidate.fleet;
-    let can_use_candidate = fleet.probing.has_sweep() && fleet.cells.is_empty() && documents.is_some();
+    let can_use_candidate = fleet.probing.has_sweep() && documents.is_some();
     let needs_fleet = |plan: &&CommittedPlan| !can_use_candidate || plan.fleet != fleet.revision;
     let committed_fleet = committed.as_ref().filter(needs_fleet).map(|c| fleet_of(store, c)).transpose()?;
     let term = term_of(heads.0.get(keys::TERM))?;

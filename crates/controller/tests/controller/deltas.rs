@@ -3,15 +3,20 @@
 use crate::world::store::StoreFault;
 use crate::world::*;
 use std::sync::Arc;
-use tidegate_domain::{EndpointIx, Health};
+use tidegate_controller::{Candidate, persist};
+use tidegate_domain::{Cell, EndpointIx, Health, Name, Revision};
 use tidegate_store::record::{BlobHash, Decision, EntryBody, EventKind, base_of, read_input};
 
 /// Every endpoint is in the sample, so that the simulated probers need not sweep.
-fn settled() -> World {
+fn sampled_payroll() -> Candidate {
     let mut candidate = payroll(&[]);
     let fleet = Arc::make_mut(&mut candidate.fleet);
     fleet.probing.sample = (0..fleet.endpoints.len()).map(EndpointIx::from).collect();
-    World::settled(candidate)
+    candidate
+}
+
+fn settled() -> World {
+    World::settled(sampled_payroll())
 }
 
 fn decisions(world: &World) -> Vec<Decision> {
@@ -61,6 +66,21 @@ fn restarted_server_reads_the_plan_from_deltas_and_writes_a_checkpoint() {
     world.until(120_000, "another decision", |world| world.published.len() > published + 1);
     assert_eq!(base(&world, &decisions(&world)[before]), None);
     checks::all_invariants(&world).unwrap();
+}
+
+#[test]
+fn stored_fleet_is_decoded_only_for_another_revision_even_with_cells() {
+    let world = settled();
+    let load = |candidate| persist::load(&*world.sim_store.store, candidate, "test").unwrap();
+    let mut candidate = sampled_payroll();
+    let name = Name::new("aws").unwrap();
+    let cell = Cell { name, groups: Vec::new(), regions: Vec::new(), servers: Vec::new() };
+    Arc::make_mut(&mut candidate.fleet).cells.push(cell);
+    let loaded = load(candidate.clone());
+    assert!(loaded.committed.is_some() && loaded.committed_fleet.is_none());
+
+    Arc::make_mut(&mut candidate.fleet).revision = Revision([7; 32]);
+    assert!(load(candidate).committed_fleet.is_some());
 }
 
 #[test]
