@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 pub(crate) struct SweepServers {
     pub(crate) from_flags: Vec<Server>,
     pub(crate) identity: Option<Arc<Identity>>,
-    /// Allows plaintext to servers on other hosts.
+    /// Allows plaintext to listed servers on other hosts, if there is no identity.
     pub(crate) insecure_plaintext: bool,
 }
 
@@ -44,16 +44,27 @@ impl SweepServers {
         }
     }
 
-    /// All servers, each URL once. A listed URL must pass the same checks as a flag, so a list cannot turn TLS off.
+    /// All servers, each URL once.
     fn by_url(&self, listed: &[String]) -> BTreeMap<String, Server> {
         let mut servers = self.from_flags.clone();
         for url in listed {
-            match Server::new(url, self.identity.as_ref(), self.insecure_plaintext) {
+            match self.listed_server(url) {
                 Ok(server) => servers.push(server),
                 Err(error) => tracing::error!(%url, %error, "cannot send the sweep to this server of a Cell document"),
             }
         }
         servers.into_iter().map(|server| (server.uri().to_string().to_ascii_lowercase(), server)).collect()
+    }
+
+    /// Checks a listed URL like a flag. A prober with certificates also requires TLS, so a list cannot turn it off.
+    fn listed_server(&self, url: &str) -> anyhow::Result<Server> {
+        let server = Server::new(url, self.identity.as_ref(), self.insecure_plaintext)?;
+        let is_from_flags = self.from_flags.iter().any(|known| known.uri() == server.uri());
+        let is_plaintext = server.uri().scheme_str() != Some("https");
+        if self.identity.is_some() && is_plaintext && !is_from_flags {
+            anyhow::bail!("this prober has certificates: write https:// in the Cell, or name the URL with --server");
+        }
+        Ok(server)
     }
 }
 
@@ -67,6 +78,7 @@ fn listed_servers(list: Option<&ProbeList>) -> &[String] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tidegate_identity::{ComponentRole, TlsArgs};
 
     #[test]
     fn listed_servers_are_added_once_and_need_tls_on_other_hosts() {
@@ -75,5 +87,17 @@ mod tests {
         let listed = ["http://127.0.0.1:1", "http://127.0.0.1:2", "http://cell.invalid:3"].map(str::to_owned);
         let urls: Vec<String> = servers.by_url(&listed).into_keys().collect();
         assert_eq!(urls, ["http://127.0.0.1:1/", "http://127.0.0.1:2/"]);
+    }
+
+    #[test]
+    fn prober_with_certificates_takes_no_plaintext_url_from_a_list() {
+        let dir = tempfile::tempdir().unwrap();
+        let missing = Some(dir.path().join("missing.pem"));
+        let args = TlsArgs { tls_cert: missing.clone(), tls_ca: missing, ..TlsArgs::default() };
+        let identity = Identity::open_or_wait(&args, ComponentRole::Prober, None).unwrap();
+        let servers = SweepServers { from_flags: Vec::new(), identity, insecure_plaintext: true };
+        let listed = ["http://127.0.0.1:1", "https://127.0.0.1:2", "http://cell.invalid:3"].map(str::to_owned);
+        let urls: Vec<String> = servers.by_url(&listed).into_keys().collect();
+        assert_eq!(urls, ["https://127.0.0.1:2/"]);
     }
 }
