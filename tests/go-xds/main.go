@@ -1,9 +1,12 @@
-// Command go-xds is the peer of `cargo xtask bench scale`: a delta ADS server on go-control-plane's SnapshotCache.
+// Command go-xds is the peer of `cargo xtask bench scale`: a delta ADS server on go-control-plane.
+//
+// Each resource type has a LinearCache behind one MuxCache. A change is then encoded once for all streams, and costs
+// nothing for the other types.
 //
 // Usage: go-xds ADDRESS
 //
 // Each line of standard input names a file with a DeltaDiscoveryResponse. Its resources are added to those that are
-// served, or replace the ones of the same name, and a new snapshot is published. The program ends with its input.
+// served, or replace the ones of the same name. The program listens once it has the first file, and ends with its input.
 package main
 
 import (
@@ -13,9 +16,7 @@ import (
 	"log"
 	"net"
 	"os"
-	"strconv"
 
-	core "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	discovery "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"github.com/envoyproxy/go-control-plane/pkg/cache/types"
 	"github.com/envoyproxy/go-control-plane/pkg/cache/v3"
@@ -25,32 +26,26 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// group is the key of the only snapshot.
-const group = "all"
+var servedTypes = []resource.Type{resource.ClusterType, resource.EndpointType, resource.ListenerType, resource.RouteType}
 
-// oneGroup lets all streams share one snapshot, as the proxies of one client group do in Tidegate. A snapshot for each
-// node would hash every resource once for each stream.
-type oneGroup struct{}
-
-func (oneGroup) ID(*core.Node) string { return group }
-
-// resources holds the served messages by type URL and name.
+// resources holds messages by type URL and name.
 type resources map[resource.Type]map[string]types.Resource
 
-// load adds the resources in the file at path.
-func (all resources) load(path string) error {
+// readResources returns the resources in the file at path.
+func readResources(path string) (resources, error) {
 	encoded, err := os.ReadFile(path)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var update discovery.DeltaDiscoveryResponse
 	if err := proto.Unmarshal(encoded, &update); err != nil {
-		return err
+		return nil, err
 	}
+	all := resources{}
 	for _, named := range update.Resources {
 		message, err := named.Resource.UnmarshalNew()
 		if err != nil {
-			return fmt.Errorf("%s: %w", named.Name, err)
+			return nil, fmt.Errorf("%s: %w", named.Name, err)
 		}
 		typeURL := named.Resource.TypeUrl
 		if all[typeURL] == nil {
@@ -58,52 +53,68 @@ func (all resources) load(path string) error {
 		}
 		all[typeURL][named.Name] = message
 	}
+	return all, nil
+}
+
+// caches holds one cache for each type URL. All streams share them, as the proxies of one client group do in Tidegate.
+type caches map[resource.Type]*cache.LinearCache
+
+// publish sends the resources in the file at path to their subscribers.
+func (byType caches) publish(path string) error {
+	changed, err := readResources(path)
+	if err != nil {
+		return err
+	}
+	for typeURL, byName := range changed {
+		linear, isServed := byType[typeURL]
+		if !isServed {
+			return fmt.Errorf("%s is not served: add it to servedTypes", typeURL)
+		}
+		if err := linear.UpdateResources(byName, nil); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
-func (all resources) snapshot(version int) (*cache.Snapshot, error) {
-	lists := map[resource.Type][]types.Resource{}
-	for typeURL, byName := range all {
-		for _, message := range byName {
-			lists[typeURL] = append(lists[typeURL], message)
-		}
+// serve answers ADS streams at address until the listener fails.
+func (byType caches) serve(address string) error {
+	mux := &cache.MuxCache{
+		Classify:      (*cache.Request).GetTypeUrl,
+		ClassifyDelta: (*cache.DeltaRequest).GetTypeUrl,
+		Caches:        map[string]cache.Cache{},
 	}
-	return cache.NewSnapshot(strconv.Itoa(version), lists)
-}
-
-// publishUpdates publishes one snapshot for each line of standard input.
-func publishUpdates(ctx context.Context, snapshots cache.SnapshotCache) error {
-	all := resources{}
-	lines := bufio.NewScanner(os.Stdin)
-	for version := 1; lines.Scan(); version++ {
-		if err := all.load(lines.Text()); err != nil {
-			return err
-		}
-		snapshot, err := all.snapshot(version)
-		if err != nil {
-			return err
-		}
-		if err := snapshots.SetSnapshot(ctx, group, snapshot); err != nil {
-			return err
-		}
+	for typeURL, linear := range byType {
+		mux.Caches[typeURL] = linear
 	}
-	return lines.Err()
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		return err
+	}
+	grpcServer := grpc.NewServer()
+	discovery.RegisterAggregatedDiscoveryServiceServer(grpcServer, server.NewServer(context.Background(), mux, nil))
+	return grpcServer.Serve(listener)
 }
 
 func main() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: go-xds ADDRESS")
 	}
-	listener, err := net.Listen("tcp", os.Args[1])
-	if err != nil {
-		log.Fatal(err)
+	byType := caches{}
+	for _, typeURL := range servedTypes {
+		byType[typeURL] = cache.NewLinearCache(typeURL)
 	}
-	ctx := context.Background()
-	snapshots := cache.NewSnapshotCache(true, oneGroup{}, nil)
-	grpcServer := grpc.NewServer()
-	discovery.RegisterAggregatedDiscoveryServiceServer(grpcServer, server.NewServer(ctx, snapshots, nil))
-	go func() { log.Fatal(grpcServer.Serve(listener)) }()
-	if err := publishUpdates(ctx, snapshots); err != nil {
+	lines := bufio.NewScanner(os.Stdin)
+	for isFirst := true; lines.Scan(); isFirst = false {
+		if err := byType.publish(lines.Text()); err != nil {
+			log.Fatal(err)
+		}
+		// An empty cache would give an early subscriber an empty first response.
+		if isFirst {
+			go func() { log.Fatal(byType.serve(os.Args[1])) }()
+		}
+	}
+	if err := lines.Err(); err != nil {
 		log.Fatal(err)
 	}
 }
