@@ -1,11 +1,12 @@
 //! Tests real handshakes on loopback with certificates from the built-in CA: acceptance, rejection messages, and
 //! reloading.
 
-use crate::ca::{CA, CaRotationStep, CertificateAuthority};
+use crate::ca::{CA, CA_KEY, CaRotationStep, CertificateAuthority};
 use crate::connect::error_chain;
 use crate::{
     ComponentId, ComponentRole, Identity, Listener, Peer, PortProtocol, TlsArgs, connect, expect, explain_tls_error,
 };
+use rcgen::{CertificateParams, Issuer, KeyPair, SanType, SignatureAlgorithm};
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -53,6 +54,22 @@ impl Pki {
         let _ = fs::remove_file(&out);
         self.issuer.issue(&who, &hosts, now() - days_ago * DAY, 10, &out).unwrap();
         TlsArgs { tls_cert: Some(out), tls_ca: Some(self.ca()), ..TlsArgs::default() }
+    }
+
+    /// Issues the certificate of the prober `v1` for another type of key than the built-in CA chooses.
+    fn prober_with_key(&self, algorithm: &'static SignatureAlgorithm) -> TlsArgs {
+        let ca_key = fs::read_to_string(self.ca().with_file_name(CA_KEY)).unwrap();
+        let ca = fs::read_to_string(self.ca()).unwrap();
+        let issuer = Issuer::from_ca_cert_pem(&ca, KeyPair::from_pem(&ca_key).unwrap()).unwrap();
+        let id = ComponentId::new(ComponentRole::Prober, "v1").unwrap().id(self.issuer.domain());
+        let mut params = CertificateParams::default();
+        params.subject_alt_names = vec![SanType::URI(id.try_into().unwrap())];
+        let key = KeyPair::generate_for(algorithm).unwrap();
+        let certificate = params.signed_by(&key, &issuer).unwrap();
+        // The file that is overwritten has the mode that a key needs.
+        let args = self.issue(ComponentRole::Prober, "v1", &[], 0);
+        fs::write(args.tls_cert.as_ref().unwrap(), format!("{}{}", certificate.pem(), key.serialize_pem())).unwrap();
+        args
     }
 
     fn server(&self) -> TlsArgs {
@@ -386,4 +403,20 @@ fn client_with_an_expired_certificate_is_listed_while_it_is_connected() {
     assert_eq!(identity.expired_clients(), ["edge/expired"]);
     drop(expired);
     assert!(identity.expired_clients().is_empty());
+}
+
+/// RSA is left out, because `ring` cannot generate its keys.
+#[test]
+fn reports_can_be_signed_with_p256_p384_and_ed25519_keys() {
+    let pki = Pki::new();
+    let server = Identity::open(&pki.server(), ComponentRole::Server, None).unwrap().unwrap();
+    for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519] {
+        let prober = Identity::open(&pki.prober_with_key(algorithm), ComponentRole::Prober, None).unwrap().unwrap();
+        let key = prober.signing_key().unwrap();
+        let signature = key.sign(b"a report").unwrap();
+        let seconds = u64::try_from(now()).unwrap();
+        let public_key = server.verifying_key(&key.chain(), ComponentRole::Prober, "v1", seconds).unwrap();
+        assert!(public_key.has_signed(b"a report", &signature), "{algorithm:?}");
+        assert!(!public_key.has_signed(b"another report", &signature), "{algorithm:?}");
+    }
 }
