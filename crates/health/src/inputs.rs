@@ -40,10 +40,7 @@ impl<'a> Inputs<'a> {
         } else {
             (0..fleet.endpoints.len()).collect()
         };
-        let mut swept = vec![has_sweep; fleet.endpoints.len()];
-        for endpoint in &fleet.probing.sample {
-            swept[endpoint.at()] = false;
-        }
+        let swept = swept_flags(fleet);
         let weights = if has_sweep { sample_weights(fleet, &swept) } else { Vec::new() };
         Self {
             fleet,
@@ -109,6 +106,16 @@ impl<'a> Inputs<'a> {
     pub(crate) fn earliest_wake(&self) -> Option<Mono> {
         self.wake.get()
     }
+}
+
+/// By endpoint: whether it is swept. A pass over all endpoints should not search the sample for each.
+#[must_use]
+pub fn swept_flags(fleet: &Fleet) -> Vec<bool> {
+    let mut swept = vec![fleet.probing.has_sweep(); fleet.endpoints.len()];
+    for endpoint in &fleet.probing.sample {
+        swept[endpoint.at()] = false;
+    }
+    swept
 }
 
 fn sample_weights(fleet: &Fleet, swept: &[bool]) -> Vec<u32> {

@@ -37,7 +37,7 @@ pub use assessment::HealthAssessment;
 pub use detectable::{Detectability, detectability, missing_quorum, undetectable_edges, unhandled_losses};
 pub use failing::{Failure, Failures, spared_classes};
 pub use findings::edges::{edge_healths, mark_lost_edges};
-pub use inputs::{is_region_within, is_within};
+pub use inputs::{is_region_within, is_within, swept_flags};
 pub use requests::passive::ends as passive_failure_ends;
 pub use requests::slowdown::findings as slowdown_findings;
 pub use requests::stats::ERRORS_MIN;

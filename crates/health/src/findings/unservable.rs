@@ -1,5 +1,6 @@
 //! Finds the classes that have lost every permitted region.
 
+use crate::inputs::swept_flags;
 use crate::transition;
 use crate::votes::idle;
 use std::collections::BTreeSet;
@@ -39,6 +40,7 @@ impl UnservableClasses {
             return found;
         }
         let width = fleet.regions.len();
+        let swept = swept_flags(fleet);
         let backends = Backends::of(fleet);
         let idle: BTreeSet<usize> = idle::endpoints(fleet, idle_pools).collect();
         let mut counts = vec![EndpointCounts::default(); backends.count() * width];
@@ -48,8 +50,7 @@ impl UnservableClasses {
             count.all += 1;
             count.down += u32::from(verdict.health == Health::Down);
             // A swept endpoint without a result is presumed to serve, also after the results have expired.
-            let awaits_sweep =
-                || !transition::has_failed(verdict) && is_unsuspected(i) && fleet.probing.is_swept(i.into());
+            let awaits_sweep = || !transition::has_failed(verdict) && is_unsuspected(i) && swept[i];
             count.unknown += u32::from(verdict.health == Health::Unknown && !awaits_sweep());
             count.responding += u32::from(matches!(verdict.health, Health::Healthy | Health::Degraded));
             count.known += u32::from(!transition::never_had_quorum(verdict));

@@ -302,14 +302,28 @@ fn extent(fleet: &Fleet, endpoints: &[usize], probers: &[Prober<'_>]) -> Extent 
     }
 }
 
-/// One finding for each service that is impaired everywhere.
+/// A stall of hosts or networks reaches every service. In a fleet with a sweep, more than this many are one finding.
+const LISTED_SERVICES_MAX: usize = 16;
+
+/// One finding for each service that is impaired everywhere, or one for many.
 #[must_use]
 pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
-    let finding = |s: &SharedSlowdown| {
-        let name = fleet.services.get(s.service.at())?.name.to_string();
-        let evidence =
-            "responses are slow or fail in all its providers, so no region loses traffic for that".to_owned();
-        Some(Finding { kind: "service", name, status: "impaired everywhere", since: s.since, evidence })
+    let finding = |name: String, since: Mono, evidence: &str| Finding {
+        kind: "service",
+        name,
+        status: "impaired everywhere",
+        since,
+        evidence: format!("{evidence}, so no region loses traffic for that"),
     };
-    state.slowdowns.iter().filter(|s| s.is_confirmed()).filter_map(finding).collect()
+    let impaired: Vec<&SharedSlowdown> = state.slowdowns.iter().filter(|s| s.is_confirmed()).collect();
+    if fleet.probing.has_sweep() && impaired.len() > LISTED_SERVICES_MAX {
+        let since = impaired.iter().map(|s| s.since).min().unwrap_or_default();
+        let evidence = format!("responses of {} services are slow or fail in all their providers", impaired.len());
+        return vec![finding("traffic as a whole".to_owned(), since, &evidence)];
+    }
+    let of_service = |s: &SharedSlowdown| {
+        let name = fleet.services.get(s.service.at())?.name.to_string();
+        Some(finding(name, s.since, "responses are slow or fail in all its providers"))
+    };
+    impaired.into_iter().filter_map(of_service).collect()
 }

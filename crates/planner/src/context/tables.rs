@@ -6,7 +6,7 @@ use super::volumes::endpoints_without_volumes;
 use super::{
     ANY_MOVE, Action, CONFIG, Location, LocationStatus, PlanQuery, PlanningContext, ResumingSplit, SplitMode, bit,
 };
-use crate::health::PRESUMED_HEALTHY;
+use crate::health::{PRESUMED_HEALTHY, swept_flags};
 use std::collections::BTreeSet;
 use tidegate_domain::{
     ClassIx, Drain, EndpointIx, Fleet, GroupIx, Health, Jurisdiction, Mono, Observations, PassiveFailure, PathFrom,
@@ -47,6 +47,7 @@ impl PlanningContext<'_> {
         // the region may never return.
         let mut recovering = vec![false; self.locations.len()];
         let region_down = self.down_regions.clone();
+        let swept = swept_flags(fleet);
         // Idle pools come last: they count only where there is nothing else.
         let idle = self.q.health.idle_endpoints(fleet);
         let absent = match self.q.assume {
@@ -64,7 +65,7 @@ impl PlanningContext<'_> {
             let at = backend * self.regions + e.region.at();
             let unproven = e.is_discovered() && self.awaits_probes(i, backend);
             let verdict = self.q.health.endpoints.get(i).copied().unwrap_or_default();
-            let is_unswept = verdict.health == Health::Unknown && self.awaits_sweep(i.into(), &verdict);
+            let is_unswept = verdict.health == Health::Unknown && swept[i] && self.awaits_sweep(i.into(), &verdict);
             let location = &mut self.locations[at];
             if location.total > 0 && idle.contains(&i) {
                 continue;

@@ -8,12 +8,9 @@ use super::PlanningContext;
 use tidegate_domain::{EndpointHealth, EndpointIx, Health, TargetState, VantageReport};
 
 impl PlanningContext<'_> {
-    /// Whether an endpoint whose `verdict` is Unknown is swept, and nothing speaks against it.
+    /// Whether nothing speaks against a swept endpoint whose `verdict` is Unknown.
     pub(super) fn awaits_sweep(&self, endpoint: EndpointIx, verdict: &EndpointHealth) -> bool {
         let q = &self.q;
-        if !q.fleet.probing.is_swept(endpoint) {
-            return false;
-        }
         let region = q.fleet.endpoints[endpoint.at()].region;
         let region_health = q.health.regions.get(region.at()).map(|(health, _)| *health);
         if !matches!(region_health, Some(Health::Healthy | Health::Degraded)) {

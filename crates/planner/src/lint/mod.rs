@@ -235,6 +235,7 @@ impl<'a> Lint<'a> {
         let backends = &self.backends;
         let members = |of_idle: bool| backends.members(self.fleet).filter(move |(i, ..)| idle.contains(i) == of_idle);
         let absent = pods::without_volumes(self.input);
+        let swept = crate::health::swept_flags(self.fleet);
         for (i, e, backend) in members(false).chain(members(true).take(idle.len())) {
             let site = &mut self.sites[backend * self.fleet.regions.len() + e.region.at()];
             if (site.total > 0 && idle.contains(&i)) || absent.contains(&i) {
@@ -252,7 +253,7 @@ impl<'a> Lint<'a> {
             site.down += u32::from(down || ejected);
             site.recovering +=
                 u32::from(down && !evicted && state.endpoints.get(i).is_some_and(|h| h.healthy_since.is_some()));
-            let is_unswept = own == Health::Unknown && awaits_sweep(self.input, output, i.into());
+            let is_unswept = own == Health::Unknown && swept[i] && awaits_sweep(self.input, output, i.into());
             site.unknown += u32::from(!forced_down && own == Health::Unknown && !is_unswept);
             site.healthy += u32::from(!forced_down && (own == Health::Healthy || is_unswept));
         }
@@ -577,12 +578,9 @@ impl<'a> Lint<'a> {
     }
 }
 
-/// Whether an Unknown endpoint counts as healthy: it is swept, its region is alive, and no verdict, exclusion or report
+/// Whether an Unknown swept endpoint counts as healthy: its region is alive, and no verdict, exclusion or report
 /// speaks against it.
 fn awaits_sweep(input: &CycleInput, output: &CycleOutput, endpoint: EndpointIx) -> bool {
-    if !input.fleet.probing.is_swept(endpoint) {
-        return false;
-    }
     let state = &output.state;
     let region = state.regions.get(input.fleet.endpoints[endpoint.at()].region.at());
     let verdict = state.endpoints.get(endpoint.at()).copied().unwrap_or_default();

@@ -224,3 +224,17 @@ fn slowdown_that_stays_in_two_of_three_providers_is_blamed_on_them_in_the_end() 
         assert_eq!(w.health(AWS) == Health::Degraded, seconds >= 130, "after {seconds} s");
     }
 }
+
+#[test]
+fn stall_of_many_services_is_one_finding_only_with_a_sweep() {
+    let mut fleet = crate::support::large(20, 3, 2);
+    let impaired = |service| SharedSlowdown { service, since: Mono(1), until: Mono(60_000), stalled_until: Mono(0) };
+    let slowdowns = (0..20_usize).map(ServiceIx::from).map(impaired).collect();
+    let state = PlannerState { slowdowns, ..PlannerState::default() };
+    assert_eq!(tidegate_planner::health::slowdown_findings(&state, &fleet).len(), 20);
+    fleet.probing.sample = vec![EndpointIx(0)];
+    let [finding] = &tidegate_planner::health::slowdown_findings(&state, &fleet)[..] else {
+        panic!("one finding for all")
+    };
+    assert!(finding.evidence.starts_with("responses of 20 services are slow"), "{finding:?}");
+}
