@@ -227,8 +227,8 @@ fn slowdown_that_stays_in_two_of_three_providers_is_blamed_on_them_in_the_end() 
 
 #[test]
 fn stall_of_many_services_is_one_finding_only_with_a_sweep() {
-    let mut fleet = crate::support::large(20, 3, 2);
-    let impaired = |service| SharedSlowdown { service, since: Mono(1), until: Mono(60_000), stalled_until: Mono(0) };
+    let mut fleet = large(20, 3, 2);
+    let impaired = |service| SharedSlowdown { service, since: at(0), until: at(60_000), stalled_until: Mono(0) };
     let slowdowns = (0..20_usize).map(ServiceIx::from).map(impaired).collect();
     let state = PlannerState { slowdowns, ..PlannerState::default() };
     assert_eq!(tidegate_planner::health::slowdown_findings(&state, &fleet).len(), 20);
