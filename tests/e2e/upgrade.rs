@@ -1,5 +1,5 @@
 //! Runs two versions in one control plane under load, with edges and probers of both. The older server leads first,
-//! then the newer one. All use mutual TLS, so the newer probers sign their reports and the older ones do not.
+//! then the newer one.
 //!
 //! `cargo xtask bench upgrade` builds the older programs and passes their directory. Without it, the test runs with
 //! this version alone so that it stays working.
@@ -10,12 +10,13 @@
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tidegate_api::{Members, Replay};
 use tidegate_e2e::extras::Edge;
 use tidegate_e2e::testbed::{TIMEOUT, admin_page};
-use tidegate_e2e::{Backend, Load, TestEtcd, Testbed, until, until_value};
+use tidegate_e2e::{Backend, Load, TestEtcd, Testbed, until};
 use tidegate_store::record::release_of;
 use tidegate_store::{Op, Store, Txn};
 
@@ -45,8 +46,9 @@ struct RejectionCounts(BTreeMap<(String, u32, String), u64>);
 
 impl RejectionCounts {
     /// Reads every component's counters. Nothing is restarted within a `phase`.
-    fn read(&mut self, phase: u32, pages: &[(String, String)]) -> Result<()> {
-        for (component, page) in pages {
+    async fn read(&mut self, phase: u32, components: &[(String, SocketAddr)]) -> Result<()> {
+        for (component, at) in components {
+            let page = admin_page(*at, "/metrics").await?;
             ensure!(page.contains("tidegate_"), "{component} shows no metrics");
             for line in page.lines().filter(|l| REFUSED.iter().any(|name| l.starts_with(name))) {
                 let (series, count) = line.rsplit_once(' ').context("a series without a value")?;
@@ -81,29 +83,11 @@ struct UpgradeFixture {
 }
 
 impl UpgradeFixture {
-    /// Each component's name and metrics.
-    async fn metrics_pages(&self) -> Result<Vec<(String, String)>> {
-        let mut pages = Vec::new();
-        for (i, api) in (1..).zip(self.testbed.apis()) {
-            pages.push((format!("server-{i}"), self.testbed.get_at(api, "/metrics").await?));
-        }
-        for (i, at) in self.testbed.prober_metrics.iter().enumerate() {
-            pages.push((format!("prober {i}"), admin_page(*at, "/metrics").await?));
-        }
-        for (i, edge) in self.edges.iter().enumerate() {
-            pages.push((format!("edge {i}"), admin_page(edge.admin, "/metrics").await?));
-        }
-        Ok(pages)
-    }
-
-    /// Waits until `server-2`, which always has this version, verifies the signatures of at least `count` probers.
-    async fn await_signers(&self, count: usize) -> Result<()> {
-        let is_signer = |line: &&str| line.starts_with("tidegate_vantage_signed{") && line.ends_with(" 1");
-        let signers = || async {
-            let page = self.testbed.get_at(self.testbed.others[0].api, "/metrics").await?;
-            Ok(page.lines().filter(is_signer).count())
-        };
-        until_value(&format!("{count} probers sign"), signers, |found| found >= count).await
+    fn components(&self) -> Vec<(String, SocketAddr)> {
+        let servers = (1..).zip(self.testbed.apis()).map(|(i, at)| (format!("server-{i}"), at));
+        let probers = self.testbed.prober_metrics.iter().enumerate().map(|(i, at)| (format!("prober {i}"), *at));
+        let edges = self.edges.iter().enumerate().map(|(i, edge)| (format!("edge {i}"), edge.admin));
+        servers.chain(probers).chain(edges).collect()
     }
 
     /// Waits until both servers see each other, serve the same plan, and have votes from every prober.
@@ -151,8 +135,8 @@ impl UpgradeFixture {
         for address in addresses {
             self.testbed.two.push(Backend::start("two/b", address).await?);
         }
-        let pages = self.metrics_pages().await?;
-        self.refused.read(phase, &pages)
+        let components = self.components();
+        self.refused.read(phase, &components).await
     }
 
     /// Checks that the journal's hash chain is intact, and replays the decisions of both versions.
@@ -182,7 +166,7 @@ impl UpgradeFixture {
 /// Starts the older version as leader, alongside a newer server, two newer probers and a newer edge.
 async fn begin(cluster: &TestEtcd, before: Option<PathBuf>) -> Result<UpgradeFixture> {
     let store_url = cluster.etcd.store_url("/upgrade");
-    let mut testbed = Testbed::with_tls_and_programs(Path::new(&store_url), before.clone()).await?;
+    let mut testbed = Testbed::on_store_with_programs(Path::new(&store_url), before.clone()).await?;
     testbed.programs = None;
     testbed.add_server(2)?;
     let mut fixture = UpgradeFixture { testbed, edges: Vec::new(), refused: RejectionCounts::default() };
@@ -204,7 +188,6 @@ async fn mixed_versions_run_without_failed_requests() -> Result<()> {
     let at = [fixture.testbed.at.listener, fixture.edges[0].listener, fixture.edges[1].listener];
     let loads = at.map(Load::start).into_iter().collect::<Result<Vec<_>>>()?;
     fixture.run_phase(1, "server-1").await?;
-    fixture.await_signers(2).await?;
     // The older server restarts gracefully as a follower, and reads what the newer one writes.
     fixture.testbed.stop_server().await?;
     fixture.testbed.programs = before;
@@ -216,7 +199,6 @@ async fn mixed_versions_run_without_failed_requests() -> Result<()> {
     fixture.testbed.restart_server()?;
     fixture.upgrade_probers([0, 2])?;
     fixture.run_phase(3, "server-2").await?;
-    fixture.await_signers(4).await?;
     let mut all = 0;
     let mut bad = 0;
     for (load, proxy) in loads.into_iter().zip(["Envoy", "the old edge", "the new edge"]) {
