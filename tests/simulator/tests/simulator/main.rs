@@ -1,4 +1,5 @@
 //! Integration tests of the simulator.
 
 mod closed_pipe;
+mod known_failures;
 mod seeds;
