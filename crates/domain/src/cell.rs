@@ -55,7 +55,7 @@ impl Deny {
         }
         let backend = &fleet.services[class.service.at()].name;
         let routes = &fleet.services[service.at()].routes;
-        class.service == service || routes.iter().any(|route| route.options.backend.as_ref() == Some(backend))
+        class.service == service || routes.iter().any(|route| route.options.backend_names().any(|name| name == backend))
     }
 }
 

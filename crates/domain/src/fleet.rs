@@ -8,11 +8,13 @@ use crate::ids::{
     AreaIx, ClassIx, GroupIx, Jurisdiction, Name, ProviderIx, RegionIx, RegionName, Revision, ServiceIx, VantageIx,
 };
 use crate::kubernetes::Kubernetes;
+use crate::limits::RateLimit;
 use crate::listener::Listener;
 use crate::probing::Probing;
-use crate::route::{JwtProvider, Route};
+use crate::route::Route;
 use crate::sidecar::Sidecar;
 use crate::time::{Millis, Wall};
+use crate::token::JwtProvider;
 use crate::units::{Bps, MilliRps, PicoDollars};
 use crate::upstream::UpstreamSettings;
 use crate::verdict::Subject;
@@ -266,8 +268,15 @@ pub enum ClassMatch {
     PathPrefix(String),
     /// The client's verified certificate has this URI or DNS name, which may start or end with `*`.
     ClientCertificate(String),
-    /// The request's verified token has a top-level claim with exactly this value.
-    Claim { name: String, value: String },
+    /// The request's verified token has a claim with exactly this value.
+    Claim {
+        /// The objects that contain the claim, outermost first. Empty for a top-level claim.
+        parents: Vec<String>,
+        name: String,
+        value: String,
+        /// The claim may also be an array that contains the value.
+        in_array: bool,
+    },
     /// Every request, because the service has no other class.
     All,
 }
@@ -317,6 +326,8 @@ pub struct Class {
     pub provider_share_max: Bps,
     /// One-off cost of moving this class. If 0, a move does not wait for regret to accumulate.
     pub migration_cost: PicoDollars,
+    /// The most requests that each proxy accepts for this class.
+    pub rate_limit: Option<RateLimit>,
 }
 
 /// Declared load of a class at one client group.

@@ -17,6 +17,7 @@ pub mod ids;
 pub mod intent;
 pub mod kubernetes;
 pub mod lease;
+pub mod limits;
 pub mod listener;
 pub mod market;
 pub mod mask;
@@ -34,6 +35,7 @@ pub mod route;
 pub mod sidecar;
 pub mod state;
 pub mod time;
+pub mod token;
 pub mod units;
 pub mod upstream;
 pub mod verdict;
@@ -73,6 +75,7 @@ pub use kubernetes::{
     ServicePort, WorkloadKind, WorkloadRole,
 };
 pub use lease::LeaseTimes;
+pub use limits::{AddressLists, ClientLimits, RateLimit};
 pub use listener::{KeyPairFiles, Listener, ListenerSettings, ListenerTls, TrustedHops};
 pub use market::{AcceptedValue, AvailableReading, FeedFact, FeedReading, FeedValue, Quote, ReadingRejection};
 pub use mask::{MoveKind, PolicyAnswer, PolicyMask};
@@ -90,13 +93,14 @@ pub use promotion::{DataLoss, FenceProof, PromotionDecision};
 pub use redirect::RedirectOutcome;
 pub use report::{Alarm, CycleReport, Disposition, Move, NameWait, Reason, Reasons, RegionReport, SplitReport};
 pub use rollout::RolloutStage;
-pub use route::{Header, HeaderEdits, JwtProvider, Redirect, Route, RouteOptions, UrlChange};
+pub use route::{Cors, Header, HeaderEdits, QueryParam, Redirect, Route, RouteOptions, UrlChange, WeightedBackend};
 pub use sidecar::{EnvoyFilter, Sidecar, SidecarInbound, SidecarOutbound};
 pub use state::{
     CycleInput, CycleOutput, DisplacedShare, EdgeState, EndpointHealth, LoweredWeight, NameStep, PidState,
     PlannerState, Ramp, RampPhase, Reversal, SharedSlowdown, WeightSnapshot,
 };
 pub use time::{Millis, Mono, Wall};
+pub use token::{JwtProvider, RemoteKeys, TokenLocations};
 pub use units::{Bps, BpsError, MilliRps, PicoDollars, apportion};
 pub use upstream::{Affinity, UpstreamProtocol, UpstreamSettings, UpstreamTls, VerifiedTls};
 pub use verdict::{

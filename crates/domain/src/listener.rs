@@ -1,6 +1,6 @@
 //! How proxies accept a service's connections: TLS, trusted hops, limits and the access log.
 
-use crate::{IpNet, Millis, Name};
+use crate::{AddressLists, ClientLimits, IpNet, Millis, Name};
 
 /// The address on which edges listen for a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub struct ListenerSettings {
     /// A port on which edges answer only the health URLs, in plain HTTP. A listener needs one if probers and DNS
     /// providers cannot send it a request: it relays TCP, or requires a client certificate or the PROXY protocol.
     pub health_port: Option<u16>,
+    pub client_limits: Option<ClientLimits>,
+    pub addresses: Option<AddressLists>,
 }
 
 /// The gateways whose class header and `X-Forwarded-*` headers are trusted.

@@ -43,7 +43,7 @@ impl Fleet {
     fn receivers(&self, class: ClassIx) -> impl Iterator<Item = ClassIx> {
         let own = &self.classes[class.at()];
         let routes = self.services[own.service.at()].routes.iter();
-        let backends = routes.filter_map(|route| self.service(route.options.backend.as_ref()?));
+        let backends = routes.flat_map(|route| route.options.backend_names()).filter_map(|name| self.service(name));
         backends.filter_map(|backend| self.class_of(backend, own.name.as_str())).chain([class])
     }
 

@@ -1,4 +1,4 @@
-//! How proxies handle a service's HTTP requests: routes, rewrites, redirects and token verification.
+//! How proxies handle a service's HTTP requests: routes, rewrites, redirects and CORS.
 
 use crate::{Millis, Name};
 
@@ -31,7 +31,8 @@ impl Route {
         let methods = own.methods.is_empty()
             || (!theirs.methods.is_empty() && theirs.methods.iter().all(|method| own.methods.contains(method)));
         let headers = own.headers.iter().all(|header| theirs.headers.contains(header));
-        path && methods && headers
+        let query = own.query_params.iter().all(|param| theirs.query_params.contains(param));
+        path && methods && headers && query
     }
 }
 
@@ -52,6 +53,36 @@ pub struct RouteOptions {
     pub max_body_bytes: Option<u32>,
     /// Another service that serves these requests, with its class of the same name.
     pub backend: Option<Name>,
+    /// Services that share these requests, each with its class of the same name. One may be the route's own service.
+    /// Empty if `backend` is set. Otherwise empty, or at least one weight is above 0.
+    pub weighted_backends: Vec<WeightedBackend>,
+    /// The request's query must have all of these.
+    pub query_params: Vec<QueryParam>,
+    /// The longest time without data in either direction. Not 0.
+    pub idle_timeout: Option<Millis>,
+    pub cors: Option<Cors>,
+}
+
+impl RouteOptions {
+    /// Every service that the route names as a backend, even with a weight of 0.
+    pub fn backend_names(&self) -> impl Iterator<Item = &Name> {
+        let weighted = self.weighted_backends.iter().map(|backend| &backend.service);
+        self.backend.iter().chain(weighted)
+    }
+}
+
+/// A service that gets `weight` parts of a route's requests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WeightedBackend {
+    pub service: Name,
+    pub weight: u32,
+}
+
+/// A query parameter. Its name and value are compared exactly.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct QueryParam {
+    pub name: String,
+    pub value: String,
 }
 
 /// A header's lower-case name and its value.
@@ -89,14 +120,19 @@ pub struct Redirect {
     pub status: u16,
 }
 
-/// The issuer of the bearer tokens whose claims select a service's classes.
+/// Which pages on other origins may use a route. Proxies answer its preflights.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct JwtProvider {
-    pub issuer: String,
-    /// If not empty, a token must name one of these.
-    pub audiences: Vec<String>,
-    /// The issuer's public keys, as a JSON Web Key Set.
-    pub jwks: String,
-    /// The cookie in which browsers send the token. Proxies do not verify it.
-    pub cookie: Option<String>,
+pub struct Cors {
+    /// `*` alone, or origins in lower case and without a default port, whose host may start with `*.`. Never empty.
+    pub allow_origins: Vec<String>,
+    /// `*` alone, or methods in upper case.
+    pub allow_methods: Vec<String>,
+    /// `*` alone, or header names in lower case.
+    pub allow_headers: Vec<String>,
+    /// `*` alone, or header names in lower case.
+    pub expose_headers: Vec<String>,
+    /// If set, none of the lists is `*`.
+    pub allow_credentials: bool,
+    /// How long a browser may remember a preflight's answer.
+    pub max_age_seconds: u32,
 }
