@@ -95,7 +95,7 @@ const NEEDS: &[Prerequisite] = &[
         name: "chromium",
         probe: &["chromium", "--version"],
         package: "chromium",
-        why: "tests use the web console in it",
+        why: "tests use the web console and call the proxies in it",
     },
     Prerequisite { name: "curl", probe: &["curl", "--version"], package: "curl", why: "a test runs the tutorial" },
     Prerequisite {
@@ -193,6 +193,7 @@ pub(crate) fn setup(purpose: Purpose, dry_run: bool) -> Result<()> {
     if purpose == Purpose::SlowSuites {
         conda::MYSQL_OLDEST.ensure(dry_run)?;
         dns::unpack(dns::FOR_SLOW_SUITE, dry_run);
+        npm_packages("tests/e2e/browser", "the identity provider and browser driver that test the proxies", dry_run)?;
     }
     eprintln!("setup: {}", if dry_run { "checked; nothing was installed" } else { "everything is installed" });
     Ok(())
@@ -221,18 +222,23 @@ pub(crate) fn debian_packages(packages: &[&str], dry_run: bool) -> Result<()> {
 
 /// Installs Node.js and the console's locked npm packages.
 pub(crate) fn console_tools(dry_run: bool) -> Result<()> {
+    npm_packages("console", "the console's libraries, compiler and linter", dry_run)
+}
+
+/// Installs Node.js, and the packages that `package-lock.json` in `dir` pins.
+fn npm_packages(dir: &str, why: &str, dry_run: bool) -> Result<()> {
     conda::NODE.ensure(dry_run)?;
-    let lock = root().join("console/package-lock.json");
-    let marker = root().join("console/node_modules/installed.txt");
+    let lock = root().join(dir).join("package-lock.json");
+    let marker = root().join(dir).join("node_modules/installed.txt");
     let wanted = fs::read(&lock).with_context(|| lock.display().to_string())?;
     if fs::read(&marker).is_ok_and(|was| was == wanted) {
         return Ok(());
     }
-    eprintln!("missing: the packages in console/package.json (npm): the console's libraries, compiler and linter");
+    eprintln!("missing: the packages in {dir}/package.json (npm): {why}");
     if dry_run {
         return Ok(());
     }
-    run("npm", &["ci", "--prefix", "console", "--no-audit", "--no-fund", "--ignore-scripts"])?;
+    run("npm", &["ci", "--prefix", dir, "--no-audit", "--no-fund", "--ignore-scripts"])?;
     Ok(fs::write(marker, wanted)?)
 }
 

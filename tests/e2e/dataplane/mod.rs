@@ -2,9 +2,11 @@
 //!
 //! The fleet has one region in Germany and a cheaper one in Belgium, so any request that loses its class goes to Belgium.
 
+mod browser;
 mod certificates;
 mod echo;
 mod load;
+mod pairs;
 mod policy;
 mod protocols;
 mod redirects;

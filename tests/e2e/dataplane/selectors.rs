@@ -47,14 +47,14 @@ spec:
   endpoints: [ENDPOINTS]
 "#;
 
-fn jwks(key: &KeyPair) -> Value {
+pub(super) fn jwks(key: &KeyPair) -> Value {
     let encode = |bytes: &[u8]| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes);
     let (x, y) = key.public_key_raw()[1..].split_at(32);
     json!({ "keys": [{ "kty": "EC", "crv": "P-256", "x": encode(x), "y": encode(y) }] })
 }
 
 /// A token with valid standard claims, except for those that `claims` replaces.
-fn token(key: &KeyPair, region: &Value, claims: &Value) -> String {
+pub(super) fn token(key: &KeyPair, region: &Value, claims: &Value) -> String {
     let mut all =
         json!({ "iss": "https://id.test", "aud": "app", "exp": 4_000_000_000_u64, "https://id.test/region": region });
     claims.as_object().into_iter().flatten().for_each(|(name, value)| all[name] = value.clone());

@@ -23,7 +23,7 @@ pub(super) struct Suite {
 const SUITES: &[Suite] = &[
     Suite {
         name: "proxies",
-        about: "Envoy and edge-proxy carry the same traffic",
+        about: "Envoy and edge-proxy carry the same traffic, also from Chromium",
         package: END_TO_END,
         modules: &["dataplane", "edge", "outlier", "signed_reports", "tls"],
         also_by_default: &[
