@@ -182,6 +182,7 @@ fn add_service(fleet: &mut Fleet, sites: usize, migration_cost: PicoDollars) {
         demand: vec![Demand { group: 0.into(), load: LOAD }],
         provider_share_max: Bps::FULL,
         migration_cost,
+        rate_limit: None,
     });
 }
 

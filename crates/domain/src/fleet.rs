@@ -281,6 +281,30 @@ pub enum ClassMatch {
     All,
 }
 
+impl ClassMatch {
+    /// Whether this is the selector `other`, or the same claim and value with arrays accepted too.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Claim { value, in_array: true, .. }, Self::Claim { value: theirs, .. }) => {
+                self.reads_same_claim(other) && value == theirs
+            }
+            _ => self == other,
+        }
+    }
+
+    /// Whether both selectors read the same claim of a token, whatever values they want.
+    #[must_use]
+    pub fn reads_same_claim(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Claim { parents, name, .. }, Self::Claim { parents: their_parents, name: their_name, .. }) => {
+                parents == their_parents && name == their_name
+            }
+            _ => false,
+        }
+    }
+}
+
 /// The countries in which a class may be served.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Permitted {

@@ -1,7 +1,8 @@
 //! Follows a route's redirect as a client would, to find the class in which the request ends up.
 //!
 //! A redirect changes the URL, so a request can lose the host or path that selected its class. Clients also drop
-//! `Authorization` when the origin changes. Class headers and client certificates are taken to arrive again.
+//! `Authorization` when the origin changes, and may drop a cookie then. A token in the query is lost in every redirect.
+//! Class headers and client certificates are taken to arrive again.
 
 use crate::fleet::{ClassMatch, Fleet, Service};
 use crate::ids::{ClassIx, ServiceIx};
@@ -262,7 +263,8 @@ impl Followed<'_> {
         let fleet = self.fleet;
         let classes = &fleet.services[target.at()].classes;
         let with = |wanted: Matches| -> Vec<ClassIx> {
-            let has_wanted = |class: &ClassIx| self.matches(&fleet.classes[class.at()].matched_by, host) == wanted;
+            let has_wanted =
+                |class: &ClassIx| self.matches(target, &fleet.classes[class.at()].matched_by, host) == wanted;
             classes.iter().copied().filter(has_wanted).collect()
         };
         let is_wider = |class: &ClassIx| !fleet.is_class_within(*class, self.class);
@@ -275,9 +277,27 @@ impl Followed<'_> {
         certain.into_iter().chain(fallback).chain(with(Matches::Some)).find(is_wider)
     }
 
-    /// How many of them the target's selector `theirs` matches.
-    fn matches(&self, theirs: &ClassMatch, host: Option<&str>) -> Matches {
-        let is_own = self.selector == Some(theirs);
+    /// Whether some clients arrive at the new URL without their token.
+    fn may_lose_token(&self) -> bool {
+        let reads_query = self.source().jwt.as_ref().is_some_and(|jwt| jwt.from.query_param.is_some());
+        reads_query || self.redirect.changes_origin()
+    }
+
+    /// How many of them match `theirs`, a selector of `target` that wants another value of their own claim, or the same
+    /// value only as a string.
+    fn matches_same_claim(&self, target: ServiceIx, own: &ClassMatch, theirs: &ClassMatch) -> Matches {
+        let accepts_arrays = |selector: &ClassMatch| matches!(selector, ClassMatch::Claim { in_array: true, .. });
+        let classes = &self.fleet.services[target.at()].classes;
+        let target_has_own = classes.iter().any(|class| self.fleet.classes[class.at()].matched_by == *own);
+        // An array can hold their value too. That matters only if their own value selects nothing at the target,
+        // because the stricter of two classes wins.
+        let may_hold_both = accepts_arrays(own) && accepts_arrays(theirs) && !target_has_own;
+        if may_hold_both || own.includes(theirs) { Matches::Some } else { Matches::None }
+    }
+
+    /// How many of them the selector `theirs` of `target` matches.
+    fn matches(&self, target: ServiceIx, theirs: &ClassMatch, host: Option<&str>) -> Matches {
+        let is_own = self.selector.is_some_and(|own| theirs.includes(own));
         let keeps_path = self.redirect.url.path.is_none() && self.redirect.url.prefix.is_none();
         // Requests that matched no selector still match none of the same service's, unless that part has changed.
         let mut source_selectors = self.source().classes.iter().map(|class| &self.fleet.classes[class.at()].matched_by);
@@ -292,15 +312,13 @@ impl Followed<'_> {
             (ClassMatch::PathPrefix(_), _) if was_ruled_out && keeps_path => Matches::None,
             (ClassMatch::PathPrefix(prefix), _) => self.paths.below(prefix),
             // Most clients drop the token, but not all.
-            (ClassMatch::Claim { .. }, _) if is_own && self.redirect.changes_origin() => Matches::Some,
+            (ClassMatch::Claim { .. }, _) if is_own && self.may_lose_token() => Matches::Some,
             _ if is_own => Matches::All,
-            // A header or claim has one value, and the requests have another.
-            (ClassMatch::Header { name, .. }, Some(ClassMatch::Header { name: own, .. }))
-            | (ClassMatch::Claim { name, .. }, Some(ClassMatch::Claim { name: own, .. }))
-                if name == own =>
-            {
+            // A header has one value, and the requests have another.
+            (ClassMatch::Header { name, .. }, Some(ClassMatch::Header { name: own, .. })) if name == own => {
                 Matches::None
             }
+            (_, Some(own)) if own.reads_same_claim(theirs) => self.matches_same_claim(target, own, theirs),
             _ if was_ruled_out => Matches::None,
             (ClassMatch::Header { .. } | ClassMatch::Claim { .. } | ClassMatch::ClientCertificate(_), _) => {
                 Matches::Some

@@ -83,12 +83,13 @@ fn classes(fleet: &Fleet) -> BTreeMap<String, ClassIx> {
 
 /// The settings that determine whether a request of the class is accepted and how it is forwarded.
 fn handling(fleet: &Fleet, class: ClassIx) -> impl PartialEq {
-    let Class { service, permitted, matched_by, client_can_set, .. } = &fleet.classes[class.at()];
+    let Class { service, permitted, matched_by, client_can_set, rate_limit, .. } = &fleet.classes[class.at()];
     let Service { listener, domains, routes, unmatched, upstream, jwt, .. } = &fleet.services[service.at()];
     (
         permitted,
         matched_by,
         client_can_set,
+        rate_limit,
         listener,
         domains,
         routes,

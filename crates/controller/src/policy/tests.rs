@@ -53,6 +53,7 @@ fn fleet() -> Fleet {
         demand: Vec::new(),
         provider_share_max: Bps::FULL,
         migration_cost: PicoDollars(0),
+        rate_limit: None,
     };
     let service = Service {
         name: name("payroll"),

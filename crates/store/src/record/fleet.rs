@@ -26,7 +26,7 @@ mirror! {
         safe_utilisation as safe_utilisation_bps, cost_per_million, vantage_only, address_ranges }
     Service => w::Service { name, domains, routes, classes, unmatched, upstream, jwt; listener, check }
     Class => w::Class { name, service, client_can_set, priority, demand, provider_share_max as provider_share_max_bps,
-        migration_cost; permitted, matched_by }
+        migration_cost, rate_limit; permitted, matched_by }
     Demand => w::Demand { group, load as load_mrps }
     FreezeWindow => w::FreezeWindow { from, until, reason }
     Endpoint => w::Endpoint { name, service, region, host, port }
@@ -92,9 +92,15 @@ impl Wire<w::class::MatchedBy> for ClassMatch {
             Self::Host(host) => MatchedBy::Host(host.clone()),
             Self::PathPrefix(prefix) => MatchedBy::PathPrefix(prefix.clone()),
             Self::ClientCertificate(name) => MatchedBy::ClientCertificate(name.clone()),
-            Self::Claim { name, value } => {
+            Self::Claim { parents, name, value, in_array: false } if parents.is_empty() => {
                 MatchedBy::Claim(w::HeaderMatch { name: name.clone(), value: value.clone() })
             }
+            Self::Claim { parents, name, value, in_array } => MatchedBy::NestedClaim(w::NestedClaim {
+                parents: parents.clone(),
+                name: name.clone(),
+                value: value.clone(),
+                in_array: *in_array,
+            }),
             Self::All => MatchedBy::All(w::Nothing {}),
         }
     }
@@ -105,7 +111,12 @@ impl Wire<w::class::MatchedBy> for ClassMatch {
             MatchedBy::Host(host) => Self::Host(host),
             MatchedBy::PathPrefix(prefix) => Self::PathPrefix(prefix),
             MatchedBy::ClientCertificate(name) => Self::ClientCertificate(name),
-            MatchedBy::Claim(w::HeaderMatch { name, value }) => Self::Claim { name, value },
+            MatchedBy::Claim(w::HeaderMatch { name, value }) => {
+                Self::Claim { parents: Vec::new(), name, value, in_array: false }
+            }
+            MatchedBy::NestedClaim(w::NestedClaim { parents, name, value, in_array }) => {
+                Self::Claim { parents, name, value, in_array }
+            }
             MatchedBy::All(w::Nothing {}) => Self::All,
         })
     }

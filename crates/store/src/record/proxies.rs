@@ -2,27 +2,36 @@
 
 use crate::record::codec::{mirror, unset_if_default};
 use tidegate_domain::{
-    Affinity, EnvoyFilter, Header, HeaderEdits, JwtProvider, KeyPairFiles, Listener, ListenerSettings, ListenerTls,
-    Redirect, Route, RouteOptions, Sidecar, SidecarInbound, SidecarOutbound, TrustedHops, UpstreamSettings,
-    UpstreamTls, UrlChange,
+    AddressLists, Affinity, ClientLimits, Cors, EnvoyFilter, Header, HeaderEdits, JwtProvider, KeyPairFiles, Listener,
+    ListenerSettings, ListenerTls, QueryParam, RateLimit, Redirect, RemoteKeys, Route, RouteOptions, Sidecar,
+    SidecarInbound, SidecarOutbound, TokenLocations, TrustedHops, UpstreamSettings, UpstreamTls, UrlChange,
+    WeightedBackend,
 };
 use tidegate_proto::record as w;
 
 mirror! {
     Listener => w::Listener { name, address, port, settings }
     ListenerSettings => w::ListenerSettings { tcp, tls, trusted_hops, proxy_protocol_from, access_log, max_header_kib,
-        headers_timeout as headers_timeout_ms, idle_timeout as idle_timeout_ms, health_port }
+        headers_timeout as headers_timeout_ms, idle_timeout as idle_timeout_ms, health_port, client_limits, addresses }
+    ClientLimits => w::ClientLimits { requests, connections, ipv6_prefix }
+    RateLimit => w::RateLimit { per_second, burst }
+    AddressLists => w::AddressLists { allow, deny }
     ListenerTls => w::ListenerTls { certificates, client_ca_file, client_certificate_optional, redirect_port }
     TrustedHops => w::TrustedHops { ranges }
     KeyPairFiles => w::KeyPairFiles { certificate_file, key_file }
     Route => w::Route { prefix, timeout as timeout_ms, per_try_timeout as per_try_timeout_ms, retries, options }
-    RouteOptions => w::RouteOptions { exact, methods, headers, rewrite, redirect, max_body_bytes, backend;
-        request_headers, response_headers }
+    RouteOptions => w::RouteOptions { exact, methods, headers, rewrite, redirect, max_body_bytes, backend,
+        weighted_backends, query_params, idle_timeout as idle_timeout_ms, cors; request_headers, response_headers }
+    WeightedBackend => w::WeightedBackend { service, weight }
+    QueryParam => w::HeaderMatch { name, value }
+    Cors => w::Cors { allow_origins, allow_methods, allow_headers, expose_headers, allow_credentials, max_age_seconds }
     Header => w::HeaderMatch { name, value }
     HeaderEdits => w::HeaderEdits { remove, set, add }
     UrlChange => w::UrlChange { hostname, prefix, path }
     Redirect => w::Redirect { scheme, port, status; url }
-    JwtProvider => w::JwtProvider { issuer, audiences, jwks, cookie }
+    JwtProvider => w::JwtProvider { issuer, audiences, jwks, cookie, remote_keys, from }
+    RemoteKeys => w::RemoteKeys { jwks_uri, ca_file, refresh_interval as refresh_interval_ms }
+    TokenLocations => w::TokenLocations { cookie, query_param, allowed_origins }
     UpstreamSettings => w::UpstreamSettings { protocol, idle_timeout as idle_timeout_ms, tls, affinity,
         connect_timeout as connect_timeout_ms, max_requests, max_streams, eject_after,
         ejection_time as ejection_time_ms }
@@ -35,4 +44,4 @@ mirror! {
     EnvoyFilter => w::EnvoyFilter { name, type_url, config }
 }
 
-unset_if_default!(ListenerSettings, RouteOptions, UpstreamSettings);
+unset_if_default!(ListenerSettings, RouteOptions, TokenLocations, UpstreamSettings);

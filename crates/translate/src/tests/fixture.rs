@@ -55,6 +55,7 @@ fn class(text: &str, permitted: Permitted, matched_by: ClassMatch) -> Class {
         demand: vec![Demand { group: EDGE_DE, load: MilliRps(300_000) }],
         provider_share_max: Bps::FULL,
         migration_cost: PicoDollars(0),
+        rate_limit: None,
     }
 }
 

@@ -63,6 +63,7 @@ fn classes() -> Vec<tidegate_domain::Class> {
         demand: [0, 1].map(|group| Demand { group: GroupIx::from(group), load: MilliRps(demand[group] * 1000) }).into(),
         provider_share_max: Bps::FULL,
         migration_cost: PicoDollars(0),
+        rate_limit: None,
     };
     vec![
         class("eu", &["DE", "NL"], 0, [180, 0]),

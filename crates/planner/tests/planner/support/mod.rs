@@ -131,6 +131,7 @@ impl FleetBuilder {
             demand,
             provider_share_max: Bps::FULL,
             migration_cost: PicoDollars(0),
+            rate_limit: None,
         });
         self.fleet.services.last_mut().unwrap().classes.push(ix);
         self

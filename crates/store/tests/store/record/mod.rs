@@ -481,12 +481,42 @@ fn proxy_settings_round_trip() {
         options: RouteOptions { redirect: Some(Default::default()), ..Default::default() },
         ..Default::default()
     });
+    add_public_settings(service);
     let name = service.name.clone();
+    fleet.classes[0].rate_limit = Some(RateLimit { per_second: 5, burst: 6 });
     fleet.sidecars.push(Sidecar { name, identity: Some(files), outbound: vec![], inbound: None, access_log: None });
-    let (claim, text) = (ClassMatch::Claim { name: "a".into(), value: "b".into() }, String::from("c"));
-    for selector in [claim, ClassMatch::PathPrefix(text.clone()), ClassMatch::ClientCertificate(text), ClassMatch::All]
-    {
+    let claim = |parents: Vec<String>, in_array: bool| ClassMatch::Claim {
+        parents,
+        name: "a".into(),
+        value: "b".into(),
+        in_array,
+    };
+    let claims = [claim(vec![], false), claim(vec![], true), claim(vec!["org".into()], false)];
+    let text = String::from("c");
+    let others = [ClassMatch::PathPrefix(text.clone()), ClassMatch::ClientCertificate(text), ClassMatch::All];
+    for selector in claims.into_iter().chain(others) {
         fleet.classes[0].matched_by = selector;
         assert_eq!(decode_fleet(&encode_fleet(&fleet)).as_ref(), Ok(&fleet));
     }
+}
+
+/// Sets the limits, token settings and route options that a service on the internet uses.
+fn add_public_settings(service: &mut Service) {
+    let texts = |text: &str| vec![text.to_owned()];
+    let ranges = |text: &str| -> Vec<IpNet> { vec![text.parse().unwrap()] };
+    let settings = &mut service.listener.settings;
+    let requests = Some(RateLimit { per_second: 1, burst: 2 });
+    settings.client_limits = Some(ClientLimits { requests, connections: Some(3), ipv6_prefix: 56 });
+    settings.addresses = Some(AddressLists { allow: ranges("10.0.0.0/8"), deny: ranges("2001:db8::/32") });
+    let remote = RemoteKeys { jwks_uri: None, ca_file: Some("/ca".into()), refresh_interval: Millis(4) };
+    let from = TokenLocations { cookie: Some("a".into()), query_param: Some("b".into()), allowed_origins: texts("c") };
+    service.jwt = Some(JwtProvider { remote_keys: Some(remote), from, ..Default::default() });
+    let options = RouteOptions {
+        weighted_backends: vec![WeightedBackend { service: service.name.clone(), weight: 0 }],
+        query_params: vec![QueryParam { name: "d".into(), value: "e".into() }],
+        idle_timeout: Some(Millis(5)),
+        cors: Some(Cors { allow_origins: texts("*"), max_age_seconds: 6, ..Default::default() }),
+        ..Default::default()
+    };
+    service.routes.push(Route { options, ..Default::default() });
 }

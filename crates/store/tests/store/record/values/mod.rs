@@ -168,6 +168,7 @@ impl Draw {
             demand: self.list(|d| Demand { group: d.group(), load: MilliRps(d.u64()) }),
             provider_share_max: self.bps(),
             migration_cost: self.money(),
+            rate_limit: None,
         }
     }
     pub(crate) fn fleet(&mut self) -> Fleet {
