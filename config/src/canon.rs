@@ -360,12 +360,19 @@ fn class(out: &mut CanonicalEncoder, class: &Class) {
             out.number(3_u64);
             out.text(name);
         }
-        ClassMatch::Claim { name, value } => {
+        ClassMatch::Claim { parents, name, value, in_array: false } if parents.is_empty() => {
             out.number(4_u64);
             out.text(name);
             out.text(value);
         }
         ClassMatch::All => out.number(5_u64),
+        ClassMatch::Claim { parents, name, value, in_array } => {
+            out.number(6_u64);
+            out.list(parents, |out, parent| out.text(parent));
+            out.text(name);
+            out.text(value);
+            out.number(*in_array);
+        }
     }
     out.number(u64::from(*client_can_set));
     out.number(*priority);

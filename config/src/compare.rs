@@ -155,6 +155,16 @@ impl<'a> FleetService<'a> {
         self.loses_class_without_token().then_some(cookie)
     }
 
+    /// The cookie whose token proxies verify.
+    fn token_cookie(self) -> Option<&'a str> {
+        self.service.jwt.as_ref()?.from.cookie.as_deref()
+    }
+
+    /// The query parameter whose token proxies verify.
+    fn token_param(self) -> Option<&'a str> {
+        self.service.jwt.as_ref()?.from.query_param.as_deref()
+    }
+
     fn classes_by_selector(self) -> BTreeMap<ClassMatch, ClassIx> {
         self.service.classes.iter().map(|c| (self.fleet.classes[c.at()].matched_by.clone(), *c)).collect()
     }
@@ -194,8 +204,8 @@ fn compare_requests(old: FleetService, new: FleetService, change: &mut Change) {
     let selectors: BTreeSet<&ClassMatch> = before.keys().chain(after.keys()).collect();
     for selector in selectors {
         let requests = format!("{name}: requests with {}", facts::matched(selector));
-        let was = old.treatment(before.get(selector).copied());
-        let is = new.treatment(after.get(selector).copied());
+        let was = old.treatment(class_for(&before, selector));
+        let is = new.treatment(class_for(&after, selector));
         compare_treatment(&requests, &was, &is, change);
     }
     let requests = format!("{name}: requests that match no class");
@@ -205,11 +215,36 @@ fn compare_requests(old: FleetService, new: FleetService, change: &mut Change) {
     if selects_by_header && let Some(sender) = newly_trusted(old.service, new.service) {
         change.widenings.push(format!("{name}: {sender} may now set the class header"));
     }
-    if let Some(cookie) = old.guarded_cookie()
-        && new.guarded_cookie() != Some(cookie)
-        && new.loses_class_without_token()
+    compare_token_locations(old, new, change);
+}
+
+/// The class that the requests with `selector` select.
+fn class_for(classes: &BTreeMap<ClassMatch, ClassIx>, selector: &ClassMatch) -> Option<ClassIx> {
+    let including = || classes.iter().find(|(own, _)| own.includes(selector)).map(|(_, class)| class);
+    classes.get(selector).or_else(including).copied()
+}
+
+/// Finds the cookies and query parameters whose tokens proxies now ignore, so that their requests get a wider class.
+fn compare_token_locations(old: FleetService, new: FleetService, change: &mut Change) {
+    if !new.loses_class_without_token() {
+        return;
+    }
+    let name = &new.service.name;
+    let mut report = |location: String, was: &str| {
+        change.widenings.push(format!("{name}: a token in the {location} is now ignored, and was {was}"));
+    };
+    for (cookie, was) in [(old.guarded_cookie(), "refused"), (old.token_cookie(), "verified")] {
+        if let Some(cookie) = cookie
+            && ![new.guarded_cookie(), new.token_cookie()].contains(&Some(cookie))
+        {
+            report(format!("cookie `{cookie}`"), was);
+        }
+    }
+    // Proxies refuse an `access_token` that they do not verify.
+    if let Some(param) = old.token_param()
+        && ![new.token_param(), Some("access_token")].contains(&Some(param))
     {
-        change.widenings.push(format!("{name}: a token in the cookie `{cookie}` is now ignored, and was refused"));
+        report(format!("query parameter `{param}`"), "verified");
     }
 }
 

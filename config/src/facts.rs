@@ -133,7 +133,7 @@ pub(crate) fn objects(fleet: &Fleet) -> Vec<Object> {
         all.push(Object::binary(format!("Area {name}"), keys([("rings", rings)])));
     }
     for (i, own) in classes.iter().enumerate() {
-        all.push(Object::binary(format!("class {}", fleet.class_name(i.into())), class(own, fleet)));
+        all.push(class(format!("class {}", fleet.class_name(i.into())), own, fleet));
     }
     for endpoint in endpoints {
         all.push(Object::binary(endpoint_fact(endpoint, fleet), keys([("name", endpoint.name.to_string())])));
@@ -212,7 +212,16 @@ pub(crate) fn matched(matched_by: &ClassMatch) -> String {
         ClassMatch::Host(host) => format!("host `{host}`"),
         ClassMatch::PathPrefix(prefix) => format!("path prefix `{prefix}`"),
         ClassMatch::ClientCertificate(name) => format!("client certificate `{name}`"),
-        ClassMatch::Claim { name, value } => format!("token claim `{name}: {value}`"),
+        ClassMatch::Claim { parents, name, value, in_array } => {
+            // A claim's name may contain dots, so a path is shown as a list.
+            let path = listed(parents.iter().chain([name]));
+            let claim = if parents.is_empty() { path } else { format!("[{path}]") };
+            if *in_array {
+                format!("token claim `{claim}` containing `{value}`")
+            } else {
+                format!("token claim `{claim}: {value}`")
+            }
+        }
         ClassMatch::All => "any host and path".to_owned(),
     }
 }
@@ -338,7 +347,7 @@ fn user_path_summary(user_path: &UserPath) -> String {
     format!("{}://{path}{host}{header} (every {} ms, within {} ms)", scheme(*tls), interval.0, timeout.0)
 }
 
-fn class(class: &Class, fleet: &Fleet) -> Keys {
+fn class(name: String, class: &Class, fleet: &Fleet) -> Object {
     let Class {
         name: _,
         service: _, // part of the full name
@@ -349,9 +358,10 @@ fn class(class: &Class, fleet: &Fleet) -> Keys {
         demand,
         provider_share_max,
         migration_cost,
+        rate_limit,
     } = class;
     let demand = demand.iter().map(|Demand { group, load }| format!("{} {load}", fleet.groups[group.at()].name));
-    keys([
+    let binary_keys = keys([
         ("permitted", permitted(permitted_set)),
         ("match", matched(matched_by)),
         ("clientCanSet", client_can_set.to_string()),
@@ -359,7 +369,10 @@ fn class(class: &Class, fleet: &Fleet) -> Keys {
         ("demand", listed(demand)),
         ("providerShareMax", provider_share_max.to_string()),
         ("migrationCost", money(*migration_cost)),
-    ])
+    ]);
+    let mut set = PresentKeys::default();
+    proxies::rate("rateLimit", *rate_limit, &mut set);
+    Object { name, binary_keys, text_keys: set.keys }
 }
 
 fn rules(rules: &SafetyRules) -> Keys {

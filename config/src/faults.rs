@@ -8,7 +8,8 @@ use crate::Loaded;
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::redirects::{self, Leak};
 use std::fmt;
-use tidegate_domain::{ClassIx, ClassMatch, ClientGroup, Fleet, MoveKind, PolicyMask};
+use tidegate_domain::{ClassIx, ClassMatch, ClientGroup, Fleet, MoveKind, PolicyMask, Service};
+use tidegate_jwks::KeySet;
 use tidegate_process::terminal::escape;
 
 /// An error that refuses a new revision, but not a stored one.
@@ -41,6 +42,8 @@ impl Leak {
     /// `None` for a redirect that leaves the fleet, which is only a warning.
     pub(crate) fn fault(&self, fleet: &Fleet) -> Option<Fault> {
         let target = fleet.classes[self.into?.at()].service;
+        let service = &fleet.services[self.service.at()];
+        let reads_query = service.jwt.as_ref().is_some_and(|jwt| jwt.from.query_param.is_some());
         let hint = match &fleet.classes[self.class.at()].matched_by {
             // The class's own selector means nothing to another service.
             _ if target != self.service => {
@@ -48,12 +51,15 @@ impl Leak {
             }
             ClassMatch::Host(host) => format!("redirect to `{host}` or to another host of an equally strict class"),
             ClassMatch::PathPrefix(prefix) => format!("redirect to a path below `{prefix}`"),
+            ClassMatch::Claim { .. } if reads_query => {
+                "give requests without a token an equally strict class, because no redirect keeps a token in the query"
+                    .to_owned()
+            }
             ClassMatch::Claim { .. } => "change only the path, because clients drop their token otherwise".to_owned(),
             ClassMatch::Header { .. } | ClassMatch::ClientCertificate(_) | ClassMatch::All => {
                 "redirect to a URL of an equally strict class".to_owned()
             }
         };
-        let service = &fleet.services[self.service.at()];
         let route = &service.routes[self.route];
         let subject = format!("{} {} {:?}", service.name, route.prefix, route.options.redirect);
         Some(Fault { subject, what: self.describe(fleet), hint: format!("{hint}, or remove the redirect") })
@@ -64,8 +70,20 @@ impl Leak {
 #[must_use]
 pub fn faults(fleet: &Fleet, mask: &PolicyMask) -> Vec<Fault> {
     let mut all: Vec<Fault> = redirects::leaks(fleet).iter().filter_map(|leak| leak.fault(fleet)).collect();
+    all.extend(fleet.services.iter().filter_map(key_set_fault));
     all.extend(policy_faults(fleet, mask));
     all
+}
+
+/// An inline key set with which proxies can verify no token.
+fn key_set_fault(service: &Service) -> Option<Fault> {
+    let jwt = service.jwt.as_ref().filter(|jwt| jwt.remote_keys.is_none())?;
+    let error = KeySet::parse(&jwt.jwks).err()?;
+    Some(Fault {
+        subject: format!("the keys of {}", service.name),
+        what: format!("`jwt.jwks` of `{}` is not a set of usable public keys: {error}", service.name),
+        hint: "paste the issuer's current public keys".to_owned(),
+    })
 }
 
 /// The countries with edges for which the policy fails.

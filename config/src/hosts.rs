@@ -108,6 +108,6 @@ fn is_selectable_at_any_host(service: &Service, class: &Class) -> bool {
 fn backend_classes(fleet: &Fleet, class: ClassIx) -> Vec<ClassIx> {
     let own = &fleet.classes[class.at()];
     let routes = &fleet.services[own.service.at()].routes;
-    let backends = routes.iter().filter_map(|route| fleet.service(route.options.backend.as_ref()?));
+    let backends = routes.iter().flat_map(|route| route.options.backend_names()).filter_map(|name| fleet.service(name));
     backends.filter_map(|backend| fleet.class_of(backend, own.name.as_str())).collect()
 }

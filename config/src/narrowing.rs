@@ -175,7 +175,7 @@ fn is_policy_file(path: &str) -> bool {
 fn selected(fleet: &Fleet, service: &Service, selector: Option<&ClassMatch>) -> Option<ClassIx> {
     let matches = |class: &ClassIx| {
         let matched_by = &fleet.classes[class.at()].matched_by;
-        *matched_by == ClassMatch::All || Some(matched_by) == selector
+        *matched_by == ClassMatch::All || selector.is_some_and(|selector| matched_by.includes(selector))
     };
     service.classes.iter().copied().find(matches).or(service.unmatched)
 }

@@ -5,7 +5,9 @@ mod dns;
 mod economics;
 mod fleet;
 mod kubernetes;
+mod limits;
 mod proxies;
+mod tokens;
 
 pub(crate) use dns::{DnsNameSpec, DnsServerSpec, DnsZoneSpec, EdgeProbeSpec, GeographySpec};
 pub(crate) use economics::{BudgetSpec, EconomicsSpec, PoolSpec, RowSpec, TariffSpec, WorkloadSpec};
@@ -13,11 +15,13 @@ pub(crate) use fleet::FleetSpec;
 pub(crate) use kubernetes::{
     ClusterSpec, FollowerSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec, VolumesSpec, WorkloadKindSpec,
 };
+pub(crate) use limits::{AddressListsSpec, ClientLimitsSpec, RateLimitSpec};
 pub(crate) use proxies::{
-    AffinitySpec, FilterSpec, HeaderModifierSpec, InboundSpec, JwtSpec, KeyPairSpec, ListenerProtocolSpec,
-    ListenerSpec, ListenerTlsSpec, OutboundSpec, PathModifierSpec, RedirectSpec, RouteSpec, SidecarSpec,
-    UpstreamProtocolSpec, UpstreamSpec, UpstreamTlsSpec,
+    AffinitySpec, CorsSpec, FilterSpec, HeaderModifierSpec, InboundSpec, KeyPairSpec, ListenerProtocolSpec,
+    ListenerSpec, ListenerTlsSpec, OutboundSpec, PathModifierSpec, QueryParamSpec, RedirectSpec, RouteSpec,
+    SidecarSpec, UpstreamProtocolSpec, UpstreamSpec, UpstreamTlsSpec,
 };
+pub(crate) use tokens::{ClaimSpec, JwtSpec};
 
 use crate::diagnostic::Src;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -380,6 +384,8 @@ pub(crate) struct ClassSpec {
     pub(crate) provider_share_max: Option<At<ShareText>>,
     /// One-off cost of moving this class. Defaults to $0.
     pub(crate) migration_cost: Option<At<MoneyText>>,
+    /// The most requests that each proxy accepts for this class. Further ones get 429.
+    pub(crate) rate_limit: Option<RateLimitSpec>,
 }
 
 /// Selects a class's requests. Set exactly one key. If a request selects several classes, the strictest wins.
@@ -396,17 +402,7 @@ pub(crate) struct MatchSpec {
     /// with `/*`).
     pub(crate) client_certificate: Option<At<String>>,
     /// Matches requests whose verified token has this claim.
-    pub(crate) jwt_claim: Option<ClaimSpec>,
-}
-
-/// A top-level claim of a token, and its exact value.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct ClaimSpec {
-    /// Name of the claim.
-    pub(crate) name: At<String>,
-    /// Exact value. The claim must be a string.
-    pub(crate) value: At<String>,
+    pub(crate) jwt_claim: Option<At<ClaimSpec>>,
 }
 
 /// A header and its exact value.

@@ -13,6 +13,7 @@ mod kubernetes;
 mod large;
 mod narrowing;
 mod proxies;
+mod public_edge;
 mod residency;
 mod upstream;
 mod user_path;

@@ -66,36 +66,55 @@ fn treatment_at(receiver: FleetService, host: ListenerHost, selector: Option<&Cl
     let is_selected = |class: &ClassIx| match &fleet.classes[class.at()].matched_by {
         ClassMatch::All => true,
         ClassMatch::Host(selected) => selected.eq_ignore_ascii_case(host.name),
-        other => Some(other) == selector,
+        other => selector.is_some_and(|selector| other.includes(selector)),
     };
     let stricter = |first: ClassIx, second: ClassIx| if fleet.is_class_within(second, first) { second } else { first };
     receiver.treatment(service.classes.iter().copied().filter(is_selected).reduce(stricter))
 }
 
-/// Compares the requests of each route whose `backendRef` is new, changed or gone.
+/// Compares the requests of each route that gains or loses a backend.
 pub(super) fn compare_backends(old: FleetService, new: FleetService, change: &mut Change) {
     let mut compared = BTreeSet::new();
     for route in old.service.routes.iter().chain(&new.service.routes) {
-        let Some(before) = backend(old.service, route) else { continue };
-        let Some(after) = backend(new.service, route) else { continue };
-        if before == after || !compared.insert((&route.prefix, before, after)) {
-            continue;
-        }
-        for own in &new.service.classes {
-            let name = &new.fleet.classes[own.at()].name;
-            let Some(was) = class_named(old.fleet, before, name) else { continue };
-            let Some(is) = class_named(new.fleet, after, name) else { continue };
-            let requests = format!("{}: requests to `{}`", new.fleet.class_name(*own), route.prefix);
-            compare_treatment(&requests, &old.treatment(Some(was)), &new.treatment(Some(is)), change);
+        for (before, after) in transfers(&backends(old.service, route), &backends(new.service, route)) {
+            if !compared.insert((&route.prefix, before, after)) {
+                continue;
+            }
+            for own in &new.service.classes {
+                let name = &new.fleet.classes[own.at()].name;
+                let Some(was) = class_named(old.fleet, before, name) else { continue };
+                let Some(is) = class_named(new.fleet, after, name) else { continue };
+                let requests = format!("{}: requests to `{}`", new.fleet.class_name(*own), route.prefix);
+                compare_treatment(&requests, &old.treatment(Some(was)), &new.treatment(Some(is)), change);
+            }
         }
     }
 }
 
-/// The service whose endpoints get the requests that match `like`. `None` if they are not forwarded.
-fn backend<'a>(service: &'a Service, like: &Route) -> Option<&'a Name> {
-    let options = &service.routes.iter().find(|route| route.covers(like))?.options;
-    let name = options.backend.as_ref().unwrap_or(&service.name);
-    options.redirect.is_none().then_some(name)
+/// The services whose endpoints get the requests that match `like`. Empty if they are not forwarded.
+fn backends<'a>(service: &'a Service, like: &Route) -> Vec<&'a Name> {
+    let Some(Route { options, .. }) = service.routes.iter().find(|route| route.covers(like)) else { return Vec::new() };
+    if options.redirect.is_some() {
+        Vec::new()
+    } else if options.weighted_backends.is_empty() {
+        vec![options.backend.as_ref().unwrap_or(&service.name)]
+    } else {
+        let used = options.weighted_backends.iter().filter(|backend| backend.weight > 0);
+        used.map(|backend| &backend.service).collect()
+    }
+}
+
+/// The pairs (from, to) of backends between which requests move because one is gone or the other is new.
+fn transfers<'a>(before: &[&'a Name], after: &[&'a Name]) -> Vec<(&'a Name, &'a Name)> {
+    let mut pairs = Vec::new();
+    for from in before {
+        for to in after {
+            if !after.contains(from) || !before.contains(to) {
+                pairs.push((*from, *to));
+            }
+        }
+    }
+    pairs
 }
 
 fn class_named(fleet: &Fleet, service: &Name, class: &Name) -> Option<ClassIx> {

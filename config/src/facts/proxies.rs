@@ -5,9 +5,10 @@
 
 use super::{Object, PresentKeys, listed};
 use tidegate_domain::{
-    Affinity, EnvoyFilter, Fleet, Header, HeaderEdits, JwtProvider, KeyPairFiles, ListenerSettings, ListenerTls,
-    Redirect, RouteOptions, Sidecar, SidecarInbound, SidecarOutbound, TrustedHops, UpstreamProtocol, UpstreamSettings,
-    UpstreamTls, UrlChange,
+    AddressLists, Affinity, ClientLimits, Cors, EnvoyFilter, Fleet, Header, HeaderEdits, JwtProvider, KeyPairFiles,
+    ListenerSettings, ListenerTls, QueryParam, RateLimit, Redirect, RemoteKeys, RouteOptions, Sidecar, SidecarInbound,
+    SidecarOutbound, TokenLocations, TrustedHops, UpstreamProtocol, UpstreamSettings, UpstreamTls, UrlChange,
+    WeightedBackend,
 };
 
 impl PresentKeys {
@@ -33,9 +34,25 @@ fn key_pair(KeyPairFiles { certificate_file, key_file }: &KeyPairFiles) -> Strin
     format!("{certificate_file} | {key_file}")
 }
 
-pub(super) fn jwt(JwtProvider { issuer, audiences, jwks, cookie }: &JwtProvider, keys: &mut PresentKeys) {
-    keys.value("issuer", Some(issuer)).value("jwks", Some(jwks)).value("cookie", cookie.as_ref());
+pub(super) fn jwt(provider: &JwtProvider, keys: &mut PresentKeys) {
+    let JwtProvider { issuer, audiences, jwks, cookie, remote_keys, from } = provider;
+    keys.value("issuer", Some(issuer)).value("cookie", cookie.as_ref());
+    keys.value("jwks", remote_keys.is_none().then_some(jwks));
     keys.numbered("audiences", audiences.iter().cloned());
+    if let Some(RemoteKeys { jwks_uri, ca_file, refresh_interval }) = remote_keys {
+        keys.value("jwksUri", jwks_uri.as_ref()).flag("discovery", jwks_uri.is_none());
+        keys.value("caFile", ca_file.as_ref()).time("refreshInterval", Some(*refresh_interval));
+    }
+    let TokenLocations { cookie, query_param, allowed_origins } = from;
+    keys.value("from.cookie", cookie.as_ref()).value("from.queryParam", query_param.as_ref());
+    keys.list("allowedOrigins", allowed_origins);
+}
+
+pub(super) fn rate(key: &str, limit: Option<RateLimit>, keys: &mut PresentKeys) {
+    if let Some(RateLimit { per_second, burst }) = limit {
+        keys.value(&format!("{key}.perSecond"), Some(per_second));
+        keys.value(&format!("{key}.burst"), Some(burst));
+    }
 }
 
 pub(super) fn listener(settings: &ListenerSettings, keys: &mut PresentKeys) {
@@ -49,7 +66,16 @@ pub(super) fn listener(settings: &ListenerSettings, keys: &mut PresentKeys) {
         headers_timeout,
         idle_timeout,
         health_port,
+        client_limits,
+        addresses,
     } = settings;
+    if let Some(ClientLimits { requests, connections, ipv6_prefix }) = client_limits {
+        rate("clientLimits.requests", *requests, keys);
+        keys.value("clientLimits.connections", *connections).value("clientLimits.ipv6Prefix", Some(ipv6_prefix));
+    }
+    if let Some(AddressLists { allow, deny }) = addresses {
+        keys.list("addresses.allow", allow).list("addresses.deny", deny);
+    }
     keys.value("healthPort", *health_port);
     keys.value("protocol", tcp.then_some("TCP")).value("accessLog", access_log.as_ref());
     keys.value(
@@ -110,10 +136,21 @@ pub(super) fn route(options: &RouteOptions, key: &str, keys: &mut PresentKeys) {
         redirect,
         max_body_bytes,
         backend,
+        weighted_backends,
+        query_params,
+        idle_timeout,
+        cors: policy,
     } = options;
     keys.under(key).value("path", exact.then_some("exact")).list("methods", methods).headers("headers", headers);
     keys.edits("requestHeaderModifier", request_headers).edits("responseHeaderModifier", response_headers);
     keys.value("maxBodySize", max_body_bytes.map(|bytes| format!("{bytes} B"))).value("backendRef", backend.as_ref());
+    let weighted = |WeightedBackend { service, weight }: &WeightedBackend| format!("{service} (weight {weight})");
+    keys.numbered("backendRefs", weighted_backends.iter().map(weighted));
+    keys.numbered("queryParams", query_params.iter().map(|QueryParam { name, value }| format!("{name}={value}")));
+    keys.time("idleTimeout", *idle_timeout);
+    if let Some(policy) = policy {
+        cors(policy, keys.under(&format!("{key}.cors")));
+    }
     if let Some(url) = rewrite {
         keys.under(&format!("{key}.urlRewrite")).url(url);
     }
@@ -121,6 +158,14 @@ pub(super) fn route(options: &RouteOptions, key: &str, keys: &mut PresentKeys) {
         keys.under(&format!("{key}.requestRedirect")).url(url).value("scheme", scheme.as_ref()).value("port", *port);
         keys.value("statusCode", Some(status));
     }
+}
+
+fn cors(policy: &Cors, keys: &mut PresentKeys) {
+    let Cors { allow_origins, allow_methods, allow_headers, expose_headers, allow_credentials, max_age_seconds } =
+        policy;
+    keys.list("allowOrigins", allow_origins).list("allowMethods", allow_methods);
+    keys.list("allowHeaders", allow_headers).list("exposeHeaders", expose_headers);
+    keys.flag("allowCredentials", *allow_credentials).value("maxAge", Some(max_age_seconds));
 }
 
 pub(super) fn sidecar(Sidecar { name, identity, outbound, inbound, access_log }: &Sidecar, fleet: &Fleet) -> Object {

@@ -48,9 +48,10 @@ pub(super) fn warn(position: &SourcePosition, nested_key: &str, what: String, hi
     sink.warn(&position.src, position.line_of(nested_key), &format!("{}{nested_key}", position.key), what, hint);
 }
 
-/// Warns about plain text that leaves a region, and about class selectors that a client can evade.
+/// Warns about plain text that leaves a region, class selectors that a client can evade, and limits that Envoy lacks.
 pub(super) fn exposures(raw: &Raw, built: &PartialFleet, sink: &mut Sink) {
     let fleet = &built.fleet;
+    super::limits::envoy_warnings(raw, fleet, sink);
     for (i, (doc, service)) in raw.services.iter().zip(&fleet.services).enumerate() {
         let regions: BTreeSet<_> = fleet.endpoints_of(i.into()).map(|e| e.region).collect();
         let is_abroad =
@@ -103,7 +104,7 @@ fn wider_fallback(service: ServiceIx, fleet: &Fleet, doc: &Doc<ServiceSpec>, sin
     let names: Vec<String> = classes().map(|class| format!("`{}`", class.name)).collect();
     let has_header =
         classes().any(|class| matches!(class.matched_by, ClassMatch::Header { .. } | ClassMatch::Claim { .. }));
-    let losses: BTreeSet<&str> = classes().filter_map(|class| how_lost(&class.matched_by)).collect();
+    let losses: BTreeSet<&str> = classes().filter_map(|class| how_lost(fleet, class)).collect();
     let what = format!(
         "`{}` is wider than {}, whose requests leave their countries if {}{}",
         unmatched.value,
@@ -124,7 +125,7 @@ fn wider_selectors(service: ServiceIx, fleet: &Fleet, doc: &Doc<ServiceSpec>, si
     for &class in fleet.services[service.at()].classes.iter().filter(|class| !exposed.contains(class)) {
         let Some(wider) = fleet.wider_class_without_header(class) else { continue };
         let own = &fleet.classes[class.at()];
-        let Some(loss) = how_lost(&own.matched_by) else { continue };
+        let Some(loss) = how_lost(fleet, own) else { continue };
         let name = &own.name;
         let wider = &fleet.classes[wider.at()].name;
         let what = format!(
@@ -135,9 +136,13 @@ fn wider_selectors(service: ServiceIx, fleet: &Fleet, doc: &Doc<ServiceSpec>, si
     }
 }
 
-/// How a request can lose this selector before a proxy classifies it.
-fn how_lost(selector: &ClassMatch) -> Option<&'static str> {
-    match selector {
+/// How a request can lose the selector of `class` before a proxy classifies it.
+fn how_lost(fleet: &Fleet, class: &Class) -> Option<&'static str> {
+    let jwt = fleet.services[class.service.at()].jwt.as_ref();
+    match class.matched_by {
+        ClassMatch::Claim { .. } if jwt.is_some_and(|jwt| jwt.from.cookie.is_some()) => {
+            Some("the client sends no token, as when its cookie has expired")
+        }
         ClassMatch::Header { .. } => Some("a hop drops the header"),
         ClassMatch::Claim { .. } => Some("the token is not in `Authorization`, as with a cookie"),
         ClassMatch::Host(_) => Some("they use another host or an IP address"),

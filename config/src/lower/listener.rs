@@ -1,7 +1,7 @@
 //! A service's listener, and the TLS files that the configuration names.
 
 use super::text::{port, positive_duration, unit};
-use super::{PartialFleet, SourcePosition, name, upstream};
+use super::{PartialFleet, SourcePosition, limits, name, upstream};
 use crate::diagnostic::{Sink, Src};
 use crate::raw::{At, Doc, KeyPairSpec, ListenerProtocolSpec, ListenerSpec, ListenerTlsSpec, ServiceSpec};
 use crate::units;
@@ -71,6 +71,8 @@ fn settings(spec: &ListenerSpec, src: &Src, sink: &mut Sink) -> ListenerSettings
         headers_timeout: positive_duration(spec.headers_timeout.as_ref(), src, &key("headersTimeout"), sink),
         idle_timeout: positive_duration(spec.idle_timeout.as_ref(), src, &key("idleTimeout"), sink),
         health_port: spec.health_port.as_ref().map(|number| port(number, src, &key("healthPort"), sink)),
+        client_limits: spec.client_limits.as_ref().map(|spec| limits::for_clients(spec, src, sink)),
+        addresses: spec.addresses.as_ref().and_then(|spec| limits::addresses(spec, src, sink)),
     }
 }
 

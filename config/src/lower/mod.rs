@@ -2,16 +2,20 @@
 //! placeholder, so that one error does not hide another.
 
 mod api;
+mod backends;
 mod cells;
 mod check;
 mod control_plane;
+mod cors;
 mod countries;
 mod delegation;
 mod dns_names;
 mod dns_zones;
 mod economics;
 mod edges;
+mod key_sources;
 mod kubernetes;
+mod limits;
 mod listener;
 mod location;
 mod policy;
@@ -23,6 +27,7 @@ mod service;
 mod sidecars;
 mod tariffs;
 mod text;
+mod tokens;
 mod upstream;
 mod user_path;
 

@@ -1,15 +1,15 @@
 //! A service's routes, and the checks that keep a route from changing a request's class.
 
 use super::service::{host, path};
-use super::text::{covers, port, unit};
-use super::{PartialFleet, name, selectors};
+use super::text::{covers, is_method, port, positive_duration, unit};
+use super::{PartialFleet, backends, cors, name, selectors};
 use crate::diagnostic::{Sink, Src};
-use crate::raw::{At, HeaderModifierSpec, HeaderSpec, PathModifierSpec, Raw, RedirectSpec, RouteSpec};
+use crate::raw::{At, HeaderModifierSpec, HeaderSpec, PathModifierSpec, QueryParamSpec, Raw, RedirectSpec, RouteSpec};
 use crate::{redirects, units};
 use tidegate_domain::redirect::is_below;
 use tidegate_domain::{
-    ClassMatch, Fleet, Header, HeaderEdits, HealthCheck, Millis, Permitted, Redirect, Route, RouteOptions, Service,
-    UrlChange,
+    ClassMatch, Fleet, Header, HeaderEdits, HealthCheck, Millis, Name, Permitted, QueryParam, Redirect, Route,
+    RouteOptions, Service, UrlChange,
 };
 
 /// Retries of a route that states none.
@@ -75,7 +75,6 @@ fn route(spec: &RouteSpec, prefix: &str, src: &Src, route_key: &str, sink: &mut 
 
 fn options(spec: &RouteSpec, timeout: Millis, src: &Src, route_key: &str, sink: &mut Sink) -> RouteOptions {
     let key = |name: &str| format!("{route_key}.{name}");
-    let is_method = |text: &str| (1..=20).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_uppercase());
     for method in spec.methods.iter().filter(|method| !is_method(&method.value)) {
         let what = format!("`{}` is not an HTTP method", method.value);
         sink.error(src, method.line, &key("methods"), what, "write it in upper case, such as `GET`");
@@ -89,12 +88,17 @@ fn options(spec: &RouteSpec, timeout: Millis, src: &Src, route_key: &str, sink: 
         }
         unit(text, units::size, src, &key("maxBodySize"), sink) as u32
     });
-    let forwards = spec.url_rewrite.is_some() || spec.backend_ref.is_some() || spec.request_header_modifier.is_some();
+    let has_backend = spec.backend_ref.is_some() || spec.backend_refs.is_some();
+    let forwards = spec.url_rewrite.is_some() || has_backend || spec.request_header_modifier.is_some();
     if let Some(redirect) = &spec.request_redirect
         && (forwards || max_body_bytes.is_some())
     {
-        let hint = "remove `urlRewrite`, `backendRef`, `requestHeaderModifier` and `maxBodySize` from this route";
+        let hint = "remove `urlRewrite`, `backendRef`, `backendRefs`, `requestHeaderModifier` and `maxBodySize` from \
+                    this route";
         sink.error(src, redirect.line, &key("requestRedirect"), "a redirect never reaches a backend", hint);
+    }
+    if let (Some(_), Some(edits)) = (&spec.cors, &spec.response_header_modifier) {
+        cors::check_edits(edits, src, &key("responseHeaderModifier"), sink);
     }
     let rewrite = spec.url_rewrite.as_ref().map(|rewrite| &rewrite.value);
     RouteOptions {
@@ -107,7 +111,38 @@ fn options(spec: &RouteSpec, timeout: Millis, src: &Src, route_key: &str, sink: 
         redirect: spec.request_redirect.as_ref().map(|to| redirect(to, src, &key("requestRedirect"), sink)),
         max_body_bytes,
         backend: spec.backend_ref.as_ref().map(|to| name(&to.name, src, &key("backendRef.name"), sink)),
+        weighted_backends: backends::lower(spec, src, &key("backendRefs"), sink),
+        query_params: query_params(&spec.query_params, src, &key("queryParams"), sink),
+        idle_timeout: positive_duration(spec.idle_timeout.as_ref(), src, &key("idleTimeout"), sink),
+        cors: spec.cors.as_ref().map(|policy| cors::lower(policy, src, &key("cors"), sink)),
     }
+}
+
+fn query_params(specs: &[QueryParamSpec], src: &Src, key: &str, sink: &mut Sink) -> Vec<QueryParam> {
+    let mut params: Vec<QueryParam> = Vec::new();
+    for (i, QueryParamSpec { name, value }) in specs.iter().enumerate() {
+        let name_key = format!("{key}[{i}].name");
+        if params.iter().any(|earlier| earlier.name == name.value) {
+            let what = format!("`{}` is listed twice, but proxies compare only a parameter's first value", name.value);
+            sink.error(src, name.line, &name_key, what, "use one route for each value");
+        }
+        params.push(QueryParam {
+            name: query_text(name, b"&#=", src, &name_key, sink),
+            value: query_text(value, b"&#", src, &format!("{key}[{i}].value"), sink),
+        });
+    }
+    params
+}
+
+/// Proxies compare a query as it was sent, so this reports a text that cannot appear in a URL, or that has one of the
+/// `separators` that would end it there.
+fn query_text(text: &At<String>, separators: &[u8], src: &Src, key: &str, sink: &mut Sink) -> String {
+    let is_literal = |byte: u8| byte.is_ascii_graphic() && !separators.contains(&byte);
+    if !(1..=1_024).contains(&text.value.len()) || !text.value.bytes().all(is_literal) {
+        let what = format!("proxies cannot match `{}` in a query", text.value);
+        sink.error(src, text.line, key, what, "write 1 to 1,024 characters, percent-encoded as clients send them");
+    }
+    text.value.clone()
 }
 
 /// Lowers the case of a header name, and refuses one that proxies manage themselves.
@@ -200,9 +235,13 @@ pub(super) fn check_residency(raw: &Raw, built: &PartialFleet, sink: &mut Sink) 
     for (doc, service) in raw.services.iter().zip(&fleet.services) {
         let specs = doc.spec.routes.iter().flat_map(|routes| &routes.value);
         for (i, (spec, route)) in specs.zip(&service.routes).enumerate() {
-            if let Some(Problem { key, what, hint }) =
-                class_change(fleet, service, route).or_else(|| bad_backend(fleet, service, route))
-            {
+            let mut problems = Vec::from_iter(class_change(fleet, service, route));
+            if problems.is_empty() {
+                // A backend with a weight of 0 is checked too, so that raising the weight is always safe.
+                let names = route.options.backend_names();
+                problems.extend(names.filter_map(|name| bad_backend(fleet, service, route, name)));
+            }
+            for Problem { key, what, hint } in problems {
                 sink.error(&doc.src, spec.line, &format!("spec.routes[{i}].{key}"), what, hint);
             }
         }
@@ -287,12 +326,31 @@ fn class_change(fleet: &Fleet, service: &Service, route: &Route) -> Option<Probl
     })
 }
 
-/// Checks a route's `backendRef`: the other service must exist, speak HTTP, and keep every request's residency.
-fn bad_backend(fleet: &Fleet, service: &Service, route: &Route) -> Option<Problem> {
-    let name = route.options.backend.as_ref()?;
+/// The cookie or query parameter in which only `backend` finds the tokens that select a restricted class.
+fn unread_token_location<'a>(fleet: &Fleet, service: &Service, backend: &'a Service) -> Option<&'a String> {
+    let mut classes = backend.classes.iter().map(|class| &fleet.classes[class.at()]);
+    let depends_on_token = classes
+        .any(|class| matches!(class.matched_by, ClassMatch::Claim { .. }) && class.permitted != Permitted::Anywhere);
+    if !depends_on_token {
+        return None;
+    }
+    let theirs = &backend.jwt.as_ref()?.from;
+    let own = &service.jwt.as_ref()?.from;
+    if theirs.cookie.is_some() && own.cookie != theirs.cookie {
+        theirs.cookie.as_ref()
+    } else if own.query_param != theirs.query_param {
+        theirs.query_param.as_ref()
+    } else {
+        None
+    }
+}
+
+/// Checks the route's backend `name`: that service must exist, speak HTTP, and keep every request's residency.
+fn bad_backend(fleet: &Fleet, service: &Service, route: &Route, name: &Name) -> Option<Problem> {
+    let key = if route.options.backend.is_some() { "backendRef" } else { "backendRefs" };
     let Some(target) = fleet.service(name).filter(|target| !fleet.services[target.at()].listener.settings.tcp) else {
         let what = format!("there is no HTTP service `{name}`");
-        return Some(Problem { key: "backendRef", what, hint: "declare it, or correct the name" });
+        return Some(Problem { key, what, hint: "declare it, or correct the name" });
     };
     let backend = &fleet.services[target.at()];
     // Only this service's selectors are evaluated, so it must recognise every restricted class that the backend would.
@@ -309,11 +367,11 @@ fn bad_backend(fleet: &Fleet, service: &Service, route: &Route) -> Option<Proble
     };
     if let Some(class) = backend.classes.iter().map(|class| &fleet.classes[class.at()]).find(is_ignored) {
         let what = format!("requests of class `{name}/{}` would lose their class on this route", class.name);
-        return Some(Problem {
-            key: "backendRef",
-            what,
-            hint: "give this service a class with the same name, match and countries",
-        });
+        return Some(Problem { key, what, hint: "give this service a class with the same name, match and countries" });
+    }
+    if let Some(location) = unread_token_location(fleet, service, backend) {
+        let what = format!("requests for `{name}` with a token in `{location}` would lose their class on this route");
+        return Some(Problem { key, what, hint: "give this service the same `jwt.from`" });
     }
     if let Some(problem) = class_change(fleet, backend, route) {
         return Some(problem);
@@ -325,5 +383,5 @@ fn bad_backend(fleet: &Fleet, service: &Service, route: &Route) -> Option<Proble
     let class = service.classes.iter().map(|class| &fleet.classes[class.at()]).find(|class| !is_covered(class))?;
     let what =
         format!("service `{name}` has no class `{}` that stays within this one's permitted countries", class.name);
-    Some(Problem { key: "backendRef", what, hint: "give it a class of that name, with the same countries or fewer" })
+    Some(Problem { key, what, hint: "give it a class of that name, with the same countries or fewer" })
 }

@@ -1,14 +1,13 @@
 //! What selects a request's class: a host, header, path, client certificate or token claim.
 
-use super::PartialFleet;
 use super::check::{error, warn};
 use super::text::{covers, is_host};
+use super::{PartialFleet, tokens};
 use crate::diagnostic::{Sink, Src};
-use crate::raw::{At, ClassSpec, Doc, HeaderSpec, JwtSpec, MatchSpec, ServiceSpec};
-use serde_json::Value;
+use crate::raw::{At, ClassSpec, Doc, HeaderSpec, MatchSpec, ServiceSpec};
 use std::mem::discriminant;
 use tidegate_domain::redirect::is_below;
-use tidegate_domain::{ClassMatch, HealthCheck, JwtProvider, Service};
+use tidegate_domain::{ClassMatch, HealthCheck, Service};
 
 /// Maximum combinations of selectors of different kinds in one service. Each combination needs its own routes.
 const COMBINATIONS_MAX: usize = 1_000;
@@ -35,13 +34,7 @@ pub(super) fn lower(class: &ClassSpec, doc: &Doc<ServiceSpec>, key: &str, sink: 
     stated.extend(host.iter().map(|host| ("`host`", by_host(host, doc, &key, sink))));
     stated.extend(path_prefix.iter().map(|prefix| ("`pathPrefix`", by_path(prefix, src, &key, sink))));
     stated.extend(client_certificate.iter().map(|name| ("`clientCertificate`", by_certificate(name, doc, &key, sink))));
-    stated.extend(jwt_claim.iter().map(|claim| {
-        if doc.spec.jwt.is_none() || claim.name.value.is_empty() {
-            let what = "a claim needs a name, and an issuer whose tokens are verified";
-            sink.error(src, claim.name.line, &format!("{key}.jwtClaim"), what, "name it, and set `spec.jwt`");
-        }
-        ("`jwtClaim`", ClassMatch::Claim { name: claim.name.value.clone(), value: claim.value.value.clone() })
-    }));
+    stated.extend(jwt_claim.iter().map(|claim| ("`jwtClaim`", tokens::claim(claim, doc, &key, sink))));
     let what = match stated.as_slice() {
         [(_, only)] => return only.clone(),
         [] => "the match is empty".to_owned(),
@@ -124,45 +117,6 @@ pub(super) fn is_uri_pattern(text: &str) -> bool {
     has_parts && HealthCheck::is_sendable(fixed) && !fixed.contains([',', '*'])
 }
 
-pub(super) fn jwt(spec: &JwtSpec, src: &Src, sink: &mut Sink) -> JwtProvider {
-    if spec.issuer.value.is_empty() {
-        sink.error(src, spec.issuer.line, "spec.jwt.issuer", "the issuer is empty", "write the tokens' `iss` claim");
-    }
-    let mut set = match &spec.jwks.value {
-        Value::String(text) => serde_json::from_str(text).unwrap_or_default(),
-        object => object.clone(),
-    };
-    set.sort_all_objects();
-    let keys = set["keys"].as_array().map_or(&[][..], Vec::as_slice);
-    let is_public = |key: &Value| {
-        let parts: &[&str] = match (key["kty"].as_str(), key["crv"].as_str()) {
-            (Some("RSA"), _) => &["n", "e"],
-            (Some("EC"), Some("P-256" | "P-384")) => &["x", "y"],
-            (Some("OKP"), Some("Ed25519")) => &["x"],
-            _ => return false,
-        };
-        // In a JSON Web Key, `d` is the private part.
-        parts.iter().all(|part| key[part].is_string()) && key["d"].is_null()
-    };
-    if keys.is_empty() || !keys.iter().all(is_public) {
-        let hint = "paste the issuer's `{\"keys\": [...]}` with RSA, P-256, P-384 or Ed25519 keys; the configuration is \
-                    stored and sent to proxies, so it must hold no private key or shared secret";
-        sink.error(src, spec.jwks.line, "spec.jwt.jwks", "the value is not a set of public keys", hint);
-    }
-    if let Some(cookie) = &spec.cookie
-        && !HealthCheck::is_header(&cookie.value.to_ascii_lowercase())
-    {
-        let what = format!("`{}` is not a cookie's name", cookie.value);
-        sink.error(src, cookie.line, "spec.jwt.cookie", what, "write a name without spaces or separators");
-    }
-    JwtProvider {
-        issuer: spec.issuer.value.clone(),
-        audiences: spec.audiences.clone(),
-        jwks: set.to_string(),
-        cookie: spec.cookie.as_ref().map(|cookie| cookie.value.clone()),
-    }
-}
-
 /// Checks that selectors of one kind exclude each other. Between kinds, the stricter class wins.
 pub(super) fn check(service: &Service, built: &PartialFleet, sink: &mut Sink) {
     let selector = |class: &tidegate_domain::ClassIx| &built.fleet.classes[class.at()].matched_by;
@@ -210,9 +164,12 @@ fn conflict(first: &ClassMatch, second: &ClassMatch) -> Option<&'static str> {
     let overlap = match (first, second) {
         (ClassMatch::All, _) | (_, ClassMatch::All) => false,
         _ if first == second => return Some("has the same match: this class is unreachable"),
-        // One header or claim has one value, but a request can carry two with different names.
-        (ClassMatch::Header { name: a, .. }, ClassMatch::Header { name: b, .. })
-        | (ClassMatch::Claim { name: a, .. }, ClassMatch::Claim { name: b, .. }) => a != b,
+        // One header has one value, but a request can carry two with different names.
+        (ClassMatch::Header { name: a, .. }, ClassMatch::Header { name: b, .. }) => a != b,
+        // An array may hold the values of several classes, and the strictest of those wins.
+        (ClassMatch::Claim { value: a, .. }, ClassMatch::Claim { value: b, .. }) => {
+            !first.reads_same_claim(second) || a == b
+        }
         (ClassMatch::ClientCertificate(a), ClassMatch::ClientCertificate(b)) => includes(a, b) || includes(b, a),
         (ClassMatch::PathPrefix(a), ClassMatch::PathPrefix(b)) => is_below(a, b) || is_below(b, a),
         _ => false,

@@ -4,7 +4,9 @@
 //! checks still run. An [`At`] is a value with the line on which it was written.
 
 use super::text::{country, is_domain, is_host, port, unit};
-use super::{PartialFleet, SourcePosition, Tables, listener, name, routes, selectors, upstream, user_path};
+use super::{
+    PartialFleet, SourcePosition, Tables, limits, listener, name, routes, selectors, tokens, upstream, user_path,
+};
 use crate::diagnostic::{NO_LINE, Sink, Src};
 use crate::parse::suggestion;
 use crate::raw::{
@@ -54,7 +56,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
             name: name(&doc.name, src, "name", sink),
             listener,
             domains,
-            jwt: spec.jwt.as_ref().map(|spec| selectors::jwt(spec, src, sink)),
+            jwt: tokens::provider(doc, sink),
             routes,
             classes,
             unmatched,
@@ -95,11 +97,14 @@ fn tcp_routing(doc: &Doc<ServiceSpec>, sink: &mut Sink) -> (Vec<String>, Vec<Rou
     let spec = &doc.spec;
     let listener = &doc.spec.listener;
     let upstream = doc.spec.upstream.as_ref();
+    let client_limits = listener.client_limits.as_ref();
     let http_keys = [
         ("domains", spec.domains.is_some()),
         ("routes", spec.routes.is_some()),
         ("jwt", spec.jwt.is_some()),
         ("classes[0].match", spec.declared_classes().iter().any(|class| class.matched_by.is_some())),
+        ("classes[0].rateLimit", spec.declared_classes().iter().any(|class| class.rate_limit.is_some())),
+        ("listener.clientLimits.requests", client_limits.is_some_and(|limits| limits.value.requests.is_some())),
         ("listener.trustedHops", listener.trusted_hops.is_some()),
         ("listener.maxHeaderSize", listener.max_header_size.is_some()),
         ("listener.headersTimeout", listener.headers_timeout.is_some()),
@@ -316,6 +321,7 @@ fn unrestricted_class(line: usize) -> ClassSpec {
         demand: BTreeMap::new(),
         provider_share_max: None,
         migration_cost: None,
+        rate_limit: None,
     }
 }
 
@@ -384,6 +390,7 @@ fn class(
         demand,
         provider_share_max: share.map_or(Bps::FULL, |t| unit(t, units::share, src, &share_key, sink)),
         migration_cost: cost.map_or(PicoDollars(0), |t| unit(t, units::money, src, &cost_key, sink)),
+        rate_limit: spec.rate_limit.as_ref().map(|rate| limits::rate(rate, src, &format!("{key}.rateLimit"), sink)),
     }
 }
 

@@ -141,7 +141,8 @@ fn filters(
 ) -> Vec<EnvoyFilter> {
     let service = &fleet.services[service.at()];
     // A route may pass requests on to another service, whose classes can be stricter.
-    let backends = service.routes.iter().filter_map(|route| fleet.service(route.options.backend.as_ref()?));
+    let backend_names = service.routes.iter().flat_map(|route| route.options.backend_names());
+    let backends = backend_names.filter_map(|name| fleet.service(name));
     let mut classes = service.classes.iter().chain(backends.flat_map(|backend| &fleet.services[backend.at()].classes));
     let restricted_class = classes.find(|class| fleet.classes[class.at()].permitted != Permitted::Anywhere);
     let filter = |(i, FilterSpec { name, typed_config }): (usize, &FilterSpec)| {

@@ -5,7 +5,8 @@ use crate::diagnostic::{Sink, Src};
 use crate::raw::{At, DurationText};
 use crate::units::{self, Expected};
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
+use std::ops::RangeInclusive;
 use tidegate_domain::{Jurisdiction, Millis};
 
 pub(crate) use tidegate_domain::redirect::covers;
@@ -49,6 +50,40 @@ pub(crate) fn port(port: &At<u16>, src: &Src, key: &str, sink: &mut Sink) -> u16
         sink.error(src, port.line, key, "0 is not a valid port", "write a port from 1 to 65535");
     }
     port.value
+}
+
+/// Returns a whole number, reporting one outside `range`.
+pub(crate) fn number_in(number: &At<u32>, range: RangeInclusive<u32>, src: &Src, key: &str, sink: &mut Sink) -> u32 {
+    if !range.contains(&number.value) {
+        let hint = format!("write a number from {} to {}", range.start(), range.end());
+        sink.error(src, number.line, key, format!("{} is out of range", number.value), &hint);
+    }
+    number.value
+}
+
+/// Whether `text` is an HTTP method in upper case.
+pub(crate) fn is_method(text: &str) -> bool {
+    (1..=20).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_uppercase())
+}
+
+/// Splits the authority of a URL into its host, with the brackets of an IPv6 address, and its port. `None` if either is
+/// invalid, or if it has a user name.
+pub(crate) fn url_authority(text: &str) -> Option<(&str, Option<u16>)> {
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, digits)) if !text.ends_with(']') => {
+            let port: u16 = digits.parse().ok()?;
+            if port == 0 || port.to_string() != digits {
+                return None;
+            }
+            (host, Some(port))
+        }
+        _ => (text, None),
+    };
+    let is_valid = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(address) => address.parse::<Ipv6Addr>().is_ok(),
+        None => is_host(host) && !host.contains(':'),
+    };
+    is_valid.then_some((host, port))
 }
 
 /// Parses a country code, reporting an invalid one.

@@ -1,6 +1,6 @@
-//! The keys that configure proxies: listeners, routes, connections to endpoints, tokens and sidecars.
+//! The keys that configure proxies: listeners, routes, connections to endpoints and sidecars.
 
-use super::{At, DurationText, HeaderSpec, SizeText, TimeoutText};
+use super::{AddressListsSpec, At, ClientLimitsSpec, DurationText, HeaderSpec, SizeText, TimeoutText};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -35,6 +35,10 @@ pub(crate) struct ListenerSpec {
     /// A port on which edges answer only the health URLs, in plain HTTP. Probers and DNS providers need it if the
     /// listener relays TCP, or requires a client certificate or the PROXY protocol.
     pub(crate) health_port: Option<At<u16>>,
+    /// Limits for each client address, on each proxy.
+    pub(crate) client_limits: Option<At<ClientLimitsSpec>>,
+    /// The client addresses that may use the listener.
+    pub(crate) addresses: Option<AddressListsSpec>,
 }
 
 /// What a listener's clients speak.
@@ -107,6 +111,11 @@ pub(crate) struct RouteSpec {
     /// Matches only requests with all of these headers.
     #[serde(default)]
     pub(crate) headers: Vec<HeaderSpec>,
+    /// Matches only requests with all of these query parameters.
+    #[serde(default)]
+    pub(crate) query_params: Vec<QueryParamSpec>,
+    /// Ends a request after this long without data in either direction.
+    pub(crate) idle_timeout: Option<At<DurationText>>,
     /// Timeout for the whole request; `none` for long-lived streams. Defaults to 15s.
     pub(crate) timeout: Option<At<TimeoutText>>,
     /// How long one attempt of a GET, HEAD or OPTIONS request may wait for response headers. Other methods cannot be
@@ -118,6 +127,11 @@ pub(crate) struct RouteSpec {
     pub(crate) max_body_size: Option<At<SizeText>>,
     /// Sends these requests to another service, with its class of the same name.
     pub(crate) backend_ref: Option<BackendRefSpec>,
+    /// Shares these requests among up to 16 services by weight, each with its class of the same name. One may be this
+    /// service.
+    pub(crate) backend_refs: Option<At<Vec<WeightedBackendSpec>>>,
+    /// Lets pages on other origins use the route. Proxies then answer its preflights.
+    pub(crate) cors: Option<CorsSpec>,
     /// Changes the headers that the backend gets.
     pub(crate) request_header_modifier: Option<HeaderModifierSpec>,
     /// Changes the headers that the client gets.
@@ -134,6 +148,48 @@ pub(crate) struct RouteSpec {
 pub(crate) struct BackendRefSpec {
     /// Name of the service.
     pub(crate) name: At<String>,
+}
+
+/// A service that gets a share of a route's requests.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct WeightedBackendSpec {
+    /// Name of the service.
+    pub(crate) name: At<String>,
+    /// Its share, relative to the sum of the weights, from 0 to 1,000,000. Defaults to 1.
+    pub(crate) weight: Option<At<u32>>,
+}
+
+/// A query parameter and its exact value. Both are compared as the client sent them, without decoding.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct QueryParamSpec {
+    /// Name of the parameter.
+    pub(crate) name: At<String>,
+    /// Exact value.
+    pub(crate) value: At<String>,
+}
+
+/// Cross-origin resource sharing, with the keys of Gateway API. Each list has up to 64 entries, or is `["*"]`.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct CorsSpec {
+    /// Origins such as `https://app.example.org`. The host may start with `*.`.
+    pub(crate) allow_origins: At<Vec<At<String>>>,
+    /// Methods that pages may use besides GET, HEAD and POST.
+    #[serde(default)]
+    pub(crate) allow_methods: Vec<At<String>>,
+    /// Request headers that pages may send, such as `authorization`.
+    #[serde(default)]
+    pub(crate) allow_headers: Vec<At<String>>,
+    /// Response headers that pages may read.
+    #[serde(default)]
+    pub(crate) expose_headers: Vec<At<String>>,
+    /// Lets pages send cookies and client certificates. No list may then be `*`.
+    #[serde(default)]
+    pub(crate) allow_credentials: bool,
+    /// Seconds for which a browser may remember the answer to a preflight. Defaults to 5.
+    pub(crate) max_age: Option<u32>,
 }
 
 /// Changes to headers.
@@ -270,22 +326,6 @@ pub(crate) struct EjectionSpec {
     pub(crate) consecutive_failures: Option<u32>,
     /// How long a first ejection lasts. Repeated ones last twice as long. Defaults to 5s.
     pub(crate) duration: Option<At<DurationText>>,
-}
-
-/// The issuer of the tokens that clients send as `Authorization: Bearer TOKEN`.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct JwtSpec {
-    /// The required `iss` claim.
-    pub(crate) issuer: At<String>,
-    /// If set, the `aud` claim must name one of these.
-    #[serde(default)]
-    pub(crate) audiences: Vec<String>,
-    /// The issuer's public keys: a JSON Web Key Set, as an object or as JSON text.
-    pub(crate) jwks: At<serde_json::Value>,
-    /// The cookie in which browsers send the token. It selects no class. A request with this cookie and without
-    /// `Authorization` is refused if a token could select a stricter class than the one that it would get.
-    pub(crate) cookie: Option<At<String>>,
 }
 
 /// The Envoys that run beside one application. A bootstrap generated with `--sidecar NAME` selects this document.

@@ -32,7 +32,7 @@ spec:
     sessionAffinity: { cookie: Session, absoluteTimeout: 1h }
     circuitBreaker: { maxRequests: 50, maxStreams: 60 }
     ejection: { consecutiveFailures: 7, duration: 8s }
-  jwt: { issuer: "https://id.test", audiences: [app], jwks: { keys: [{ kty: RSA, n: AQAB, e: AQAB }] } }
+  jwt: { issuer: "https://id.test", audiences: [app], jwks: { keys: [{ kty: OKP, crv: Ed25519, kid: k1, x: 11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo }] } }
   classes:
     - { name: header, permitted: [DE], priority: 0, match: { header: { name: x-class, value: eu } } }
     - { name: host, permitted: [DE], priority: 0, match: { host: eu.app.test } }
@@ -67,7 +67,7 @@ fn every_key_changes_the_revision_and_shows_in_the_comparison() {
         10.9.0.0>10.6.0.0 10.8.0.0>10.6.0.0 stdout>stderr 8~KB>9~KB 3s>4s 9s>4s path:~/a>prefix:~/a GET>PUT x-beta>x-b 1~MB>2~MB \
         inner.test>x.test Match:~/c>Match:~/x scheme:~https>scheme:~http port:~8443,~s>port:~8444,~s 301>308 Path:~/e>Path:~/x \
         one>x two>x server>via /tls/ca.pem>/tls/x.pem backend.test>x.test a/app>a/x edge.pem>x.pem 2s>5s Session>X 1h>2h 50>51 \
-        60>61 Failures:~7>Failures:~0 8s>5s id.test>x.test [app]>[x] n:~AQAB>n:~AQAC Prefix:~/eu>Prefix:~/x a/eu/*>a/x/* \
+        60>61 Failures:~7>Failures:~0 8s>5s id.test>x.test [app]>[x] kid:~k1>kid:~k2 Prefix:~/eu>Prefix:~/x a/eu/*>a/x/* \
         region,>x, own.pem>x.pem out.json>x.json 15001>15002 class:~eu>class:~us 99>98 8080>8081 /svid/ca.pem>/x.pem a/edge/*>a/x";
     for (from, to) in changes.split_whitespace().filter_map(|change| change.split_once('>')) {
         let after = edited(&from.replace('~', " "), &to.replace('~', " "))
@@ -113,7 +113,7 @@ fn mistakes_are_named_with_their_fix() {
             "",
             "does not ask clients for a certificate",
         ),
-        ("e: AQAB", "e: AQAB, d: AQAB", "must hold no private key"),
+        ("kid: k1", "kid: k1, d: AQAB", "must hold no private key"),
         ("cookie: Session", "cookie: a;b", "exactly one cookie or header"),
         ("buffer.v3.Buffer", "ext_authz.v3.ExtAuthz", "`ext_authz` is unknown or can reroute, mirror or call out"),
         ("buffer.v3.Buffer", "buffer.x/envoy.extensions.filters.http.lua.v3.Lua", "not an Envoy HTTP filter"),

@@ -21,7 +21,7 @@ spec:
   domains: ["*.shop.test"]
   routes: [{routes}]
   healthCheck: {{ tcp: {{}} }}
-  jwt: {{ issuer: "https://id.test", jwks: {{ keys: [{{ kty: RSA, n: AQAB, e: AQAB }}] }} }}
+  jwt: {{ issuer: "https://id.test", jwks: {{ keys: [{{ kty: OKP, crv: Ed25519, x: 11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo }}] }} }}
   {fallback}
   classes:
     - {{ name: eu, permitted: [DE, NL], clientCanSet: true, match: {selector} }}

@@ -1,6 +1,8 @@
 //! Builds a run's configuration from the shipped example and writes it as the documents that the server reads. Only
 //! addresses, TLS, and the prices and rules that a scenario changes, differ from the example.
 
+mod proxies;
+
 use crate::topology::Topology;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -267,7 +269,10 @@ fn service(fleet: &Fleet, service: &Service) -> String {
     let limit = |m: Millis| if m.0 == 0 { "none".to_owned() } else { time(m) };
     let route = |route: &tidegate_domain::Route| {
         let (timeout, per_try) = (limit(route.timeout), limit(route.per_try_timeout));
-        json!({"prefix": route.prefix, "timeout": timeout, "perTryTimeout": per_try, "retries": route.retries})
+        let mut spec =
+            json!({"prefix": route.prefix, "timeout": timeout, "perTryTimeout": per_try, "retries": route.retries});
+        proxies::set_route_options(&mut spec, &route.options);
+        spec
     };
     let routes: Vec<Value> = service.routes.iter().map(route).collect();
     let mut check = json!({"interval": time(service.check.interval), "timeout": time(service.check.timeout),
@@ -302,6 +307,9 @@ fn service(fleet: &Fleet, service: &Service) -> String {
         "endpoints": endpoints,
     });
     set_connections(&mut spec, service);
+    if let Some(provider) = &service.jwt {
+        spec["jwt"] = proxies::jwt(provider);
+    }
     if let Some(class) = service.unmatched {
         spec["unmatched"] = json!(fleet.classes[class.at()].name.as_str());
     }
@@ -312,6 +320,7 @@ fn service(fleet: &Fleet, service: &Service) -> String {
 pub(crate) fn set_connections(spec: &mut Value, service: &Service) {
     let listener = &service.listener;
     spec["listener"] = json!({"name": listener.name.as_str(), "address": listener.address, "port": listener.port});
+    proxies::set_client_limits(&mut spec["listener"], &listener.settings);
     if let Some(tls) = &listener.settings.tls {
         spec["listener"]["tls"] = json!({"certificates": tls.certificates.iter().map(key_pair).collect::<Value>()});
     }
@@ -348,8 +357,15 @@ fn class(fleet: &Fleet, class: &tidegate_domain::Class) -> Value {
         ClassMatch::Host(host) => spec["match"] = json!({ "host": host }),
         ClassMatch::PathPrefix(prefix) => spec["match"] = json!({ "pathPrefix": prefix }),
         ClassMatch::ClientCertificate(name) => spec["match"] = json!({ "clientCertificate": name }),
-        ClassMatch::Claim { name, value } => spec["match"] = json!({ "jwtClaim": { "name": name, "value": value } }),
+        ClassMatch::Claim { parents, name, value, in_array } => {
+            let path: Vec<&String> = parents.iter().chain([name]).collect();
+            let comparison = if *in_array { "contains" } else { "value" };
+            spec["match"] = json!({ "jwtClaim": { "path": path, comparison: value } });
+        }
         ClassMatch::All => {}
+    }
+    if let Some(limit) = class.rate_limit {
+        spec["rateLimit"] = proxies::rate(limit);
     }
     let demand = class.demand.iter().map(|d| (fleet.groups[d.group.at()].name.to_string(), json!(load(d.load.0))));
     spec["demand"] = Value::Object(demand.collect());
@@ -389,6 +405,35 @@ mod tests {
         let mut back = tidegate_config::load_documents(documents).expect("loads").fleet;
         back.revision = fleet.revision;
         assert_eq!(back, fleet);
+    }
+    #[test]
+    fn limits_tokens_and_route_options_round_trip() {
+        let spec = json!({
+            "listener": {
+                "name": "app", "address": "0.0.0.0", "port": 8080,
+                "clientLimits": {"requests": {"perSecond": 5}, "connections": 3},
+                "addresses": {"deny": ["10.1.0.0/16"]},
+            },
+            "jwt": {
+                "issuer": "https://id.test", "discovery": true,
+                "from": {"cookie": "session"}, "allowedOrigins": ["https://a.test"],
+            },
+            "routes": [{
+                "prefix": "/", "queryParams": [{"name": "a", "value": "b"}], "idleTimeout": "3s",
+                "backendRefs": [{"name": "app", "weight": 2}], "cors": {"allowOrigins": ["*"]},
+            }],
+            "classes": [{
+                "name": "eu", "permitted": ["DE"], "rateLimit": {"perSecond": 7},
+                "match": {"jwtClaim": {"path": ["org", "regions"], "contains": "eu"}},
+            }],
+            "endpoints": [{"region": "aws/eu-central-1", "host": "10.7.0.1", "port": 80}],
+        });
+        let text = document("Service", "app", &spec);
+        let config = example_with(&[("app.yaml", text.as_str())]).expect("loads");
+        let documents = documents(&config.fleet, &config.policy).expect("documents");
+        let back = tidegate_config::load_documents(documents).expect("loads").fleet;
+        assert_eq!(back.services[0], config.fleet.services[0]);
+        assert_eq!(back.classes, config.fleet.classes);
     }
     #[test]
     fn removing_the_client_domain_passes_all_static_checks() {
