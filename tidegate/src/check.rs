@@ -1,8 +1,9 @@
-//! `check`: the server's own checks, and the DNS checks that this command runs from where the operator is.
+//! `check`: the server's own checks, and those of DNS and certificates that this command runs where the operator is.
 
 mod delegation;
 mod findings;
 mod hosts;
+mod listeners;
 mod lookup;
 
 use crate::args::Output;
@@ -37,6 +38,9 @@ pub(crate) async fn check(client: &Client, out: Output, wait_ms: Option<u64>, dn
                 {
                     checks.checks.extend(dns_checks(&names, dns).await);
                     interval = DNS_CHECK_INTERVAL;
+                }
+                if is_last_attempt || passes(&checks) {
+                    checks.checks.extend(listeners::check(client).await);
                 }
                 if passes(&checks) {
                     return show(out, &checks, print_checks);
@@ -144,7 +148,7 @@ fn help(check: &str) -> &'static str {
         }
         "every member of the store answers" => "docs/how-to/replace-etcd-member.md",
         "the store's version is supported" => "docs/how-to/install.md",
-        "the listeners' certificates last" => "docs/runbooks/certificates.md",
+        "the listeners' certificates last" | listeners::CHECK => "docs/runbooks/certificates.md",
         "alerts reach the Alertmanagers" => "docs/runbooks/paging.md",
         "the store keeps writes" => "docs/runbooks/store-full.md",
         "history is archived and pruned" => "docs/runbooks/archive.md",

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, TlsFile};
-use tidegate_identity::traffic::{KeyPairPaths, check_ca_file, check_key_pair};
+use tidegate_identity::traffic::{KeyPairPaths, Purpose, check_ca_file, check_chain_file, check_key_pair};
 
 /// Fails if a file that is readable here is unusable. Otherwise returns a warning for each file that is not.
 pub(crate) fn check(loaded: &Loaded) -> Result<Vec<Diagnostic>, Diagnostics> {
@@ -13,7 +13,7 @@ pub(crate) fn check(loaded: &Loaded) -> Result<Vec<Diagnostic>, Diagnostics> {
     let mut reported = BTreeSet::new();
     let mut all: Vec<Diagnostic> = Vec::new();
     for file in &loaded.tls_files {
-        if checked.insert((&file.path, &file.key_path))
+        if checked.insert((&file.path, &file.key_path, purpose(file)))
             && let Some(found) = check_file(file)
             && reported.insert(found.what.clone())
         {
@@ -27,7 +27,13 @@ pub(crate) fn check(loaded: &Loaded) -> Result<Vec<Diagnostic>, Diagnostics> {
     }
 }
 
-fn check_file(TlsFile { path, key_path, position }: &TlsFile) -> Option<Diagnostic> {
+/// Listeners and sidecars present their certificates as servers. Only `upstream.tls` has one for a client alone.
+fn purpose(file: &TlsFile) -> Purpose {
+    if file.position.key.ends_with("clientCertificate") { Purpose::Client } else { Purpose::Server }
+}
+
+fn check_file(file: &TlsFile) -> Option<Diagnostic> {
+    let TlsFile { path, key_path, position } = file;
     let report = |severity, what: &str, hint: &str| Diagnostic {
         what: what.to_owned(),
         hint: hint.to_owned(),
@@ -35,10 +41,12 @@ fn check_file(TlsFile { path, key_path, position }: &TlsFile) -> Option<Diagnost
         ..position.clone()
     };
     let is_readable = |path: &str| std::fs::File::open(Path::new(path)).is_ok();
-    // Without the key, the certificate's dates can still be checked.
-    let checked = match key_path.clone().filter(|key| is_readable(key)) {
+    let checked = match key_path {
         _ if !is_readable(path) => Ok(()),
-        Some(key) => check_key_pair(&KeyPairPaths { certificate: path.clone(), key }).map(drop),
+        Some(key) if is_readable(key) => {
+            check_key_pair(&KeyPairPaths { certificate: path.clone(), key: key.clone() }, purpose(file))
+        }
+        Some(_) => check_chain_file(path, purpose(file)).map(drop),
         None => check_ca_file(path),
     };
     if let Err(error) = checked.map_err(|error| error.to_string()) {

@@ -168,6 +168,10 @@ fn socket(context: &impl Name) -> TransportSocket {
 }
 
 /// The SDS secret with this name, which spells out the paths of a key pair or of a CA bundle.
+///
+/// It has no `watched_directory`, so Envoy reloads when a file is moved into the directory of either path. That field
+/// names only one directory. Its `watch_modify` makes Envoy load a chain that is still being written, and serve the
+/// certificate without its intermediates if the rest never comes.
 pub(crate) fn secret(name: &str) -> Secret {
     let authorities =
         || secret::Type::ValidationContext(CertificateValidationContext { trusted_ca: ca(name), ..Default::default() });

@@ -1,7 +1,8 @@
 //! Verified TLS to a backend.
 
-use super::files::{self, CaPath, KeyPairPaths, Watched, check_ca_file, check_key_pair};
-use super::{PROVIDER, standard_signatures};
+use super::files::{self, CaPath, KeyPairPaths, KeyPairSource, check_ca_file, check_key_pair};
+use super::watched::Watched;
+use super::{PROVIDER, Purpose, standard_signatures};
 use crate::{Certificate, IdentityError};
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -43,9 +44,10 @@ impl BackendTls {
     /// Reads no file yet.
     pub fn new(settings: BackendSettings) -> Result<Self, IdentityError> {
         let alpn = settings.alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
+        let watch = |paths| Watched::new(KeyPairSource { paths, purpose: Purpose::Client });
         let verifier = Arc::new(Verifier {
             authorities: Watched::new(CaPath(settings.ca_file.clone())),
-            own: settings.client_certificate.clone().map(Watched::new),
+            own: settings.client_certificate.clone().map(watch),
             settings,
         });
         let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER)).with_safe_default_protocol_versions();
@@ -62,7 +64,7 @@ impl BackendTls {
     pub fn check_files(&self) -> Result<(), IdentityError> {
         let settings = &self.verifier.settings;
         check_ca_file(&settings.ca_file)?;
-        settings.client_certificate.iter().try_for_each(|pair| check_key_pair(pair).map(drop))
+        settings.client_certificate.iter().try_for_each(|pair| check_key_pair(pair, Purpose::Client))
     }
 
     /// Whether the files have been read. If not, a failed handshake says nothing about the backend.
@@ -94,7 +96,7 @@ impl BackendTls {
 struct Verifier {
     settings: BackendSettings,
     authorities: Watched<CaPath>,
-    own: Option<Watched<KeyPairPaths>>,
+    own: Option<Watched<KeyPairSource>>,
 }
 
 impl Verifier {

@@ -5,12 +5,18 @@
 
 mod client;
 mod files;
+mod leaf;
+mod pem;
+mod presented;
 mod server;
 #[cfg(test)]
 mod tests;
+mod watched;
 
 pub use client::{BackendSettings, BackendTls};
-pub use files::{KeyPairPaths, check_ca_file, check_key_pair};
+pub use files::{KeyPairPaths, check_ca_file, check_chain_file, check_key_pair};
+pub use leaf::Purpose;
+pub use presented::presented_certificate;
 pub use server::{ListenerSettings, ListenerTls};
 
 use rustls::crypto::CryptoProvider;

@@ -1,7 +1,8 @@
 //! TLS from clients: a certificate chosen by SNI, and optional client certificates.
 
-use super::files::{CaPath, KeyPairPaths, Watched, check_ca_file, check_key_pair};
-use super::{PROVIDER, standard_signatures};
+use super::files::{CaPath, KeyPairPaths, KeyPairSource, check_ca_file, check_key_pair};
+use super::watched::Watched;
+use super::{PROVIDER, Purpose, standard_signatures};
 use crate::IdentityError;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -49,7 +50,8 @@ impl ListenerTls {
                 required: settings.client_certificate_required,
             })),
         };
-        let certificates = Arc::new(Certificates(settings.certificates.iter().cloned().map(Watched::new).collect()));
+        let watch = |paths| Watched::new(KeyPairSource { paths, purpose: Purpose::Server });
+        let certificates = Arc::new(Certificates(settings.certificates.iter().cloned().map(watch).collect()));
         let mut config = builder.with_cert_resolver(Arc::clone(&certificates) as _);
         config.alpn_protocols = settings.alpn.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         if settings.client_ca_file.is_some() {
@@ -62,7 +64,7 @@ impl ListenerTls {
 
     /// Checks that the files are usable now.
     pub fn check_files(&self) -> Result<(), IdentityError> {
-        self.settings.certificates.iter().try_for_each(|pair| check_key_pair(pair).map(drop))?;
+        self.settings.certificates.iter().try_for_each(|pair| check_key_pair(pair, Purpose::Server))?;
         self.settings.client_ca_file.as_deref().map_or(Ok(()), check_ca_file)
     }
 
@@ -80,7 +82,7 @@ impl ListenerTls {
 }
 
 #[derive(Debug)]
-struct Certificates(Vec<Watched<KeyPairPaths>>);
+struct Certificates(Vec<Watched<KeyPairSource>>);
 
 impl ResolvesServerCert for Certificates {
     /// Prefers a certificate with the exact name to a wildcard, as Envoy does.

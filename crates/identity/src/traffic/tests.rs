@@ -17,6 +17,10 @@ fn self_signed(dir: &Path, file: &str, host: &str, last_year: i32) -> KeyPairPat
     KeyPairPaths { certificate: path("pem"), key: path("key") }
 }
 
+fn watch(paths: KeyPairPaths) -> watched::Watched<files::KeyPairSource> {
+    watched::Watched::new(files::KeyPairSource { paths, purpose: Purpose::Server })
+}
+
 fn listener(certificates: Vec<KeyPairPaths>) -> ListenerTls {
     let settings =
         ListenerSettings { certificates, client_ca_file: None, client_certificate_required: false, alpn: vec![] };
@@ -57,7 +61,8 @@ fn unusable_files_are_named_with_the_fix() {
     let (good, old) = (self_signed(dir.path(), "good", "a.test", 2999), self_signed(dir.path(), "old", "a.test", 2001));
     let error = |certificate: &str, key: &str| {
         let paths = KeyPairPaths { certificate: certificate.to_owned(), key: key.to_owned() };
-        check_key_pair(&paths).unwrap_err().to_string().replace(&format!("{}/", dir.path().display()), "")
+        let error = check_key_pair(&paths, Purpose::Server).unwrap_err();
+        error.to_string().replace(&format!("{}/", dir.path().display()), "")
     };
     assert_eq!(error(&old.certificate, &old.key), "the certificate in old.pem expired on 2001-01-01; renew it");
     assert!(
@@ -71,7 +76,7 @@ fn unusable_files_are_named_with_the_fix() {
 #[tokio::test]
 async fn only_usable_files_replace_a_loaded_certificate() {
     let dir = tempfile::tempdir().unwrap();
-    let watched = files::Watched::new(self_signed(dir.path(), "own", "a.test", 2999));
+    let watched = watch(self_signed(dir.path(), "own", "a.test", 2999));
     let first = watched.get().unwrap();
     self_signed(dir.path(), "own", "expired.test", 2001);
     tokio::time::sleep(std::time::Duration::from_millis(600)).await;
@@ -79,4 +84,32 @@ async fn only_usable_files_replace_a_loaded_certificate() {
     self_signed(dir.path(), "own", "new.test", 2999);
     tokio::time::sleep(std::time::Duration::from_millis(600)).await;
     assert_eq!(crate::Certificate::read(&watched.get().unwrap().cert[0]).unwrap().hosts, ["new.test"]);
+}
+
+#[test]
+fn a_file_that_only_envoy_rejects_fails_the_check_but_is_read_in_full_at_a_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let pair = self_signed(dir.path(), "own", "a.test", 2999);
+    let pem = std::fs::read_to_string(&pair.certificate).unwrap();
+    for (text, problem) in [
+        (format!("{}{pem}", pem.trim_end()), "without a line break"),
+        (format!("{pem}\u{feff}{pem}"), "byte order mark"),
+        (format!("{pem}{pem}").replace('\n', "\r"), "CR line ends"),
+    ] {
+        std::fs::write(&pair.certificate, text).unwrap();
+        let error = check_key_pair(&pair, Purpose::Server).unwrap_err().to_string();
+        assert!(error.contains(problem), "{error}");
+        assert_eq!(watch(pair.clone()).get().unwrap().cert.len(), 2, "{problem}");
+    }
+}
+
+#[test]
+fn a_chain_that_is_cut_inside_a_block_is_never_loaded() {
+    let dir = tempfile::tempdir().unwrap();
+    let pair = self_signed(dir.path(), "own", "a.test", 2999);
+    let pem = std::fs::read_to_string(&pair.certificate).unwrap();
+    for length in "-----BEG".len()..pem.trim_end().len() {
+        std::fs::write(&pair.certificate, format!("{pem}{}", &pem[..length])).unwrap();
+        assert!(watch(pair.clone()).get().is_none(), "cut after {length} bytes");
+    }
 }
