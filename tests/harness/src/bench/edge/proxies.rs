@@ -1,12 +1,14 @@
-//! Starts the compared proxies. Each has one worker and no access log, selects a class by header, adds the forwarding
-//! headers and a request id, and balances by weight over pooled connections, with timeouts and two retries.
+//! Starts the compared proxies. Each has one worker, selects a class by header, adds the forwarding headers and a
+//! request id, and balances by weight over pooled connections, with timeouts and two retries.
 
+use super::tokens::select_class_by_token;
 use crate::bench::BenchRunner;
 use crate::bench::testbed::{BenchTestbed, GROUP, TIMEOUT, address};
 use crate::process::Process;
 use crate::process::output;
 use crate::wait::until_some;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use http::header::{AUTHORIZATION, HeaderMap};
 use serde_json::json;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,6 +16,29 @@ use std::time::Duration;
 pub(super) const PROXIES: [&str; 4] = ["edge", "envoy", "nginx", "haproxy"];
 /// Tidegate's split between the two regions, which have two endpoints each.
 const WEIGHTS: [u8; 4] = [30, 20, 30, 20];
+/// Requests a second, and the burst, of a limit that is checked but never reached.
+const UNREACHED_RATE: u32 = 1_000_000;
+/// The edge's access log, for [`Feature::Limits`].
+pub(super) const ACCESS_LOG: &str = "access.log";
+/// The fields of the edge's access log that nginx has too.
+const NGINX_LOG_FORMAT: &str = concat!(
+    r#"{"time":"$time_iso8601","listener":"public","client":"$remote_addr","method":"$request_method","host":"$host","#,
+    r#""path":"$uri","protocol":"$server_protocol","status":$status,"duration":$request_time,"class":"$http_x_class","#,
+    r#""endpoint":"$upstream_addr","request_id":"$request_id","bytes_received":$request_length,"#,
+    r#""bytes_sent":$body_bytes_sent}"#,
+);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Feature {
+    /// A rate limit for each client, and a JSON access log in a file. haproxy gets neither.
+    Limits,
+    /// A token selects the class. Only for the edge and Envoy.
+    Jwt,
+    /// Limits on each client's requests and connections.
+    NoisyClient,
+    /// A low rate limit for each client that a trusted hop names.
+    ManyClients,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protocol {
@@ -36,10 +61,18 @@ pub(super) struct Setup {
     _server: Process,
     pub testbed: BenchTestbed,
     pub protocol: Protocol,
+    feature: Option<Feature>,
+    /// The `Authorization` header of every request, for [`Feature::Jwt`].
+    pub authorization: Option<String>,
 }
 
 impl Setup {
-    pub(super) async fn start(runner: &BenchRunner, name: &str, protocol: Protocol) -> Result<Self> {
+    pub(super) async fn start(
+        runner: &BenchRunner,
+        name: &str,
+        protocol: Protocol,
+        feature: Option<Feature>,
+    ) -> Result<Self> {
         let mut testbed = BenchTestbed::new(runner, name)?;
         let mut service = testbed.service(0, "localhost", WEIGHTS.len() as u8);
         if protocol == Protocol::Grpc {
@@ -49,7 +82,24 @@ impl Setup {
             let [certificate, key] = ["cert.pem", "cert.pem.key"].map(|name| testbed.paths.file(name));
             service["listener"]["tls"] = json!({"certificates": [{"certificateFile": certificate, "keyFile": key}]});
         }
-        Ok(Self { _server: testbed.start_server(&[service], None).await?, testbed, protocol })
+        let mut authorization = None;
+        match feature {
+            None => {}
+            Some(Feature::Limits) => {
+                service["listener"]["clientLimits"] = json!({"requests": {"perSecond": UNREACHED_RATE}});
+                service["listener"]["accessLog"] = json!(testbed.paths.file(ACCESS_LOG));
+            }
+            Some(Feature::Jwt) => authorization = Some(format!("Bearer {}", select_class_by_token(&mut service)?)),
+            Some(Feature::NoisyClient) => {
+                service["listener"]["clientLimits"] = json!({"requests": {"perSecond": 100}, "connections": 100});
+            }
+            Some(Feature::ManyClients) => {
+                service["listener"]["clientLimits"] = json!({"requests": {"perSecond": 1, "burst": 10}});
+                service["listener"]["trustedHops"] = json!(["127.0.0.0/8"]);
+            }
+        }
+        let server = testbed.start_server(&[service], None).await?;
+        Ok(Self { _server: server, testbed, protocol, feature, authorization })
     }
 
     pub(super) fn url(&self, proxy: SocketAddr) -> String {
@@ -71,10 +121,19 @@ impl Setup {
         };
         let client =
             if self.protocol == Protocol::Grpc { client().http2_prior_knowledge() } else { client().http1_only() };
-        let (client, url) = (client.tls_danger_accept_invalid_certs(true).build()?, self.url(address));
+        let mut headers = HeaderMap::new();
+        if let Some(authorization) = &self.authorization {
+            headers.insert(AUTHORIZATION, authorization.parse()?);
+        }
+        let client = client.default_headers(headers).tls_danger_accept_invalid_certs(true).build()?;
+        let url = self.url(address);
         until_some(&format!("{name} serves"), TIMEOUT, || async { get(&client, &url).await.ok() })
             .await
             .with_context(|| process.log_tail())?;
+        if let Some(authorization) = &self.authorization {
+            let damaged = client.get(&url).header(AUTHORIZATION, format!("{authorization}AAAA")).send().await?;
+            ensure!(damaged.status() == http::StatusCode::UNAUTHORIZED, "{name} does not verify tokens: {damaged:?}");
+        }
         Ok(Proxy { process, address, admin })
     }
 
@@ -108,11 +167,21 @@ impl Setup {
             Protocol::Tls => ("ssl; ssl_certificate cert.pem; ssl_certificate_key cert.pem.key", "proxy", "http"),
             Protocol::Grpc => ("http2", "grpc", "grpc"),
         };
+        let limits = if self.feature == Some(Feature::Limits) {
+            // The edge also writes its log in batches.
+            format!(
+                "log_format json escape=json '{NGINX_LOG_FORMAT}'; access_log nginx-access.log json buffer=64k flush=1s;
+                limit_req_zone $binary_remote_addr zone=clients:10m rate={UNREACHED_RATE}r/s;
+                limit_req zone=clients burst={UNREACHED_RATE} nodelay;"
+            )
+        } else {
+            "access_log off;".to_owned()
+        };
         format!(
             "daemon off; master_process off; pid nginx.pid;
             events {{ worker_connections 12000; }}
             http {{
-              access_log off; ssl_protocols TLSv1.3; keepalive_timeout 1h; keepalive_requests 1000000000;
+              {limits} ssl_protocols TLSv1.3; keepalive_timeout 1h; keepalive_requests 1000000000;
               client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
               upstream eu {{ {servers} keepalive 256; keepalive_requests 1000000000; }}
               server {{
