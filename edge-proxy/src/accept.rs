@@ -25,18 +25,36 @@ pub(crate) struct Peer {
     pub(crate) names: String,
 }
 
-/// Returns `None` if the client may not connect, or fails the handshake.
-pub(crate) async fn accept(mut socket: TcpStream, listener: &ServiceListener) -> Option<(Transport, Peer)> {
-    let mut address = socket.peer_addr().ok()?.ip().to_canonical();
-    let _ = socket.set_nodelay(true);
-    if !listener.load_balancers.is_empty() {
-        let is_load_balancer = listener.load_balancers.iter().any(|range| range.contains(&address));
-        if !is_load_balancer {
-            return None;
-        }
-        let client = read_proxy_header(&mut socket).await?;
-        address = client.unwrap_or(address).to_canonical();
+/// Where a connection comes from.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Source {
+    /// With the PROXY protocol, the address that the load balancer reported.
+    pub(crate) address: IpAddr,
+    /// The load balancer named no client, as in its own health check.
+    pub(crate) is_load_balancer: bool,
+}
+
+/// Reads the PROXY protocol header, if the listener needs one. Returns `None` if the sender may not connect, or its
+/// header is invalid.
+pub(crate) async fn source(socket: &mut TcpStream, listener: &ServiceListener) -> Option<Source> {
+    let address = socket.peer_addr().ok()?.ip().to_canonical();
+    if listener.load_balancers.is_empty() {
+        return Some(Source { address, is_load_balancer: false });
     }
+    if !listener.load_balancers.iter().any(|range| range.contains(&address)) {
+        return None;
+    }
+    let client = read_proxy_header(socket).await?;
+    Some(Source { address: client.unwrap_or(address).to_canonical(), is_load_balancer: client.is_none() })
+}
+
+/// Completes the connection of the client at `address`. Returns `None` if it fails the handshake.
+pub(crate) async fn accept(
+    socket: TcpStream,
+    address: IpAddr,
+    listener: &ServiceListener,
+) -> Option<(Transport, Peer)> {
+    let _ = socket.set_nodelay(true);
     let address_text = HeaderValue::try_from(address.to_string()).ok()?;
     let peer = Peer { address, address_text, uses_tls: listener.tls.is_some(), names: String::new() };
     let Some(tls) = &listener.tls else { return Some((Transport::plain(socket), peer)) };

@@ -3,6 +3,8 @@
 //! Each listener has its own proxy and shutdown signal, so one can be removed without affecting the others. Connections
 //! over a fixed limit are refused, to avoid running out of file descriptors.
 
+use crate::accept::Source;
+use crate::limits::ConnectionAdmission;
 use crate::model::{ListenerSpec, Protocol, ServiceListener};
 use crate::proxy::Client;
 use crate::proxy::connection::{self, Drain};
@@ -15,13 +17,17 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tidegate_proto::limits::{ADDRESS, CLIENT_CONNECTIONS};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::task::TaskTracker;
 
 /// Maximum concurrent client connections across all listeners.
 const CONNECTIONS_MAX: usize = 20_000;
 const BACKLOG: u32 = 4_096;
+/// How long a connection beyond its client's limit stays open: enough for a distant client's handshake and one request.
+const EXCESS_LIFETIME: Duration = Duration::from_secs(2);
 
 struct RunningListener {
     /// The configured address. It differs from `bound` if its port is 0.
@@ -298,19 +304,60 @@ impl AcceptLoop {
 async fn serve_client(
     shared: &Arc<Shared>,
     listener: Arc<ArcSwap<ServiceListener>>,
-    socket: TcpStream,
+    mut socket: TcpStream,
     drain: connection::DrainSignals,
 ) {
     let settings = listener.load_full();
-    let accepting = Box::pin(tokio::time::timeout(settings.handshake_timeout, accept::accept(socket, &settings)));
+    let deadline = Instant::now() + settings.handshake_timeout;
+    let Ok(Some(source)) = Box::pin(timeout_at(deadline, accept::source(&mut socket, &settings))).await else { return };
+    // Admit before the TLS handshake, so that connections which never finish one count too.
+    let admission = match admit(shared, &settings, source) {
+        Ok(admission) => admission,
+        Err(reason) => {
+            shared.metrics.refusals.with_label_values(&["-", reason]).inc();
+            return;
+        }
+    };
+    let is_excess = admission.as_ref().is_some_and(ConnectionAdmission::is_excess);
+    let deadline = if is_excess { Instant::now() + EXCESS_LIFETIME } else { deadline };
+    let accepting = Box::pin(timeout_at(deadline, accept::accept(socket, source.address, &settings)));
     let Ok(Some((transport, peer))) = accepting.await else { return };
     match &settings.protocol {
         Protocol::Tcp(own) => Box::pin(tcp::serve(shared, &settings, own, transport, &peer)).await,
+        Protocol::Http(own) if is_excess => {
+            let client = Client::new(Arc::clone(shared), listener, Arc::clone(own), peer).into_excess();
+            let _ = Box::pin(timeout_at(deadline, connection::serve(client, Box::new(transport), drain))).await;
+        }
         Protocol::Http(own) => {
             let client = Client::new(Arc::clone(shared), listener, Arc::clone(own), peer);
             connection::serve(client, Box::new(transport), drain).await;
         }
     }
+}
+
+/// Counts a connection against its client's limit, if one applies. Fails with the reason for closing it at once.
+///
+/// An HTTP listener applies its address lists to each request instead, because anyone may request a health URL.
+fn admit(
+    shared: &Shared,
+    listener: &ServiceListener,
+    source: Source,
+) -> Result<Option<ConnectionAdmission>, &'static str> {
+    let limits = &listener.limits;
+    let is_tcp = matches!(listener.protocol, Protocol::Tcp(_));
+    if is_tcp && !limits.permits(source.address) {
+        return Err(ADDRESS);
+    }
+    let Some(limit) = limits.connections else { return Ok(None) };
+    if source.is_load_balancer || limits.hops.contains(source.address) {
+        return Ok(None);
+    }
+    let admission = shared.limiter.connections.admit(&listener.name, limits.client(source.address), limit);
+    let admission = admission.ok_or(CLIENT_CONNECTIONS)?;
+    if is_tcp && admission.is_excess() {
+        return Err(CLIENT_CONNECTIONS);
+    }
+    Ok(Some(admission))
 }
 
 /// Keeps a connection counted until it is dropped.

@@ -5,6 +5,7 @@
 
 use crate::access_log::AccessLogs;
 use crate::balance::{Cluster, SharedHealth};
+use crate::limits::Limiter;
 use crate::metrics::Metrics;
 use crate::model::RouteTable;
 use crate::relay::Relays;
@@ -48,6 +49,7 @@ pub(crate) struct Shared {
     /// Endpoint and locality health, shared by all clusters.
     pub(crate) health: SharedHealth,
     pub(crate) relays: Relays,
+    pub(crate) limiter: Limiter,
     pub(crate) access_logs: AccessLogs,
     pub(crate) stall: StallDetector,
     pub(crate) draining: AtomicBool,
@@ -66,6 +68,7 @@ impl Shared {
             metrics,
             health: SharedHealth::default(),
             relays: Relays::default(),
+            limiter: Limiter::default(),
             stall: StallDetector::default(),
             draining: AtomicBool::new(false),
             with_ejections: Mutex::default(),
