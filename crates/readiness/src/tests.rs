@@ -109,7 +109,14 @@ fn open_mask(fleet: &Fleet) -> PolicyMask {
 
 fn proxy(node: &str, group: &str, state: ProxyState) -> ProxyStream {
     let node = node.to_owned();
-    ProxyStream { node, group: group.to_owned(), state, has_expired_certificate: false, observed_at: NOW }
+    ProxyStream {
+        node,
+        group: group.to_owned(),
+        is_edge: true,
+        state,
+        has_expired_certificate: false,
+        observed_at: NOW,
+    }
 }
 
 fn healthy_evidence(fleet: &Fleet) -> Evidence {
@@ -157,6 +164,29 @@ fn stale_verdicts_are_unverified_even_if_they_were_bad() {
 fn receiver_that_is_too_small_fails_the_plan() {
     let case = Case::of(&FLEET.replace("capacity: 900 rps", "capacity: 100 rps"));
     assert_eq!(case.findings(), [(ItemKind::Plan, Unprotected)]);
+}
+
+/// The surviving group has 100 req/s now, and 200 after the loss.
+fn with_rate_limit(per_second: u32) -> Case {
+    Case::of(&FLEET.replace("priority: 0", &format!("priority: 0\n      rateLimit: {{ perSecond: {per_second} }}")))
+}
+
+#[test]
+fn rate_limit_must_cover_the_inherited_demand() {
+    assert_eq!(with_rate_limit(199).findings(), [(ItemKind::Proxies, Unprotected)]);
+    let case = with_rate_limit(200);
+    assert_eq!(case.findings(), []);
+    assert!(case.items(NOW).iter().any(|item| item.subject == "rate limit of shop/eu at edge-nl"));
+}
+
+#[test]
+fn rate_limit_counts_once_for_each_edge_proxy() {
+    let mut case = with_rate_limit(100);
+    let sidecar = ProxyStream { is_edge: false, ..proxy("sidecar", "edge-nl", ProxyState::Synced) };
+    case.evidence.traffic.proxies.extend([sidecar, proxy("nl-1", "edge-nl", ProxyState::Synced)]);
+    assert_eq!(case.findings(), [(ItemKind::Proxies, Unprotected)]);
+    case.evidence.traffic.proxies.push(proxy("nl-2", "edge-nl", ProxyState::Synced));
+    assert_eq!(case.findings(), []);
 }
 
 #[test]

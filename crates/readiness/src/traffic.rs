@@ -1,6 +1,7 @@
 //! The items on traffic: the plan after a loss, the regions that receive it, and the proxies that must apply it.
 
 mod proxies;
+mod rates;
 mod receivers;
 
 pub use proxies::{ProxyState, ProxyStream};
@@ -78,6 +79,7 @@ pub fn items(loss: &Loss<'_>, evidence: &TrafficEvidence, now: Mono) -> Vec<Read
     if let Some(after) = loss.after {
         items.extend(receivers::items(loss, after, evidence, now));
         items.extend(proxies::items(loss, after, evidence, now));
+        items.extend(rates::items(loss, after, evidence, now));
     }
     items
 }

@@ -12,6 +12,8 @@ use tidegate_domain::{GroupIx, Mono, Plan};
 pub struct ProxyStream {
     pub node: String,
     pub group: String,
+    /// It serves the fleet's listeners, unlike a sidecar or a gRPC client.
+    pub is_edge: bool,
     pub state: ProxyState,
     /// The certificate of one of its listeners has expired.
     pub has_expired_certificate: bool,
