@@ -265,7 +265,11 @@ fn cluster(stats: ClusterStats, limits: &LoadLimits, endpoints_left: &mut usize)
     let localities =
         by_locality.into_iter().map(|((region, zone), sum)| LocalityLoad { region, zone, ..sum }).collect();
     let interval = stats.load_report_interval.map(period).unwrap_or_default();
-    Ok(ClusterLoad { cluster: stats.cluster_name, localities, dropped: stats.total_dropped_requests, interval })
+    // Shed requests are listed under a category. Envoy 1.40 and gRPC also count them in the total, but earlier versions
+    // of Envoy do not.
+    let shed = stats.dropped_requests.iter().map(|category| category.dropped_count).fold(0, u64::saturating_add);
+    let dropped = stats.total_dropped_requests.max(shed);
+    Ok(ClusterLoad { cluster: stats.cluster_name, localities, dropped, interval })
 }
 
 /// Returns `None` if the endpoint had no traffic, or its address is not an IP address and port.
@@ -400,7 +404,17 @@ async fn listen(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use envoy_types::pb::envoy::config::endpoint::v3::cluster_stats::DroppedRequests;
     use prost::Message;
+
+    #[test]
+    fn shed_requests_count_once_whether_or_not_the_total_has_them() {
+        for total_dropped_requests in [0, 7] {
+            let dropped_requests = vec![DroppedRequests { category: "shed".to_owned(), dropped_count: 7 }];
+            let stats = ClusterStats { total_dropped_requests, dropped_requests, ..ClusterStats::default() };
+            assert_eq!(read(vec![stats], &LoadLimits::default()).unwrap()[0].dropped, 7);
+        }
+    }
 
     /// Edges of other versions send these bytes. The edge's own tests check its output against the same files.
     #[test]
