@@ -15,7 +15,7 @@ kind: Service
 name: limited
 spec:
   listener:
-    { LISTEN(front), healthPort: PORT(health), proxyProtocolFrom: [127.0.0.0/8], trustedHops: [192.0.2.1/32],
+    { LISTEN(front), healthPort: PORT(health), proxyProtocol: { from: [127.0.0.0/8] }, trustedHops: [192.0.2.1/32],
       clientLimits: { requests: { perSecond: 1, burst: 5 }, connections: 20 },
       addresses: { allow: [10.0.0.0/8, "2001:db8::/32"], deny: [10.1.0.0/16] } }
   domains: [limited.test, slow.limited.test]
@@ -33,9 +33,9 @@ kind: Service
 name: relayed
 spec:
   listener:
-    { LISTEN(tcp), protocol: TCP, proxyProtocolFrom: [127.0.0.0/8],
+    { LISTEN(tcp), protocol: TCP, proxyProtocol: { from: [127.0.0.0/8] },
       addresses: { allow: [10.0.0.0/8], deny: [10.1.0.0/16] } }
-  healthCheck: { http: { path: /healthz }, CHECK }
+  healthCheck: { tcp: {}, CHECK }
   classes: [{ name: eu, permitted: [DE], CLASS }]
   endpoints: [ENDPOINTS]
 "#;
