@@ -7,13 +7,15 @@
 
 use crate::filters;
 use crate::matchers;
+use crate::redirect_ports;
 use crate::selection::Conditions;
-use crate::values::{any, header, millis, text, tidegate, uint};
+use crate::values::{any, header, millis, string_matcher, text, tidegate, uint};
 use envoy_types::pb::envoy::config::core::v3::{
     HeaderValueOption, RoutingPriority, header_value_option::HeaderAppendAction,
 };
 use envoy_types::pb::envoy::config::route::v3::{
-    RedirectAction, RetryPolicy, Route, RouteAction, RouteMatch,
+    QueryParameterMatcher, RedirectAction, RetryPolicy, Route, RouteAction, RouteMatch,
+    query_parameter_matcher::QueryParameterMatchSpecifier,
     redirect_action::{PathRewriteSpecifier, RedirectResponseCode, SchemeRewriteSpecifier},
     retry_policy::{RetryBackOff, RetryHostPredicate, RetryPriority, retry_host_predicate, retry_priority},
     route::Action,
@@ -22,9 +24,15 @@ use envoy_types::pb::envoy::config::route::v3::{
 };
 use envoy_types::pb::envoy::extensions::retry::host::previous_hosts::v3::PreviousHostsPredicate;
 use envoy_types::pb::envoy::extensions::retry::priority::previous_priorities::v3::PreviousPrioritiesConfig;
-use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatchAndSubstitute, RegexMatcher};
-use tidegate_domain::{Affinity, ClassIx, Fleet, Header, HeaderEdits, Redirect, Route as FleetRoute, UrlChange};
-use tidegate_proto::{metadata, request::WHOLE_PATH};
+use envoy_types::pb::envoy::r#type::matcher::v3::{
+    RegexMatchAndSubstitute, RegexMatcher, string_matcher::MatchPattern,
+};
+use envoy_types::pb::google::protobuf::Duration;
+use tidegate_domain::{
+    Affinity, ClassIx, Fleet, Header, HeaderEdits, QueryParam, Redirect, Route as FleetRoute, UrlChange,
+};
+use tidegate_proto::metadata;
+use tidegate_proto::request::{IDLE_DEFAULT_MS, IDLE_MARGIN_MS, WHOLE_PATH};
 
 /// One of the Envoy matches that together select the requests of a route.
 pub(crate) struct PathMatch {
@@ -60,10 +68,17 @@ pub(crate) fn matches(route: &FleetRoute, conditions: &Conditions) -> Vec<PathMa
     let with_path = |path| RouteMatch {
         path_specifier: Some(path),
         headers: headers.clone(),
+        query_parameters: options.query_params.iter().map(query_matcher).collect(),
         dynamic_metadata: conditions.claims.clone(),
         ..RouteMatch::default()
     };
     paths.into_iter().map(|(path, new_prefix)| PathMatch { matched: with_path(path), new_prefix }).collect()
+}
+
+/// Proxies compare the first parameter of that name, without decoding it.
+fn query_matcher(QueryParam { name, value }: &QueryParam) -> QueryParameterMatcher {
+    let exact = QueryParameterMatchSpecifier::StringMatch(string_matcher(MatchPattern::Exact(value.clone()), false));
+    QueryParameterMatcher { name: name.clone(), query_parameter_match_specifier: Some(exact) }
 }
 
 /// The Envoy routes for one of the [`matches()`] of `route`, whose requests belong to `class`. An Envoy route has one
@@ -82,7 +97,8 @@ pub(crate) fn routes(fleet: &Fleet, class: ClassIx, route: &FleetRoute, name: &s
     };
     if let Some(to) = &options.redirect {
         let action = Some(Action::Redirect(redirect(to, new_prefix)));
-        return vec![Route { name: format!("{name}.redirect"), r#match: Some(matched), action, ..common }];
+        let mark = if redirect_ports::keeps_port(route) { redirect_ports::MARK } else { "" };
+        return vec![Route { name: format!("{name}.redirect{mark}"), r#match: Some(matched), action, ..common }];
     }
     let spec = &fleet.classes[class.at()];
     let of_kind = |(kind, retries): (&str, Retries)| {
@@ -145,8 +161,9 @@ fn forward(fleet: &Fleet, class: ClassIx, route: &FleetRoute, retries: Retries) 
         cluster_specifier: Some(ClusterSpecifier::Cluster(crate::names::cluster(fleet, class))),
         // 0 disables the timeout, in Envoy as in Tidegate.
         timeout: millis(route.timeout.0),
-        // A route without a timeout is for streams, which may be quiet for long, so Envoy's idle timeout is off too.
-        idle_timeout: if is_stream { millis(0) } else { None },
+        idle_timeout: idle_timeout(route),
+        // This repeats Envoy's default. Older edges would ignore the idle timeout, but reject a route with this field.
+        flush_timeout: route.options.idle_timeout.and_then(|time| millis(time.0)),
         // Open streams could use up the limit on requests. Envoy keeps one circuit breaker per priority, so streams get
         // the high one.
         priority: if is_stream { RoutingPriority::High } else { RoutingPriority::Default } as i32,
@@ -161,7 +178,19 @@ fn forward(fleet: &Fleet, class: ClassIx, route: &FleetRoute, retries: Retries) 
     }
 }
 
-fn hash_policy(Affinity { name, cookie_lifetime }: &Affinity) -> HashPolicy {
+/// How long a request may pass no data in either direction. `None` leaves Envoy's default.
+fn idle_timeout(route: &FleetRoute) -> Option<Duration> {
+    match (route.options.idle_timeout, route.timeout.0) {
+        (Some(configured), _) => millis(configured.0),
+        // A route without a timeout is for streams, which may be quiet for long.
+        (None, 0) => millis(0),
+        // The default would end a silent request before the route's timeout does.
+        (None, timeout) if timeout >= IDLE_DEFAULT_MS => millis(timeout.saturating_add(IDLE_MARGIN_MS)),
+        (None, _) => None,
+    }
+}
+
+pub(crate) fn hash_policy(Affinity { name, cookie_lifetime }: &Affinity) -> HashPolicy {
     let source = match cookie_lifetime {
         Some(lifetime) => hash_policy::PolicySpecifier::Cookie(hash_policy::Cookie {
             name: name.clone(),

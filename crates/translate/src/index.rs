@@ -24,7 +24,10 @@ impl FleetIndex {
         let mut stream_receivers = BTreeSet::new();
         for source in &fleet.services {
             for route in source.routes.iter().filter(|route| route.timeout.0 == 0) {
-                stream_receivers.insert(route.options.backend.as_ref().unwrap_or(&source.name).clone());
+                stream_receivers.extend(route.options.backend_names().cloned());
+                if route.options.backend_names().next().is_none() {
+                    stream_receivers.insert(source.name.clone());
+                }
             }
         }
         Self { endpoints, counts, stream_receivers }

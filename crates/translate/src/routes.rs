@@ -3,11 +3,12 @@
 //! [`crate::selection`] decides the class, and [`crate::actions`] what happens to a request of that class. A class header
 //! is forwarded unless its name is reserved (`x-tidegate-*`) or it comes from an untrusted client.
 
+use crate::backends::Backends;
 use crate::frontends::{Frontend, Profile};
 use crate::health::PublicEdge;
 use crate::selection::{self, Conditions, Selected};
-use crate::values::{header, inline, text, tidegate};
-use crate::{RouteOutcome, actions, filters, matchers, names, serving};
+use crate::values::{header, in_key_order, inline, text, tidegate};
+use crate::{RouteOutcome, actions, cors, filters, matchers, names, secure_cookies, serving};
 use envoy_types::pb::envoy::config::core::v3::HeaderValueOption;
 use envoy_types::pb::envoy::config::route::v3::{
     DirectResponseAction, Route, RouteConfiguration, RouteMatch, VirtualHost, route::Action, route_match::PathSpecifier,
@@ -17,7 +18,7 @@ use tidegate_domain::{
     ClassIx, ClassMatch, Fleet, GroupIx, Permitted, Plan, Redirect, RedirectOutcome, Route as FleetRoute, Service,
     ServiceIx,
 };
-use tidegate_proto::request::RECYCLING_ROUTE_PREFIX;
+use tidegate_proto::request::{PREFLIGHT_ROUTE, RECYCLING_ROUTE_PREFIX};
 use tidegate_proto::{metadata, refusal as refusal_header};
 
 const REMOVED_SELECTOR: &str = "`Connection` must not name a header that selects the residency class";
@@ -106,12 +107,20 @@ pub(crate) fn all(
         // without retries. So its routes get no filter settings and no retry policy.
         for host in all.iter_mut().flat_map(|config| &mut config.virtual_hosts) {
             host.typed_per_filter_config.clear();
+            // gRPC ignores conditions on metadata, so this route would match every call.
+            host.routes.retain(|route| route.name != PREFLIGHT_ROUTE);
             for route in &mut host.routes {
                 route.typed_per_filter_config.clear();
                 if let Some(Action::Route(action)) = &mut route.action {
                     action.retry_policy = None;
                 }
             }
+        }
+    }
+    for host in all.iter_mut().flat_map(|config| &mut config.virtual_hosts) {
+        in_key_order(&mut host.typed_per_filter_config);
+        for route in &mut host.routes {
+            in_key_order(&mut route.typed_per_filter_config);
         }
     }
     all
@@ -267,7 +276,10 @@ impl Builder<'_> {
                 }
             }
             let typed_per_filter_config = filters::token_requirement(service).into_iter().collect();
-            VirtualHost { name, domains, routes, typed_per_filter_config, ..VirtualHost::default() }
+            let routes = secure_cookies::apply(routes, self.frontend, self.trusted);
+            let mut host = VirtualHost { name, domains, routes, typed_per_filter_config, ..VirtualHost::default() };
+            cors::add_policies(&mut host, service);
+            host
         };
         let mut hosts = Vec::new();
         let general_domains: Vec<String> =
@@ -288,23 +300,25 @@ impl Builder<'_> {
         let name = format!("{tag}{}", fleet.class_name(class));
         // Normally one refusal covers all paths of an unavailable class. But a route may pass requests to another
         // service that is available, and then each route is decided by itself.
-        let uses_others =
-            fleet.permits_group(class, self.group) && routes.iter().any(|route| route.options.backend.is_some());
+        let names_backend = routes.iter().any(|route| route.options.backend_names().next().is_some());
+        let uses_others = names_backend && fleet.permits_group(class, self.group);
         if !uses_others && let Some(refusal) = self.unavailable(class, any_path(conditions), &name) {
             return vec![refusal];
         }
         let mut all = Vec::new();
         for (i, route) in routes.iter().enumerate() {
-            let backend = route.options.backend.as_ref().and_then(|backend| fleet.service(backend));
-            // A request that is passed to another service belongs to that service's class of the same name.
-            let class_name = fleet.classes[class.at()].name.as_str();
-            let class = backend.and_then(|backend| fleet.class_of(backend, class_name)).unwrap_or(class);
+            let backends = Backends::of(fleet, self.plan, self.group, class, route);
+            let class = backends.class;
             let name = format!("{name}#{i}");
             for path in actions::matches(route, conditions) {
-                let refusal = self.unavailable(class, path.matched.clone(), &name);
+                let refusal =
+                    if backends.is_shared() { None } else { self.unavailable(class, path.matched.clone(), &name) };
                 match refusal.or_else(|| self.closed_redirect(class, route, &path.matched, &name)) {
                     Some(refusal) => all.push(refusal),
-                    None => all.extend(actions::routes(fleet, class, route, &name, path)),
+                    None => {
+                        let own_routes = actions::routes(fleet, class, route, &name, path);
+                        all.extend(own_routes.into_iter().map(|own| backends.apply(fleet, own)));
+                    }
                 }
             }
         }

@@ -9,7 +9,7 @@ use envoy_types::pb::envoy::config::route::v3::{
 };
 use http::{HeaderName, HeaderValue};
 use std::time::Duration;
-use tidegate_proto::request::WHOLE_PATH;
+use tidegate_proto::request::{SECURE_COOKIE, WHOLE_PATH};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct HeaderEdits {
@@ -53,8 +53,13 @@ pub(crate) struct Redirect {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Affinity {
     Header(String),
-    /// A cookie's name and lifetime. A lifetime of 0 means the browser's session.
-    Cookie(String, Duration),
+    Cookie {
+        name: String,
+        /// 0 means the browser's session.
+        lifetime: Duration,
+        /// Whether browsers may send it only over HTTPS.
+        secure: bool,
+    },
 }
 
 pub(super) fn headers(add: &[HeaderValueOption], remove: &[String]) -> Result<HeaderEdits, InvalidResourceError> {
@@ -145,7 +150,11 @@ pub(super) fn affinity(policies: &[HashPolicy]) -> Result<Option<Affinity>, Inva
             Ok(Some(Affinity::Header(header.header_name.clone())))
         }
         [Some(PolicySpecifier::Cookie(cookie))] if cookie.path == "/" => {
-            Ok(Some(Affinity::Cookie(cookie.name.clone(), duration(cookie.ttl.as_ref()).unwrap_or_default())))
+            if let Some(other) = cookie.attributes.iter().find(|attribute| attribute.name != SECURE_COOKIE) {
+                return refused(format!("the cookie attribute `{}` is not supported", other.name));
+            }
+            let lifetime = duration(cookie.ttl.as_ref()).unwrap_or_default();
+            Ok(Some(Affinity::Cookie { name: cookie.name.clone(), lifetime, secure: !cookie.attributes.is_empty() }))
         }
         _ => refused("the setting `RouteAction.hash_policy` is supported only for one header or cookie"),
     }

@@ -4,9 +4,12 @@
 //! routing are never guessed.
 
 mod assignment;
+mod backends;
 mod cluster;
+mod cors;
 mod edits;
 mod listener;
+mod query;
 mod routes;
 mod tcp;
 mod tls;
@@ -14,6 +17,7 @@ mod tls;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use assignment::Locality;
 pub(crate) use assignment::{Assignment, assignment};
+pub(crate) use backends::WeightedCluster;
 pub(crate) use cluster::{ClusterSpec, Ejection, RetryBudget, cluster};
 pub(crate) use edits::{Affinity, Redirect};
 pub(crate) use listener::{HttpSettings, ListenerKind, ListenerSpec, Protocol, ServiceListener, TcpSettings, listener};

@@ -4,14 +4,15 @@
 //! routes in order. A missing header fails every value matcher, even an inverted one, unless it is treated as empty.
 //! Each value of a repeated header is checked separately. Other matchers and actions are rejected.
 
+use super::backends::{self, WeightedCluster};
+use super::cors::CorsTable;
 use super::edits::{self, Affinity, HeaderEdits, PathEdit, Redirect};
+use super::query::QueryParam;
 use super::{InvalidResourceError, decode, duration, only_fields, refused, text};
 use envoy_types::pb::envoy::config::core::v3::{RoutingPriority, data_source};
 use envoy_types::pb::envoy::config::route::v3::{
     self as pb, DirectResponseAction, RetryPolicy, RouteAction, RouteConfiguration,
-    header_matcher::HeaderMatchSpecifier,
-    route::Action as PbAction,
-    route_action::{ClusterSpecifier, UpgradeConfig},
+    header_matcher::HeaderMatchSpecifier, route::Action as PbAction, route_action::UpgradeConfig,
     route_match::PathSpecifier,
 };
 use envoy_types::pb::envoy::extensions::filters::http::buffer::v3::{BufferPerRoute, buffer_per_route::Override};
@@ -27,7 +28,7 @@ use regex::bytes::Regex;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_proto::request::RECYCLING_ROUTE_PREFIX;
+use tidegate_proto::request::{IDLE_DEFAULT_MS, IDLE_MARGIN_MS, PREFLIGHT_ROUTE, RECYCLING_ROUTE_PREFIX};
 use tidegate_proto::{extensions, metadata, refusal};
 
 /// Failures that trigger a retry. In addition, only safe methods are ever sent twice.
@@ -43,9 +44,14 @@ pub(crate) struct RetryOn {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Forward {
     pub(crate) class: String,
+    /// The route's only cluster, or the first of `weighted_clusters`.
     pub(crate) cluster: String,
+    /// Empty if the route has no weights.
+    pub(crate) weighted_clusters: Vec<WeightedCluster>,
     /// Timeout for the whole request, if any.
     pub(crate) timeout: Option<Duration>,
+    /// The longest time without data in either direction, if there is a limit.
+    pub(crate) idle_timeout: Option<Duration>,
     /// Timeout for the response headers of one attempt.
     pub(crate) per_try_timeout: Option<Duration>,
     pub(crate) retries: u32,
@@ -128,6 +134,7 @@ struct Route {
     path: Path,
     case_sensitive: bool,
     matchers: Vec<Matcher>,
+    query: Vec<QueryParam>,
     action: Action,
 }
 
@@ -141,6 +148,7 @@ pub(crate) trait RequestHeaders {
 #[derive(Debug, Clone)]
 pub(crate) struct VirtualHost {
     routes: Vec<Route>,
+    pub(crate) cors: Option<CorsTable>,
     /// Name of the listener's verifier for the bearer tokens of its requests.
     pub(crate) token_verifier: Option<String>,
 }
@@ -166,6 +174,8 @@ pub(crate) struct RouteTable {
     ignore_port: bool,
     /// Whether each request ends its client's connection. The control plane marks either all routes or none.
     pub(crate) recycles: bool,
+    /// Whether some virtual host has a CORS policy.
+    pub(crate) has_cors: bool,
 }
 
 impl RouteTable {
@@ -188,9 +198,13 @@ impl RouteTable {
 
     /// The names of all clusters that a route leads to.
     pub(crate) fn clusters(&self) -> impl Iterator<Item = &str> {
-        self.hosts.iter().flat_map(|host| &host.routes).filter_map(|r| match &r.action {
-            Action::Forward(forward) => Some(forward.cluster.as_str()),
+        let forwards = self.hosts.iter().flat_map(|host| &host.routes).filter_map(|route| match &route.action {
+            Action::Forward(forward) => Some(forward),
             Action::Direct(_) | Action::Redirect(_) => None,
+        });
+        forwards.flat_map(|forward| {
+            let others = forward.weighted_clusters.iter().skip(1).map(|cluster| cluster.name.as_str());
+            std::iter::once(forward.cluster.as_str()).chain(others)
         })
     }
 }
@@ -213,7 +227,9 @@ impl Route {
             }
             (Path::Exact(whole), false) => path.eq_ignore_ascii_case(whole),
         };
-        fits && self.matchers.iter().all(|m| m.matches(request))
+        let has_param =
+            |param: &QueryParam| request.any_value(":path", &mut |target| param.is_in(target)) == Some(true);
+        fits && self.matchers.iter().all(|m| m.matches(request)) && self.query.iter().all(has_param)
     }
 }
 
@@ -229,6 +245,10 @@ impl Matcher {
     }
 
     fn value_matches(&self, value: &[u8]) -> bool {
+        // A service with path classes tests many prefixes on each request, so this case must not allocate.
+        if let (Pattern::Prefix(text), true) = (&self.pattern, self.ignore_case) {
+            return value.get(..text.len()).is_some_and(|start| start.eq_ignore_ascii_case(text.as_bytes()));
+        }
         let folded;
         let value = if self.ignore_case {
             folded = value.to_ascii_lowercase();
@@ -284,15 +304,20 @@ pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Invali
             }
         }
         table.recycles |= host.routes.iter().any(|route| route.name.starts_with(RECYCLING_ROUTE_PREFIX));
-        let routes = host.routes.iter().map(|r| parser.route(r).map_err(|e| in_route(name, &r.name, &e)));
-        let token_verifier = match filter_config::<PerRouteConfig>(&host.typed_per_filter_config, extensions::JWT)? {
+        let mut filter_configs = host.typed_per_filter_config.clone();
+        let cors = filter_configs.remove(extensions::CORS).map(|config| CorsTable::parse(&config)).transpose()?;
+        table.has_cors |= cors.is_some();
+        // Only Envoy needs a route for preflights. The edge answers them from the CORS table.
+        let own_routes = host.routes.iter().filter(|route| !route.name.ends_with(PREFLIGHT_ROUTE));
+        let routes = own_routes.map(|r| parser.route(r).map_err(|e| in_route(name, &r.name, &e)));
+        let token_verifier = match filter_config::<PerRouteConfig>(&filter_configs, extensions::JWT)? {
             None => None,
             Some(PerRouteConfig { requirement_specifier: Some(RequirementSpecifier::RequirementName(name)) }) => {
                 Some(name)
             }
             Some(_) => return refused(format!("{prefix}only a named token requirement is supported")),
         };
-        table.hosts.push(VirtualHost { routes: routes.collect::<Result<_, _>>()?, token_verifier });
+        table.hosts.push(VirtualHost { routes: routes.collect::<Result<_, _>>()?, cors, token_verifier });
     }
     Ok(table)
 }
@@ -327,8 +352,9 @@ impl RouteParser<'_> {
             Some(PathSpecifier::Path(path)) => (Path::Exact(path.clone()), path.len()),
             _ => return refused("this kind of path match is not supported"),
         };
-        if only_fields!(matching; path_specifier, case_sensitive, headers, dynamic_metadata).is_err() {
-            return refused("only path and header matching is supported");
+        if only_fields!(matching; path_specifier, case_sensitive, headers, query_parameters, dynamic_metadata).is_err()
+        {
+            return refused("only path, query and header matching is supported");
         }
         let class = text(route.metadata.as_ref(), metadata::CLASS);
         let action = match &route.action {
@@ -346,7 +372,9 @@ impl RouteParser<'_> {
             request_headers_to_add, request_headers_to_remove, response_headers_to_add, response_headers_to_remove)?;
         let headers = matching.headers.iter().map(|header| matcher(header, &mut self.regexes));
         let matchers = headers.chain(matching.dynamic_metadata.iter().map(claim_matcher)).collect::<Result<_, _>>()?;
-        Ok(Route { path, case_sensitive: matching.case_sensitive.as_ref().is_none_or(|v| v.value), matchers, action })
+        let query = matching.query_parameters.iter().map(QueryParam::parse).collect::<Result<_, _>>()?;
+        let case_sensitive = matching.case_sensitive.as_ref().is_none_or(|v| v.value);
+        Ok(Route { path, case_sensitive, matchers, query, action })
     }
 }
 
@@ -377,10 +405,8 @@ fn forward(
     matched: usize,
     removed_headers: &[String],
 ) -> Result<Forward, InvalidResourceError> {
-    let Some(ClusterSpecifier::Cluster(cluster)) = &action.cluster_specifier else {
-        return refused("only a single named cluster is supported");
-    };
-    only_fields!(action; cluster_specifier, timeout, idle_timeout, priority, retry_policy, upgrade_configs,
+    let (cluster, weighted_clusters) = backends::clusters(action)?;
+    only_fields!(action; cluster_specifier, timeout, idle_timeout, flush_timeout, priority, retry_policy, upgrade_configs,
         prefix_rewrite, regex_rewrite, host_rewrite_specifier, hash_policy)?;
     let (new_host, new_path) = edits::rewrite(action, matched)?;
     let buffer_config = filter_config::<BufferPerRoute>(&route.typed_per_filter_config, extensions::BUFFER)?;
@@ -392,7 +418,9 @@ fn forward(
     let timeout = duration(action.timeout.as_ref()).unwrap_or(Duration::from_secs(15));
     Ok(Forward {
         class: class.unwrap_or_else(|| cluster.clone()),
-        cluster: cluster.clone(),
+        cluster,
+        weighted_clusters,
+        idle_timeout: idle_timeout(action, timeout),
         timeout: (!timeout.is_zero()).then_some(timeout),
         is_stream: action.priority == RoutingPriority::High as i32,
         websocket: action.upgrade_configs.iter().any(websocket),
@@ -409,6 +437,15 @@ fn forward(
         )?,
         response_headers: edits::headers(&route.response_headers_to_add, &route.response_headers_to_remove)?,
     })
+}
+
+/// The route's idle timeout. If it states none, the default never ends a request before its `timeout` does.
+fn idle_timeout(action: &RouteAction, timeout: Duration) -> Option<Duration> {
+    match duration(action.idle_timeout.as_ref()) {
+        Some(stated) => (!stated.is_zero()).then_some(stated),
+        None if timeout.is_zero() => None,
+        None => Some(Duration::from_millis(IDLE_DEFAULT_MS).max(timeout + Duration::from_millis(IDLE_MARGIN_MS))),
+    }
 }
 
 fn retry_on(policy: &RetryPolicy) -> Result<RetryOn, InvalidResourceError> {
