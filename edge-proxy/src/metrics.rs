@@ -2,22 +2,53 @@
 
 use crate::load::Loads;
 use prometheus::core::Collector;
-use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
+use prometheus::{
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+    TextEncoder,
+};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// Maximum class and region pairs with their own labels. The rest share `other`.
 const LABEL_PAIRS_MAX: usize = 4_000;
 const CODES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
+/// Upper bounds of the latency histogram's buckets, in seconds.
+const DURATION_BUCKETS: [f64; 13] = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0];
 
 /// The position of a status's class in `CODES`. It is out of range for a status of 600 or more.
 fn code_index(status: u16) -> Option<usize> {
     usize::from(status / 100).checked_sub(1)
 }
 
+/// The label of a status's class.
+fn code_label(status: u16) -> &'static str {
+    code_index(status).and_then(|at| CODES.get(at)).copied().unwrap_or("none")
+}
+
+/// Metrics of the requests that one class's backends were asked to serve. Its regions share the series.
+#[derive(Debug)]
+pub(crate) struct ClassMeters {
+    pub(crate) name: String,
+    pub(crate) duration: Histogram,
+    requests: IntCounterVec,
+    /// The series of `requests` for each of `CODES`, once that has been used.
+    codes: [OnceLock<IntCounter>; 5],
+}
+
+impl ClassMeters {
+    pub(crate) fn answered(&self, status: u16) {
+        let look_up = || self.requests.with_label_values(&[self.name.as_str(), code_label(status)]);
+        match code_index(status).and_then(|at| self.codes.get(at)) {
+            Some(counter) => counter.get_or_init(look_up).inc(),
+            None => look_up().inc(),
+        }
+    }
+}
+
 /// Metrics for one class in one region. Looked up when a cluster is built, never per request.
 #[derive(Debug)]
 pub(crate) struct RegionMeters {
+    pub(crate) class: ClassMeters,
     codes: [IntCounter; 5],
     pub(crate) failed: IntCounter,
     pub(crate) picked: IntCounter,
@@ -69,7 +100,8 @@ pub(crate) struct Metrics {
     /// Counters for load reports; not exported to Prometheus.
     pub(crate) loads: Loads,
     /// Requests answered to clients, by status class.
-    pub(crate) requests: IntCounterVec,
+    requests: IntCounterVec,
+    durations: HistogramVec,
     /// By kind: connect, reset, per_try_timeout, status.
     pub(crate) retries: IntCounterVec,
     pub(crate) retries_denied: IntCounterVec,
@@ -104,6 +136,10 @@ impl MetricFactory<'_> {
     fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<IntGaugeVec> {
         self.register(IntGaugeVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?)
     }
+    fn durations(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<HistogramVec> {
+        let options = HistogramOpts::new(format!("tidegate_edge_{name}"), help).buckets(DURATION_BUCKETS.to_vec());
+        self.register(HistogramVec::new(options, labels)?)
+    }
     fn counter(&self, name: &str, help: &str) -> prometheus::Result<IntCounter> {
         self.register(IntCounter::new(format!("tidegate_edge_{name}"), help)?)
     }
@@ -132,6 +168,11 @@ impl Metrics {
             regions: Mutex::default(),
             loads: Loads::default(),
             requests: make.counters("requests_total", "Requests answered.", &["class", "code"])?,
+            durations: make.durations(
+                "request_duration_seconds",
+                "Time from a forwarded request's headers to the end of its response.",
+                &["class"],
+            )?,
             retries: make.counters("retries_total", "Retries.", &["class", "kind"])?,
             retries_denied: make.counters("retries_denied_total", "Retries that were not made.", &["class", "why"])?,
             refusals: make.counters("refusals_total", "Requests that the edge refused.", &["class", "reason"])?,
@@ -174,6 +215,12 @@ impl Metrics {
         let make = || {
             let labels = [class, region];
             Arc::new(RegionMeters {
+                class: ClassMeters {
+                    name: class.to_owned(),
+                    duration: self.durations.with_label_values(&[class]),
+                    requests: self.requests.clone(),
+                    codes: Default::default(),
+                },
                 codes: CODES.map(|code| self.upstream.with_label_values(&[class, region, code])),
                 failed: self.upstream_failed.with_label_values(&labels),
                 picked: self.picked.with_label_values(&labels),
@@ -189,8 +236,7 @@ impl Metrics {
     }
 
     pub(crate) fn answered(&self, class: &str, status: u16) {
-        let code = code_index(status).and_then(|at| CODES.get(at)).unwrap_or(&"none");
-        self.requests.with_label_values(&[class, code]).inc();
+        self.requests.with_label_values(&[class, code_label(status)]).inc();
     }
 
     /// Renders the Prometheus text format.

@@ -128,9 +128,10 @@ async fn relay(mut client: TcpStream, mut member: TcpStream, cut: &CancellationT
     tokio::select! {
         biased;
         () = cut.cancelled() => {}
-        _ = copy_bidirectional(&mut client, &mut member) => return,
+        copied = copy_bidirectional(&mut client, &mut member) => if copied.is_ok() { return },
     }
-    // Close with a reset. After an orderly close, the OS would still deliver queued data, possibly a COMMIT.
+    // The session was cut, or one side failed, so close with a reset. After an orderly close, the OS would still deliver
+    // queued data, possibly a COMMIT, and the other side would take a partial transfer for a whole one.
     for socket in [&member, &client] {
         let _ = setsockopt(socket, sockopt::Linger, &nix::libc::linger { l_onoff: 1, l_linger: 0 });
     }

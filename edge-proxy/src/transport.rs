@@ -7,8 +7,10 @@ use async_trait::async_trait;
 use bytes::{Buf, Bytes, BytesMut};
 use pingora::protocols::raw_connect::ProxyDigest;
 use pingora::protocols::{
-    ALPN, GetProxyDigest, GetSocketDigest, GetTimingDigest, Peek, Shutdown, SocketDigest, Ssl, TimingDigest, UniqueID,
+    ALPN, GetProxyDigest, GetSocketDigest, GetTimingDigest, Peek, Shutdown, SocketDigest, Ssl, Stream, TimingDigest,
+    UniqueID,
 };
+use socket2::SockRef;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
@@ -53,6 +55,8 @@ pub(crate) struct Transport {
     http2_start: Option<Bytes>,
     /// On HTTP/2: whether other tasks have had their turn since the last flush.
     has_yielded: bool,
+    /// A flush before a read failed, and nobody was told.
+    has_failed_write: bool,
 }
 
 impl Transport {
@@ -63,6 +67,7 @@ impl Transport {
             needs_flush: false,
             http2_start: None,
             has_yielded: false,
+            has_failed_write: false,
         }
     }
 
@@ -73,12 +78,34 @@ impl Transport {
             needs_flush: false,
             http2_start: None,
             has_yielded: false,
+            has_failed_write: false,
         }
     }
 
     /// Marks this connection as HTTP/2. `start` is read again first.
     pub(crate) fn into_http2(self, start: Bytes) -> Self {
         Self { http2_start: Some(start), ..self }
+    }
+
+    /// Takes a connection back from Pingora. Returns `None` for another kind of stream, which the edge never makes.
+    pub(crate) fn from_stream(stream: Stream) -> Option<Self> {
+        stream.into_any().downcast::<Self>().ok().map(|transport| *transport)
+    }
+
+    pub(crate) fn has_failed_write(&self) -> bool {
+        self.has_failed_write
+    }
+
+    /// Makes the peer see a reset instead of an orderly close. Unsent bytes are discarded.
+    pub(crate) fn reset_on_drop(&self) {
+        let _ = SockRef::from(self.tcp()).set_linger(Some(Duration::ZERO));
+    }
+
+    fn tcp(&self) -> &TcpStream {
+        match &self.socket {
+            Socket::Plain(socket) => socket,
+            Socket::Tls(stream) => stream.get_ref().0,
+        }
     }
 
     fn send_collected(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -126,7 +153,8 @@ impl AsyncRead for Transport {
         // Pingora does not flush a body of known length before its end, but the peer must not wait for a slow one. The
         // next write reports any error.
         if self.needs_flush && self.http2_start.is_none() {
-            let _ = self.as_mut().poll_flush(cx);
+            let flushed = self.as_mut().poll_flush(cx);
+            self.has_failed_write |= matches!(flushed, Poll::Ready(Err(_)));
         }
         match on_socket!(self.socket, poll_read(cx, into)) {
             // Many servers end TLS without announcing it. As in plain text, a truncated body is then detected only if
@@ -183,10 +211,7 @@ impl Shutdown for Transport {
 
 impl UniqueID for Transport {
     fn id(&self) -> i32 {
-        match &self.socket {
-            Socket::Plain(socket) => socket.as_raw_fd(),
-            Socket::Tls(stream) => stream.get_ref().0.as_raw_fd(),
-        }
+        self.tcp().as_raw_fd()
     }
 }
 

@@ -1,8 +1,6 @@
-//! Envoy's HTTP filters and other extensions: the router, token verification, body limits, connection recycling and
-//! access logs.
+//! Envoy's HTTP filters and other extensions: the router, token verification, body limits and connection recycling.
 
 use crate::values::{any, string_matcher, uint};
-use envoy_types::pb::envoy::config::accesslog::v3::{AccessLog, access_log};
 use envoy_types::pb::envoy::config::common::mutation_rules::v3::{
     HeaderMutation, header_mutation, header_mutation::RemoveOnMatch,
 };
@@ -21,7 +19,7 @@ use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
 use envoy_types::pb::google::protobuf::Any;
 use serde_json::json;
 use tidegate_domain::{EnvoyFilter, JwtProvider, Service};
-use tidegate_proto::extensions::{ACCESS_LOG_TYPE, BUFFER, CLAIMS, CLIENT_NAMES, JWT, JWT_TYPE, ROUTER};
+use tidegate_proto::extensions::{BUFFER, CLAIMS, CLIENT_NAMES, EARLY_MUTATION_TYPE, JWT, JWT_TYPE, ROUTER};
 use tidegate_proto::request::{CLIENT_NAMES_HEADER, RECYCLING_ROUTE_PREFIX, RESERVED_HEADER_PREFIXES};
 use tidegate_xds::typed_struct;
 
@@ -57,9 +55,8 @@ pub(crate) fn chain(services: &[&Service], own: &[EnvoyFilter]) -> Vec<HttpFilte
 /// Ends the client's connection after a request on a route that is marked for it: with `Connection: close` on HTTP/1,
 /// and with GOAWAY on HTTP/2. No route setting does that, and Envoy removes a `Connection` header that a route adds.
 ///
-/// Envoy selects a filter by its type and ignores its name. Released versions of `edge-proxy` reject a listener that has
-/// a filter with an unknown name, so this one has the router's. They would also reject a route that enables a filter,
-/// so it runs for every request and reads the mark from the route's name.
+/// Released versions of `edge-proxy` would reject a route that enables a filter, so it runs for every request and reads
+/// the mark from the route's name.
 pub(crate) fn recycling() -> HttpFilter {
     let script = format!(
         r#"function envoy_on_request(request)
@@ -70,6 +67,12 @@ pub(crate) fn recycling() -> HttpFilter {
 end
 "#
     );
+    built_in_script(&script)
+}
+
+/// A Lua filter for behaviour that `edge-proxy` has built in. Envoy selects a filter by its type and ignores its name.
+/// Released versions of `edge-proxy` reject a filter with an unknown name, so this one has the router's.
+pub(crate) fn built_in_script(script: &str) -> HttpFilter {
     let config = json!({ "default_source_code": { "inline_string": script } });
     http_filter(ROUTER, typed_struct::encode("type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua", &config))
 }
@@ -130,39 +133,12 @@ pub(crate) fn body_limit(bytes: u32) -> (String, Any) {
 pub(crate) fn client_names() -> TypedExtensionConfig {
     let header =
         json!({ "key": CLIENT_NAMES_HEADER, "value": ",%DOWNSTREAM_PEER_URI_SAN%,%DOWNSTREAM_PEER_DNS_SAN%," });
-    let config =
-        json!({ "mutations": [{ "append": { "header": header, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD" } }] });
-    let type_url = "type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation";
-    TypedExtensionConfig { name: CLIENT_NAMES.to_owned(), typed_config: Some(typed_struct::encode(type_url, &config)) }
+    early_mutation(&[json!({ "append": { "header": header, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD" } })])
 }
 
-/// One line of JSON per request, or per connection if `tcp_class` names the class of a TCP service.
-pub(crate) fn access_log(path: &str, listener: &str, tcp_class: Option<&str>) -> AccessLog {
-    let mut format = json!({
-        "time": "%START_TIME(%Y-%m-%dT%H:%M:%S.%3fZ)%",
-        "listener": listener,
-        "client": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%",
-        "class": tcp_class.unwrap_or("%METADATA(ROUTE:tidegate:class)%"),
-        "region": "%UPSTREAM_METADATA(tidegate:region)%",
-        "country": "%UPSTREAM_METADATA(tidegate:jurisdiction)%",
-        "endpoint": "%UPSTREAM_REMOTE_ADDRESS%",
-        "duration_ms": "%DURATION%",
-    });
-    let http = [
-        ("method", "%REQ(:METHOD)%"),
-        ("host", "%REQ(:AUTHORITY)%"),
-        ("path", "%PATH(NQ:PATH)%"),
-        ("status", "%RESPONSE_CODE%"),
-        ("request_id", "%REQ(X-REQUEST-ID)%"),
-        ("traceparent", "%REQ(TRACEPARENT)%"),
-    ];
-    if tcp_class.is_none() {
-        for (key, value) in http {
-            format[key] = value.into();
-        }
-    }
-    let config =
-        typed_struct::encode(ACCESS_LOG_TYPE, &json!({ "path": path, "log_format": { "json_format": format } }));
-    let config_type = Some(access_log::ConfigType::TypedConfig(config));
-    AccessLog { name: "envoy.access_loggers.file".to_owned(), config_type, filter: None }
+/// Changes a request's headers before Envoy adds its own and picks a route. Released versions of `edge-proxy` accept
+/// only one name for this extension, so every mutation has that name.
+pub(crate) fn early_mutation(mutations: &[serde_json::Value]) -> TypedExtensionConfig {
+    let config = typed_struct::encode(EARLY_MUTATION_TYPE, &json!({ "mutations": mutations }));
+    TypedExtensionConfig { name: CLIENT_NAMES.to_owned(), typed_config: Some(config) }
 }

@@ -9,7 +9,7 @@ use crate::index::FleetIndex;
 use crate::routes::Refusal;
 use crate::tls::{self, SecretNames};
 use crate::values::{address, ads, any, ip, list, millis, tidegate, uint};
-use crate::{TranslateError, clusters, filters, names};
+use crate::{TranslateError, access_log, client_headers, clusters, filters, names};
 use envoy_types::pb::envoy::config::accesslog::v3::{
     AccessLogFilter, ResponseFlagFilter, access_log_filter::FilterSpecifier,
 };
@@ -62,7 +62,11 @@ pub(crate) fn all(
             chains.push(chain(tcp_filter(&tcp_proxy(fleet, frontend)), &[]));
         } else {
             let routes = if settings.trusted_hops.is_some() { names::untrusted_routes(name) } else { name.clone() };
-            chains.push(chain(http_filter(&connection_manager(fleet, frontend, routes)), &[]));
+            let mut manager = connection_manager(fleet, frontend, routes);
+            if settings.trusted_hops.is_some() {
+                manager.early_header_mutation_extensions.push(client_headers::forwarding_removal(fleet, frontend));
+            }
+            chains.push(chain(http_filter(&manager), &[]));
         }
         if let Some(hops) = &settings.trusted_hops
             && frontend.has_trusted_hops()
@@ -192,7 +196,7 @@ pub(crate) fn tcp_filter(proxy: &TcpProxy) -> Filter {
 /// not get the cluster, and Envoy then closes each connection at once.
 fn tcp_proxy(fleet: &Fleet, frontend: &Frontend<'_>) -> TcpProxy {
     let class = frontend.classes(fleet).first().map(|class| names::cluster(fleet, *class)).unwrap_or_default();
-    let log = |path: &String| filters::access_log(path, &frontend.name, Some(&class));
+    let log = |path: &String| access_log::tcp(path, &frontend.name, &class);
     TcpProxy {
         stat_prefix: frontend.name.clone(),
         idle_timeout: millis(frontend.settings.idle_timeout.map_or(3_600_000, |time| time.0)),
@@ -214,6 +218,9 @@ fn connection_manager(fleet: &Fleet, frontend: &Frontend<'_>, routes: String) ->
     let mut classes = services.iter().flat_map(|service| &service.classes).map(|class| &fleet.classes[class.at()]);
     let by_certificate = classes.any(|class| matches!(class.matched_by, ClassMatch::ClientCertificate(_)));
     let mut http_filters = filters::chain(&services, frontend.filters);
+    if frontend.settings.tls.as_ref().is_some_and(|tls| tls.client_ca_file.is_some()) {
+        http_filters.insert(0, client_headers::certificate());
+    }
     if frontend.is_public {
         // It comes first, because a later filter may answer the request.
         http_filters.insert(0, filters::recycling());
@@ -232,6 +239,7 @@ fn http1_options(has_default_host: bool) -> Option<Http1ProtocolOptions> {
     Some(Http1ProtocolOptions {
         accept_http_10: true,
         default_host_for_http_10: default_host.to_owned(),
+        ignore_http_11_upgrade: client_headers::unknown_upgrades(),
         ..Http1ProtocolOptions::default()
     })
 }
@@ -265,7 +273,7 @@ pub(crate) fn basic_manager(name: &str, routes: RouteSpecifier, settings: &Liste
         strip_trailing_host_dot: true,
         request_headers_timeout: headers_timeout(settings),
         max_request_headers_kb: settings.max_header_kib.and_then(uint),
-        access_log: settings.access_log.iter().map(|path| filters::access_log(path, name, None)).collect(),
+        access_log: settings.access_log.iter().map(|path| access_log::http(path, name)).collect(),
         local_reply_config: Some(LocalReplyConfig { mappers: vec![shed_reply()], ..LocalReplyConfig::default() }),
         ..HttpConnectionManager::default()
     }

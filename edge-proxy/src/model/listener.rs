@@ -6,13 +6,14 @@ use super::assignment::socket_address;
 use super::{InvalidResourceError, decode, duration, field, only_fields, refused, text, tls};
 use crate::jwt::TokenVerifier;
 use envoy_types::pb::envoy::config::accesslog::v3::{AccessLog, access_log};
-use envoy_types::pb::envoy::config::core::v3::CidrRange;
+use envoy_types::pb::envoy::config::core::v3::{CidrRange, TypedExtensionConfig};
 use envoy_types::pb::envoy::config::listener::v3::{FilterChain, Listener, filter};
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{
     HttpConnectionManager, HttpFilter, http_connection_manager::RouteSpecifier, http_filter,
 };
 use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpProxy, tcp_proxy::ClusterSpecifier};
 use envoy_types::pb::google::protobuf::Any;
+use http::HeaderName;
 use ipnet::IpNet;
 use jsonwebtoken::jwk::JwkSet;
 use prost::Name;
@@ -27,6 +28,8 @@ use tidegate_xds::typed_struct;
 
 /// Envoy's default for how long a connection may stay unused.
 const IDLE_DEFAULT: Duration = Duration::from_secs(3_600);
+/// The HTTP filters and early header mutations that the edge implements.
+const KNOWN_EXTENSIONS: &[&str] = &[extensions::ROUTER, extensions::JWT, extensions::BUFFER, extensions::CLIENT_NAMES];
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ListenerSpec {
@@ -82,6 +85,8 @@ pub(crate) struct HttpSettings {
     pub(crate) head_max: usize,
     /// The host of an HTTP/1.0 request that names none. If `None`, such a request is refused.
     pub(crate) default_host: Option<String>,
+    /// The headers that only trusted hops may send, such as `Forwarded`.
+    pub(crate) forwarding_headers: Vec<HeaderName>,
     /// By the name with which a virtual host requires it.
     pub(crate) token_verifiers: BTreeMap<String, TokenVerifier>,
 }
@@ -256,8 +261,7 @@ fn connection_manager(chain: &FilterChain) -> Result<(HttpConnectionManager, Str
     };
     let filters = manager.http_filters.iter().map(|filter| &filter.name);
     let mut added = filters.chain(manager.early_header_mutation_extensions.iter().map(|extension| &extension.name));
-    let known = [extensions::ROUTER, extensions::JWT, extensions::BUFFER, extensions::CLIENT_NAMES];
-    if let Some(other) = added.find(|name| !known.contains(&name.as_str())) {
+    if let Some(other) = added.find(|name| !KNOWN_EXTENSIONS.contains(&name.as_str())) {
         return refused(format!("HTTP filter `{other}` is not supported"));
     }
     // The fields from `stat_prefix` on are allowed but not read. Tidegate always sends the same values for them, and
@@ -286,6 +290,7 @@ fn http(
         idle_timeout: limit(common.idle_timeout.as_ref()),
         head_max: manager.max_request_headers_kb.map_or(60, |kib| kib.value.min(1024)) as usize * 1024,
         default_host: default_host.filter(|host| !host.is_empty()),
+        forwarding_headers: manager.early_header_mutation_extensions.iter().flat_map(removed_headers).collect(),
         token_verifiers: jwt.map(token_verifiers).transpose()?.unwrap_or_default(),
     })
 }
@@ -306,6 +311,14 @@ fn token_verifiers(filter: &HttpFilter) -> Result<BTreeMap<String, TokenVerifier
         Ok((name.clone(), TokenVerifier { issuer: string(&provider["issuer"]), audiences, keys }))
     };
     providers.iter().map(verifier).collect()
+}
+
+/// The headers that an early header mutation removes.
+fn removed_headers(extension: &TypedExtensionConfig) -> Vec<HeaderName> {
+    let Some(config) = &extension.typed_config else { return Vec::new() };
+    let config = typed_struct::decode(extensions::EARLY_MUTATION_TYPE, config).unwrap_or_default();
+    let mutations = config["mutations"].as_array().into_iter().flatten();
+    mutations.filter_map(|mutation| mutation["remove"].as_str()?.parse().ok()).collect()
 }
 
 /// The edge always writes Tidegate's format, so only the path is read.

@@ -4,18 +4,22 @@
 //! Heads are therefore read here, and Pingora parses them once they are complete.
 
 use super::Client;
+use super::headers::FIELDS_MAX;
+use crate::access_log::{Entry, HttpFields};
+use crate::model::{HttpSettings, ServiceListener};
 use crate::transport::{Transport, read_more};
 use bytes::{Buf, BytesMut};
-use http::StatusCode;
+use http::{StatusCode, header};
 use pingora::apps::ServerApp;
 use pingora::protocols::Stream;
 use pingora::protocols::http::{ReusableHttpStream, ServerSession};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_proto::reason;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 /// How long a new connection may stay silent.
@@ -118,16 +122,15 @@ async fn serve_http1(
     stopping: &watch::Receiver<bool>,
 ) -> Option<ReusableHttpStream> {
     let (listener, settings) = client.settings();
-    let head = timeout(settings.headers_timeout, read_head(&mut stream, &mut buffer, settings.head_max)).await;
-    if let Err(status) = head.unwrap_or(Err(StatusCode::REQUEST_TIMEOUT)) {
-        return reject(client, stream, status).await;
+    if let Err(status) = read_head(&mut stream, &mut buffer, &settings).await {
+        return Box::pin(reject(client, &listener, stream, status)).await;
     }
     let mut session = ServerSession::new_http1(stream);
     session.set_pipelining_enabled(true);
     session.set_pipelined_prefix(escape_target(buffer));
     if !matches!(session.read_request().await, Ok(true)) {
         let ServerSession::H1(session) = session else { return None };
-        return reject(client, session.into_inner(), StatusCode::BAD_REQUEST).await;
+        return Box::pin(reject(client, &listener, session.into_inner(), StatusCode::BAD_REQUEST)).await;
     }
     if *stopping.borrow() {
         session.set_keepalive(None);
@@ -142,19 +145,34 @@ fn skip_empty_lines(buffer: &mut BytesMut) -> bool {
 }
 
 /// Reads until `buffer` holds a whole request head. Fails with the status to respond with.
-async fn read_head(stream: &mut Stream, buffer: &mut BytesMut, limit: usize) -> Result<(), StatusCode> {
+async fn read_head(stream: &mut Stream, buffer: &mut BytesMut, settings: &HttpSettings) -> Result<(), StatusCode> {
     let mut searched: usize = 0;
-    loop {
-        // The empty line may have begun in the last two bytes of the previous read.
-        match head_length(buffer, searched.saturating_sub(2)) {
-            Some(length) if length <= limit => return Ok(()),
-            _ if buffer.len() > limit => return Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),
-            _ if !may_be_http(buffer) => return Err(StatusCode::BAD_REQUEST),
-            _ => searched = buffer.len(),
+    // Most heads arrive in one read, and need no timer.
+    let mut deadline = None;
+    // The empty line may have begun in the last two bytes of the previous read.
+    while !has_whole_head(buffer, searched.saturating_sub(2), settings.head_max)? {
+        searched = buffer.len();
+        let deadline = *deadline.get_or_insert_with(|| Instant::now() + settings.headers_timeout);
+        match timeout_at(deadline, read_more(stream, buffer)).await {
+            Ok(Ok(1..)) => {}
+            Ok(_) => return Err(StatusCode::BAD_REQUEST),
+            Err(_) => return Err(StatusCode::REQUEST_TIMEOUT),
         }
-        if !matches!(read_more(stream, buffer).await, Ok(1..)) {
-            return Err(StatusCode::BAD_REQUEST);
+    }
+    Ok(())
+}
+
+/// Whether a head ends at or after the offset `from`. Fails if it cannot be a head within the limits.
+fn has_whole_head(buffer: &[u8], from: usize, bytes_max: usize) -> Result<bool, StatusCode> {
+    match head_length(buffer, from) {
+        Some(length) if length <= bytes_max => {
+            let lines = buffer[..length].iter().filter(|byte| **byte == b'\n').count();
+            // The request line and the empty line are no fields.
+            if lines > FIELDS_MAX + 2 { Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE) } else { Ok(true) }
         }
+        _ if buffer.len() > bytes_max => Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),
+        _ if !may_be_http(buffer) => Err(StatusCode::BAD_REQUEST),
+        _ => Ok(false),
     }
 }
 
@@ -186,13 +204,39 @@ fn escape_target(buffer: BytesMut) -> BytesMut {
 }
 
 /// Responds to a request that could not be read, and closes the connection.
-async fn reject(client: &Client, mut stream: Stream, status: StatusCode) -> Option<ReusableHttpStream> {
+async fn reject(
+    client: &Client,
+    listener: &ServiceListener,
+    mut stream: Stream,
+    status: StatusCode,
+) -> Option<ReusableHttpStream> {
     client.shared.metrics.answered("-", status.as_u16());
+    let reason = if status == StatusCode::REQUEST_TIMEOUT { reason::IDLE_TIMEOUT } else { reason::MALFORMED };
+    let http = Some(HttpFields { head: None, status: status.as_u16(), grpc_status: None });
+    Entry { reason: Some(reason), http, ..Entry::new(listener, &client.peer) }.write(&client.shared.access_logs);
     let response = format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
     if let Ok(Ok(())) = timeout(DISCARD_MAX, stream.write_all(response.as_bytes())).await {
         close_gently(stream).await;
     }
     None
+}
+
+/// Ends a request whose response is missing or incomplete.
+pub(super) async fn abort(session: ServerSession) {
+    let ends_with_close = session.response_written().is_some_and(|head| {
+        let is_framed =
+            head.headers.contains_key(header::CONTENT_LENGTH) || head.headers.contains_key(header::TRANSFER_ENCODING);
+        !is_framed && !head.status.is_informational()
+    });
+    match session {
+        // Only a reset tells an HTTP/1.0 client that a body without a length is incomplete.
+        ServerSession::H1(session) if ends_with_close => {
+            let Some(mut transport) = Transport::from_stream(session.into_inner()) else { return };
+            let _ = timeout(DISCARD_MAX, transport.flush()).await;
+            transport.reset_on_drop();
+        }
+        mut session => session.shutdown().await,
+    }
 }
 
 /// Closes a connection on which the client may still be sending. Closing with unread input sends a reset, which can
@@ -214,6 +258,13 @@ mod tests {
         assert_eq!(head_length(b"GET / HTTP/1.1\r\nhost: a\r\n\r\nbody\r\n\r\n", 0), Some(27));
         assert_eq!(head_length(b"GET / HTTP/1.1\nhost: a\n\n", 0), Some(24));
         assert_eq!(head_length(b"GET / HTTP/1.1\r\nhost: a\r\n\r", 0), None);
+    }
+
+    #[test]
+    fn head_may_have_100_fields() {
+        let head = |fields: usize| format!("GET / HTTP/1.1\r\n{}\r\nbody\n", "a: 1\r\n".repeat(fields));
+        assert_eq!(has_whole_head(head(100).as_bytes(), 0, 4096), Ok(true));
+        assert_eq!(has_whole_head(head(101).as_bytes(), 0, 4096), Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE));
     }
 
     #[test]

@@ -2,20 +2,25 @@
 //! its timeouts.
 
 use super::attempt::{Attempt, RESIDENCY_CHECK_INTERVAL};
-use super::headers;
+use super::{headers, record};
 use crate::model::Forward;
 use crate::retry::Failure;
 use crate::shared::Shared;
 use crate::upstream::{self, Progress, Upstream};
 use bytes::Bytes;
+use http::{HeaderName, HeaderValue};
 use pingora::http::ResponseHeader;
 use pingora::protocols::http::{HttpTask, ServerSession};
 use pingora::{Error, ErrorType};
 use std::time::Duration;
+use tidegate_proto::reason;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// How long a client may send or read nothing, on a route with a timeout. This is Envoy's default.
 pub(super) const STREAM_IDLE_MAX: Duration = Duration::from_secs(300);
+/// A client that gave up and one that only closed its sending side both look like the end of the input. The second
+/// does so right after its request, so an end within this time does not cancel the request.
+const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(250);
 
 /// Why an exchange ended early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +35,20 @@ pub(super) enum Stop {
     /// The route's timeout expired.
     Deadline,
     Backend(Failure),
+}
+
+impl Stop {
+    /// The access log's `reason`.
+    pub(super) fn reason(self) -> &'static str {
+        match self {
+            Self::Client => reason::CLIENT_RESET,
+            Self::MalformedBody => reason::MALFORMED,
+            Self::Idle => reason::IDLE_TIMEOUT,
+            Self::Forbidden => reason::DRAINED,
+            Self::Deadline | Self::Backend(Failure::PerTryTimeout) => reason::TIMEOUT,
+            Self::Backend(Failure::Connect | Failure::Reset | Failure::Status(_)) => reason::BACKEND_RESET,
+        }
+    }
 }
 
 /// How far the request has been sent.
@@ -58,6 +77,8 @@ pub(super) struct Exchange<'a> {
     responding: bool,
     last_upload: Instant,
     next_residency_check: Instant,
+    /// The `grpc-status` of the response's trailers.
+    pub(super) grpc_status: Option<u32>,
 }
 
 impl<'a> Exchange<'a> {
@@ -85,6 +106,7 @@ impl<'a> Exchange<'a> {
             responding: false,
             last_upload: now,
             next_residency_check: now + RESIDENCY_CHECK_INTERVAL,
+            grpc_status: None,
         }
     }
 
@@ -128,8 +150,17 @@ impl<'a> Exchange<'a> {
     }
 
     /// Passes the response to the client, and the rest of the request to the backend. An upgrade ends after its head.
-    pub(super) async fn relay_response(&mut self, mut head: Box<ResponseHeader>, end: bool) -> Result<(), Stop> {
+    pub(super) async fn relay_response(
+        &mut self,
+        mut head: Box<ResponseHeader>,
+        end: bool,
+        added_headers: &[(HeaderName, HeaderValue)],
+    ) -> Result<(), Stop> {
         headers::prepare_response(&mut head, self.route, self.session.req_header().version, end);
+        for (name, value) in added_headers {
+            // A parsed name and value are always valid.
+            let _ = head.append_header(name.clone(), value);
+        }
         if self.upstream.is_upgraded() {
             return self.session.write_response_header(head).await.map_err(|_| Stop::Client);
         }
@@ -141,16 +172,25 @@ impl<'a> Exchange<'a> {
                 return Ok(());
             }
             task = self.next().await?;
+            if let HttpTask::Trailer(Some(trailers)) = &task {
+                self.grpc_status = record::grpc_status(trailers);
+            }
         }
     }
 
     /// Waits for the next part of the response, and forwards the request body meanwhile.
     async fn next(&mut self) -> Result<HttpTask, Stop> {
+        let mut now = Instant::now();
+        let waiting_since = now;
         loop {
             let deadlines = [self.attempt_deadline, self.deadline].into_iter().flatten();
             let wake = deadlines.fold(self.next_residency_check, Ord::min);
             // A client or backend that always has more to send would otherwise keep the timers from being checked.
-            if Instant::now() >= wake {
+            if now >= wake {
+                // Only a write shows whether a half-closed client is still there, so it cannot wait for ever.
+                if self.route.timeout.is_none() && self.is_half_closed() && now >= waiting_since + STREAM_IDLE_MAX {
+                    return Err(Stop::Client);
+                }
                 match self.check_timers() {
                     Ok(()) => continue,
                     Err(stop) => return self.response_or_stop(stop).await,
@@ -178,14 +218,31 @@ impl<'a> Exchange<'a> {
                 data = self.session.read_body_or_idle(only_watch), if may_read => self.forward(data).await?,
                 () = sleep_until(wake) => {}
             }
+            now = Instant::now();
         }
     }
 
+    fn is_half_closed(&self) -> bool {
+        self.session.as_http1().is_some_and(|session| session.is_half_closed())
+    }
+
+    /// Whether the client has closed its sending side, and probably still reads.
+    fn awaits_response_half_closed(&self) -> bool {
+        // A client that closes a stream after its first bytes has left, and no timeout would end that stream.
+        let is_open_stream = self.responding && self.route.timeout.is_none();
+        self.is_half_closed() && !is_open_stream && self.last_upload.elapsed() < HALF_CLOSE_WITHIN
+    }
+
     async fn forward(&mut self, read: pingora::Result<Option<Bytes>>) -> Result<(), Stop> {
-        let data =
-            read.map_err(
-                |error| if error.etype().as_str() == "InvalidChunk" { Stop::MalformedBody } else { Stop::Client },
-            )?;
+        let data = match read {
+            Ok(data) => data,
+            Err(_) if self.awaits_response_half_closed() => {
+                self.session.set_abort_on_close(false);
+                return Ok(());
+            }
+            Err(error) if error.etype().as_str() == "InvalidChunk" => return Err(Stop::MalformedBody),
+            Err(_) => return Err(Stop::Client),
+        };
         self.send_body(data).await;
         Ok(())
     }

@@ -1,34 +1,30 @@
 //! Forwards one request: admits it, picks endpoints, and decides after each failed attempt whether to retry.
 
-use super::attempt::{Admission, Attempt, RESIDENCY_CHECK_INTERVAL, RetryPermit};
+use super::attempt::{Admission, Attempt, RetryPermit};
 use super::exchange::{Exchange, STREAM_IDLE_MAX, Stop};
 use super::headers::{self, SessionKey};
-use super::{Client, Ending, LocalReply};
-use crate::access_log::Destination;
+use super::tunnel::Tunnel;
+use super::{Client, Ending, LocalReply, RequestContext};
 use crate::balance::{Cluster, Outcome, PickError, TriedUpstreams};
 use crate::model::Forward;
 use crate::retry::{self, Failure};
-use crate::shared::Shared;
-use crate::transport::flush_both;
-use crate::upstream::{self, Upstream};
+use crate::upstream::Upstream;
 use bytes::{Bytes, BytesMut};
 use http::header;
 use pingora::protocols::Stream;
 use pingora::protocols::http::ServerSession;
-use pingora::protocols::http::v1::server::HttpSession;
 use std::sync::Arc;
-use tokio::io::{AsyncReadExt, copy, split};
-use tokio::time::{Instant, sleep};
+use tidegate_proto::reason;
+use tokio::time::Instant;
 
 /// The state of one request across its attempts.
-pub(super) struct Forwarding<'a> {
+pub(super) struct Forwarding<'a, 'r> {
     client: &'a Client,
     route: &'a Forward,
+    context: &'a mut RequestContext<'r>,
     session_key: Option<SessionKey>,
     /// A body of unknown length on a route with a size limit, which is read before any of it is sent.
     whole_body: Option<Bytes>,
-    /// Where the last attempt went.
-    pub(super) destination: Option<Destination>,
     tried: TriedUpstreams,
     retries: u32,
     /// Budget reserved for the next attempt, if that is a retry.
@@ -46,14 +42,14 @@ enum Step {
     Upgraded(Stream, Bytes),
 }
 
-impl<'a> Forwarding<'a> {
-    pub(super) fn new(client: &'a Client, route: &'a Forward) -> Self {
+impl<'a, 'r> Forwarding<'a, 'r> {
+    pub(super) fn new(client: &'a Client, route: &'a Forward, context: &'a mut RequestContext<'r>) -> Self {
         Self {
             client,
             route,
+            context,
             session_key: None,
             whole_body: None,
-            destination: None,
             tried: TriedUpstreams::default(),
             retries: 0,
             permit: None,
@@ -62,9 +58,8 @@ impl<'a> Forwarding<'a> {
         }
     }
 
-    /// `trusted` is whether the client is a trusted hop.
-    pub(super) async fn run(&mut self, session: &mut ServerSession, trusted: bool) -> Result<Ending, LocalReply> {
-        let expects_continue = headers::prepare_request(session, self.route, &self.client.peer, trusted)?;
+    pub(super) async fn run(&mut self, session: &mut ServerSession) -> Result<Ending, LocalReply> {
+        let expects_continue = headers::prepare_request(session, self.route, &self.client.peer, self.context.trusted)?;
         self.session_key = self.route.affinity.as_ref().and_then(|by| headers::session_key(session.req_header(), by));
         let body_max = self.route.body_max;
         let declared_length = if body_max.is_some() { content_length(session) } else { None };
@@ -79,7 +74,7 @@ impl<'a> Forwarding<'a> {
             return Err(LocalReply::refusal(403, "upgrade", "WebSockets need backends that speak HTTP/1.1"));
         }
         if expects_continue && session.write_continue_response().await.is_err() {
-            return Ok(Ending::Aborted);
+            return Ok(Ending::Aborted(reason::CLIENT_RESET));
         }
         match body_max {
             // Without a declared length, only reading the whole body shows whether it is within the limit.
@@ -94,12 +89,9 @@ impl<'a> Forwarding<'a> {
                 Step::Retry => {}
                 Step::Finished(ending) => return Ok(ending),
                 Step::Upgraded(backend, early_bytes) => {
-                    return Ok(Ending::Upgraded(Box::new(Tunnel {
-                        backend,
-                        early_bytes,
-                        attempt,
-                        _admission: admission,
-                    })));
+                    let idle_timeout = None;
+                    let tunnel = Tunnel { backend, early_bytes, idle_timeout, attempt, _admission: admission };
+                    return Ok(Ending::Upgraded(Box::new(tunnel)));
                 }
             }
         }
@@ -137,7 +129,7 @@ impl<'a> Forwarding<'a> {
 
     async fn attempt(&mut self, session: &mut ServerSession, attempt: &mut Attempt) -> Result<Step, LocalReply> {
         let shared = &self.client.shared;
-        self.destination = Some(attempt.destination());
+        self.context.destination = Some(attempt.destination());
         let Some(upstream) = Upstream::connect(attempt, shared.now_ms()).await else {
             return self.retry_or_fail(session, attempt, Failure::Connect);
         };
@@ -163,13 +155,14 @@ impl<'a> Forwarding<'a> {
             // The name was validated with the configuration, and the value is a number.
             let _ = head.append_header(header::SET_COOKIE, cookie);
         }
-        let relayed = exchange.relay_response(head, end).await;
+        let relayed = exchange.relay_response(head, end, &self.context.response_headers).await;
+        self.context.grpc_status = exchange.grpc_status;
         let complete = relayed.is_ok() && exchange.is_request_sent();
         let upstream = exchange.upstream;
         if relayed.is_ok() && upstream.is_upgraded() {
             return Ok(match upstream.into_tunnel().await {
                 Some((backend, early_bytes)) => Step::Upgraded(backend, early_bytes),
-                None => Step::Finished(Ending::Aborted),
+                None => Step::Finished(Ending::Aborted(reason::BACKEND_RESET)),
             });
         }
         if complete {
@@ -180,7 +173,10 @@ impl<'a> Forwarding<'a> {
         if let Err(Stop::Backend(Failure::Connect | Failure::Reset)) = relayed {
             attempt.failed(shared);
         }
-        Ok(Step::Finished(if relayed.is_ok() { Ending::Complete } else { Ending::Aborted }))
+        Ok(Step::Finished(match relayed {
+            Ok(()) => Ending::Complete,
+            Err(stop) => Ending::Aborted(stop.reason()),
+        }))
     }
 
     /// Handles an attempt that ended before its response headers.
@@ -193,17 +189,17 @@ impl<'a> Forwarding<'a> {
     ) -> Result<Step, LocalReply> {
         let is_repeatable = retry::is_safe(&session.req_header().method) && !session.retry_buffer_truncated();
         match stop {
-            Stop::Client => Ok(Step::Finished(Ending::Aborted)),
+            Stop::Client => Ok(Step::Finished(Ending::Aborted(stop.reason()))),
             Stop::MalformedBody => {
                 // The rest of the body must not be read as another request.
                 session.set_keepalive(None);
                 Err(LocalReply::malformed("the request body is malformed"))
             }
-            Stop::Idle => Err(LocalReply::failure(408, "the request body did not arrive in time")),
+            Stop::Idle => Err(LocalReply::failure(408, stop.reason(), "the request body did not arrive in time")),
             Stop::Forbidden => Err(LocalReply::refusal(503, "no-place", "the backend's region is no longer permitted")),
             Stop::Deadline => {
                 attempt.failed(&self.client.shared);
-                Err(LocalReply::failure(504, "the backend timed out"))
+                Err(LocalReply::failure(504, stop.reason(), "the backend timed out"))
             }
             // A pooled connection that the backend had closed says nothing about its health.
             Stop::Backend(Failure::Reset) if reused && is_repeatable && !self.stale_retry_used => {
@@ -225,10 +221,10 @@ impl<'a> Forwarding<'a> {
             return Ok(Step::Retry);
         }
         Err(match failure {
-            Failure::Connect => LocalReply::failure(503, "could not connect to any backend"),
-            Failure::PerTryTimeout => LocalReply::failure(504, "the backend timed out"),
+            Failure::Connect => LocalReply::failure(503, reason::CONNECT_FAILED, "could not connect to any backend"),
+            Failure::PerTryTimeout => LocalReply::failure(504, reason::TIMEOUT, "the backend timed out"),
             Failure::Reset | Failure::Status(_) => {
-                LocalReply::failure(502, "the backend closed the connection without responding")
+                LocalReply::failure(502, reason::BACKEND_RESET, "the backend closed the connection without responding")
             }
         })
     }
@@ -300,36 +296,4 @@ async fn read_body(session: &mut ServerSession, limit: usize) -> Result<Bytes, L
         }
     }
     Ok(body.freeze())
-}
-
-/// The backend's side of an open WebSocket.
-pub(super) struct Tunnel {
-    backend: Stream,
-    /// Bytes that arrived together with the backend's 101.
-    early_bytes: Bytes,
-    attempt: Attempt,
-    _admission: Admission,
-}
-
-impl Tunnel {
-    /// Copies bytes in both directions until either side closes, or the backend's region becomes forbidden.
-    pub(super) async fn relay(self: Box<Self>, shared: &Shared, mut session: HttpSession) {
-        let Self { backend, early_bytes, attempt, _admission } = *self;
-        let Some(client_early) = upstream::buffered(session.read_body_bytes()).await else { return };
-        let (from_client, mut to_client) = split(session.into_inner());
-        let (from_backend, mut to_backend) = split(backend);
-        let mut from_client = AsyncReadExt::chain(&client_early[..], from_client);
-        let mut from_backend = AsyncReadExt::chain(&early_bytes[..], from_backend);
-        let forbidden = async {
-            while attempt.is_permitted(shared) {
-                sleep(RESIDENCY_CHECK_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            _ = copy(&mut from_client, &mut to_backend) => {}
-            _ = copy(&mut from_backend, &mut to_client) => {}
-            () = forbidden => return,
-        }
-        flush_both(&mut to_client, &mut to_backend).await;
-    }
 }

@@ -8,12 +8,17 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Version};
 use pingora::http::{RequestHeader, ResponseHeader};
 use pingora::protocols::http::ServerSession;
+use tidegate_proto::reason;
 use tidegate_proto::request::RESERVED_HEADER_PREFIXES;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const CLIENT_CERTIFICATE: HeaderName = HeaderName::from_static("x-forwarded-client-cert");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+/// Most header fields in a request. This is Envoy's default.
+pub(super) const FIELDS_MAX: usize = 100;
+/// The method, scheme, authority and path of an HTTP/2 request, which count as fields.
+const PSEUDO_HEADERS: usize = 4;
 
 /// Whether a header describes only one connection, in either direction.
 fn is_hop_by_hop(name: &HeaderName) -> bool {
@@ -27,6 +32,25 @@ fn is_hop_by_hop(name: &HeaderName) -> bool {
 fn lists(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
     let mut tokens = headers.get_all(name).into_iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
     tokens.any(|listed| listed.trim_ascii().eq_ignore_ascii_case(token.as_bytes()))
+}
+
+/// Refuses an HTTP/2 request with too many fields. Those of HTTP/1 are counted before they are parsed.
+pub(super) fn check_count(session: &ServerSession) -> Result<(), LocalReply> {
+    if session.is_http2() && session.req_header().headers.len() + PSEUDO_HEADERS > FIELDS_MAX {
+        return Err(LocalReply::refusal(431, reason::MALFORMED, "the request has more than 100 header fields"));
+    }
+    Ok(())
+}
+
+/// Removes the headers that only a trusted hop may send.
+pub(super) fn remove_forwarding(head: &mut RequestHeader, names: &[HeaderName]) {
+    if names.is_empty() {
+        return;
+    }
+    let sent: Vec<HeaderName> = head.headers.keys().filter(|name| names.contains(name)).cloned().collect();
+    for name in sent {
+        head.remove_header(&name);
+    }
 }
 
 /// Turns the session's request head into the one that backends get. Returns whether the client waits for 100 Continue.
@@ -44,37 +68,35 @@ pub(super) fn prepare_request(
         session.set_keepalive(None);
     }
     let head = session.req_header_mut();
-    let is_websocket = match requested_upgrade(head) {
-        None => false,
-        Some(protocol) if route.websocket && protocol.as_bytes().eq_ignore_ascii_case(b"websocket") && !has_body => {
-            true
-        }
-        Some(_) => return Err(LocalReply::refusal(403, "upgrade", "this path does not allow protocol upgrades")),
-    };
+    let is_websocket = offers_websocket(head);
+    if is_websocket && (!route.websocket || has_body) {
+        return Err(LocalReply::refusal(403, "upgrade", "this path does not allow WebSockets"));
+    }
     let expects_continue = lists(&head.headers, &header::EXPECT, "100-continue") && head.version != Version::HTTP_10;
     let rewritten = remove_hop_by_hop(head, is_websocket).and_then(|()| add_forwarding(head, peer, trusted));
     rewritten.and_then(|()| apply_route(head, route)).map_err(|_| LocalReply::malformed("a header is malformed"))?;
     Ok(expects_continue && has_body)
 }
 
-/// The protocol that a request wants to upgrade to. Like Envoy, this ignores an upgrade to HTTP/2 or one that the
+/// Whether a request offers an upgrade to a WebSocket. An offer of any other protocol is ignored, as is one that the
 /// `Connection` header does not list, so that such a request is forwarded as a normal one.
-fn requested_upgrade(head: &RequestHeader) -> Option<&HeaderValue> {
-    let protocol =
-        head.headers.get(header::UPGRADE).filter(|protocol| !protocol.as_bytes().eq_ignore_ascii_case(b"h2c"))?;
-    (head.version == Version::HTTP_11 && lists(&head.headers, &header::CONNECTION, "upgrade")).then_some(protocol)
+fn offers_websocket(head: &RequestHeader) -> bool {
+    head.version == Version::HTTP_11
+        && lists(&head.headers, &header::UPGRADE, "websocket")
+        && lists(&head.headers, &header::CONNECTION, "upgrade")
 }
 
 fn remove_hop_by_hop(head: &mut RequestHeader, is_websocket: bool) -> pingora::Result<()> {
     // gRPC servers refuse a request without this.
     let accepts_trailers = lists(&head.headers, &header::TE, "trailers");
+    let has_connection = head.headers.contains_key(header::CONNECTION);
     let is_removed = |name: &&HeaderName| {
         // A client must not be able to remove these by naming them in `Connection`.
         let is_protected = *name == header::HOST || name.as_str().starts_with("x-forwarded-");
         is_hop_by_hop(name)
             || [header::EXPECT, header::PROXY_AUTHORIZATION, CLIENT_CERTIFICATE].contains(name)
             || RESERVED_HEADER_PREFIXES.iter().any(|prefix| name.as_str().starts_with(prefix))
-            || (!is_protected && lists(&head.headers, &header::CONNECTION, name.as_str()))
+            || (has_connection && !is_protected && lists(&head.headers, &header::CONNECTION, name.as_str()))
     };
     for name in head.headers.keys().filter(is_removed).cloned().collect::<Vec<_>>() {
         head.remove_header(&name);
@@ -103,9 +125,18 @@ fn add_forwarding(head: &mut RequestHeader, peer: &Peer, trusted: bool) -> pingo
     }
     head.insert_header(FORWARDED_PROTO, HeaderValue::from_static(scheme(head, peer, trusted)))?;
     if !head.headers.contains_key(REQUEST_ID) {
-        head.insert_header(REQUEST_ID, format!("{:016x}{:016x}", random(), random()))?;
+        head.insert_header(REQUEST_ID, &new_request_id()[..])?;
+    }
+    if let Some(certificate) = &peer.certificate {
+        head.insert_header(CLIENT_CERTIFICATE, certificate.header.clone())?;
     }
     Ok(())
+}
+
+/// 128 random bits in hexadecimal.
+fn new_request_id() -> [u8; 32] {
+    let bits = (u128::from(random()) << 64) | u128::from(random());
+    std::array::from_fn(|at| b"0123456789abcdef"[(bits >> (4 * at)) as usize % 16])
 }
 
 /// The scheme that the user's client used. Only a trusted hop can state another than that of its own connection.
@@ -224,18 +255,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn upgrade_requires_both_headers() {
+    fn only_websocket_offers_with_both_headers_are_passed_on() {
         let resolve = |upgrade: &str, connection: &str| {
             let mut head = RequestHeader::build("GET", b"/", None).unwrap();
             head.insert_header("upgrade", upgrade).unwrap();
             head.insert_header("connection", connection).unwrap();
-            let protocol = requested_upgrade(&head).map(|protocol| protocol.to_str().unwrap().to_owned());
-            remove_hop_by_hop(&mut head, protocol.is_some()).unwrap();
-            (protocol, head.headers.contains_key("upgrade"))
+            let is_websocket = offers_websocket(&head);
+            remove_hop_by_hop(&mut head, is_websocket).unwrap();
+            head.headers.get("upgrade").is_some_and(|protocol| protocol == "websocket")
         };
-        assert_eq!(resolve("websocket", "keep-alive, Upgrade"), (Some("websocket".into()), true));
-        assert_eq!(resolve("WebSocket", "upgrade"), (Some("WebSocket".into()), true));
-        assert_eq!(resolve("h2c", "Upgrade, HTTP2-Settings"), (None, false));
-        assert_eq!(resolve("websocket", "keep-alive"), (None, false));
+        assert!(resolve("websocket", "keep-alive, Upgrade"));
+        assert!(resolve("TLS/1.2, WebSocket", "upgrade"));
+        assert!(!resolve("h2c", "Upgrade, HTTP2-Settings"));
+        assert!(!resolve("TLS/1.2", "Upgrade"));
+        assert!(!resolve("websocket", "keep-alive"));
     }
 }

@@ -9,28 +9,34 @@ pub(crate) mod connection;
 mod exchange;
 mod forward;
 mod headers;
+mod record;
+mod reply;
 mod request;
+mod tunnel;
+
+pub(crate) use reply::LocalReply;
 
 use crate::accept::Peer;
-use crate::access_log::{self, Destination};
+use crate::access_log::Destination;
 use crate::model::{Action, DirectResponse, HttpSettings, Protocol, Redirect, ServiceListener};
 use crate::shared::Shared;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
-use forward::{Forwarding, Tunnel};
+use forward::Forwarding;
 use http::{HeaderName, HeaderValue, header};
 use pingora::apps::{HttpServerApp, HttpServerOptions, ReusedHttpStream};
 use pingora::http::ResponseHeader;
 use pingora::protocols::http::v2::server::{H2Options, default_h2_options};
 use pingora::protocols::http::{ReusableHttpStream, ServerSession};
 use serde_json::Value;
-use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
-use tidegate_proto::refusal;
+use std::time::Instant;
+use tidegate_proto::reason;
 use tokio::sync::watch;
+use tunnel::Tunnel;
 
 /// One client's connection to an HTTP listener.
 pub(crate) struct Client {
@@ -44,49 +50,33 @@ pub(crate) struct Client {
     go_away: Option<watch::Sender<bool>>,
 }
 
-/// A response that the edge sends because it cannot forward a request.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct LocalReply {
-    status: u16,
-    /// The edge's own reason for refusing the request. `None` if a backend failed.
-    refusal: Option<&'static str>,
-    message: Cow<'static, str>,
-}
-
-impl LocalReply {
-    fn refusal(status: u16, reason: &'static str, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { status, refusal: Some(reason), message: message.into() }
-    }
-
-    fn malformed(message: &'static str) -> Self {
-        Self::refusal(400, "malformed", message)
-    }
-
-    fn failure(status: u16, message: &'static str) -> Self {
-        Self { status, refusal: None, message: message.into() }
-    }
-
-    fn response(&self) -> DirectResponse {
-        let retry_after = (self.status == 503).then_some(("retry-after", refusal::RETRY_AFTER_SECONDS));
-        let reason = self.refusal.map(|reason| (refusal::HEADER, reason));
-        let challenge = (self.status == 401).then_some(("www-authenticate", "Bearer error=\"invalid_token\""));
-        let headers = reason.into_iter().chain(retry_after).chain(challenge);
-        DirectResponse {
-            class: None,
-            status: self.status,
-            headers: headers
-                .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)))
-                .collect(),
-            body: format!("{}: {}.\n", self.status, self.message).into(),
-        }
-    }
+/// The facts about one request that its head does not hold.
+struct RequestContext<'a> {
+    listener: &'a ServiceListener,
+    settings: &'a HttpSettings,
+    /// Name of the route configuration for this peer.
+    routes: &'a str,
+    /// Whether the peer is a trusted hop.
+    trusted: bool,
+    /// The peer's address, or the one that a trusted hop reports.
+    client_address: IpAddr,
+    /// When the head had been read.
+    began: Instant,
+    /// Added to the response, whether a backend or the edge sends it.
+    response_headers: Vec<(HeaderName, HeaderValue)>,
+    /// Where the last attempt went.
+    destination: Option<Destination>,
+    /// Why the edge responded in place of a backend.
+    reason: Option<&'static str>,
+    /// The status with which a backend ended a gRPC call.
+    grpc_status: Option<u32>,
 }
 
 /// How a response ended.
 enum Ending {
     Complete,
-    /// The client left, or the backend failed in the middle of its response.
-    Aborted,
+    /// The response is missing or incomplete, for this [`reason`].
+    Aborted(&'static str),
     /// Both sides switched to the WebSocket protocol.
     Upgraded(Box<Tunnel>),
 }
@@ -122,74 +112,51 @@ impl Client {
     ) -> Option<ReusableHttpStream> {
         let trusted_routes = settings.trusted_routes(self.peer.address);
         let trusted = trusted_routes.is_some();
-        let log = listener.access_log.as_ref().map(|path| {
-            let client = if trusted { headers::forwarded_client(session.req_header()) } else { None };
-            (path, SystemTime::now(), client.unwrap_or(self.peer.address).to_string())
-        });
-        let action = self.route(&mut session, settings, trusted_routes.unwrap_or(&settings.routes));
-        let class = action.as_ref().ok().and_then(Action::class);
-        let (ending, destination) = self.act(&mut session, &action, class.unwrap_or("-"), trusted).await;
-        // A 100 Continue is not the request's response.
-        let status = session.response_written().map(|head| head.status.as_u16()).filter(|status| *status != 100);
-        // A withdrawn edge answers its health URL with 503, which must not look like failing traffic.
-        let is_health_check = matches!(&action, Ok(Action::Direct(response)) if response.refusal().is_none());
-        if !is_health_check {
-            self.shared.metrics.answered(class.unwrap_or("-"), status.unwrap_or(0));
-        }
-        // A WebSocket is logged when it opens, since it may stay open for days.
-        if let Some((path, began, client)) = log {
-            let entry = access_log::entry(began, &listener.name, &client, class, destination.as_ref());
-            self.shared.access_logs.write(path, &with_request(entry, &session, status));
+        let forwarded_client = if trusted { headers::forwarded_client(session.req_header()) } else { None };
+        let mut context = RequestContext {
+            listener,
+            settings,
+            routes: trusted_routes.unwrap_or(&settings.routes),
+            trusted,
+            client_address: forwarded_client.unwrap_or(self.peer.address),
+            began: Instant::now(),
+            response_headers: Vec::new(),
+            destination: None,
+            reason: None,
+            grpc_status: None,
+        };
+        let action = self.route(&mut session, &mut context);
+        let ending = self.act(&mut session, &action, &mut context).await;
+        let action = action.as_ref().ok();
+        self.count(&session, action, &context);
+        if !matches!(ending, Ending::Upgraded(_)) {
+            self.log(&session, action, &context, &ending);
         }
         let is_body_unread = !session.is_body_done();
         match (ending, session) {
             (Ending::Upgraded(tunnel), ServerSession::H1(session)) => {
-                Box::pin(tunnel.relay(&self.shared, session)).await
+                Box::pin(tunnel.relay(self, session, action, &context)).await
             }
             (Ending::Complete, ServerSession::H1(session)) if is_body_unread => {
                 connection::close_gently(session.into_inner()).await;
             }
             (Ending::Complete, session) => return session.finish().await.ok()?,
-            (Ending::Aborted | Ending::Upgraded(_), mut session) => session.shutdown().await,
+            (Ending::Aborted(_) | Ending::Upgraded(_), session) => Box::pin(connection::abort(session)).await,
         }
         None
     }
 
-    async fn act(
-        &self,
-        session: &mut ServerSession,
-        action: &Result<Action, LocalReply>,
-        class: &str,
-        trusted: bool,
-    ) -> (Ending, Option<Destination>) {
-        let mut destination = None;
-        let response = match action {
-            Ok(Action::Forward(route)) => {
-                let mut forwarding = Forwarding::new(self, route);
-                let ended = forwarding.run(session, trusted).await;
-                destination = forwarding.destination;
-                match ended {
-                    Ok(ending) => return (ending, destination),
-                    Err(reply) => self.reply(class, &reply),
-                }
-            }
-            Ok(Action::Direct(response)) => {
-                if let Some(reason) = response.refusal() {
-                    self.count_refusal(class, reason);
-                }
-                DirectResponse::clone(response)
-            }
-            Ok(Action::Redirect(to)) => self.redirect(session, to, trusted),
-            Err(reply) => self.reply(class, reply),
-        };
-        (Box::pin(self.respond(session, &response)).await, destination)
-    }
-
-    fn route(&self, session: &mut ServerSession, settings: &HttpSettings, routes: &str) -> Result<Action, LocalReply> {
+    /// Decides what happens to a request.
+    fn route(&self, session: &mut ServerSession, context: &mut RequestContext<'_>) -> Result<Action, LocalReply> {
+        let settings = context.settings;
+        headers::check_count(session)?;
         request::normalise(session, settings.default_host.as_deref()).inspect_err(|_| session.set_keepalive(None))?;
+        if !context.trusted {
+            headers::remove_forwarding(session.req_header_mut(), &settings.forwarding_headers);
+        }
         let table = self.shared.table.load();
         let no_route = || LocalReply::refusal(404, "no-route", "no route has this host");
-        let routes = table.routes.get(routes).ok_or_else(no_route)?;
+        let routes = table.routes.get(context.routes).ok_or_else(no_route)?;
         if routes.recycles {
             self.recycle(session);
         }
@@ -201,7 +168,36 @@ impl Client {
             None => Value::Null,
         };
         let view = request::View { head, peer: &self.peer, claims };
-        host.find(head.uri.path(), &view).cloned().ok_or_else(no_route)
+        let action = host.find(head.uri.path(), &view).ok_or_else(no_route)?;
+        Ok(action.clone())
+    }
+
+    /// Forwards the request, or responds to it.
+    async fn act(
+        &self,
+        session: &mut ServerSession,
+        action: &Result<Action, LocalReply>,
+        context: &mut RequestContext<'_>,
+    ) -> Ending {
+        let class = action.as_ref().ok().and_then(Action::class).unwrap_or("-");
+        let response = match action {
+            Ok(Action::Forward(route)) => {
+                let ended = Forwarding::new(self, route, context).run(session).await;
+                match ended {
+                    Ok(ending) => return ending,
+                    Err(reply) => self.reply(class, &reply, context),
+                }
+            }
+            Ok(Action::Direct(response)) => {
+                if let Some(reason) = response.refusal() {
+                    self.count_refusal(class, reason);
+                }
+                DirectResponse::clone(response)
+            }
+            Ok(Action::Redirect(to)) => self.redirect(session, to, context.trusted),
+            Err(reply) => self.reply(class, reply, context),
+        };
+        Box::pin(self.respond(session, &response, &context.response_headers)).await
     }
 
     fn redirect(&self, session: &ServerSession, to: &Redirect, trusted: bool) -> DirectResponse {
@@ -219,18 +215,24 @@ impl Client {
         self.shared.metrics.refusals.with_label_values(&[class, reason]).inc();
     }
 
-    fn reply(&self, class: &str, reply: &LocalReply) -> DirectResponse {
-        if let Some(reason) = reply.refusal {
-            self.count_refusal(class, reason);
+    fn reply(&self, class: &str, reply: &LocalReply, context: &mut RequestContext<'_>) -> DirectResponse {
+        context.reason = Some(reply.reason);
+        if reply.is_refusal {
+            self.count_refusal(class, reply.reason);
         }
         reply.response()
     }
 
-    async fn respond(&self, session: &mut ServerSession, response: &DirectResponse) -> Ending {
+    async fn respond(
+        &self,
+        session: &mut ServerSession,
+        response: &DirectResponse,
+        added_headers: &[(HeaderName, HeaderValue)],
+    ) -> Ending {
         self.close_if_draining(session);
         let write = async {
             let mut head = ResponseHeader::build(response.status, Some(response.headers.len() + 4))?;
-            for (name, value) in &response.headers {
+            for (name, value) in response.headers.iter().chain(added_headers) {
                 head.append_header(name.clone(), value)?;
             }
             head.insert_header(header::CONTENT_TYPE, "text/plain; charset=utf-8")?;
@@ -240,7 +242,7 @@ impl Client {
             session.write_response_header(Box::new(head)).await?;
             session.write_response_body(if is_head { Bytes::new() } else { response.body.clone() }, true).await
         };
-        if write.await.is_ok() { Ending::Complete } else { Ending::Aborted }
+        if write.await.is_ok() { Ending::Complete } else { Ending::Aborted(reason::CLIENT_RESET) }
     }
 
     /// Ends the connection once its open requests are answered, so that the client resolves the edge's name again.
@@ -259,18 +261,6 @@ impl Client {
             session.set_keepalive(None);
         }
     }
-}
-
-/// Adds the HTTP fields to an access log entry. The query is left out, because it may hold personal data or tokens.
-fn with_request(mut entry: Value, session: &ServerSession, status: Option<u16>) -> Value {
-    let head = session.req_header();
-    entry["method"] = head.method.as_str().into();
-    entry["path"] = head.uri.path().into();
-    entry["status"] = status.unwrap_or(0).into();
-    for (key, name) in [("host", "host"), ("request_id", "x-request-id"), ("traceparent", "traceparent")] {
-        entry[key] = head.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes())).into();
-    }
-    entry
 }
 
 /// Pingora calls this for each stream of an HTTP/2 connection.

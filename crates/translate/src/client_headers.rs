@@ -1,0 +1,96 @@
+//! Envoy's handling of the headers that describe a client: its certificate, its forwarding headers and its upgrade offers.
+
+use crate::filters;
+use crate::frontends::Frontend;
+use crate::values::string_matcher;
+use envoy_types::pb::envoy::config::core::v3::TypedExtensionConfig;
+use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::HttpFilter;
+use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatcher, StringMatcher, string_matcher::MatchPattern};
+use serde_json::{Value, json};
+use tidegate_domain::{ClassMatch, Fleet};
+
+/// The headers with which a proxy tells a backend about the client and its original request.
+const FORWARDING_HEADERS: [&str; 13] = [
+    "forwarded",
+    "true-client-ip",
+    "x-client-ip",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-port",
+    "x-forwarded-prefix",
+    "x-forwarded-proto",
+    "x-forwarded-scheme",
+    "x-forwarded-server",
+    "x-forwarded-ssl",
+    "x-forwarded-uri",
+    "x-real-ip",
+];
+
+const CERTIFICATE_SCRIPT: &str = r#"local function add(fields, key, values)
+  for _, value in ipairs(values) do
+    if value:find('[,;="\\]') then
+      value = '"' .. value:gsub('["\\]', '\\%0') .. '"'
+    end
+    table.insert(fields, key .. "=" .. value)
+  end
+end
+
+function envoy_on_request(request)
+  local tls = request:streamInfo():downstreamSslConnection()
+  if tls and tls:peerCertificatePresented() then
+    local fields = { "Hash=" .. tls:sha256PeerCertificateDigest() }
+    add(fields, "URI", tls:uriSanPeerCertificate())
+    add(fields, "DNS", tls:dnsSansPeerCertificate())
+    request:headers():replace("x-forwarded-client-cert", table.concat(fields, ";"))
+  end
+end
+"#;
+
+/// Sets `X-Forwarded-Client-Cert` on a listener that verifies client certificates. Envoy has removed the client's own
+/// header by then. Its `forward_client_cert_details` does the same, but released versions of `edge-proxy` reject that.
+pub(crate) fn certificate() -> HttpFilter {
+    filters::built_in_script(CERTIFICATE_SCRIPT)
+}
+
+/// Removes the forwarding headers of a client that is no trusted hop, before routes can match them.
+///
+/// A class header stays, because routes must see it to refuse the request. They remove it afterwards.
+pub(crate) fn forwarding_removal(fleet: &Fleet, frontend: &Frontend<'_>) -> TypedExtensionConfig {
+    let mut names = FORWARDING_HEADERS.to_vec();
+    for class in frontend.classes(fleet) {
+        if let ClassMatch::Header { name, .. } = &fleet.classes[class.at()].matched_by {
+            names.retain(|forwarding| !name.replace('_', "-").eq_ignore_ascii_case(forwarding));
+        }
+    }
+    let removals: Vec<Value> = names.into_iter().flat_map(spellings).map(|name| json!({ "remove": name })).collect();
+    filters::early_mutation(&removals)
+}
+
+/// `name` with each mix of `-` and `_`, which CGI and WSGI servers read as the same header.
+fn spellings(name: &str) -> Vec<String> {
+    let Some((first, rest)) = name.split_once('-') else { return vec![name.to_owned()] };
+    spellings(rest).iter().flat_map(|rest| [format!("{first}-{rest}"), format!("{first}_{rest}")]).collect()
+}
+
+/// Matches every protocol in `Upgrade` but `websocket`. Envoy would answer an offer of such a protocol with 403.
+///
+/// Its regular expressions cannot be negated. So there is one for each letter at which a protocol can end or differ
+/// from that word, and one for longer names.
+pub(crate) fn unknown_upgrades() -> Vec<StringMatcher> {
+    const KNOWN: &str = "websocket";
+    let differing = KNOWN.char_indices().map(|(at, letter)| format!("(?i){}([^{letter}].*)?", &KNOWN[..at]));
+    let matcher =
+        |regex| string_matcher(MatchPattern::SafeRegex(RegexMatcher { regex, ..RegexMatcher::default() }), false);
+    differing.chain([format!("(?i){KNOWN}.+")]).map(matcher).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spellings_mix_hyphens_and_underscores() {
+        assert_eq!(spellings("x-real-ip"), ["x-real-ip", "x_real-ip", "x-real_ip", "x_real_ip"]);
+        assert_eq!(spellings("forwarded"), ["forwarded"]);
+    }
+}

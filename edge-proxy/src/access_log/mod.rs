@@ -1,0 +1,7 @@
+//! Access logs: one line of JSON for each request, WebSocket or TCP session.
+
+mod entry;
+mod writer;
+
+pub(crate) use entry::{Destination, Entry, HttpFields};
+pub(crate) use writer::{AccessLogs, open};

@@ -1,0 +1,177 @@
+//! Copies the bytes of a TCP session or WebSocket between a client and a backend, and logs the session when it ends.
+//!
+//! An orderly close tells the other side that it has received everything. So a session that is cut, by either side or
+//! by the edge, ends with a reset of both connections.
+
+use crate::access_log::Entry;
+use crate::proxy::attempt::{Attempt, RESIDENCY_CHECK_INTERVAL};
+use crate::shared::Shared;
+use crate::transport::{Transport, flush_both};
+use bytes::Bytes;
+use std::io;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tidegate_proto::reason;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy, copy_bidirectional, split};
+use tokio::time::sleep;
+
+pub(crate) struct Pipe<'a> {
+    pub(crate) shared: &'a Shared,
+    pub(crate) attempt: &'a Attempt,
+    pub(crate) idle_timeout: Option<Duration>,
+    /// Whether one direction stays open after the other has ended.
+    pub(crate) allows_half_close: bool,
+}
+
+/// The client's or the backend's connection.
+pub(crate) struct PipeEnd {
+    pub(crate) transport: Transport,
+    /// Bytes that were already read from it.
+    pub(crate) early_bytes: Bytes,
+}
+
+impl From<Transport> for PipeEnd {
+    fn from(transport: Transport) -> Self {
+        Self { transport, early_bytes: Bytes::new() }
+    }
+}
+
+/// Writes the entry when dropped, so that a session is also logged if its task is cancelled.
+struct PendingEntry<'a> {
+    shared: &'a Shared,
+    entry: Entry<'a>,
+}
+
+impl Drop for PendingEntry<'_> {
+    fn drop(&mut self) {
+        self.entry.write(&self.shared.access_logs);
+    }
+}
+
+impl Pipe<'_> {
+    /// Runs until the session ends, nothing moves for the idle timeout, or the backend's region becomes forbidden.
+    pub(crate) async fn run(&self, client: PipeEnd, backend: PipeEnd, entry: Entry<'_>) {
+        let shared = self.shared;
+        let mut pending = PendingEntry { shared, entry: Entry { reason: Some(reason::DRAINED), ..entry } };
+        let active_ms = AtomicU64::new(shared.now_ms());
+        let mut client = Side::new(client, shared, &active_ms, &mut pending.entry.bytes_received);
+        let mut backend = Side::new(backend, shared, &active_ms, &mut pending.entry.bytes_sent);
+        let outcome = tokio::select! {
+            () = self.transfer(&mut client, &mut backend) => None,
+            cut = self.must_end(&active_ms) => Some(cut),
+        };
+        let outcome = if client.has_failed {
+            Some(reason::CLIENT_RESET)
+        } else if backend.has_failed {
+            Some(reason::BACKEND_RESET)
+        } else {
+            outcome
+        };
+        pending.entry.reason = outcome;
+        if outcome != Some(reason::DRAINED) {
+            flush_both(&mut client, &mut backend).await;
+        }
+        // As in Envoy, an idle session is closed in order. It has nothing in transit.
+        let is_cut = !matches!(outcome, None | Some(reason::IDLE_TIMEOUT));
+        client.is_cut = is_cut;
+        backend.is_cut = is_cut;
+    }
+
+    /// Each side records its own errors.
+    async fn transfer(&self, client: &mut Side<'_>, backend: &mut Side<'_>) {
+        if self.allows_half_close {
+            let _ = copy_bidirectional(client, backend).await;
+            return;
+        }
+        let (mut from_client, mut to_client) = split(client);
+        let (mut from_backend, mut to_backend) = split(backend);
+        tokio::select! {
+            _ = copy(&mut from_client, &mut to_backend) => {}
+            _ = copy(&mut from_backend, &mut to_client) => {}
+        }
+    }
+
+    /// Waits until the edge must end the session, and returns the reason.
+    async fn must_end(&self, active_ms: &AtomicU64) -> &'static str {
+        while self.attempt.is_permitted(self.shared) {
+            let idle = Duration::from_millis(self.shared.now_ms().saturating_sub(active_ms.load(Ordering::Relaxed)));
+            if self.idle_timeout.is_some_and(|limit| idle >= limit) {
+                return reason::IDLE_TIMEOUT;
+            }
+            sleep(RESIDENCY_CHECK_INTERVAL).await;
+        }
+        reason::DRAINED
+    }
+}
+
+/// A connection that records its traffic and its errors.
+struct Side<'a> {
+    end: PipeEnd,
+    shared: &'a Shared,
+    /// When either side last sent something.
+    active_ms: &'a AtomicU64,
+    bytes_read: &'a mut u64,
+    has_failed: bool,
+    /// Whether dropping it resets the connection. This starts as true, in case the task is cancelled.
+    is_cut: bool,
+}
+
+impl<'a> Side<'a> {
+    fn new(end: PipeEnd, shared: &'a Shared, active_ms: &'a AtomicU64, bytes_read: &'a mut u64) -> Self {
+        Self { end, shared, active_ms, bytes_read, has_failed: false, is_cut: true }
+    }
+
+    fn record<T>(&mut self, result: io::Result<T>) -> Poll<io::Result<T>> {
+        self.has_failed |= result.is_err();
+        Poll::Ready(result)
+    }
+}
+
+impl Drop for Side<'_> {
+    fn drop(&mut self) {
+        if self.is_cut {
+            self.end.transport.reset_on_drop();
+        }
+    }
+}
+
+impl AsyncRead for Side<'_> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let side = self.get_mut();
+        let before = into.filled().len();
+        if side.end.early_bytes.is_empty() {
+            let read = ready!(Pin::new(&mut side.end.transport).poll_read(cx, into));
+            ready!(side.record(read))?;
+        } else {
+            let length = side.end.early_bytes.len().min(into.remaining());
+            into.put_slice(&side.end.early_bytes.split_to(length));
+        }
+        let count = into.filled().len() - before;
+        // The OS reports a reset only once. If a write got that error, reads then look like an orderly close.
+        if count == 0 && side.end.transport.has_failed_write() {
+            return side.record(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        *side.bytes_read += count as u64;
+        side.active_ms.store(side.shared.now_ms(), Ordering::Relaxed);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Side<'_> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        let written = ready!(Pin::new(&mut self.end.transport).poll_write(cx, data));
+        self.record(written)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = ready!(Pin::new(&mut self.end.transport).poll_flush(cx));
+        self.record(flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let closed = ready!(Pin::new(&mut self.end.transport).poll_shutdown(cx));
+        self.record(closed)
+    }
+}
