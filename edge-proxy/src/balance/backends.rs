@@ -35,7 +35,8 @@ mod tests {
     fn shares_follow_the_weights_with_and_without_sessions() {
         let clusters =
             [("shop/eu", 9), ("beta/eu", 1)].map(|(name, weight)| WeightedCluster { name: name.to_owned(), weight });
-        let by_chance = (0..10_000).filter(|_| pick(&clusters, None) == Some(1)).count();
+        let picks = std::iter::repeat_with(|| pick(&clusters, None));
+        let by_chance = picks.take(10_000).filter(|picked| *picked == Some(1)).count();
         let keys = (0..10_000).map(|number| format!("user-{number}"));
         let by_session = keys.filter(|key| pick(&clusters, Some(key.as_bytes())) == Some(1)).count();
         // The standard deviation is 30.

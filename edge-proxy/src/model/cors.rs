@@ -181,7 +181,7 @@ impl Policy {
     }
 }
 
-/// Whether an entry of `allowOrigins` covers `origin`. A `*` in the host stands for one or more labels.
+/// Whether an entry of `allowOrigins` covers `origin`. A `*` in the host matches one or more labels.
 fn covers(allowed: &str, origin: &str) -> bool {
     if allowed == "*" {
         return true;
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn wildcard_stands_for_whole_labels_only() {
+    fn wildcard_matches_whole_labels_only() {
         assert!(covers("https://*.app.test", "https://a.b.app.test"));
         for origin in
             "https://app.test https://.app.test http://a.app.test https://a.app.test:1 https://a/.app.test".split(' ')

@@ -1,6 +1,6 @@
 //! One case for each behaviour that Gateway API's core conformance tests of `HTTPRoute` check with traffic.
 //!
-//! A listener stands for a Gateway, a `Service` for an `HTTPRoute`, and a configuration file for a namespace. Routes are
+//! Here a listener is a Gateway, a `Service` is an `HTTPRoute`, and a configuration file is a namespace. Routes are
 //! tried in order, so they are written in Gateway API's order of precedence. Its `PathPrefix` is a `path` and a `prefix`.
 
 use super::certificates::Authority;
