@@ -136,7 +136,7 @@ impl MetricFactory<'_> {
     fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<IntGaugeVec> {
         self.register(IntGaugeVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?)
     }
-    fn durations(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<HistogramVec> {
+    fn histograms(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<HistogramVec> {
         let options = HistogramOpts::new(format!("tidegate_edge_{name}"), help).buckets(DURATION_BUCKETS.to_vec());
         self.register(HistogramVec::new(options, labels)?)
     }
@@ -168,7 +168,7 @@ impl Metrics {
             regions: Mutex::default(),
             loads: Loads::default(),
             requests: make.counters("requests_total", "Requests answered.", &["class", "code"])?,
-            durations: make.durations(
+            durations: make.histograms(
                 "request_duration_seconds",
                 "Time from a forwarded request's headers to the end of its response.",
                 &["class"],

@@ -55,7 +55,7 @@ pub(crate) struct Transport {
     http2_start: Option<Bytes>,
     /// On HTTP/2: whether other tasks have had their turn since the last flush.
     has_yielded: bool,
-    /// A flush before a read failed, and nobody was told.
+    /// A flush before a read failed. That read does not report the error.
     has_failed_write: bool,
 }
 

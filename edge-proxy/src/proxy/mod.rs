@@ -9,6 +9,7 @@ pub(crate) mod connection;
 mod exchange;
 mod forward;
 mod headers;
+pub(crate) mod pipe;
 mod record;
 mod reply;
 mod request;

@@ -1,10 +1,10 @@
 //! Hands the two connections of an accepted WebSocket over from their HTTP sessions to a [`Pipe`].
 
 use super::attempt::{Admission, Attempt};
+use super::pipe::{Pipe, PipeEnd};
 use super::{Client, RequestContext};
 use crate::access_log::{Entry, HttpFields};
 use crate::model::Action;
-use crate::pipe::{Pipe, PipeEnd};
 use crate::transport::Transport;
 use crate::upstream;
 use bytes::Bytes;

@@ -3,8 +3,8 @@
 //! An orderly close tells the other side that it has received everything. So a session that is cut, by either side or
 //! by the edge, ends with a reset of both connections.
 
+use super::attempt::{Attempt, RESIDENCY_CHECK_INTERVAL};
 use crate::access_log::Entry;
-use crate::proxy::attempt::{Attempt, RESIDENCY_CHECK_INTERVAL};
 use crate::shared::Shared;
 use crate::transport::{Transport, flush_both};
 use bytes::Bytes;
