@@ -3,7 +3,8 @@
 use std::fmt;
 
 /// A resource type of xDS v3. The order of the variants is the order of "make before break": clusters, their
-/// endpoints, then the listeners and routes that use them. Secrets are independent of that order.
+/// endpoints, then the listeners and routes that use them. Secrets and extensions come last, because
+/// servers exchange a type as its position in this list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TypeUrl {
     /// `envoy.config.cluster.v3.Cluster`
@@ -16,12 +17,15 @@ pub enum TypeUrl {
     Rds,
     /// `envoy.extensions.transport_sockets.tls.v3.Secret`
     Sds,
+    /// `envoy.config.core.v3.TypedExtensionConfig`
+    Ecds,
 }
 
 impl TypeUrl {
     /// Every type, in make-before-break order.
-    pub const ALL: [TypeUrl; Self::COUNT] = [TypeUrl::Cds, TypeUrl::Eds, TypeUrl::Lds, TypeUrl::Rds, TypeUrl::Sds];
-    pub const COUNT: usize = 5;
+    pub const ALL: [TypeUrl; Self::COUNT] =
+        [TypeUrl::Cds, TypeUrl::Eds, TypeUrl::Lds, TypeUrl::Rds, TypeUrl::Sds, TypeUrl::Ecds];
+    pub const COUNT: usize = 6;
 
     /// The type URL used on the wire.
     #[must_use]
@@ -32,6 +36,7 @@ impl TypeUrl {
             TypeUrl::Lds => "type.googleapis.com/envoy.config.listener.v3.Listener",
             TypeUrl::Rds => "type.googleapis.com/envoy.config.route.v3.RouteConfiguration",
             TypeUrl::Sds => "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret",
+            TypeUrl::Ecds => "type.googleapis.com/envoy.config.core.v3.TypedExtensionConfig",
         }
     }
 
@@ -44,6 +49,7 @@ impl TypeUrl {
             TypeUrl::Lds => "LDS",
             TypeUrl::Rds => "RDS",
             TypeUrl::Sds => "SDS",
+            TypeUrl::Ecds => "ECDS",
         }
     }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -213,6 +213,8 @@ pub(crate) struct Shared {
     pub(crate) statuses: StatusRegistry,
     /// Notified when a stream is waiting for freshness confirmation.
     pub(crate) freshness_needed: Notify,
+    /// See [`Engine::set_extensions_outdated`].
+    pub(crate) extensions_outdated: AtomicBool,
     publishing: Mutex<()>,
     streams: AtomicU64,
     /// One permit for each stream that may still be opened.
@@ -268,6 +270,7 @@ impl Engine {
             signal: watch::Sender::new(StreamSignal::default()),
             statuses: StatusRegistry::default(),
             freshness_needed: Notify::new(),
+            extensions_outdated: AtomicBool::new(false),
             publishing: Mutex::new(()),
             streams: AtomicU64::new(0),
         };
@@ -404,6 +407,12 @@ impl Engine {
     /// [`crate::REFUSES_OLDER`] is served.
     pub fn confirm_freshness(&self, bound: FreshnessBound) {
         self.shared.signal.send_modify(|signal| signal.freshness = Some(bound));
+    }
+
+    /// Sets whether another server may have newer ECDS resources. They change within a generation, so no client can
+    /// tell which version is newer. While this is set, a client that arrives with another version is disconnected.
+    pub fn set_extensions_outdated(&self, may_be_outdated: bool) {
+        self.shared.extensions_outdated.store(may_be_outdated, Ordering::Relaxed);
     }
 
     /// Resolves when a client is waiting for [`Self::confirm_freshness`]. Supports a single caller.

@@ -16,7 +16,7 @@ use crate::TypeUrl;
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum ResourceError {
     /// The message's type is not served.
-    #[error("type {0} is not served (CDS, EDS, LDS, RDS and SDS are)")]
+    #[error("type {0} is not served (CDS, EDS, LDS, RDS, SDS and ECDS are)")]
     UnknownType(String),
     /// The name is empty, is `*`, or is longer than 1,024 bytes.
     #[error("resource name {0:?} is empty, `*`, or longer than 1024 bytes")]

@@ -1,6 +1,7 @@
 //! Lifecycle of one stream: admission, the stream state machine, status records and observer events. Does no I/O;
 //! `body.rs` feeds it.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::OwnedSemaphorePermit;
@@ -94,6 +95,14 @@ impl Session {
         let reply = admitted.state().on_request(request, now_ms)?;
         if let Some(reply) = reply {
             record_reply(&self.shared, &admitted.record, reply, now_ms);
+        }
+        if first_of_type
+            && request.type_url() == TypeUrl::Ecds.as_str()
+            && self.shared.extensions_outdated.load(Ordering::Relaxed)
+            && admitted.state().client_has_other_content(request)
+        {
+            let reason = "this server's filter configuration may be older than the client's; connect to another server";
+            return Err(StreamError::Unavailable(reason.into()));
         }
         // Limit the wait if the client needs different content, or can safely be served without a confirmation.
         if self.freshness == (FreshnessCheck::Waiting { until_ms: None })

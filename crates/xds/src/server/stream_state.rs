@@ -2,16 +2,16 @@
 //! before break), one outstanding response per type, and request limits. It does no I/O or authentication, and the
 //! caller passes in the time. It works on differences, which [`SotwAdapter`] converts for a state-of-the-world stream.
 //!
-//! Clusters, endpoints and secrets are *dependencies*: listeners and routes refer to them. A response is *complete* if
-//! it leaves nothing of its publication unsent, whether for ordering or for size. A client is *synced* with a
-//! publication once it has accepted all of it.
+//! Clusters, endpoints, secrets and extensions are *dependencies*: listeners and routes refer to them. A response is
+//! *complete* if it leaves nothing of its publication unsent, whether for ordering or for size. A client is *synced* with
+//! a publication once it has accepted all of it.
 //!
 //! | Change | Sent when |
 //! |---|---|
-//! | CDS, EDS, SDS: new or changed | at once, CDS first |
-//! | LDS, RDS: new or changed | all CDS and first-time EDS are ACKed; held back if it names a rejected cluster |
+//! | CDS, EDS, SDS, ECDS: new or changed | at once, CDS first |
+//! | LDS, RDS: new or changed | all CDS, ECDS and first-time EDS are ACKed; held back if it names a rejected cluster |
 //! | LDS, RDS: removed | at once |
-//! | CDS, EDS, SDS: removed | LDS and RDS have nothing unsent, un-ACKed or rejected |
+//! | CDS, EDS, SDS, ECDS: removed | LDS and RDS have nothing unsent, un-ACKed or rejected |
 //! | requested name does not exist | at once |
 //! | empty response to a new wildcard | it has no resources, at the point they could have been sent |
 
@@ -279,7 +279,7 @@ impl StreamState {
                 self.synced[index] = Some(Synced { tag: self.published.tag, seq: self.published.seq });
                 continue;
             }
-            let is_dependency = matches!(type_url, TypeUrl::Cds | TypeUrl::Eds | TypeUrl::Sds);
+            let is_dependency = matches!(type_url, TypeUrl::Cds | TypeUrl::Eds | TypeUrl::Sds | TypeUrl::Ecds);
             let adapter = self.adapters[index].as_deref();
             let sends_full_state = adapter.is_some() && type_url.full_state();
             let cannot_send_removals = adapter.is_some() && !type_url.full_state();
@@ -347,14 +347,15 @@ impl StreamState {
         self.subscriptions[type_url.index()].as_ref()
     }
 
-    /// Whether the client has ACKed or NACKed the clusters and endpoints that a listener or route may depend on.
-    /// Secrets are not waited for.
+    /// Whether the client has ACKed or NACKed the clusters, endpoints and extensions that a listener or route may
+    /// depend on. Secrets are not waited for.
     fn dependencies_ready(&self) -> bool {
         let clusters_wait = self.subscription(TypeUrl::Cds).is_some_and(Subscription::has_unanswered_adds);
+        let extensions_wait = self.subscription(TypeUrl::Ecds).is_some_and(Subscription::has_unanswered_adds);
         // Endpoints the client already has change constantly (weights), so routes must not wait for those.
         let endpoints_wait =
             || self.subscription(TypeUrl::Eds).is_some_and(Subscription::has_unanswered_first_versions);
-        !clusters_wait && !endpoints_wait()
+        !clusters_wait && !extensions_wait && !endpoints_wait()
     }
 
     /// Whether removals are safe: no listener or route in use by the client can still refer to the removed resources.
@@ -379,7 +380,7 @@ impl StreamState {
     pub fn deadline_ms(&self, now_ms: u64) -> Option<u64> {
         let at = self.removals_at_ms();
         let waits = |t: TypeUrl| self.subscription(t).is_some_and(Subscription::removals_pending);
-        (now_ms < at && (waits(TypeUrl::Cds) || waits(TypeUrl::Eds))).then_some(at)
+        (now_ms < at && (waits(TypeUrl::Cds) || waits(TypeUrl::Eds) || waits(TypeUrl::Ecds))).then_some(at)
     }
 
     fn rejected_clusters(&self) -> Vec<Arc<str>> {

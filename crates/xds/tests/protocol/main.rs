@@ -61,6 +61,7 @@ mod client;
 mod connections;
 mod csds;
 mod envoy;
+mod extensions;
 mod lrs;
 mod model;
 mod node_override;

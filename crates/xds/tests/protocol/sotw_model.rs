@@ -171,7 +171,7 @@ impl Run {
                 self.step(Step::List(type_url, [&NAMES[..], &["Q"]].concat()));
             }
         }
-        for type_url in TypeUrl::ALL.into_iter().cycle().take(60) {
+        for type_url in TypeUrl::ALL.into_iter().cycle().take(12 * TypeUrl::COUNT) {
             self.step(Step::Reply(type_url, None));
         }
         for (&type_url, client) in &self.client {
