@@ -163,7 +163,7 @@ impl Subscriber {
             client.nack(&update.token, &why).await?;
             return client.leave(&update.token, &why).await;
         }
-        let before = [TypeUrl::Eds, TypeUrl::Rds].map(|t| (t, self.state.wanted(t)));
+        let before = [TypeUrl::Eds, TypeUrl::Ecds, TypeUrl::Rds].map(|t| (t, self.state.wanted(t)));
         let refused = self.preflight(&update).await;
         let refused = self.apply(&update, refused);
         // A failover takes the ACK as proof that no session to the old primary is left, so close them first.
@@ -219,7 +219,7 @@ impl Subscriber {
             type_url if !self.answered.contains(&type_url) => Rejections::new(),
             TypeUrl::Lds => preflight::listeners(&update.added, &self.state, &self.listeners),
             TypeUrl::Cds => preflight::clusters(&update.added, &self.shared).await,
-            TypeUrl::Eds | TypeUrl::Rds | TypeUrl::Sds => Rejections::new(),
+            TypeUrl::Eds | TypeUrl::Rds | TypeUrl::Sds | TypeUrl::Ecds => Rejections::new(),
         }
     }
 

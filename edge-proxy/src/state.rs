@@ -8,6 +8,7 @@ use crate::balance::Cluster;
 use crate::lkg::{SavedResource, SavedState};
 use crate::model::{
     self, Assignment, ClusterSpec, InvalidResourceError, ListenerKind, ListenerSpec, Protocol, RouteTable, TcpCluster,
+    TokenVerifiers,
 };
 use crate::shared::{Shared, Slot, Table};
 use arc_swap::ArcSwap;
@@ -15,6 +16,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
+use tidegate_proto::extensions;
 use tidegate_xds::TypeUrl;
 use tidegate_xds::client::AddedResource;
 
@@ -27,6 +29,8 @@ pub(crate) struct State {
     assignments: BTreeMap<String, Arc<Assignment>>,
     pub(crate) listeners: BTreeMap<String, ListenerSpec>,
     routes: BTreeMap<String, Arc<RouteTable>>,
+    /// From ECDS. All listeners that take their token filter from there share them.
+    token_verifiers: Option<Arc<TokenVerifiers>>,
 }
 
 /// The result of validating a response: the next state, and why any resources were rejected.
@@ -64,7 +68,8 @@ impl State {
                 TypeUrl::Lds => next.listeners.remove(name).is_some(),
                 TypeUrl::Eds => !wanted.contains(name) && next.assignments.remove(name).is_some(),
                 TypeUrl::Rds => !wanted.contains(name) && next.routes.remove(name).is_some(),
-                TypeUrl::Sds => false,
+                // The token filter goes with the last listener that names it.
+                TypeUrl::Sds | TypeUrl::Ecds => false,
             };
             if was_removed {
                 next.raw_resources.entry(type_url).or_default().remove(name);
@@ -113,6 +118,7 @@ impl State {
                 self.listeners.insert(name.to_owned(), listener);
             }
             TypeUrl::Rds => drop(self.routes.insert(name.to_owned(), Arc::new(model::route_table(name, value)?))),
+            TypeUrl::Ecds => self.token_verifiers = Some(Arc::new(model::token_extension(name, value)?)),
             TypeUrl::Sds => return model::refused(format!("secret `{name}`: the edge reads its keys only from files")),
         }
         Ok(())
@@ -167,17 +173,27 @@ impl State {
         Ok(())
     }
 
-    /// Names to subscribe to: the assignments that clusters reference, or the routes that listeners reference.
+    /// Names to subscribe to: the assignments that clusters reference, or the routes and filters that listeners do.
     pub(crate) fn wanted(&self, type_url: TypeUrl) -> BTreeSet<String> {
         match type_url {
             TypeUrl::Eds => self.clusters.values().map(|c| c.assignment.clone()).collect(),
             TypeUrl::Rds => self.listeners.values().flat_map(ListenerSpec::routes).cloned().collect(),
-            TypeUrl::Sds => BTreeSet::new(),
+            TypeUrl::Ecds if self.discovers_tokens() => BTreeSet::from([extensions::JWT.to_owned()]),
+            TypeUrl::Sds | TypeUrl::Ecds => BTreeSet::new(),
             TypeUrl::Cds | TypeUrl::Lds => BTreeSet::from(["*".to_owned()]),
         }
     }
 
+    /// Whether a listener takes its token filter from ECDS.
+    fn discovers_tokens(&self) -> bool {
+        self.listeners.values().any(ListenerSpec::discovers_tokens)
+    }
+
     fn forget_unwanted(&mut self) {
+        if !self.discovers_tokens() {
+            self.token_verifiers = None;
+            self.raw_resources.remove(&TypeUrl::Ecds);
+        }
         let assignments = self.wanted(TypeUrl::Eds);
         let routes = self.wanted(TypeUrl::Rds);
         self.assignments.retain(|name, _| assignments.contains(name));
@@ -187,11 +203,13 @@ impl State {
         }
     }
 
-    /// Whether the listener has its routes, and every cluster that they lead to has its endpoints.
+    /// Whether the listener has its routes and token keys, and every cluster that it leads to has its endpoints.
     pub(crate) fn is_warm(&self, listener: &str) -> bool {
         let Some(listener) = self.listeners.get(listener) else { return false };
         match listener.service().map(|service| &service.protocol) {
-            Some(Protocol::Http(_)) => listener.routes().into_iter().all(|name| self.routes_are_warm(name)),
+            Some(Protocol::Http(_)) => {
+                self.has_token_filter(listener) && listener.routes().into_iter().all(|name| self.routes_are_warm(name))
+            }
             // If its cluster does not exist, a TCP listener closes incoming connections, so it has nothing to wait for.
             Some(Protocol::Tcp(tcp)) => !self.clusters.contains_key(&tcp.cluster) || self.has_assignment(&tcp.cluster),
             // A database's listener never delays readiness or saving the state.
@@ -209,9 +227,13 @@ impl State {
         self.clusters.get(cluster).is_some_and(|spec| self.assignments.contains_key(&spec.assignment))
     }
 
-    /// Whether the listener's route configurations have arrived.
+    fn has_token_filter(&self, listener: &ListenerSpec) -> bool {
+        !listener.discovers_tokens() || self.token_verifiers.is_some()
+    }
+
+    /// Whether the listener's route configurations and token filter have arrived.
     pub(crate) fn has_routes(&self, listener: &ListenerSpec) -> bool {
-        listener.routes().into_iter().all(|name| self.routes.contains_key(name))
+        self.has_token_filter(listener) && listener.routes().into_iter().all(|name| self.routes.contains_key(name))
     }
 
     /// Whether there is a listener, and every listener can serve.
@@ -261,7 +283,7 @@ impl State {
         // Start from the change that an empty response makes to an empty state.
         let mut change = State::default().validate(TypeUrl::Cds, &[], &[]);
         // Clusters and listeners first, because they determine which other resources are kept.
-        for type_url in [TypeUrl::Cds, TypeUrl::Lds, TypeUrl::Eds, TypeUrl::Rds] {
+        for type_url in [TypeUrl::Cds, TypeUrl::Lds, TypeUrl::Eds, TypeUrl::Rds, TypeUrl::Ecds] {
             let of_type = saved.resources.iter().filter(|r| r.type_url == type_url.as_str()).cloned();
             let incoming: Vec<_> =
                 of_type.map(|r| AddedResource { name: r.name, version: r.version, value: r.value }).collect();
@@ -285,7 +307,7 @@ impl State {
         let touched = |spec: &ClusterSpec| match change.type_url {
             TypeUrl::Cds => change.changed_names.contains(&spec.name),
             TypeUrl::Eds => change.changed_names.contains(&spec.assignment),
-            TypeUrl::Lds | TypeUrl::Rds | TypeUrl::Sds => false,
+            TypeUrl::Lds | TypeUrl::Rds | TypeUrl::Sds | TypeUrl::Ecds => false,
         };
         let mut clusters: BTreeMap<String, Slot> = BTreeMap::new();
         for (name, spec) in &self.clusters {
@@ -306,7 +328,10 @@ impl State {
             // A listener keeps its previous settings, and so its previous routes, until the new ones have arrived.
             let mut routes = if self.is_complete() { BTreeMap::new() } else { table.routes.clone() };
             routes.extend(self.routes.clone());
-            shared.swap_table(Table { routes, clusters });
+            // Running listeners get their new settings only after this, so one that has just stopped using ECDS still
+            // needs the previous verifiers. A listener that starts to use it waits for new ones.
+            let token_verifiers = self.token_verifiers.as_ref().unwrap_or(&table.token_verifiers);
+            shared.swap_table(Table { routes, clusters, token_verifiers: Arc::clone(token_verifiers) });
         }
     }
 

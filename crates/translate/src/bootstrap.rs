@@ -17,11 +17,12 @@ use envoy_types::pb::envoy::config::cluster::v3::{
 };
 use envoy_types::pb::envoy::config::listener::v3::{Filter, filter};
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{
-    HttpConnectionManager, http_connection_manager::RouteSpecifier,
+    HttpConnectionManager, HttpFilter, http_connection_manager::RouteSpecifier, http_filter::ConfigType,
 };
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryResponse;
 use prost::{Message, Name};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// Name of the cluster of ADS servers. It contains no `/`, so it cannot collide with a class's cluster.
@@ -282,6 +283,30 @@ pub fn references(resources: &GroupResources) -> (Vec<String>, Vec<String>) {
     (assignment_names, route_names)
 }
 
+/// The names of the filter configurations that the listeners of `resources` take by ECDS.
+#[must_use]
+pub fn extension_references(resources: &GroupResources) -> Vec<String> {
+    let chains = resources.listeners.iter().flat_map(|(_, listener)| &listener.filter_chains);
+    let managers = chains.flat_map(|chain| &chain.filters).filter_map(with_rds);
+    let filters = managers.flat_map(|(manager, _)| manager.http_filters);
+    let names: BTreeSet<String> = filters.filter(is_discovered).map(|filter| filter.name).collect();
+    names.into_iter().collect()
+}
+
+fn is_discovered(filter: &HttpFilter) -> bool {
+    matches!(filter.config_type, Some(ConfigType::ConfigDiscovery(_)))
+}
+
+/// Puts the configurations from ECDS into the filters that name them.
+fn inline_extensions(filters: &mut [HttpFilter], resources: &GroupResources) {
+    for filter in filters.iter_mut().filter(|filter| is_discovered(filter)) {
+        let extension = resources.extensions.iter().find(|(name, _)| *name == filter.name);
+        if let Some(config) = extension.and_then(|(_, extension)| extension.typed_config.clone()) {
+            filter.config_type = Some(ConfigType::TypedConfig(config));
+        }
+    }
+}
+
 /// The connection manager in `filter` and the name of its routes, if it takes them from RDS.
 fn with_rds(filter: &Filter) -> Option<(HttpConnectionManager, String)> {
     let Some(filter::ConfigType::TypedConfig(config)) = &filter.config_type else { return None };
@@ -306,8 +331,8 @@ fn clusters(resources: &GroupResources) -> DiscoveryResponse {
     }))
 }
 
-/// The listeners with their routes and TLS files inline. A database's writer route is left out, because the primary may
-/// have changed by the time the file is read.
+/// The listeners with their routes, filters and TLS files inline. A database's writer route is left out, because the
+/// primary may have changed by the time the file is read.
 fn listeners(resources: &GroupResources) -> DiscoveryResponse {
     let is_writer = |name: &str| name.starts_with("database/") && name.ends_with("/writer");
     response(resources.listeners.iter().filter(|(name, _)| !is_writer(name)).map(|(_, listener)| {
@@ -315,7 +340,8 @@ fn listeners(resources: &GroupResources) -> DiscoveryResponse {
         for chain in &mut listener.filter_chains {
             chain.transport_socket = chain.transport_socket.as_ref().map(tls::without_sds);
             for filter in &mut chain.filters {
-                let Some((manager, name)) = with_rds(filter) else { continue };
+                let Some((mut manager, name)) = with_rds(filter) else { continue };
+                inline_extensions(&mut manager.http_filters, resources);
                 let routes = resources.routes.iter().find(|(n, _)| *n == name).map(|(_, routes)| routes.clone());
                 *filter = http_filter(&HttpConnectionManager {
                     route_specifier: routes.map(RouteSpecifier::RouteConfig),

@@ -2,15 +2,17 @@
 //!
 //! The cache is reset when the fleet changes, by a revision or a deny. Clusters and listeners are built once per fleet;
 //! routes when a class's outcome for the group or the group's part in DNS changes; an assignment when its split, its
-//! service's removed endpoints or their addresses change. Groups with identical resources share them.
+//! service's removed endpoints or their addresses change; the token filter when its keys change. Groups with identical
+//! resources share them.
 
 use crate::connect_timeouts::ConnectTimeouts;
 use crate::endpoints::{self, EndpointsByRegion};
 use crate::frontends::Profile;
 use crate::health::PublicEdge;
 use crate::index::FleetIndex;
+use crate::tokens::TokenKeys;
 use crate::values::millis;
-use crate::{FleetResources, ResolvedHosts, RouteOutcome, TranslateError, routes, serving, tls};
+use crate::{FleetResources, ResolvedHosts, RouteOutcome, TranslateError, routes, serving, tls, token_discovery};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
@@ -46,6 +48,7 @@ pub struct Encoder {
     encoded: usize,
     pub(crate) discovered: Discovered,
     connect_timeouts: ConnectTimeouts,
+    token_keys: TokenKeys,
 }
 
 /// Cached resources for one fleet revision.
@@ -65,6 +68,8 @@ struct ResourceCache {
     excluded: BTreeSet<EndpointIx>,
     resolved: ResolvedHosts,
     discovered: Discovered,
+    /// The keys in the profiles' token filters. `None` until those are encoded.
+    token_keys: Option<TokenKeys>,
 }
 
 #[derive(Debug)]
@@ -72,6 +77,8 @@ struct ProfileCache {
     clusters: BTreeMap<ClassIx, Arc<Resource>>,
     /// Listeners, secrets and the application's cluster, which every group gets.
     common: Vec<Arc<Resource>>,
+    /// The configuration of the token filter, if a listener takes it by ECDS.
+    token_filter: Option<Arc<Resource>>,
     /// By group index.
     routes: Vec<CachedRoutes>,
 }
@@ -123,6 +130,11 @@ impl Encoder {
         changed
     }
 
+    /// Sets the fetched token keys for every later call.
+    pub(crate) fn set_token_keys(&mut self, keys: &TokenKeys) {
+        self.token_keys.clone_from(keys);
+    }
+
     /// Number of resources that the last call encoded. The others were cached or shared between groups.
     #[must_use]
     pub fn encoded(&self) -> usize {
@@ -161,6 +173,7 @@ impl Encoder {
             profiles.push(ProfileCache {
                 clusters: encoded_clusters,
                 common,
+                token_filter: None,
                 routes: vec![CachedRoutes::default(); fleet.groups.len()],
             });
         }
@@ -174,6 +187,7 @@ impl Encoder {
             excluded: BTreeSet::new(),
             resolved: ResolvedHosts::new(),
             discovered: Discovered::new(),
+            token_keys: None,
         })
     }
 
@@ -192,6 +206,7 @@ impl Encoder {
         cache.evict_changed_pools(fleet, &self.discovered);
         let stale = cache.evict_changed_splits(fleet, plan, &outcomes);
         self.encode_assignments(cache, fleet, plan, resolved, &stale)?;
+        self.encode_token_filters(cache, fleet)?;
         let mut all = Vec::new();
         for (profile, cached) in Profile::all(fleet).into_iter().zip(&mut cache.profiles) {
             for (&group, outcomes) in groups.iter().zip(&outcomes) {
@@ -209,6 +224,7 @@ impl Encoder {
                 }
                 let mut resources: Vec<Arc<Resource>> =
                     cached.routes[group.at()].resources.iter().chain(&cached.common).map(Arc::clone).collect();
+                resources.extend(cached.token_filter.clone());
                 for (class, cluster) in &cached.clusters {
                     if outcomes[class.at()] != RouteOutcome::Routed {
                         continue;
@@ -222,6 +238,20 @@ impl Encoder {
             }
         }
         Ok(all)
+    }
+
+    fn encode_token_filters(&mut self, cache: &mut ResourceCache, fleet: &Fleet) -> Result<(), EncodeError> {
+        if cache.token_keys.as_ref() == Some(&self.token_keys) {
+            return Ok(());
+        }
+        for (profile, cached) in Profile::all(fleet).into_iter().zip(&mut cache.profiles) {
+            if let Some(filter) = token_discovery::resource(fleet, &profile.frontends(fleet), &self.token_keys) {
+                self.encoded += 1;
+                cached.token_filter = Some(encode(&filter.name, &filter)?);
+            }
+        }
+        cache.token_keys = Some(self.token_keys.clone());
+        Ok(())
     }
 
     fn encode_assignments(

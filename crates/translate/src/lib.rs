@@ -7,7 +7,7 @@
 //! Envoy warms a changed cluster again and drains a changed listener, which a new plan must not cause. So clusters and
 //! listeners depend only on the fleet, and clusters on [`ConnectTimeouts`]; routes on the fleet, the
 //! [`tidegate_domain::Serving`] variant and [`Plan::dns`]; and assignments on weights, spill rings, shed share and
-//! removed endpoints.
+//! removed endpoints. Fetched token keys are in a resource of their own.
 
 mod actions;
 pub mod addresses;
@@ -32,9 +32,12 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod token_discovery;
+mod tokens;
 mod values;
 
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
+use envoy_types::pb::envoy::config::core::v3::TypedExtensionConfig;
 use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
 use envoy_types::pb::envoy::config::listener::v3::Listener;
 use envoy_types::pb::envoy::config::route::v3::RouteConfiguration;
@@ -48,6 +51,7 @@ pub use connect_timeouts::ConnectTimeouts;
 pub use encoded::{EncodeError, EncodedGroup, Encoder};
 pub use routes::Refusal;
 pub use snapshot::{CanaryPlan, PlanPublishError, Publisher};
+pub use tokens::TokenKeys;
 
 /// All resources for the edges of one client group. Each list is sorted by name.
 #[derive(Debug, Clone, PartialEq)]
@@ -61,6 +65,8 @@ pub struct GroupResources {
     pub listeners: Vec<(String, Listener)>,
     /// The route configurations that the listeners name.
     pub routes: Vec<(String, RouteConfiguration)>,
+    /// The filter configurations that the listeners name.
+    pub extensions: Vec<(String, TypedExtensionConfig)>,
 }
 
 /// Last successful DNS results, by lowercase host name. EDS takes only addresses, so the caller resolves names and
@@ -93,7 +99,7 @@ pub fn translate(fleet: &Fleet, plan: &Plan) -> Result<Vec<GroupResources>, Tran
 }
 
 /// Like [`translate`], with resolved host names. Each address becomes an endpoint. If a name has both IPv4 and IPv6
-/// addresses, only IPv4 is used.
+/// addresses, only IPv4 is used. Services whose token keys are fetched get none.
 pub fn translate_resolved(
     fleet: &Fleet,
     plan: &Plan,
@@ -105,6 +111,8 @@ pub fn translate_resolved(
     let index = FleetIndex::of(fleet);
     let FleetResources { listeners, clusters, .. } = FleetResources::of(fleet, &index, Profile::Edge, &frontends)?;
     let listeners: Vec<_> = listeners.into_iter().map(|listener| (listener.name.clone(), listener)).collect();
+    let extension = token_discovery::resource(fleet, &frontends, &TokenKeys::default());
+    let extensions = Vec::from_iter(extension.map(|extension| (extension.name.clone(), extension)));
     let for_group = |group| {
         let mut group_clusters = Vec::new();
         let mut endpoints = Vec::new();
@@ -120,7 +128,14 @@ pub fn translate_resolved(
             .into_iter()
             .map(|r| (r.name.clone(), r))
             .collect();
-        GroupResources { group, clusters: group_clusters, endpoints, listeners: listeners.clone(), routes }
+        GroupResources {
+            group,
+            clusters: group_clusters,
+            endpoints,
+            listeners: listeners.clone(),
+            routes,
+            extensions: extensions.clone(),
+        }
     };
     Ok((0..fleet.groups.len()).map(GroupIx::from).map(for_group).collect())
 }

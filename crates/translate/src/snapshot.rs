@@ -5,7 +5,7 @@
 use crate::addresses::without_misplaced;
 use crate::connect_timeouts::ConnectTimeouts;
 use crate::databases::{self, DatabaseRoute};
-use crate::{EncodeError, EncodedGroup, Encoder, ResolvedHosts};
+use crate::{EncodeError, EncodedGroup, Encoder, ResolvedHosts, TokenKeys};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{Discovered, Fleet, Plan};
@@ -67,6 +67,12 @@ impl Publisher {
     pub fn set_connect_timeouts(&mut self, timeouts: &ConnectTimeouts) -> bool {
         self.canary.set_connect_timeouts(timeouts);
         self.all.set_connect_timeouts(timeouts)
+    }
+
+    /// Sets the fetched token keys for every later plan.
+    pub fn set_token_keys(&mut self, keys: &TokenKeys) {
+        self.canary.set_token_keys(keys);
+        self.all.set_token_keys(keys);
     }
 
     /// The addresses of discovered pools.
