@@ -217,6 +217,14 @@ groups:
           summary: "{{ $labels.instance }} runs a configuration that has a fault"
           description: It keeps serving, but only a narrowing of residency can be applied without the fix. `tidegate status` names the fix.
           runbook: docs/runbooks/bad-rollout.md
+      - alert: TidegateTokenKeysFailing
+        expr: tidegate_token_keys_failing > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} cannot fetch a token issuer's keys"
+          description: The last good keys stay in use, so new keys are refused and revoked ones accepted. Without any keys, all of the issuer's tokens are refused. `tidegate status` on that server shows the cause.
+          runbook: docs/runbooks/token-keys.md
       - alert: TidegateBundleFailing
         expr: tidegate_bundle_failing == 1
         for: 5m

@@ -1265,6 +1265,21 @@ tests:
               summary: "A workload's volumes cannot get to where they are needed"
               description: 'The workload may be down. `tidegate volumes` shows the cause.'
               runbook: 'docs/runbooks/volume-blocked.md'
+  - name: TidegateTokenKeysFailing fires, and not for a brief problem
+    interval: 1m
+    input_series:
+      - { series: 'tidegate_token_keys_failing{instance="s1"}', values: '1x3 0 2x10' }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: TidegateTokenKeysFailing
+      - eval_time: 12m
+        alertname: TidegateTokenKeysFailing
+        exp_alerts:
+          - exp_labels: { instance: "s1", severity: "ticket" }
+            exp_annotations:
+              summary: "s1 cannot fetch a token issuer's keys"
+              description: "The last good keys stay in use, so new keys are refused and revoked ones accepted. Without any keys, all of the issuer's tokens are refused. `tidegate status` on that server shows the cause."
+              runbook: 'docs/runbooks/token-keys.md'
   - name: bundle and decision-log alerts fire, and not for a brief problem
     interval: 1m
     input_series:

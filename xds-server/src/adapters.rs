@@ -7,6 +7,7 @@ use crate::databases::RouteExchange;
 use crate::discovery::Discovery;
 use crate::dns::DnsPeers;
 use crate::start;
+use crate::token_keys::IssuerKeys;
 use crate::volumes::WorkloadReports;
 use prometheus::IntCounter;
 use std::collections::BTreeMap;
@@ -76,6 +77,7 @@ impl WorkloadReports for Discovery {
 /// Loads the configurations that a cell reads from the global store.
 pub(crate) struct HeadLoader {
     pub(crate) names: Arc<HostResolver>,
+    pub(crate) issuer_keys: Arc<IssuerKeys>,
     pub(crate) widenings_refused: IntCounter,
 }
 
@@ -87,5 +89,9 @@ impl ConfigurationLoader for HeadLoader {
 
     async fn resolve_hosts(&self, fleet: &Fleet) {
         self.names.look_up(&hosts(fleet)).await;
+    }
+
+    async fn fetch_token_keys(&self, fleet: &Fleet) {
+        self.issuer_keys.prepare(fleet).await;
     }
 }

@@ -27,6 +27,7 @@ use crate::stale_files::ReloadSources;
 use crate::start;
 use crate::sweeps::SweepStreams;
 use crate::targets::OutdatedProbers;
+use crate::token_keys::{IssuerKeys, IssuerKeysDependencies};
 use crate::volumes::{VolumeDependencies, Volumes};
 use anyhow::bail;
 use arc_swap::ArcSwap;
@@ -37,7 +38,7 @@ use tidegate_api::tokens::Tokens;
 use tidegate_api::{ApiError, CheckLine, Code, LossReadiness, Readiness};
 use tidegate_controller::{Candidate, CommandReply, Denial, Input, Model, Now, OperatorCommand, Ticket};
 use tidegate_detector::gossip::join::JoinTokens;
-use tidegate_domain::{Mono, RegionIx};
+use tidegate_domain::{Fleet, Mono, RegionIx};
 use tidegate_global::GlobalStore;
 use tidegate_identity::Identity;
 use tidegate_readiness::control_plane::broken_store_members;
@@ -94,6 +95,8 @@ pub(crate) struct App {
     pub(crate) paging: Arc<Paging>,
     /// The state of the policy bundle and the decision log.
     pub(crate) opa: Arc<Opa>,
+    /// The fetched keys with which proxies verify the tokens of requests.
+    pub(crate) issuer_keys: Arc<IssuerKeys>,
     /// Databases whose failover this server currently coordinates.
     pub(crate) databases: Arc<Databases>,
     pub(crate) volumes: Arc<Volumes>,
@@ -156,6 +159,12 @@ impl App {
             store: Arc::clone(&store),
             model: model.clone(),
         });
+        let issuer_keys = IssuerKeys::new(IssuerKeysDependencies {
+            store: Arc::clone(&store),
+            model: model.clone(),
+            inputs: inputs.clone(),
+            engine: engine.clone(),
+        });
         let me = flags.me(identity.clone());
         let peers = Arc::new(Peers::new(me, Arc::clone(&store), engine.clone(), clock::system_now));
         let dns = DnsServers::new(DnsDependencies { model: model.clone(), peers: Arc::clone(&peers) as _ });
@@ -171,6 +180,7 @@ impl App {
             cells: Arc::new(cells),
             volumes: Arc::new(volumes),
             opa: Arc::new(opa),
+            issuer_keys: Arc::new(issuer_keys),
             tokens: ArcSwap::from_pointee(tokens),
             flags,
             identity,
@@ -251,6 +261,7 @@ impl App {
         all.extend(self.cells.problems(model));
         all.extend(self.volumes.problems(model));
         all.extend(self.opa.problems(model));
+        all.extend(self.issuer_keys.problems());
         all.extend(crate::faults::problems(model));
         all.extend(readiness::loss_problems(&self.assessor.latest(), model.is_leader));
         let store_members = self.broken_store_members().into_iter();
@@ -382,6 +393,12 @@ impl ServerContext for App {
     }
     fn routes_are_current(&self) -> bool {
         self.databases.routes.are_current(&self.store, self.flags.global.is_given())
+    }
+    fn token_keys_are_current(&self) -> bool {
+        self.issuer_keys.are_current()
+    }
+    fn load_token_keys(&self, fleet: &Fleet) {
+        self.issuer_keys.load(fleet);
     }
     fn candidate(&self, documents: Vec<(String, String)>) -> anyhow::Result<Candidate> {
         start::committed_candidate(documents, &self.metrics.widenings_refused)

@@ -7,8 +7,8 @@
 //!
 //! 1. `runtime` has the handles that all others share.
 //! 2. The subsystems are `alerting`, `cells`, `cluster`, `cost`, `databases`, `discovery`, `dns`, `opa`, `readiness`,
-//!    `retention` and `volumes`. Each takes the handles that it needs, and returns its tasks, its gRPC service and its
-//!    problems. They do not import each other: `adapters` connects them.
+//!    `retention`, `token_keys` and `volumes`. Each takes the handles that it needs, and returns its tasks, its gRPC
+//!    service and its problems. They do not import each other: `adapters` connects them.
 //! 3. `app` constructs them, `http` serves the operator API from them, and `run` starts their tasks.
 
 mod adapters;
@@ -49,6 +49,7 @@ mod stale_files;
 mod start;
 mod sweeps;
 mod targets;
+mod token_keys;
 mod volumes;
 
 use anyhow::{Context, Result};

@@ -128,6 +128,7 @@ pub(crate) async fn serve(mut flags: Serve) -> Result<()> {
     let newest_rollout = loaded.rollout.as_ref().map_or(0, |rollout| rollout.id);
     app.reload_sources.read_directory(&config_dir, &loaded.candidate, newest_rollout);
     app.names.start(hosts(&loaded.candidate.fleet)).await;
+    app.issuer_keys.prepare(&loaded.candidate.fleet).await;
     let pools = discovery::restore(&app.discovery, &*store)?;
     let (timeouts, update_timeouts) = connect_timeouts::start(Arc::clone(&store), app.model.clone())?;
     tasks.spawn(update_timeouts);
@@ -188,7 +189,11 @@ fn spawn_subsystems(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<O
         tasks.spawn(health.watch(Arc::clone(&app.global), flags.cell.is_some(), lock_error).map(Ok));
     }
 
-    let loader = HeadLoader { names: Arc::clone(&app.names), widenings_refused: app.metrics.widenings_refused.clone() };
+    let loader = HeadLoader {
+        names: Arc::clone(&app.names),
+        issuer_keys: Arc::clone(&app.issuer_keys),
+        widenings_refused: app.metrics.widenings_refused.clone(),
+    };
     for task in app.cells.tasks(app.engine.clone(), Arc::clone(&app.peers) as _, Arc::new(loader)) {
         tasks.spawn(task);
     }
@@ -202,6 +207,10 @@ fn spawn_subsystems(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<O
     }
 
     for task in app.opa.tasks(&flags.opa, Arc::new(http::BundleRollout(Arc::clone(app)))) {
+        tasks.spawn(task);
+    }
+
+    for task in app.issuer_keys.tasks() {
         tasks.spawn(task);
     }
 
@@ -456,7 +465,8 @@ impl Loop {
         for effect in effects {
             self.run_effect(effect);
         }
-        if rerouted || has_new_timeouts || (rediscovered && !publishes) {
+        let has_new_keys = self.app.issuer_keys.has_changed();
+        if rerouted || has_new_timeouts || has_new_keys || (rediscovered && !publishes) {
             self.publish();
         }
         if rediscovered {
@@ -594,7 +604,14 @@ impl Loop {
             let CanaryPlan { edge, group, fleet, plan, .. } = &canary.plan;
             CanaryOverride { edge, group, variant: &variant, fleet, plan }
         });
-        match self.publisher.publish(&self.app.engine, fleet, plan, *generation, canary, &self.resolved) {
+        let mut fleets: Vec<&Fleet> = vec![&**fleet];
+        fleets.extend(canary.map(|canary| canary.fleet));
+        let token_keys = self.app.issuer_keys.select(&fleets);
+        self.publisher.set_token_keys(&token_keys.keys);
+        let published = self.publisher.publish(&self.app.engine, fleet, plan, *generation, canary, &self.resolved);
+        // After a failure, the same keys would fail again at every step. The next plan carries them.
+        self.app.issuer_keys.mark_published(&token_keys);
+        match published {
             Err(error) => {
                 self.app.metrics.publish_failures.inc();
                 tracing::error!(

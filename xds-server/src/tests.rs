@@ -533,7 +533,7 @@ async fn scrape_is_consistent_and_counters_are_typed() -> Result<()> {
                 has_store_alarm: false,
             };
             let others = app.paging.page() + &app.databases.page() + &app.market.page(model);
-            let others = others + &app.volumes.page(model) + &app.opa.page(model);
+            let others = others + &app.volumes.page(model) + &app.opa.page(model) + &app.issuer_keys.page();
             let count = |page: String| page.lines().filter(|l| !l.starts_with('#')).count();
             let page = |_| app.metrics.page(&inputs).map_or(0, |p| count(p + &others));
             (0..50).map(page).collect()

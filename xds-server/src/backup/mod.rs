@@ -86,10 +86,11 @@ impl fmt::Display for RestoreSummary {
     }
 }
 
-/// Whether a key is durable state, and not tied to a running server or restore.
+/// Whether a key is durable state, and not tied to a running server or restore. Fetched token keys are not,
+/// because the issuer may have revoked them by the time of a restore.
 fn is_durable(key: &str) -> bool {
     let is_transient = [keys::LEADER, keys::RESTORING].contains(&key)
-        || [keys::SERVERS, keys::ARCHIVED].iter().any(|prefix| key.starts_with(prefix));
+        || [keys::SERVERS, keys::ARCHIVED, keys::TOKEN_KEYS].iter().any(|prefix| key.starts_with(prefix));
     !is_transient
 }
 

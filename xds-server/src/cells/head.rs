@@ -24,6 +24,8 @@ pub(crate) trait ConfigurationLoader: Send + Sync {
     fn candidate(&self, documents: Vec<(String, String)>) -> Result<Candidate>;
     /// Resolves the fleet's host names, so that its first publication has their addresses.
     async fn resolve_hosts(&self, fleet: &Fleet);
+    /// Fetches the keys of token issuers that are new to this cell, so that their first publication has them.
+    async fn fetch_token_keys(&self, fleet: &Fleet);
 }
 
 impl Cells {
@@ -103,6 +105,7 @@ pub(super) async fn follow(cells: Arc<Cells>, loader: Arc<dyn ConfigurationLoade
             Ok(candidate) => {
                 if let Some(candidate) = &candidate {
                     loader.resolve_hosts(&candidate.fleet).await;
+                    loader.fetch_token_keys(&candidate.fleet).await;
                 }
                 offered = Some(attempt);
                 set_unusable(&cells, None);

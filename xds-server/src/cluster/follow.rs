@@ -16,6 +16,7 @@ use tidegate_controller::persist::{self, HeadPoller, HeadSnapshot};
 use tidegate_controller::{
     CampaignResult, Candidate, Input, LeaderClaim, LoadedState, ServerIdentity, StoreState, history, keys,
 };
+use tidegate_domain::Fleet;
 use tidegate_proto::v1::ServerRow;
 use tidegate_store::record::{BlobHash, Entry, Row};
 use tidegate_store::{Store, StoreError, Watch, off_runtime};
@@ -38,6 +39,10 @@ pub trait ServerContext: Send + Sync + 'static {
     fn term(&self) -> Option<u64>;
     /// Whether the writer routes in the store are published here. They can change within a generation. Blocks.
     fn routes_are_current(&self) -> bool;
+    /// Whether the token keys in the store are published here. They can also change within a generation. Blocks.
+    fn token_keys_are_current(&self) -> bool;
+    /// Reads the stored token keys that `fleet` needs. Blocks.
+    fn load_token_keys(&self, fleet: &Fleet);
     /// Builds a candidate from configuration file names and contents. Fails if this version cannot use them.
     fn candidate(&self, documents: Vec<(String, String)>) -> Result<Candidate>;
     /// Receives journal entries in order. An entry may be repeated, or may replace one that this server expected to
@@ -134,6 +139,7 @@ fn read(server: &impl ServerContext, head: &HeadSnapshot, known: KnownRevisions)
         Ok(persist::load_of(store, head, candidate(server, head)?, env!("CARGO_PKG_VERSION"))?)
     })?;
     not_older(loaded.committed.as_ref().map(|plan| plan.generation), known.served, leader, known.leader_revision)?;
+    server.load_token_keys(&loaded.candidate.fleet);
     Ok(loaded)
 }
 

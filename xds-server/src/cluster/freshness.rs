@@ -31,7 +31,7 @@ pub async fn confirm_freshness(server: Arc<impl ServerContext>) {
     }
 }
 
-/// The latest generation that any edge can have; `None` if unknown or if a route is still unpublished. Blocks.
+/// The latest generation that any edge can have; `None` if unknown or if a route or key is unpublished. Blocks.
 ///
 /// Plans are stored before they are published, so the store is authoritative unless it was rolled back. Other servers
 /// are not: the only one that published a plan may have died.
@@ -39,5 +39,5 @@ fn newest(server: &impl ServerContext) -> Option<u64> {
     let published = server.peers().latest_published();
     let Ok(Some(plan)) = persist::committed(&*server.peers().store) else { return None };
     let stored = plan.generation;
-    (stored >= published && server.routes_are_current()).then_some(stored)
+    (stored >= published && server.routes_are_current() && server.token_keys_are_current()).then_some(stored)
 }

@@ -53,6 +53,7 @@ pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     checks.checks.extend(MissingSweeps::of(&model, &app.sweeps, clock::mono()).check());
     checks.checks.extend(app.databases.checks(&model));
     checks.checks.extend(app.volumes.checks(&model));
+    checks.checks.extend(app.issuer_keys.check());
     Ok(Json(checks))
 }
 

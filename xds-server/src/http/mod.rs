@@ -269,6 +269,7 @@ async fn metrics(app: Shared) -> Result<String, HttpError> {
         app.market.page(model),
         app.volumes.page(model),
         app.opa.page(model),
+        app.issuer_keys.page(),
     ];
     Ok(pages.concat())
 }

@@ -54,6 +54,7 @@ pub(super) fn status(app: &App, model: &Model, readiness: &api::Readiness) -> ap
     alarms.extend(app.databases.alarms(model));
     alarms.extend(app.signed_reports(model).alarm(wall).map(|problem| problem.message));
     alarms.extend(app.listener_certificates().alarm.map(|problem| problem.message));
+    alarms.extend(app.issuer_keys.problems().into_iter().map(|problem| problem.message));
     let problems = [app.opa.problems(model), app.volumes.problems(model), app.cells.problems(model)];
     alarms.extend(problems.into_iter().flatten().map(|problem| problem.message));
     let leader_status = leader(app, model);

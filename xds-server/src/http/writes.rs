@@ -340,6 +340,7 @@ pub(super) async fn prepare(
     let mask = reload.candidate.bundle.mask(&reload.candidate.fleet, None).mask;
     notes.extend(app.databases.residency_warnings(&reload.candidate.fleet.restricted(&mask, &[])));
     notes.extend(resolve_hosts(app, &model.fleet, &reload.candidate.fleet).await?);
+    notes.extend(app.issuer_keys.prepare(&reload.candidate.fleet).await);
     Ok((reload, notes))
 }
 
