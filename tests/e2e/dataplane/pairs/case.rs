@@ -33,8 +33,8 @@ const EARLY_OUTCOMES: [(Feature, Outcome); 8] = [
     (Feature::Preflight, Outcome::Preflight),
     (Feature::InvalidToken, Outcome::InvalidToken),
     (Feature::ForeignOrigin, Outcome::Refused(403, "origin")),
-    (Feature::Redirect, Outcome::Redirect),
     (Feature::OverClassRate, Outcome::Refused(429, "class-rate")),
+    (Feature::Redirect, Outcome::Redirect),
     (Feature::BodyTooLarge, Outcome::BodyTooLarge),
 ];
 

@@ -19,7 +19,7 @@ pub(super) fn status(case: &Case) -> u16 {
     }
 }
 
-/// `-` stands for a header that is absent.
+/// `-` means that the header is absent.
 fn header_is(reply: &Reply, name: &str, expected: &str) -> Result<()> {
     let actual = reply.header(name);
     ensure!(actual == expected, "`{name}` is {actual}, not {expected}");
@@ -31,7 +31,7 @@ pub(super) fn response(case: &Case, service: &str, reply: &Reply) -> Result<()> 
     ensure!(reply.status == status(case), "the status is {} (refusal: {refusal}), not {}", reply.status, status(case));
     let outcome = case.outcome();
     header_is(reply, "x-country", if outcome == Outcome::Forwarded { "DE" } else { "-" })?;
-    if case.has(Feature::Cors) && !case.has(Feature::WebSocket) && must_be_readable(outcome) {
+    if case.has(Feature::Cors) && !case.has(Feature::ForeignOrigin) {
         header_is(reply, "access-control-allow-origin", ORIGIN)?;
         header_is(reply, "access-control-allow-credentials", "true")?;
     }
@@ -45,12 +45,6 @@ pub(super) fn response(case: &Case, service: &str, reply: &Reply) -> Result<()> 
         }
         Outcome::InvalidToken | Outcome::BodyTooLarge => Ok(()),
     }
-}
-
-/// Whether a page on an allowed origin must be able to read the response. Address lists and client rates are applied
-/// before the route's CORS policy.
-fn must_be_readable(outcome: Outcome) -> bool {
-    !matches!(outcome, Outcome::Refused(_, "address" | "client-rate"))
 }
 
 fn forwarded(case: &Case, reply: &Reply) -> Result<()> {
@@ -101,23 +95,20 @@ pub(super) fn log_entry(case: &Case, service: &str, entry: &Value) -> Result<()>
     let outcome = case.outcome();
     field_is("country", json!((outcome == Outcome::Forwarded).then_some("DE")))?;
     if outcome == Outcome::Forwarded {
-        let is_canary = case.has(Feature::WeightedBackends) && entry["class"] == format!("{service}-canary/eu");
-        ensure!(is_canary || entry["class"] == format!("{service}/eu"), "the log's `class` is {}", entry["class"]);
+        field_is("class", json!(format!("{service}/eu")))?;
     }
     match outcome {
-        // The client drops its WebSocket without a closing handshake.
+        // The client drops its WebSocket without a closing handshake, which only the edge can report.
         Outcome::Forwarded if case.has(Feature::WebSocket) => Ok(()),
         Outcome::Forwarded | Outcome::Preflight | Outcome::Redirect => field_is("reason", Value::Null),
         Outcome::Refused(_, word) => field_is("reason", json!(word)),
-        Outcome::InvalidToken | Outcome::BodyTooLarge => {
-            ensure!(entry["reason"].is_string(), "the log has no `reason`");
-            Ok(())
-        }
+        Outcome::InvalidToken => field_is("reason", json!("token")),
+        Outcome::BodyTooLarge => field_is("reason", json!("too-large")),
     }
 }
 
 /// Facts that must be the same with both proxies, even where no check above prescribes them.
-pub(super) fn comparable_facts(reply: &Reply, entry: &Value) -> BTreeSet<String> {
+pub(super) fn comparable_facts(reply: &Reply) -> BTreeSet<String> {
     let mut facts = BTreeSet::new();
     for (name, value) in &reply.headers {
         if let Some(seen) = name.strip_prefix("x-seen-") {
@@ -125,9 +116,6 @@ pub(super) fn comparable_facts(reply: &Reply, entry: &Value) -> BTreeSet<String>
         } else if ["x-target", "location", "x-tidegate-refusal"].contains(&name.as_str()) {
             facts.insert(format!("{name}: {value}"));
         }
-    }
-    if reply.status >= 400 {
-        facts.insert(format!("the log's reason is {}", entry["reason"]));
     }
     facts
 }

@@ -139,7 +139,7 @@ impl Feature {
             // HTTP/2 has no `Upgrade` header.
             UnknownUpgrade => &[Http2],
             // These apply only to a request that is forwarded.
-            Redirect => &[Rewrite, HeaderEdits, BodyLimit, WeightedBackends, IdleTimeout, OverClassRate],
+            Redirect => &[Rewrite, HeaderEdits, BodyLimit, WeightedBackends, IdleTimeout],
             // A preflight has no body.
             Preflight => &[BodyTooLarge],
             // Only a trusted hop may set the class header.
@@ -165,7 +165,7 @@ impl Feature {
         }
     }
 
-    /// The settings that the feature needs, apart from a class's selector. `NAME` stands for the service's name.
+    /// The settings that the feature needs, apart from a class's selector. `NAME` is replaced by the service's name.
     pub(super) fn settings(self) -> &'static [Setting] {
         match self {
             Tls => &[(Section::ListenerTls, "certificates: [PAIR(pairs)]")],

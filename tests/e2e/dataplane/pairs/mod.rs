@@ -75,14 +75,14 @@ struct Observation<'a> {
 type Log = BTreeMap<String, Value>;
 
 impl Observation<'_> {
-    /// Checks the response and the log entry, and returns them.
-    fn check<'a>(&'a self, log: &'a Log) -> Result<(&'a Reply, &'a Value)> {
+    /// Checks the response and the log entry, and returns the response.
+    fn check(&self, log: &Log) -> Result<&Reply> {
         let (id, reply) = self.sent.as_ref().map_err(|error| anyhow::anyhow!("{error:#}"))?;
         expect::response(self.case, self.service, reply)?;
         let entry = log.get(id).context("the request is not in the log")?;
         ensure!(entry["status"] == reply.status, "the log's `status` is {}", entry["status"]);
         expect::log_entry(self.case, self.service, entry)?;
-        Ok((reply, entry))
+        Ok(reply)
     }
 }
 
@@ -187,7 +187,7 @@ fn failures_of(envoy: &Observation<'_>, edge: &Observation<'_>, log: &Log) -> Ve
     let mut facts = Vec::new();
     for observation in [envoy, edge] {
         match observation.check(log) {
-            Ok((reply, entry)) => facts.push(expect::comparable_facts(reply, entry)),
+            Ok(reply) => facts.push(expect::comparable_facts(reply)),
             Err(error) => failures.push(format!("{pair:?} on {}: {error:#}", observation.proxy)),
         }
     }

@@ -57,7 +57,7 @@ impl Service {
         keys + "accessLog: DIR/access.log"
     }
 
-    /// The service's document, and that of its canary if it has one. `JWKS` stands for the issuer's keys.
+    /// The service's document, and that of its canary if it has one. The caller replaces `JWKS`.
     pub(super) fn documents(&self, name: &str, listener: &str) -> Vec<String> {
         let common = TEMPLATE
             .replace("LISTENER_KEYS", &format!("LISTEN({listener}), {}", self.listener_keys()))
