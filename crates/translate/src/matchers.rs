@@ -4,19 +4,17 @@
 //! or a refusal.
 //!
 //! Envoy 1.38 joins the values of a repeated header with commas, while later versions and `edge-proxy` test each value.
-//! The matchers are safe under both rules. Those for headers and hosts use no general regex, because
+//! The matchers are safe under both rules. Those for class headers and hosts use no general regex, because
 //! older edges reject those.
+
+pub(crate) mod metadata;
 
 use crate::values::string_matcher;
 use envoy_types::pb::envoy::config::route::v3::{HeaderMatcher, header_matcher::HeaderMatchSpecifier};
-use envoy_types::pb::envoy::r#type::matcher::v3::{
-    MetadataMatcher, RegexMatcher, ValueMatcher,
-    metadata_matcher::{PathSegment, path_segment::Segment},
-    string_matcher::MatchPattern,
-    value_matcher,
-};
+use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatcher, string_matcher::MatchPattern};
 use std::collections::BTreeSet;
-use tidegate_proto::{extensions, request::CLIENT_NAMES_HEADER};
+use tidegate_proto::request::CLIENT_NAMES_HEADER;
+use tidegate_proto::tokens::FILTERS_HEADER;
 
 /// The name and value of the header that selects a class.
 pub(crate) type ClassHeader<'a> = (&'a str, &'a str);
@@ -161,15 +159,25 @@ pub(crate) fn client_name(pattern: &str, present: bool) -> HeaderMatcher {
     if present { has_name } else { not(has_name) }
 }
 
-/// Matches a request whose verified token has this claim.
-pub(crate) fn claim(name: &str, text: &str) -> MetadataMatcher {
-    let exact = value_matcher::MatchPattern::StringMatch(string_matcher(MatchPattern::Exact(text.to_owned()), false));
-    MetadataMatcher {
-        filter: extensions::JWT.to_owned(),
-        path: [extensions::CLAIMS, name].map(|key| PathSegment { segment: Some(Segment::Key(key.to_owned())) }).into(),
-        value: Some(ValueMatcher { match_pattern: Some(exact) }),
-        invert: false,
+/// Matches a request on an Envoy listener that has this one of the token filters.
+pub(crate) fn filter_will_run(filter: &str) -> HeaderMatcher {
+    value(FILTERS_HEADER, MatchPattern::Contains(filter.to_owned()), false)
+}
+
+/// One matcher for each way in which a query may have a parameter that is read as one of `names`.
+pub(crate) fn query_parameters(names: &BTreeSet<&str>) -> Vec<HeaderMatcher> {
+    /// Any name in which a character is percent-encoded without need.
+    const ENCODED_NAME: &str = r"(?i).*[?&;][^&;=]*%(2[de]|3[0-9]|[46][1-9a-f]|[57][0-9a]|5f|7e).*";
+    let mut all = Vec::new();
+    for name in names {
+        for separator in ['?', '&', ';'] {
+            all.push(value(":path", MatchPattern::Contains(format!("{separator}{name}=")), true));
+        }
     }
+    if !names.is_empty() {
+        all.push(regex(":path", ENCODED_NAME));
+    }
+    all
 }
 
 /// Rules out a second token, which Envoy would not verify but a backend might use.
@@ -186,11 +194,11 @@ pub(crate) fn exact(name: &str, text: &str) -> HeaderMatcher {
     value(name, MatchPattern::Exact(text.to_owned()), false)
 }
 
-fn regex(name: &str, regex: &str) -> HeaderMatcher {
+pub(crate) fn regex(name: &str, regex: &str) -> HeaderMatcher {
     value(name, MatchPattern::SafeRegex(RegexMatcher { regex: regex.to_owned(), ..RegexMatcher::default() }), false)
 }
 
-fn value(name: &str, pattern: MatchPattern, ignore_case: bool) -> HeaderMatcher {
+pub(crate) fn value(name: &str, pattern: MatchPattern, ignore_case: bool) -> HeaderMatcher {
     header(name, HeaderMatchSpecifier::StringMatch(string_matcher(pattern, ignore_case)))
 }
 
@@ -207,6 +215,6 @@ fn header(name: &str, specifier: HeaderMatchSpecifier) -> HeaderMatcher {
 }
 
 /// Inverts a value matcher, so that it also matches a request without the header.
-fn not(matcher: HeaderMatcher) -> HeaderMatcher {
+pub(crate) fn not(matcher: HeaderMatcher) -> HeaderMatcher {
     HeaderMatcher { invert_match: true, treat_missing_header_as_empty: true, ..matcher }
 }

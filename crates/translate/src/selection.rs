@@ -8,7 +8,11 @@
 //! A request that loses its selector leaves its countries if the fallback, or a class that it selects in another way,
 //! is wider. Such a service also refuses the requests that show signs of that.
 
+mod claims;
+mod locations;
+
 use crate::matchers::{self, ClassHeader};
+use claims::Claims;
 use envoy_types::pb::envoy::config::route::v3::HeaderMatcher;
 use envoy_types::pb::envoy::r#type::matcher::v3::MetadataMatcher;
 use std::collections::BTreeSet;
@@ -40,6 +44,12 @@ pub(crate) enum Selected {
     RemovedSelector,
     /// 451, because a token that might select a stricter class is not where proxies verify it.
     UnverifiedToken,
+    /// 401, because a token is in a place where proxies verify it, but was not verified.
+    InvalidToken,
+    /// 403, because a page that is not allowed to opens a WebSocket with the token's cookie.
+    ForbiddenOrigin,
+    /// Not known yet, because Envoy has still to verify the request's token. It then routes the request again.
+    Provisional,
 }
 
 /// What one kind of selector, or a combination of kinds, says about a request.
@@ -51,7 +61,9 @@ struct Choice {
     /// refused.
     overrides_header: bool,
     has_untrusted_header: bool,
-    /// The service has classes that tokens select, and the request has no `Authorization` header.
+    /// A token selects one of `classes`.
+    has_token: bool,
+    /// The service has classes that tokens select, and the request has neither a token nor an `Authorization` header.
     lacks_token: bool,
 }
 
@@ -62,6 +74,7 @@ impl Choice {
             classes: Vec::from_iter(class),
             overrides_header,
             has_untrusted_header: false,
+            has_token: false,
             lacks_token: false,
         }
     }
@@ -73,16 +86,16 @@ impl Choice {
         both.classes.extend(&other.classes);
         both.overrides_header |= other.overrides_header;
         both.has_untrusted_header |= other.has_untrusted_header;
+        both.has_token |= other.has_token;
         both.lacks_token |= other.lacks_token;
         both
     }
 }
 
-/// The selectors of one service, by kind.
+/// The selectors of one service, by kind, except for its [`Claims`].
 #[derive(Default)]
 struct Selectors<'a> {
     certificates: Vec<(ClassIx, &'a str)>,
-    claims: Vec<(ClassIx, &'a str, &'a str)>,
     headers: Vec<(ClassIx, ClassHeader<'a>)>,
     paths: Vec<(ClassIx, &'a str)>,
 }
@@ -103,18 +116,13 @@ pub(crate) fn rules(
             ClassMatch::Header { name, value } => selectors.headers.push((class, (name, value))),
             ClassMatch::PathPrefix(prefix) => selectors.paths.push((class, prefix)),
             ClassMatch::ClientCertificate(name) => selectors.certificates.push((class, name)),
-            ClassMatch::Claim { name, value } => selectors.claims.push((class, name, value)),
             ClassMatch::All => always.classes.push(class),
-            ClassMatch::Host(_) => {}
+            ClassMatch::Host(_) | ClassMatch::Claim { .. } => {}
         }
     }
-    let kinds = [
-        selectors.by_certificate(),
-        selectors.by_claim(),
-        vec![always],
-        selectors.by_header(trusted),
-        selectors.by_path(),
-    ];
+    let claims = Claims::of(fleet, &fleet.services[service.at()]);
+    let kinds =
+        [selectors.by_certificate(), claims.choices(), vec![always], selectors.by_header(trusted), selectors.by_path()];
     let mut combinations = vec![Choice::default()];
     for kind in &kinds {
         combinations = combinations.iter().flat_map(|so_far| kind.iter().map(|choice| so_far.and(choice))).collect();
@@ -130,14 +138,25 @@ pub(crate) fn rules(
     let mut classes = fleet.services[service.at()].classes.iter();
     let has_wider_selector = classes.any(|class| fleet.wider_class_without_header(*class).is_some());
     if has_wider_selector || !fleet.exposed_classes(service).is_empty() {
-        let names = selectors.header_names().into_iter();
-        rules.extend(names.map(matchers::named_in_connection).map(rule_for(Selected::RemovedSelector)));
+        let mut names = selectors.header_names();
+        names.extend(claims.header_names());
+        rules.extend(names.into_iter().map(matchers::named_in_connection).map(rule_for(Selected::RemovedSelector)));
     }
-    let cookie = fleet.services[service.at()].jwt.as_ref().and_then(|jwt| jwt.cookie.as_deref());
+    let jwt = fleet.services[service.at()].jwt.as_ref();
+    if let Some(jwt) = jwt {
+        rules.extend(locations::rules(&jwt.from));
+    }
+    rules.extend(claims.first_rules());
+    let cookie = jwt.and_then(|jwt| jwt.cookie.as_deref());
     let fallback = fleet.fallback_class(service);
-    for choice in combinations {
+    for mut choice in combinations {
         let selected = resolve(fleet, &choice, fallback);
-        if choice.lacks_token && selectors.token_could_narrow(fleet, selected) {
+        if choice.has_token
+            && let Selected::Class(served) = selected
+        {
+            choice.conditions.claims.extend(claims.none_stricter_than(served));
+        }
+        if choice.lacks_token && claims.could_narrow(selected) {
             for matcher in matchers::unverified_tokens(cookie) {
                 let mut conditions = choice.conditions.clone();
                 conditions.headers.push(matcher);
@@ -151,6 +170,7 @@ pub(crate) fn rules(
             rules.push((choice.conditions, selected));
         }
     }
+    rules.extend(claims.last_rules());
     if rules.last().is_none_or(|(conditions, _)| *conditions != Conditions::default()) {
         rules.push((Conditions::default(), Selected::NoClass));
     }
@@ -174,19 +194,8 @@ impl Selectors<'_> {
         self.headers.iter().map(|(_, header)| *header).collect()
     }
 
-    /// The headers on which a request's class depends.
     fn header_names(&self) -> BTreeSet<&str> {
-        let mut names: BTreeSet<&str> = self.headers.iter().map(|(_, (name, _))| *name).collect();
-        if !self.claims.is_empty() {
-            names.insert("authorization");
-        }
-        names
-    }
-
-    /// Whether some token would keep a request out of a country in which `selected` serves it.
-    fn token_could_narrow(&self, fleet: &Fleet, selected: Selected) -> bool {
-        let (Selected::Class(served) | Selected::Unmatched(served)) = selected else { return false };
-        self.claims.iter().any(|(class, ..)| !fleet.is_class_within(served, *class))
+        self.headers.iter().map(|(_, (name, _))| *name).collect()
     }
 }
 
@@ -198,19 +207,6 @@ impl Selectors<'_> {
             Choice::new(each.collect::<Vec<_>>(), own, own.is_some())
         };
         self.certificates.iter().map(|(class, _)| only(Some(*class))).chain([only(None)]).collect()
-    }
-
-    fn by_claim(&self) -> Vec<Choice> {
-        let with = |&(class, name, value): &(ClassIx, &str, &str)| {
-            let conditions =
-                Conditions { headers: vec![matchers::single_token()], claims: vec![matchers::claim(name, value)] };
-            Choice::new(conditions, Some(class), true)
-        };
-        if self.claims.is_empty() {
-            return vec![Choice::default()];
-        }
-        let absent = Choice::new(vec![matchers::presence("authorization", false)], None, false);
-        self.claims.iter().map(with).chain([Choice { lacks_token: true, ..absent }]).collect()
     }
 
     fn by_header(&self, trusted: bool) -> Vec<Choice> {

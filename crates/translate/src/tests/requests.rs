@@ -8,16 +8,22 @@ use envoy_types::pb::envoy::config::route::v3::{
     HeaderMatcher, RedirectAction, RouteMatch, header_matcher::HeaderMatchSpecifier,
     redirect_action::PathRewriteSpecifier, route::Action, route_action::ClusterSpecifier, route_match::PathSpecifier,
 };
-use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
+use envoy_types::pb::envoy::r#type::matcher::v3::{
+    MetadataMatcher, ValueMatcher, list_matcher, metadata_matcher::path_segment::Segment, string_matcher::MatchPattern,
+    value_matcher,
+};
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use regex::bytes::Regex;
+use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
     Class, ClassIx, ClassMatch, Fleet, JwtProvider, Name, Permitted, Plan, PolicyMask, Redirect, Route, RouteOptions,
-    UrlChange,
+    TokenLocations, UrlChange,
 };
+use tidegate_proto::extensions::JWT;
+use tidegate_proto::tokens::{Location, NAMES};
 
 const HOSTS: [&str; 3] = ["eu.test", "open.test", "www.test"];
 const PATHS: [&str; 8] = ["/", "/eu", "/eu/v1", "/eu/v1/open", "/europe", "/old", "/old/open", "/open"];
@@ -39,6 +45,8 @@ struct Request {
     /// Whether `Connection` names the class header. The hop that reads it removes the header.
     drops_header: bool,
     token: Token,
+    /// The metadata that the token filters have stored, by namespace.
+    metadata: Value,
 }
 
 impl Request {
@@ -79,6 +87,7 @@ impl Request {
             self.host.clone_from(&redirect.host_redirect);
             if self.token == Token::Bearer {
                 self.token = Token::Absent;
+                self.metadata = Value::Null;
             }
         }
     }
@@ -123,7 +132,7 @@ impl Proxy {
             PathSpecifier::Path(path) => request.path == *path,
             other => panic!("{other:?}"),
         };
-        let has_claims = matched.dynamic_metadata.is_empty() || request.token == Token::Bearer;
+        let has_claims = matched.dynamic_metadata.iter().all(|matcher| has_metadata(matcher, &request.metadata));
         has_path && has_claims && matched.headers.iter().all(|matcher| self.passes(matcher, request))
     }
 
@@ -149,6 +158,34 @@ impl Proxy {
     }
 }
 
+fn has_metadata(matcher: &MetadataMatcher, metadata: &Value) -> bool {
+    let segments = matcher.path.iter().filter_map(|part| part.segment.as_ref());
+    let value = segments.fold(&metadata[&matcher.filter], |value, Segment::Key(key)| &value[key]);
+    fits(matcher.value.as_ref().unwrap(), value) != matcher.invert
+}
+
+fn fits(matcher: &ValueMatcher, value: &Value) -> bool {
+    match matcher.match_pattern.as_ref().unwrap() {
+        value_matcher::MatchPattern::PresentMatch(_) => value.is_string(),
+        value_matcher::MatchPattern::BoolMatch(wanted) => value.as_bool() == Some(*wanted),
+        value_matcher::MatchPattern::OrMatch(any) => any.value_matchers.iter().any(|one| fits(one, value)),
+        value_matcher::MatchPattern::ListMatch(list) => {
+            let list_matcher::MatchPattern::OneOf(one) = list.match_pattern.as_ref().unwrap();
+            value.as_array().into_iter().flatten().any(|element| fits(one, element))
+        }
+        value_matcher::MatchPattern::StringMatch(text) => {
+            match (text.match_pattern.as_ref().unwrap(), value.as_str()) {
+                (_, None) => false,
+                (MatchPattern::Exact(wanted), Some(found)) => found == wanted,
+                (MatchPattern::Contains(part), Some(found)) => found.contains(part.as_str()),
+                (MatchPattern::SafeRegex(any), Some(_)) => any.regex == tidegate_proto::tokens::ANY_STRING,
+                (other, Some(_)) => panic!("{other:?}"),
+            }
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
 fn selectors() -> Vec<ClassMatch> {
     let header = |value: &str| ClassMatch::Header { name: "x-class".to_owned(), value: value.to_owned() };
     vec![
@@ -158,7 +195,7 @@ fn selectors() -> Vec<ClassMatch> {
         ClassMatch::PathPrefix("/open".to_owned()),
         header("eu"),
         header("open"),
-        ClassMatch::Claim { name: "region".to_owned(), value: "eu".to_owned() },
+        ClassMatch::Claim { parents: Vec::new(), name: "region".to_owned(), value: "eu".to_owned(), in_array: false },
     ]
 }
 
@@ -217,6 +254,10 @@ fn any_request() -> impl Strategy<Value = Request> {
         class_header,
         drops_header,
         token,
+        metadata: match token {
+            Token::Bearer => json!({ JWT: { "claims": { "iss": "id", "region": "eu" } } }),
+            Token::Absent | Token::Query | Token::Cookie => Value::Null,
+        },
     })
 }
 
@@ -260,6 +301,74 @@ fn no_redirect_lost_selector_or_policy_denial_can_violate_residency() {
         }
     });
     assert!(served.get() > 0, "every request was refused");
+}
+
+/// The values of the classes that [`fleet_with_array_claims`] selects by token.
+const VALUES: [&str; 3] = ["a", "b", "c"];
+
+/// One class for each of [`VALUES`], and last one for the path `/eu`.
+fn fleet_with_array_claims(sets: &[Permitted]) -> Fleet {
+    let claim = |value: &str| ClassMatch::Claim {
+        parents: vec!["org".to_owned()],
+        name: "regions".to_owned(),
+        value: value.to_owned(),
+        in_array: true,
+    };
+    let selectors = VALUES.map(claim).into_iter().chain([ClassMatch::PathPrefix("/eu".to_owned())]);
+    let mut fleet = fixture::fleet();
+    let template = fleet.classes[0].clone();
+    fleet.classes.clear();
+    for (matched_by, permitted) in selectors.zip(sets.iter().cloned()) {
+        let name = Name::new(&format!("class-{}", fleet.classes.len())).unwrap();
+        fleet.classes.push(Class { name, permitted, matched_by, ..template.clone() });
+    }
+    let service = &mut fleet.services[0];
+    service.classes = (0..sets.len()).map(ClassIx::from).collect();
+    service.unmatched = None;
+    service.domains = vec!["www.test".to_owned()];
+    let from = TokenLocations { cookie: Some("session".to_owned()), ..TokenLocations::default() };
+    service.jwt = Some(JwtProvider { from, ..JwtProvider::default() });
+    fleet
+}
+
+/// A request with a bearer token and a cookie token, which have these indexes into [`VALUES`].
+fn request_with_two_tokens(path: &str, bearer: &[usize], cookie: &[usize]) -> Request {
+    let claims = |indexes: &[usize]| {
+        let regions: Vec<&str> = indexes.iter().map(|index| VALUES[*index]).chain(["unknown"]).collect();
+        json!({ "iss": "id", "org": { "regions": regions } })
+    };
+    let mut metadata = json!({ NAMES: { "cookie": ";session;" } });
+    metadata[JWT][Location::Header.claims_key()] = claims(bearer);
+    metadata[JWT][Location::Cookie.claims_key()] = claims(cookie);
+    let host = "www.test".to_owned();
+    Request { host, path: path.to_owned(), class_header: None, drops_header: false, token: Token::Bearer, metadata }
+}
+
+#[test]
+fn several_tokens_and_values_get_the_class_within_all_others_or_a_refusal() {
+    let values = || subsequence(vec![0_usize, 1, 2], 0..=3);
+    let requests = prop::collection::vec((values(), values(), select(vec!["/", "/eu"])), 20);
+    let proxy = RefCell::new(Proxy::default());
+    proptest!(|(sets in prop::collection::vec(any_permitted(), 4), requests in requests)| {
+        let resources = resources(&fleet_with_array_claims(&sets));
+        let routes = &resources.routes[0].1.virtual_hosts[0].routes;
+        for (bearer, cookie, path) in requests {
+            let request = request_with_two_tokens(path, &bearer, &cookie);
+            let route = routes.iter().find(|r| proxy.borrow_mut().matches(r.r#match.as_ref().unwrap(), &request));
+            let class = field(route.unwrap().metadata.as_ref(), "class");
+            let served = class.map(|name| &sets[name.rsplit('-').next().unwrap().parse::<usize>().unwrap()]);
+
+            let mut selected = [bearer.clone(), cookie.clone()].concat();
+            if path == "/eu" {
+                selected.push(VALUES.len());
+            }
+            let is_strictest = |own: &&Permitted| selected.iter().all(|other| own.is_within(&sets[*other]));
+            let strictest = selected.iter().map(|index| &sets[*index]).find(is_strictest);
+            let has_token_without_class = bearer.is_empty() || cookie.is_empty();
+            let expected = if has_token_without_class { None } else { strictest };
+            prop_assert_eq!(served, expected, "{:?}", request);
+        }
+    });
 }
 
 #[test]
