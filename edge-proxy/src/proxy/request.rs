@@ -2,15 +2,15 @@
 
 use super::LocalReply;
 use crate::accept::Peer;
-use crate::jwt::TokenVerifier;
+use crate::jwt::{TokenVerifier, Tokens};
 use crate::model::RequestHeaders;
 use http::uri::Authority;
-use http::{Method, Version, header};
+use http::{HeaderValue, Method, Version, header};
 use pingora::http::RequestHeader;
 use pingora::http::authority::{RawTargetAuthority, raw_target_authority};
 use pingora::protocols::http::ServerSession;
-use serde_json::Value;
 use tidegate_proto::request::CLIENT_NAMES_HEADER;
+use tidegate_proto::tokens::FILTERS_HEADER;
 
 /// Rejects an ambiguous request. Any other gets an origin-form target, a normalised path and one `Host` header.
 /// `default_host` is for an HTTP/1.0 request without a host.
@@ -120,24 +120,14 @@ pub(super) fn host(head: &RequestHeader) -> &str {
 pub(super) struct View<'a> {
     pub(super) head: &'a RequestHeader,
     pub(super) peer: &'a Peer,
-    /// The claims of its verified token, or `Null`.
-    pub(super) claims: Value,
+    pub(super) tokens: Tokens,
 }
 
-/// The claims of the request's bearer token, or `Null` if it has none. Routes refuse other forms of authorization.
-pub(super) fn claims(head: &RequestHeader, verifier: &TokenVerifier) -> Result<Value, LocalReply> {
-    let mut lines = head.headers.get_all(header::AUTHORIZATION).iter();
-    let Some(line) = lines.next() else { return Ok(Value::Null) };
-    let Some(token) = line.to_str().ok().and_then(|line| line.strip_prefix("Bearer ").or(line.strip_prefix("bearer ")))
-    else {
-        return Ok(Value::Null);
-    };
-    // A backend might use a second token instead of the verified one.
-    let is_only_token = lines.next().is_none();
-    match verifier.claims(token) {
-        Some(claims) if is_only_token => Ok(claims),
-        Some(_) | None => Err(LocalReply::refusal(401, "token", "the bearer token is not valid")),
-    }
+/// The request's verified tokens. Without a verifier it has none.
+pub(super) fn tokens(head: &RequestHeader, verifier: Option<&TokenVerifier>) -> Result<Tokens, LocalReply> {
+    let Some(verifier) = verifier else { return Ok(Tokens::default()) };
+    let tokens = verifier.tokens(&head.headers, head.raw_path(), jsonwebtoken::get_current_timestamp());
+    tokens.ok_or_else(|| LocalReply::refusal(401, "token", "the token is not valid"))
 }
 
 impl RequestHeaders for View<'_> {
@@ -147,10 +137,13 @@ impl RequestHeaders for View<'_> {
             ":path" => Some(predicate(self.head.raw_path())),
             ":authority" => Some(predicate(host(self.head).as_bytes())),
             CLIENT_NAMES_HEADER => Some(predicate(self.peer.names.as_bytes())),
-            _ if name.starts_with(':') => {
-                let claim_name = name.strip_prefix(":claim/")?;
-                let claim = self.claims.get(claim_name).and_then(Value::as_str)?;
-                Some(predicate(claim.as_bytes()))
+            // The edge verifies tokens before it selects a route, so the routes that wait for a filter never apply.
+            FILTERS_HEADER => None,
+            _ if name.starts_with(':') => None,
+            // Envoy joins the lines of these two, so that one acceptable line cannot hide another.
+            "authorization" | "origin" if self.head.headers.get_all(name).iter().nth(1).is_some() => {
+                let lines: Vec<&[u8]> = self.head.headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
+                Some(predicate(&lines.join(&b',')))
             }
             _ => {
                 let mut values = self.head.headers.get_all(name).iter().peekable();
@@ -159,6 +152,10 @@ impl RequestHeaders for View<'_> {
                 Some(values.any(|v| predicate(v.as_bytes())))
             }
         }
+    }
+
+    fn tokens(&self) -> Option<&Tokens> {
+        Some(&self.tokens)
     }
 }
 
