@@ -1,5 +1,6 @@
 //! The start of a client's connection: the PROXY protocol header and the TLS handshake.
 
+use crate::client_certificate::ClientCertificate;
 use crate::model::ServiceListener;
 use crate::transport::Transport;
 use http::HeaderValue;
@@ -23,6 +24,7 @@ pub(crate) struct Peer {
     pub(crate) uses_tls: bool,
     /// The URIs and DNS names of its verified certificate, with a comma before and after each.
     pub(crate) names: String,
+    pub(crate) certificate: Option<ClientCertificate>,
 }
 
 /// Where a connection comes from.
@@ -56,7 +58,8 @@ pub(crate) async fn accept(
 ) -> Option<(Transport, Peer)> {
     let _ = socket.set_nodelay(true);
     let address_text = HeaderValue::try_from(address.to_string()).ok()?;
-    let peer = Peer { address, address_text, uses_tls: listener.tls.is_some(), names: String::new() };
+    let peer =
+        Peer { address, address_text, uses_tls: listener.tls.is_some(), names: String::new(), certificate: None };
     let Some(tls) = &listener.tls else { return Some((Transport::plain(socket), peer)) };
     let stream = tls
         .acceptor()
@@ -65,14 +68,19 @@ pub(crate) async fn accept(
         .inspect_err(|error| tracing::debug!(%address, %error, "TLS handshake failed"))
         .ok()?;
     let (_, session) = stream.get_ref();
-    let names = match session.peer_certificates().and_then(<[_]>::first) {
+    let leaf = session.peer_certificates().and_then(<[_]>::first);
+    let certificate = match leaf {
+        Some(leaf) => Some(ClientCertificate::read(leaf)?),
+        None => None,
+    };
+    let names = match leaf {
         Some(leaf) => {
             let leaf = Certificate::read(leaf)?;
             format!(",{},{},", leaf.ids.join(","), leaf.hosts.join(","))
         }
         None => String::new(),
     };
-    Some((Transport::tls(stream), Peer { names, ..peer }))
+    Some((Transport::tls(stream), Peer { names, certificate, ..peer }))
 }
 
 /// Consumes exactly the header, and returns the client's address. Returns `None` if there is no valid header, and

@@ -12,6 +12,7 @@ mod ads;
 mod balance;
 mod certificates;
 mod cli;
+mod client_certificate;
 #[cfg(test)]
 mod corpus;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -19,6 +20,7 @@ pub mod fuzzing;
 #[cfg(test)]
 mod golden;
 mod jwt;
+mod limits;
 mod listen;
 mod lkg;
 mod load;

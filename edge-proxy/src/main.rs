@@ -15,8 +15,8 @@ fn main() -> anyhow::Result<()> {
     tidegate_process::log::init(args.log_format, "info,pingora=error");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(args.threads()).enable_all().build()?;
     let done = runtime.block_on(run(&args));
-    // Aborts any requests that outlived the grace period.
-    runtime.shutdown_background();
+    // Aborts any requests that outlived the grace period. Open sessions write their access log lines as they are dropped.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     done
 }
 

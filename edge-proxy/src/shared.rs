@@ -26,6 +26,8 @@ pub(crate) type Slot = Arc<ArcSwap<Cluster>>;
 pub(crate) struct Table {
     pub(crate) routes: BTreeMap<String, Arc<RouteTable>>,
     pub(crate) clusters: BTreeMap<String, Slot>,
+    /// For the listeners that take their token filter from ECDS.
+    pub(crate) token_verifiers: Arc<crate::model::TokenVerifiers>,
 }
 
 /// Where the state in use came from.

@@ -1,17 +1,15 @@
 //! Relays a TCP service's connections to endpoints that are picked like those of requests.
 
 use crate::accept::Peer;
-use crate::access_log::{self, Destination};
-use crate::balance::{Outcome, TriedUpstreams};
+use crate::access_log::{Destination, Entry};
+use crate::balance::{Outcome, PickError, TriedUpstreams};
 use crate::model::{ServiceListener, TcpSettings};
-use crate::proxy::attempt::{Admission, Attempt, RESIDENCY_CHECK_INTERVAL};
+use crate::proxy::attempt::{Admission, Attempt};
+use crate::proxy::pipe::Pipe;
 use crate::shared::Shared;
-use crate::transport::{Transport, flush_both};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
-use tokio::io::{copy_bidirectional, join, split};
-use tokio::time::{sleep, timeout};
-use tokio_util::io::InspectReader;
+use crate::transport::Transport;
+use tidegate_proto::reason;
+use tokio::time::timeout;
 
 /// Closes the client's connection at once if the class is not served from here, is shed, or has no endpoint.
 pub(crate) async fn serve(
@@ -21,74 +19,51 @@ pub(crate) async fn serve(
     client: Transport,
     peer: &Peer,
 ) {
-    let began = SystemTime::now();
+    let entry = Entry { class: Some(&tcp.cluster), ..Entry::new(listener, peer) };
     let mut destination = None;
-    // The connection counts against the cluster's request limit until `admission` is dropped.
-    let admission = shared.cluster(&tcp.cluster).and_then(|cluster| Admission::take(shared, cluster, false).ok());
-    if admission.is_some()
-        && let Some((attempt, backend)) = connect(shared, tcp, &mut destination).await
-    {
-        relay(shared, &attempt, tcp.idle_timeout, client, backend).await;
-    }
-    if let Some(path) = &listener.access_log {
-        let entry = access_log::entry(
-            began,
-            &listener.name,
-            &peer.address.to_string(),
-            Some(&tcp.cluster),
-            destination.as_ref(),
-        );
-        shared.access_logs.write(path, &entry);
+    let opened = open(shared, tcp, &mut destination).await;
+    let entry = Entry { destination: destination.as_ref(), ..entry };
+    match opened {
+        Ok(Session { backend, attempt, _admission }) => {
+            let pipe = Pipe { shared, attempt: &attempt, idle_timeout: tcp.idle_timeout, allows_half_close: true };
+            pipe.run(client.into(), backend.into(), entry).await;
+        }
+        Err(reason) => Entry { reason: Some(reason), ..entry }.write(&shared.access_logs),
     }
 }
 
-async fn connect(
+/// The backend's side of a session.
+struct Session {
+    backend: Transport,
+    attempt: Attempt,
+    /// The session counts against the cluster's request limit until this is dropped.
+    _admission: Admission,
+}
+
+/// Connects to a backend. Fails with the access log's reason.
+async fn open(
     shared: &Shared,
     tcp: &TcpSettings,
     destination: &mut Option<Destination>,
-) -> Option<(Attempt, Transport)> {
+) -> Result<Session, &'static str> {
+    let latest_cluster = || shared.cluster(&tcp.cluster).ok_or("no-place");
+    let admission = Admission::take(shared, latest_cluster()?, false).map_err(|refusal| refusal.reason)?;
     let mut tried = TriedUpstreams::default();
     for _ in 0..tcp.attempts {
-        let cluster = shared.cluster(&tcp.cluster)?;
-        let (locality, host) = cluster.pick(&tried, shared.now_ms()).ok()?;
+        let cluster = latest_cluster()?;
+        let (locality, host) = cluster.pick(&tried, shared.now_ms()).map_err(|error| match error {
+            PickError::Empty => "no-place",
+            PickError::Full => "overflow",
+        })?;
         let mut attempt = Attempt::begin(shared, cluster, locality, host, true, None);
         *destination = Some(attempt.destination());
         if let Ok(Some(backend)) = timeout(attempt.cluster.spec.connect_timeout, attempt.connect()).await {
             attempt.headers_received(shared);
             attempt.ended(shared, Outcome::Good);
-            return Some((attempt, backend));
+            return Ok(Session { backend, attempt, _admission: admission });
         }
         attempt.failed(shared);
         attempt.add_to(&mut tried);
     }
-    None
-}
-
-/// Copies bytes until both sides have closed, nothing moves for `idle_timeout`, or the region becomes forbidden.
-async fn relay(
-    shared: &Shared,
-    attempt: &Attempt,
-    idle_timeout: Option<Duration>,
-    client: Transport,
-    backend: Transport,
-) {
-    let active_ms = AtomicU64::new(shared.now_ms());
-    // Wraps a connection so that each read from it updates `active_ms`.
-    let watched = |transport: Transport| {
-        let (reader, writer) = split(transport);
-        join(InspectReader::new(reader, |_: &[u8]| active_ms.store(shared.now_ms(), Ordering::Relaxed)), writer)
-    };
-    let mut client = watched(client);
-    let mut backend = watched(backend);
-    let idle = || Duration::from_millis(shared.now_ms().saturating_sub(active_ms.load(Ordering::Relaxed)));
-    let must_end = async {
-        while attempt.is_permitted(shared) && idle_timeout.is_none_or(|limit| idle() < limit) {
-            sleep(RESIDENCY_CHECK_INTERVAL).await;
-        }
-    };
-    tokio::select! {
-        _ = copy_bidirectional(&mut client, &mut backend) => {}
-        () = must_end => return,
-    }
-    flush_both(&mut client, &mut backend).await;
+    Err(reason::CONNECT_FAILED)
 }

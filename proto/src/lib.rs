@@ -27,6 +27,12 @@ pub mod record {
     tonic::include_proto!("tidegate.record.v1");
 }
 
+pub mod reason;
+
+pub mod tokens;
+
+pub mod limits;
+
 /// Headers of responses that an edge generates instead of a backend.
 pub mod refusal {
     /// Set on every such response. Its value gives the reason.
@@ -73,6 +79,14 @@ pub mod request {
     pub const RESERVED_HEADER_PREFIXES: [&str; 2] = ["x-tidegate-", "x-envoy-"];
     /// Holds the URIs and DNS names of the client's certificate for routing, with a comma before and after each.
     pub const CLIENT_NAMES_HEADER: &str = "x-tidegate-client-names";
+    /// Ends the name of the route with which Envoy answers CORS preflights.
+    pub const PREFLIGHT_ROUTE: &str = "!preflight";
+    /// The attribute of an affinity cookie that is set over HTTPS.
+    pub const SECURE_COOKIE: &str = "Secure";
+    /// How long a request may pass no data, on a route with a shorter timeout. This is Envoy's default.
+    pub const IDLE_DEFAULT_MS: u64 = 300_000;
+    /// On a route with a longer timeout, the idle timeout exceeds it by this much, so that the route's expires first.
+    pub const IDLE_MARGIN_MS: u64 = 1_000;
     /// The pattern of a route that replaces the whole path.
     pub const WHOLE_PATH: &str = "^.+$";
     /// Starts the name of every route of a withdrawn edge. A request on such a route ends its client's connection.
@@ -87,9 +101,15 @@ pub mod extensions {
     pub const JWT_TYPE: &str = "type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication";
     /// The key under which the [`JWT`] filter's metadata holds a verified token's claims.
     pub const CLAIMS: &str = "claims";
+    /// Name of the script that applies CORS policies, and of the metadata that it writes.
+    pub const CORS: &str = "tidegate.cors";
+    /// The type in which a virtual host gives its table to the [`CORS`] script.
+    pub const CORS_TABLE_TYPE: &str = "type.googleapis.com/envoy.extensions.filters.http.lua.v3.LuaPerRoute";
     pub const PROXY_PROTOCOL: &str = "envoy.filters.listener.proxy_protocol";
     pub const ACCESS_LOG_TYPE: &str = "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog";
-    /// Name of the early header mutation that sets [`crate::request::CLIENT_NAMES_HEADER`].
+    pub const EARLY_MUTATION_TYPE: &str =
+        "type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation";
+    /// Name of every early header mutation, such as the one that sets [`crate::request::CLIENT_NAMES_HEADER`].
     pub const CLIENT_NAMES: &str = "tidegate.client_names";
 }
 

@@ -11,7 +11,8 @@ use std::time::Duration;
 use tidegate_domain::GroupIx;
 use tidegate_identity::{ComponentRole, Identity, TlsArgs, connect, explain_tls_error, is_local_address};
 use tidegate_translate::bootstrap::{
-    self, BootstrapParams, GrpcFiles, HostPort, Source, Tls, envoy as document, files, references, secrets,
+    self, BootstrapParams, GrpcFiles, HostPort, Source, Tls, envoy as document, extension_references, files,
+    references, secrets,
 };
 use tidegate_translate::{GroupResources, names};
 use tidegate_xds::TypeUrl;
@@ -161,13 +162,16 @@ async fn fetch(args: &BootstrapEnvoy, identity: Option<Arc<Identity>>) -> Result
             received.entry(kind).or_default().extend(update.added.into_iter().map(|a| (a.name, a.value.to_vec())));
             client.ack(&update.token).await.map_err(|e| failed(&e))?;
             let resources = decode(&received).map_err(|e| failed(&e))?;
-            // Clusters name their endpoint assignments, and listeners their routes. Those are subscribed to when their
-            // parents arrive, and the fetch is complete once all of them have been received.
+            // Clusters name their endpoint assignments, and listeners their routes and filters. Those are subscribed to
+            // when their parents arrive, and the fetch is complete once all of them have been received.
             let (assignments, routes) = references(&resources);
             let mut is_complete = [TypeUrl::Cds, TypeUrl::Lds].iter().all(|kind| received.contains_key(kind));
-            for (parent, child, names) in
-                [(TypeUrl::Cds, TypeUrl::Eds, assignments), (TypeUrl::Lds, TypeUrl::Rds, routes)]
-            {
+            let children = [
+                (TypeUrl::Cds, TypeUrl::Eds, assignments),
+                (TypeUrl::Lds, TypeUrl::Rds, routes),
+                (TypeUrl::Lds, TypeUrl::Ecds, extension_references(&resources)),
+            ];
+            for (parent, child, names) in children {
                 is_complete &= names.iter().all(|name| received.get(&child).is_some_and(|all| all.contains_key(name)));
                 if kind == parent && !names.is_empty() {
                     client.subscribe(child, names).await.map_err(|e| failed(&e))?;
@@ -197,6 +201,7 @@ fn decode(received: &Received) -> Result<GroupResources, prost::DecodeError> {
         endpoints: all(received, TypeUrl::Eds)?,
         listeners: all(received, TypeUrl::Lds)?,
         routes: all(received, TypeUrl::Rds)?,
+        extensions: all(received, TypeUrl::Ecds)?,
     })
 }
 

@@ -135,6 +135,7 @@ fn help(check: &str) -> &'static str {
         "edges hold the committed plan" | "no edge refuses a resource" => "docs/runbooks/nack.md",
         "every single loss would be detected" | "the health query works" => "docs/concepts/detection.md",
         "nothing is down" => "docs/runbooks/provider-down.md",
+        "the token issuers' keys arrive" => "docs/runbooks/token-keys.md",
         "no place is gray" => "docs/runbooks/gray.md",
         "every place is reached from everywhere" => "docs/runbooks/path-failure.md",
         "the providers' APIs answer" => "docs/runbooks/api-trouble.md",

@@ -10,7 +10,7 @@ use std::path::Path;
 use tidegate_api::tokens::hex;
 use tidegate_api::{SplitLine, render};
 use tidegate_config::{Change, Loaded, compare, guard};
-use tidegate_domain::PolicyMask;
+use tidegate_domain::{Fleet, PolicyMask};
 use tidegate_planner::contingencies;
 
 /// JSON output of `config diff`.
@@ -27,6 +27,8 @@ pub(crate) struct Diff {
     removes: Vec<String>,
     adds: Vec<String>,
     changes: Vec<String>,
+    /// The listeners that Envoy drains, with the services whose open streams it then cuts.
+    cuts: Vec<String>,
     /// Splits that differ when everything is healthy.
     weights: Vec<WeightLine>,
     /// Reasons a server would reject this without `--yes-remove`.
@@ -82,12 +84,20 @@ fn weights(old: &Loaded, new: &Loaded) -> Result<Vec<WeightLine>, Failure> {
     Ok(changed)
 }
 
+fn cut_streams(old: &Fleet, new: &Fleet) -> Result<Vec<String>, Failure> {
+    let drains = tidegate_translate::listener_drains(old, new)
+        .map_err(|error| Failure::new(error.to_string(), "correct the configuration"))?;
+    Ok(drains.iter().map(ToString::to_string).collect())
+}
+
 /// Compares `old` with `new`.
 pub(crate) fn between(old: &Loaded, new: &Loaded) -> Result<Diff, Failure> {
     let change = compare(&old.fleet, &new.fleet);
     let policies = [bundle(old)?, bundle(new)?].map(|b| hex(&b.hash()));
     let same = change.same && policies[0] == policies[1];
-    let lifted = tidegate_controller::policy::lifted_denials((&old.fleet, &mask(old)?), (&new.fleet, &mask(new)?));
+    let old_mask = mask(old)?;
+    let new_mask = mask(new)?;
+    let lifted = tidegate_controller::policy::lifted_denials((&old.fleet, &old_mask), (&new.fleet, &new_mask));
     Ok(Diff {
         api_version: tidegate_api::VERSION,
         same,
@@ -98,6 +108,7 @@ pub(crate) fn between(old: &Loaded, new: &Loaded) -> Result<Diff, Failure> {
         removes: [change.removed_endpoints.clone(), change.removed.clone()].concat(),
         adds: [change.added_classes.clone(), change.added_endpoints.clone(), change.added.clone()].concat(),
         changes: change.changes.clone(),
+        cuts: cut_streams(&old.fleet.restricted(&old_mask, &[]), &new.fleet.restricted(&new_mask, &[]))?,
         weights: if same { Vec::new() } else { weights(old, new)? },
         refusals: guard(&change, false).err().unwrap_or_default().iter().map(ToString::to_string).collect(),
         policies,
@@ -124,6 +135,7 @@ pub(crate) fn print(diff: &Diff) {
     if diff.policies[0] != diff.policies[1] {
         out!("  policy  bundle {} -> {}", short(&diff.policies[0]), short(&diff.policies[1]));
     }
+    print_each("  cuts    ", &diff.cuts);
     if !diff.weights.is_empty() {
         let side = |line: &Option<SplitLine>| line.as_ref().map_or_else(|| "none".to_owned(), describe_split);
         let row = |w: &WeightLine| vec![w.class.clone(), w.group.clone(), side(&w.before), side(&w.after)];

@@ -84,6 +84,7 @@ pages!(
     "store-away",
     "store-full",
     "store-member-down",
+    "token-keys",
     "unbelieved",
     "volume-at-risk",
     "volume-blocked",

@@ -7,6 +7,7 @@ use tidegate_domain::{DnsServer, Millis};
 use tidegate_proto::v1::PeerCertificate;
 use tidegate_readiness::ingress::{DnsServerEvidence, DnsServerState};
 use tidegate_readiness::traffic::{ProxyState, ProxyStream};
+use tidegate_translate::names;
 use tidegate_xds::server::NodeStatus;
 
 /// The time that a client has to acknowledge a plan. Without it, every decision would make every loss unverified for a
@@ -33,6 +34,7 @@ pub(crate) fn proxies(
         Some(ProxyStream {
             node: stream.node.id.clone(),
             group: stream.node.region.clone(),
+            is_edge: names::is_edge_variant(stream.variant.as_str()),
             state: proxy_state(stream, due)?,
             has_expired_certificate: expired.contains(stream.node.id.as_str()),
             observed_at: now.mono,

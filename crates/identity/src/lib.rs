@@ -33,6 +33,7 @@ pub use listen::{Listener, Peer, Stream};
 pub use loaded::PortProtocol;
 pub use role::{ComponentId, ComponentRole, RoleError, RoleMapping, expect, is_domain};
 pub use signing::{SigningKey, VerifyingKey};
+pub use tidegate_jwks as jwks;
 pub use verify::with_rejection_reason;
 
 /// Why certificates cannot be used. The message names the file or flag and gives a hint. Nothing was changed, and the

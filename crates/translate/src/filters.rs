@@ -1,5 +1,6 @@
 //! Envoy's HTTP filters and other extensions: the router, token verification, body limits and connection recycling.
 
+use crate::tokens::{self, TokenKeys};
 use crate::values::{any, string_matcher, uint};
 use envoy_types::pb::envoy::config::common::mutation_rules::v3::{
     HeaderMutation, header_mutation, header_mutation::RemoveOnMatch,
@@ -18,8 +19,8 @@ use envoy_types::pb::envoy::extensions::filters::network::http_connection_manage
 use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
 use envoy_types::pb::google::protobuf::Any;
 use serde_json::json;
-use tidegate_domain::{EnvoyFilter, JwtProvider, Service};
-use tidegate_proto::extensions::{BUFFER, CLAIMS, CLIENT_NAMES, EARLY_MUTATION_TYPE, JWT, JWT_TYPE, ROUTER};
+use tidegate_domain::{EnvoyFilter, Service};
+use tidegate_proto::extensions::{BUFFER, CLIENT_NAMES, EARLY_MUTATION_TYPE, JWT, ROUTER};
 use tidegate_proto::request::{CLIENT_NAMES_HEADER, RECYCLING_ROUTE_PREFIX, RESERVED_HEADER_PREFIXES};
 use tidegate_xds::typed_struct;
 
@@ -46,6 +47,7 @@ pub(crate) fn chain(services: &[&Service], own: &[EnvoyFilter]) -> Vec<HttpFilte
         ..http_filter(BUFFER, any(&Buffer { max_request_bytes: uint(1) }))
     });
     let mut filters: Vec<HttpFilter> = own.iter().map(raw).collect();
+    filters.extend(tokens::names_script(services).map(built_in_script));
     filters.extend(jwt(services));
     filters.extend(buffer);
     filters.push(http_filter(ROUTER, any(&router())));
@@ -93,27 +95,13 @@ fn router() -> Router {
     Router { upstream_http_filters, ..Router::default() }
 }
 
-/// Verifies a bearer token if there is one. Envoy has chosen a route before the token's claims are known, so the filter
-/// makes it route the request again.
+/// Verifies the tokens that a request has, if any.
 fn jwt(services: &[&Service]) -> Option<HttpFilter> {
-    let mut config = json!({});
-    for service in services {
-        let Some(JwtProvider { issuer, audiences, jwks, cookie: _ }) = &service.jwt else { continue };
-        let name = service.name.as_str();
-        config["providers"][name] = json!({
-            "issuer": issuer,
-            "audiences": audiences,
-            "local_jwks": { "inline_string": jwks },
-            "from_headers": (["Bearer ", "bearer "].map(|prefix| json!({ "name": "authorization", "value_prefix": prefix }))),
-            "forward": true,
-            "payload_in_metadata": CLAIMS,
-            "clear_route_cache": true,
-        });
-        let requirements = json!([{ "provider_name": name }, { "allow_missing": {} }]);
-        config["requirement_map"][name] = json!({ "requires_any": { "requirements": requirements } });
+    if let Some(discovered) = crate::token_discovery::filter(services) {
+        return Some(discovered);
     }
-    let has_provider = config.get("providers").is_some();
-    has_provider.then(|| http_filter(JWT, typed_struct::encode(JWT_TYPE, &config)))
+    let config = tokens::config(services, &TokenKeys::default())?;
+    Some(http_filter(JWT, config))
 }
 
 /// The entry of a virtual host's `typed_per_filter_config` that applies the token verification of `service`.

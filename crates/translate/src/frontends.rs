@@ -84,7 +84,7 @@ impl<'a> Frontend<'a> {
     pub(crate) fn classes(&self, fleet: &Fleet) -> BTreeSet<ClassIx> {
         let own = self.services.iter().map(|service| &fleet.services[service.at()]);
         let routes = own.clone().flat_map(|service| &service.routes);
-        let backends = routes.filter_map(|route| fleet.service(route.options.backend.as_ref()?));
+        let backends = routes.flat_map(|route| route.options.backend_names()).filter_map(|name| fleet.service(name));
         own.chain(backends.map(|backend| &fleet.services[backend.at()]))
             .flat_map(|s| s.classes.iter().copied())
             .collect()

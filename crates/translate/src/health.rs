@@ -4,11 +4,12 @@
 //! keep their last value while no server is reachable.
 
 use crate::frontends::Profile;
-use crate::values::{header, inline};
+use crate::values::{header, inline, text, tidegate};
 use envoy_types::pb::envoy::config::route::v3::{
     DirectResponseAction, Route, RouteMatch, route::Action, route_match::PathSpecifier,
 };
 use tidegate_domain::{ALIVE_PATH, EdgeShare, Fleet, GroupIx, Name, Plan, SERVE_PATH};
+use tidegate_proto::limits::HEALTH_ROUTE_KEY;
 
 /// A public edge forwards no path that starts with this.
 const RESERVED_PREFIX: &str = "/.tidegate/";
@@ -64,6 +65,8 @@ fn response(path: PathSpecifier, status: u32, line: &str) -> Route {
         DirectResponseAction { status, body: inline(format!("{line}\n")), ..DirectResponseAction::default() };
     Route {
         name: "!health".to_owned(),
+        // Exempts it from address lists and rates. A prober that was refused would report the edge as dead.
+        metadata: tidegate([(HEALTH_ROUTE_KEY, text("true"))]),
         r#match: Some(RouteMatch { path_specifier: Some(path), ..RouteMatch::default() }),
         // A cache in front of the edge would keep reporting it as healthy.
         response_headers_to_add: vec![header("cache-control", "no-store")],

@@ -9,11 +9,16 @@
 //! [`tidegate_domain::Serving`] variant and [`Plan::dns`]; and assignments on weights, spill rings, shed share and
 //! removed endpoints. Fetched token keys are in a resource of their own.
 
+mod access_log;
 mod actions;
 pub mod addresses;
+mod ambiguous_paths;
+mod backends;
 pub mod bootstrap;
+mod client_headers;
 mod clusters;
 mod connect_timeouts;
+mod cors;
 pub mod databases;
 mod encoded;
 mod endpoints;
@@ -23,10 +28,14 @@ mod health;
 pub mod hosts;
 mod inbound;
 mod index;
+mod limits;
+mod listener_drains;
 mod listeners;
 mod matchers;
 pub mod names;
+mod redirect_ports;
 mod routes;
+mod secure_cookies;
 mod selection;
 mod snapshot;
 #[cfg(test)]
@@ -49,6 +58,7 @@ use tidegate_domain::{ClassIx, Discovered, Fleet, GroupIx, Plan, Serving};
 
 pub use connect_timeouts::ConnectTimeouts;
 pub use encoded::{EncodeError, EncodedGroup, Encoder};
+pub use listener_drains::{ListenerDrain, listener_drains};
 pub use routes::Refusal;
 pub use snapshot::{CanaryPlan, PlanPublishError, Publisher};
 pub use tokens::TokenKeys;

@@ -4,8 +4,11 @@
 //! it drains their listener. So each filter chain carries its classes' residency rules as metadata, and changes with
 //! them.
 
+use crate::cors;
 use crate::frontends::Frontend;
 use crate::index::FleetIndex;
+use crate::limits;
+use crate::redirect_ports;
 use crate::routes::Refusal;
 use crate::tls::{self, SecretNames};
 use crate::values::{address, ads, any, ip, list, millis, tidegate, uint};
@@ -29,6 +32,7 @@ use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpPro
 use envoy_types::pb::google::protobuf::{Any, BoolValue, Duration};
 use std::net::Ipv6Addr;
 use tidegate_domain::{ClassIx, ClassMatch, Fleet, IpNet, Jurisdiction, ListenerSettings, Permitted, Service};
+use tidegate_proto::limits::REFUSED_CHAIN;
 use tidegate_proto::{extensions, metadata, secrets};
 
 /// The filter that [`crate::bootstrap`] looks for when it puts routes in place of RDS.
@@ -75,7 +79,9 @@ pub(crate) fn all(
             let trusting_manager = HttpConnectionManager { xff_num_trusted_hops: 1, ..manager };
             chains.push(chain(http_filter(&trusting_manager), &hops.ranges));
         }
-        all.push(listener(name, address, *port, settings, chains)?);
+        chains.extend(refused_chain(settings));
+        let metadata = limits::listener_metadata(fleet, frontend);
+        all.push(Listener { metadata, ..listener(name, address, *port, settings, chains)? });
         if let Some(port) = frontend.redirect_port() {
             all.push(plain_listener(frontend, &names::redirect_listener(name), port, settings)?);
         }
@@ -85,6 +91,16 @@ pub(crate) fn all(
         }
     }
     Ok(all)
+}
+
+/// The chain for the clients that a TCP listener refuses. It has no filter, so Envoy closes their connections.
+fn refused_chain(settings: &ListenerSettings) -> Option<FilterChain> {
+    let clients = limits::refused_tcp_clients(settings);
+    if clients.is_empty() {
+        return None;
+    }
+    let filter_chain_match = chain_match(settings, &clients);
+    Some(FilterChain { name: REFUSED_CHAIN.to_owned(), filter_chain_match, ..FilterChain::default() })
 }
 
 /// A listener without TLS on another `port` of the frontend's address. Its routes have the same `name`.
@@ -100,7 +116,8 @@ fn plain_listener(
     };
     let filters = vec![http_filter(&manager)];
     let chain = FilterChain { filters, filter_chain_match: chain_match(settings, &[]), ..FilterChain::default() };
-    listener(name, frontend.address, port, settings, vec![chain])
+    let metadata = limits::extra_port_metadata(frontend);
+    Ok(Listener { metadata, ..listener(name, frontend.address, port, settings, vec![chain])? })
 }
 
 /// The listener that a gRPC client asks for when it dials the frontend's name.
@@ -221,14 +238,19 @@ fn connection_manager(fleet: &Fleet, frontend: &Frontend<'_>, routes: String) ->
     if frontend.settings.tls.as_ref().is_some_and(|tls| tls.client_ca_file.is_some()) {
         http_filters.insert(0, client_headers::certificate());
     }
+    limits::add_filters(&mut http_filters, fleet, frontend);
     if frontend.is_public {
         // It comes first, because a later filter may answer the request.
         http_filters.insert(0, filters::recycling());
     }
+    // Neither of these answers a request, but both must see the responses of the filters that do.
+    http_filters.splice(..0, cors::filter(&services).into_iter().chain(redirect_ports::filter(&services)));
+    let mut early_mutations = Vec::from_iter(by_certificate.then(filters::client_names));
+    early_mutations.extend(crate::tokens::filters_header(&services));
     HttpConnectionManager {
         http_filters,
         http_protocol_options: http1_options(frontend.is_public),
-        early_header_mutation_extensions: Vec::from_iter(by_certificate.then(filters::client_names)),
+        early_header_mutation_extensions: early_mutations,
         ..basic_manager(&frontend.name, rds(routes), &frontend.settings)
     }
 }
@@ -256,6 +278,7 @@ pub(crate) fn basic_manager(name: &str, routes: RouteSpecifier, settings: &Liste
     let nobody = CidrRange { address_prefix: "0.0.0.0".to_owned(), prefix_len: uint(32) };
     let idle =
         settings.idle_timeout.map(|time| HttpProtocolOptions { idle_timeout: millis(time.0), ..Default::default() });
+    let mappers = limits::address_reply(settings).into_iter().chain([shed_reply()]).collect();
     HttpConnectionManager {
         codec_type: CodecType::Auto as i32,
         stat_prefix: name.to_owned(),
@@ -274,7 +297,7 @@ pub(crate) fn basic_manager(name: &str, routes: RouteSpecifier, settings: &Liste
         request_headers_timeout: headers_timeout(settings),
         max_request_headers_kb: settings.max_header_kib.and_then(uint),
         access_log: settings.access_log.iter().map(|path| access_log::http(path, name)).collect(),
-        local_reply_config: Some(LocalReplyConfig { mappers: vec![shed_reply()], ..LocalReplyConfig::default() }),
+        local_reply_config: Some(LocalReplyConfig { mappers, ..LocalReplyConfig::default() }),
         ..HttpConnectionManager::default()
     }
 }

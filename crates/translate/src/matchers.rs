@@ -135,21 +135,6 @@ pub(crate) fn paths_below(prefix: &str) -> [HeaderMatcher; 3] {
     patterns.map(|pattern| value(":path", pattern, true))
 }
 
-/// One matcher for each kind of path that a backend may read as being below one of `prefixes`, although it is not.
-pub(crate) fn ambiguous_paths(prefixes: &[&str]) -> Vec<HeaderMatcher> {
-    /// A path without empty segments, `;`, and encoded `/`, `\`, `;` or `%`.
-    const PLAIN: &str =
-        r"(/([^/?;%]|%([0146-9a-fA-F][0-9a-fA-F]|2[0-46-9a-eA-E]|3[0-9aAc-fC-F]|5[0-9abABd-fD-F]))+)*/?(\?.*)?";
-    if prefixes.is_empty() {
-        return Vec::new();
-    }
-    // Rails reads `/eu.json` as `/eu`, and IIS drops a trailing dot or space.
-    let near = prefixes.iter().flat_map(|prefix| {
-        [".", "%"].map(|next| value(":path", MatchPattern::Prefix(format!("{prefix}{next}")), true))
-    });
-    std::iter::once(not(regex(":path", PLAIN))).chain(near).collect()
-}
-
 /// Matches a client whose certificate has, or lacks, a name that fits `pattern`.
 pub(crate) fn client_name(pattern: &str, present: bool) -> HeaderMatcher {
     // The header has a comma on both sides of every name, so with commas the text matches a whole name. A `*` at either

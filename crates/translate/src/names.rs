@@ -58,6 +58,14 @@ pub fn sidecar(name: &str) -> String {
     format!("sidecar/{name}")
 }
 
+/// Whether a snapshot variant is that of edges, and not of sidecars or gRPC clients.
+#[must_use]
+pub fn is_edge_variant(variant: &str) -> bool {
+    let is_sidecar = variant.contains(&format!("/{}", sidecar("")));
+    let is_grpc = variant.ends_with(&format!("/{GRPC}"));
+    !is_sidecar && !is_grpc
+}
+
 /// The names of the snapshot variants of `fleet`.
 #[must_use]
 pub fn variants(fleet: &Fleet) -> Vec<String> {

@@ -3,6 +3,8 @@
 //! [`crate::selection`] decides the class, and [`crate::actions`] what happens to a request of that class. A class header
 //! is forwarded unless its name is reserved (`x-tidegate-*`) or it comes from an untrusted client.
 
+mod tokens;
+
 use crate::backends::Backends;
 use crate::frontends::{Frontend, Profile};
 use crate::health::PublicEdge;
@@ -41,6 +43,10 @@ pub enum Refusal {
     NoRoute,
     /// 503: shed, because the remaining locations lack capacity.
     Shed,
+    /// 401: the request has a token that was not verified.
+    Token,
+    /// 403: a WebSocket with the token's cookie comes from a page that is not allowed.
+    Origin,
 }
 impl Refusal {
     /// The header's value.
@@ -54,11 +60,16 @@ impl Refusal {
             Self::NoLocation => "no-place",
             Self::NoRoute => "no-route",
             Self::Shed => "shed",
+            Self::Token => "token",
+            Self::Origin => "origin",
         }
     }
     /// Response headers for this refusal.
     pub(crate) fn headers(self) -> Vec<HeaderValueOption> {
         let mut all = vec![header(refusal_header::HEADER, self.as_str())];
+        if self == Self::Token {
+            all.push(header("www-authenticate", "Bearer error=\"invalid_token\""));
+        }
         if matches!(self, Self::NoLocation | Self::Shed) {
             all.push(header("retry-after", refusal_header::RETRY_AFTER_SECONDS));
         }
@@ -94,7 +105,9 @@ pub(crate) fn all(
                 all.push(config);
             }
             if let Some(port) = frontend.redirect_port() {
-                all.push(with_health(redirect_to_https(frontend, port)));
+                let mut config = redirect_to_https(frontend, port);
+                tokens::adapt_https_redirect(fleet, frontend, &mut config);
+                all.push(with_health(config));
             }
         }
         if frontend.settings.health_port.is_some() {
@@ -272,9 +285,13 @@ impl Builder<'_> {
                     Selected::NoClass => routes.push(self.no_class(&conditions)),
                     Selected::AmbiguousPath => routes.push(self.malformed(&conditions, "path", "ambiguous")),
                     Selected::RemovedSelector => routes.push(self.lost_selector(&conditions, REMOVED_SELECTOR)),
+                    Selected::InvalidToken => routes.push(self.invalid_token(&conditions)),
+                    Selected::ForbiddenOrigin => routes.push(self.forbidden_origin(&conditions)),
+                    Selected::Provisional => routes.extend(self.provisional_routes(&conditions)),
                     Selected::UnverifiedToken => routes.push(self.lost_selector(&conditions, UNVERIFIED_TOKEN)),
                 }
             }
+            let routes = tokens::adapt(service, routes);
             let typed_per_filter_config = filters::token_requirement(service).into_iter().collect();
             let routes = secure_cookies::apply(routes, self.frontend, self.trusted);
             let mut host = VirtualHost { name, domains, routes, typed_per_filter_config, ..VirtualHost::default() };

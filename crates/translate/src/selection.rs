@@ -11,6 +11,7 @@
 mod claims;
 mod locations;
 
+use crate::ambiguous_paths;
 use crate::matchers::{self, ClassHeader};
 use claims::Claims;
 use envoy_types::pb::envoy::config::route::v3::HeaderMatcher;
@@ -131,7 +132,7 @@ pub(crate) fn rules(
     let rule_for = |selected: Selected| move |matcher: HeaderMatcher| (Conditions::from(vec![matcher]), selected);
     let prefixes: Vec<&str> = selectors.paths.iter().map(|(_, prefix)| *prefix).collect();
     let mut rules: Vec<_> =
-        matchers::ambiguous_paths(&prefixes).into_iter().map(rule_for(Selected::AmbiguousPath)).collect();
+        ambiguous_paths::matchers(&prefixes).into_iter().map(rule_for(Selected::AmbiguousPath)).collect();
     rules.extend(
         matchers::misspelled_class_headers(&selectors.class_headers()).into_iter().map(rule_for(Selected::NoClass)),
     );

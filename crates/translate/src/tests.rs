@@ -15,8 +15,11 @@ mod envoy;
 mod fixture;
 mod health;
 mod hosts;
+mod listener_drains;
 mod live;
 mod requests;
+mod route_options;
+mod token_discovery;
 
 use crate::{GroupResources, ResolvedHosts, TranslateError, bootstrap, names, translate};
 use envoy_types::pb::envoy::config::core::v3::{HealthStatus, Metadata, address, socket_address};

@@ -8,7 +8,7 @@ use envoy_types::pb::envoy::config::endpoint::v3::{Endpoint, LbEndpoint, lb_endp
 use envoy_types::pb::envoy::r#type::matcher::v3::{StringMatcher, string_matcher::MatchPattern};
 use envoy_types::pb::google::protobuf::{Any, Duration, ListValue, Struct, UInt32Value, Value, value::Kind};
 use prost::{Message, Name};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::net::IpAddr;
 use tidegate_proto::metadata;
 
@@ -83,20 +83,18 @@ pub(crate) fn list(values: impl IntoIterator<Item = String>) -> Value {
 
 /// Tidegate's metadata with these fields.
 pub(crate) fn tidegate<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>) -> Option<Metadata> {
-    let fields: BTreeMap<String, Value> = fields.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
-    let filter_metadata = HashMap::from([(metadata::NAMESPACE.to_owned(), Struct { fields: in_order(&fields) })]);
+    let mut fields: HashMap<String, Value> = fields.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
+    in_key_order(&mut fields);
+    let filter_metadata = HashMap::from([(metadata::NAMESPACE.to_owned(), Struct { fields })]);
     Some(Metadata { filter_metadata, ..Metadata::default() })
 }
 
-/// Builds a map that iterates, and so encodes, in key order. The generated type is a `HashMap`, whose order varies
+/// Makes a map iterate, and so encode, in key order. The generated type is a `HashMap`, whose order varies
 /// between instances, so equal content would hash differently and be resent. Clones keep the order, since they keep the
 /// hasher and buckets. With at most four keys there are 24 orders, so a few dozen attempts suffice.
-fn in_order(fields: &BTreeMap<String, Value>) -> HashMap<String, Value> {
-    debug_assert!(fields.len() <= 4, "too many fields to find a sorted order by retrying");
-    loop {
-        let map: HashMap<String, Value> = fields.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
-        if map.keys().is_sorted() {
-            return map;
-        }
+pub(crate) fn in_key_order<V>(map: &mut HashMap<String, V>) {
+    debug_assert!(map.len() <= 4, "too many fields to find a sorted order by retrying");
+    while !map.keys().is_sorted() {
+        *map = std::mem::take(map).into_iter().collect();
     }
 }

@@ -4,12 +4,14 @@
 //! fail-open can reach beyond them.
 
 mod affinity;
+mod backends;
 mod cluster;
 mod host;
 mod sequence;
 mod shared_health;
 mod silence;
 
+pub(crate) use backends::pick_cluster;
 pub(crate) use cluster::{Cluster, ClusterRuntime, PickError, TriedUpstreams};
 pub(crate) use host::{Host, Outcome};
 pub(crate) use sequence::Sequence;

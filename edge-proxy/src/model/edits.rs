@@ -47,6 +47,7 @@ pub(crate) struct Redirect {
     pub(crate) host: Option<String>,
     pub(crate) port: Option<u32>,
     pub(crate) path: Option<PathEdit>,
+    pub(crate) strips_query: bool,
     pub(crate) headers: HeaderEdits,
 }
 
@@ -111,7 +112,8 @@ pub(super) fn redirect(
     class: Option<String>,
     headers: HeaderEdits,
 ) -> Result<Redirect, InvalidResourceError> {
-    only_fields!(action; scheme_rewrite_specifier, host_redirect, port_redirect, path_rewrite_specifier, response_code)?;
+    only_fields!(action; scheme_rewrite_specifier, host_redirect, port_redirect, path_rewrite_specifier, response_code,
+        strip_query)?;
     let scheme = match action.scheme_rewrite_specifier.clone() {
         Some(SchemeRewriteSpecifier::SchemeRedirect(scheme)) => Some(scheme),
         Some(SchemeRewriteSpecifier::HttpsRedirect(true)) => Some("https".to_owned()),
@@ -138,6 +140,7 @@ pub(super) fn redirect(
         host,
         port: Some(action.port_redirect).filter(|port| *port > 0),
         path,
+        strips_query: action.strip_query,
         headers,
     })
 }

@@ -3,6 +3,7 @@
 //! Rejects any filter or setting that the edge does not implement.
 
 use super::assignment::socket_address;
+use super::limits::{ListenerLimits, listener_limits};
 use super::{InvalidResourceError, decode, duration, field, only_fields, refused, text, tls};
 use crate::jwt::TokenVerifier;
 use envoy_types::pb::envoy::config::accesslog::v3::{AccessLog, access_log};
@@ -15,21 +16,29 @@ use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpPro
 use envoy_types::pb::google::protobuf::Any;
 use http::HeaderName;
 use ipnet::IpNet;
-use jsonwebtoken::jwk::JwkSet;
 use prost::Name;
-use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_identity::traffic::ListenerTls;
+use tidegate_proto::limits::{ADDRESS_FILTER, CLASS_RATE_FILTER, CLIENT_RATE_FILTER, REFUSED_CHAIN};
 use tidegate_proto::{extensions, metadata, secrets};
 use tidegate_xds::typed_struct;
 
 /// Envoy's default for how long a connection may stay unused.
 const IDLE_DEFAULT: Duration = Duration::from_secs(3_600);
 /// The HTTP filters and early header mutations that the edge implements.
-const KNOWN_EXTENSIONS: &[&str] = &[extensions::ROUTER, extensions::JWT, extensions::BUFFER, extensions::CLIENT_NAMES];
+const KNOWN_EXTENSIONS: &[&str] = &[
+    extensions::ROUTER,
+    extensions::JWT,
+    extensions::BUFFER,
+    extensions::CORS,
+    ADDRESS_FILTER,
+    CLIENT_RATE_FILTER,
+    CLASS_RATE_FILTER,
+    extensions::CLIENT_NAMES,
+];
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ListenerSpec {
@@ -57,6 +66,7 @@ pub(crate) struct ServiceListener {
     /// Time allowed for that header and the TLS handshake.
     pub(crate) handshake_timeout: Duration,
     pub(crate) access_log: Option<Arc<str>>,
+    pub(crate) limits: ListenerLimits,
     pub(crate) protocol: Protocol,
 }
 
@@ -87,6 +97,8 @@ pub(crate) struct HttpSettings {
     pub(crate) default_host: Option<String>,
     /// The headers that only trusted hops may send, such as `Forwarded`.
     pub(crate) forwarding_headers: Vec<HeaderName>,
+    /// The token verifiers come from ECDS, so `token_verifiers` is empty.
+    pub(crate) discovers_tokens: bool,
     /// By the name with which a virtual host requires it.
     pub(crate) token_verifiers: BTreeMap<String, TokenVerifier>,
 }
@@ -111,7 +123,8 @@ impl ServiceListener {
     /// Whether a connection that was accepted under `self` may stay open under `other`.
     pub(crate) fn accepts_like(&self, other: &Self) -> bool {
         let same_protocol = std::mem::discriminant(&self.protocol) == std::mem::discriminant(&other.protocol);
-        same_protocol && self.tls == other.tls && self.load_balancers == other.load_balancers
+        let same_counts = self.limits.counts_like(&other.limits);
+        same_protocol && same_counts && self.tls == other.tls && self.load_balancers == other.load_balancers
     }
 }
 
@@ -128,6 +141,14 @@ impl ListenerSpec {
         match self.service().map(|service| &service.protocol) {
             Some(Protocol::Http(http)) => http.trusted.iter().map(|hops| &hops.routes).chain([&http.routes]).collect(),
             Some(Protocol::Tcp(_)) | None => Vec::new(),
+        }
+    }
+
+    /// Whether it takes its token filter from ECDS.
+    pub(crate) fn discovers_tokens(&self) -> bool {
+        match self.service().map(|service| &service.protocol) {
+            Some(Protocol::Http(http)) => http.discovers_tokens,
+            Some(Protocol::Tcp(_)) | None => false,
         }
     }
 
@@ -153,14 +174,17 @@ pub(crate) fn listener(name: &str, value: &[u8]) -> Result<ListenerSpec, Invalid
 }
 
 fn kind(listener: &Listener) -> Result<ListenerKind, InvalidResourceError> {
-    let chains: Vec<&FilterChain> =
-        listener.filter_chains.iter().filter(|chain| chain.name != secrets::FILE_CHECK).collect();
+    // Only Envoy needs these two. The edge checks its files itself, and has the address lists from the metadata.
+    let is_for_envoy = |chain: &FilterChain| chain.name == secrets::FILE_CHECK || chain.name == REFUSED_CHAIN;
+    let chains: Vec<&FilterChain> = listener.filter_chains.iter().filter(|chain| !is_for_envoy(chain)).collect();
+    let limits = listener_limits(listener.metadata.as_ref())?;
     let (chain, trusted) = match chains[..] {
         [only] => (only, None),
         [others, trusted] if others.transport_socket == trusted.transport_socket => (others, Some(trusted)),
         _ => return refused("exactly one filter chain is required, and at most one more for trusted hops"),
     };
-    only_fields!(listener; name, address, filter_chains, listener_filters, per_connection_buffer_limit_bytes, tcp_keepalive)?;
+    only_fields!(listener; name, address, metadata, filter_chains, listener_filters,
+        per_connection_buffer_limit_bytes, tcp_keepalive)?;
     let config = network_filter(chain)?;
     let SourceRanges { load_balancers, clients } = sources(chain)?;
     let filters: Vec<&str> = listener.listener_filters.iter().map(|filter| filter.name.as_str()).collect();
@@ -195,6 +219,7 @@ fn kind(listener: &Listener) -> Result<ListenerKind, InvalidResourceError> {
         load_balancers,
         handshake_timeout: duration(chain.transport_socket_connect_timeout.as_ref()).unwrap_or(Duration::from_secs(15)),
         access_log: access_log_path(&logs)?,
+        limits,
         protocol,
     })))
 }
@@ -282,6 +307,9 @@ fn http(
     only_fields!(&common; idle_timeout)?;
     let limit = |time| duration(time).filter(|limit| !limit.is_zero()).unwrap_or(IDLE_DEFAULT);
     let jwt = manager.http_filters.iter().find(|filter| filter.name == extensions::JWT);
+    let jwt_config = jwt.and_then(|filter| filter.config_type.as_ref());
+    let discovers_tokens = matches!(jwt_config, Some(http_filter::ConfigType::ConfigDiscovery(_)));
+    let jwt = if discovers_tokens { None } else { jwt };
     let default_host = manager.http_protocol_options.as_ref().map(|options| options.default_host_for_http_10.clone());
     Ok(HttpSettings {
         routes,
@@ -291,26 +319,16 @@ fn http(
         head_max: manager.max_request_headers_kb.map_or(60, |kib| kib.value.min(1024)) as usize * 1024,
         default_host: default_host.filter(|host| !host.is_empty()),
         forwarding_headers: manager.early_header_mutation_extensions.iter().flat_map(removed_headers).collect(),
+        discovers_tokens,
         token_verifiers: jwt.map(token_verifiers).transpose()?.unwrap_or_default(),
     })
 }
 
 fn token_verifiers(filter: &HttpFilter) -> Result<BTreeMap<String, TokenVerifier>, InvalidResourceError> {
-    let config = match &filter.config_type {
-        Some(http_filter::ConfigType::TypedConfig(config)) => typed_struct::decode(extensions::JWT_TYPE, config),
-        _ => None,
-    };
-    let Some(providers) = config.as_ref().and_then(|config| config["providers"].as_object()) else {
-        return refused(format!("HTTP filter `{}` is not supported in this form", filter.name));
-    };
-    let string = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let verifier = |(name, provider): (&String, &Value)| {
-        let keys = serde_json::from_str::<JwkSet>(&string(&provider["local_jwks"]["inline_string"]));
-        let keys = keys.or_else(|error| refused(format!("`jwt.jwks` of service `{name}` is invalid: {error}")))?.keys;
-        let audiences = provider["audiences"].as_array().into_iter().flatten().map(string).collect();
-        Ok((name.clone(), TokenVerifier { issuer: string(&provider["issuer"]), audiences, keys }))
-    };
-    providers.iter().map(verifier).collect()
+    match &filter.config_type {
+        Some(http_filter::ConfigType::TypedConfig(config)) => super::token_verifiers(config),
+        _ => refused(format!("HTTP filter `{}` is not supported in this form", filter.name)),
+    }
 }
 
 /// The headers that an early header mutation removes.

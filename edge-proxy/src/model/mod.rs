@@ -8,11 +8,15 @@ mod backends;
 mod cluster;
 mod cors;
 mod edits;
+mod extension;
+mod limits;
 mod listener;
+mod metadata_match;
 mod query;
 mod routes;
 mod tcp;
 mod tls;
+mod tokens;
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use assignment::Locality;
@@ -20,9 +24,12 @@ pub(crate) use assignment::{Assignment, assignment};
 pub(crate) use backends::WeightedCluster;
 pub(crate) use cluster::{ClusterSpec, Ejection, RetryBudget, cluster};
 pub(crate) use edits::{Affinity, Redirect};
+pub(crate) use extension::token_extension;
+pub(crate) use limits::Rate;
 pub(crate) use listener::{HttpSettings, ListenerKind, ListenerSpec, Protocol, ServiceListener, TcpSettings, listener};
 pub(crate) use routes::{Action, DirectResponse, Forward, RequestHeaders, RetryOn, RouteTable, route_table};
 pub(crate) use tcp::{HostPort, TcpCluster, tcp_cluster};
+pub(crate) use tokens::{TokenVerifiers, token_verifiers};
 
 use envoy_types::pb::envoy::config::core::v3::Metadata;
 use envoy_types::pb::google::protobuf::{Value, value::Kind};

@@ -7,8 +7,10 @@
 use super::backends::{self, WeightedCluster};
 use super::cors::CorsTable;
 use super::edits::{self, Affinity, HeaderEdits, PathEdit, Redirect};
+use super::metadata_match::MetadataMatch;
 use super::query::QueryParam;
 use super::{InvalidResourceError, decode, duration, only_fields, refused, text};
+use crate::jwt::Tokens;
 use envoy_types::pb::envoy::config::core::v3::{RoutingPriority, data_source};
 use envoy_types::pb::envoy::config::route::v3::{
     self as pb, DirectResponseAction, RetryPolicy, RouteAction, RouteConfiguration,
@@ -19,10 +21,7 @@ use envoy_types::pb::envoy::extensions::filters::http::buffer::v3::{BufferPerRou
 use envoy_types::pb::envoy::extensions::filters::http::jwt_authn::v3::{
     PerRouteConfig, per_route_config::RequirementSpecifier,
 };
-use envoy_types::pb::envoy::r#type::matcher::v3::{
-    MetadataMatcher, StringMatcher, metadata_matcher::path_segment::Segment, string_matcher::MatchPattern,
-    value_matcher,
-};
+use envoy_types::pb::envoy::r#type::matcher::v3::{StringMatcher, string_matcher::MatchPattern};
 use envoy_types::pb::google::protobuf::Any;
 use regex::bytes::Regex;
 use std::collections::{BTreeMap, HashMap};
@@ -134,15 +133,21 @@ struct Route {
     path: Path,
     case_sensitive: bool,
     matchers: Vec<Matcher>,
+    metadata: Vec<MetadataMatch>,
     query: Vec<QueryParam>,
     action: Action,
 }
 
 /// Access to a request's headers, for route matching.
 pub(crate) trait RequestHeaders {
-    /// Tests each value of a header, or of `:method`, `:path`, `:authority` or `:claim/NAME`, stopping at the first
-    /// match. Returns whether any matched, or `None` if the header is absent.
+    /// Tests each value of a header, or of `:method`, `:path` or `:authority`, stopping at the first match.
+    /// Returns whether any matched, or `None` if the header is absent.
     fn any_value(&self, name: &str, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool>;
+
+    /// The request's verified tokens.
+    fn tokens(&self) -> Option<&Tokens> {
+        None
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -186,13 +191,19 @@ impl RouteTable {
 
     pub(crate) fn host(&self, host: &str) -> Option<&VirtualHost> {
         let host = if self.ignore_port { without_port(host) } else { host };
-        let host = host.to_ascii_lowercase();
+        let lower_case;
+        let host = if host.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            lower_case = host.to_ascii_lowercase();
+            lower_case.as_str()
+        } else {
+            host
+        };
         let by_suffix = || {
             // The longest suffix wins, and the wildcard matches at least one character.
             let first = host.len().saturating_sub(self.suffix_bytes_max).max(1);
             (first..host.len()).find_map(|at| self.suffixes.get(host.get(at..)?)).copied()
         };
-        let index = self.exact.get(&host).copied().or_else(by_suffix).or(self.any)?;
+        let index = self.exact.get(host).copied().or_else(by_suffix).or(self.any)?;
         self.hosts.get(index)
     }
 
@@ -229,7 +240,9 @@ impl Route {
         };
         let has_param =
             |param: &QueryParam| request.any_value(":path", &mut |target| param.is_in(target)) == Some(true);
-        fits && self.matchers.iter().all(|m| m.matches(request)) && self.query.iter().all(has_param)
+        fits && self.metadata.iter().all(|m| m.matches(request.tokens()))
+            && self.matchers.iter().all(|m| m.matches(request))
+            && self.query.iter().all(has_param)
     }
 }
 
@@ -371,26 +384,12 @@ impl RouteParser<'_> {
         only_fields!(route; name, r#match, metadata, stat_prefix, action, typed_per_filter_config,
             request_headers_to_add, request_headers_to_remove, response_headers_to_add, response_headers_to_remove)?;
         let headers = matching.headers.iter().map(|header| matcher(header, &mut self.regexes));
-        let matchers = headers.chain(matching.dynamic_metadata.iter().map(claim_matcher)).collect::<Result<_, _>>()?;
+        let matchers = headers.collect::<Result<_, _>>()?;
+        let metadata = matching.dynamic_metadata.iter().map(MetadataMatch::parse).collect::<Result<_, _>>()?;
         let query = matching.query_parameters.iter().map(QueryParam::parse).collect::<Result<_, _>>()?;
         let case_sensitive = matching.case_sensitive.as_ref().is_none_or(|v| v.value);
-        Ok(Route { path, case_sensitive, matchers, query, action })
+        Ok(Route { path, case_sensitive, matchers, metadata, query, action })
     }
-}
-
-fn claim_matcher(matcher: &MetadataMatcher) -> Result<Matcher, InvalidResourceError> {
-    let keys: Vec<&str> =
-        matcher.path.iter().filter_map(|part| part.segment.as_ref()).map(|Segment::Key(key)| key.as_str()).collect();
-    let value = matcher.value.as_ref().and_then(|value| value.match_pattern.as_ref());
-    // Accept only a string match, not inverted, on one claim that the JWT filter has stored.
-    let (extensions::JWT, [extensions::CLAIMS, claim], Some(value_matcher::MatchPattern::StringMatch(text)), false) =
-        (matcher.filter.as_str(), &keys[..], value, matcher.invert)
-    else {
-        return refused("the only supported metadata is a token's top-level claim");
-    };
-    let name = format!(":claim/{claim}");
-    let pattern = string_pattern(text, &mut BTreeMap::new())?;
-    Ok(Matcher { name, pattern, ignore_case: text.ignore_case, invert: false, missing_is_empty: false })
 }
 
 fn websocket(upgrade: &UpgradeConfig) -> bool {

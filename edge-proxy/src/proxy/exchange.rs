@@ -16,7 +16,7 @@ use std::time::Duration;
 use tidegate_proto::reason;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How long a client may send or read nothing, on a route with a timeout. This is Envoy's default.
+/// How long a peer may read nothing where the route sets no limit, but the edge cannot see whether it is still there.
 pub(super) const STREAM_IDLE_MAX: Duration = Duration::from_secs(300);
 /// A client that gave up and one that only closed its sending side both look like the end of the input. The second
 /// does so right after its request, so an end within this time does not cancel the request.
@@ -28,7 +28,7 @@ pub(super) enum Stop {
     /// The client left.
     Client,
     MalformedBody,
-    /// The client stopped sending its body.
+    /// No data passed in either direction for the route's idle timeout.
     Idle,
     /// The backend's region is no longer permitted for the class.
     Forbidden,
@@ -92,7 +92,7 @@ impl<'a> Exchange<'a> {
     ) -> Self {
         // Pingora's default of 60 s would cut a quiet upload.
         session.set_read_timeout(None);
-        session.set_write_timeout(route.timeout.map(|_| STREAM_IDLE_MAX));
+        session.set_write_timeout(route.idle_timeout);
         let now = Instant::now();
         Self {
             shared,
@@ -183,7 +183,8 @@ impl<'a> Exchange<'a> {
         let mut now = Instant::now();
         let waiting_since = now;
         loop {
-            let deadlines = [self.attempt_deadline, self.deadline].into_iter().flatten();
+            let idle_deadline = self.route.idle_timeout.map(|limit| self.last_upload.max(waiting_since) + limit);
+            let deadlines = [self.attempt_deadline, self.deadline, idle_deadline].into_iter().flatten();
             let wake = deadlines.fold(self.next_residency_check, Ord::min);
             // A client or backend that always has more to send would otherwise keep the timers from being checked.
             if now >= wake {
@@ -191,7 +192,7 @@ impl<'a> Exchange<'a> {
                 if self.route.timeout.is_none() && self.is_half_closed() && now >= waiting_since + STREAM_IDLE_MAX {
                     return Err(Stop::Client);
                 }
-                match self.check_timers() {
+                match self.check_timers(idle_deadline) {
                     Ok(()) => continue,
                     Err(stop) => return self.response_or_stop(stop).await,
                 }
@@ -260,7 +261,7 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    fn check_timers(&mut self) -> Result<(), Stop> {
+    fn check_timers(&mut self, idle_deadline: Option<Instant>) -> Result<(), Stop> {
         let now = Instant::now();
         let has_passed = |deadline: Option<Instant>| deadline.is_some_and(|deadline| now >= deadline);
         self.next_residency_check = now + RESIDENCY_CHECK_INTERVAL;
@@ -270,9 +271,7 @@ impl<'a> Exchange<'a> {
             Err(Stop::Deadline)
         } else if has_passed(self.attempt_deadline) {
             Err(Stop::Backend(Failure::PerTryTimeout))
-        } else if self.upload == Upload::Open
-            && has_passed(self.route.timeout.map(|_| self.last_upload + STREAM_IDLE_MAX))
-        {
+        } else if has_passed(idle_deadline) {
             Err(Stop::Idle)
         } else {
             Ok(())
@@ -281,7 +280,8 @@ impl<'a> Exchange<'a> {
 
     /// How long the backend may read nothing. The other timers start only once the request is fully sent.
     fn stall_limit(&self) -> Duration {
-        self.route.per_try_timeout.or(self.route.timeout).unwrap_or(STREAM_IDLE_MAX)
+        let attempt_limit = self.route.per_try_timeout.or(self.route.timeout);
+        attempt_limit.into_iter().chain(self.route.idle_timeout).min().unwrap_or(STREAM_IDLE_MAX)
     }
 
     async fn send_body(&mut self, data: Option<Bytes>) {

@@ -1,11 +1,12 @@
 //! Forwards one request: admits it, picks endpoints, and decides after each failed attempt whether to retry.
 
 use super::attempt::{Admission, Attempt, RetryPermit};
+use super::cors;
 use super::exchange::{Exchange, STREAM_IDLE_MAX, Stop};
 use super::headers::{self, SessionKey};
 use super::tunnel::Tunnel;
 use super::{Client, Ending, LocalReply, RequestContext};
-use crate::balance::{Cluster, Outcome, PickError, TriedUpstreams};
+use crate::balance::{Cluster, Outcome, PickError, TriedUpstreams, pick_cluster};
 use crate::model::Forward;
 use crate::retry::{self, Failure};
 use crate::upstream::Upstream;
@@ -14,6 +15,7 @@ use http::header;
 use pingora::protocols::Stream;
 use pingora::protocols::http::ServerSession;
 use std::sync::Arc;
+use std::time::Duration;
 use tidegate_proto::reason;
 use tokio::time::Instant;
 
@@ -22,6 +24,8 @@ pub(super) struct Forwarding<'a, 'r> {
     client: &'a Client,
     route: &'a Forward,
     context: &'a mut RequestContext<'r>,
+    /// The backend that was picked among the route's. Retries stay with it.
+    cluster_name: &'a str,
     session_key: Option<SessionKey>,
     /// A body of unknown length on a route with a size limit, which is read before any of it is sent.
     whole_body: Option<Bytes>,
@@ -48,6 +52,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
             client,
             route,
             context,
+            cluster_name: &route.cluster,
             session_key: None,
             whole_body: None,
             tried: TriedUpstreams::default(),
@@ -61,6 +66,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
     pub(super) async fn run(&mut self, session: &mut ServerSession) -> Result<Ending, LocalReply> {
         let expects_continue = headers::prepare_request(session, self.route, &self.client.peer, self.context.trusted)?;
         self.session_key = self.route.affinity.as_ref().and_then(|by| headers::session_key(session.req_header(), by));
+        self.cluster_name = pick_cluster(self.route, self.session_key.as_ref().map(|key| key.value.as_slice()));
         let body_max = self.route.body_max;
         let declared_length = if body_max.is_some() { content_length(session) } else { None };
         if let Some(limit) = body_max
@@ -79,7 +85,8 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         match body_max {
             // Without a declared length, only reading the whole body shows whether it is within the limit.
             Some(limit) if declared_length.is_none() && !session.is_body_empty() => {
-                self.whole_body = Some(Box::pin(read_body(session, limit)).await?)
+                let idle_timeout = self.route.idle_timeout.unwrap_or(STREAM_IDLE_MAX);
+                self.whole_body = Some(Box::pin(read_body(session, limit, idle_timeout)).await?)
             }
             _ => session.enable_retry_buffering(),
         }
@@ -89,7 +96,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
                 Step::Retry => {}
                 Step::Finished(ending) => return Ok(ending),
                 Step::Upgraded(backend, early_bytes) => {
-                    let idle_timeout = None;
+                    let idle_timeout = self.route.idle_timeout;
                     let tunnel = Tunnel { backend, early_bytes, idle_timeout, attempt, _admission: admission };
                     return Ok(Ending::Upgraded(Box::new(tunnel)));
                 }
@@ -99,7 +106,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
 
     /// The request's current cluster. A retry must use the latest residency rules and split.
     fn cluster(&self) -> Result<Arc<Cluster>, LocalReply> {
-        self.client.shared.cluster(&self.route.cluster).ok_or_else(|| {
+        self.client.shared.cluster(self.cluster_name).ok_or_else(|| {
             LocalReply::refusal(503, "no-place", format!("the endpoints of class `{}` are not known", self.route.class))
         })
     }
@@ -155,6 +162,9 @@ impl<'a, 'r> Forwarding<'a, 'r> {
             // The name was validated with the configuration, and the value is a number.
             let _ = head.append_header(header::SET_COOKIE, cookie);
         }
+        if self.context.has_cors_policy {
+            cors::remove_grants(&mut head);
+        }
         let relayed = exchange.relay_response(head, end, &self.context.response_headers).await;
         self.context.grpc_status = exchange.grpc_status;
         let complete = relayed.is_ok() && exchange.is_request_sent();
@@ -194,6 +204,9 @@ impl<'a, 'r> Forwarding<'a, 'r> {
                 // The rest of the body must not be read as another request.
                 session.set_keepalive(None);
                 Err(LocalReply::malformed("the request body is malformed"))
+            }
+            Stop::Idle if session.is_body_done() => {
+                Err(LocalReply::failure(504, stop.reason(), "the backend was silent for too long"))
             }
             Stop::Idle => Err(LocalReply::failure(408, stop.reason(), "the request body did not arrive in time")),
             Stop::Forbidden => Err(LocalReply::refusal(503, "no-place", "the backend's region is no longer permitted")),
@@ -282,14 +295,18 @@ fn too_large(session: &mut ServerSession) -> LocalReply {
     LocalReply::refusal(413, "too-large", "the request body is too large")
 }
 
-async fn read_body(session: &mut ServerSession, limit: usize) -> Result<Bytes, LocalReply> {
+async fn read_body(session: &mut ServerSession, limit: usize, idle_timeout: Duration) -> Result<Bytes, LocalReply> {
     let mut body = BytesMut::new();
     while !session.is_body_done() {
-        match tokio::time::timeout(STREAM_IDLE_MAX, session.read_request_body()).await {
+        match tokio::time::timeout(idle_timeout, session.read_request_body()).await {
             Ok(Ok(None)) => break,
             Ok(Ok(Some(part))) if body.len() + part.len() <= limit => body.extend_from_slice(&part),
             Ok(Ok(Some(_))) => return Err(too_large(session)),
-            Ok(Err(_)) | Err(_) => {
+            Err(_) => {
+                session.set_keepalive(None);
+                return Err(LocalReply::failure(408, reason::IDLE_TIMEOUT, "the request body did not arrive in time"));
+            }
+            Ok(Err(_)) => {
                 session.set_keepalive(None);
                 return Err(LocalReply::malformed("the request body is malformed or incomplete"));
             }

@@ -172,7 +172,7 @@ fn apply_route(head: &mut RequestHeader, route: &Forward) -> pingora::Result<()>
     Ok(())
 }
 
-/// The target of a redirect. As in Envoy, a new host has no port, and a new scheme drops the old one's default port.
+/// The target of a redirect. A new scheme drops the old one's default port, or any port if the host changes too.
 pub(super) fn location(head: &RequestHeader, to: &Redirect, peer: &Peer, trusted: bool) -> Vec<u8> {
     let old_scheme = scheme(head, peer, trusted);
     let old_host = super::request::host(head);
@@ -184,8 +184,14 @@ pub(super) fn location(head: &RequestHeader, to: &Redirect, peer: &Peer, trusted
         (None, Some((name, old_port))) if drops_port(old_port) => name,
         (None, _) => old_host,
     };
-    let port = to.port.map(|port| format!(":{port}")).unwrap_or_default();
-    let target = to.path.as_ref().map_or_else(|| head.raw_path().to_vec(), |edit| edit.apply(head.raw_path()));
+    let changes_only_host = to.host.is_some() && to.scheme.is_none();
+    let port = match (to.port, split_port(old_host)) {
+        (Some(port), _) => format!(":{port}"),
+        (None, Some((_, old_port))) if changes_only_host && old_port.parse::<u16>().is_ok() => format!(":{old_port}"),
+        (None, _) => String::new(),
+    };
+    let old_target = if to.strips_query { head.uri.path().as_bytes() } else { head.raw_path() };
+    let target = to.path.as_ref().map_or_else(|| old_target.to_vec(), |edit| edit.apply(old_target));
     [format!("{scheme}://{host}{port}").into_bytes(), target].concat()
 }
 
@@ -212,17 +218,18 @@ pub(super) struct SessionKey {
 
 pub(super) fn session_key(head: &RequestHeader, affinity: &Affinity) -> Option<SessionKey> {
     let existing = |value: &[u8]| SessionKey { value: value.to_vec(), new_cookie: None };
-    let (name, lifetime) = match affinity {
+    let (name, lifetime, secure) = match affinity {
         Affinity::Header(name) => return head.headers.get(name).map(|value| existing(value.as_bytes())),
-        Affinity::Cookie(name, lifetime) => (name, lifetime),
+        Affinity::Cookie { name, lifetime, secure } => (name, lifetime, *secure),
     };
     if let Some(value) = cookie_value(head, name) {
         return Some(existing(value));
     }
     let value = format!("{:016x}", random());
     let age = if lifetime.is_zero() { String::new() } else { format!("; Max-Age={}", lifetime.as_secs()) };
+    let secure = if secure { "; Secure" } else { "" };
     Some(SessionKey {
-        new_cookie: Some(format!("{name}=\"{value}\"{age}; Path=/; HttpOnly")),
+        new_cookie: Some(format!("{name}=\"{value}\"{age}; Path=/{secure}; HttpOnly")),
         value: value.into_bytes(),
     })
 }

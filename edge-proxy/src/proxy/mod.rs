@@ -6,9 +6,11 @@
 
 pub(crate) mod attempt;
 pub(crate) mod connection;
+mod cors;
 mod exchange;
 mod forward;
 mod headers;
+mod limits;
 pub(crate) mod pipe;
 mod record;
 mod reply;
@@ -30,7 +32,6 @@ use pingora::apps::{HttpServerApp, HttpServerOptions, ReusedHttpStream};
 use pingora::http::ResponseHeader;
 use pingora::protocols::http::v2::server::{H2Options, default_h2_options};
 use pingora::protocols::http::{ReusableHttpStream, ServerSession};
-use serde_json::Value;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,6 +47,8 @@ pub(crate) struct Client {
     /// The listener's settings when the connection was accepted.
     accepted: Arc<HttpSettings>,
     peer: Peer,
+    /// The connection is beyond its client's limit, so only a health URL is served on it.
+    is_excess: bool,
     options: HttpServerOptions,
     /// Set on an HTTP/2 connection. Pingora sends GOAWAY when the value changes.
     go_away: Option<watch::Sender<bool>>,
@@ -65,6 +68,8 @@ struct RequestContext<'a> {
     began: Instant,
     /// Added to the response, whether a backend or the edge sends it.
     response_headers: Vec<(HeaderName, HeaderValue)>,
+    /// Whether the request's route has a CORS policy.
+    has_cors_policy: bool,
     /// Where the last attempt went.
     destination: Option<Destination>,
     /// Why the edge responded in place of a backend.
@@ -91,7 +96,7 @@ impl Client {
     ) -> Self {
         let mut options = HttpServerOptions::default();
         options.h2_idle_timeout = Some(accepted.idle_timeout);
-        Self { shared, listener, accepted, peer, options, go_away: None }
+        Self { shared, listener, accepted, peer, is_excess: false, options, go_away: None }
     }
 
     /// The listener's latest settings. If it has become a TCP listener, this connection is about to be closed.
@@ -122,6 +127,7 @@ impl Client {
             client_address: forwarded_client.unwrap_or(self.peer.address),
             began: Instant::now(),
             response_headers: Vec::new(),
+            has_cors_policy: false,
             destination: None,
             reason: None,
             grpc_status: None,
@@ -158,17 +164,24 @@ impl Client {
         let table = self.shared.table.load();
         let no_route = || LocalReply::refusal(404, "no-route", "no route has this host");
         let routes = table.routes.get(context.routes).ok_or_else(no_route)?;
+        let preflight = cors::apply(routes, session.req_header(), context);
         if routes.recycles {
             self.recycle(session);
         }
+        self.check_client(session, routes, context)?;
+        if let Some(answer) = preflight {
+            return Ok(answer);
+        }
         let head = session.req_header();
         let host = routes.host(request::host(head)).ok_or_else(no_route)?;
-        let verifier = host.token_verifier.as_ref().and_then(|name| settings.token_verifiers.get(name));
-        let claims = match verifier {
-            Some(verifier) => request::claims(head, verifier)?,
-            None => Value::Null,
-        };
-        let view = request::View { head, peer: &self.peer, claims };
+        let verifiers = if settings.discovers_tokens { &*table.token_verifiers } else { &settings.token_verifiers };
+        let verifier = host.token_verifier.as_ref().and_then(|name| verifiers.get(name));
+        if host.token_verifier.is_some() && verifier.is_none() {
+            // Routes and keys arrive separately. Going on would treat a token as absent, which may widen its class.
+            return Err(LocalReply::refusal(403, "token", "this host's token keys have not arrived yet"));
+        }
+        let tokens = request::tokens(head, verifier)?;
+        let view = request::View { head, peer: &self.peer, tokens };
         let action = host.find(head.uri.path(), &view).ok_or_else(no_route)?;
         Ok(action.clone())
     }
@@ -181,6 +194,10 @@ impl Client {
         context: &mut RequestContext<'_>,
     ) -> Ending {
         let class = action.as_ref().ok().and_then(Action::class).unwrap_or("-");
+        if let Err(reply) = self.check_class_rate(class, context) {
+            let response = self.reply(class, &reply, context);
+            return Box::pin(self.respond(session, &response, &context.response_headers)).await;
+        }
         let response = match action {
             Ok(Action::Forward(route)) => {
                 let ended = Forwarding::new(self, route, context).run(session).await;

@@ -11,7 +11,8 @@ impl Client {
     pub(super) fn count(&self, session: &ServerSession, action: Option<&Action>, context: &RequestContext<'_>) {
         // A withdrawn edge answers its health URL with 503, which must not look like failing traffic.
         let is_health_check = matches!(action, Some(Action::Direct(response)) if response.refusal().is_none());
-        if is_health_check {
+        // The answer to a preflight looks the same, but is traffic.
+        if is_health_check && !context.has_cors_policy {
             return;
         }
         let class = action.and_then(Action::class).unwrap_or("-");

@@ -175,7 +175,7 @@ async fn websocket_opens_only_on_routes_without_a_timeout() {
         }
     }
     assert!(opened, "no tunnel stayed open");
-    for (path, protocol) in [("/x", "websocket"), ("/stream", "foo")] {
+    for (path, protocol) in [("/x", "websocket"), ("/x", "foo, WebSocket")] {
         let (_, head) = upgrade(path, protocol).await;
         assert!(head.starts_with("HTTP/1.1 403") && head.contains("x-tidegate-refusal: upgrade"), "{head}");
     }

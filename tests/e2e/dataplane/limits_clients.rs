@@ -179,7 +179,7 @@ async fn client_connections(edge: SocketAddr) -> Result<()> {
     hold(edge, HOP, 2 * CONNECTIONS_MAX).await?;
     drop(held);
     let status = || async { Ok(send_from(edge, "10.6.0.1", &get("/", HOST)).await?.status) };
-    until_value("closed connections no longer count", status, |status| *status == 200).await?;
+    until_value("closed connections no longer count", status, |status| status == 200).await?;
     Ok(())
 }
 
@@ -193,7 +193,7 @@ async fn health_urls(proxies: &Proxies) -> Result<()> {
     let request = get("/.tidegate/alive", HOST);
     for (name, proxy) in proxies.at("front") {
         let status = || async { Ok(send_from(proxy, "10.1.0.1", &request).await?.status) };
-        until_value(&format!("{name} answers a denied client's health check"), status, |status| *status == 200).await?;
+        until_value(&format!("{name} answers a denied client's health check"), status, |status| status == 200).await?;
         for _ in 0..20 {
             let reply = send_from(proxy, "10.7.0.1", &request).await?;
             ensure!(reply.status == 200, "{name}: a health check was refused: {reply:?}");

@@ -5,17 +5,25 @@
 mod browser;
 mod certificates;
 mod echo;
+mod gateway_api;
+mod http_evidence;
+mod key_material;
+mod key_rotation;
+mod limits_clients;
 mod load;
 mod pairs;
 mod policy;
 mod protocols;
 mod redirects;
+mod renewal;
 mod requests;
 mod residency;
+mod route_options;
 mod routes;
 mod selectors;
 mod sidecars;
 mod tls;
+mod token_locations;
 mod withdrawal;
 
 use anyhow::{Context, Result, ensure};

@@ -83,12 +83,10 @@ fn targets_and_headers() -> Vec<Case> {
 
 /// The differences that docs/reference/data-plane.md lists: a request, and the results with Envoy and with the edge.
 fn differences() -> Vec<(String, [&'static str; 2])> {
-    let many: String = (0..300).map(|n| format!("h{n}: 1\n")).collect();
     vec![
         (shop("/", "x-class: eu\nconnection: keep-alive, x-class"), ["200 country=BE seen-x-class=-", "451"]),
         (shop("/stream", "x-class: eu\nconnection: upgrade, X-Class\nupgrade: websocket"), ["403", "451"]),
         (get("http://eu.site.test/", "host: open.site.test"), ["200 country=DE", "400"]),
-        (shop("/", &format!("{many}x-class: eu")), ["431", "400"]),
         (shop("/a#b", "x-class: eu"), ["400", "200 target=/a"]),
     ]
 }

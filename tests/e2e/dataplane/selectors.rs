@@ -93,6 +93,7 @@ async fn strictest_selector_wins_and_only_trusted_hops_set_the_class_header() ->
             "listener": "front", "client": "198.51.100.7", "method": "GET", "host": "eu.app.test", "path": "/a", "status": 200,
             "class": "app/host-eu", "region": "one/a", "country": "DE", "endpoint": proxies.germany.address.to_string(),
             "request_id": name, "traceparent": "00-a-b-01", "time": "2026-01-01T00:00:00.000Z".len(), "duration_ms": true,
+            "reason": null, "grpc_status": null, "client_identity": null, "bytes_received": 0, "bytes_sent": 2,
         });
         let logged = || async {
             let text = std::fs::read_to_string(log.path())?;

@@ -86,6 +86,7 @@ const ISOLATED: &[Isolation] = &[Isolation {
         "opa",
         "readiness",
         "retention",
+        "token_keys",
         "volumes",
     ],
     wiring: &["app", "http", "run"],

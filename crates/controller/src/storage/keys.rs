@@ -25,6 +25,8 @@ pub const CONFIG: &str = "tidegate/v1/config/";
 pub const RESOLVED: &str = "tidegate/v1/resolved";
 /// The measured connect timeouts with TLS, as JSON. Written outside the journal, because no decision depends on them.
 pub const CONNECT_TIMEOUTS: &str = "tidegate/v1/connect-timeouts";
+/// Prefix of the key sets fetched from token issuers, one row each. Written outside the journal, and not backed up.
+pub const TOKEN_KEYS: &str = "tidegate/v1/token-keys/";
 /// Followed by `CLUSTER/NAMESPACE/DEPLOYMENT`: a pool's last known state, for a server that starts while the agent is
 /// down.
 pub const POOLS: &str = "tidegate/v1/pool/";

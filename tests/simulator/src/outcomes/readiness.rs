@@ -178,6 +178,7 @@ impl World {
             evidence.traffic.proxies.push(ProxyStream {
                 node: group.name.to_string(),
                 group: group.name.to_string(),
+                is_edge: true,
                 state: ProxyState::Synced,
                 has_expired_certificate: false,
                 observed_at: now,
