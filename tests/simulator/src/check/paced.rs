@@ -5,8 +5,8 @@ use super::Evidence;
 use super::limits::capacity_used;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
-    Bps, ClassIx, ClassSplit, CycleInput, Fleet, GroupIx, Health, Mono, Move, MoveKind, PathFrom, Plan, PlannerState,
-    ProviderIx, RegionIx, Serving, TargetState, Vantage,
+    Bps, ClassIx, ClassSplit, CycleInput, EndpointHealth, EndpointIx, Fleet, GroupIx, Health, Mono, Move, MoveKind,
+    PathFrom, Plan, PlannerState, ProviderIx, RegionIx, Serving, TargetState, Vantage,
 };
 use tidegate_store::record::{Decision, MoveSummary};
 
@@ -92,6 +92,24 @@ fn is_forced(input: &CycleInput, found: &PlannerState, (before, after): (&Plan, 
     forbidden || sheds(old) || sheds(new) || regions.any(|r| is_down(r) || is_over(r))
 }
 
+/// A copy of `plan` that also leaves out each dead endpoint beside one that answers.
+///
+/// While every endpoint of a class is Down, its routes keep them all. If some then pass their checks again, proxies retry
+/// on those, so the others' share of the region's capacity is lost as if they had been removed.
+fn without_dead_endpoints(fleet: &Fleet, found: &PlannerState, plan: &Plan) -> Plan {
+    let is_dead = |health: &EndpointHealth| health.health == Health::Down && health.healthy_since.is_none();
+    let endpoints = || fleet.endpoints.iter().zip(&found.endpoints);
+    let answering = endpoints().filter(|(_, health)| !is_dead(health));
+    let answering_locations: BTreeSet<_> = answering.map(|(endpoint, _)| (endpoint.service, endpoint.region)).collect();
+    let mut removed: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
+    for (index, (endpoint, health)) in endpoints().enumerate() {
+        if is_dead(health) && answering_locations.contains(&(endpoint.service, endpoint.region)) {
+            removed.insert(index.into());
+        }
+    }
+    Plan { excluded_endpoints: removed.into_iter().collect(), ..plan.clone() }
+}
+
 impl PacingChecker {
     /// Rebases times onto a new leader whose clock reads `new` when the old leader's read `old`. Times from before the
     /// new clock started are too old to matter.
@@ -122,7 +140,8 @@ impl PacingChecker {
             let kind = kinds.get(&(new.class, new.group)).copied();
             changes.extend(old.map(|old| Change { old, new, kind }));
         }
-        let forced = changes.iter().any(|c| is_forced(input, found, (before, after), c));
+        let reduced = without_dead_endpoints(&input.fleet, found, after);
+        let forced = changes.iter().any(|c| is_forced(input, found, (before, &reduced), c));
         for change in &changes {
             if change.kind == Some(MoveKind::Safety) && !forced {
                 violations.push(format!("I9: {}: a safety move that nothing forces", change.name(&input.fleet)));
