@@ -5,6 +5,7 @@ use crate::protocol::effect::Effect;
 use crate::protocol::input::Now;
 use crate::reconcile::edge_findings::{Announcer, EdgeFindings};
 use crate::reconcile::endpoint_events::EndpointEvents;
+use crate::reconcile::raised_alarms;
 use crate::state::current::Current;
 use crate::state::model::{AlarmLine, EdgeMeasurements};
 use crate::storage::outbox::Outbox;
@@ -136,13 +137,8 @@ impl Findings {
         if let Some(plan) = &state.plan {
             self.edges.adopt_names(plan, &live.fleet, &mut announcer);
         }
-        self.update_alarms(
-            &live.fleet,
-            &current.intents.drains,
-            &raised_alarms(&live.fleet, &state, &report),
-            out,
-            now,
-        );
+        let alarms = raised_alarms::select(&live.fleet, &state, &report, &self.alarms, now.mono);
+        self.update_alarms(&live.fleet, &current.intents.drains, &alarms, out, now);
         self.reannounce = false;
         current.state = Arc::new(state);
         self.verdicts = Arc::new(verdicts);
@@ -252,11 +248,4 @@ fn should_reannounce(fleet: &Fleet, state: &PlannerState, verdict: &Verdict) -> 
     let region = |e: EndpointIx| state.regions.get(fleet.endpoints[e.at()].region.at()).map(|(health, _)| *health);
     let follows_region = matches!(verdict.subject, Subject::Endpoint(e) if region(e) == Some(verdict.health));
     verdict.health != Health::Healthy && !follows_region
-}
-
-/// The report's alarms, without `AllDown` for a class whose requests still succeed. Its region's verdict pages already.
-fn raised_alarms(fleet: &Fleet, state: &PlannerState, report: &CycleReport) -> Vec<Alarm> {
-    let spared = std::cell::LazyCell::new(|| tidegate_planner::health::spared_classes(fleet, state));
-    let is_raised = |alarm: &&Alarm| !matches!(alarm, Alarm::AllDown { class } if spared.contains(class));
-    report.alarms.iter().filter(is_raised).cloned().collect()
 }

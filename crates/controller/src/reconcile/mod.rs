@@ -13,6 +13,7 @@ pub(crate) mod election;
 mod endpoint_events;
 pub(crate) mod findings;
 pub(crate) mod overrides;
+mod raised_alarms;
 pub(crate) mod recorded_input;
 pub(crate) mod recovery;
 pub(crate) mod reload;
