@@ -52,6 +52,15 @@ pub(crate) fn certificate() -> HttpFilter {
     filters::built_in_script(CERTIFICATE_SCRIPT)
 }
 
+/// The other spellings of `X-Forwarded-Client-Cert`, if the listener sets that header. Routes remove them, because a CGI
+/// or WSGI server would add a client's own to the verified names.
+pub(crate) fn certificate_lookalikes(frontend: &Frontend<'_>) -> Vec<String> {
+    if frontend.settings.tls.as_ref().is_none_or(|tls| tls.client_ca_file.is_none()) {
+        return Vec::new();
+    }
+    spellings("x-forwarded-client-cert").into_iter().filter(|name| name.contains('_')).collect()
+}
+
 /// Removes the forwarding headers of a client that is no trusted hop, before routes can match them.
 ///
 /// A class header stays, because routes must see it to refuse the request. They remove it afterwards.

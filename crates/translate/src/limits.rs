@@ -57,16 +57,21 @@ pub(crate) fn add_filters(filters: &mut Vec<HttpFilter>, fleet: &Fleet, frontend
     }
 }
 
-/// Adds the reason to the bare 403 of [`address_filter`].
-pub(crate) fn address_reply(settings: &ListenerSettings) -> Option<ResponseMapper> {
-    address_lists(settings)?;
-    let condition = json!({ "expression": "response.code_details.startsWith('rbac_access_denied')" });
+/// Selects the local replies whose response code details begin with `start`.
+pub(crate) fn details_start_with(start: &str) -> AccessLogFilter {
+    let condition = json!({ "expression": format!("response.code_details.startsWith('{start}')") });
     let filter = ExtensionFilter {
         name: "envoy.access_loggers.extension_filters.cel".to_owned(),
         config_type: Some(extension_filter::ConfigType::TypedConfig(typed_struct::encode(CEL_TYPE, &condition))),
     };
+    AccessLogFilter { filter_specifier: Some(FilterSpecifier::ExtensionFilter(filter)) }
+}
+
+/// Adds the reason to the bare 403 of [`address_filter`].
+pub(crate) fn address_reply(settings: &ListenerSettings) -> Option<ResponseMapper> {
+    address_lists(settings)?;
     Some(ResponseMapper {
-        filter: Some(AccessLogFilter { filter_specifier: Some(FilterSpecifier::ExtensionFilter(filter)) }),
+        filter: Some(details_start_with("rbac_access_denied")),
         headers_to_add: vec![header(refusal::HEADER, limits::ADDRESS)],
         body: inline("403: this address may not use this listener.\n".to_owned()),
         ..ResponseMapper::default()

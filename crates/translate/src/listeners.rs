@@ -246,12 +246,16 @@ fn connection_manager(fleet: &Fleet, frontend: &Frontend<'_>, routes: String) ->
     // Neither of these answers a request, but both must see the responses of the filters that do.
     http_filters.splice(..0, cors::filter(&services).into_iter().chain(redirect_ports::filter(&services)));
     let mut early_mutations = Vec::from_iter(by_certificate.then(filters::client_names));
-    early_mutations.extend(crate::tokens::filters_header(&services));
+    early_mutations.push(crate::tokens::filters_header(&services));
+    let mut basic = basic_manager(&frontend.name, rds(routes), &frontend.settings);
+    if services.iter().any(|service| service.jwt.is_some()) {
+        basic.local_reply_config.get_or_insert_default().mappers.push(token_reply());
+    }
     HttpConnectionManager {
         http_filters,
         http_protocol_options: http1_options(frontend.is_public),
         early_header_mutation_extensions: early_mutations,
-        ..basic_manager(&frontend.name, rds(routes), &frontend.settings)
+        ..basic
     }
 }
 
@@ -299,6 +303,16 @@ pub(crate) fn basic_manager(name: &str, routes: RouteSpecifier, settings: &Liste
         access_log: settings.access_log.iter().map(|path| access_log::http(path, name)).collect(),
         local_reply_config: Some(LocalReplyConfig { mappers, ..LocalReplyConfig::default() }),
         ..HttpConnectionManager::default()
+    }
+}
+
+/// Adds the reason to a refusal of the token filter, and replaces its `WWW-Authenticate`. That quotes the request's URL,
+/// which may hold the token.
+fn token_reply() -> ResponseMapper {
+    ResponseMapper {
+        filter: Some(limits::details_start_with("jwt_authn_access_denied")),
+        headers_to_add: Refusal::Token.headers(),
+        ..ResponseMapper::default()
     }
 }
 

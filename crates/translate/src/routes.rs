@@ -10,7 +10,7 @@ use crate::frontends::{Frontend, Profile};
 use crate::health::PublicEdge;
 use crate::selection::{self, Conditions, Selected};
 use crate::values::{header, in_key_order, inline, text, tidegate};
-use crate::{RouteOutcome, actions, cors, filters, matchers, names, secure_cookies, serving};
+use crate::{RouteOutcome, actions, client_headers, cors, filters, matchers, names, secure_cookies, serving};
 use envoy_types::pb::envoy::config::core::v3::HeaderValueOption;
 use envoy_types::pb::envoy::config::route::v3::{
     DirectResponseAction, Route, RouteConfiguration, RouteMatch, VirtualHost, route::Action, route_match::PathSpecifier,
@@ -149,7 +149,10 @@ fn service_routes(fleet: &Fleet, plan: &Plan, group: GroupIx, frontend: &Fronten
         selectors.filter_map(|by| if let ClassMatch::Header { name, .. } = by { Some(name) } else { None }).collect();
     let build = |name: String, trusted: bool| {
         let builder = |&service| Builder { fleet, plan, group, frontend, service, trusted, listener_domains };
-        let removed = if trusted { Vec::new() } else { class_headers.iter().map(ToString::to_string).collect() };
+        let mut removed = client_headers::certificate_lookalikes(frontend);
+        if !trusted {
+            removed.extend(class_headers.iter().map(ToString::to_string));
+        }
         RouteConfiguration {
             name,
             virtual_hosts: frontend.services.iter().flat_map(|service| builder(service).virtual_hosts()).collect(),

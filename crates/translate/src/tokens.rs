@@ -109,15 +109,14 @@ pub(crate) fn names_script(services: &[&Service]) -> Option<&'static str> {
     providers.any(|jwt| locations(jwt).len() > 1).then_some(include_str!("token_names.lua"))
 }
 
-/// Sets [`FILTERS_HEADER`] on a listener that verifies tokens.
+/// Sets [`FILTERS_HEADER`] on a listener that serves `services`.
 ///
 /// New routes also apply to the connections of a listener's previous version, which may lack a filter. There nothing
-/// would route a request again, so the header keeps it from a provisional route.
-pub(crate) fn filters_header(services: &[&Service]) -> Option<TypedExtensionConfig> {
-    if services.iter().all(|service| service.jwt.is_none()) {
-        return None;
-    }
-    let mut filters = vec![VERIFYING_FILTER];
+/// would route a request again, so the header keeps it from a provisional route. A listener without these
+/// filters sets it too, or a client could send its own.
+pub(crate) fn filters_header(services: &[&Service]) -> TypedExtensionConfig {
+    let verifies = services.iter().any(|service| service.jwt.is_some());
+    let mut filters = vec![if verifies { VERIFYING_FILTER } else { "none" }];
     if names_script(services).is_some() {
         filters.push(NAMES_FILTER);
     }
@@ -125,7 +124,7 @@ pub(crate) fn filters_header(services: &[&Service]) -> Option<TypedExtensionConf
     let append = json!({ "header": header, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD" });
     let config = typed_struct::encode(EARLY_MUTATION_TYPE, &json!({ "mutations": [{ "append": append }] }));
     // Envoy ignores the name, and released versions of `edge-proxy` reject any other.
-    Some(TypedExtensionConfig { name: CLIENT_NAMES.to_owned(), typed_config: Some(config) })
+    TypedExtensionConfig { name: CLIENT_NAMES.to_owned(), typed_config: Some(config) }
 }
 
 #[cfg(test)]

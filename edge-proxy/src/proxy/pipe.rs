@@ -73,10 +73,17 @@ impl Pipe<'_> {
         if outcome != Some(reason::DRAINED) {
             flush_both(&mut client, &mut backend).await;
         }
-        // As in Envoy, an idle session is closed in order. It has nothing in transit.
-        let is_cut = !matches!(outcome, None | Some(reason::IDLE_TIMEOUT));
-        client.is_cut = is_cut;
-        backend.is_cut = is_cut;
+        // As in Envoy, an idle session is closed in order. But it is also idle if one side has stopped reading.
+        let is_delivered = *client.bytes_read == backend.bytes_written && *backend.bytes_read == client.bytes_written;
+        let is_cut = match outcome {
+            None => false,
+            Some(reason::IDLE_TIMEOUT) => !is_delivered,
+            Some(_) => true,
+        };
+        // A reset would discard the end of a complete transfer, which a slow reader has yet to receive.
+        let is_drained = outcome == Some(reason::DRAINED);
+        client.is_cut = is_drained || (is_cut && !client.is_shut_down);
+        backend.is_cut = is_drained || (is_cut && !backend.is_shut_down);
     }
 
     /// Each side records its own errors.
@@ -113,6 +120,9 @@ struct Side<'a> {
     /// When either side last sent something.
     active_ms: &'a AtomicU64,
     bytes_read: &'a mut u64,
+    bytes_written: u64,
+    /// The other side has ended in order, and all its bytes were written here.
+    is_shut_down: bool,
     has_failed: bool,
     /// Whether dropping it resets the connection. This starts as true, in case the task is cancelled.
     is_cut: bool,
@@ -120,7 +130,16 @@ struct Side<'a> {
 
 impl<'a> Side<'a> {
     fn new(end: PipeEnd, shared: &'a Shared, active_ms: &'a AtomicU64, bytes_read: &'a mut u64) -> Self {
-        Self { end, shared, active_ms, bytes_read, has_failed: false, is_cut: true }
+        Self {
+            end,
+            shared,
+            active_ms,
+            bytes_read,
+            bytes_written: 0,
+            is_shut_down: false,
+            has_failed: false,
+            is_cut: true,
+        }
     }
 
     fn record<T>(&mut self, result: io::Result<T>) -> Poll<io::Result<T>> {
@@ -162,6 +181,7 @@ impl AsyncRead for Side<'_> {
 impl AsyncWrite for Side<'_> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.end.transport).poll_write(cx, data));
+        self.bytes_written += written.as_ref().map_or(0, |count| *count as u64);
         self.record(written)
     }
 
@@ -172,6 +192,7 @@ impl AsyncWrite for Side<'_> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let closed = ready!(Pin::new(&mut self.end.transport).poll_shutdown(cx));
+        self.is_shut_down = closed.is_ok();
         self.record(closed)
     }
 }

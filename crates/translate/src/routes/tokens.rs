@@ -37,10 +37,14 @@ impl Builder<'_> {
         let service = self.service();
         let Some(&any_class) = service.classes.first() else { return Vec::new() };
         let cluster = self.any_cluster();
+        // Released versions of `edge-proxy` would believe a client that names the filters itself. They never match
+        // `:scheme`, which every request has on Envoy.
+        let mut on_envoy = conditions.clone();
+        on_envoy.headers.push(matchers::presence(":scheme", true));
         let mut all = Vec::new();
         for (i, route) in service.routes.iter().enumerate() {
             let name = format!("{}/provisional#{i}", service.name);
-            for path in actions::matches(route, conditions) {
+            for path in actions::matches(route, &on_envoy) {
                 // The last of these is the one for all methods.
                 let last = actions::routes(self.fleet, any_class, route, &name, path).pop();
                 all.extend(last.map(|real| provisional(real, cluster.as_deref())));
