@@ -5,7 +5,7 @@
 //! because the gain is less than the cost of one wrongly repeated request. These methods also have no per-try timeout:
 //! they cannot be repeated, so giving up early only loses them.
 
-use crate::filters;
+use crate::body_limit;
 use crate::matchers;
 use crate::redirect_ports;
 use crate::selection::Conditions;
@@ -86,15 +86,17 @@ fn query_matcher(QueryParam { name, value }: &QueryParam) -> QueryParameterMatch
 pub(crate) fn routes(fleet: &Fleet, class: ClassIx, route: &FleetRoute, name: &str, path: PathMatch) -> Vec<Route> {
     let PathMatch { matched, new_prefix } = path;
     let options = &route.options;
-    let common = Route {
+    let mut common = Route {
         metadata: tidegate([(metadata::CLASS, text(fleet.class_name(class)))]),
         request_headers_to_add: additions(&options.request_headers),
         request_headers_to_remove: options.request_headers.remove.clone(),
         response_headers_to_add: additions(&options.response_headers),
         response_headers_to_remove: options.response_headers.remove.clone(),
-        typed_per_filter_config: options.max_body_bytes.map(filters::body_limit).into_iter().collect(),
         ..Route::default()
     };
+    if let Some(bytes) = options.max_body_bytes {
+        body_limit::set(&mut common, bytes);
+    }
     if let Some(to) = &options.redirect {
         let action = Some(Action::Redirect(redirect(to, new_prefix)));
         let mark = if redirect_ports::keeps_port(route) { redirect_ports::MARK } else { "" };

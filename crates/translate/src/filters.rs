@@ -1,12 +1,13 @@
 //! Envoy's HTTP filters and other extensions: the router, token verification, body limits and connection recycling.
 
+use crate::body_limit;
 use crate::tokens::{self, TokenKeys};
 use crate::values::{any, string_matcher, uint};
 use envoy_types::pb::envoy::config::common::mutation_rules::v3::{
     HeaderMutation, header_mutation, header_mutation::RemoveOnMatch,
 };
 use envoy_types::pb::envoy::config::core::v3::TypedExtensionConfig;
-use envoy_types::pb::envoy::extensions::filters::http::buffer::v3::{Buffer, BufferPerRoute, buffer_per_route};
+use envoy_types::pb::envoy::extensions::filters::http::buffer::v3::Buffer;
 use envoy_types::pb::envoy::extensions::filters::http::header_mutation::v3::{
     HeaderMutation as HeaderMutationFilter, Mutations,
 };
@@ -39,17 +40,16 @@ pub(crate) fn chain(services: &[&Service], own: &[EnvoyFilter]) -> Vec<HttpFilte
         let config = serde_json::from_str(&filter.config).unwrap_or_default();
         http_filter(&filter.name, typed_struct::encode(&filter.type_url, &config))
     };
-    let mut routes = services.iter().flat_map(|service| &service.routes);
-    let buffer = routes.any(|route| route.options.max_body_bytes.is_some()).then(|| HttpFilter {
-        // The filter buffers whole bodies, which only routes with a limit need. So it is off by default, and each of
-        // those turns it on with its own limit.
-        disabled: true,
-        ..http_filter(BUFFER, any(&Buffer { max_request_bytes: uint(1) }))
-    });
     let mut filters: Vec<HttpFilter> = own.iter().map(raw).collect();
     filters.extend(tokens::names_script(services).map(built_in_script));
     filters.extend(jwt(services));
-    filters.extend(buffer);
+    if body_limit::is_used(services) {
+        // The filter buffers whole bodies, which only routes with a limit need. So it is off by default, and each of
+        // those turns it on with its own limit.
+        let buffer = http_filter(BUFFER, any(&Buffer { max_request_bytes: uint(1) }));
+        filters.push(HttpFilter { disabled: true, ..buffer });
+        filters.push(built_in_script(&body_limit::script()));
+    }
     filters.push(http_filter(ROUTER, any(&router())));
     filters
 }
@@ -108,12 +108,6 @@ fn jwt(services: &[&Service]) -> Option<HttpFilter> {
 pub(crate) fn token_requirement(service: &Service) -> Option<(String, Any)> {
     let requirement_specifier = Some(RequirementSpecifier::RequirementName(service.name.to_string()));
     service.jwt.is_some().then(|| (JWT.to_owned(), any(&PerRouteConfig { requirement_specifier })))
-}
-
-/// The entry of a route's `typed_per_filter_config` that limits the request body.
-pub(crate) fn body_limit(bytes: u32) -> (String, Any) {
-    let limit = buffer_per_route::Override::Buffer(Buffer { max_request_bytes: uint(bytes) });
-    (BUFFER.to_owned(), any(&BufferPerRoute { r#override: Some(limit) }))
 }
 
 /// Puts the names of the client's certificate into a header before routing, so that routes can match them. It replaces

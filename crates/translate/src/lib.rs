@@ -14,6 +14,7 @@ mod actions;
 pub mod addresses;
 mod ambiguous_paths;
 mod backends;
+mod body_limit;
 pub mod bootstrap;
 mod client_headers;
 mod clusters;

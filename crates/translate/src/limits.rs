@@ -38,8 +38,7 @@ const MAPPED_IPV4: IpNet = IpNet::new_assert(IpAddr::V6(Ipv4Addr::UNSPECIFIED.to
 pub(crate) fn add_filters(filters: &mut Vec<HttpFilter>, fleet: &Fleet, frontend: &Frontend<'_>) {
     // A token may select the class, so the class's rate follows the token filter. It precedes reading the body.
     let router_at = filters.len().saturating_sub(1);
-    let has_buffer = filters[..router_at].last().is_some_and(|filter| filter.name == extensions::BUFFER);
-    let class_at = router_at - usize::from(has_buffer);
+    let class_at = filters.iter().rposition(|filter| filter.name == extensions::BUFFER).unwrap_or(router_at);
     let rates = class_rates(fleet, frontend);
     if !rates.is_empty() {
         filters.insert(class_at, class_rate_filter(&rates));

@@ -251,6 +251,9 @@ fn connection_manager(fleet: &Fleet, frontend: &Frontend<'_>, routes: String) ->
     if services.iter().any(|service| service.jwt.is_some()) {
         basic.local_reply_config.get_or_insert_default().mappers.push(token_reply());
     }
+    if crate::body_limit::is_used(&services) {
+        basic.local_reply_config.get_or_insert_default().mappers.push(too_large_reply());
+    }
     HttpConnectionManager {
         http_filters,
         http_protocol_options: http1_options(frontend.is_public),
@@ -312,6 +315,15 @@ fn token_reply() -> ResponseMapper {
     ResponseMapper {
         filter: Some(limits::details_start_with("jwt_authn_access_denied")),
         headers_to_add: Refusal::Token.headers(),
+        ..ResponseMapper::default()
+    }
+}
+
+/// Adds the reason to a refusal of the buffer filter.
+fn too_large_reply() -> ResponseMapper {
+    ResponseMapper {
+        filter: Some(limits::details_start_with("request_payload_too_large")),
+        headers_to_add: vec![crate::values::header(tidegate_proto::refusal::HEADER, crate::body_limit::TOO_LARGE)],
         ..ResponseMapper::default()
     }
 }

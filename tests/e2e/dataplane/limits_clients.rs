@@ -189,7 +189,8 @@ async fn health_urls(proxies: &Proxies) -> Result<()> {
     let public = format!(
         "name: edge-de\nspec: {{ area: europe, jurisdiction: DE, addresses: [{LISTEN_IP}], probe: {{ listener: front }} }}"
     );
-    proxies.apply("places.yaml", (private, &public), &[])?;
+    // A canary would be rolled back, because the traffic of the earlier checks has just stopped.
+    proxies.apply("places.yaml", (private, &public), &["--at-once"])?;
     let request = get("/.tidegate/alive", HOST);
     for (name, proxy) in proxies.at("front") {
         let status = || async { Ok(send_from(proxy, "10.1.0.1", &request).await?.status) };
