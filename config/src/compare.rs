@@ -7,6 +7,7 @@
 
 mod followers;
 mod names;
+mod overlaps;
 mod reassigned;
 
 use crate::diagnostic::{Diagnostic, Severity};
@@ -210,6 +211,7 @@ fn compare_requests(old: FleetService, new: FleetService, change: &mut Change) {
     }
     let requests = format!("{name}: requests that match no class");
     compare_treatment(&requests, &old.treatment(None), &new.treatment(None), change);
+    overlaps::compare(old, new, change);
     reassigned::compare_backends(old, new, change);
     let selects_by_header = after.keys().any(|by| matches!(by, ClassMatch::Header { .. }));
     if selects_by_header && let Some(sender) = newly_trusted(old.service, new.service) {
@@ -226,7 +228,7 @@ fn class_for(classes: &BTreeMap<ClassMatch, ClassIx>, selector: &ClassMatch) -> 
 
 /// Finds the cookies and query parameters whose tokens proxies now ignore, so that their requests get a wider class.
 fn compare_token_locations(old: FleetService, new: FleetService, change: &mut Change) {
-    if !new.loses_class_without_token() {
+    if !new.loses_class_without_token() && !overlaps::has_unequal_token_classes(new) {
         return;
     }
     let name = &new.service.name;

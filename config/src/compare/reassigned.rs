@@ -1,7 +1,7 @@
 //! Compares what changes hands: a host or a route that another service takes over, and an endpoint that is listed in
 //! another region. No permitted set changes then, but the same requests may go to other countries.
 
-use super::{Change, FleetService, Treatment, compare_treatment};
+use super::{Change, FleetService, Treatment, compare_treatment, overlaps};
 use crate::facts;
 use crate::hosts::DomainIndex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +38,17 @@ pub(super) fn compare_hosts(old: &Fleet, new: &Fleet, change: &mut Change) {
             let was = treatment_at(before, host, selector);
             let is = treatment_at(after, host, selector);
             compare_treatment(&requests, &was, &is, change);
+        }
+        let mut found = overlaps::find(before, after);
+        found.retain(|overlap| {
+            let was = treatment_at(before, host, Some(&overlap.lost));
+            let is = treatment_at(after, host, Some(&overlap.remaining));
+            let is_compared = selectors.contains(&overlap.lost) && selectors.contains(&overlap.remaining);
+            is_compared && !is.permitted.is_within(&was.permitted)
+        });
+        if let Some(overlap) = found.first() {
+            let requests = format!("requests to `{}` on port {}", host.name, host.port);
+            change.widenings.push(overlap.describe(&requests, before, after));
         }
     }
 }

@@ -5,7 +5,7 @@ use super::{PartialFleet, SourcePosition, limits, name, upstream};
 use crate::diagnostic::{Sink, Src};
 use crate::raw::{At, Doc, KeyPairSpec, ListenerProtocolSpec, ListenerSpec, ListenerTlsSpec, ServiceSpec};
 use crate::units;
-use tidegate_domain::{KeyPairFiles, Listener, ListenerSettings, ListenerTls, TrustedHops};
+use tidegate_domain::{IpNet, KeyPairFiles, Listener, ListenerSettings, ListenerTls, TrustedHops};
 
 const KEY: &str = "spec.listener";
 
@@ -22,11 +22,38 @@ pub(super) fn lower(doc: &Doc<ServiceSpec>, built: &mut PartialFleet, sink: &mut
         key: KEY.to_owned(),
         nested_lines,
     });
-    Listener {
+    let listener = Listener {
         port: port(&spec.port, src, "spec.listener.port", sink),
         name: name(&spec.name, src, "spec.listener.name", sink),
         address,
         settings: settings(spec, src, sink),
+    };
+    warn_about_conflicts(spec, &listener.settings, src, sink);
+    listener
+}
+
+/// Warns about settings that are valid alone, but defeat each other.
+fn warn_about_conflicts(spec: &ListenerSpec, settings: &ListenerSettings, src: &Src, sink: &mut Sink) {
+    if let Some(lists) = &settings.addresses {
+        let line = spec.name.line;
+        let is_denied = |allowed: &IpNet| lists.deny.iter().any(|denied| denied.contains(allowed));
+        if !lists.allow.is_empty() && lists.allow.iter().all(is_denied) {
+            let what = "`deny` covers all of `allow`, so every client is refused";
+            let hint = "remove the wider `deny` range; `allow` already refuses all other clients";
+            sink.warn(src, line, "spec.listener.addresses", what, hint);
+        }
+        let mut hops = settings.trusted_hops.iter().flat_map(|hops| &hops.ranges);
+        if hops.any(|range| range.prefix_len() == 0) {
+            let what = "every client is a trusted hop, so it can pass `addresses` by sending X-Forwarded-For";
+            sink.warn(src, line, "spec.listener.trustedHops", what, "list only your load balancers");
+        }
+    }
+    if let (Some(log), Some(tls)) = (&spec.access_log, &settings.tls) {
+        let in_pair = |pair: &KeyPairFiles| pair.certificate_file == log.value || pair.key_file == log.value;
+        if tls.certificates.iter().any(in_pair) || tls.client_ca_file.as_ref() == Some(&log.value) {
+            let what = "proxies would append the log to a file of `tls`";
+            sink.warn(src, log.line, "spec.listener.accessLog", what, "give the log a file of its own");
+        }
     }
 }
 
@@ -115,13 +142,11 @@ pub(super) fn ca_file(path: &At<String>, src: &Src, key: &str, sink: &mut Sink) 
 pub(super) fn file(path: &At<String>, src: &Src, key: &str, sink: &mut Sink) -> String {
     let text = &path.value;
     // `|` separates the paths in the name of an SDS secret.
-    if !text.starts_with('/')
-        || text.ends_with('/')
-        || text.len() > 400
-        || text.contains(|c: char| c.is_control() || c == '|')
-    {
+    if !text.starts_with('/') || text.len() > 400 || text.contains(|c: char| c.is_control() || c == '|') {
         let hint = "write the file's absolute path on the hosts that use it, in at most 400 bytes and without `|`";
         sink.error(src, path.line, key, "the value is not an absolute path", hint);
+    } else if text.ends_with('/') {
+        sink.error(src, path.line, key, "the path names a directory", "add the file's name");
     }
     text.clone()
 }

@@ -307,3 +307,28 @@ fn check_names_the_limits_that_envoy_lacks() {
     let on_two_listeners = ("permitted: [DE] }]", "permitted: [DE], rateLimit: { perSecond: 1 } }]");
     assert_eq!(keys(&[(", connections: 100", ""), on_two_listeners]), ["spec.classes[0].rateLimit"]);
 }
+
+#[test]
+fn settings_that_defeat_a_protection_get_a_warning() {
+    let log_in_certificate =
+        "port: 8080\n    accessLog: /tls/a.pem\n    tls: { certificates: [{ certificateFile: /tls/a.pem }] }";
+    for (from, to, expected) in [
+        ("10.1.0.0/16", "0.0.0.0/0", "every client is refused"),
+        ("port: 8080", "port: 8080\n    trustedHops: [0.0.0.0/0]", "every client is a trusted hop"),
+        ("port: 8080", log_in_certificate, "append the log"),
+        ("Shop.test:443", "*.com", "a whole top-level domain"),
+    ] {
+        let warns = |loaded: Loaded| loaded.warnings.iter().any(|warning| warning.what.contains(expected));
+        assert!(warns(valid(&[(from, to)])) && !warns(valid(&[])), "{expected}");
+    }
+    assert_refused(&[("port: 8080", "port: 8080\n    accessLog: /log/")], "the path names a directory");
+}
+
+#[test]
+fn token_location_that_is_no_longer_read_is_a_widening_beside_a_wider_token() {
+    let strict_fallback = ("unmatched: open", "unmatched: eu");
+    let before = fleet(&[WIDE_FALLBACK, NO_CANARY, strict_fallback]);
+    let after = fleet(&[WIDE_FALLBACK, NO_CANARY, strict_fallback, ("cookie: session", "cookie: other")]);
+    let line = "app: a token in the cookie `session` is now ignored, and was verified";
+    assert_eq!(compare(&before, &after).widenings, [line]);
+}

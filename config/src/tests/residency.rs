@@ -305,3 +305,56 @@ fn fault_stays_the_same_when_a_narrowing_makes_another_class_leak_on_its_route()
     let other = shop(HOST, &redirect("/", "hostname: www.shop.test"), "").fleet;
     assert!(!faults(&other, &PolicyMask::default())[0].is_among(&known));
 }
+
+#[test]
+fn changed_selector_is_a_widening_if_its_requests_can_match_a_wider_class() {
+    let header = |name: &str, value: &str| ClassMatch::Header { name: name.to_owned(), value: value.to_owned() };
+    let host = |name: &str| ClassMatch::Host(name.to_owned());
+    let path = |prefix: &str| ClassMatch::PathPrefix(prefix.to_owned());
+    let certificate = |name: &str| ClassMatch::ClientCertificate(name.to_owned());
+    let claim = |value: &str, in_array: bool| ClassMatch::Claim {
+        parents: Vec::new(),
+        name: "region".to_owned(),
+        value: value.to_owned(),
+        in_array,
+    };
+    let base = shop(HOST, "{ prefix: / }", "").fleet;
+    let with = |strict: &ClassMatch, wide: &ClassMatch| {
+        let mut fleet = base.clone();
+        fleet.classes[class(&base, "shop/eu").at()].matched_by = strict.clone();
+        fleet.classes[class(&base, "shop/open").at()].matched_by = wide.clone();
+        fleet
+    };
+    for (before, after, wide, count) in [
+        (claim("de", true), claim("dee", true), claim("all", true), 1),
+        (claim("de", false), claim("dee", false), claim("all", false), 0),
+        (claim("de", false), claim("de", true), claim("all", true), 0),
+        // A token or a class header with an unknown value is refused.
+        (claim("de", true), claim("dee", true), host("a"), 0),
+        (header("x", "de"), header("x", "dee"), host("a"), 0),
+        (header("x", "de"), header("y", "de"), host("a"), 1),
+        (claim("de", true), path("/de"), host("a"), 1),
+        (path("/de"), path("/dee"), host("a"), 1),
+        (path("/de"), path("/de/v1"), host("a"), 1),
+        (path("/de/v1"), path("/de"), host("a"), 0),
+        (path("/de"), path("/dee"), path("/all"), 0),
+        (host("de"), host("dee"), path("/all"), 1),
+        (host("de"), host("dee"), host("a"), 0),
+        (certificate("de"), certificate("dee"), certificate("all"), 1),
+    ] {
+        let widenings = compare(&with(&before, &wide), &with(&after, &wide)).widenings;
+        assert_eq!(widenings.len(), count, "{before:?} to {after:?} beside {wide:?}: {widenings:?}");
+    }
+}
+
+#[test]
+fn class_header_that_is_no_longer_trusted_is_a_widening_beside_a_wider_host() {
+    let before = shop(HEADER, "{ prefix: / }", "").fleet;
+    let mut after = before.clone();
+    let service = after.classes[class(&after, "shop/eu").at()].service;
+    after.services[service.at()].listener.settings.trusted_hops =
+        Some(tidegate_domain::TrustedHops { ranges: Vec::new() });
+    let line =
+        "shop: the class header of any client may now be ignored, and its requests served as shop/open (anywhere)";
+    assert_eq!(compare(&before, &after).widenings, [line]);
+}
