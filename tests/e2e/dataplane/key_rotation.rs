@@ -231,7 +231,12 @@ async fn bad_responses_keep_the_last_good_keys_and_without_keys_tokens_are_refus
     // Another CA file makes it another source, which has no keys. That CA did not sign the issuer's certificate.
     issuer.publish(&[&good_key]);
     let other_ca = Authority::new()?;
-    proxies.apply(super::EXTRA, (issuer.ca.path("ca").as_str(), other_ca.path("ca").as_str()), &[])?;
+    let old_path = issuer.ca.path("ca");
+    let new_path = other_ca.path("ca");
+    let change = (old_path.as_str(), new_path.as_str());
+    let refusal = proxies.refused(super::EXTRA, change, &[])?;
+    ensure!(refusal.contains("a new source of token keys gives none"), "{refusal}");
+    proxies.apply(super::EXTRA, change, &["--skip-probes"])?;
     await_alarm(&proxies, "its tokens are refused").await?;
     await_response(&proxies, "a token without any keys", &good, 401).await?;
 

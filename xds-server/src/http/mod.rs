@@ -19,6 +19,7 @@ mod locks;
 mod opa;
 mod readiness;
 mod reads;
+mod rejections;
 mod reload;
 mod render;
 mod rollouts;

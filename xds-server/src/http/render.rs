@@ -55,6 +55,10 @@ pub(super) fn status(app: &App, model: &Model, readiness: &api::Readiness) -> ap
     alarms.extend(app.signed_reports(model).alarm(wall).map(|problem| problem.message));
     alarms.extend(app.listener_certificates().alarm.map(|problem| problem.message));
     alarms.extend(app.issuer_keys.problems().into_iter().map(|problem| problem.message));
+    let mut edge_lines = app.peers.edge_lines(model.generation);
+    // A rollout reports the rejections of its canary.
+    edge_lines.retain(|edge| !model.is_canary(&edge.node));
+    alarms.extend(super::rejections::alarm(&edge_lines));
     let problems = [app.opa.problems(model), app.volumes.problems(model), app.cells.problems(model)];
     alarms.extend(problems.into_iter().flatten().map(|problem| problem.message));
     let leader_status = leader(app, model);

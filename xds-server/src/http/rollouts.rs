@@ -217,8 +217,10 @@ pub(super) async fn apply_prepared(
     if skip_probes || !model.is_leader {
         changed.clear();
     }
+    let lacks_keys = app.issuer_keys.lacks_new_keys(&model.whole_fleet, &command.candidate.fleet);
+    let needs_keys = lacks_keys && model.is_leader && !skip_probes && !command.dry_run;
     // A change that goes to all edges at once, without probes, cannot delay a narrowing and need not be split.
-    let has_steps = model.is_leader && (command.mode != RolloutMode::All || !changed.is_empty());
+    let has_steps = model.is_leader && (command.mode != RolloutMode::All || !changed.is_empty() || needs_keys);
     let step = if has_steps { narrowing_step(app, model, &command).await? } else { NarrowingStep::None };
     let at_once = |command: &ReloadCommand, dry_run| {
         OperatorCommand::Reload(Box::new(ReloadCommand { mode: RolloutMode::All, dry_run, ..command.clone() }))
@@ -230,7 +232,7 @@ pub(super) async fn apply_prepared(
     }
     let mut narrowed_to = None;
     let mut answer = match step {
-        NarrowingStep::None => probe_and_submit(app, write, command, &changed).await?,
+        NarrowingStep::None => probe_and_submit(app, write, command, &changed, needs_keys).await?,
         NarrowingStep::First(first) if !command.dry_run => {
             // A configuration that would be refused as a whole must change nothing, so a dry run of it comes first.
             write.submit(at_once(&command, true)).await?;
@@ -249,7 +251,7 @@ pub(super) async fn apply_prepared(
                 // The canary's baseline must include the requests that the narrowing refuses, or they count as harm.
                 tokio::time::sleep(Duration::from_millis(TrafficStats::WINDOW.0)).await;
             }
-            let submitted = probe_and_submit(app, write, command, &changed).await;
+            let submitted = probe_and_submit(app, write, command, &changed, needs_keys).await;
             let answer = submitted.map_err(|HttpError(error)| {
                 let message = format!("{}; {applied}, and only the rest was refused", error.message);
                 ApiError { message, state_changed: true, retry: false, redirect: None, ..*error }
@@ -319,13 +321,25 @@ async fn admit(model: &Arc<Model>, command: &ReloadCommand, is_restored: bool) -
     admitted.await.map_err(|e| task_failed(&e))?
 }
 
-/// Submits the command, unless a changed target fails its probes.
+/// Submits the command, unless a changed target fails its probes, or it `needs_keys` that cannot be fetched.
 async fn probe_and_submit(
     app: &App,
     write: &AuditedWrite<'_>,
     mut command: ReloadCommand,
     changed: &[ChangedTarget],
+    needs_keys: bool,
 ) -> Result<CommandReply, HttpError> {
+    if needs_keys {
+        let active = Arc::clone(&app.model()?.whole_fleet);
+        let failures = app.issuer_keys.require_new_keys(&active, &command.candidate.fleet).await;
+        if !failures.is_empty() {
+            let revision = command.candidate.fleet.revision;
+            let why = format!("revision {revision} was not applied, because a new source of token keys gives none");
+            let remedy = "correct `jwt.issuer`, `jwt.jwksUri` or `jwt.caFile`, or start the issuer; --skip-probes \
+                          applies it anyway";
+            return Err(write.refused(ApiError::new(Code::ProbesFailed, why, remedy).with_details(failures)).await);
+        }
+    }
     let findings = app.preflight.probe(changed, &*app.model()?).await;
     if !findings.failures.is_empty() {
         let why = format!("revision {} was not applied", command.candidate.fleet.revision);

@@ -85,6 +85,26 @@ impl IssuerKeys {
         sources.iter().filter_map(|source| table.failure(source)).collect()
     }
 
+    /// Whether `new` adds a source that has never given keys. Call [`Self::prepare`] first.
+    pub(crate) fn lacks_new_keys(&self, active: &Fleet, new: &Fleet) -> bool {
+        !self.new_without_keys(active, new).is_empty()
+    }
+
+    /// Fetches such sources again, and allows a slow issuer the full time. Returns a message for each that fails.
+    pub(crate) async fn require_new_keys(self: &Arc<Self>, active: &Fleet, new: &Fleet) -> Vec<String> {
+        let fetches = futures::stream::iter(self.new_without_keys(active, new))
+            .for_each_concurrent(FETCHES_MAX, |source| Arc::clone(self).refresh(source))
+            .boxed();
+        fetches.await;
+        let sources = self.new_without_keys(active, new);
+        let table = lock(&self.table);
+        sources.iter().filter_map(|source| table.failure(source)).collect()
+    }
+
+    fn new_without_keys(&self, active: &Fleet, new: &Fleet) -> Vec<Source> {
+        lock(&self.table).new_without_keys(&intervals(&[active]), &intervals(&[new]))
+    }
+
     /// Reads the sets that the leader has stored for `fleet`, before a follower publishes it. Blocks.
     pub(crate) fn load(&self, fleet: &Fleet) {
         let sources = self.add_unpublished(fleet);
@@ -202,13 +222,17 @@ impl IssuerKeys {
                 return;
             }
         };
+        let skipped = lock(&self.table).newly_skipped(&source, keys.skipped());
+        if !skipped.is_empty() {
+            tracing::warn!(issuer = source.issuer, ?skipped, "some of the issuer's keys cannot verify tokens");
+        }
         let json = keys.to_json();
         let fetched = table::record_of_fetch(before.as_ref(), &json, began);
         // A set that arrived from another server during the fetch may be newer than this response.
         let is_overtaken = lock(&self.table).record(&source) != before.as_ref();
         if !is_overtaken {
             if before.as_ref() != Some(&fetched) {
-                tracing::info!(issuer = source.issuer, skipped = ?keys.skipped(), "fetched new keys");
+                tracing::info!(issuer = source.issuer, "fetched new keys");
             }
             self.store_and_take(&source, fetched).await;
         }

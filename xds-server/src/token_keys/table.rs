@@ -29,6 +29,8 @@ struct Entry {
     confirmed_at: Mono,
     /// Why the last fetch failed.
     error: Option<String>,
+    /// The messages about unusable keys in the last fetched set.
+    skipped: Vec<String>,
 }
 
 impl Entry {
@@ -123,6 +125,18 @@ impl KeyTable {
         entry.fetched_at = Some(now);
         let previous = entry.error.replace(error.to_owned());
         previous.as_deref() != Some(error)
+    }
+
+    /// Records the unusable keys of a fetched set. Returns the messages that the previous set did not have.
+    pub(super) fn newly_skipped(&mut self, source: &Source, skipped: &[String]) -> Vec<String> {
+        let Some(entry) = self.entries.get_mut(source) else { return Vec::new() };
+        let previous = std::mem::replace(&mut entry.skipped, skipped.to_vec());
+        skipped.iter().filter(|message| !previous.contains(message)).cloned().collect()
+    }
+
+    /// The sources that only `new` has, and that have never given keys.
+    pub(super) fn new_without_keys(&self, active: &Intervals, new: &Intervals) -> Vec<Source> {
+        new.keys().filter(|source| !active.contains_key(*source) && self.record(source).is_none()).cloned().collect()
     }
 
     /// Whether another server may have newer keys than a published set.
@@ -228,6 +242,23 @@ mod tests {
         table.fetch_failed(&source(), "HTTP 404", at(0));
         assert!(table.failure(&source()).unwrap().ends_with("its tokens are refused"));
         assert_eq!(table.missing(), 1);
+    }
+
+    #[test]
+    fn only_a_new_source_without_keys_stops_a_configuration() {
+        let none = Intervals::new();
+        let one = Intervals::from([(source(), Millis(60_000))]);
+        assert_eq!(empty_table().new_without_keys(&none, &one), [source()]);
+        assert!(empty_table().new_without_keys(&one, &one).is_empty());
+        assert!(table_with("good").new_without_keys(&none, &one).is_empty());
+    }
+
+    #[test]
+    fn skipped_key_is_reported_once_even_if_the_usable_keys_are_unchanged() {
+        let mut table = table_with("good");
+        let skipped = ["key 2 is skipped".to_owned()];
+        assert_eq!(table.newly_skipped(&source(), &skipped), skipped);
+        assert!(table.newly_skipped(&source(), &skipped).is_empty());
     }
 
     #[test]
