@@ -6,12 +6,12 @@
 use crate::client::Client;
 use futures::StreamExt;
 use rustls::pki_types::CertificateDer;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 use tidegate_api::{CheckLine, Configuration};
 use tidegate_domain::{Fleet, Listener};
-use tidegate_identity::traffic::{Purpose, check_chain_file, presented_certificate};
+use tidegate_identity::traffic::{KeyPairPaths, Purpose, check_chain_file, check_key_pair, presented_certificate};
 use tidegate_identity::{Certificate, day};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -24,7 +24,8 @@ const CONCURRENT_HANDSHAKES: usize = 16;
 /// A TLS listener, and the certificate files of all its services.
 struct TlsListener<'a> {
     listener: &'a Listener,
-    paths: BTreeSet<&'a str>,
+    /// By certificate file.
+    key_paths: BTreeMap<&'a str, &'a str>,
 }
 
 struct CertificateFile<'a> {
@@ -58,8 +59,8 @@ fn tls_listeners(fleet: &Fleet) -> BTreeMap<&str, TlsListener<'_>> {
     for listener in fleet.services.iter().map(|service| &service.listener) {
         let Some(tls) = &listener.settings.tls else { continue };
         let entry = listeners.entry(listener.name.as_str());
-        let paths = &mut entry.or_insert_with(|| TlsListener { listener, paths: BTreeSet::new() }).paths;
-        paths.extend(tls.certificates.iter().map(|pair| pair.certificate_file.as_str()));
+        let paths = &mut entry.or_insert_with(|| TlsListener { listener, key_paths: BTreeMap::new() }).key_paths;
+        paths.extend(tls.certificates.iter().map(|pair| (pair.certificate_file.as_str(), pair.key_file.as_str())));
     }
     listeners
 }
@@ -68,7 +69,7 @@ async fn check_listener(tls: &TlsListener<'_>) -> Vec<CheckLine> {
     let listener = tls.listener;
     let mut lines = Vec::new();
     let mut files = Vec::new();
-    for path in tls.paths.iter().copied().filter(|path| std::fs::File::open(path).is_ok()) {
+    for path in tls.key_paths.keys().copied().filter(|path| std::fs::File::open(path).is_ok()) {
         match check_chain_file(path, Purpose::Server) {
             Ok(leaf) => {
                 let hosts = Certificate::read(&leaf).map(|certificate| certificate.hosts).unwrap_or_default();
@@ -82,7 +83,7 @@ async fn check_listener(tls: &TlsListener<'_>) -> Vec<CheckLine> {
         }
     }
     // The proxy may rightly present a certificate whose file could not be read here.
-    if files.len() < tls.paths.len() {
+    if files.len() < tls.key_paths.len() {
         return lines;
     }
     let Some(address) = local_address(listener) else { return lines };
@@ -92,7 +93,8 @@ async fn check_listener(tls: &TlsListener<'_>) -> Vec<CheckLine> {
         if let Some(presented) = presented
             && !is_current(presented, file, &files)
         {
-            lines.push(stale_line(listener, file, presented));
+            let unusable = unusable_pair_line(listener, file.path, tls.key_paths[file.path]);
+            lines.push(unusable.unwrap_or_else(|| stale_line(listener, file, presented)));
         }
     }
     if lines.is_empty() && presented.iter().all(Option::is_some) {
@@ -135,6 +137,15 @@ fn is_current(presented: &CertificateDer<'_>, file: &CertificateFile<'_>, files:
     let host = file.hosts.first().filter(|host| host.parse::<IpAddr>().is_err());
     let mut candidates = files.iter().filter(|other| host.is_none_or(|host| other.hosts.contains(host)));
     candidates.any(|other| other.leaf.as_ref() == presented.as_ref())
+}
+
+/// Why no proxy can load the certificate, such as a key that belongs to another one. Needs to read the key.
+fn unusable_pair_line(listener: &Listener, certificate: &str, key: &str) -> Option<CheckLine> {
+    std::fs::File::open(key).ok()?;
+    let paths = KeyPairPaths { certificate: certificate.to_owned(), key: key.to_owned() };
+    let error = check_key_pair(&paths, Purpose::Server).err()?.to_string();
+    let (found, hint) = error.split_once("; ").unwrap_or((&error, "replace the file"));
+    Some(line(listener, "warning", found, hint))
 }
 
 fn stale_line(listener: &Listener, file: &CertificateFile<'_>, presented: &CertificateDer<'_>) -> CheckLine {
