@@ -27,6 +27,14 @@ pub(crate) struct Peer {
     pub(crate) certificate: Option<ClientCertificate>,
 }
 
+impl Peer {
+    /// The client at `address`, before any TLS handshake.
+    pub(crate) fn new(address: IpAddr, listener: &ServiceListener) -> Option<Self> {
+        let address_text = HeaderValue::try_from(address.to_string()).ok()?;
+        Some(Self { address, address_text, uses_tls: listener.tls.is_some(), names: String::new(), certificate: None })
+    }
+}
+
 /// Where a connection comes from.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Source {
@@ -57,9 +65,7 @@ pub(crate) async fn accept(
     listener: &ServiceListener,
 ) -> Option<(Transport, Peer)> {
     let _ = socket.set_nodelay(true);
-    let address_text = HeaderValue::try_from(address.to_string()).ok()?;
-    let peer =
-        Peer { address, address_text, uses_tls: listener.tls.is_some(), names: String::new(), certificate: None };
+    let peer = Peer::new(address, listener)?;
     let Some(tls) = &listener.tls else { return Some((Transport::plain(socket), peer)) };
     let stream = tls
         .acceptor()

@@ -3,7 +3,8 @@
 //! Each listener has its own proxy and shutdown signal, so one can be removed without affecting the others. Connections
 //! over a fixed limit are refused, to avoid running out of file descriptors.
 
-use crate::accept::Source;
+use crate::accept::{Peer, Source};
+use crate::access_log::{Entry, HttpFields};
 use crate::limits::ConnectionAdmission;
 use crate::model::{ListenerSpec, Protocol, ServiceListener};
 use crate::proxy::Client;
@@ -313,10 +314,7 @@ async fn serve_client(
     // Admit before the TLS handshake, so that connections which never finish one count too.
     let admission = match admit(shared, &settings, source) {
         Ok(admission) => admission,
-        Err(reason) => {
-            shared.metrics.refusals.with_label_values(&["-", reason]).inc();
-            return;
-        }
+        Err(reason) => return record_refusal(shared, &settings, source, reason),
     };
     let is_excess = admission.as_ref().is_some_and(ConnectionAdmission::is_excess);
     let deadline = if is_excess { Instant::now() + EXCESS_LIFETIME } else { deadline };
@@ -358,6 +356,17 @@ fn admit(
         return Err(CLIENT_CONNECTIONS);
     }
     Ok(Some(admission))
+}
+
+/// Counts and logs a connection that is closed at once.
+fn record_refusal(shared: &Shared, listener: &ServiceListener, source: Source, reason: &str) {
+    shared.metrics.refusals.with_label_values(&["-", reason]).inc();
+    let Some(peer) = Peer::new(source.address, listener) else { return };
+    let http = match listener.protocol {
+        Protocol::Http(_) => Some(HttpFields { head: None, status: 0, grpc_status: None }),
+        Protocol::Tcp(_) => None,
+    };
+    Entry { reason: Some(reason), http, ..Entry::new(listener, &peer) }.write(&shared.access_logs);
 }
 
 /// Keeps a connection counted until it is dropped.

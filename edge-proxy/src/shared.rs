@@ -66,7 +66,7 @@ impl Shared {
     pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
         Self {
             table: ArcSwap::default(),
-            access_logs: AccessLogs::start(metrics.access_log_dropped.clone()),
+            access_logs: AccessLogs::new(metrics.access_log_dropped.clone()),
             metrics,
             health: SharedHealth::default(),
             relays: Relays::default(),

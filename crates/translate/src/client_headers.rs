@@ -75,6 +75,20 @@ pub(crate) fn forwarding_removal(fleet: &Fleet, frontend: &Frontend<'_>) -> Type
     filters::early_mutation(&removals)
 }
 
+/// Removes the port and brackets from the last entry of a trusted hop's `X-Forwarded-For`. Some gateways write
+/// `192.0.2.1:4711` or `[2001:db8::1]:4711`, and Envoy reads only a bare address.
+///
+/// An empty header becomes `unknown`, because later filters could not tell it from a missing one.
+pub(crate) fn port_removal() -> TypedExtensionConfig {
+    const SENT: &str = "request.headers['x-forwarded-for']";
+    // The earlier entries are the client's own, so `\C` must match bytes that are not UTF-8.
+    const WITH_PORT: &str = r"^(\C*,)?[ \t]*(?:([0-9.]+):[0-9]+|\[([0-9a-fA-F.]*:[0-9a-fA-F:.]*)\](?::[0-9]+)?)$";
+    let bare = format!(r"re.extract({SENT}, r'{WITH_PORT}', r'\1\2\3')");
+    let value = format!("%CEL({SENT}.matches(r'{WITH_PORT}') ? {bare} : {SENT} == '' ? 'unknown' : {SENT})%");
+    let header = json!({ "key": "x-forwarded-for", "value": value });
+    filters::early_mutation(&[json!({ "append": { "header": header, "append_action": "OVERWRITE_IF_EXISTS" } })])
+}
+
 /// `name` with each mix of `-` and `_`, which CGI and WSGI servers read as the same header.
 fn spellings(name: &str) -> Vec<String> {
     let Some((first, rest)) = name.split_once('-') else { return vec![name.to_owned()] };

@@ -180,16 +180,35 @@ fn address_filter(lists: &AddressLists) -> HttpFilter {
         conditions.push(json!({ "not_id": any_of(&lists.deny) }));
     }
     let is_permitted = json!({ "and_ids": { "ids": conditions } });
-    // A group without a public address forwards the same paths to backends, so the route decides, and not the path.
+    let policy = json!({ "permissions": [{ "any": true }], "principals": [is_permitted, is_health_check()] });
+    let config = json!({ "rules": { "policies": { "clients": policy } } });
+    http_filter(limits::ADDRESS_FILTER, typed_struct::encode(RBAC_TYPE, &config))
+}
+
+/// Completes the address lists among the `filters` for trusted hops, if there are any. If the last entry of
+/// `X-Forwarded-For` is no address, Envoy takes the hop for the client, and the lists may well permit the hop.
+pub(crate) fn refuse_unnamed_clients(filters: &mut Vec<HttpFilter>) {
+    let Some(lists_at) = filters.iter().position(|filter| filter.name == limits::ADDRESS_FILTER) else { return };
+    // Envoy has appended the hop's address by now, so a comma shows that the hop sent the header.
+    let has_header = json!({ "header": { "name": "x-forwarded-for", "string_match": { "contains": "," } } });
+    // `source.port != 0`: an address that Envoy took from the header has no port.
+    let port = json!({ "select_expr": { "operand": { "ident_expr": { "name": "source" } }, "field": "port" } });
+    let zero = json!({ "const_expr": { "int64_value": "0" } });
+    let is_hop = json!({ "call_expr": { "function": "_!=_", "args": [port, zero] } });
+    let policy =
+        json!({ "permissions": [has_header], "principals": [{ "not_id": is_health_check() }], "condition": is_hop });
+    let config = json!({ "rules": { "action": "DENY", "policies": { "unnamed": policy } } });
+    filters.insert(lists_at, http_filter(limits::ADDRESS_FILTER, typed_struct::encode(RBAC_TYPE, &config)));
+}
+
+/// A group without a public address forwards the same paths to backends, so the route decides, and not the path.
+fn is_health_check() -> Value {
     let health_mark = json!({
         "filter": metadata::NAMESPACE,
         "path": [{ "key": limits::HEALTH_ROUTE_KEY }],
         "value": { "present_match": true },
     });
-    let is_health = json!({ "sourced_metadata": { "metadata_source": "ROUTE", "metadata_matcher": health_mark } });
-    let policy = json!({ "permissions": [{ "any": true }], "principals": [is_permitted, is_health] });
-    let config = json!({ "rules": { "policies": { "clients": policy } } });
-    http_filter(limits::ADDRESS_FILTER, typed_struct::encode(RBAC_TYPE, &config))
+    json!({ "sourced_metadata": { "metadata_source": "ROUTE", "metadata_matcher": health_mark } })
 }
 
 fn client_rate_filter(rate: RateLimit, ipv6_prefix: u8) -> HttpFilter {

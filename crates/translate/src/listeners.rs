@@ -75,7 +75,9 @@ pub(crate) fn all(
         if let Some(hops) = &settings.trusted_hops
             && frontend.has_trusted_hops()
         {
-            let manager = connection_manager(fleet, frontend, name.clone());
+            let mut manager = connection_manager(fleet, frontend, name.clone());
+            manager.early_header_mutation_extensions.push(client_headers::port_removal());
+            limits::refuse_unnamed_clients(&mut manager.http_filters);
             let trusting_manager = HttpConnectionManager { xff_num_trusted_hops: 1, ..manager };
             chains.push(chain(http_filter(&trusting_manager), &hops.ranges));
         }

@@ -44,7 +44,7 @@ pub(crate) fn config(services: &[&Service], keys: &TokenKeys) -> Option<Any> {
     let mut config = json!({});
     for service in services {
         let Some(jwt) = &service.jwt else { continue };
-        let key_set = key_set(jwt, keys);
+        let key_set = with_ed25519_algorithm(key_set(jwt, keys));
         let mut requirements = Vec::new();
         for location in locations(jwt) {
             let name = location.provider(service.name.as_str());
@@ -83,6 +83,23 @@ fn key_set(jwt: &JwtProvider, keys: &TokenKeys) -> String {
         // Only an earlier release can have stored a set that does not parse. Envoy keeps using it as before.
         Ok(_) | Err(_) => jwt.jwks.clone(),
     }
+}
+
+/// Gives each Ed25519 key its `alg`. Envoy tries a key without one on tokens of every algorithm, and a signature of
+/// another length then refuses the token before the remaining keys are tried.
+fn with_ed25519_algorithm(key_set: String) -> String {
+    let Ok(mut document) = serde_json::from_str::<Value>(&key_set) else { return key_set };
+    let Some(keys) = document.get_mut("keys").and_then(Value::as_array_mut) else { return key_set };
+    let mut is_changed = false;
+    for key in keys.iter_mut().filter(|key| key["crv"] == "Ed25519" && key["alg"].is_null()) {
+        key["alg"] = "EdDSA".into();
+        is_changed = true;
+    }
+    if !is_changed {
+        return key_set;
+    }
+    document.sort_all_objects();
+    document.to_string()
 }
 
 fn provider(jwt: &JwtProvider, key_set: &str, location: Location) -> Value {
@@ -140,6 +157,15 @@ mod tests {
         assert_eq!(KeySet::parse(&key_set(&jwt, &keys)).unwrap().to_json(), NO_KEYS);
         keys.insert("a", &source, "of a".to_owned());
         assert_eq!(key_set(&jwt, &keys), "of a");
+    }
+
+    #[test]
+    fn only_ed25519_keys_get_an_algorithm() {
+        let mixed = r#"{"keys":[{"crv":"Ed25519"},{"kty":"RSA"}]}"#;
+        let expected = r#"{"keys":[{"alg":"EdDSA","crv":"Ed25519"},{"kty":"RSA"}]}"#;
+        assert_eq!(with_ed25519_algorithm(mixed.to_owned()), expected);
+        let spaced = format!(" {NO_KEYS}");
+        assert_eq!(with_ed25519_algorithm(spaced.clone()), spaced);
     }
 
     #[test]

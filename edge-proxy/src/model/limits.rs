@@ -33,6 +33,10 @@ pub(crate) struct ListenerLimits {
 }
 
 impl ListenerLimits {
+    pub(crate) fn has_lists(&self) -> bool {
+        !self.allow.0.is_empty() || !self.deny.0.is_empty()
+    }
+
     /// Whether the address lists let this client in.
     pub(crate) fn permits(&self, address: IpAddr) -> bool {
         let is_allowed = self.allow.0.is_empty() || self.allow.contains(address);

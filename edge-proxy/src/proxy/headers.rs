@@ -8,6 +8,7 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Version};
 use pingora::http::{RequestHeader, ResponseHeader};
 use pingora::protocols::http::ServerSession;
+use std::net::IpAddr;
 use tidegate_proto::reason;
 use tidegate_proto::request::RESERVED_HEADER_PREFIXES;
 
@@ -149,12 +150,40 @@ fn scheme(head: &RequestHeader, peer: &Peer, trusted: bool) -> &'static str {
     if is_https { "https" } else { "http" }
 }
 
+/// What a peer says about its client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ForwardedClient {
+    /// The request is the peer's own.
+    Absent,
+    Address(IpAddr),
+    /// The hop forwards a request, but names no address.
+    Unnamed,
+}
+
 /// The client of a trusted hop, as the last entry of `X-Forwarded-For` before this edge adds its own.
-pub(super) fn forwarded_client(head: &RequestHeader) -> Option<std::net::IpAddr> {
-    let last_line = head.headers.get_all(FORWARDED_FOR).iter().next_back()?;
-    let entries = last_line.to_str().ok()?;
-    let last_entry = entries.rsplit(',').next()?;
-    last_entry.trim().parse().ok()
+pub(super) fn forwarded_client(head: &RequestHeader) -> ForwardedClient {
+    let Some(last_line) = head.headers.get_all(FORWARDED_FOR).iter().next_back() else {
+        return ForwardedClient::Absent;
+    };
+    // The earlier entries are the client's own, and need not be text.
+    let last_entry = last_line.as_bytes().rsplit(|byte| *byte == b',').next().unwrap_or_default();
+    let address = std::str::from_utf8(last_entry.trim_ascii()).ok().and_then(entry_address);
+    address.map_or(ForwardedClient::Unnamed, ForwardedClient::Address)
+}
+
+/// Reads an address that may have a port, such as `192.0.2.1:4711` or `[2001:db8::1]:4711`.
+fn entry_address(entry: &str) -> Option<IpAddr> {
+    if let Ok(address) = entry.parse::<IpAddr>() {
+        return Some(address);
+    }
+    let host = match split_port(entry) {
+        Some((host, port)) if !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()) => host,
+        _ => entry,
+    };
+    match host.strip_prefix('[') {
+        Some(rest) => rest.strip_suffix(']')?.parse().ok().map(IpAddr::V6),
+        None => host.parse().ok().map(IpAddr::V4),
+    }
 }
 
 fn apply_route(head: &mut RequestHeader, route: &Forward) -> pingora::Result<()> {
@@ -260,6 +289,24 @@ pub(super) fn prepare_response(head: &mut ResponseHeader, route: &Forward, clien
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn last_forwarded_entry_names_the_client_with_or_without_a_port() {
+        let client = |value: &[u8]| {
+            let mut head = RequestHeader::build("GET", b"/", None).unwrap();
+            head.insert_header(FORWARDED_FOR, HeaderValue::from_bytes(value).unwrap()).unwrap();
+            forwarded_client(&head)
+        };
+        let named = |address: &str| ForwardedClient::Address(address.parse().unwrap());
+        assert_eq!(client(b"192.0.2.9, 192.0.2.1:4711"), named("192.0.2.1"));
+        assert_eq!(client(b"\xff, 192.0.2.1"), named("192.0.2.1"));
+        for value in ["2001:db8::1", "[2001:db8::1]", "[2001:db8::1]:4711"] {
+            assert_eq!(client(value.as_bytes()), named("2001:db8::1"), "{value}");
+        }
+        for value in ["", "unknown", "192.0.2.1,", "192.0.2.1:", "192.0.2.1:x", "[192.0.2.1]:1", "[::1"] {
+            assert_eq!(client(value.as_bytes()), ForwardedClient::Unnamed, "{value}");
+        }
+    }
 
     #[test]
     fn only_websocket_offers_with_both_headers_are_passed_on() {

@@ -30,6 +30,9 @@ impl Client {
         if is_health_check(session, routes) {
             return Ok(());
         }
+        if context.is_client_unnamed && context.listener.limits.has_lists() {
+            return Err(LocalReply::refusal(403, ADDRESS, "the last entry of X-Forwarded-For is not an address"));
+        }
         if !context.listener.limits.permits(context.client_address) {
             return Err(LocalReply::refusal(403, ADDRESS, "this address may not use this listener"));
         }

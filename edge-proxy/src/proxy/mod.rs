@@ -27,6 +27,7 @@ use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
 use forward::Forwarding;
+use headers::ForwardedClient;
 use http::{HeaderName, HeaderValue, header};
 use pingora::apps::{HttpServerApp, HttpServerOptions, ReusedHttpStream};
 use pingora::http::ResponseHeader;
@@ -64,6 +65,8 @@ struct RequestContext<'a> {
     trusted: bool,
     /// The peer's address, or the one that a trusted hop reports.
     client_address: IpAddr,
+    /// A trusted hop reports something that is no address, so `client_address` is the hop's.
+    is_client_unnamed: bool,
     /// When the head had been read.
     began: Instant,
     /// Added to the response, whether a backend or the edge sends it.
@@ -118,13 +121,19 @@ impl Client {
     ) -> Option<ReusableHttpStream> {
         let trusted_routes = settings.trusted_routes(self.peer.address);
         let trusted = trusted_routes.is_some();
-        let forwarded_client = if trusted { headers::forwarded_client(session.req_header()) } else { None };
+        let forwarded_client =
+            if trusted { headers::forwarded_client(session.req_header()) } else { ForwardedClient::Absent };
+        let client_address = match forwarded_client {
+            ForwardedClient::Address(address) => address,
+            ForwardedClient::Absent | ForwardedClient::Unnamed => self.peer.address,
+        };
         let mut context = RequestContext {
             listener,
             settings,
             routes: trusted_routes.unwrap_or(&settings.routes),
             trusted,
-            client_address: forwarded_client.unwrap_or(self.peer.address),
+            client_address,
+            is_client_unnamed: forwarded_client == ForwardedClient::Unnamed,
             began: Instant::now(),
             response_headers: Vec::new(),
             has_cors_policy: false,

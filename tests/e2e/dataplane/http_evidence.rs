@@ -194,7 +194,7 @@ async fn half_close(edge: SocketAddr) -> Result<()> {
 }
 
 /// Waits for an entry that has all of `fields`.
-async fn logged(log: &Path, fields: &Value) -> Result<()> {
+pub(super) async fn logged(log: &Path, fields: &Value) -> Result<()> {
     let wanted = fields.as_object().context("not an object")?;
     let has_fields = |line: &str| {
         let entry: Value = serde_json::from_str(line).unwrap_or_default();

@@ -3,8 +3,10 @@
 //! Clients get their addresses from a PROXY protocol header or from a trusted hop. No test depends on how fast it runs: a
 //! bucket regains one request a second, so a loop of requests empties it.
 
+use super::http_evidence::logged;
 use super::{Connection, Proxies, Reply, get};
 use anyhow::{Context, Result, bail, ensure};
+use serde_json::json;
 use std::net::SocketAddr;
 use tidegate_e2e::testbed::LISTEN_IP;
 use tidegate_e2e::until_value;
@@ -17,7 +19,7 @@ spec:
   listener:
     { LISTEN(front), healthPort: PORT(health), proxyProtocol: { from: [127.0.0.0/8] }, trustedHops: [192.0.2.1/32],
       clientLimits: { requests: { perSecond: 1, burst: 5 }, connections: 20 },
-      addresses: { allow: [10.0.0.0/8, "2001:db8::/32"], deny: [10.1.0.0/16] } }
+      addresses: { allow: [10.0.0.0/8, 192.0.2.1/32, "2001:db8::/32"], deny: [10.1.0.0/16] } }
   domains: [limited.test, slow.limited.test]
   routes:
     - { prefix: /a, timeout: 20s, perTryTimeout: 10s }
@@ -33,7 +35,7 @@ kind: Service
 name: relayed
 spec:
   listener:
-    { LISTEN(tcp), protocol: TCP, proxyProtocol: { from: [127.0.0.0/8] },
+    { LISTEN(tcp), protocol: TCP, accessLog: LOG_FILE, proxyProtocol: { from: [127.0.0.0/8] },
       addresses: { allow: [10.0.0.0/8], deny: [10.1.0.0/16] } }
   healthCheck: { tcp: {}, CHECK }
   classes: [{ name: eu, permitted: [DE], CLASS }]
@@ -49,7 +51,10 @@ const FLOOD: usize = 200;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_and_limits_refuse_only_their_own_clients() -> Result<()> {
     let listeners = [("front", "front"), ("health", "front/health"), ("tcp", "tcp")];
-    let Some(proxies) = Proxies::with(SERVICES, &listeners).await? else { return Ok(()) };
+    let directory = tempfile::tempdir()?;
+    let log = directory.path().join("access.log");
+    let services = SERVICES.replace("LOG_FILE", &log.to_string_lossy());
+    let Some(proxies) = Proxies::with(&services, &listeners).await? else { return Ok(()) };
     for (name, proxy) in proxies.at("front") {
         address_lists(&proxies, proxy).await.with_context(|| format!("{name}: address lists"))?;
         client_rate(proxy).await.with_context(|| format!("{name}: client rate"))?;
@@ -58,6 +63,8 @@ async fn lists_and_limits_refuse_only_their_own_clients() -> Result<()> {
     for (name, proxy) in proxies.at("tcp") {
         tcp_lists(proxy).await.with_context(|| format!("{name}: TCP"))?;
     }
+    let refusal = json!({ "client": "10.1.0.1", "reason": "address" });
+    logged(&log, &refusal).await.context("edge-proxy: a refused TCP connection")?;
     let [_, (_, edge)] = proxies.at("front");
     client_connections(edge).await.context("edge-proxy: connections")?;
     health_urls(&proxies).await
@@ -113,6 +120,23 @@ async fn address_lists(proxies: &Proxies, proxy: SocketAddr) -> Result<()> {
         let forwarded = send_from(proxy, HOP, &forwarded_for(client)).await?;
         ensure!(outcome(&forwarded) == expected, "{client} through a hop: {forwarded:?}");
     }
+    // The hop itself is allowed, so none of these may be taken for its own request.
+    for (entries, expected) in [
+        ("10.1.0.1, 10.0.0.3:4711", "200 -"),
+        ("[2001:db8:2::1]:4711", "200 -"),
+        ("10.1.0.1:4711", "403 address"),
+        ("[2001:db9::1]:4711", "403 address"),
+        ("[2001:db9::1]", "403 address"),
+        ("é, 10.1.0.1", "403 address"),
+        ("10.0.0.3, unknown", "403 address"),
+        ("10.0.0.3,", "403 address"),
+        ("", "403 address"),
+    ] {
+        let reply = send_from(proxy, HOP, &forwarded_for(entries)).await?;
+        ensure!(outcome(&reply) == expected, "`{entries}` through a hop: {reply:?}");
+    }
+    let own = send_from(proxy, HOP, &get("/", HOST)).await?;
+    ensure!(own.status == 200, "the hop's own request: {own:?}");
     let claimed = send_from(proxy, "10.1.0.1", &forwarded_for("10.0.0.1")).await?;
     ensure!(outcome(&claimed) == "403 address", "a client that is no hop named its address: {claimed:?}");
     // The group has no public address yet, so this path belongs to the backend.
