@@ -38,8 +38,8 @@ pub(super) fn lower(spec: &CorsSpec, src: &Src, key: &str, sink: &mut Sink) -> C
         let hint = "list the origins, or remove `cors`";
         sink.error(src, spec.allow_origins.line, &format!("{key}.allowOrigins"), "the list is empty", hint);
     }
-    for text in spec.allow_origins.value.iter().filter(|_| spec.allow_credentials) {
-        if text.value.split_once("://*.").is_some_and(|(_, domain)| !domain.contains('.')) {
+    for text in &spec.allow_origins.value {
+        if spec.allow_credentials && text.value.split_once("://*.").is_some_and(|(_, domain)| !domain.contains('.')) {
             let what = format!("`{}` lets a whole top-level domain send requests with credentials", text.value);
             sink.warn(src, text.line, &format!("{key}.allowOrigins"), what, "name a domain that you own");
         }
