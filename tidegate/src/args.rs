@@ -510,7 +510,7 @@ pub(crate) enum ConfigVerb {
         /// Allow a revision under which a failure scenario has no authorised plan.
         #[arg(long)]
         accept_gap: bool,
-        /// Commit without first probing new and changed endpoints.
+        /// Commit without first probing new and changed endpoints, or needing keys from a new key source.
         #[arg(long)]
         skip_probes: bool,
         /// Allow files that permit something which a later revision has forbidden.
@@ -581,7 +581,7 @@ pub(crate) struct RolloutArgs {
     /// Allow a revision under which a failure scenario has no authorised plan.
     #[arg(long)]
     pub(crate) accept_gap: bool,
-    /// Commit without first probing new and changed endpoints.
+    /// Commit without first probing new and changed endpoints, or needing keys from a new key source.
     #[arg(long)]
     pub(crate) skip_probes: bool,
     /// Use the configuration's own policy instead of the active OPA bundle.

@@ -12,7 +12,7 @@ use tidegate_proto::extensions::{CLIENT_NAMES, EARLY_MUTATION_TYPE, JWT_TYPE};
 use tidegate_proto::tokens::{FILTERS_HEADER, Location, NAMES_FILTER, VERIFYING_FILTER};
 use tidegate_xds::typed_struct;
 
-/// Stands in for keys that have not been fetched yet, so that every token gets 401. Envoy rejects an empty set, and
+/// Replaces keys that have not been fetched yet, so that every token gets 401. Envoy rejects an empty set, and
 /// without a provider it would ignore tokens. This is the P-256 point whose x is 5, so nobody knows its private key.
 const NO_KEYS: &str = concat!(
     r#"{"keys":[{"crv":"P-256","kty":"EC","x":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAU","#,

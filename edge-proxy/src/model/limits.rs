@@ -43,7 +43,7 @@ impl ListenerLimits {
         is_allowed && !self.deny.contains(address)
     }
 
-    /// The one address that stands for all addresses of the same client.
+    /// The one address that represents all addresses of the same client.
     pub(crate) fn client(&self, address: IpAddr) -> IpAddr {
         match address.to_canonical() {
             IpAddr::V4(address) => IpAddr::V4(address),

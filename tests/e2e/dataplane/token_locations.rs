@@ -61,7 +61,7 @@ spec:
   endpoints: [ENDPOINTS]
 "#;
 
-/// A target, headers, and the expected status and country. `<a b>` stands for a token with these values, and
+/// A target, headers, and the expected status and country. `<a b>` means a token with these values, and
 /// `WEBSOCKET` for the headers of an upgrade.
 type Case = (&'static str, &'static str, &'static str);
 
