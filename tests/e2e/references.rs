@@ -181,6 +181,7 @@ const METRIC_SOURCES: [(&str, &str, &[&str]); 13] = [
             "xds-server/src/metrics/dns.rs",
             "xds-server/src/metrics/kubernetes.rs",
             "xds-server/src/alerting/delivery.rs",
+            "xds-server/src/token_keys/mod.rs",
         ],
     ),
     ("xds-server: cost", "tidegate_cost_", &["xds-server/src/cost/metrics.rs"]),
