@@ -1,3 +1,5 @@
+//! Tests of the key set parser.
+
 use super::*;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,3 +1,5 @@
+//! Tests of token verification.
+
 use super::*;
 use http::{HeaderMap, HeaderValue, header};
 use jsonwebtoken::EncodingKey;
