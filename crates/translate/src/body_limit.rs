@@ -11,7 +11,7 @@ use tidegate_domain::Service;
 use tidegate_proto::extensions::BUFFER;
 use tidegate_proto::refusal::HEADER;
 
-/// The only namespace of a route's metadata that scripts can read.
+/// A script reads this namespace of a route's metadata, unless the route has one with the filter's own name.
 const SCRIPT_NAMESPACE: &str = "envoy.filters.http.lua";
 const LIMIT_KEY: &str = "max_body_bytes";
 /// The refusal's reason.

@@ -73,7 +73,12 @@ mod tests {
 
     /// How many of 100 requests at the same moment pass.
     fn passing(buckets: &Buckets, key: u32, rate: Rate, now_ms: u64) -> usize {
-        (0..100).filter(|_| buckets.take(&key, rate, Duration::from_millis(now_ms))).count()
+        let mut passed = 0;
+        for _ in 0..100 {
+            let has_passed = buckets.take(&key, rate, Duration::from_millis(now_ms));
+            passed += usize::from(has_passed);
+        }
+        passed
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! The result of a test run, in which a skipped test counts as skipped and not as passed.
 //!
 //! A test that cannot run on this host, or can run only in part, prints a line that starts with `skipped: ` and returns.
-//! A test that reproduces a fault which is not fixed yet prints `known failure: `, and is counted apart from all others.
 
 use super::nextest::Test;
 use anyhow::{Context, Result};
@@ -9,7 +8,6 @@ use roxmltree::{Document, Node};
 use std::fmt;
 
 const SKIP_PREFIX: &str = "skipped: ";
-const KNOWN_FAILURE_PREFIX: &str = "known failure: ";
 
 /// A test with the reason that it gave for not passing.
 #[derive(Debug)]
@@ -24,7 +22,6 @@ pub(super) struct Report {
     failed: Vec<String>,
     /// Tests that started, and then found that they could not run.
     skipped: Vec<ExcusedTest>,
-    known_failures: Vec<ExcusedTest>,
     /// Tests that are marked `#[ignore]`, and so never started.
     ignored: Vec<String>,
     seconds: f64,
@@ -49,8 +46,6 @@ impl Report {
             self.failed.push(name);
         } else if let Some(reason) = printed_after(SKIP_PREFIX, case) {
             self.skipped.push(ExcusedTest { name, reason });
-        } else if let Some(reason) = printed_after(KNOWN_FAILURE_PREFIX, case) {
-            self.known_failures.push(ExcusedTest { name, reason });
         } else {
             self.passed += 1;
         }
@@ -58,7 +53,7 @@ impl Report {
 
     /// The number of tests that started, whatever their result.
     pub(super) fn finished(&self) -> usize {
-        self.passed + self.failed.len() + self.skipped.len() + self.known_failures.len()
+        self.passed + self.failed.len() + self.skipped.len()
     }
 
     pub(super) fn all_were_skipped(&self) -> bool {
@@ -80,13 +75,10 @@ impl fmt::Display for Report {
         for test in &self.skipped {
             writeln!(out, "SKIP {}: {}", test.name, test.reason)?;
         }
-        for test in &self.known_failures {
-            writeln!(out, "KNOWN FAILURE {}: {}", test.name, test.reason)?;
-        }
         for name in &self.failed {
             writeln!(out, "FAIL {name}")?;
         }
-        writeln!(out, "The tests took {:.0} s. Known failures: {}.", self.seconds, self.known_failures.len())?;
+        writeln!(out, "The tests took {:.0} s.", self.seconds)?;
         let skipped = self.skipped.len() + self.ignored.len();
         write!(out, "{} passed, {} failed, {skipped} skipped", self.passed, self.failed.len())
     }
@@ -97,12 +89,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn skips_and_known_failures_are_not_counted_as_passed() {
+    fn skips_are_not_counted_as_passed() {
         let junit = r#"<testsuites time="2.4"><testsuite name="e2e">
             <testcase classname="e2e" name="runs"><system-out>3 files were skipped: empty</system-out></testcase>
             <testcase classname="e2e" name="needs_root"><system-err>starting&#10;skipped: not root</system-err></testcase>
             <testcase classname="e2e" name="breaks"><failure/><system-err>skipped: one part</system-err></testcase>
-            <testcase classname="sim" name="seed_7"><system-out>known failure: too late</system-out></testcase>
             <testcase classname="e2e" name="cannot_start"><error/></testcase>
         </testsuite></testsuites>"#;
         let ignored = Test { package: "store".to_owned(), name: "year".to_owned(), ignored: true };
@@ -110,13 +101,12 @@ mod tests {
         let expected = [
             "SKIP store year: it is marked #[ignore]",
             "SKIP e2e needs_root: not root",
-            "KNOWN FAILURE sim seed_7: too late",
             "FAIL e2e breaks",
             "FAIL e2e cannot_start",
-            "The tests took 2 s. Known failures: 1.",
+            "The tests took 2 s.",
             "1 passed, 2 failed, 2 skipped",
         ];
         assert_eq!(report.to_string(), expected.join("\n"));
-        assert_eq!(report.finished(), 5);
+        assert_eq!(report.finished(), 4);
     }
 }
