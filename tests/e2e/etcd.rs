@@ -243,6 +243,15 @@ async fn secured_etcd_requires_certificate_and_password() -> Result<()> {
     Ok(())
 }
 
+/// On a busy host, hashing the password can outlast etcd's own time limit for a request. etcd then reports a timeout,
+/// but still adds the user. So this asks first, and adds the user only if etcd says that there is none.
+async fn add_root_if_missing(mut admin: etcd_client::Client) -> Result<()> {
+    let Err(error) = admin.user_get("root").await else { return Ok(()) };
+    ensure!(error.to_string().contains("user name not found"), "{error}");
+    admin.user_add("root", "secret", None).await?;
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn login_slower_than_a_read_timeout_succeeds() -> Result<()> {
     let Some(mut cluster) = TestEtcd::start().await? else { return Ok(()) };
@@ -255,7 +264,7 @@ async fn login_slower_than_a_read_timeout_succeeds() -> Result<()> {
     let member = etcd.clients()[0].to_string();
     let mut admin = etcd_client::Client::connect([&member], None).await?;
     until("the member answers", TIMEOUT, || async { Ok(admin.clone().get("a", None).await.map(drop)?) }).await?;
-    admin.user_add("root", "secret", None).await?;
+    until("the user exists", 4 * TIMEOUT, || add_root_if_missing(admin.clone())).await?;
     admin.user_grant_role("root", "root").await?;
     admin.auth_enable().await?;
     let mut location: EtcdLocation = format!("etcd://{member}/slow").parse()?;

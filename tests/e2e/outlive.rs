@@ -17,6 +17,7 @@ async fn control_plane_survives_provider_outage_and_upgrade() -> Result<()> {
         return skip(NO_ENVOY);
     }
     let _host_lock = exclusive_host().await;
+    scenarios::await_free_core().await;
     let dir = tempfile::tempdir()?;
     // Refusing connections works without root; dropping packets does not.
     let args = ["--story", "server-in-dead-cloud", "--way", "refused", "--story", "rolling-upgrade"];

@@ -1,14 +1,12 @@
 //! Kills, pauses and partitions three synchronous members, their store and their servers, while sessions keep
 //! committing.
 
-use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, LEASE, SECOND};
+use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, LEASE, SECOND, switch_over};
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal::{SIGCONT, SIGSTOP};
 use tidegate_e2e::skip_unsupported;
 use tidegate_harness::databases::MemberProcess::{Agent, Postgres, Watchdog};
-use tidegate_harness::databases::{
-    ALL_PROCESSES, DATABASE, DatabaseTestbed, Host, TestDatabaseSpec, now_ns, stall_fsync,
-};
+use tidegate_harness::databases::{ALL_PROCESSES, DatabaseTestbed, Host, TestDatabaseSpec, now_ns, stall_fsync};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_acknowledged_write_is_lost_whichever_process_is_killed() -> Result<()> {
@@ -149,8 +147,12 @@ async fn primary_that_cannot_persist_its_seal_is_still_stopped() -> Result<()> {
     FaultTest::run(TestDatabaseSpec::default(), async |test| {
         let in_the_way = test.old().file("state").join("seen.new");
         std::fs::create_dir(&in_the_way)?;
-        let new_primary = &test.db.members[test.standbys()[0]].name;
-        test.db.tidegate(&["switchover", DATABASE, "--to", new_primary, "--reason", "its disk fails"]).await?;
+        let target = &test.db.members[test.standbys()[0]].name;
+        // The old primary stops without handing over its log. If only the other standby has the last write, that one is
+        // promoted instead of the target, and the command says so.
+        if let Err(error) = switch_over(&test.db, target, "its disk fails").await {
+            ensure!(error.to_string().contains("did not become primary; another member is serving"), "{error:#}");
+        }
         test.fails_over().await?;
         ensure!(test.old().postgres().is_empty(), "PostgreSQL still ran when another member served");
         Ok(std::fs::remove_dir(in_the_way)?)

@@ -1,6 +1,6 @@
 //! Operator procedures: switchover, upgrade, store restore, and the demo's scenarios.
 
-use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, MISSING, SECOND};
+use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, MISSING, SECOND, switch_over};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tidegate_e2e::{skip, until};
@@ -24,7 +24,7 @@ async fn an_upgrade_and_a_backup_from_before_it_lose_nothing() -> Result<()> {
         // etcdctl appends a newline to its output.
         shell(&format!("{etcdctl} get {key} --print-value-only | head -c -1 > {}", record.display())).await?;
         let target = &test.db.members[test.standbys()[0]].name;
-        test.db.tidegate(&["switchover", DATABASE, "--to", target, "--reason", "upgrade"]).await?;
+        switch_over(&test.db, target, "upgrade").await?;
         test.recover("a switchover").await?;
         test.db.members[first].stop().await;
         test.db.members[first].start()?;
@@ -169,7 +169,7 @@ async fn primary_follows_cost_moves_and_respects_manual_placement() -> Result<()
             .await?;
         test.db.wait_for("the primary follows", |line| line.primary.as_deref() == Some("pg-c")).await?;
         test.recover("an economic move").await?;
-        test.db.tidegate(&["switchover", DATABASE, "--to", "pg-b", "--reason", "maintenance"]).await?;
+        switch_over(&test.db, "pg-b", "maintenance").await?;
         test.recover("a switchover").await?;
         test.undisturbed(2 * SECOND).await?;
         let status = test.db.tidegate(&["status"]).await.unwrap_or_else(|alarmed| format!("{alarmed:#}"));

@@ -1,6 +1,6 @@
 //! Clients of a real database behind a real Envoy and a real edge, each connected to a different server.
 
-use crate::databases::fault_test::DATABASE_PERMITS;
+use crate::databases::fault_test::{DATABASE_PERMITS, switch_over};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
@@ -149,7 +149,7 @@ async fn hung_proxy_does_not_block_switchover_and_catches_up() -> Result<()> {
     run_scenario(async |all| {
         all.db.wait_for("pg-b is promotable", |line| line.serves && line.outlook.is_empty()).await?;
         all.proxies[ENVOY].signal(Signal::SIGSTOP)?;
-        all.db.tidegate(&["switchover", "payroll", "--to", "pg-b", "--reason", "practice"]).await?;
+        switch_over(&all.db, "pg-b", "practice").await?;
         let routed = |line: &DatabaseLine| timeline_contains(line, &["is routed", "is rebuilding"]);
         let line = all.db.wait_for("the routing phase ends", routed).await?;
         // The total is two, or one once the server has dropped Envoy.

@@ -5,7 +5,7 @@ use crate::fleet::vantages;
 use crate::load::Load;
 use crate::pki;
 use crate::process::{Process, program};
-use crate::testbed::{HOST_LOCK, LISTEN_IP, Testbed, flat, free, ip, shop_request};
+use crate::testbed::{HOST_LOCK, LISTEN_IP, TIMEOUT, Testbed, flat, free, ip, shop_request};
 use crate::until_value;
 use anyhow::{Context, Result, ensure};
 use std::fs;
@@ -175,7 +175,10 @@ impl Testbed {
 
     /// The grade and the finding of the check `name` in `/v1/checks`.
     pub async fn check(&self, name: &str) -> Result<(String, String)> {
-        let checks = self.json::<Checks>("/v1/checks").await?.checks;
+        // The server parses its whole configuration directory for each request, and goes on after the client has left.
+        // With a short timeout, a busy host would get more and more of that work, and finish none of it in time.
+        let body = self.get_with(&self.api_client(TIMEOUT)?, self.api, "/v1/checks").await?;
+        let checks = serde_json::from_str::<Checks>(&body)?.checks;
         let check = checks.into_iter().find(|check| check.name == name).context("there is no such check")?;
         Ok((check.grade, check.found))
     }

@@ -6,7 +6,15 @@ use crate::until;
 use anyhow::{Context, Result, ensure};
 use std::net::SocketAddr;
 use std::path::Path;
-use tidegate_api::{LeaderStatus, Status};
+use tidegate_api::{LeaderStatus, Status, UnhealthySubject};
+
+/// Whether the only problem is that responses are slow in every provider. All backends of a testbed share one host, so
+/// servers rightly report this for as long as that host is busy. It moves no traffic.
+fn has_only_shared_slowdown(status: &Status) -> bool {
+    let is_shared = |subject: &UnhealthySubject| subject.health == "impaired everywhere";
+    let is_slow = !status.unhealthy.is_empty() && status.unhealthy.iter().all(is_shared);
+    status.summary == "degraded" && status.failing.is_empty() && is_slow
+}
 
 impl Testbed {
     /// Starts the small fleet with three servers on a real etcd, with the first as leader.
@@ -18,7 +26,9 @@ impl Testbed {
             let first = testbed.status().await?;
             for other in &testbed.others {
                 let (there, leader) = (testbed.status_at(other.api).await?, testbed.leader_at(other.api).await?);
-                ensure!(there.generation == first.generation && there.summary == "ok", "{there:?}");
+                ensure!(there.generation == first.generation, "the follower: {there:?}\nthe leader: {first:?}");
+                let is_host_busy = has_only_shared_slowdown(&there) && has_only_shared_slowdown(&first);
+                ensure!(there.summary == "ok" || is_host_busy, "the follower: {there:?}\nthe leader: {first:?}");
                 ensure!(!leader.here && leader.name == "server-1", "{leader:?}");
             }
             Ok(())
