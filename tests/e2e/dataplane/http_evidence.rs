@@ -2,7 +2,7 @@
 
 use super::certificates::Authority;
 use super::requests::check;
-use super::{Connection, Proxies, get, send, with_files};
+use super::{Connection, Proxies, get, metric, send, with_files};
 use anyhow::{Context, Result, ensure};
 use axum::body::Body;
 use axum::http::Request;
@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;
-use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::until_value;
+use tidegate_e2e::testbed::{TIMEOUT, admin_page};
+use tidegate_e2e::{until, until_value};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -54,7 +54,31 @@ spec:
   healthCheck: { tcp: {}, CHECK }
   classes: [{ name: eu, permitted: [DE], CLASS }]
   endpoints: [{ region: one/a, host: 127.0.71.1, port: RAW_BACKEND }]
+---
+apiVersion: tidegate/v1
+kind: Service
+name: socket
+spec:
+  listener: { LISTEN(socket), accessLog: DIR/access.log }
+  domains: [socket.test]
+  routes: [{ prefix: /, timeout: none, perTryTimeout: none, retries: 0 }]
+  healthCheck: { tcp: {}, CHECK }
+  classes: [{ name: eu, permitted: [DE], CLASS }]
+  endpoints: [{ region: one/a, host: 127.0.71.1, port: RAW_BACKEND }]
 "#;
+
+/// What a proxy makes of a backend's reset of a WebSocket.
+struct WebSocketEnding {
+    /// The result of the client's next read.
+    read: Result<usize, ErrorKind>,
+    /// The reason in the access log.
+    reason: Option<&'static str>,
+}
+
+const EDGE_ENDING: WebSocketEnding =
+    WebSocketEnding { read: Err(ErrorKind::ConnectionReset), reason: Some("backend-reset") };
+/// Envoy does not tell a reset from an orderly close. The references for the data plane and for access logs say so.
+const ENVOY_ENDING: WebSocketEnding = WebSocketEnding { read: Ok(0), reason: None };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unusual_clients_are_served_alike_and_logged() -> Result<()> {
@@ -66,9 +90,11 @@ async fn unusual_clients_are_served_alike_and_logged() -> Result<()> {
     let (sender, mut sessions) = mpsc::channel(1);
     let mut tasks = JoinSet::new();
     tasks.spawn(accept_sessions(backend, sender));
-    let listeners = [("web", "web"), ("mutual", "mutual"), ("raw", "raw")];
+    let listeners = [("web", "web"), ("mutual", "mutual"), ("raw", "raw"), ("socket", "socket")];
     let Some(proxies) = Proxies::with(&services, &listeners).await? else { return Ok(()) };
     let log = ca.dir.path().join("access.log");
+    let [_, (_, edge)] = proxies.at("web");
+    latency_histogram(edge, proxies.edge.admin).await.context("edge-proxy: the latency histogram")?;
     let mut expected = Vec::new();
     for (name, proxy) in proxies.at("web") {
         headers(proxy).await.context(name)?;
@@ -81,16 +107,44 @@ async fn unusual_clients_are_served_alike_and_logged() -> Result<()> {
     for ((name, proxy), message) in proxies.at("raw").into_iter().zip(["envoy", "edge"]) {
         expected.push(resets(proxy, message, &mut sessions).await.context(name)?);
     }
+    for ((name, proxy), ending) in proxies.at("socket").into_iter().zip([ENVOY_ENDING, EDGE_ENDING]) {
+        let read = websocket_reset(name, proxy, &mut sessions).await;
+        let read = read.with_context(|| format!("{name}: a WebSocket that its backend resets"))?;
+        ensure!(read == ending.read, "{name}: the backend reset a WebSocket, and its client read {read:?}");
+        expected.push(json!({ "listener": "socket", "request_id": name, "status": 101, "reason": ending.reason }));
+    }
     for fields in &expected {
         logged(&log, fields).await?;
     }
     ensure!(!std::fs::read_to_string(&log)?.contains("secret"), "a query or a token was logged");
-    let [_, (_, edge)] = proxies.at("web");
     half_close(edge).await.context("edge-proxy: a half-closed client")
 }
 
 fn web(target: &str, headers: &str) -> String {
     get(target, &format!("host: web.test\n{headers}"))
+}
+
+/// Must send the first requests of the class `web/eu`, because it compares totals.
+async fn latency_histogram(edge: SocketAddr, admin: SocketAddr) -> Result<()> {
+    // This route allows no WebSockets, so the request is not forwarded and must not be counted.
+    check(&send(edge, &web("/", "connection: upgrade\nupgrade: websocket")).await?, "403")?;
+    for target in ["/", "/", "/slow"] {
+        check(&send(edge, &web(target, "accept: */*")).await?, "200").context(target)?;
+    }
+    // The edge counts a request after it has sent the response.
+    until("the histogram has the three forwarded requests", TIMEOUT, || async {
+        let page = admin_page(admin, "/metrics").await?;
+        let value = |series: &str| metric(&page, &format!("tidegate_edge_request_duration_seconds_{series}"));
+        let count = value(r#"count{class="web/eu"}"#)?;
+        ensure!(count == 3.0, "it has {count}");
+        // The backend holds `/slow` for 400 ms. The others have no upper limit, because the host may be busy.
+        let fast = value(r#"bucket{class="web/eu",le="0.25"}"#)?;
+        ensure!(fast <= 2.0, "{fast} requests took at most 250 ms");
+        let seconds = value(r#"sum{class="web/eu"}"#)?;
+        ensure!(seconds >= 0.4, "they took {seconds} s in all");
+        Ok(())
+    })
+    .await
 }
 
 async fn headers(proxy: SocketAddr) -> Result<()> {
@@ -184,6 +238,32 @@ async fn resets(proxy: SocketAddr, message: &str, sessions: &mut mpsc::Receiver<
         ensure!(read == Err(ErrorKind::ConnectionReset), "the backend resets: {backend_resets}; read {read:?}");
     }
     Ok(json!({ "listener": "raw", "reason": "backend-reset", "bytes_received": message.len(), "bytes_sent": 0 }))
+}
+
+/// Opens a WebSocket and resets it at the backend. Returns the result of the client's next read.
+async fn websocket_reset(
+    name: &str,
+    proxy: SocketAddr,
+    sessions: &mut mpsc::Receiver<TcpStream>,
+) -> Result<Result<usize, ErrorKind>> {
+    let mut client = Connection::open(proxy).await?;
+    let headers = format!("host: socket.test\nx-request-id: {name}\nconnection: upgrade\nupgrade: websocket");
+    client.write(&get("/", &headers)).await?;
+    let mut backend = timeout(TIMEOUT, sessions.recv()).await?.context("no session")?;
+    let mut handshake = Vec::new();
+    while !handshake.ends_with(b"\r\n\r\n") {
+        handshake.push(timeout(TIMEOUT, backend.read_u8()).await??);
+    }
+    backend.write_all(b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n").await?;
+    let reply = client.reply().await?;
+    ensure!(reply.status == 101, "{reply:?}");
+    // Once a byte has passed, the reset cannot be taken for a failed handshake.
+    client.0.write_u8(7).await?;
+    ensure!(timeout(TIMEOUT, backend.read_u8()).await?? == 7);
+    backend.set_zero_linger()?;
+    drop(backend);
+    let read = timeout(TIMEOUT, client.0.read(&mut [0])).await?;
+    Ok(read.map_err(|error| error.kind()))
 }
 
 async fn half_close(edge: SocketAddr) -> Result<()> {

@@ -4,6 +4,7 @@
 //! bucket regains one request a second, so a loop of requests empties it.
 
 use super::http_evidence::logged;
+use super::refused_load::refusals_are_not_load;
 use super::{Connection, Proxies, Reply, get};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
@@ -22,6 +23,7 @@ spec:
       addresses: { allow: [10.0.0.0/8, 192.0.2.1/32, "2001:db8::/32"], deny: [10.1.0.0/16] } }
   domains: [limited.test, slow.limited.test]
   routes:
+    - { prefix: /stream, timeout: none, perTryTimeout: none, retries: 0 }
     - { prefix: /a, timeout: 20s, perTryTimeout: 10s }
     - { prefix: /, timeout: 20s, perTryTimeout: 10s }
   healthCheck: { http: { path: /healthz }, CHECK }
@@ -42,8 +44,8 @@ spec:
   endpoints: [ENDPOINTS]
 "#;
 
-const HOP: &str = "192.0.2.1";
-const HOST: &str = "host: limited.test";
+pub(super) const HOP: &str = "192.0.2.1";
+pub(super) const HOST: &str = "host: limited.test";
 const CONNECTIONS_MAX: usize = 20;
 /// The requests after which a bucket of five must be empty.
 const FLOOD: usize = 200;
@@ -59,6 +61,7 @@ async fn lists_and_limits_refuse_only_their_own_clients() -> Result<()> {
         address_lists(&proxies, proxy).await.with_context(|| format!("{name}: address lists"))?;
         client_rate(proxy).await.with_context(|| format!("{name}: client rate"))?;
         class_rate(proxy).await.with_context(|| format!("{name}: class rate"))?;
+        refusals_are_not_load(&proxies.testbed, proxy).await.with_context(|| format!("{name}: reported load"))?;
     }
     for (name, proxy) in proxies.at("tcp") {
         tcp_lists(proxy).await.with_context(|| format!("{name}: TCP"))?;
@@ -71,7 +74,7 @@ async fn lists_and_limits_refuse_only_their_own_clients() -> Result<()> {
 }
 
 /// Connects through a load balancer, as the client at `address`.
-async fn connect(proxy: SocketAddr, address: &str) -> Result<Connection> {
+pub(super) async fn connect(proxy: SocketAddr, address: &str) -> Result<Connection> {
     let addresses =
         if address.contains(':') { format!("TCP6 {address} ::1") } else { format!("TCP4 {address} 127.0.0.1") };
     let mut connection = Connection::open(proxy).await?;
@@ -79,7 +82,7 @@ async fn connect(proxy: SocketAddr, address: &str) -> Result<Connection> {
     Ok(connection)
 }
 
-async fn send_from(proxy: SocketAddr, address: &str, request: &str) -> Result<Reply> {
+pub(super) async fn send_from(proxy: SocketAddr, address: &str, request: &str) -> Result<Reply> {
     connect(proxy, address).await?.send(request).await
 }
 
@@ -88,7 +91,7 @@ fn forwarded_for(client: &str) -> String {
 }
 
 /// The status and the reason, such as `403 address` or `200 -`.
-fn outcome(reply: &Reply) -> String {
+pub(super) fn outcome(reply: &Reply) -> String {
     format!("{} {}", reply.status, reply.field("tidegate-refusal"))
 }
 

@@ -15,6 +15,7 @@ mod pairs;
 mod policy;
 mod protocols;
 mod redirects;
+mod refused_load;
 mod renewal;
 mod requests;
 mod residency;
@@ -216,6 +217,12 @@ fn with_files(documents: &str, ca: &certificates::Authority) -> String {
     let start = parts.next().unwrap_or_default().to_owned();
     (start + &parts.filter_map(|part| part.split_once(')').map(pair)).collect::<String>())
         .replace("DIR", &ca.dir.path().to_string_lossy())
+}
+
+/// The value of `series`, which includes its labels, on a page of Prometheus metrics.
+fn metric(page: &str, series: &str) -> Result<f64> {
+    let value = page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    Ok(value.with_context(|| format!("there is no {series}"))?.parse()?)
 }
 
 /// An HTTP/1.1 GET. `headers` are separated by line feeds.
