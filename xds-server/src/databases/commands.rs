@@ -262,6 +262,7 @@ fn answer(database: &Database, intent: OperatorRequest, record: Option<&Database
         (None, OperatorRequest::Switchover(_)) => vec![
             format!("epoch {epoch}: {old} closes its writers' sessions, sends the rest of its log, and stops"),
             format!("{new} is promoted if it has the full log; otherwise {old} resumes serving"),
+            format!("if {old} fails meanwhile, a failover promotes the most up-to-date member"),
         ],
         (None, OperatorRequest::Promote { .. } | OperatorRequest::AttestDestroyed(_)) => vec![
             format!("epoch {epoch}: {old} is fenced"),
