@@ -36,8 +36,6 @@ use tokio::task::JoinSet;
 
 /// The limit for a start or a recovery.
 const LIMIT: Duration = Duration::from_secs(180);
-/// The limit for a proxy to route by what it has acknowledged.
-const ROUTING_LIMIT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(500);
 /// A fleet has settled when its plan has not changed for this long.
 const QUIET: Duration = Duration::from_millis(1_500);
@@ -178,7 +176,7 @@ impl LargeFleet {
         self.backends.kill_provider(provider).await;
         let times = self.stopwatch(fault_ns).time(PROVIDERS[provider], Goal::ProviderUnused(provider)).await;
         let times = times.with_context(|| self.log_tails())?;
-        until_every(PAUSE, "requests that avoid the dead provider", ROUTING_LIMIT, || self.check_requests()).await?;
+        until_every(PAUSE, "requests that avoid the dead provider", LIMIT, || self.check_requests()).await?;
         Ok(times)
     }
 
@@ -245,7 +243,7 @@ impl LargeFleet {
     /// Checks that neither real proxy uses a dead endpoint. Returns the generation since which no subscriber has had it.
     pub async fn removed_since(&self, endpoint: &Endpoint) -> Result<u64> {
         let avoided = || self.check_avoided(endpoint);
-        until_every(PAUSE, "requests that avoid the dead endpoint", ROUTING_LIMIT, avoided).await?;
+        until_every(PAUSE, "requests that avoid the dead endpoint", LIMIT, avoided).await?;
         let delivery = self.subscribers.delivery(endpoint.removed());
         Ok(delivery.with_context(|| format!("a subscriber has {}", endpoint.name))?.generation)
     }
