@@ -6,9 +6,8 @@ use crate::balance::{Cluster, Host};
 use crate::model::ServiceListener;
 use http::{HeaderName, HeaderValue, header};
 use pingora::http::RequestHeader;
-use std::fmt::Display;
 use std::io::Write;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 use time::OffsetDateTime;
@@ -80,12 +79,12 @@ impl<'a> Entry<'a> {
         let certificate = self.peer.certificate.as_ref();
         let mut line = Line::start(SystemTime::now() - duration);
         line.text("listener", Some(&self.listener.name));
-        line.address("client", Some(self.client));
+        line.address("client", self.client);
         line.text("client_identity", certificate.and_then(|certificate| certificate.identity.as_deref()));
         line.text("class", self.class);
         line.text("region", locality.map(|locality| &*locality.region));
         line.text("country", locality.map(|locality| locality.jurisdiction.as_str()));
-        line.address("endpoint", self.destination.map(|to| to.host.address));
+        line.endpoint("endpoint", self.destination.map(|to| to.host.address));
         line.number("duration_ms", Some(duration.as_millis() as u64));
         line.number("bytes_received", Some(self.bytes_received));
         line.number("bytes_sent", Some(self.bytes_sent));
@@ -153,12 +152,49 @@ impl Line {
     }
 
     /// An address has no character that needs escaping.
-    fn address(&mut self, key: &str, value: Option<impl Display>) {
+    fn address(&mut self, key: &str, value: IpAddr) {
         self.key(key);
-        let _ = match value {
-            Some(value) => write!(self.0, "\"{value}\""),
-            None => self.0.write_all(b"null"),
-        };
+        self.0.push(b'"');
+        match value {
+            IpAddr::V4(address) => self.ipv4(address),
+            IpAddr::V6(address) => {
+                let _ = write!(self.0, "{address}");
+            }
+        }
+        self.0.push(b'"');
+    }
+
+    fn endpoint(&mut self, key: &str, value: Option<SocketAddr>) {
+        self.key(key);
+        match value {
+            Some(SocketAddr::V4(endpoint)) => {
+                self.0.push(b'"');
+                self.ipv4(*endpoint.ip());
+                self.0.push(b':');
+                let _ = serde_json::to_writer(&mut self.0, &endpoint.port());
+                self.0.push(b'"');
+            }
+            Some(SocketAddr::V6(endpoint)) => {
+                let _ = write!(self.0, "\"{endpoint}\"");
+            }
+            None => self.0.extend_from_slice(b"null"),
+        }
+    }
+
+    /// Writes the same text as `Display`, which makes several dynamic calls for each octet.
+    fn ipv4(&mut self, address: Ipv4Addr) {
+        for (position, octet) in address.octets().into_iter().enumerate() {
+            if position > 0 {
+                self.0.push(b'.');
+            }
+            if octet >= 100 {
+                self.0.push(b'0' + octet / 100);
+            }
+            if octet >= 10 {
+                self.0.push(b'0' + octet / 10 % 10);
+            }
+            self.0.push(b'0' + octet % 10);
+        }
     }
 
     fn finish(mut self) -> Vec<u8> {
@@ -178,7 +214,7 @@ mod tests {
         let mut line = Line::start(SystemTime::UNIX_EPOCH + Duration::from_millis(1_767_323_045_006));
         line.text("path", Some("/\"a\\\n"));
         line.header("host", Some(&HeaderValue::from_bytes(b"a\xff\t").unwrap()));
-        line.address("client", Some(IpAddr::from([192, 0, 2, 1])));
+        line.address("client", IpAddr::from([192, 0, 2, 1]));
         line.number("status", Some(200));
         line.text("reason", None);
         let line = line.finish();
@@ -188,5 +224,18 @@ mod tests {
             "status": 200, "reason": null,
         });
         assert_eq!(serde_json::from_slice::<Value>(&line).unwrap(), expected);
+    }
+
+    #[test]
+    fn addresses_have_their_usual_form() {
+        for text in ["0.9.10.99:0", "100.105.200.255:65535", "[2001:db8::1]:443"] {
+            let endpoint: SocketAddr = text.parse().unwrap();
+            let mut line = Line::start(SystemTime::UNIX_EPOCH);
+            line.address("client", endpoint.ip());
+            line.endpoint("endpoint", Some(endpoint));
+            let fields: Value = serde_json::from_slice(&line.finish()).unwrap();
+            assert_eq!(fields["client"], endpoint.ip().to_string());
+            assert_eq!(fields["endpoint"], text);
+        }
     }
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// Bytes that may wait for one log. Further lines are dropped and counted.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
+/// Most bytes that are allocated for a batch before its lines arrive.
+const RESERVED_BYTES_MAX: usize = 1 << 20;
 /// Pause between two writes, during which lines accumulate.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// A log's thread ends after this long without a line, because its listener may be gone.
@@ -106,7 +108,9 @@ impl Queues {
             let queue = state.queues.get_mut(path)?;
             if !queue.lines.is_empty() {
                 queue.is_writing = true;
-                return Some(std::mem::take(&mut queue.lines));
+                // The next batch is probably of a similar size. Growing it from nothing would copy its lines repeatedly.
+                let capacity = (2 * queue.lines.len()).min(RESERVED_BYTES_MAX);
+                return Some(std::mem::replace(&mut queue.lines, Vec::with_capacity(capacity)));
             }
             if state.is_closed || (is_idle && !stays_when_idle) {
                 state.queues.remove(path);
