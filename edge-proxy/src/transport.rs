@@ -132,6 +132,15 @@ pub(crate) async fn read_more(stream: &mut (impl AsyncRead + Unpin), buffer: &mu
     .await
 }
 
+/// Waits until a read may find something. On a TLS connection it returns at once, because TLS has a buffer of its own.
+pub(crate) async fn readable(stream: &Stream) {
+    let Some(transport) = stream.as_any().downcast_ref::<Transport>() else { return };
+    if let Socket::Plain(socket) = &transport.socket {
+        // The read that follows reports any error.
+        let _ = std::future::poll_fn(|cx| socket.poll_read_ready(cx)).await;
+    }
+}
+
 /// Sends what a relay has written to both sides. When one side fails, its last bytes may still wait for the other.
 pub(crate) async fn flush_both(first: &mut (impl AsyncWrite + Unpin), second: &mut (impl AsyncWrite + Unpin)) {
     let _ = tokio::time::timeout(CLOSE_MAX, async { tokio::join!(first.flush(), second.flush()) }).await;

@@ -1,13 +1,15 @@
 //! One request to a backend, over HTTP/1.1 or HTTP/2.
 
+mod http1;
+
 use crate::pool::Multiplexed;
 use crate::proxy::attempt::Attempt;
 use bytes::Bytes;
-use http::{Request, Uri, Version, header};
+use http::{Request, Uri, header};
+use http1::Http1Request;
 use pingora::http::RequestHeader;
 use pingora::protocols::Stream;
 use pingora::protocols::http::HttpTask;
-use pingora::protocols::http::v1::client::HttpSession;
 use pingora::{Error, ErrorType, OrErr, Result};
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
@@ -21,7 +23,7 @@ pub(crate) struct Upstream {
 }
 
 enum Session {
-    Http1(Box<HttpSession>),
+    Http1(Http1Request),
     /// The stream exists once the head is sent.
     Http2(Multiplexed, Option<(Http2Body, Http2Response)>),
 }
@@ -39,8 +41,7 @@ impl Upstream {
     pub(crate) async fn connect(attempt: &Attempt, now_ms: u64) -> Option<Self> {
         let pool = &attempt.host.pool;
         let spec = &attempt.cluster.spec;
-        let http1 =
-            |stream: Stream, reused| Self { session: Session::Http1(Box::new(HttpSession::new(stream))), reused };
+        let http1 = |stream: Stream, reused| Self { session: Session::Http1(Http1Request::new(stream)), reused };
         let http2 = |connection, reused| Self { session: Session::Http2(connection, None), reused };
         let pooled = || {
             if spec.http2 {
@@ -70,7 +71,8 @@ impl Upstream {
 
     /// Returns an HTTP/1.1 connection to the pool. The exchange must be complete.
     pub(crate) async fn release(self, attempt: &Attempt, now_ms: u64) {
-        let Session::Http1(mut session) = self.session else { return };
+        let Session::Http1(request) = self.session else { return };
+        let Some(mut session) = request.into_session() else { return };
         session.respect_keepalive();
         if let Some(stream) = session.reuse().await {
             attempt.host.pool.put_http1(&attempt.cluster.spec, stream, now_ms);
@@ -80,14 +82,7 @@ impl Upstream {
     /// Sends the request line and headers. `head` must have an origin-form target and a `Host` header.
     pub(crate) async fn send_head(&mut self, head: &RequestHeader, has_body: bool, uses_tls: bool) -> Result<()> {
         match &mut self.session {
-            Session::Http1(session) => {
-                let mut head = Box::new(head.clone());
-                head.set_version(Version::HTTP_11);
-                if has_body && !head.headers.contains_key(header::CONTENT_LENGTH) {
-                    head.insert_header(header::TRANSFER_ENCODING, "chunked")?;
-                }
-                session.write_request_header(head).await.map(drop)
-            }
+            Session::Http1(request) => request.send_head(head, has_body).await,
             Session::Http2(connection, stream) => {
                 let request = http2_request(head, uses_tls)
                     .or_err(ErrorType::InvalidHTTPHeader, "the request has no HTTP/2 form")?;
@@ -103,7 +98,7 @@ impl Upstream {
     /// withhold its flow-control window until we read its response.
     pub(crate) async fn send_body(&mut self, data: Bytes, end: bool, limit: Duration) -> Result<()> {
         let session = match &mut self.session {
-            Session::Http1(session) => session,
+            Session::Http1(request) => request.session()?,
             Session::Http2(_, stream) => {
                 if let Some((body, _)) = stream {
                     body.queued = Some((data.clone(), end));
@@ -129,7 +124,7 @@ impl Upstream {
     /// Waits for the next part of the response, and sends the queued body meanwhile. This is cancel-safe.
     pub(crate) async fn next(&mut self) -> Progress {
         match &mut self.session {
-            Session::Http1(session) => Progress::Response(session.read_response_task().await),
+            Session::Http1(request) => Progress::Response(request.next().await),
             Session::Http2(_, Some((body, response))) => tokio::select! {
                 biased;
                 sent = body.flush(), if body.queued.is_some() => {
@@ -146,12 +141,13 @@ impl Upstream {
 
     /// Whether the backend has accepted a protocol upgrade.
     pub(crate) fn is_upgraded(&self) -> bool {
-        matches!(&self.session, Session::Http1(session) if session.was_upgraded())
+        matches!(&self.session, Session::Http1(request) if request.is_upgraded())
     }
 
     /// The connection after an upgrade, and the bytes that arrived together with the backend's 101.
     pub(crate) async fn into_tunnel(self) -> Option<(Stream, Bytes)> {
-        let Session::Http1(mut session) = self.session else { return None };
+        let Session::Http1(request) = self.session else { return None };
+        let mut session = request.into_session()?;
         let early = buffered(session.read_body_bytes()).await?;
         Some((session.into_inner(), early))
     }

@@ -2,7 +2,7 @@
 //! its timeouts.
 
 use super::attempt::{Attempt, RESIDENCY_CHECK_INTERVAL};
-use super::{headers, record};
+use super::{headers, http1_body, record};
 use crate::model::Forward;
 use crate::retry::Failure;
 use crate::shared::Shared;
@@ -10,11 +10,12 @@ use crate::upstream::{self, Progress, Upstream};
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
 use pingora::http::ResponseHeader;
+use pingora::prelude::tokio_timeout;
 use pingora::protocols::http::{HttpTask, ServerSession};
 use pingora::{Error, ErrorType};
 use std::time::Duration;
 use tidegate_proto::reason;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 /// How long a peer may read nothing where the route sets no limit, but the edge cannot see whether it is still there.
 pub(super) const STREAM_IDLE_MAX: Duration = Duration::from_secs(300);
@@ -92,7 +93,10 @@ impl<'a> Exchange<'a> {
     ) -> Self {
         // Pingora's default of 60 s would cut a quiet upload.
         session.set_read_timeout(None);
-        session.set_write_timeout(route.idle_timeout);
+        // On HTTP/1, `http1_body::write` applies this limit.
+        if session.is_http2() {
+            session.set_write_timeout(route.idle_timeout);
+        }
         let now = Instant::now();
         Self {
             shared,
@@ -122,8 +126,11 @@ impl<'a> Exchange<'a> {
     ) -> Result<(Box<ResponseHeader>, bool), Stop> {
         let has_body = !self.session.is_body_empty();
         let uses_tls = self.attempt.cluster.spec.tls.is_some();
-        match timeout(self.stall_limit(), self.upstream.send_head(self.session.req_header(), has_body, uses_tls)).await
-        {
+        let limit = self.stall_limit();
+        // Unlike Tokio's `timeout`, this makes a timer only if the write has to wait.
+        let in_time =
+            tokio_timeout(limit, self.upstream.send_head(self.session.req_header(), has_body, uses_tls)).await;
+        match in_time {
             Ok(sent) => sent.map_err(|error| backend_failure(&error))?,
             Err(_) => return Err(Stop::Backend(Failure::PerTryTimeout)),
         }
@@ -167,7 +174,16 @@ impl<'a> Exchange<'a> {
         let mut task = HttpTask::Header(head, end);
         loop {
             let is_last = task.is_end();
-            self.session.response_duplex_vec(vec![task]).await.map_err(|_| Stop::Client)?;
+            let written = match (&mut *self.session, task) {
+                (ServerSession::H1(session), HttpTask::Header(head, false)) => {
+                    session.write_response_header(head).await
+                }
+                (ServerSession::H1(session), HttpTask::Body(Some(data), end)) => {
+                    http1_body::write(session, &data, end, self.route.idle_timeout).await
+                }
+                (session, other) => session.response_duplex_vec(vec![other]).await.map(drop),
+            };
+            written.map_err(|_| Stop::Client)?;
             if is_last {
                 return Ok(());
             }
@@ -217,7 +233,8 @@ impl<'a> Exchange<'a> {
                     Progress::Sent(sent) => self.sent(sent),
                 },
                 data = self.session.read_body_or_idle(only_watch), if may_read => self.forward(data).await?,
-                () = sleep_until(wake) => {}
+                // The block makes the timer only if nothing above is ready.
+                () = async { sleep_until(wake).await } => {}
             }
             now = Instant::now();
         }

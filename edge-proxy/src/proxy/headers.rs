@@ -12,10 +12,11 @@ use std::net::IpAddr;
 use tidegate_proto::reason;
 use tidegate_proto::request::RESERVED_HEADER_PREFIXES;
 
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-const CLIENT_CERTIFICATE: HeaderName = HeaderName::from_static("x-forwarded-client-cert");
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+// These are inserted as `&'static str`, because Pingora copies a name that it gets as a `HeaderName`.
+static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+static CLIENT_CERTIFICATE: HeaderName = HeaderName::from_static("x-forwarded-client-cert");
+static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// Most header fields in a request. This is Envoy's default.
 pub(super) const FIELDS_MAX: usize = 100;
 /// The method, scheme, authority and path of an HTTP/2 request, which count as fields.
@@ -95,7 +96,8 @@ fn remove_hop_by_hop(head: &mut RequestHeader, is_websocket: bool) -> pingora::R
         // A client must not be able to remove these by naming them in `Connection`.
         let is_protected = *name == header::HOST || name.as_str().starts_with("x-forwarded-");
         is_hop_by_hop(name)
-            || [header::EXPECT, header::PROXY_AUTHORIZATION, CLIENT_CERTIFICATE].contains(name)
+            || matches!(name.as_str(), "expect" | "proxy-authorization")
+            || **name == CLIENT_CERTIFICATE
             || RESERVED_HEADER_PREFIXES.iter().any(|prefix| name.as_str().starts_with(prefix))
             || (has_connection && !is_protected && lists(&head.headers, &header::CONNECTION, name.as_str()))
     };
@@ -118,18 +120,18 @@ fn remove_hop_by_hop(head: &mut RequestHeader, is_websocket: bool) -> pingora::R
 }
 
 fn add_forwarding(head: &mut RequestHeader, peer: &Peer, trusted: bool) -> pingora::Result<()> {
-    if head.headers.contains_key(FORWARDED_FOR) {
-        let all = head.headers.get_all(FORWARDED_FOR).iter().chain([&peer.address_text]).map(HeaderValue::as_bytes);
-        head.insert_header(FORWARDED_FOR, all.collect::<Vec<_>>().join(&b", "[..]))?;
+    if head.headers.contains_key(&FORWARDED_FOR) {
+        let all = head.headers.get_all(&FORWARDED_FOR).iter().chain([&peer.address_text]).map(HeaderValue::as_bytes);
+        head.insert_header(FORWARDED_FOR.as_str(), all.collect::<Vec<_>>().join(&b", "[..]))?;
     } else {
-        head.insert_header(FORWARDED_FOR, peer.address_text.clone())?;
+        head.insert_header(FORWARDED_FOR.as_str(), peer.address_text.clone())?;
     }
-    head.insert_header(FORWARDED_PROTO, HeaderValue::from_static(scheme(head, peer, trusted)))?;
-    if !head.headers.contains_key(REQUEST_ID) {
-        head.insert_header(REQUEST_ID, &new_request_id()[..])?;
+    head.insert_header(FORWARDED_PROTO.as_str(), HeaderValue::from_static(scheme(head, peer, trusted)))?;
+    if !head.headers.contains_key(&REQUEST_ID) {
+        head.insert_header(REQUEST_ID.as_str(), &new_request_id()[..])?;
     }
     if let Some(certificate) = &peer.certificate {
-        head.insert_header(CLIENT_CERTIFICATE, certificate.header.clone())?;
+        head.insert_header(CLIENT_CERTIFICATE.as_str(), certificate.header.clone())?;
     }
     Ok(())
 }
@@ -142,7 +144,7 @@ fn new_request_id() -> [u8; 32] {
 
 /// The scheme that the user's client used. Only a trusted hop can state another than that of its own connection.
 fn scheme(head: &RequestHeader, peer: &Peer, trusted: bool) -> &'static str {
-    let stated = if trusted { head.headers.get(FORWARDED_PROTO) } else { None };
+    let stated = if trusted { head.headers.get(&FORWARDED_PROTO) } else { None };
     let is_https = match stated {
         Some(stated) => stated.as_bytes().eq_ignore_ascii_case(b"https"),
         None => peer.uses_tls,
@@ -162,7 +164,7 @@ pub(super) enum ForwardedClient {
 
 /// The client of a trusted hop, as the last entry of `X-Forwarded-For` before this edge adds its own.
 pub(super) fn forwarded_client(head: &RequestHeader) -> ForwardedClient {
-    let Some(last_line) = head.headers.get_all(FORWARDED_FOR).iter().next_back() else {
+    let Some(last_line) = head.headers.get_all(&FORWARDED_FOR).iter().next_back() else {
         return ForwardedClient::Absent;
     };
     // The earlier entries are the client's own, and need not be text.
@@ -294,7 +296,7 @@ mod tests {
     fn last_forwarded_entry_names_the_client_with_or_without_a_port() {
         let client = |value: &[u8]| {
             let mut head = RequestHeader::build("GET", b"/", None).unwrap();
-            head.insert_header(FORWARDED_FOR, HeaderValue::from_bytes(value).unwrap()).unwrap();
+            head.insert_header(FORWARDED_FOR.as_str(), HeaderValue::from_bytes(value).unwrap()).unwrap();
             forwarded_client(&head)
         };
         let named = |address: &str| ForwardedClient::Address(address.parse().unwrap());

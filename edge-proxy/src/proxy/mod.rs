@@ -10,6 +10,7 @@ mod cors;
 mod exchange;
 mod forward;
 mod headers;
+mod http1_body;
 mod limits;
 pub(crate) mod pipe;
 mod record;
@@ -265,9 +266,14 @@ impl Client {
             head.insert_header(header::CONTENT_TYPE, "text/plain; charset=utf-8")?;
             head.insert_header(header::CONTENT_LENGTH, response.body.len())?;
             let is_head = session.req_header().method == http::Method::HEAD;
-            session.set_write_timeout(Some(exchange::STREAM_IDLE_MAX));
+            let body = if is_head { Bytes::new() } else { response.body.clone() };
+            let limit = Some(exchange::STREAM_IDLE_MAX);
             session.write_response_header(Box::new(head)).await?;
-            session.write_response_body(if is_head { Bytes::new() } else { response.body.clone() }, true).await
+            if let ServerSession::H1(http1) = &mut *session {
+                return http1_body::write(http1, &body, true, limit).await;
+            }
+            session.set_write_timeout(limit);
+            session.write_response_body(body, true).await
         };
         if write.await.is_ok() { Ending::Complete } else { Ending::Aborted(reason::CLIENT_RESET) }
     }

@@ -1,0 +1,84 @@
+//! One request on an HTTP/1.1 connection to a backend.
+//!
+//! Pingora's session takes a copy of the request head, and holds a read buffer while it waits. Most requests need it
+//! only to parse the response. Their head is written here, and the session starts when the backend has responded.
+
+use crate::transport;
+use http::{Method, Version, header};
+use pingora::http::RequestHeader;
+use pingora::protocols::Stream;
+use pingora::protocols::http::HttpTask;
+use pingora::protocols::http::v1::client::{HttpSession, http_req_header_to_wire};
+use pingora::{Error, ErrorType, OrErr, Result};
+use tokio::io::AsyncWriteExt;
+
+pub(super) struct Http1Request {
+    /// The connection, until the session takes it.
+    stream: Option<Stream>,
+    session: Option<Box<HttpSession>>,
+}
+
+impl Http1Request {
+    pub(super) fn new(stream: Stream) -> Self {
+        Self { stream: Some(stream), session: None }
+    }
+
+    /// Pingora's session, which the first call starts.
+    pub(super) fn session(&mut self) -> Result<&mut HttpSession> {
+        if let Some(stream) = self.stream.take() {
+            self.session = Some(Box::new(HttpSession::new(stream)));
+        }
+        self.session.as_deref_mut().ok_or_else(|| Error::explain(ErrorType::InternalError, "there is no connection"))
+    }
+
+    /// Returns `None` if the session has not started, and so no response has arrived.
+    pub(super) fn into_session(self) -> Option<Box<HttpSession>> {
+        self.session
+    }
+
+    pub(super) fn is_upgraded(&self) -> bool {
+        self.session.as_ref().is_some_and(|session| session.was_upgraded())
+    }
+
+    pub(super) async fn send_head(&mut self, head: &RequestHeader, has_body: bool) -> Result<()> {
+        if !session_needs_head(head, has_body)
+            && let Some(stream) = &mut self.stream
+        {
+            return write_head(stream, head).await;
+        }
+        let mut head = Box::new(head.clone());
+        head.set_version(Version::HTTP_11);
+        if has_body && !head.headers.contains_key(header::CONTENT_LENGTH) {
+            head.insert_header(header::TRANSFER_ENCODING, "chunked")?;
+        }
+        let session = self.session()?;
+        session.write_request_header(head).await.map(drop)
+    }
+
+    /// Waits for the next part of the response. This is cancel-safe.
+    pub(super) async fn next(&mut self) -> Result<HttpTask> {
+        if let Some(stream) = &self.stream {
+            transport::readable(stream).await;
+        }
+        let session = self.session()?;
+        session.read_response_task().await
+    }
+}
+
+/// Whether the head must be changed for HTTP/1.1, or Pingora's session must know it. The session uses it to frame the
+/// request's body, to expect no body after `HEAD`, to accept an upgrade, and to decide whether the connection is reused.
+fn session_needs_head(head: &RequestHeader, has_body: bool) -> bool {
+    has_body
+        || head.version != Version::HTTP_11
+        || head.method == Method::HEAD
+        || head.headers.contains_key(header::UPGRADE)
+        || head.headers.contains_key(header::CONNECTION)
+}
+
+async fn write_head(stream: &mut Stream, head: &RequestHeader) -> Result<()> {
+    let Some(bytes) = http_req_header_to_wire(head) else {
+        return Error::e_explain(ErrorType::InvalidHTTPHeader, "the request target has a forbidden byte");
+    };
+    stream.write_all(&bytes).await.or_err(ErrorType::WriteError, "cannot send the request head")?;
+    stream.flush().await.or_err(ErrorType::WriteError, "cannot send the request head")
+}
