@@ -108,7 +108,7 @@ impl Queues {
             let queue = state.queues.get_mut(path)?;
             if !queue.lines.is_empty() {
                 queue.is_writing = true;
-                // The next batch is probably of a similar size. Growing it from nothing would copy its lines repeatedly.
+                // The next batch is probably as large. Growing it from nothing would copy its lines repeatedly.
                 let capacity = (2 * queue.lines.len()).min(RESERVED_BYTES_MAX);
                 return Some(std::mem::replace(&mut queue.lines, Vec::with_capacity(capacity)));
             }

@@ -66,7 +66,7 @@ impl Http1Request {
 }
 
 /// Whether the head must be changed for HTTP/1.1, or Pingora's session must know it. The session uses it to frame the
-/// request's body, to expect no body after `HEAD`, to accept an upgrade, and to decide whether the connection is reused.
+/// request's body, to expect no body after `HEAD`, to accept an upgrade, and to decide on reuse.
 fn session_needs_head(head: &RequestHeader, has_body: bool) -> bool {
     has_body
         || head.version != Version::HTTP_11
