@@ -38,7 +38,7 @@ pub(crate) fn verdicts(
         all.push(location_verdict(fleet, Subject::Region(RegionIx::from(r)), *current, votes));
     }
     all.extend(endpoints.iter().enumerate().map(|(i, current)| {
-        let region = fleet.endpoints[i].region.at();
+        let region = inputs.region_of(i).at();
         // Votes are left out where they explain nothing, since there can be a hundred thousand such endpoints.
         let is_swept_along = inputs.swept[i] && (counts[i].all_healthy || regions[region].0 == Health::Down);
         let lists_votes = current.health != Health::Healthy && !is_swept_along;

@@ -19,6 +19,10 @@ pub(crate) struct Inputs<'a> {
     /// The endpoints that are probed at the full rate. Only they are evidence about a region, a provider or a prober,
     /// because a result of the sweep may be minutes old.
     pub(crate) sampled: Vec<usize>,
+    /// By endpoint: its region. Most passes need nothing else of an endpoint, and this list fits in the processor's cache.
+    regions: Vec<RegionIx>,
+    /// `sampled`, by region. Built on first use.
+    sampled_by_region: OnceCell<Vec<Vec<usize>>>,
     /// By region: the listed endpoints for each one in the sample. Empty without a sweep.
     weights: Vec<u32>,
     /// Built on first use, which only a failure causes.
@@ -50,6 +54,8 @@ impl<'a> Inputs<'a> {
             now,
             swept,
             sampled,
+            regions: fleet.endpoints.iter().map(|endpoint| endpoint.region).collect(),
+            sampled_by_region: OnceCell::new(),
             weights,
             by_service: OnceCell::new(),
             wake: Cell::new(None),
@@ -65,6 +71,23 @@ impl<'a> Inputs<'a> {
             Some(weight) if !endpoint.is_discovered() => *weight,
             _ => 1,
         }
+    }
+
+    #[inline]
+    pub(crate) fn region_of(&self, endpoint: usize) -> RegionIx {
+        self.regions[endpoint]
+    }
+
+    /// The part of [`Self::sampled`] that is in the region, in the same order.
+    pub(crate) fn sampled_in(&self, region: RegionIx) -> &[usize] {
+        let by_region = self.sampled_by_region.get_or_init(|| {
+            let mut all = vec![Vec::new(); self.fleet.regions.len()];
+            for &endpoint in &self.sampled {
+                all[self.region_of(endpoint).at()].push(endpoint);
+            }
+            all
+        });
+        by_region.get(region.at()).map_or(&[], Vec::as_slice)
     }
 
     /// The endpoint's last verdict.

@@ -132,7 +132,7 @@ fn suspect_sites(
         let is_doubted =
             !counts[i].all_healthy || (counts[i].outside_region != VoteOutcome::Healthy && !inputs.swept[i]);
         let fails = |voter: &Voter<'_>| voter.sees(i.into()) == TargetState::Failing;
-        if (is_doubted && is_alive(i)) || own_by_region[endpoint.region.at()].iter().any(fails) {
+        if (is_doubted && is_alive(i)) || own_by_region[inputs.region_of(i).at()].iter().any(fails) {
             suspects.push((endpoint.region, endpoint.service));
         }
     }

@@ -64,7 +64,7 @@ impl<'a> OwnEvidence<'a> {
 
     #[inline]
     pub(super) fn region_of(&self, endpoint: usize) -> RegionIx {
-        self.inputs.fleet.endpoints[endpoint].region
+        self.inputs.region_of(endpoint)
     }
 
     /// The endpoint's next state.

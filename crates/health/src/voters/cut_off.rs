@@ -96,11 +96,17 @@ fn contradicted(inputs: &Inputs<'_>, voters: &[Voter<'_>], voter: &Voter<'_>) ->
     }
     let mut all = 0_u32;
     let mut failing = Vec::new();
+    // With more responses than this, the failures cannot reach their percentage whatever the other targets do.
+    let responding_max = inputs.sampled.len() as u64 * (100 - CONTRADICTED_PERCENT) / 100;
     for endpoint in outside_own_region(inputs, voter) {
         let state = voter.sees(endpoint);
         all += u32::from(state != TargetState::Unseen);
         if state == TargetState::Failing {
             failing.push(endpoint);
+        }
+        let responding = u64::from(all) - failing.len() as u64;
+        if responding > responding_max {
+            return None;
         }
     }
     if (failing.len() as u64) * 100 < u64::from(all) * CONTRADICTED_PERCENT {

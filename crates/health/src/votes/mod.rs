@@ -29,8 +29,8 @@ pub(crate) fn count<'a>(inputs: &'a Inputs<'a>, voters: &Voters<'a>, rule: &Quor
     let panel = |region: usize| RegionVoters::of(inputs, region.into(), &voters.all, rule);
     let mut panels: Vec<RegionVoters<'a>> = (0..fleet.regions.len()).map(panel).collect();
     let mut endpoints = Vec::with_capacity(fleet.endpoints.len());
-    for (index, endpoint) in fleet.endpoints.iter().enumerate() {
-        endpoints.push(panels[endpoint.region.at()].count(index.into(), inputs.swept[index], rule));
+    for (index, is_swept) in inputs.swept.iter().enumerate() {
+        endpoints.push(panels[inputs.region_of(index).at()].count(index.into(), *is_swept, rule));
     }
     confirm_by_own_probers(voters, &mut endpoints);
 

@@ -19,6 +19,10 @@ pub(crate) struct RegionVoters<'a> {
     pub(crate) outside: usize,
     /// Positions in `members` of the eligible voters outside the region or, if there are none, inside it.
     eligible: Vec<usize>,
+    /// The observations of the `eligible` voters.
+    reports: Vec<&'a [TargetState]>,
+    /// An `eligible` voter presumes that the swept endpoints fail, whatever its report says.
+    presumes_failure: bool,
     /// The counts if all eligible voters see a target healthy, which is the common case.
     all_healthy: EndpointVotes,
     /// The counts if they all see it failing.
@@ -43,7 +47,9 @@ impl<'a> RegionVoters<'a> {
         let foreign = members.iter().filter(|m| m.provider != own).count();
         let outside = members.iter().filter(|m| m.region != region).count();
         let last = if members[..outside].iter().any(|m| m.targets.is_some()) { outside } else { members.len() };
-        let eligible = (0..last).filter(|m| members[*m].targets.is_some()).collect();
+        let eligible: Vec<usize> = (0..last).filter(|m| members[*m].targets.is_some()).collect();
+        let reports = eligible.iter().filter_map(|m| members[*m].targets).collect();
+        let presumes_failure = eligible.iter().any(|m| !members[*m].presumed_failing.is_empty());
         let all_healthy = EndpointVotes::of(&members, foreign, outside, rule, |_| TargetState::Ok);
         let all_failing = EndpointVotes::of(&members, foreign, outside, rule, |_| TargetState::Failing);
         let mut by_vantage: Vec<usize> = (0..members.len()).collect();
@@ -53,6 +59,8 @@ impl<'a> RegionVoters<'a> {
             foreign,
             outside,
             eligible,
+            reports,
+            presumes_failure,
             all_healthy,
             all_failing,
             known: BTreeMap::new(),
@@ -67,11 +75,13 @@ impl<'a> RegionVoters<'a> {
     /// Counts the votes on `endpoint`.
     #[inline]
     pub(crate) fn count(&mut self, endpoint: EndpointIx, is_swept: bool, rule: &Quorum) -> EndpointVotes {
-        let all_see = |state| self.eligible.iter().all(|member| self.members[*member].sees(endpoint) == state);
-        if all_see(TargetState::Ok) {
+        let index = endpoint.at();
+        let is_presumed_failing = is_swept && self.presumes_failure;
+        if !is_presumed_failing && self.reports.iter().all(|report| report.get(index) == Some(&TargetState::Ok)) {
             return self.all_healthy;
         }
-        if !self.all_failing.uses_inside && self.has_quorum() && all_see(TargetState::Failing) {
+        let sees_failure = |member: &usize| self.members[*member].sees(endpoint) == TargetState::Failing;
+        if !self.all_failing.uses_inside && self.has_quorum() && self.eligible.iter().all(sees_failure) {
             return EndpointVotes { all_healthy: false, ..self.all_failing };
         }
         let votes = self.count_mixed(endpoint, rule);
@@ -105,7 +115,10 @@ impl<'a> RegionVoters<'a> {
                 TargetState::Failing => VoteKind::Down,
             })
         };
-        self.by_vantage.iter().filter(|m| **m < self.counted(uses_inside).len()).map(to_vote).collect()
+        let counted = self.counted(uses_inside).len();
+        let mut votes = Vec::with_capacity(counted);
+        votes.extend(self.by_vantage.iter().filter(|m| **m < counted).map(to_vote));
+        votes
     }
 }
 
@@ -193,10 +206,10 @@ pub(crate) fn extend_sample<'a>(inputs: &'a Inputs<'_>, region: RegionIx, voter:
         return;
     }
     let mut counts = RegionCounts::default();
-    for &index in &inputs.sampled {
+    for &index in inputs.sampled_in(region) {
         let endpoint = &inputs.fleet.endpoints[index];
         // A pool's pods may be absent on purpose, and so may an instance that is drained or has an eviction notice.
-        if endpoint.region != region || endpoint.is_discovered() || inputs.view.is_withdrawn(index.into()) {
+        if endpoint.is_discovered() || inputs.view.is_withdrawn(index.into()) {
             continue;
         }
         let health = match voter.sees(index.into()) {

@@ -66,7 +66,7 @@ impl RegionViews {
         let mut uses_inside = has_endpoints.clone();
         let mut healthy = vec![0_u32; panels.len()];
         for &i in inputs.sampled.iter().filter(|i| !counts[**i].idle) {
-            let r = inputs.fleet.endpoints[i].region.at();
+            let r = inputs.region_of(i).at();
             has_endpoints[r] = true;
             uses_inside[r] |= counts[i].uses_inside;
             if counts[i].all_healthy {

@@ -129,8 +129,8 @@ impl FleetVisibility {
         if fleet.vantages.len() <= PROBE_FROM_ALL {
             return since;
         }
-        let sampled = inputs.sampled.iter().map(|index| &fleet.endpoints[*index]);
-        let checks = sampled.filter(|e| e.region == region).map(|e| &fleet.services[e.service.at()].check);
+        let sampled = inputs.sampled_in(region).iter().map(|index| &fleet.endpoints[*index]);
+        let checks = sampled.map(|e| &fleet.services[e.service.at()].check);
         since + Millis(checks.map(|c| c.interval.0 + c.timeout.0).max().unwrap_or(0))
     }
 
