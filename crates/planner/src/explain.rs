@@ -2,7 +2,7 @@
 
 use crate::context::pods::LOAD_PER_MILLI_RPS;
 use crate::context::previous::is_displaced;
-use crate::context::{Action, LocationStatus, PlanningContext, SplitMode};
+use crate::context::{Action, LocationStatus, PlanningContext, SplitMode, SplitView};
 use crate::draft::Draft;
 use crate::draft::ledger::quantum;
 use tidegate_domain::{
@@ -17,8 +17,7 @@ pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleR
     let mut splits = Vec::with_capacity(plan.splits.len());
     let mut moves = Vec::new();
     for (split, after) in plan.splits.iter().enumerate() {
-        let rings = UsedRings::of(cx, draft, split, after);
-        let mut regions = entries(cx, draft, split, rings, after);
+        let mut regions = entries(cx, draft, split, after);
         if any_recovers {
             add_recovery_reasons(cx, split, &recovery, &mut regions);
         }
@@ -28,19 +27,25 @@ pub(crate) fn report(cx: &PlanningContext, draft: &Draft, plan: &Plan) -> CycleR
     CycleReport { splits, moves, alarms: alarms(cx, plan), pools: Vec::new(), name_waits: Vec::new() }
 }
 
-/// The nearest and the farthest ring that a split uses.
-#[derive(Debug, Clone, Copy)]
-struct UsedRings {
+/// Where a split's load is, which is what its idle regions are compared with.
+#[derive(Debug)]
+struct Layout {
+    /// The nearest and the farthest ring that it uses.
     near: u16,
     far: u16,
+    provider_share_max: Bps,
+    /// By provider: its share. Empty if the class has no maximum.
+    provider_shares: Vec<u16>,
 }
 
-impl UsedRings {
-    fn of(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) -> Self {
-        let carrying = cx.all_regions().filter(|r| draft.now.get(split, *r) > 0);
-        let near = carrying.map(|r| cx.ring(after.group, r)).min().unwrap_or(u16::MAX);
-        let far = after.weights.iter().map(|w| cx.ring(after.group, w.region)).max().unwrap_or(0);
-        Self { near, far }
+impl Layout {
+    fn of(cx: &PlanningContext, draft: &Draft, view: &SplitView, after: &ClassSplit) -> Self {
+        let near = draft.now.carrying(view.split).map(|(region, _)| view.ring(region)).min().unwrap_or(u16::MAX);
+        let far = after.weights.iter().map(|w| view.ring(w.region)).max().unwrap_or(0);
+        let provider_share_max = cx.q.fleet.classes[after.class.at()].provider_share_max;
+        let provider_shares =
+            if provider_share_max < Bps::FULL { draft.now.provider_shares(cx, view.split) } else { Vec::new() };
+        Self { near, far, provider_share_max, provider_shares }
     }
 }
 
@@ -79,9 +84,12 @@ fn held_by(cx: &PlanningContext, split: usize) -> Reason {
     }
 }
 
-/// Per service × region: when recovery will complete, if it has begun.
+/// Per service × region: when recovery will complete, if it has begun. Empty if it has begun nowhere.
 fn recovery_times(cx: &PlanningContext) -> Vec<Option<Mono>> {
     let fleet = cx.q.fleet;
+    if cx.q.health.endpoints.iter().all(|health| health.healthy_since.is_none()) {
+        return Vec::new();
+    }
     let mut up = vec![None; fleet.services.len() * cx.regions];
     for (i, e) in fleet.endpoints.iter().enumerate() {
         let health = cx.q.health.endpoints.get(i);
@@ -94,21 +102,16 @@ fn recovery_times(cx: &PlanningContext) -> Vec<Option<Mono>> {
 }
 
 /// One entry for each region in which the split's service has endpoints.
-fn entries(
-    cx: &PlanningContext,
-    draft: &Draft,
-    split: usize,
-    rings: UsedRings,
-    after: &ClassSplit,
-) -> Vec<RegionReport> {
-    let present = || cx.all_regions().filter(|region| cx.location(split, *region).status != LocationStatus::Empty);
-    let mut entries = Vec::with_capacity(present().count());
-    for region in present() {
+fn entries(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) -> Vec<RegionReport> {
+    let view = cx.split_view(split);
+    let layout = Layout::of(cx, draft, &view, after);
+    let mut entries = Vec::with_capacity(cx.all_regions().filter(|region| view.has_endpoints(*region)).count());
+    for region in cx.all_regions().filter(|region| view.has_endpoints(*region)) {
         let carries = after.weights.iter().find(|w| w.region == region).map(|w| Disposition::Carries(w.share));
-        let (disposition, reasons) = match (excluded_reason(cx, split, region), carries) {
+        let (disposition, reasons) = match (excluded_reason(cx, &view, region), carries) {
             (Some(reason), _) => (carries.unwrap_or(Disposition::Excluded), reason.into()),
             (None, Some(carries)) => (carries, carrying_reasons(cx, split, region).into()),
-            (None, None) => (Disposition::Idle, idle(cx, draft, split, region, rings).into()),
+            (None, None) => (Disposition::Idle, idle(cx, draft, &view, region, &layout).into()),
         };
         entries.push(RegionReport { region, disposition, reasons });
     }
@@ -117,16 +120,19 @@ fn entries(
 
 /// The reason that configuration or policy excludes the class from the region, if any.
 #[inline]
-fn excluded_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Option<Reason> {
+fn excluded_reason(cx: &PlanningContext, view: &SplitView, region: RegionIx) -> Option<Reason> {
     let fleet = cx.q.fleet;
+    let split = view.split;
     if cx.mode[split] == SplitMode::WrongJurisdiction {
         return Some(Reason::NotPermitted { jurisdiction: fleet.groups[cx.group_of(split).at()].jurisdiction });
     }
-    let jurisdiction = fleet.regions[region.at()].jurisdiction;
-    if !cx.configured(split, region) {
-        return Some(Reason::NotPermitted { jurisdiction });
+    if view.is_candidate(region) {
+        return None;
     }
-    (!cx.is_candidate(split, region)).then(|| denied(cx, split, region, MoveKind::Safety))
+    if !view.configured(region) {
+        return Some(Reason::NotPermitted { jurisdiction: fleet.regions[region.at()].jurisdiction });
+    }
+    Some(denied(cx, split, region, MoveKind::Safety))
 }
 
 fn denied(cx: &PlanningContext, split: usize, region: RegionIx, kind: MoveKind) -> Reason {
@@ -168,8 +174,9 @@ fn carrying_reasons(cx: &PlanningContext, split: usize, region: RegionIx) -> Vec
 
 /// The reason that no move may go to a permitted region, if any.
 #[inline]
-fn unavailable_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Option<Reason> {
-    let location = cx.location(split, region);
+fn unavailable_reason(cx: &PlanningContext, view: &SplitView, region: RegionIx) -> Option<Reason> {
+    let split = view.split;
+    let location = view.location(region);
     match location.status {
         LocationStatus::Down | LocationStatus::Held => return Some(unfit(cx, split, region, Health::Down)),
         LocationStatus::Unknown => return Some(unfit(cx, split, region, Health::Unknown)),
@@ -177,13 +184,14 @@ fn unavailable_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> O
         LocationStatus::Unreachable => return Some(unreachable_reason(cx, split, region)),
         LocationStatus::Healthy | LocationStatus::Empty => {}
     }
-    let kind = [MoveKind::Economic, MoveKind::Safety].into_iter().find(|kind| !cx.may(split, region, *kind));
+    let kind = [MoveKind::Economic, MoveKind::Safety].into_iter().find(|kind| !view.may(region, *kind));
     location.drain.map(|id| Reason::Drained { id }).or_else(|| kind.map(|kind| denied(cx, split, region, kind)))
 }
 
 /// The reason a region accepts no economic move.
 pub(crate) fn economic_block_reason(cx: &PlanningContext, split: usize, region: RegionIx) -> Reason {
-    if let Some(reason) = excluded_reason(cx, split, region).or_else(|| unavailable_reason(cx, split, region)) {
+    let view = cx.split_view(split);
+    if let Some(reason) = excluded_reason(cx, &view, region).or_else(|| unavailable_reason(cx, &view, region)) {
         return reason;
     }
     let location = cx.location(split, region);
@@ -225,10 +233,10 @@ fn endpoint_drain_reason(cx: &PlanningContext, split: usize, region: RegionIx) -
 
 /// The reason a usable region carries nothing.
 #[inline]
-fn idle(cx: &PlanningContext, draft: &Draft, split: usize, region: RegionIx, rings: UsedRings) -> Reason {
-    let location = cx.location(split, region);
-    let class = &cx.q.fleet.classes[cx.class_of(split).at()];
-    if let Some(reason) = unavailable_reason(cx, split, region) {
+fn idle(cx: &PlanningContext, draft: &Draft, view: &SplitView, region: RegionIx, layout: &Layout) -> Reason {
+    let split = view.split;
+    let location = view.location(region);
+    if let Some(reason) = unavailable_reason(cx, view, region) {
         return reason;
     }
     if quantum(cx, split) > 0 && draft.now.headroom(cx, split, region, 1) == 0 {
@@ -247,15 +255,15 @@ fn idle(cx: &PlanningContext, draft: &Draft, split: usize, region: RegionIx, rin
     if let Some(reason) = draft.waits[split].first().filter(applies) {
         return reason.clone();
     }
-    let ring = cx.ring(cx.group_of(split), region);
-    if ring > rings.far {
+    let ring = view.ring(region);
+    if ring > layout.far {
         return Reason::FartherRing { ring };
     }
-    let max = class.provider_share_max;
-    if max < Bps::FULL && draft.now.provider_share(cx, split, region) >= max.get() {
+    let max = layout.provider_share_max;
+    if max < Bps::FULL && layout.provider_shares[cx.q.fleet.provider_of(region).at()] >= max.get() {
         return Reason::ProviderShare { max };
     }
-    if ring > rings.near {
+    if ring > layout.near {
         return Reason::FartherRing { ring };
     }
     Reason::MoreExpensive
@@ -372,7 +380,7 @@ fn move_cause(
     if cx.mode[split] == SplitMode::AllDown {
         return Reason::AllDownHeld;
     }
-    if let Some(reason) = excluded_reason(cx, split, loser) {
+    if let Some(reason) = excluded_reason(cx, &cx.split_view(split), loser) {
         return reason;
     }
     if kind == MoveKind::Economic

@@ -11,6 +11,7 @@ pub(crate) mod followers;
 pub(crate) mod pauses;
 pub(crate) mod pods;
 pub(crate) mod previous;
+mod split_view;
 pub(crate) mod supply;
 mod tables;
 mod unswept;
@@ -19,6 +20,7 @@ mod volumes;
 use crate::health::HealthAssessment;
 pub(crate) use crate::health::actions::{Action, LocationStatus};
 use pods::{Assume, Load, Pods};
+pub(crate) use split_view::SplitView;
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 pub(crate) use tables::demand_table;
@@ -212,7 +214,7 @@ pub(crate) struct PlanningContext<'a> {
     /// Some location is Down, Unknown, drained or frozen.
     pub(crate) any_unavailable: bool,
     /// Some location is Degraded.
-    any_slow: bool,
+    pub(crate) any_slow: bool,
     /// Some location is frozen.
     pub(crate) any_frozen: bool,
     /// Services for which a whole location is recovering.

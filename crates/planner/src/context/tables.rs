@@ -124,14 +124,14 @@ impl PlanningContext<'_> {
         for (at, EndpointCounts { healthy, degraded, unknown, ejected }) in counts.into_iter().enumerate() {
             // Ejected endpoints count only if no sibling is alive; a sibling may still be recovering.
             let degraded = if healthy + degraded + unknown == 0 { ejected } else { degraded };
-            let service = self.backends.service(at / self.regions.max(1));
-            let held = any_held && self.is_held(service);
+            let service = || self.backends.service(at / self.regions.max(1));
+            let held = any_held && self.is_held(service());
             let location = &mut self.locations[at];
             if location.total == 0 {
                 continue;
             }
             if location.recovering > 0 {
-                self.recovering.insert(service);
+                self.recovering.insert(service());
             }
             location.living = healthy + degraded + unknown;
             location.status = match location.living {
@@ -148,7 +148,7 @@ impl PlanningContext<'_> {
             if recovering[at] {
                 self.recovering_regions[at % self.regions.max(1)] = true;
                 if matches!(location.status, LocationStatus::Down | LocationStatus::Held) {
-                    self.recovering_locations.insert(service);
+                    self.recovering_locations.insert(service());
                 }
             }
             if held {
@@ -297,14 +297,16 @@ impl PlanningContext<'_> {
         for split in 0..fleet.classes.len() * self.groups {
             let class = self.class_of(split);
             let group = self.group_of(split);
-            let candidates = || self.all_regions().filter(|r| self.is_candidate(split, *r));
-            let width = candidates().count();
+            let view = self.split_view(split);
+            let candidates = || self.all_regions().filter(|r| view.is_candidate(*r));
+            // All splits of a class have the same candidates.
+            let width = if group.at() == 0 { candidates().count() } else { usize::from(self.width[split - 1]) };
             // Verdicts ignore eviction notices. If the only other regions are Unknown, this is all-down too.
             let evicted = |p: &Location| p.status == LocationStatus::Down && p.evicted > 0;
             let serving = candidates().any(|r| {
-                let location = self.location(split, r);
-                let unknown = location.status == LocationStatus::Unknown
-                    && candidates().any(|r| evicted(self.location(split, r)));
+                let location = view.location(r);
+                let unknown =
+                    location.status == LocationStatus::Unknown && candidates().any(|r| evicted(view.location(r)));
                 location.drain.is_none() && !location.status.permits(Action::LeaveAtOnce) && !unknown
             });
             // Pods can be started elsewhere, and take load as they become ready: nothing is gained by waiting for the old ones.

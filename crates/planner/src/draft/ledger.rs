@@ -85,6 +85,12 @@ impl Ledger {
     pub(crate) fn row(&self, split: usize) -> &[u16] {
         &self.bps[split * self.regions..(split + 1) * self.regions]
     }
+    /// The regions in which the split has a share, each with that share.
+    #[inline]
+    pub(crate) fn carrying(&self, split: usize) -> impl Iterator<Item = (RegionIx, u16)> {
+        let shares = self.row(split).iter().copied().enumerate();
+        shares.filter(|(_, share)| *share > 0).map(|(region, share)| (RegionIx::from(region), share))
+    }
     pub(crate) fn backend_load(&self, cx: &PlanningContext, split: usize, region: RegionIx) -> Load {
         self.backend_load[cx.backend_of(split) * self.regions + region.at()]
     }
@@ -228,33 +234,46 @@ impl Ledger {
         let row = self.row(split).iter().zip(regions);
         row.filter(|(_, r)| r.provider == provider).map(|(b, _)| *b).sum()
     }
+    /// The split's total share in each provider, by index.
+    pub(crate) fn provider_shares(&self, cx: &PlanningContext, split: usize) -> Vec<u16> {
+        let mut shares = vec![0; cx.q.fleet.providers.len()];
+        for (region, share) in self.carrying(split) {
+            shares[cx.q.fleet.provider_of(region).at()] += share;
+        }
+        shares
+    }
     /// Moves small shares out of the split's largest one until it uses as many regions as `minRegionsOn` requires.
     pub(crate) fn spread(&mut self, cx: &PlanningContext, split: usize, pass: FillPass) {
         let stays = |p: &Location| pinned(&Location { frozen: is_frozen(p, pass), ..*p });
+        let serving = |ledger: &Self| ledger.row(split).iter().filter(|b| **b > 0).count();
+        let mut has_enough = serving(self) >= cx.min_regions(split);
         for region in cx.ranked(split) {
-            let serving = self.row(split).iter().filter(|b| **b > 0).count();
-            if serving >= cx.min_regions(split) {
+            if has_enough {
                 return;
+            }
+            if self.get(split, *region) > 0 || !receives(cx, split, *region, pass) {
+                continue;
             }
             let Some(largest) = (0..cx.regions).max_by_key(|r| (self.row(split)[*r], std::cmp::Reverse(*r))) else {
                 return;
             };
             let largest = RegionIx::from(largest);
             let amount = MIN_REGION_SHARE.min(self.get(split, largest) / 2);
-            if self.get(split, *region) == 0
-                && receives(cx, split, *region, pass)
-                && !stays(cx.location(split, largest))
-            {
+            if !stays(cx.location(split, largest)) {
                 let fits = self.headroom(cx, split, *region, amount);
                 self.take(cx, split, largest, fits);
                 self.put(cx, split, *region, fits);
+                has_enough = serving(self) >= cx.min_regions(split);
             }
         }
     }
     /// After filling a shed split, takes back one basis point per region so that rounding cannot exceed a limit.
     pub(crate) fn round_down(&mut self, cx: &PlanningContext, split: usize) {
+        if self.unplaced[split] == 0 {
+            return;
+        }
         for region in cx.all_regions() {
-            if self.unplaced[split] > 0 && self.get(split, region) > 0 {
+            if self.get(split, region) > 0 {
                 self.unplaced[split] += self.take(cx, split, region, 1);
             }
         }
@@ -262,9 +281,12 @@ impl Ledger {
     /// The ledger rounds existing shares up by at most one basis point, which is harmless while the plan keeps their
     /// exact weights. When a split is rewritten, this removes that excess so that it does not become real load.
     pub(crate) fn shave(&mut self, cx: &PlanningContext, split: usize) {
-        for region in cx.all_regions().filter(|r| cx.location(split, *r).status != LocationStatus::Held) {
+        for region in cx.all_regions() {
+            if self.get(split, region) == 0 || cx.location(split, region).status == LocationStatus::Held {
+                continue;
+            }
             let over = self.over(cx, split, region);
-            if over > 0 && over <= quantum(cx, split) && self.get(split, region) > 0 {
+            if over > 0 && over <= quantum(cx, split) {
                 self.unplaced[split] += self.take(cx, split, region, 1);
             }
         }
@@ -313,13 +335,15 @@ pub(crate) fn quantum(cx: &PlanningContext, split: usize) -> Load {
 
 /// The split's remaining share in drained regions.
 pub(crate) fn drained(cx: &PlanningContext, now: &Ledger, split: usize) -> u16 {
+    if cx.q.view.intents.drains.is_empty() {
+        return 0;
+    }
     share_where(cx, now, split, |p| p.drain.is_some())
 }
 
 /// The split's share in the regions that pass `test`.
 pub(crate) fn share_where(cx: &PlanningContext, now: &Ledger, split: usize, test: impl Fn(&Location) -> bool) -> u16 {
-    let carried = cx.all_regions().zip(now.row(split)).filter(|(_, share)| **share > 0);
-    carried.filter(|(region, _)| test(cx.location(split, *region))).map(|(_, share)| share).sum()
+    now.carrying(split).filter(|(region, _)| test(cx.location(split, *region))).map(|(_, share)| share).sum()
 }
 
 /// The regions whose share differs between two rows of a ledger.

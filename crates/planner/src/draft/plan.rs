@@ -55,8 +55,10 @@ fn shares(cx: &PlanningContext, ledger: &Ledger, split: usize) -> (Serving, Vec<
 fn spill(cx: &PlanningContext, split: usize, weights: &[Weight], order: &mut Vec<RegionIx>) -> Vec<Vec<RegionIx>> {
     order.clear();
     let all_down = cx.mode[split] == SplitMode::AllDown;
-    for region in cx.ranked(split).iter().copied() {
-        let location = cx.location(split, region);
+    let view = cx.split_view(split);
+    let is_recovering = cx.has_recovering_endpoint(cx.service_of(split));
+    for region in cx.ranked(split).iter().copied().filter(|region| view.may(*region, MoveKind::Safety)) {
+        let location = view.location(region);
         let fit = match location.status {
             LocationStatus::Empty => continue,
             LocationStatus::Down | LocationStatus::Unreachable => false,
@@ -65,22 +67,22 @@ fn spill(cx: &PlanningContext, split: usize, weights: &[Weight], order: &mut Vec
                 was_listed(cx, split, region)
             }
             LocationStatus::Healthy | LocationStatus::Degraded | LocationStatus::Unknown | LocationStatus::Held => {
-                cx.may_join_spill(split, region) || was_listed(cx, split, region)
+                !is_recovering || cx.may_join_spill(split, region) || was_listed(cx, split, region)
             }
         };
-        let open = location.drain.is_none() && !location.starting && cx.may(split, region, MoveKind::Safety);
+        let open = location.drain.is_none() && !location.starting;
         if open && (fit || all_down) && !weights.iter().any(|w| w.region == region) {
             order.push(region);
         }
     }
     let fails = |r: &RegionIx| {
-        all_down && (cx.location(split, *r).status == LocationStatus::Down || cx.failed_path(split, *r).is_some())
+        all_down && (view.location(*r).status == LocationStatus::Down || cx.failed_path(split, *r).is_some())
     };
     if all_down {
         order.sort_by_key(fails);
     }
-    let ring = |region: &RegionIx| (fails(region), cx.ring(cx.group_of(split), *region));
-    order.chunk_by(|a, b| ring(a) == ring(b)).map(<[RegionIx]>::to_vec).collect()
+    let is_same_tier = |a: &RegionIx, b: &RegionIx| view.ring(*a) == view.ring(*b) && fails(a) == fails(b);
+    order.chunk_by(is_same_tier).map(<[RegionIx]>::to_vec).collect()
 }
 
 /// The endpoints to exclude in regions that the plan uses: those that are Down or ejected as outliers while siblings

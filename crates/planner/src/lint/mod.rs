@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use tidegate_domain::{
     Alarm, Backends, Bps, ClassIx, ClassSplit, CycleInput, CycleOutput, EndpointHealth, EndpointIx, Fleet, GroupIx,
-    Health, Move, MoveKind, Plan, RegionIx, ServiceIx, Serving, TargetState, WeightSnapshot,
+    Health, Mono, Move, MoveKind, Plan, RegionIx, ServiceIx, Serving, TargetState, WeightSnapshot,
 };
 
 mod dns;
@@ -236,16 +236,18 @@ impl<'a> Lint<'a> {
         let members = |of_idle: bool| backends.members(self.fleet).filter(move |(i, ..)| idle.contains(i) == of_idle);
         let absent = pods::without_volumes(self.input);
         let swept = crate::health::swept_flags(self.fleet);
+        let is_down = |verdict: Option<&(Health, Mono)>| verdict.is_some_and(|(health, _)| *health == Health::Down);
+        let mut down_regions = Vec::with_capacity(self.fleet.regions.len());
+        for (index, region) in self.fleet.regions.iter().enumerate() {
+            down_regions.push(is_down(state.regions.get(index)) || is_down(state.providers.get(region.provider.at())));
+        }
         for (i, e, backend) in members(false).chain(members(true).take(idle.len())) {
             let site = &mut self.sites[backend * self.fleet.regions.len() + e.region.at()];
             if (site.total > 0 && idle.contains(&i)) || absent.contains(&i) {
                 continue;
             }
-            let provider = self.fleet.regions[e.region.at()].provider;
             let evicted = self.input.view.is_withdrawn(i.into());
-            let forced_down = evicted
-                || state.regions.get(e.region.at()).is_some_and(|r| r.0 == Health::Down)
-                || state.providers.get(provider.at()).is_some_and(|p| p.0 == Health::Down);
+            let forced_down = evicted || down_regions[e.region.at()];
             let own = state.endpoints.get(i).map_or(Health::Unknown, |h| h.health);
             site.total += 1;
             let ejected = own == Health::Degraded && self.plan.excluded_endpoints.binary_search(&i.into()).is_ok();
@@ -495,15 +497,27 @@ impl<'a> Lint<'a> {
             for w in &s.weights {
                 self.weight(s, w.region);
             }
-            for r in s.spill.iter().flatten() {
-                let open = self.permits(s.class, *r) && self.site(s.class, *r).total > 0;
-                if !open || self.is_drained(s.class, *r) || s.share(*r) > Bps::ZERO {
-                    self.report(LintRule::Permitted, Some(s), Some(*r), "may not be in the spill order");
-                }
-                if !self.allowed(s.class, *r, MoveKind::Safety) {
-                    self.report(LintRule::Policy, Some(s), Some(*r), "policy denies the spill");
-                }
+            self.spill(s);
+        }
+    }
+
+    fn spill(&mut self, s: &ClassSplit) {
+        let backend = self.backends.of_class(s.class);
+        let regions = self.fleet.regions.len();
+        let sites = &self.sites[backend * regions..(backend + 1) * regions];
+        let drained = &self.drained[backend * regions..(backend + 1) * regions];
+        let mut violations = Vec::new();
+        for region in s.spill.iter().flatten().copied() {
+            let open = self.permits(s.class, region) && sites[region.at()].total > 0;
+            if !open || drained[region.at()] || s.share(region) > Bps::ZERO {
+                violations.push((LintRule::Permitted, region, "may not be in the spill order"));
             }
+            if !self.allowed(s.class, region, MoveKind::Safety) {
+                violations.push((LintRule::Policy, region, "policy denies the spill"));
+            }
+        }
+        for (rule, region, message) in violations {
+            self.report(rule, Some(s), Some(region), message);
         }
     }
 

@@ -200,21 +200,25 @@ fn is_cause(lint: &Lint, s: &ClassSplit, over: &[bool]) -> bool {
 }
 
 /// By backend and region: the previous load exceeds the region's limit or the capacity of the live endpoints, or
-/// the measured load exceeds that of the pods.
+/// the measured load exceeds that of the pods. It is false for a site without weight in the previous plan, since no
+/// split can leave such a site.
 fn over_before(lint: &Lint) -> Vec<bool> {
     let regions = lint.fleet.regions.len();
     let mut load = vec![0_u128; regions];
     let mut own = vec![0_u128; lint.sites.len()];
     let mut measured = vec![0_u128; lint.sites.len()];
+    let mut weighted_sites = Vec::new();
     let demand = super::limits::demands(lint);
     for (i, s) in lint.plan.splits.iter().enumerate() {
         let Some(old) = lint.old(s) else { continue };
+        let rate = lint.input.view.load_of(s.class, s.group).map_or(0, |load| u128::from(load.0));
         for w in old.weights.iter().filter(|w| w.region.at() < regions) {
+            let at = lint.backends.of_class(s.class) * regions + w.region.at();
             let part = u128::from(10_000 - shed(old)) * u128::from(w.share.get());
-            load[w.region.at()] += lint.site(s.class, w.region).usage(demand[i], part);
-            own[lint.backends.of_class(s.class) * regions + w.region.at()] += demand[i] * part;
-            let rate = lint.input.view.load_of(s.class, s.group).map_or(0, |load| u128::from(load.0));
-            measured[lint.backends.of_class(s.class) * regions + w.region.at()] += rate * part;
+            load[w.region.at()] += lint.sites[at].usage(demand[i], part);
+            own[at] += demand[i] * part;
+            measured[at] += rate * part;
+            weighted_sites.push(at);
         }
     }
     let limits: Vec<u128> = (0..regions).map(|r| lint.input.view.limit(lint.fleet, r.into()) * 10_000).collect();
@@ -226,5 +230,9 @@ fn over_before(lint: &Lint) -> Vec<bool> {
         let overloads_pods = measured[at] > 0 && pods().is_some_and(|capacity| measured[at] > capacity);
         load[at % regions] > limit || own[at] * u128::from(site.total.max(1)) > limit * alive || overloads_pods
     };
-    (0..own.len()).map(is_over).collect()
+    let mut over = vec![false; own.len()];
+    for at in weighted_sites {
+        over[at] = is_over(at);
+    }
+    over
 }

@@ -19,9 +19,12 @@ pub(crate) fn displaced(cx: &PlanningContext, draft: &Draft) -> Vec<DisplacedSha
             continue;
         }
         for (r, (before, now)) in draft.before.row(split).iter().zip(draft.now.row(split)).enumerate() {
+            if before <= now {
+                continue;
+            }
             let region = RegionIx::from(r);
             let location = cx.location(split, region);
-            if before > now && cx.is_candidate(split, region) && (forced || location.drain.is_some() || location.gray) {
+            if cx.is_candidate(split, region) && (forced || location.drain.is_some() || location.gray) {
                 let class = cx.class_of(split);
                 let group = cx.group_of(split);
                 owed.push(DisplacedShare { class, group, region, share: Bps::clamped(u64::from(*before)) });
@@ -60,9 +63,9 @@ pub(crate) fn returning(cx: &PlanningContext, draft: &Draft) -> Vec<RegionIx> {
     // A split that is still shedding keeps filling its returning regions step by step.
     let mut filling = vec![false; cx.regions];
     for split in &cx.sequence {
-        for (r, share) in draft.now.row(*split).iter().enumerate() {
-            carried[r] |= *share > 0;
-            filling[r] |= *share > 0 && draft.now.unplaced[*split] > 0;
+        for (region, _) in draft.now.carrying(*split) {
+            carried[region.at()] = true;
+            filling[region.at()] |= draft.now.unplaced[*split] > 0;
         }
     }
     // By region: the number of backends with endpoints there, and how many of those are Down or drained.

@@ -3,6 +3,7 @@
 use super::cost_goal;
 use crate::context::{Location, PlanningContext, SplitMode};
 use crate::draft::ledger::{FillPass, Ledger, Receivers, pinned};
+use std::borrow::Cow;
 use tidegate_domain::{Bps, MoveKind, RegionIx};
 
 /// The goal of the economic tier: the ideal layout for the configuration, health and demand, keeping only the pinned
@@ -27,10 +28,9 @@ fn target_for(cx: &PlanningContext, now: &Ledger, to: Receivers) -> Ledger {
             cost_goal::set_goal(cx, split, now, &mut goal);
             continue;
         }
-        for region in cx.all_regions() {
-            if now.get(split, region) > 0 && (cx.mode[split] == SplitMode::AllDown || stays(cx.location(split, region)))
-            {
-                goal.put(cx, split, region, now.get(split, region));
+        for (region, share) in now.carrying(split) {
+            if cx.mode[split] == SplitMode::AllDown || stays(cx.location(split, region)) {
+                goal.put(cx, split, region, share);
             }
         }
         goal.unplaced[split] = 10_000 - goal.row(split).iter().sum::<u16>();
@@ -48,14 +48,19 @@ fn target_for(cx: &PlanningContext, now: &Ledger, to: Receivers) -> Ledger {
 /// The split's row of `goal`, without the gains that would take a provider further beyond the class's maximum share. The
 /// goal exceeds that share to make room for other classes, which does not justify a paced move. A restore is exempt,
 /// and so is a class that must run in a single site.
-pub(super) fn within_share_max(cx: &PlanningContext, split: usize, now: &Ledger, goal: &Ledger) -> Vec<u16> {
+pub(super) fn within_share_max<'g>(
+    cx: &PlanningContext,
+    split: usize,
+    now: &Ledger,
+    goal: &'g Ledger,
+) -> Cow<'g, [u16]> {
     let row = now.row(split);
-    let mut want = goal.row(split).to_vec();
     let fleet = cx.q.fleet;
     let max = fleet.classes[cx.class_of(split).at()].provider_share_max;
-    if max == Bps::FULL || row == want || fleet.is_single_site(cx.class_of(split)) {
-        return want;
+    if max == Bps::FULL || row == goal.row(split) || fleet.is_single_site(cx.class_of(split)) {
+        return Cow::Borrowed(goal.row(split));
     }
+    let mut want = goal.row(split).to_vec();
     let mut refused = 0;
     let same_provider = |a: RegionIx| cx.all_regions().filter(move |b| fleet.provider_of(a) == fleet.provider_of(*b));
     for region in cx.ranked(split).iter().copied().rev() {
@@ -81,5 +86,5 @@ pub(super) fn within_share_max(cx: &PlanningContext, split: usize, now: &Ledger,
         want[region.at()] += stays;
         refused -= stays;
     }
-    want
+    Cow::Owned(want)
 }

@@ -52,7 +52,7 @@ pub(crate) fn run(cx: &PlanningContext, draft: &mut Draft) {
             }
             if drained(cx, &draft.now, split) > 0 {
                 step_away(cx, draft, split, &unsettled, |p| p.drain.is_some());
-            } else if share_where(cx, &draft.now, split, |p| p.gray) > 0 {
+            } else if cx.any_slow && share_where(cx, &draft.now, split, |p| p.gray) > 0 {
                 // Like a safety move, this is triggered by verdicts alone, so the safety switch pauses it.
                 match paused(cx, MoveKind::Safety) {
                     Some(Blocker { reason, until }) => draft.wait(split, reason, until),
@@ -225,9 +225,9 @@ fn drained_since(cx: &PlanningContext, split: usize, row: &[u16]) -> Option<Wall
 
 /// Takes one step towards the goal: a restore that an operator requested, or an economic move.
 fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal: &Ledger, unsettled: &UnsettledMoves) {
-    let row = draft.now.row(split).to_vec();
-    let want = &within_share_max(cx, split, &draft.now, goal);
-    let gains: Vec<RegionIx> = cx.ranked(split).iter().copied().filter(|r| want[r.at()] > row[r.at()]).collect();
+    let allowed_goal = within_share_max(cx, split, &draft.now, goal);
+    let want: &[u16] = &allowed_goal;
+    let gains = gaining_regions(cx, split, draft.now.row(split), want);
     for region in &gains {
         draft.pending[region.at()] = true;
     }
@@ -249,7 +249,8 @@ fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal
         location.frozen || (cx.is_candidate(split, *r) && location.status == LocationStatus::Unknown)
     };
     let stalled = cx.any_unavailable && gains.is_empty() && !draft.was_moved(split);
-    if stalled && cx.ranked(split).iter().any(unknown_or_frozen) {
+    let has_ramp = || is_ramping(cx, split, MoveKind::Economic) || is_ramping(cx, split, MoveKind::Voluntary);
+    if stalled && has_ramp() && cx.ranked(split).iter().any(unknown_or_frozen) {
         // The goal omits regions that are Unknown, as just after a restart, or frozen. That must not end a ramp.
         draft.keep_ramp(cx, split, MoveKind::Economic);
         draft.keep_ramp(cx, split, MoveKind::Voluntary);
@@ -268,7 +269,8 @@ fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal
     draft.keep_ramp(cx, split, kind);
     let gate = match kind {
         MoveKind::Economic => {
-            economic_gate(cx, split, &row, want, &gains, unsettled).or_else(|| unwatched_receiver(cx, &gains))
+            let row = draft.now.row(split);
+            economic_gate(cx, split, row, want, &gains, unsettled).or_else(|| unwatched_receiver(cx, &gains))
         }
         MoveKind::Safety | MoveKind::Voluntary => {
             // A restore begins only after earlier moves have settled, since its goal may still change.
@@ -280,6 +282,15 @@ fn step_towards_goal(cx: &PlanningContext, draft: &mut Draft, split: usize, goal
         Some(Blocker { reason, until }) => draft.wait(split, reason, until),
         None => step(cx, draft, split, want, kind, &gains),
     }
+}
+
+/// The regions that have more in `want` than in `row`, in the split's order of preference.
+fn gaining_regions(cx: &PlanningContext, split: usize, row: &[u16], want: &[u16]) -> Vec<RegionIx> {
+    // Most splits are at their goal, and comparing whole rows is faster than looking up each region.
+    if row == want {
+        return Vec::new();
+    }
+    cx.ranked(split).iter().copied().filter(|r| want[r.at()] > row[r.at()]).collect()
 }
 
 /// How much of `left` the next step moves.

@@ -126,10 +126,11 @@ fn vacated_regions(cx: &PlanningContext, draft: &Draft) -> Vec<Option<Mono>> {
         if moved.is_none() {
             continue;
         }
+        let view = cx.split_view(split);
         // Nothing can move into a region that is Down as a whole.
         for region in cx.all_regions().filter(|region| !cx.region_is_down(*region)) {
             let has_left = || draft.before.get(split, region) > 0 || is_displaced(cx, split, region);
-            if cx.location(split, region).status.permits(Action::LeaveAtOnce) && has_left() {
+            if view.location(region).status.permits(Action::LeaveAtOnce) && has_left() {
                 vacated[region.at()] = vacated[region.at()].max(moved);
             }
         }
