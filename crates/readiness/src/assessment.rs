@@ -5,10 +5,12 @@ use crate::control_plane::{self, ControlPlaneEvidence};
 use crate::data::{self, DataEvidence};
 use crate::ingress::{self, IngressEvidence};
 use crate::loss::Loss;
-use crate::traffic::{self, TrafficEvidence};
+use crate::planning::PlannedLoss;
+use crate::traffic::{self, Regions, TrafficEvidence};
+use std::collections::BTreeSet;
 use tidegate_api::{ItemKind, ItemState, LossReadiness, Protection, ReadinessItem};
 use tidegate_controller::Model;
-use tidegate_domain::Mono;
+use tidegate_domain::{Fleet, Mono, RegionIx};
 
 /// Everything that has been observed of the live system. The default is nothing.
 #[derive(Debug, Clone, Default)]
@@ -34,10 +36,34 @@ impl Evidence {
     }
 }
 
+/// What the checks need to know of the fleet's endpoints. It is the same for every loss.
+struct EndpointSummary {
+    serving: BTreeSet<RegionIx>,
+    regions: Regions,
+}
+
+impl EndpointSummary {
+    fn of(fleet: &Fleet, evidence: &Evidence) -> Self {
+        Self { serving: control_plane::serving_regions(fleet), regions: Regions::of(fleet, &evidence.traffic) }
+    }
+}
+
 /// Checks every prerequisite of the failover after `loss`. The indexes in `evidence` must be those of the loss's fleet.
 #[must_use]
 pub fn assess(loss: &Loss<'_>, evidence: &Evidence, now: Mono) -> LossReadiness {
-    let mut items = traffic::items(loss, &evidence.traffic, now);
+    assess_with(loss, evidence, &EndpointSummary::of(loss.fleet, evidence), now)
+}
+
+/// Like [`assess`] for each loss, but the losses share the passes over the endpoints. All must be of the same fleet.
+#[must_use]
+pub fn assess_each(losses: &[PlannedLoss], evidence: &Evidence, now: Mono) -> Vec<LossReadiness> {
+    let Some(first) = losses.first() else { return Vec::new() };
+    let summary = EndpointSummary::of(first.loss().fleet, evidence);
+    losses.iter().map(|planned| assess_with(&planned.loss(), evidence, &summary, now)).collect()
+}
+
+fn assess_with(loss: &Loss<'_>, evidence: &Evidence, summary: &EndpointSummary, now: Mono) -> LossReadiness {
+    let mut items = traffic::items(loss, &evidence.traffic, &summary.regions, now);
     if capacity::is_in_doubt(loss, &evidence.capacity, now) && !evidence.traffic.has_declared_gap(&loss.location()) {
         doubt_failed_plan(&mut items);
     }
@@ -46,9 +72,9 @@ pub fn assess(loss: &Loss<'_>, evidence: &Evidence, now: Mono) -> LossReadiness 
 
     // A loss that moves no traffic still needs a leader if it moves a database, volumes or workers.
     let data_items = data::items(loss, &evidence.data, now);
-    let mut control_items = control_plane::items(loss, &evidence.control_plane, now);
+    let mut control_items = control_plane::items(loss, &evidence.control_plane, &summary.serving, now);
     if control_items.is_empty() && (!data_items.is_empty() || !loss.starts.is_empty()) {
-        control_items = control_plane::leader_items(loss, &evidence.control_plane, now);
+        control_items = control_plane::leader_items(loss, &evidence.control_plane, &summary.serving, now);
     }
     items.extend(control_items);
 

@@ -19,7 +19,7 @@ mod planning;
 #[cfg(test)]
 mod tests;
 
-pub use assessment::{Evidence, assess};
+pub use assessment::{Evidence, assess, assess_each};
 pub use grace::Grace;
 pub use loss::Loss;
 pub use planning::{PlannedLoss, plan_losses, single_losses};

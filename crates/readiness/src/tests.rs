@@ -58,7 +58,8 @@ impl Case {
     }
 
     fn items(&self, now: Mono) -> Vec<ReadinessItem> {
-        let mut items = traffic::items(&self.loss(), &self.evidence.traffic, now);
+        let regions = traffic::Regions::of(self.loss().fleet, &self.evidence.traffic);
+        let mut items = traffic::items(&self.loss(), &self.evidence.traffic, &regions, now);
         items.extend(ingress::items(&self.loss(), &self.evidence.ingress, now));
         items.extend(data::items(&self.loss(), &self.evidence.data, now));
         items

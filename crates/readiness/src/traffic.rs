@@ -3,8 +3,10 @@
 mod proxies;
 mod rates;
 mod receivers;
+mod regions;
 
 pub use proxies::{ProxyState, ProxyStream};
+pub(crate) use regions::Regions;
 
 use crate::data::gaps_until_restore;
 use crate::ingress::is_ingress_gap;
@@ -73,11 +75,10 @@ impl TrafficEvidence {
 }
 
 /// The items of the kinds `Plan`, `Receivers` and `Proxies`.
-#[must_use]
-pub fn items(loss: &Loss<'_>, evidence: &TrafficEvidence, now: Mono) -> Vec<ReadinessItem> {
+pub(crate) fn items(loss: &Loss<'_>, evidence: &TrafficEvidence, regions: &Regions, now: Mono) -> Vec<ReadinessItem> {
     let mut items = vec![plan_item(loss, evidence, now)];
     if let Some(after) = loss.after {
-        items.extend(receivers::items(loss, after, evidence, now));
+        items.extend(receivers::items(loss, after, evidence, regions, now));
         items.extend(proxies::items(loss, after, evidence, now));
         items.extend(rates::items(loss, after, evidence, now));
     }

@@ -17,7 +17,7 @@ use tidegate_api::{ItemKind, LossReadiness, Protection, Readiness, ReadinessItem
 use tidegate_controller::{Denial, Model};
 use tidegate_domain::{Millis, Mono, RegionIx};
 use tidegate_readiness::traffic::unplanned_item;
-use tidegate_readiness::{Evidence, Grace, Loss, PlannedLoss, assess, plan_losses, single_losses};
+use tidegate_readiness::{Evidence, Grace, Loss, PlannedLoss, assess, assess_each, plan_losses, single_losses};
 use tokio::task::spawn_blocking;
 
 /// Interval between the background rounds.
@@ -254,7 +254,7 @@ struct Checked {
 impl Checked {
     fn new(planned: &[PlannedLoss], evidence: Evidence, now: Mono, factor: u64) -> Self {
         let started = processor_time();
-        let losses = planned.iter().map(|planned| assess(&planned.loss(), &evidence, now)).collect();
+        let losses = assess_each(planned, &evidence, now);
         Self { losses, evidence, rest: rest_since(started, factor) }
     }
 }

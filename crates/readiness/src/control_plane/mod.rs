@@ -13,38 +13,47 @@ pub use checks::{broken_store_members, checks};
 pub use evidence::{
     Condition, ControlPlaneEvidence, DuplicateName, FaultHistory, GRACE, Member, Server, StoreEvidence,
 };
+pub(crate) use probers::serving_regions;
 
 use crate::Loss;
 use evidence::MAX_AGE;
+use std::collections::BTreeSet;
 use tidegate_api::readiness::{ItemKind, ReadinessItem};
-use tidegate_domain::{Cell, Millis, Mono};
+use tidegate_domain::{Cell, Millis, Mono, RegionIx};
 
 const STORE: &str = "the store";
 const GLOBAL_STORE: &str = "the global store";
 const NOT_OBSERVED: &str = "the control plane has not been observed recently";
 
 /// The items of the kinds Probers, Servers, Store and Certificates. A loss that takes no endpoint has none, and neither
-/// has one that takes all, because no traffic would move.
-#[must_use]
-pub fn items(loss: &Loss<'_>, evidence: &ControlPlaneEvidence, now: Mono) -> Vec<ReadinessItem> {
-    let fleet = loss.fleet;
-    let lost_endpoints = fleet.endpoints.iter().filter(|endpoint| loss.includes(endpoint.region)).count();
-    if lost_endpoints == 0 || lost_endpoints == fleet.endpoints.len() {
+/// has one that takes all, because no traffic would move. `serving` are the fleet's [`serving_regions`].
+pub(crate) fn items(
+    loss: &Loss<'_>,
+    evidence: &ControlPlaneEvidence,
+    serving: &BTreeSet<RegionIx>,
+    now: Mono,
+) -> Vec<ReadinessItem> {
+    let lost_regions = serving.iter().filter(|region| loss.includes(**region)).count();
+    if lost_regions == 0 || lost_regions == serving.len() {
         return Vec::new();
     }
     let detection = match age(evidence, now) {
-        Some(age) => probers::item(loss, evidence, age.0, now),
+        Some(age) => probers::item(loss, evidence, serving, age.0, now),
         None => ReadinessItem::unverified(ItemKind::Probers, probers::DETECTION, NOT_OBSERVED),
     };
     let mut items = vec![detection];
-    items.extend(leader_items(loss, evidence, now));
+    items.extend(leader_items(loss, evidence, serving, now));
     items
 }
 
 /// The part of [`items`] that any failover needs, also one that moves only a database or workers: a leader, its store,
 /// and a verdict if workers or volumes wait for one.
-#[must_use]
-pub fn leader_items(loss: &Loss<'_>, evidence: &ControlPlaneEvidence, now: Mono) -> Vec<ReadinessItem> {
+pub(crate) fn leader_items(
+    loss: &Loss<'_>,
+    evidence: &ControlPlaneEvidence,
+    serving: &BTreeSet<RegionIx>,
+    now: Mono,
+) -> Vec<ReadinessItem> {
     let fleet = loss.fleet;
     let Some(age) = age(evidence, now) else {
         return vec![
@@ -52,7 +61,7 @@ pub fn leader_items(loss: &Loss<'_>, evidence: &ControlPlaneEvidence, now: Mono)
             ReadinessItem::unverified(ItemKind::Store, STORE, NOT_OBSERVED),
         ];
     };
-    let mut items = Vec::from_iter(probers::verdict_item(loss, evidence, age.0, now));
+    let mut items = Vec::from_iter(probers::verdict_item(loss, evidence, serving, age.0, now));
     // A cell that loses all of its regions loses its edges too, and the other cells do not need its servers.
     let is_own_cell_lost = fleet.own_cell().is_some_and(|cell| is_lost(loss, cell));
     if !is_own_cell_lost {

@@ -19,8 +19,14 @@ type Panels = BTreeMap<RegionIx, Vec<VantageIx>>;
 type Rule<'a> = &'a dyn Fn(&dyn Fn(VantageIx) -> bool) -> Result<String, String>;
 
 /// The item on noticing the loss well enough to move traffic.
-pub(super) fn item(loss: &Loss<'_>, evidence: &ControlPlaneEvidence, age_ms: u64, now: Mono) -> ReadinessItem {
-    let panels = panels(loss, serving_regions(loss.fleet));
+pub(super) fn item(
+    loss: &Loss<'_>,
+    evidence: &ControlPlaneEvidence,
+    serving: &BTreeSet<RegionIx>,
+    age_ms: u64,
+    now: Mono,
+) -> ReadinessItem {
+    let panels = panels(loss, serving);
     let check = Check { loss, evidence, panels: &panels, age_ms, now };
     check.item(DETECTION, &|can_vote| detection(loss, &panels, can_vote))
 }
@@ -30,11 +36,11 @@ pub(super) fn item(loss: &Loss<'_>, evidence: &ControlPlaneEvidence, age_ms: u64
 pub(super) fn verdict_item(
     loss: &Loss<'_>,
     evidence: &ControlPlaneEvidence,
+    serving: &BTreeSet<RegionIx>,
     age_ms: u64,
     now: Mono,
 ) -> Option<ReadinessItem> {
     let fleet = loss.fleet;
-    let serving = serving_regions(fleet);
     let mut probed = BTreeSet::new();
     for region in regions_awaiting_a_verdict(loss) {
         if serving.contains(&region) {
@@ -55,12 +61,13 @@ pub(super) fn verdict_item(
     if probed.is_empty() {
         return None;
     }
-    let panels = panels(loss, probed);
+    let panels = panels(loss, &probed);
     let check = Check { loss, evidence, panels: &panels, age_ms, now };
     Some(check.item(VERDICT, &|can_vote| verdict(loss, &panels, can_vote)))
 }
 
-fn serving_regions(fleet: &Fleet) -> BTreeSet<RegionIx> {
+/// The regions that have endpoints. Finding them visits every endpoint.
+pub(crate) fn serving_regions(fleet: &Fleet) -> BTreeSet<RegionIx> {
     let mut has_endpoints = vec![false; fleet.regions.len()];
     for endpoint in &fleet.endpoints {
         has_endpoints[endpoint.region.at()] = true;
@@ -84,9 +91,9 @@ fn regions_awaiting_a_verdict(loss: &Loss<'_>) -> BTreeSet<RegionIx> {
     regions
 }
 
-fn panels(loss: &Loss<'_>, regions: BTreeSet<RegionIx>) -> Panels {
+fn panels(loss: &Loss<'_>, regions: &BTreeSet<RegionIx>) -> Panels {
     let mut panels = Panels::new();
-    for region in regions {
+    for &region in regions {
         let mut probers = assigned(loss.fleet, region);
         probers.retain(|prober| !loss.includes(loss.fleet.vantages[prober.at()].region));
         panels.insert(region, probers);

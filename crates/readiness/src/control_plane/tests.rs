@@ -53,7 +53,7 @@ fn protections(fleet: &Fleet, evidence: &ControlPlaneEvidence) -> [Protection; 3
     PROVIDERS.map(|name| {
         let lost = [provider(fleet, name)];
         let loss = Loss { fleet, lost: &lost, before: &plan, after: Some(&plan), starts: &[], gaps: &[] };
-        let mut all = items(&loss, evidence, NOW);
+        let mut all = items(&loss, evidence, &serving_regions(fleet), NOW);
         all.extend(global_store_item(&loss, evidence, NOW));
         Protection::of(&all)
     })
@@ -235,8 +235,9 @@ fn workers_need_probers_of_two_providers_although_one_moves_traffic() {
     let plan = Plan { replicas, ..Plan::default() };
     let lost = [provider(&fleet, "aws")];
     let loss = Loss { fleet: &fleet, lost: &lost, before: &plan, after: Some(&plan), starts: &[], gaps: &[] };
+    let serving = serving_regions(&fleet);
     let of_probers = |evidence: &ControlPlaneEvidence| -> Vec<Protection> {
-        let all = items(&loss, evidence, NOW).into_iter().filter(|item| item.kind == ItemKind::Probers);
+        let all = items(&loss, evidence, &serving, NOW).into_iter().filter(|item| item.kind == ItemKind::Probers);
         all.map(|item| Protection::of(&[item])).collect()
     };
     let mut evidence = healthy(&fleet);

@@ -4,13 +4,14 @@
 //! the receivers work.
 
 use super::TrafficEvidence;
+use super::regions::{RegionEvidence, Regions, severity};
 use crate::loss::Loss;
 use crate::observed::{STALE_AFTER, fresh_age};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::{ItemKind, ReadinessItem};
 use tidegate_controller::FailingSite;
 use tidegate_domain::{
-    Backends, ClassIx, EndpointIx, Fleet, GroupIx, Health, Millis, Mono, PathFailure, Plan, RegionIx, ServiceIx,
+    Backends, ClassIx, Fleet, GroupIx, Health, Millis, Mono, PathFailure, Plan, RegionIx, ServiceIx,
 };
 
 /// Fewer failures in a row may be chance, so they leave a receiver unverified, not failed. They cannot be ignored: a
@@ -27,60 +28,18 @@ struct Arrivals {
     senders: BTreeMap<ServiceIx, BTreeSet<GroupIx>>,
 }
 
-/// The evidence on one region.
-#[derive(Debug, Clone)]
-struct RegionEvidence {
-    /// By backend, the health of its best endpoint here, because the plan leaves out the others. `None` if it has none.
-    backends: Vec<Option<Health>>,
-    /// The services with errors, and their totals here.
-    requests: BTreeMap<ServiceIx, RequestTotals>,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-struct RequestTotals {
-    issued: u64,
-    errors: u64,
-}
-
-/// Sorts the evidence by region, in one pass over the endpoints.
-fn region_evidence(fleet: &Fleet, backends: &Backends, evidence: &TrafficEvidence) -> Vec<RegionEvidence> {
-    let empty = RegionEvidence { backends: vec![None; backends.count()], requests: BTreeMap::new() };
-    let mut by_region = vec![empty; fleet.regions.len()];
-    for (index, endpoint, backend) in backends.members(fleet) {
-        if evidence.idle_endpoints.contains(&EndpointIx::from(index)) {
-            continue;
-        }
-        let health = evidence.endpoints.get(index).copied().unwrap_or_default();
-        let best = by_region[endpoint.region.at()].backends[backend].get_or_insert(health);
-        *best = std::cmp::min_by_key(*best, health, |health| severity(*health));
-    }
-    let with_errors: BTreeSet<ServiceIx> =
-        evidence.requests.iter().filter(|row| row.errors > 0).map(|row| row.service).collect();
-    for row in evidence.requests.iter().filter(|row| with_errors.contains(&row.service)) {
-        let Some(region) = by_region.get_mut(row.region.at()) else { continue };
-        let totals = region.requests.entry(row.service).or_default();
-        totals.issued += row.issued;
-        totals.errors += row.errors;
-    }
-    by_region
-}
-
-pub(super) fn items(loss: &Loss<'_>, after: &Plan, evidence: &TrafficEvidence, now: Mono) -> Vec<ReadinessItem> {
-    let backends = Backends::of(loss.fleet);
-    let by_region = region_evidence(loss.fleet, &backends, evidence);
+pub(super) fn items(
+    loss: &Loss<'_>,
+    after: &Plan,
+    evidence: &TrafficEvidence,
+    regions: &Regions,
+    now: Mono,
+) -> Vec<ReadinessItem> {
     let item = |(region, arrivals): (RegionIx, Arrivals)| {
-        let local = &by_region[region.at()];
-        Receiver { fleet: loss.fleet, backends: &backends, evidence, local, region, arrivals }.item(now)
+        let local = regions.get(region);
+        Receiver { fleet: loss.fleet, backends: &regions.backends, evidence, local, region, arrivals }.item(now)
     };
-    arrivals(loss, after, is_under_way(loss, evidence)).into_iter().filter_map(item).collect()
-}
-
-/// Whether the lost endpoints are Down already. Their traffic has then moved, and the plan would not change.
-fn is_under_way(loss: &Loss<'_>, evidence: &TrafficEvidence) -> bool {
-    let endpoints = loss.fleet.endpoints.iter().zip(&evidence.endpoints);
-    let lost = endpoints.filter(|(endpoint, _)| loss.includes(endpoint.region));
-    let healths: Vec<Health> = lost.map(|(_, health)| *health).collect();
-    healths.contains(&Health::Down) && !healths.contains(&Health::Healthy)
+    arrivals(loss, after, regions.is_under_way(loss)).into_iter().filter_map(item).collect()
 }
 
 /// If the loss `is_under_way`, any region may have received its traffic, so all that serve are listed.
@@ -197,13 +156,4 @@ fn failing_site_item(site: &FailingSite, now: Mono) -> ReadinessItem {
         return ReadinessItem::unverified(ItemKind::Receivers, region, reason);
     }
     ReadinessItem::failed(ItemKind::Receivers, region, problem, "repair the service there")
-}
-
-fn severity(health: Health) -> u8 {
-    match health {
-        Health::Healthy => 0,
-        Health::Unknown => 1,
-        Health::Degraded => 2,
-        Health::Down => 3,
-    }
 }
