@@ -2,7 +2,7 @@
 //! its timeouts.
 
 use super::attempt::{Attempt, RESIDENCY_CHECK_INTERVAL};
-use super::{headers, http1_body, record};
+use super::{headers, http1_write, record};
 use crate::model::Forward;
 use crate::retry::Failure;
 use crate::shared::Shared;
@@ -93,7 +93,7 @@ impl<'a> Exchange<'a> {
     ) -> Self {
         // Pingora's default of 60 s would cut a quiet upload.
         session.set_read_timeout(None);
-        // On HTTP/1, `http1_body::write` applies this limit.
+        // On HTTP/1, `relay_response` applies this limit.
         if session.is_http2() {
             session.set_write_timeout(route.idle_timeout);
         }
@@ -169,19 +169,17 @@ impl<'a> Exchange<'a> {
             let _ = head.append_header(name.clone(), value);
         }
         if self.upstream.is_upgraded() {
-            return self.session.write_response_header(head).await.map_err(|_| Stop::Client);
+            let write = self.session.write_response_header(head);
+            return http1_write::within(Some(STREAM_IDLE_MAX), write).await.map_err(|_| Stop::Client);
         }
         let mut task = HttpTask::Header(head, end);
         loop {
             let is_last = task.is_end();
-            let written = match (&mut *self.session, task) {
-                (ServerSession::H1(session), HttpTask::Header(head, false)) => {
-                    session.write_response_header(head).await
+            let written = match &mut *self.session {
+                ServerSession::H1(session) => {
+                    http1_write::within(self.route.idle_timeout, http1_write::task(session, task)).await
                 }
-                (ServerSession::H1(session), HttpTask::Body(Some(data), end)) => {
-                    http1_body::write(session, &data, end, self.route.idle_timeout).await
-                }
-                (session, other) => session.response_duplex_vec(vec![other]).await.map(drop),
+                session => session.response_duplex_vec(vec![task]).await.map(drop),
             };
             written.map_err(|_| Stop::Client)?;
             if is_last {

@@ -4,6 +4,7 @@ use super::attempt::{Admission, Attempt, RetryPermit};
 use super::cors;
 use super::exchange::{Exchange, STREAM_IDLE_MAX, Stop};
 use super::headers::{self, SessionKey};
+use super::http1_write;
 use super::tunnel::Tunnel;
 use super::{Client, Ending, LocalReply, RequestContext};
 use crate::balance::{Cluster, Outcome, PickError, TriedUpstreams, pick_cluster};
@@ -79,8 +80,11 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         if admission.cluster.spec.http2 && session.is_upgrade_req() {
             return Err(LocalReply::refusal(403, "upgrade", "WebSockets need backends that speak HTTP/1.1"));
         }
-        if expects_continue && session.write_continue_response().await.is_err() {
-            return Ok(Ending::Aborted(reason::CLIENT_RESET));
+        if expects_continue {
+            let written = http1_write::within(Some(STREAM_IDLE_MAX), session.write_continue_response()).await;
+            if written.is_err() {
+                return Ok(Ending::Aborted(reason::CLIENT_RESET));
+            }
         }
         match body_max {
             // Without a declared length, only reading the whole body shows whether it is within the limit.

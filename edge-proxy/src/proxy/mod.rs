@@ -10,7 +10,7 @@ mod cors;
 mod exchange;
 mod forward;
 mod headers;
-mod http1_body;
+mod http1_write;
 mod limits;
 pub(crate) mod pipe;
 mod record;
@@ -267,15 +267,14 @@ impl Client {
             head.insert_header(header::CONTENT_LENGTH, response.body.len())?;
             let is_head = session.req_header().method == http::Method::HEAD;
             let body = if is_head { Bytes::new() } else { response.body.clone() };
-            let limit = Some(exchange::STREAM_IDLE_MAX);
             session.write_response_header(Box::new(head)).await?;
             if let ServerSession::H1(http1) = &mut *session {
-                return http1_body::write(http1, &body, true, limit).await;
+                return http1_write::body(http1, &body, true).await;
             }
-            session.set_write_timeout(limit);
             session.write_response_body(body, true).await
         };
-        if write.await.is_ok() { Ending::Complete } else { Ending::Aborted(reason::CLIENT_RESET) }
+        let written = http1_write::within(Some(exchange::STREAM_IDLE_MAX), write).await;
+        if written.is_ok() { Ending::Complete } else { Ending::Aborted(reason::CLIENT_RESET) }
     }
 
     /// Ends the connection once its open requests are answered, so that the client resolves the edge's name again.
