@@ -178,8 +178,8 @@ fn should_exclude(cx: &PlanningContext, endpoint: EndpointIx, location: &Locatio
     // A class that fails open to a Down region is still served by the endpoints that are Down only with the region.
     // A swept endpoint may be Down there only for want of a result.
     let has_failed =
-        healthy_since != Some(PRESUMED_HEALTHY) && (was_excluded || !cx.q.fleet.probing.is_swept(endpoint));
-    let has_spared_sibling = status == LocationStatus::Down && location.spared > 0 && has_failed;
+        || healthy_since != Some(PRESUMED_HEALTHY) && (was_excluded || !cx.q.fleet.probing.is_swept(endpoint));
+    let has_spared_sibling = status == LocationStatus::Down && location.spared > 0 && has_failed();
     let has_live_sibling = status.permits(Action::RemoveEndpoints) || has_spared_sibling;
     if has_live_sibling && ((health == Health::Down && acts_on_down) || is_ejected) {
         return true;
