@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use bytes::Bytes;
 
@@ -48,6 +48,15 @@ pub(crate) fn join<'a>(resources: impl IntoIterator<Item = &'a Arc<Resource>>, p
     entries.concat().into()
 }
 
+/// The table that another replaced in a publication, if both have the same names.
+#[derive(Debug)]
+struct Predecessor {
+    /// Weak, so that a table does not keep all earlier ones alive.
+    table: Weak<Table>,
+    /// The positions whose content differs, ascending.
+    changed_positions: Vec<usize>,
+}
+
 /// All resources of one type in one variant, by name. Streams keep positions into `names`.
 #[derive(Debug)]
 pub(crate) struct Table {
@@ -55,6 +64,7 @@ pub(crate) struct Table {
     pub(crate) resources: Vec<Arc<Resource>>,
     /// Hash of all names and contents.
     fingerprint: u64,
+    predecessor: Option<Predecessor>,
     concatenations: Mutex<Vec<Concatenation>>,
 }
 
@@ -65,7 +75,7 @@ impl Table {
 
     fn from_sorted(names: Arc<[Arc<str>]>, resources: Vec<Arc<Resource>>) -> Self {
         let fingerprint = resources.iter().fold(0, |all, resource| all ^ resource.fingerprint());
-        Self { names, resources, fingerprint, concatenations: Mutex::default() }
+        Self { names, resources, fingerprint, predecessor: None, concatenations: Mutex::default() }
     }
 
     pub(crate) fn empty() -> Arc<Self> {
@@ -78,6 +88,19 @@ impl Table {
 
     pub(crate) fn content(&self, name: &str) -> Option<u64> {
         self.position(name).map(|p| self.resources[p].content())
+    }
+
+    /// Whether this table replaced `old`, and differs from it only at [`Self::changed_positions`].
+    pub(crate) fn follows(&self, old: &Arc<Self>) -> bool {
+        self.predecessor.as_ref().is_some_and(|predecessor| std::ptr::eq(predecessor.table.as_ptr(), Arc::as_ptr(old)))
+    }
+
+    /// The positions whose content differs from the table that this one follows, ascending.
+    pub(crate) fn changed_positions(&self) -> &[usize] {
+        match &self.predecessor {
+            Some(predecessor) => &predecessor.changed_positions,
+            None => &[],
+        }
     }
 
     /// The entries at `positions`, in at most three shared buffers.
@@ -120,7 +143,7 @@ impl Table {
             return ReconciledTable { table: Arc::clone(old), changed: 0, removed: 0 };
         }
         let same_names = self.has_names_of(old);
-        let mut changed = 0;
+        let mut changed_positions = Vec::new();
         let mut removed = old.resources.len();
         let mut resources = Vec::with_capacity(self.resources.len());
         for (at, resource) in self.resources.iter().enumerate() {
@@ -128,11 +151,18 @@ impl Table {
             let earlier = old_at.map(|old_at| &old.resources[old_at]);
             removed -= usize::from(earlier.is_some());
             let unchanged = earlier.filter(|earlier| earlier.content() == resource.content());
-            changed += usize::from(unchanged.is_none());
+            if unchanged.is_none() {
+                changed_positions.push(at);
+            }
             resources.push(Arc::clone(unchanged.unwrap_or(resource)));
         }
         let names = Arc::clone(if same_names { &old.names } else { &self.names });
-        ReconciledTable { table: Arc::new(Self::from_sorted(names, resources)), changed, removed }
+        let changed = changed_positions.len();
+        let mut table = Self::from_sorted(names, resources);
+        if same_names {
+            table.predecessor = Some(Predecessor { table: Arc::downgrade(old), changed_positions });
+        }
+        ReconciledTable { table: Arc::new(table), changed, removed }
     }
 }
 

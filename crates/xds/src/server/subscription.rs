@@ -129,6 +129,17 @@ pub(crate) struct Difference {
     pub(crate) complete: bool,
 }
 
+/// What may be waiting to be sent. A publication usually changes few resources, and this saves each stream from
+/// comparing all the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Unsent {
+    Nothing,
+    /// Everything of the previous table was sent, so resources can be due only at [`Table::changed_positions`].
+    TableChanges,
+    /// Any resource can be due.
+    Unknown,
+}
+
 /// The state of one type on one stream.
 #[derive(Debug)]
 pub(crate) struct Subscription {
@@ -146,8 +157,7 @@ pub(crate) struct Subscription {
     rejected_by_name: bool,
     /// A new wildcard has had no response yet. It gets one even if that is empty.
     unanswered: bool,
-    /// False only when the difference to the table is known to be empty.
-    dirty: bool,
+    unsent: Unsent,
     pub(crate) outstanding: Option<Outstanding>,
 }
 
@@ -164,7 +174,7 @@ impl Subscription {
             rejected: BTreeMap::new(),
             rejected_by_name: false,
             unanswered: false,
-            dirty: true,
+            unsent: Unsent::Unknown,
             outstanding: None,
         }
     }
@@ -258,7 +268,7 @@ impl Subscription {
     }
 
     fn add_name(&mut self, name: &str) {
-        self.dirty = true;
+        self.unsent = Unsent::Unknown;
         if name == "*" {
             self.unanswered |= !self.wildcard;
             self.wildcard = true;
@@ -286,6 +296,7 @@ impl Subscription {
     /// unsubscribed from it, which cleared the mark, and subscribed again before the response arrived. It would then
     /// hold a copy whose removal was never sent.
     pub(crate) fn assume_delivered(&mut self, name: &Arc<str>) {
+        self.unsent = Unsent::Unknown;
         match self.table.position(name) {
             Some(at) if self.wanted(at) && self.held[at] == NOT_HELD => self.held[at] = UNKNOWN_VERSION,
             None if self.wildcard || self.missing.get(name).is_some_and(|missing| missing.named) => {
@@ -296,7 +307,7 @@ impl Subscription {
     }
 
     pub(crate) fn unsubscribe(&mut self, name: &str) {
-        self.dirty = true;
+        self.unsent = Unsent::Unknown;
         if name == "*" {
             self.wildcard = false;
             self.unanswered = false;
@@ -351,7 +362,8 @@ impl Subscription {
         if Arc::ptr_eq(&self.table, table) {
             return;
         }
-        self.dirty = true;
+        let only_changes_are_due = self.unsent == Unsent::Nothing && table.follows(&self.table);
+        self.unsent = if only_changes_are_due { Unsent::TableChanges } else { Unsent::Unknown };
         let old = std::mem::replace(&mut self.table, Arc::clone(table));
         for entry in self.missing.values_mut() {
             entry.removal_rejection = None;
@@ -414,7 +426,7 @@ impl Subscription {
             && self.held[at] != NOT_HELD
         {
             self.resend.set(at, true);
-            self.dirty = true;
+            self.unsent = Unsent::Unknown;
         }
     }
 
@@ -422,9 +434,21 @@ impl Subscription {
         self.wanted(at) && (!self.is_up_to_date(at) || self.resend.get(at))
     }
 
+    /// The positions of the resources that wait to be sent, ascending.
+    fn due_positions(&self) -> impl Iterator<Item = usize> {
+        let changed = (self.unsent == Unsent::TableChanges).then(|| self.table.changed_positions());
+        let wanted = (self.unsent == Unsent::Unknown).then(|| self.wanted_positions());
+        let candidates = changed.into_iter().flatten().copied().chain(wanted.into_iter().flatten());
+        candidates.filter(move |at| self.is_due(*at))
+    }
+
+    fn may_have_unsent(&self) -> bool {
+        self.unsent != Unsent::Nothing
+    }
+
     /// Whether a resource waits to be sent.
     pub(crate) fn adds_pending(&self) -> bool {
-        self.dirty && self.wanted_positions().any(|at| self.is_due(at))
+        self.due_positions().next().is_some()
     }
 
     /// Whether a resource waits to be sent, or for its ACK or NACK.
@@ -437,17 +461,16 @@ impl Subscription {
     pub(crate) fn has_unanswered_first_versions(&self) -> bool {
         let in_flight =
             self.outstanding.iter().flat_map(|response| &response.entries).any(|entry| entry.is_first_version);
-        let is_unsent = |at: usize| self.is_due(at) && self.held[at] == NOT_HELD;
-        in_flight || (self.dirty && self.wanted_positions().any(is_unsent))
+        in_flight || self.due_positions().any(|at| self.held[at] == NOT_HELD)
     }
 
     /// Whether a removal of something that the client holds waits to be sent.
     pub(crate) fn removals_pending(&self) -> bool {
-        self.dirty && self.missing.values().any(|entry| entry.held && entry.removal_rejection.is_none())
+        self.may_have_unsent() && self.missing.values().any(|entry| entry.held && entry.removal_rejection.is_none())
     }
 
     fn answers_pending(&self) -> bool {
-        self.dirty && self.missing.values().any(|entry| entry.needs_response && !entry.held)
+        self.may_have_unsent() && self.missing.values().any(|entry| entry.needs_response && !entry.held)
     }
 
     /// Drops everything that is due except resources, for a protocol that cannot say that a resource does not exist.
@@ -463,13 +486,15 @@ impl Subscription {
     /// Whether anything is waiting to be sent. Caches a negative result.
     pub(crate) fn pending(&mut self) -> bool {
         let pending = self.unanswered || self.adds_pending() || self.removals_pending() || self.answers_pending();
-        self.dirty = pending;
+        if !pending {
+            self.unsent = Unsent::Nothing;
+        }
         pending
     }
 
     /// Whether it is already known that nothing waits to be sent, and that nothing is missing or rejected.
     pub(crate) fn is_settled(&self) -> bool {
-        !self.dirty && !self.unanswered && self.missing.is_empty() && self.rejected.is_empty()
+        !self.may_have_unsent() && !self.unanswered && self.missing.is_empty() && self.rejected.is_empty()
     }
 
     /// Whether a new wildcard waits for its first response.
@@ -493,7 +518,7 @@ impl Subscription {
     /// Computes what can go into a response now. `waits` holds a resource back.
     pub(crate) fn difference(&self, allowed: ResponseAllowance, waits: impl Fn(&Resource) -> bool) -> Difference {
         let mut difference = Difference { complete: true, ..Difference::default() };
-        if !self.dirty {
+        if !self.may_have_unsent() {
             return difference;
         }
         let mut bytes = 0;
@@ -511,10 +536,7 @@ impl Subscription {
                 difference.complete = false;
             }
         }
-        for at in self.wanted_positions() {
-            if !self.is_due(at) {
-                continue;
-            }
+        for at in self.due_positions() {
             let resource = &self.table.resources[at];
             let len = resource.encoded().len();
             // The first entry always fits, or a large resource would never be sent.
@@ -534,6 +556,9 @@ impl Subscription {
     pub(crate) fn mark_sent(&mut self, difference: &Difference) -> (Vec<SentEntry>, Vec<Arc<str>>) {
         let mut removed = Vec::new();
         self.unanswered = false;
+        if difference.complete {
+            self.unsent = Unsent::Nothing;
+        }
         for name in &difference.removed {
             if let Some(entry) = self.missing.get_mut(name) {
                 if entry.held {
@@ -592,6 +617,7 @@ impl Subscription {
         rejection: &Arc<Rejection>,
         resend_others: bool,
     ) {
+        self.unsent = Unsent::Unknown;
         let entries = &outstanding.entries;
         let removed = &outstanding.removed;
         let names = entries.iter().map(|e| &e.name).chain(removed);
@@ -636,6 +662,49 @@ fn mentions(message: &str, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::TypeUrl;
+    use crate::server::snapshot::{Snapshot, Variant};
+
+    /// Replaces `current` as a publication does, with one resource for each value. Returns the new table.
+    fn publish(current: &mut Snapshot, values: [&str; 3]) -> Arc<Table> {
+        let variant = Variant::new("de");
+        let mut builder = Snapshot::builder();
+        for (name, value) in ["a", "b", "c"].into_iter().zip(values) {
+            builder.insert(&variant, Resource::from_any_bytes(TypeUrl::Eds, name, value.as_bytes()).unwrap());
+        }
+        let mut next = builder.build();
+        next.reconcile(current);
+        *current = next;
+        Arc::clone(&current.variants[&variant][TypeUrl::Eds.index()])
+    }
+
+    /// Marks what is due as sent, and returns its positions.
+    fn send(subscription: &mut Subscription) -> Vec<u32> {
+        let allowed = ResponseAllowance { adds: true, removals: true, bytes_max: usize::MAX };
+        let difference = subscription.difference(allowed, |_| false);
+        subscription.mark_sent(&difference);
+        difference.adds
+    }
+
+    #[test]
+    fn changes_of_a_skipped_or_unsent_table_are_sent_with_the_next() {
+        let mut current = Snapshot::default();
+        let mut subscription = Subscription::new(&publish(&mut current, ["1", "1", "1"]));
+        subscription.subscribe(&["*"]);
+        assert_eq!(send(&mut subscription), [0, 1, 2]);
+
+        subscription.rebase(&publish(&mut current, ["1", "2", "1"]));
+        assert_eq!(subscription.unsent, Unsent::TableChanges);
+        assert_eq!(send(&mut subscription), [1]);
+
+        publish(&mut current, ["2", "2", "1"]);
+        subscription.rebase(&publish(&mut current, ["2", "2", "2"]));
+        assert_eq!(send(&mut subscription), [0, 2], "the stream never saw the table that changed `a`");
+
+        subscription.rebase(&publish(&mut current, ["3", "2", "2"]));
+        subscription.rebase(&publish(&mut current, ["3", "3", "2"]));
+        assert_eq!(send(&mut subscription), [0, 1], "the change of `a` had not been sent");
+    }
 
     #[test]
     fn a_name_is_found_only_as_a_word() {
