@@ -206,6 +206,7 @@ impl Session {
             changed |= record.update_state(state.is_wildcard(type_url), state.synced(type_url));
         }
         if changed {
+            admitted.record.update_overall(&types);
             self.shared.statuses.changed();
         }
         Ok(response)

@@ -154,6 +154,16 @@ impl TypeRecord {
     }
 }
 
+/// How far a client has got with all its subscribed types together.
+#[derive(Debug, Clone, Copy)]
+enum OverallSync {
+    NoSubscription,
+    /// For some type, it has accepted no whole publication.
+    Incomplete,
+    /// It has accepted this publication or a later one for every type.
+    AtLeast(Synced),
+}
+
 /// One admitted stream.
 #[derive(Debug)]
 pub(crate) struct StreamRecord {
@@ -162,6 +172,9 @@ pub(crate) struct StreamRecord {
     variant: Mutex<Variant>,
     since_ms: u64,
     types: Mutex<[TypeRecord; TypeUrl::COUNT]>,
+    /// Derived from `types`. Progress is polled across all streams after each publication, and reading this alone
+    /// touches far less memory.
+    overall: Mutex<OverallSync>,
     /// Weak, so that the record of a disconnected node keeps no snapshot alive.
     state: Weak<Mutex<StreamState>>,
 }
@@ -177,12 +190,29 @@ impl StreamRecord {
         self.types.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn overall(&self) -> MutexGuard<'_, OverallSync> {
+        self.overall.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Must be called after the sync state of a type has changed, with the guard from [`Self::types`] still held.
+    pub(crate) fn update_overall(&self, types: &[TypeRecord; TypeUrl::COUNT]) {
+        let subscribed = types.iter().filter(|record| record.wildcard.is_some());
+        // A type that is not synced has the key `None`, which is the least.
+        let furthest_behind = subscribed.min_by_key(|record| record.synced.map(|synced| synced.seq));
+        *self.overall() = match furthest_behind {
+            Some(record) => record.synced.map_or(OverallSync::Incomplete, OverallSync::AtLeast),
+            None => OverallSync::NoSubscription,
+        };
+    }
+
     /// Records the variant being served. Switching variants resets the sync state.
     pub(crate) fn serve(&self, variant: &Variant) {
         let mut served = self.variant.lock().unwrap_or_else(PoisonError::into_inner);
         if *served != *variant {
             // Hold both locks, so no reader sees the new variant with the old one's sync state.
-            self.types().iter_mut().for_each(|t| t.synced = None);
+            let mut types = self.types();
+            types.iter_mut().for_each(|t| t.synced = None);
+            self.update_overall(&types);
             served.clone_from(variant);
         }
     }
@@ -201,9 +231,18 @@ impl StreamRecord {
     }
 }
 
+/// Orders streams by node id, and those of one node by age.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct NodeStream {
+    node: String,
+    stream: u64,
+}
+
 #[derive(Debug, Default)]
 struct StreamRecords {
     live: BTreeMap<u64, Arc<StreamRecord>>,
+    /// The same streams in the order in which they are reported, so that no report has to sort them.
+    live_by_node: BTreeMap<NodeStream, Arc<StreamRecord>>,
     /// (final record, disconnect time)
     disconnected: VecDeque<(Arc<StreamRecord>, u64)>,
 }
@@ -240,16 +279,19 @@ impl StatusRegistry {
     ) -> Arc<StreamRecord> {
         let mut records = self.records();
         records.disconnected.retain(|(other, _)| other.node.id != node.id);
+        let key = NodeStream { node: node.id.clone(), stream };
         let record = StreamRecord {
             node,
             stream,
             variant: Mutex::new(variant),
             since_ms: now_ms,
             types: Mutex::default(),
+            overall: Mutex::new(OverallSync::NoSubscription),
             state,
         };
         let record = Arc::new(record);
         records.live.insert(stream, Arc::clone(&record));
+        records.live_by_node.insert(key, Arc::clone(&record));
         self.changed();
         record
     }
@@ -257,8 +299,13 @@ impl StatusRegistry {
     pub(crate) fn close(&self, stream: u64, now_ms: u64, disconnected_max: usize) {
         let mut records = self.records();
         let Some(record) = records.live.remove(&stream) else { return };
+        let key = NodeStream { node: record.node.id.clone(), stream };
+        records.live_by_node.remove(&key);
         self.changed();
-        if records.live.values().any(|other| other.node.id == record.node.id) {
+        let start_of_node = NodeStream { node: key.node, stream: 0 };
+        let first_from_there = records.live_by_node.range(start_of_node..).next();
+        let has_other_stream = first_from_there.is_some_and(|(other, _)| other.node == record.node.id);
+        if has_other_stream {
             return;
         }
         records.disconnected.retain(|(other, _)| other.node.id != record.node.id);
@@ -279,14 +326,16 @@ impl StatusRegistry {
 
     pub(crate) fn nodes(&self, now_ms: u64) -> Vec<NodeStatus> {
         let records = self.records();
-        let live = records.live.values().map(|record| record.status(now_ms));
+        let live = records.live_by_node.values().map(|record| record.status(now_ms));
         let disconnected = records.disconnected.iter().map(|(record, at_ms)| NodeStatus {
             connected: false,
             age_ms: now_ms.saturating_sub(*at_ms),
             ..record.status(now_ms)
         });
         let mut nodes: Vec<NodeStatus> = live.chain(disconnected).collect();
-        nodes.sort_by(|a, b| (&a.node.id, a.stream).cmp(&(&b.node.id, b.stream)));
+        if !records.disconnected.is_empty() {
+            nodes.sort_by(|a, b| (&a.node.id, a.stream).cmp(&(&b.node.id, b.stream)));
+        }
         nodes
     }
 
@@ -304,17 +353,18 @@ impl StatusRegistry {
         progress
     }
 
-    /// Subscribers for which `is_synced` holds on every subscribed type, and the ids of the others.
+    /// Subscribers for which `is_synced` holds on every subscribed type, and the sorted ids of the others. If it holds
+    /// for a publication, it must hold for all later ones.
     pub(crate) fn progress(&self, is_synced: impl Fn(Synced) -> bool) -> Progress {
         let mut progress = Progress::default();
-        for record in self.records().live.values() {
-            let types = record.types();
-            let mut subscribed = types.iter().filter(|t| t.wildcard.is_some()).peekable();
-            if subscribed.peek().is_some() {
-                progress.count(&record.node.id, subscribed.all(|t| t.synced.is_some_and(&is_synced)));
+        for (key, record) in &self.records().live_by_node {
+            let overall = *record.overall();
+            match overall {
+                OverallSync::NoSubscription => {}
+                OverallSync::Incomplete => progress.count(&key.node, false),
+                OverallSync::AtLeast(synced) => progress.count(&key.node, is_synced(synced)),
             }
         }
-        progress.outstanding.sort();
         progress.outstanding.dedup();
         progress
     }
