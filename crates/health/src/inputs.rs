@@ -19,8 +19,8 @@ pub(crate) struct Inputs<'a> {
     /// The endpoints that are probed at the full rate. Only they are evidence about a region, a provider or a prober,
     /// because a result of the sweep may be minutes old.
     pub(crate) sampled: Vec<usize>,
-    /// By endpoint: its region. Most passes need nothing else of an endpoint, and this list fits in the processor's cache.
-    regions: Vec<RegionIx>,
+    /// By endpoint: its service and region. Most passes need nothing else, and this list fits in the processor's cache.
+    sites: Vec<(ServiceIx, RegionIx)>,
     /// `sampled`, by region. Built on first use.
     sampled_by_region: OnceCell<Vec<Vec<usize>>>,
     /// By region: the listed endpoints for each one in the sample. Empty without a sweep.
@@ -54,7 +54,7 @@ impl<'a> Inputs<'a> {
             now,
             swept,
             sampled,
-            regions: fleet.endpoints.iter().map(|endpoint| endpoint.region).collect(),
+            sites: fleet.endpoints.iter().map(|endpoint| (endpoint.service, endpoint.region)).collect(),
             sampled_by_region: OnceCell::new(),
             weights,
             by_service: OnceCell::new(),
@@ -66,16 +66,22 @@ impl<'a> Inputs<'a> {
     /// thousands of listed endpoints.
     #[inline]
     pub(crate) fn weight(&self, endpoint: usize) -> u32 {
-        let endpoint = &self.fleet.endpoints[endpoint];
-        match self.weights.get(endpoint.region.at()) {
-            Some(weight) if !endpoint.is_discovered() => *weight,
+        match self.weights.get(self.region_of(endpoint).at()) {
+            Some(weight) if !self.fleet.endpoints[endpoint].is_discovered() => *weight,
             _ => 1,
         }
     }
 
     #[inline]
     pub(crate) fn region_of(&self, endpoint: usize) -> RegionIx {
-        self.regions[endpoint]
+        let (_, region) = self.sites[endpoint];
+        region
+    }
+
+    #[inline]
+    pub(crate) fn service_of(&self, endpoint: usize) -> ServiceIx {
+        let (service, _) = self.sites[endpoint];
+        service
     }
 
     /// The part of [`Self::sampled`] that is in the region, in the same order.

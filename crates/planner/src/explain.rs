@@ -7,7 +7,7 @@ use crate::draft::Draft;
 use crate::draft::ledger::quantum;
 use tidegate_domain::{
     Alarm, Bps, ClassIx, ClassSplit, CycleReport, Disposition, EndpointIx, Health, MilliRps, Mono, Move, MoveKind,
-    PassiveFailure, PathFailure, PathFrom, Plan, Reason, RegionIx, RegionReport, Scope, ServiceIx, Serving,
+    PassiveFailure, PathFailure, PathFrom, Plan, Reason, Reasons, RegionIx, RegionReport, Scope, ServiceIx, Serving,
     SplitReport, Subject, Verdict, VoteKind,
 };
 
@@ -110,7 +110,7 @@ fn entries(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit
         let carries = after.weights.iter().find(|w| w.region == region).map(|w| Disposition::Carries(w.share));
         let (disposition, reasons) = match (excluded_reason(cx, &view, region), carries) {
             (Some(reason), _) => (carries.unwrap_or(Disposition::Excluded), reason.into()),
-            (None, Some(carries)) => (carries, carrying_reasons(cx, split, region).into()),
+            (None, Some(carries)) => (carries, carrying_reasons(cx, split, region)),
             (None, None) => (Disposition::Idle, idle(cx, draft, &view, region, &layout).into()),
         };
         entries.push(RegionReport { region, disposition, reasons });
@@ -148,8 +148,13 @@ fn denied(cx: &PlanningContext, split: usize, region: RegionIx, kind: MoveKind) 
 }
 
 /// The reasons for a region's current share.
-fn carrying_reasons(cx: &PlanningContext, split: usize, region: RegionIx) -> Vec<Reason> {
+fn carrying_reasons(cx: &PlanningContext, split: usize, region: RegionIx) -> Reasons {
     let location = cx.location(split, region);
+    let is_unrestricted = location.status == LocationStatus::Healthy && location.drain.is_none() && !location.frozen;
+    // The usual case needs no list, and so no allocation.
+    if is_unrestricted && cx.mode[split] != SplitMode::AllDown {
+        return Reason::Chosen.into();
+    }
     let mut reasons = Vec::with_capacity(1);
     if cx.mode[split] == SplitMode::AllDown {
         reasons.push(Reason::AllDownHeld);
@@ -169,7 +174,7 @@ fn carrying_reasons(cx: &PlanningContext, split: usize, region: RegionIx) -> Vec
     if location.frozen {
         reasons.push(Reason::ApiImpaired { provider: cx.q.fleet.provider_of(region) });
     }
-    reasons
+    reasons.into()
 }
 
 /// The reason that no move may go to a permitted region, if any.

@@ -94,17 +94,16 @@ impl StillDown {
 
 /// Counts each region's endpoints by the health that `part` gives them.
 fn count(evidence: &OwnEvidence<'_>, part: impl Fn(usize) -> Health) -> Vec<RegionCounts> {
-    let Inputs { fleet, view, .. } = *evidence.inputs;
+    let inputs = evidence.inputs;
     let mut counts = evidence.steady.clone();
     for &index in &evidence.changing {
         // The loss of a pool without an address, or of an instance with an eviction notice, says nothing about its region.
         let votes = &evidence.votes[index];
         let is_healthy = evidence.health[index] == Health::Healthy && !votes.outside_provider.is_down();
-        if votes.withdrawn || (!is_healthy && view.cost.is_evicted(index.into())) {
+        if votes.withdrawn || (!is_healthy && inputs.view.cost.is_evicted(index.into())) {
             continue;
         }
-        let endpoint = &fleet.endpoints[index];
-        counts[endpoint.region.at()].add(endpoint.service, part(index), evidence.inputs.weight(index));
+        counts[inputs.region_of(index).at()].add(inputs.service_of(index), part(index), inputs.weight(index));
     }
     counts
 }

@@ -42,12 +42,12 @@ impl MassFailure {
             return Self { services };
         }
         for &endpoint in &proposal.new_downs {
-            services[fleet.endpoints[endpoint].service.at()] = true;
+            services[evidence.inputs.service_of(endpoint).at()] = true;
         }
         let width = fleet.regions.len();
         let mut sites = vec![SiteLoss::default(); fleet.services.len() * width];
-        for (index, endpoint) in fleet.endpoints.iter().enumerate().filter(|(i, _)| !evidence.votes[*i].idle) {
-            let site = &mut sites[endpoint.service.at() * width + endpoint.region.at()];
+        for index in (0..fleet.endpoints.len()).filter(|index| !evidence.votes[*index].idle) {
+            let site = &mut sites[evidence.inputs.service_of(index).at() * width + evidence.region_of(index).at()];
             let proposed = proposal.endpoints[index];
             let was_serving = proposed != Proposed::StaysDown || proposal.recently_down_at(index).is_some();
             site.all += 1;
@@ -63,7 +63,7 @@ impl MassFailure {
     }
 
     fn includes(&self, inputs: &Inputs<'_>, endpoint: usize) -> bool {
-        self.services[inputs.fleet.endpoints[endpoint].service.at()]
+        self.services[inputs.service_of(endpoint).at()]
     }
 
     /// Returns the signals with Down lowered to Degraded wherever edges alone would cause a mass failure, or `None` if

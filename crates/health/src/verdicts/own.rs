@@ -41,7 +41,7 @@ impl<'a> OwnEvidence<'a> {
             steady: vec![RegionCounts::default(); inputs.fleet.regions.len()],
             changing: Vec::new(),
         };
-        for (index, endpoint) in endpoints.iter().enumerate().filter(|(i, _)| !votes.endpoints[*i].idle) {
+        for index in (0..endpoints.len()).filter(|index| !votes.endpoints[*index].idle) {
             let was = inputs.was(index);
             let step = evidence.step_from(index, &was);
             let is_unchanged = step == Transition { health: was.health, healthy_since: was.healthy_since, wake: None };
@@ -54,7 +54,8 @@ impl<'a> OwnEvidence<'a> {
             match (inputs.swept[index], is_steady) {
                 (true, _) => {}
                 (false, true) => {
-                    evidence.steady[endpoint.region.at()].add(endpoint.service, Health::Healthy, inputs.weight(index));
+                    let counts = &mut evidence.steady[inputs.region_of(index).at()];
+                    counts.add(inputs.service_of(index), Health::Healthy, inputs.weight(index));
                 }
                 (false, false) => evidence.changing.push(index),
             }

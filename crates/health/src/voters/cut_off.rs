@@ -90,14 +90,16 @@ fn outside_own_region<'a>(inputs: &'a Inputs<'_>, voter: &Voter<'_>) -> impl Ite
 fn contradicted(inputs: &Inputs<'_>, voters: &[Voter<'_>], voter: &Voter<'_>) -> Option<CutOffCause> {
     let fleet = inputs.fleet;
     // Usually nothing fails. Unlike `any`, a fold can be vectorised.
-    let has_failure = voter.targets?.iter().fold(false, |any, state| any | (*state == TargetState::Failing));
+    let targets = voter.targets?;
+    let has_failure = targets.iter().fold(false, |any, state| any | (*state == TargetState::Failing));
     if !has_failure {
         return None;
     }
     let mut all = 0_u32;
     let mut failing = Vec::new();
     // With more responses than this, the failures cannot reach their percentage whatever the other targets do.
-    let responding_max = inputs.sampled.len() as u64 * (100 - CONTRADICTED_PERCENT) / 100;
+    let failures_max = targets.iter().filter(|state| **state == TargetState::Failing).count().min(inputs.sampled.len());
+    let responding_max = failures_max as u64 * (100 - CONTRADICTED_PERCENT) / CONTRADICTED_PERCENT;
     for endpoint in outside_own_region(inputs, voter) {
         let state = voter.sees(endpoint);
         all += u32::from(state != TargetState::Unseen);
