@@ -1,8 +1,9 @@
 //! Measures planning time, from a view to a linted plan and report, and the time to compile a policy into a fleet's
 //! mask, which a reload waits for.
 //!
-//! `cargo xtask bench plan [--json FILE]` exits with 1 if a target in `targets.toml` is missed. Under `cargo test` each
-//! step runs once, so the benchmark keeps working.
+//! `cargo xtask bench plan [FILTER] [--json FILE]` exits with 1 if a target in `targets.toml` is missed. With `FILTER`,
+//! it measures only the steps whose ID contains that text. Under `cargo test` each step runs once, so the benchmark
+//! keeps working.
 
 #[path = "../crates/planner/tests/planner/support/mod.rs"]
 mod support;
@@ -182,6 +183,13 @@ fn rows(ids: &[&str]) -> Result<Vec<Value>> {
     Ok(rows)
 }
 
+/// The first argument that is neither an option nor the file of `--json`. `args` starts with the program's name.
+fn name_filter(args: &[String]) -> Option<&str> {
+    let mut with_previous = args.iter().skip(1).zip(args);
+    let (filter, _) = with_previous.find(|(arg, previous)| !arg.starts_with('-') && previous.as_str() != "--json")?;
+    Some(filter.as_str())
+}
+
 fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().collect();
     // nextest first asks for the list of tests, and then for the ignored ones.
@@ -193,13 +201,17 @@ fn main() -> Result<()> {
     }
     // `cargo test` runs benches without `--bench`: every step once.
     let measures = args.iter().any(|a| a == "--bench");
-    let cases = cases(if measures { 10_000 } else { 100 })?;
+    let mut cases = cases(if measures { 10_000 } else { 100 })?;
     if !measures {
         for (id, step) in &cases {
             anyhow::ensure!(step(), "{id}: the step failed");
         }
         println!("test result: ok. {} passed; 0 failed", cases.len());
         return Ok(());
+    }
+    if let Some(filter) = name_filter(&args) {
+        cases.retain(|(id, _)| id.contains(filter));
+        anyhow::ensure!(!cases.is_empty(), "no step has `{filter}` in its ID");
     }
     let mut criterion = Criterion::default().sample_size(SAMPLES).without_plots();
     let mut group = criterion.benchmark_group("plan");
