@@ -42,7 +42,7 @@ impl CellEdges for Peers {
     }
 
     fn have_acknowledged(&self, generation: u64) -> bool {
-        self.progress(generation).is_complete()
+        self.complete_progress(generation).is_some()
     }
 }
 

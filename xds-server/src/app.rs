@@ -361,8 +361,7 @@ impl EvidenceSource for App {
         found.capacity = self.discovery.capacity_evidence();
 
         let clocks = Now { mono: now, wall: clock::wall() };
-        let streams: Vec<_> = self.peers.nodes().into_iter().map(|(_, stream)| stream).collect();
-        found.traffic.proxies = evidence::proxies(model, &streams, &self.peers.listener_certificates(), clocks);
+        found.traffic.proxies = evidence::proxies(model, &self.peers, clocks);
         found.ingress.dns_servers = evidence::dns_servers(model, &self.dns.connections(), clocks);
 
         for loss in losses {

@@ -7,6 +7,7 @@ use crate::global::GlobalStoreHealth;
 use crate::runtime::{InputSender, ModelWatch, Problem, clock, lock};
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_api::CheckLine;
@@ -24,7 +25,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(500);
-/// Looking for duplicate names copies the state of every proxy, so it is done less often.
+/// Looking for duplicate names reads the stream of every proxy, so it is done less often.
 const NAME_CHECK_INTERVAL: Millis = Millis(4_000);
 /// The pause between two surveys of a store's members.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
@@ -245,6 +246,26 @@ fn write_condition(model: &Model, store: &dyn Store, now: Mono) -> Condition {
     }
 }
 
+struct ProxyAddress {
+    node: String,
+    address: SocketAddr,
+}
+
+/// Where each stream of a proxy comes from, sorted by the proxy's name.
+fn proxy_addresses(peers: &Peers) -> Vec<ProxyAddress> {
+    let mut proxies = Vec::new();
+    peers.for_each_stream(|stream| {
+        // A gRPC client opens a stream for each of its targets.
+        if let Some(address) = stream.address
+            && !stream.user_agent.starts_with("gRPC")
+        {
+            proxies.push(ProxyAddress { node: stream.node.to_owned(), address });
+        }
+    });
+    proxies.sort_by(|a, b| a.node.cmp(&b.node));
+    proxies
+}
+
 /// The names that several gossip members, or several proxies, use. The servers of all cells share the gossip.
 fn duplicates(deps: &MonitorDependencies, now: Mono) -> Vec<DuplicateName> {
     let mut addresses: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -253,14 +274,10 @@ fn duplicates(deps: &MonitorDependencies, now: Mono) -> Vec<DuplicateName> {
     for member in deps.gossip.load().members.iter().filter(|member| !member.suspect) {
         addresses.entry(member.name.to_string()).or_default().push(member.addr.to_string());
     }
-    for (_, stream) in deps.peers.nodes() {
-        let node = &stream.node;
-        // A gRPC client opens a stream for each of its targets.
-        if let Some(address) = node.peer.address
-            && !node.user_agent.starts_with("gRPC")
-        {
-            addresses.entry(format!("proxy {}", node.id)).or_default().push(address.to_string());
-        }
+    let proxies = proxy_addresses(&deps.peers);
+    for streams in proxies.chunk_by(|a, b| a.node == b.node).filter(|streams| streams.len() > 1) {
+        let name = format!("proxy {}", streams[0].node);
+        addresses.entry(name).or_default().extend(streams.iter().map(|stream| stream.address.to_string()));
     }
     let mut duplicates = Vec::new();
     for (name, mut addresses) in addresses {

@@ -1,14 +1,14 @@
 //! Converts the streams of proxies and DNS servers to evidence for the readiness model.
 
+use crate::cluster::Peers;
 use crate::dns::DnsConnection;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_controller::{Model, Now};
 use tidegate_domain::{DnsServer, Millis};
-use tidegate_proto::v1::PeerCertificate;
 use tidegate_readiness::ingress::{DnsServerEvidence, DnsServerState};
 use tidegate_readiness::traffic::{ProxyState, ProxyStream};
 use tidegate_translate::names;
-use tidegate_xds::server::NodeStatus;
+use tidegate_xds::server::StreamSummary;
 
 /// The time that a client has to acknowledge a plan. Without it, every decision would make every loss unverified for a
 /// moment.
@@ -21,37 +21,35 @@ fn due_generation(model: &Model, now: Now) -> u64 {
 }
 
 /// Leaves out the streams that have only just opened, and have not received their configuration yet.
-pub(crate) fn proxies(
-    model: &Model,
-    streams: &[NodeStatus],
-    certificates: &[PeerCertificate],
-    now: Now,
-) -> Vec<ProxyStream> {
+pub(crate) fn proxies(model: &Model, peers: &Peers, now: Now) -> Vec<ProxyStream> {
     let due = due_generation(model, now);
+    let certificates = peers.listener_certificates();
     let expired = certificates.iter().filter(|certificate| certificate.ends < now.wall.0.div_euclid(1_000));
     let expired: BTreeSet<&str> = expired.map(|certificate| certificate.node.as_str()).collect();
-    let convert = |stream: &NodeStatus| {
-        Some(ProxyStream {
-            node: stream.node.id.clone(),
-            group: stream.node.region.clone(),
-            is_edge: names::is_edge_variant(stream.variant.as_str()),
-            state: proxy_state(stream, due)?,
-            has_expired_certificate: expired.contains(stream.node.id.as_str()),
+    let mut proxies = Vec::new();
+    peers.for_each_stream(|stream| {
+        let Some(state) = proxy_state(&stream, due) else { return };
+        proxies.push(ProxyStream {
+            node: stream.node.to_owned(),
+            group: stream.region.to_owned(),
+            is_edge: names::is_edge_variant(stream.variant),
+            state,
+            has_expired_certificate: expired.contains(stream.node),
             observed_at: now.mono,
-        })
-    };
-    streams.iter().filter_map(convert).collect()
+        });
+    });
+    proxies
 }
 
-fn proxy_state(stream: &NodeStatus, due: u64) -> Option<ProxyState> {
-    if let Some(nack) = stream.types.iter().find_map(|status| status.nacked.as_ref()) {
-        return Some(ProxyState::Rejecting(nack.message.clone()));
+fn proxy_state(stream: &StreamSummary<'_>, due: u64) -> Option<ProxyState> {
+    if let Some(message) = stream.nack_message {
+        return Some(ProxyState::Rejecting(message.to_owned()));
     }
     // A client that has subscribed to nothing routes nothing.
-    if stream.types.is_empty() {
+    if !stream.has_subscription {
         return None;
     }
-    if stream.types.iter().all(|status| status.synced_tag.is_some_and(|synced| synced >= due)) {
+    if stream.synced_tag.is_some_and(|synced| synced >= due) {
         return Some(ProxyState::Synced);
     }
     (stream.age_ms >= ACK_TIME.0).then_some(ProxyState::Behind)

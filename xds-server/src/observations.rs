@@ -240,9 +240,9 @@ pub(crate) async fn subscribers(
 /// does not act on partial progress, so none is sent.
 pub(crate) fn progress(peers: &Peers) -> Option<Input> {
     let generation = peers.engine.tag()?;
-    let progress = peers.progress(generation);
+    let progress = peers.complete_progress(generation)?;
     let acked = u32::try_from(progress.acked).unwrap_or(u32::MAX);
-    progress.is_complete().then_some(Input::Progress { generation, acked, outstanding: progress.outstanding })
+    Some(Input::Progress { generation, acked, outstanding: progress.outstanding })
 }
 
 #[cfg(test)]

@@ -137,9 +137,8 @@ async fn record(app: Arc<App>) -> Result<()> {
         let Now { mono: started, wall } = clock::now();
         // Followers watch the proxies too, so that a new leader knows those that vanished before its term.
         let fleet = Arc::clone(&model.fleet);
-        let lines = app.peers.edge_lines(model.generation).into_iter();
-        let connected = lines.map(|line| Connected { is_synced: line.state == "synced", name: line.node });
-        proxies.observe(connected, &fleet, started);
+        app.peers.for_each_stream(|stream| proxies.observe(Connected::of(&stream, model.generation), &fleet, started));
+        proxies.forget_absent(started);
         let Some(delivery) = Delivery::of(&model) else {
             leader_watch.follow(model.leader.as_ref(), wall);
             continue;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::{Fleet, Millis, Mono};
 use tidegate_store::record::{CountryUse, UseKind};
+use tidegate_xds::server::StreamSummary;
 
 /// How long a proxy is remembered after it was last connected.
 const REMEMBERED_FOR: Millis = Millis::HOUR;
@@ -15,11 +16,18 @@ const REMEMBERED_FOR: Millis = Millis::HOUR;
 const NAME_CHARS_MAX: usize = 100;
 
 /// A proxy that is connected to any server.
-#[derive(Debug)]
-pub(super) struct Connected {
-    pub(super) name: String,
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Connected<'a> {
+    name: &'a str,
     /// Whether it has acknowledged the current plan.
-    pub(super) is_synced: bool,
+    is_synced: bool,
+}
+
+impl<'a> Connected<'a> {
+    pub(super) fn of(stream: &StreamSummary<'a>, generation: u64) -> Self {
+        let is_current = stream.has_subscription && stream.synced_tag.unwrap_or(0) >= generation;
+        Self { name: stream.node, is_synced: is_current && stream.nack_message.is_none() }
+    }
 }
 
 #[derive(Debug)]
@@ -34,14 +42,19 @@ struct Known {
 pub(super) struct ProxyWatch(BTreeMap<String, Known>);
 
 impl ProxyWatch {
-    pub(super) fn observe(&mut self, connected: impl Iterator<Item = Connected>, fleet: &Arc<Fleet>, now: Mono) {
-        for Connected { name, is_synced } in connected {
-            if is_synced {
-                self.0.insert(name, Known { fleet: Arc::clone(fleet), last_connected: now });
-            } else if let Some(known) = self.0.get_mut(&name) {
-                known.last_connected = now;
+    pub(super) fn observe(&mut self, proxy: Connected<'_>, fleet: &Arc<Fleet>, now: Mono) {
+        if let Some(known) = self.0.get_mut(proxy.name) {
+            known.last_connected = now;
+            if proxy.is_synced {
+                known.fleet = Arc::clone(fleet);
             }
+        } else if proxy.is_synced {
+            self.0.insert(proxy.name.to_owned(), Known { fleet: Arc::clone(fleet), last_connected: now });
         }
+    }
+
+    /// Forgets the proxies that have not been observed for [`REMEMBERED_FOR`].
+    pub(super) fn forget_absent(&mut self, now: Mono) {
         self.0.retain(|_, known| now.since(known.last_connected) < REMEMBERED_FOR);
     }
 
@@ -94,8 +107,11 @@ mod tests {
 
     /// Observes one proxy, which is absent if `is_synced` is `None`, and counts the classes that are then listed.
     fn listed(watch: &mut ProxyWatch, is_synced: Option<bool>, fleet: &Arc<Fleet>, hours: u64) -> usize {
-        let connected = is_synced.map(|is_synced| Connected { name: "e1".to_owned(), is_synced });
-        watch.observe(connected.into_iter(), fleet, Mono(0) + Millis(hours * Millis::HOUR.0));
+        let now = Mono(0) + Millis(hours * Millis::HOUR.0);
+        if let Some(is_synced) = is_synced {
+            watch.observe(Connected { name: "e1", is_synced }, fleet, now);
+        }
+        watch.forget_absent(now);
         let mut uses = Uses::new();
         watch.add_outdated(fleet, &mut uses);
         uses.len()

@@ -35,7 +35,7 @@ use tidegate_proto::v1::{
 };
 use tidegate_readiness::control_plane::Server;
 use tidegate_store::{Condition, Op, Store, StoreError, Txn};
-use tidegate_xds::server::{Engine, FreshnessBound, LagDetector, NodeStatus, PeerInfo, Progress};
+use tidegate_xds::server::{Engine, FreshnessBound, LagDetector, NodeStatus, PeerInfo, Progress, StreamSummary};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -222,8 +222,20 @@ impl Peers {
         if groups.is_empty() {
             return BTreeSet::new();
         }
-        let lost = self.nodes().into_iter().filter(|(_, n)| groups.contains(&n.node.region));
-        lost.map(|(_, n)| n.node.id.clone()).collect()
+        let mut lost = BTreeSet::new();
+        self.for_each_stream(|stream| {
+            if groups.contains(stream.region) {
+                lost.insert(stream.node.to_owned());
+            }
+        });
+        lost
+    }
+
+    /// Calls `visit` for each stream of [`Self::nodes`], without copying it. Locks are held meanwhile, so `visit` must
+    /// be brief and must call neither `self` nor the engine.
+    pub(crate) fn for_each_stream(&self, mut visit: impl FnMut(StreamSummary<'_>)) {
+        self.engine.for_each_stream(&mut visit);
+        lock(&self.others).for_each_stream((self.clock)().mono, visit);
     }
 
     /// All edge streams at reachable servers, with each server's name; this server's first.
@@ -255,7 +267,12 @@ impl Peers {
     #[must_use]
     pub fn connected(&self) -> ConnectedEdges {
         let lost = self.lost_edges();
-        let edges = self.nodes().into_iter().map(|(_, n)| n.node.id.clone()).filter(|id| !lost.contains(id)).collect();
+        let mut edges = BTreeSet::new();
+        self.for_each_stream(|stream| {
+            if !lost.contains(stream.node) {
+                edges.insert(stream.node.to_owned());
+            }
+        });
         ConnectedEdges { edges, unreachable_servers: lock(&self.others).unreachable((self.clock)().mono) }
     }
 
@@ -296,6 +313,24 @@ impl Peers {
         let behind = self.dns_generations().into_iter().filter(|(_, acked)| *acked < generation);
         progress.outstanding.extend(behind.map(|(name, _)| name));
         progress
+    }
+
+    /// [`Self::progress`], if it is complete. This is polled after each publication, so it does not list the edges
+    /// while one is still awaited.
+    pub(crate) fn complete_progress(&self, generation: u64) -> Option<Progress> {
+        if self.awaits_an_edge(generation) {
+            return None;
+        }
+        let progress = self.progress(generation);
+        progress.is_complete().then_some(progress)
+    }
+
+    fn awaits_an_edge(&self, generation: u64) -> bool {
+        let lost = self.lost_edges();
+        let others = lock(&self.others);
+        let remote = others.remote_progress(generation, (self.clock)().mono);
+        let is_awaited = |node: &str| !lost.contains(node) && !remote.has_acked(node);
+        remote.outstanding.iter().copied().any(is_awaited) || self.engine.any_outstanding(generation, is_awaited)
     }
 
     /// Redirects edges while other servers serve a newer generation that does not arrive here.

@@ -13,7 +13,7 @@ use tidegate_proto::v1::{
 };
 use tidegate_readiness::control_plane::{Condition, Server};
 use tidegate_xds::TypeUrl;
-use tidegate_xds::server::{NodeStatus, Progress};
+use tidegate_xds::server::{NodeStatus, Progress, StreamSummary};
 
 /// Member list polls (one per second) without renewal after which an unreachable server counts as gone. Failed polls do
 /// not count, and a server cut off from the store may still serve its edges.
@@ -32,6 +32,21 @@ pub(crate) struct PeerUpdate {
     pub(crate) more: bool,
     /// The server was unreachable before this response.
     pub(crate) recovered: bool,
+}
+
+/// The edges of other servers, by whether they have acknowledged a generation. An edge is listed once for each stream.
+#[derive(Debug, Default)]
+pub(crate) struct RemoteProgress<'a> {
+    /// Sorted.
+    acked: Vec<&'a str>,
+    pub(crate) outstanding: Vec<&'a str>,
+}
+
+impl RemoteProgress<'_> {
+    /// An edge that is moving has streams at two servers, and an acknowledgement at either counts.
+    pub(crate) fn has_acked(&self, node: &str) -> bool {
+        self.acked.binary_search(&node).is_ok()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -270,22 +285,36 @@ impl PeerTable {
         edges.map(|(name, (at, edge))| (name.clone(), wire::node(&wire::aged(edge, now.since(*at))))).collect()
     }
 
-    /// Adds other servers' edges to this server's acknowledgement progress.
-    pub(crate) fn progress(&self, mut own: Progress, generation: u64, now: Mono) -> Progress {
-        let mut acked = BTreeSet::new();
+    /// Calls `visit` for each edge stream of reachable servers, in the order of [`Self::nodes`].
+    pub(crate) fn for_each_stream(&self, now: Mono, mut visit: impl FnMut(StreamSummary<'_>)) {
+        for (at, edge) in self.reachable(now).flat_map(|(_, peer)| peer.edges.values()) {
+            visit(wire::summary(edge, now.since(*at)));
+        }
+    }
+
+    /// How far the edges of reachable servers are with `generation`.
+    pub(crate) fn remote_progress(&self, generation: u64, now: Mono) -> RemoteProgress<'_> {
+        let mut remote = RemoteProgress::default();
         for (_, edge) in self.reachable(now).flat_map(|(_, peer)| peer.edges.values()) {
             if edge.types.is_empty() {
                 continue;
             }
             if edge.types.iter().all(|t| t.synced.is_some_and(|synced| synced >= generation)) {
-                acked.insert(edge.node.as_str());
-                own.acked += 1;
+                remote.acked.push(edge.node.as_str());
             } else {
-                own.outstanding.push(edge.node.clone());
+                remote.outstanding.push(edge.node.as_str());
             }
         }
-        // An edge that is moving has streams at two servers, and an acknowledgement at either counts.
-        own.outstanding.retain(|node| !acked.contains(node.as_str()));
+        remote.acked.sort_unstable();
+        remote
+    }
+
+    /// Adds other servers' edges to this server's acknowledgement progress.
+    pub(crate) fn progress(&self, mut own: Progress, generation: u64, now: Mono) -> Progress {
+        let remote = self.remote_progress(generation, now);
+        own.acked += remote.acked.len();
+        own.outstanding.extend(remote.outstanding.iter().map(|node| (*node).to_owned()));
+        own.outstanding.retain(|node| !remote.has_acked(node));
         own.outstanding.sort();
         own.outstanding.dedup();
 

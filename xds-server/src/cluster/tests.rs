@@ -214,6 +214,27 @@ fn progress_includes_edges_of_all_servers() {
 }
 
 #[test]
+fn summaries_cover_the_streams_of_reachable_servers() {
+    let mut updates = UpdateLog::new("server-2".to_owned(), 1);
+    let mut others = peer_table();
+    updates.edges(&[node(1, "edge-1", 6, Some(7)), node(2, "edge-2", 7, None)], at(0).mono);
+    poll(&mut others, &mut updates, 0);
+    let nodes = others.nodes(at(500).mono);
+    let mut expected = nodes.iter().map(|(_, status)| status);
+    others.for_each_stream(at(500).mono, |summary| {
+        let status = expected.next().unwrap();
+        let nack = status.types[0].nacked.as_ref();
+        assert_eq!(summary.node, status.node.id);
+        assert_eq!(summary.variant, status.variant.as_str());
+        assert_eq!(summary.age_ms, status.age_ms);
+        assert_eq!(summary.synced_tag, status.types[0].synced_tag);
+        assert_eq!(summary.nack_message, nack.map(|nack| nack.message.as_str()));
+    });
+    assert!(expected.next().is_none());
+    others.for_each_stream(at(2_000).mono, |summary| panic!("the server of {} is unreachable", summary.node));
+}
+
+#[test]
 fn clocks_are_compared_by_half_the_round_trip() {
     let (mut updates, mut others) = (UpdateLog::new("server-2".to_owned(), 1), peer_table());
     updates.load(opened("edge-1", 1), at(0).mono);

@@ -8,7 +8,9 @@ use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadEvent, Reg
 use tidegate_domain::{EndpointIx, Millis, Revision};
 use tidegate_proto::v1::{LoadEventKind, PeerClassLoad, PeerEdge, PeerLoad, PeerResourceType, UpdatesReply};
 use tidegate_xds::TypeUrl;
-use tidegate_xds::server::{GenerationAge, NackStatus, NodeInfo, NodeStatus, PeerInfo, TypeStatus, Variant};
+use tidegate_xds::server::{
+    GenerationAge, NackStatus, NodeInfo, NodeStatus, PeerInfo, StreamSummary, TypeStatus, Variant,
+};
 
 /// Message format version.
 pub(crate) const FORMAT: u32 = 1;
@@ -90,6 +92,25 @@ pub(crate) fn node(source: &PeerEdge) -> NodeStatus {
         connected: true,
         age_ms: source.connected_ms,
         types: source.types.iter().filter_map(convert).collect(),
+    }
+}
+
+/// Summarises a stream's state that was reported `elapsed` ago. Like [`node`], it leaves out unknown types.
+pub(crate) fn summary(source: &PeerEdge, elapsed: Millis) -> StreamSummary<'_> {
+    let known_types = || source.types.iter().filter(|status| (status.kind as usize) < TypeUrl::COUNT);
+    // A type that is not synced has the tag `None`, which is the least.
+    let least_tag = known_types().map(|status| status.synced).min();
+    let rejected = known_types().find(|status| status.nacked.is_some());
+    StreamSummary {
+        node: &source.node,
+        region: &source.group,
+        user_agent: &source.agent,
+        address: source.peer.parse().ok(),
+        variant: if source.variant.is_empty() { &source.group } else { &source.variant },
+        age_ms: source.connected_ms.saturating_add(elapsed.0),
+        has_subscription: least_tag.is_some(),
+        synced_tag: least_tag.flatten(),
+        nack_message: rejected.map(|status| status.message.as_str()),
     }
 }
 

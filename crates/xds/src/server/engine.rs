@@ -18,7 +18,8 @@ use super::admission::{Admission, NoObserver, Observer};
 use super::body::AdsService;
 use super::csds::ClientStatusService;
 use super::snapshot::{Published, Snapshot};
-use super::status::{NodeStatus, StatusRegistry};
+use super::status::{NodeStatus, StatusRegistry, StreamSummary};
+use super::stream_state::Synced;
 use crate::TypeUrl;
 
 /// Per-client resource limits. Exceeding one closes only the offending stream.
@@ -343,6 +344,12 @@ impl Engine {
         self.shared.statuses.nodes(self.shared.now_ms())
     }
 
+    /// Calls `visit` for each open stream, in the order of [`Self::nodes`]. The streams' status is locked meanwhile, so
+    /// `visit` must be brief and must not call the engine.
+    pub fn for_each_stream(&self, visit: impl FnMut(StreamSummary<'_>)) {
+        self.shared.statuses.for_each_stream(self.shared.now_ms(), visit);
+    }
+
     /// Counter that increases whenever [`Self::nodes`] changes in anything but ages.
     #[must_use]
     pub fn changes(&self) -> u64 {
@@ -359,12 +366,24 @@ impl Engine {
     /// later. Includes those for which nothing changed.
     #[must_use]
     pub fn acked_by_all(&self, tag: u64) -> Progress {
+        self.shared.statuses.progress(self.covers(tag))
+    }
+
+    /// Whether [`Self::acked_by_all`] would list an id for which `matches` holds. It stops at the first, and copies no
+    /// id. `matches` must not call the engine.
+    #[must_use]
+    pub fn any_outstanding(&self, tag: u64, matches: impl Fn(&str) -> bool) -> bool {
+        self.shared.statuses.any_outstanding(self.covers(tag), matches)
+    }
+
+    /// Returns a test of whether an accepted publication has the content current at `tag` or later.
+    fn covers(&self, tag: u64) -> impl Fn(Synced) -> bool {
         let current = self.published();
-        self.shared.statuses.progress(|synced| match &current {
+        move |synced: Synced| match &current {
             // The current tag may have been published several times, and only its latest publication counts.
             Some(p) if p.tag == tag => synced.seq >= p.seq,
             _ => synced.tag >= tag,
-        })
+        }
     }
 
     /// Among the connected subscribers that are served the resource `name`, counts those that have accepted all

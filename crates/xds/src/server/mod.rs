@@ -37,6 +37,6 @@ pub use lag::LagDetector;
 pub use request::Request;
 pub use resource::{Resource, ResourceError};
 pub use snapshot::{Published, ResourceSet, Snapshot, SnapshotBuilder, Variant};
-pub use status::{GenerationAge, NackStatus, NodeStatus, TypeStatus};
+pub use status::{GenerationAge, NackStatus, NodeStatus, StreamSummary, TypeStatus};
 pub use stream_state::{ClientReply, StreamError, StreamState, Synced};
 pub use wire::Response;

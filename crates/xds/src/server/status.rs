@@ -2,6 +2,7 @@
 //! open stream and a bounded number of disconnected nodes. Stores no content, and versions only for rejected resources.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -67,6 +68,26 @@ pub struct NodeStatus {
     pub age_ms: u64,
     /// Its subscribed types, in make-before-break order.
     pub types: Vec<TypeStatus>,
+}
+
+/// An open stream, with its types taken together. It is borrowed, so periodic checks can read every stream without
+/// copying a [`NodeStatus`] for each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StreamSummary<'a> {
+    /// [`NodeInfo::id`]
+    pub node: &'a str,
+    pub region: &'a str,
+    pub user_agent: &'a str,
+    pub address: Option<SocketAddr>,
+    /// The variant being served.
+    pub variant: &'a str,
+    /// Milliseconds since it connected.
+    pub age_ms: u64,
+    pub has_subscription: bool,
+    /// The newest generation that the client has accepted for all its types. `None` if there is none, or no type.
+    pub synced_tag: Option<u64>,
+    /// The message of the first type that has an unresolved NACK.
+    pub nack_message: Option<&'a str>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -217,6 +238,26 @@ impl StreamRecord {
         }
     }
 
+    fn visit(&self, now_ms: u64, visit: impl FnOnce(StreamSummary<'_>)) {
+        let variant = self.variant.lock().unwrap_or_else(PoisonError::into_inner);
+        let types = self.types();
+        let subscribed = || types.iter().filter(|record| record.wildcard.is_some());
+        // A type that is not synced has the tag `None`, which is the least.
+        let least_tag = subscribed().map(|record| record.synced.map(|synced| synced.tag)).min();
+        let nack = subscribed().find_map(|record| record.nacked.as_deref());
+        visit(StreamSummary {
+            node: &self.node.id,
+            region: &self.node.region,
+            user_agent: &self.node.user_agent,
+            address: self.node.peer.address,
+            variant: variant.as_str(),
+            age_ms: now_ms.saturating_sub(self.since_ms),
+            has_subscription: least_tag.is_some(),
+            synced_tag: least_tag.flatten(),
+            nack_message: nack.map(|nack| nack.message.as_str()),
+        });
+    }
+
     fn status(&self, now_ms: u64) -> NodeStatus {
         let variant = self.variant.lock().unwrap_or_else(PoisonError::into_inner);
         let types = self.types();
@@ -339,6 +380,12 @@ impl StatusRegistry {
         nodes
     }
 
+    pub(crate) fn for_each_stream(&self, now_ms: u64, mut visit: impl FnMut(StreamSummary<'_>)) {
+        for record in self.records().live_by_node.values() {
+            record.visit(now_ms, &mut visit);
+        }
+    }
+
     /// Among subscribers to a type whose variant passes `included`, returns how many have publication `seq` or later,
     /// and the ids of the rest.
     pub(crate) fn holders(&self, type_url: TypeUrl, seq: u64, included: impl Fn(&Variant) -> bool) -> Progress {
@@ -367,5 +414,21 @@ impl StatusRegistry {
         }
         progress.outstanding.dedup();
         progress
+    }
+
+    /// Whether [`Self::progress`] would list an id for which `matches` holds.
+    pub(crate) fn any_outstanding(&self, is_synced: impl Fn(Synced) -> bool, matches: impl Fn(&str) -> bool) -> bool {
+        for (key, record) in &self.records().live_by_node {
+            let overall = *record.overall();
+            let is_outstanding = match overall {
+                OverallSync::NoSubscription => false,
+                OverallSync::Incomplete => true,
+                OverallSync::AtLeast(synced) => !is_synced(synced),
+            };
+            if is_outstanding && matches(&key.node) {
+                return true;
+            }
+        }
+        false
     }
 }
