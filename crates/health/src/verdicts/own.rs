@@ -79,7 +79,8 @@ impl<'a> OwnEvidence<'a> {
         let votes = self.votes[endpoint].outside_region;
         let signal = self.signals[endpoint];
         let outcome = signal::worse(votes, signal);
-        if outcome == VoteOutcome::NoQuorum && was.health == Health::Down && self.failed_only_by_presumption(endpoint) {
+        let is_undecided = matches!(outcome, VoteOutcome::NoQuorum | VoteOutcome::Unconfirmed);
+        if is_undecided && was.health == Health::Down && self.failed_only_by_presumption(endpoint) {
             return Transition::UNPROBED;
         }
         let mut step = transition::step(was, outcome, self.inputs.now, self.inputs.fleet.rules.up_after);
@@ -91,10 +92,13 @@ impl<'a> OwnEvidence<'a> {
     }
 
     /// Whether a swept endpoint is Down with its region, and no prober has a result for it. It returns with the region.
+    ///
+    /// Probers see a region return at different times, and its verdict can leave Down while the last of them still presume
+    /// a failure. If that counted against the endpoint, it would get no traffic until the sweep reaches it.
     fn failed_only_by_presumption(&self, endpoint: usize) -> bool {
         let region = self.inputs.before.regions.get(self.region_of(endpoint).at());
         let is_region_down = region.is_some_and(|(health, _)| *health == Health::Down);
-        self.inputs.swept[endpoint] && self.votes[endpoint].all_healthy && is_region_down
+        self.inputs.swept[endpoint] && self.votes[endpoint].is_only_presumed_failing && is_region_down
     }
 
     /// The endpoint's next state if its region is Down, which makes it Down too.

@@ -43,6 +43,10 @@ impl Voter<'_> {
         };
         Vote { vantage: self.vantage, kind, age: self.age }
     }
+    /// Whether the region's sample fails for it, so that it takes the swept endpoints to fail too.
+    pub(crate) fn presumes_failure(&self) -> bool {
+        !self.presumed_failing.is_empty()
+    }
     /// Its view of `endpoint`. `Unseen` if its list is too short or it is not eligible.
     #[inline]
     pub(crate) fn sees(&self, endpoint: EndpointIx) -> TargetState {

@@ -49,9 +49,10 @@ impl<'a> RegionVoters<'a> {
         let last = if members[..outside].iter().any(|m| m.targets.is_some()) { outside } else { members.len() };
         let eligible: Vec<usize> = (0..last).filter(|m| members[*m].targets.is_some()).collect();
         let reports = eligible.iter().filter_map(|m| members[*m].targets).collect();
-        let presumes_failure = eligible.iter().any(|m| !members[*m].presumed_failing.is_empty());
+        let presumes_failure = eligible.iter().any(|m| members[*m].presumes_failure());
         let all_healthy = EndpointVotes::of(&members, foreign, outside, rule, |_| TargetState::Ok);
-        let all_failing = EndpointVotes::of(&members, foreign, outside, rule, |_| TargetState::Failing);
+        let mut all_failing = EndpointVotes::of(&members, foreign, outside, rule, |_| TargetState::Failing);
+        all_failing.is_only_presumed_failing = eligible.iter().all(|m| members[*m].presumes_failure());
         let mut by_vantage: Vec<usize> = (0..members.len()).collect();
         by_vantage.sort_by_key(|m| members[*m].vantage);
         Self {
@@ -87,7 +88,12 @@ impl<'a> RegionVoters<'a> {
         let votes = self.count_mixed(endpoint, rule);
         // Probers reach a swept endpoint at different times, so a missing result is no cause for suspicion.
         let is_unsuspected = |state: &u8| *state == TargetState::Ok as u8 || *state == TargetState::Unseen as u8;
-        EndpointVotes { all_healthy: is_swept && self.states.iter().all(is_unsuspected), ..votes }
+        let all_healthy = is_swept && self.states.iter().all(is_unsuspected);
+        let has_no_own_complaint =
+            |(member, state): (&Voter<'_>, &u8)| member.presumes_failure() || is_unsuspected(state);
+        let is_only_presumed_failing =
+            all_healthy || (is_swept && self.members.iter().zip(&self.states).all(has_no_own_complaint));
+        EndpointVotes { all_healthy, is_only_presumed_failing, ..votes }
     }
     fn count_mixed(&mut self, endpoint: EndpointIx, rule: &Quorum) -> EndpointVotes {
         self.states.clear();
@@ -127,6 +133,8 @@ impl<'a> RegionVoters<'a> {
 pub(crate) struct EndpointVotes {
     /// Every eligible voter sees it healthy or, if it is swept, has yet to probe it.
     pub(crate) all_healthy: bool,
+    /// For a swept endpoint: no voter finds fault with it, except those for which its region's sample fails.
+    pub(crate) is_only_presumed_failing: bool,
     /// It represents an idle pool, and counts in no verdict.
     pub(crate) idle: bool,
     /// Its probes fail because its pool has no address, and so it counts in no verdict on its region or provider.
@@ -173,6 +181,7 @@ impl EndpointVotes {
         let outside_region = tally.outcome(rule);
         let votes = Self {
             all_healthy: true,
+            is_only_presumed_failing: true,
             idle: false,
             withdrawn: false,
             stalled: false,

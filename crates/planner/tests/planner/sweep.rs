@@ -132,3 +132,35 @@ fn unswept_endpoints_return_with_their_region() {
     run_with_swept(&mut w, TargetState::Unseen);
     assert_eq!(w.share("shop/eu", "edge-de", "aws/eu-central-1"), 10_000);
 }
+
+#[test]
+fn unswept_endpoints_return_although_probers_see_the_return_at_different_times() {
+    // Each bit is a prober for which the region's sample fails for longer.
+    for late_probers in 0..32_u32 {
+        let mut w = World::new(swept_fleet());
+        run_with_swept(&mut w, TargetState::Unseen);
+        w.dead = vec![AWS];
+        run_with_swept(&mut w, TargetState::Unseen);
+        w.dead.clear();
+        for _ in 0..6 {
+            w.tick_with(500, |input| {
+                for (prober, report) in input.view.reports.iter_mut().flatten().enumerate() {
+                    for (index, target) in report.targets.iter_mut().enumerate() {
+                        if input.fleet.probing.is_swept(index.into()) {
+                            *target = TargetState::Unseen;
+                        }
+                    }
+                    if late_probers & (1 << prober) != 0 {
+                        report.targets[0] = TargetState::Failing;
+                    }
+                }
+            });
+        }
+        for _ in 0..8 {
+            run_with_swept(&mut w, TargetState::Unseen);
+        }
+        w.dead = vec![RegionIx(1), RegionIx(2)];
+        run_with_swept(&mut w, TargetState::Unseen);
+        assert_eq!(w.share("shop/eu", "edge-de", "aws/eu-central-1"), 10_000, "late probers {late_probers:05b}");
+    }
+}
