@@ -10,13 +10,12 @@
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tidegate_api::{Members, Replay};
 use tidegate_e2e::extras::Edge;
 use tidegate_e2e::testbed::{TIMEOUT, admin_page};
-use tidegate_e2e::{Backend, Load, TestEtcd, Testbed, until};
+use tidegate_e2e::{Backend, Load, TestEtcd, Testbed, until, until_value};
 use tidegate_store::record::release_of;
 use tidegate_store::{Op, Store, Txn};
 
@@ -45,10 +44,9 @@ const REFUSED: [&str; 10] = [
 struct RejectionCounts(BTreeMap<(String, u32, String), u64>);
 
 impl RejectionCounts {
-    /// Reads every component's counters. Nothing is restarted within a `phase`.
-    async fn read(&mut self, phase: u32, components: &[(String, SocketAddr)]) -> Result<()> {
-        for (component, at) in components {
-            let page = admin_page(*at, "/metrics").await?;
+    /// Reads the counters in every component's page of metrics. Nothing is restarted within a `phase`.
+    fn read(&mut self, phase: u32, pages: &BTreeMap<String, String>) -> Result<()> {
+        for (component, page) in pages {
             ensure!(page.contains("tidegate_"), "{component} shows no metrics");
             for line in page.lines().filter(|l| REFUSED.iter().any(|name| l.starts_with(name))) {
                 let (series, count) = line.rsplit_once(' ').context("a series without a value")?;
@@ -83,11 +81,19 @@ struct UpgradeFixture {
 }
 
 impl UpgradeFixture {
-    fn components(&self) -> Vec<(String, SocketAddr)> {
-        let servers = (1..).zip(self.testbed.apis()).map(|(i, at)| (format!("server-{i}"), at));
-        let probers = self.testbed.prober_metrics.iter().enumerate().map(|(i, at)| (format!("prober {i}"), *at));
-        let edges = self.edges.iter().enumerate().map(|(i, edge)| (format!("edge {i}"), edge.admin));
-        servers.chain(probers).chain(edges).collect()
+    /// Each component's page of metrics, by its name.
+    async fn metrics(&self) -> Result<BTreeMap<String, String>> {
+        let mut pages = BTreeMap::new();
+        for (number, api) in (1..).zip(self.testbed.apis()) {
+            pages.insert(format!("server-{number}"), self.testbed.get_at(api, "/metrics").await?);
+        }
+        for (i, address) in self.testbed.prober_metrics.iter().enumerate() {
+            pages.insert(format!("prober {i}"), admin_page(*address, "/metrics").await?);
+        }
+        for (i, edge) in self.edges.iter().enumerate() {
+            pages.insert(format!("edge {i}"), admin_page(edge.admin, "/metrics").await?);
+        }
+        Ok(pages)
     }
 
     /// Waits until both servers see each other, serve the same plan, and have votes from every prober.
@@ -135,8 +141,8 @@ impl UpgradeFixture {
         for address in addresses {
             self.testbed.two.push(Backend::start("two/b", address).await?);
         }
-        let components = self.components();
-        self.refused.read(phase, &components).await
+        let pages = self.metrics().await?;
+        self.refused.read(phase, &pages)
     }
 
     /// Checks that the journal's hash chain is intact, and replays the decisions of both versions.
@@ -154,6 +160,12 @@ impl UpgradeFixture {
         Ok(())
     }
 
+    /// Waits until `check` says `fragment` about the probers' signatures.
+    async fn await_signatures(&self, fragment: &str) -> Result<()> {
+        let check = || self.testbed.check("reports are signed");
+        until_value(fragment, check, |(_, found)| found.contains(fragment)).await
+    }
+
     fn upgrade_probers(&mut self, which: [usize; 2]) -> Result<()> {
         for i in which {
             self.testbed.probers[i].sigkill()?;
@@ -164,9 +176,9 @@ impl UpgradeFixture {
 }
 
 /// Starts the older version as leader, alongside a newer server, two newer probers and a newer edge.
-async fn begin(cluster: &TestEtcd, before: Option<PathBuf>) -> Result<UpgradeFixture> {
+async fn begin(cluster: &TestEtcd, tls: bool, before: Option<PathBuf>) -> Result<UpgradeFixture> {
     let store_url = cluster.etcd.store_url("/upgrade");
-    let mut testbed = Testbed::on_store_with_programs(Path::new(&store_url), before.clone()).await?;
+    let mut testbed = Testbed::on_store_with_programs(Path::new(&store_url), tls, before.clone()).await?;
     testbed.programs = None;
     testbed.add_server(2)?;
     let mut fixture = UpgradeFixture { testbed, edges: Vec::new(), refused: RejectionCounts::default() };
@@ -181,9 +193,20 @@ async fn begin(cluster: &TestEtcd, before: Option<PathBuf>) -> Result<UpgradeFix
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mixed_versions_run_without_failed_requests() -> Result<()> {
+    upgrade(false).await
+}
+
+/// With mutual TLS, the newer probers sign their reports, and the older programs know no signatures.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mixed_versions_run_with_signed_and_unsigned_reports() -> Result<()> {
+    upgrade(true).await
+}
+
+async fn upgrade(tls: bool) -> Result<()> {
     let before = std::env::var_os(BEFORE).map(PathBuf::from);
     let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let mut fixture = begin(&cluster, before.clone()).await?;
+    let has_older_programs = before.is_some();
+    let mut fixture = begin(&cluster, tls, before.clone()).await?;
     let Some((_envoy, _)) = fixture.testbed.envoy().await? else { return Ok(()) };
     let at = [fixture.testbed.at.listener, fixture.edges[0].listener, fixture.edges[1].listener];
     let loads = at.map(Load::start).into_iter().collect::<Result<Vec<_>>>()?;
@@ -197,7 +220,14 @@ async fn mixed_versions_run_without_failed_requests() -> Result<()> {
     // Upgrade the rest.
     fixture.testbed.stop_server().await?;
     fixture.testbed.restart_server()?;
+    if tls && has_older_programs {
+        fixture.testbed.await_status("every prober votes", |status| status.vantages_eligible == 4).await?;
+        fixture.await_signatures("before you require them").await?;
+    }
     fixture.upgrade_probers([0, 2])?;
+    if tls {
+        fixture.await_signatures("every prober signs").await?;
+    }
     fixture.run_phase(3, "server-2").await?;
     let mut all = 0;
     let mut bad = 0;

@@ -22,8 +22,11 @@ const RELEASES: [Release; 2] = [
 ];
 /// The programs that the test runs in both versions. It uses only this version's CLI.
 const PROGRAMS: [&str; 3] = ["xds-server", "health-prober", "edge-proxy"];
-const TEST: &str = "upgrade::mixed_versions_run_without_failed_requests";
-/// The test prints this after its last check.
+const TESTS: [&str; 2] = [
+    "upgrade::mixed_versions_run_without_failed_requests",
+    "upgrade::mixed_versions_run_with_signed_and_unsigned_reports",
+];
+/// Each test prints this after its last check.
 const COMPLETED: &str = "the upgrade completed";
 
 pub(crate) fn bench(args: &[String]) -> Result<()> {
@@ -33,7 +36,9 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
         println!("upgrading from {}", summary.trim());
         let programs = older(commit, "debug", &PROGRAMS)?;
         run("cargo", &[&["build"], ALL, &["--bins"]].concat())?;
-        run_test(&programs).with_context(|| format!("the upgrade from {commit} failed"))?;
+        for test in TESTS {
+            run_test(test, &programs).with_context(|| format!("the upgrade from {commit} failed"))?;
+        }
     }
     Ok(())
 }
@@ -62,9 +67,9 @@ fn resolve(revision: &str) -> Result<String> {
     Ok(commit.trim().to_owned())
 }
 
-/// Runs the test against the older programs in the directory `before`.
-fn run_test(before: &Path) -> Result<()> {
-    let selection = ["--test", "e2e", "--", TEST, "--exact", "--include-ignored", "--nocapture"];
+/// Runs `test` against the older programs in the directory `before`.
+fn run_test(test: &str, before: &Path) -> Result<()> {
+    let selection = ["--test", "e2e", "--", test, "--exact", "--include-ignored", "--nocapture"];
     let args = [&["test"], ALL, &selection].concat();
     eprintln!("$ cargo {}", args.join(" "));
     let mut cargo = command("cargo", &args)
@@ -74,22 +79,22 @@ fn run_test(before: &Path) -> Result<()> {
         .spawn()
         .context("`cargo` could not be started")?;
     let stdout = cargo.stdout.take().context("`cargo` has no output")?;
-    let completed = echo_and_check(BufReader::new(stdout));
+    let completed = echo_and_check(test, BufReader::new(stdout));
     let status = cargo.wait()?;
-    ensure!(status.success(), "`{TEST}` failed: {status}");
+    ensure!(status.success(), "`{test}` failed: {status}");
     completed
 }
 
 /// Prints the test's output as it arrives, and fails unless the test ran to its end. The exit code cannot show that,
 /// because `cargo test` also succeeds when its filter matches nothing, or when the test skips itself.
-fn echo_and_check(test_output: impl BufRead) -> Result<()> {
+fn echo_and_check(test: &str, test_output: impl BufRead) -> Result<()> {
     let mut completed = false;
     for line in test_output.lines() {
         let line = line?;
         println!("{line}");
         completed |= line.ends_with(COMPLETED);
     }
-    ensure!(completed, "`{TEST}` did not run: it was skipped, or no test has that name");
+    ensure!(completed, "`{test}` did not run: it was skipped, or no test has that name");
     Ok(())
 }
 
@@ -159,20 +164,23 @@ mod tests {
 
     #[test]
     fn run_fails_if_the_test_is_skipped_or_not_selected() {
+        let test = TESTS[0];
         let no_match = "running 0 tests\n\ntest result: ok. 0 passed; 0 failed; 0 ignored; 214 filtered out\n";
-        assert!(echo_and_check(no_match.as_bytes()).is_err());
-        let skipped = format!("running 1 test\ntest {TEST} ... ok\n\ntest result: ok. 1 passed; 0 failed\n");
-        assert!(echo_and_check(skipped.as_bytes()).is_err());
-        let ran = format!("running 1 test\n{COMPLETED}\ntest {TEST} ... ok\n");
-        assert!(echo_and_check(ran.as_bytes()).is_ok());
+        assert!(echo_and_check(test, no_match.as_bytes()).is_err());
+        let skipped = format!("running 1 test\ntest {test} ... ok\n\ntest result: ok. 1 passed; 0 failed\n");
+        assert!(echo_and_check(test, skipped.as_bytes()).is_err());
+        let ran = format!("running 1 test\n{COMPLETED}\ntest {test} ... ok\n");
+        assert!(echo_and_check(test, ran.as_bytes()).is_ok());
     }
 
     /// The benchmark runs rarely, so a renamed test would otherwise be noticed late.
     #[test]
-    fn selected_test_exists_and_reports_its_completion() {
-        let (module, function) = TEST.split_once("::").unwrap();
-        let source = fs::read_to_string(root().join(format!("tests/e2e/{module}.rs"))).unwrap();
-        assert!(source.contains(&format!("async fn {function}(")));
-        assert!(source.contains(&format!("println!(\"{COMPLETED}\")")));
+    fn selected_tests_exist_and_report_their_completion() {
+        for test in TESTS {
+            let (module, function) = test.split_once("::").unwrap();
+            let source = fs::read_to_string(root().join(format!("tests/e2e/{module}.rs"))).unwrap();
+            assert!(source.contains(&format!("async fn {function}(")));
+            assert!(source.contains(&format!("println!(\"{COMPLETED}\")")));
+        }
     }
 }

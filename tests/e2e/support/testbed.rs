@@ -107,9 +107,9 @@ impl Testbed {
         Self::with((false, false), Some(store.to_owned()), None).await
     }
 
-    /// Like [`Self::on_store`], using another version's programs from the directory `programs`.
-    pub async fn on_store_with_programs(store: &Path, programs: Option<PathBuf>) -> Result<Self> {
-        Self::with((false, false), Some(store.to_owned()), programs).await
+    /// Like [`Self::on_store`] or [`Self::with_tls_on`], using another version's programs from the directory `programs`.
+    pub async fn on_store_with_programs(store: &Path, tls: bool, programs: Option<PathBuf>) -> Result<Self> {
+        Self::with((false, tls), Some(store.to_owned()), programs).await
     }
 
     /// Starts the small fleet after `edit` has changed its configuration directory. Does not wait for a healthy plan.
