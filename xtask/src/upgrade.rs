@@ -20,12 +20,11 @@ const RELEASES: [Release; 2] = [
     Release { version: "0.1.0", commit: "3ed9be9f818d31b0e032eebdeb02c2acebe928bb" },
     Release { version: "0.2.0", commit: "bef1a7164be25126d90afdfe5c414bfa77d859bf" },
 ];
-/// The programs that the test runs in both versions. It uses only this version's CLI.
+/// The programs that the tests run in both versions. They use only this version's CLI.
 const PROGRAMS: [&str; 3] = ["xds-server", "health-prober", "edge-proxy"];
-const TESTS: [&str; 2] = [
-    "upgrade::mixed_versions_run_without_failed_requests",
-    "upgrade::mixed_versions_run_with_signed_and_unsigned_reports",
-];
+const PLAIN_TEST: &str = "upgrade::mixed_versions_run_without_failed_requests";
+/// This test needs older probers that do not sign their reports. No release signs, but another commit may.
+const SIGNING_TEST: &str = "upgrade::mixed_versions_run_with_signed_and_unsigned_reports";
 /// Each test prints this after its last check.
 const COMPLETED: &str = "the upgrade completed";
 
@@ -36,8 +35,9 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
         println!("upgrading from {}", summary.trim());
         let programs = older(commit, "debug", &PROGRAMS)?;
         run("cargo", &[&["build"], ALL, &["--bins"]].concat())?;
-        for test in TESTS {
-            run_test(test, &programs).with_context(|| format!("the upgrade from {commit} failed"))?;
+        run_test(PLAIN_TEST, &programs).with_context(|| format!("the upgrade from {commit} failed"))?;
+        if RELEASES.iter().any(|release| release.commit == commit) {
+            run_test(SIGNING_TEST, &programs).with_context(|| format!("the upgrade from {commit} failed with mTLS"))?;
         }
     }
     Ok(())
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn run_fails_if_the_test_is_skipped_or_not_selected() {
-        let test = TESTS[0];
+        let test = PLAIN_TEST;
         let no_match = "running 0 tests\n\ntest result: ok. 0 passed; 0 failed; 0 ignored; 214 filtered out\n";
         assert!(echo_and_check(test, no_match.as_bytes()).is_err());
         let skipped = format!("running 1 test\ntest {test} ... ok\n\ntest result: ok. 1 passed; 0 failed\n");
@@ -176,7 +176,7 @@ mod tests {
     /// The benchmark runs rarely, so a renamed test would otherwise be noticed late.
     #[test]
     fn selected_tests_exist_and_report_their_completion() {
-        for test in TESTS {
+        for test in [PLAIN_TEST, SIGNING_TEST] {
             let (module, function) = test.split_once("::").unwrap();
             let source = fs::read_to_string(root().join(format!("tests/e2e/{module}.rs"))).unwrap();
             assert!(source.contains(&format!("async fn {function}(")));
