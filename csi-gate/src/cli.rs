@@ -4,6 +4,7 @@ use crate::gate::Gate;
 use crate::peers::Peers;
 use crate::proxy::{self, Driver};
 use crate::state::{Phase, StateDir};
+use crate::status::Reporter;
 use crate::{fence, metrics, sessions};
 use anyhow::{Context, anyhow, ensure};
 use clap::Parser;
@@ -140,13 +141,13 @@ async fn run_proxy(args: ProxyArgs) -> anyhow::Result<()> {
     let index = VolumeIndex::start(Client::new(args.kubeconfig.as_deref(), None).await?);
     let gate =
         Arc::new(Gate { node: args.node, directory, index, state: watch::Sender::new(state), refusals: 0.into() });
-    let peers = Peers {
+    let peers = Arc::new(Peers {
         cluster: args.cluster.to_string(),
         servers: args.server,
         identity: identity.clone(),
         insecure_plaintext: args.insecure_plaintext,
         ..Peers::default()
-    };
+    });
 
     let mut tasks = JoinSet::new();
     if let Some(address) = args.metrics {
@@ -161,7 +162,12 @@ async fn run_proxy(args: ProxyArgs) -> anyhow::Result<()> {
     let driver = Driver(args.driver);
     tokio::spawn(Arc::clone(&gate).discover(driver.clone(), args.kubelet_dir));
     tasks.spawn(Identity::watch(identity));
-    tasks.spawn(sessions::run(Arc::clone(&gate), Arc::new(peers)));
+    let process_id = fastrand::u64(..);
+    let reporter = Reporter { gate: Arc::clone(&gate), driver: driver.clone(), peers: Arc::clone(&peers), process_id };
+    for url in &peers.servers {
+        tasks.spawn(reporter.clone().run(url.clone()));
+    }
+    tasks.spawn(sessions::run(Arc::clone(&gate), peers));
     tasks.spawn(Arc::clone(&gate).enforce());
     tasks.spawn(Arc::clone(&gate).classify());
     tasks.spawn(proxy::serve(listener, gate, driver));

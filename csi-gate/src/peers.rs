@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tidegate_identity::{Identity, check_url, connect, connect_to_cluster, explain_tls_error};
+use tidegate_proto::v1::csi_gates_client::CsiGatesClient;
 use tidegate_proto::v1::volume_leases_client::VolumeLeasesClient;
 use tidegate_proto::v1::volume_witness_client::VolumeWitnessClient;
-use tidegate_proto::v1::{LeaseGrant, LeaseRequest};
+use tidegate_proto::v1::{CsiGateStatus, LeaseGrant, LeaseRequest};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -100,6 +101,15 @@ impl Peers {
     pub(crate) async fn release(&self, request: &LeaseRequest, limit: Duration) -> Result<(), Status> {
         let call = |channel| async { VolumeLeasesClient::new(channel).release(request.clone()).await };
         self.any_server(limit, call).await.map(drop)
+    }
+
+    /// Sends `status` to the server at `url`.
+    pub(crate) async fn report(&self, url: &str, status: &CsiGateStatus, limit: Duration) -> Result<(), Status> {
+        let call = |channel| async { CsiGatesClient::new(channel).report(status.clone()).await };
+        match timeout(limit, self.call(None, url, call)).await {
+            Ok(result) => result.map(drop),
+            Err(_) => Err(Status::unavailable("no answer in time")),
+        }
     }
 
     /// Whether there are witnesses, and all of them confirm.

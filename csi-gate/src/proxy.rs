@@ -122,6 +122,9 @@ pub(crate) async fn serve(listener: UnixListener, gate: Arc<Gate>, driver: Drive
                 continue;
             }
         };
+        if let Err(error) = gate.directory.mark_registered() {
+            tracing::warn!(%error, "cannot write to --state-dir");
+        }
         let gate = Arc::clone(&gate);
         let driver = driver.clone();
         let service = hyper::service::service_fn(move |request| handle(Arc::clone(&gate), driver.clone(), request));

@@ -212,6 +212,16 @@ impl StateDir {
         self.replace("heartbeat", now().0.to_string().as_bytes())
     }
 
+    /// Notes that the kubelet has connected to the proxy. It does so when the socket is registered, and then not until
+    /// it needs a volume, so a restarted proxy must be able to find this out.
+    pub(crate) fn mark_registered(&self) -> io::Result<()> {
+        if self.is_registered() { Ok(()) } else { self.replace("registered", b"") }
+    }
+
+    pub(crate) fn is_registered(&self) -> bool {
+        self.0.join("registered").exists()
+    }
+
     pub(crate) fn watchdog_is_alive(&self) -> bool {
         let written = fs::read_to_string(self.0.join("heartbeat")).ok().and_then(|text| text.parse().ok());
         written.is_some_and(|at| (Mono(at)..Mono(at) + HEARTBEAT_AGE_MAX).contains(&now()))

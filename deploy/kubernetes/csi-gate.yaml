@@ -32,6 +32,18 @@ subjects:
     name: csi-gate
     namespace: tidegate
 ---
+# GKE admits pods of this priority class outside kube-system only if a quota covers them.
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: csi-gate-critical-pods
+  namespace: tidegate
+spec:
+  hard: { pods: "100k" }
+  scopeSelector:
+    matchExpressions:
+      - { scopeName: PriorityClass, operator: In, values: [system-node-critical] }
+---
 # The watchdog has its own pod, so that it keeps running while the driver's pod is replaced. Each driver needs its own
 # state directory and watchdog.
 apiVersion: apps/v1

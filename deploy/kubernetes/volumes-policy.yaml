@@ -1,5 +1,5 @@
 # Narrows the writes that volumes-rbac.yaml and volume-role.yaml allow. Without it, the agent's account can rebind any
-# volume and have Velero restore any resource.
+# volume, and have Velero restore any resource or delete any backup.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -11,6 +11,7 @@ spec:
       - { apiGroups: [""], apiVersions: [v1], operations: ["*"], resources: [persistentvolumes, persistentvolumeclaims] }
       - { apiGroups: [coordination.k8s.io], apiVersions: [v1], operations: ["*"], resources: [leases] }
       - { apiGroups: [velero.io], apiVersions: ["*"], operations: ["*"], resources: [backups, restores, datadownloads] }
+      - { apiGroups: [velero.io], apiVersions: ["*"], operations: ["*"], resources: [deletebackuprequests] }
   matchConditions:
     - name: agent-only
       expression: request.userInfo.username == 'system:serviceaccount:tidegate:cluster-agent'
@@ -60,6 +61,10 @@ spec:
         !(variables.resource in ['backups', 'restores']) ||
         (variables.spec.?includedResources.orValue([]) == ['persistentvolumeclaims', 'persistentvolumes'] &&
         ['hooks', 'namespaceMapping', 'resourceModifier'].all(k, !(k in variables.spec)))
+    - message: the agent may delete only backups that are named like its own
+      expression: >-
+        variables.resource != 'deletebackuprequests' ||
+        variables.spec.backupName.matches('-[0-9a-f]{8}-[0-9]{10,}-[0-9]+$')
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

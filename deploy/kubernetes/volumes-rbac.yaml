@@ -37,8 +37,15 @@ metadata:
   namespace: velero
 rules:
   - apiGroups: [velero.io]
-    resources: [backups, restores]
+    resources: [backups]
+    verbs: [get, list, watch, create]
+  - apiGroups: [velero.io]
+    resources: [restores]
     verbs: [get, create]
+  # The agent deletes old backups itself. Without this they expire, even if they are the last copy.
+  - apiGroups: [velero.io]
+    resources: [deletebackuprequests]
+    verbs: [create]
   - apiGroups: [velero.io]
     resources: [backupstoragelocations]
     verbs: [get]

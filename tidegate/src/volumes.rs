@@ -168,16 +168,22 @@ fn summary(name: &str, answer: &MigrateAnswer) -> Vec<String> {
     let method = if method == "velero" { "Velero" } else { "volume snapshots" };
     let cost = estimate.cost.as_ref().map_or("unknown: the fleet has no prices".to_owned(), |c| format!("about {c}"));
     let at_risk = match estimate.loss_ms {
-        0 => "none".to_owned(),
+        0 if answer.not_preserved.is_empty() => "none".to_owned(),
+        0 => "only what is not copied".to_owned(),
         loss => format!("up to the last {} of writes", Millis(loss)),
     };
-    vec![
+    let basis = if estimate.is_measured { "the last backup and `copyRate`" } else { "full claims and `copyRate`" };
+    let mut all = vec![
         format!("{name}: {kind} of {} from {from} to {to}, by {method}", size(estimate.bytes)),
         format!("  time:          about {}, plus the time to stop and start pods", Millis(estimate.duration_ms)),
         format!("  write pause:   about {} of that", Millis(estimate.write_pause_ms)),
+        format!("  based on:      {basis}"),
         format!("  cost:          {cost}"),
         format!("  data at risk:  {at_risk}"),
-    ]
+    ];
+    all.extend(answer.not_preserved.iter().map(|kind| format!("  not copied:    {kind}")));
+    all.extend(answer.warnings.iter().map(|warning| format!("  warning:       {warning}")));
+    all
 }
 
 /// Waits for the end of the migration that began at `began_ms`, across restarts and changes of leader.

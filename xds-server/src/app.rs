@@ -168,6 +168,7 @@ impl App {
             model: model.clone(),
             inputs: inputs.clone(),
             reports: Arc::clone(&discovery) as _,
+            gates: Arc::default(),
         });
         let opa = Opa::new(OpaDependencies {
             server_name: flags.name.clone(),

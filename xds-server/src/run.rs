@@ -320,6 +320,7 @@ async fn grpc(
         .add_service(ClusterAgentsServer::new(agents))
         .add_service(app.stored_tokens.service(move || for_token_file.tokens.load_full()))
         .add_service(app.volumes.service())
+        .add_service(app.volumes.gate_service())
         .add_service(app.dns.service())
         .add_service(ProberFeedServer::new(probers))
         .add_service(ProberPreflightServer::new(preflight))

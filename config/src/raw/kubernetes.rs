@@ -33,8 +33,8 @@ pub(crate) struct ClusterSpec {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct SnapshotsSpec {
-    /// A VolumeSnapshotClass. Planned moves between two clusters of one provider that both have this key use snapshots
-    /// instead of Velero, so each must be able to read the other's snapshots.
+    /// A VolumeSnapshotClass. Planned moves between two clusters that both have this key use snapshots instead of
+    /// Velero, if both are in one region or both at the provider `gcp`. Each must be able to read the other's.
     pub(crate) class: Option<At<String>>,
     /// Every region in which the provider stores the snapshots, besides the cluster's own.
     #[serde(default)]
@@ -55,9 +55,9 @@ pub(crate) struct VolumesSpec {
     pub(crate) failover_after: Option<At<DurationText>>,
     /// How long a node may write without a renewal. It must outlast a restart of `csi-gate`. Defaults to 30s.
     pub(crate) lease: Option<At<DurationText>>,
-    /// How long Velero keeps each backup. Defaults to 7d.
+    /// A backup is deleted once the newest one is this much younger. The last three always stay. Defaults to 7d.
     pub(crate) keep_for: Option<At<DurationText>>,
-    /// The amount that a backup or restore copies per second, used for estimates. Defaults to 100 MB.
+    /// The amount that a restore copies per second, used for estimates. Defaults to 100 MB.
     pub(crate) copy_rate: Option<At<SizeText>>,
     /// Time allowed for one backup or restore. Defaults to 4h.
     pub(crate) copy_timeout: Option<At<DurationText>>,

@@ -185,6 +185,17 @@ fn bad_volume_settings_name_the_key_and_the_cause() {
 }
 
 #[test]
+fn risky_backup_schedule_loads_with_a_warning() {
+    for (keys, expected) in [("lossMax: 1h, keepFor: 30min", "keepFor"), ("lossMax: 1h, backupEvery: 5min", "Google")] {
+        let is_warned = |keys: &str| {
+            let loaded = load(&[("replicas: 6", VOLUMES), ("lossMax: 1h", keys)]).unwrap();
+            loaded.warnings.iter().any(|warning| warning.to_string().contains(expected))
+        };
+        assert!(is_warned(keys) && !is_warned("lossMax: 1h"), "{keys}");
+    }
+}
+
+#[test]
 fn only_keep_original_removes_the_floor_or_changes_the_revision() {
     let omitted = load(&[]).unwrap().fleet;
     let zero = load(&[("perPod", "keepOriginal: false, perPod")]).unwrap().fleet;

@@ -151,9 +151,15 @@ pub struct MigrateAnswer {
     pub migration: MigrationLine,
     /// Absent for an abort.
     pub estimate: Option<MigrationEstimate>,
+    /// Faults of the target that could make the restore fail, and what could not be checked.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// The kinds of files and attributes that the copy leaves out without an error. Empty for snapshots.
+    #[serde(default)]
+    pub not_preserved: Vec<String>,
 }
 
-/// Estimates from the claims' sizes and `copyRate`. They exclude the time to stop and start pods.
+/// The expected effects of a migration. The times exclude the time to stop and start pods.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MigrationEstimate {
     pub bytes: u64,
@@ -161,6 +167,9 @@ pub struct MigrationEstimate {
     pub write_pause_ms: u64,
     /// The period of writes that may be lost.
     pub loss_ms: u64,
+    /// The times come from the last backup's duration and size. Otherwise they assume full claims and `copyRate`.
+    #[serde(default)]
+    pub is_measured: bool,
     /// Such as `$1.80`. Absent if the fleet has no prices.
     pub cost: Option<String>,
 }

@@ -378,6 +378,24 @@ impl Fleet {
     pub fn cluster_of(&self, pool: PoolIx) -> &Cluster {
         &self.kubernetes.clusters[self.kubernetes.pools[pool.at()].cluster.at()]
     }
+    /// Whether `cluster` is at Google Cloud, which is known only by its provider's name.
+    #[must_use]
+    pub fn is_at_google(&self, cluster: &Cluster) -> bool {
+        self.providers[self.provider_of(cluster.region).at()].name.as_str() == "gcp"
+    }
+    /// Where the VolumeSnapshots of `cluster` can be restored, or `None` if it has no class for them. Volumes move by
+    /// snapshots between clusters with the same scope. Google's snapshots are global. Those of AWS and Azure can be
+    /// read only in their own region, which is assumed for other providers too.
+    #[must_use]
+    pub fn snapshot_scope(&self, cluster: &Cluster) -> Option<String> {
+        if cluster.storage.snapshot_class.is_empty() {
+            None
+        } else if self.is_at_google(cluster) {
+            Some("gcp".to_owned())
+        } else {
+            Some(self.regions[cluster.region.at()].name.to_string())
+        }
+    }
     /// The identity of a pool across revisions.
     #[must_use]
     pub fn pool_key(&self, pool: PoolIx) -> PoolKey {

@@ -11,7 +11,7 @@ pub struct VolumeSettings {
     pub backup_location: BackupLocation,
     /// Interval between the starts of scheduled backups.
     pub backup_every: Millis,
-    /// How long Velero keeps a backup.
+    /// A backup is deleted once the newest one is this much younger.
     pub keep_for: Millis,
     /// The longest period of writes that a failover may lose without a break-glass.
     pub loss_max: Millis,
@@ -68,7 +68,7 @@ pub struct ObjectStore {
 pub struct ClusterStorage {
     /// The URL at which the nodes of other clusters reach its agent. Empty if they cannot.
     pub witness: String,
-    /// Its VolumeSnapshotClass for moves within the provider. If empty, those use Velero too.
+    /// Its VolumeSnapshotClass for moves to clusters that can read its snapshots. If empty, they use Velero too.
     pub snapshot_class: String,
     /// The regions in which its snapshots are stored, besides its own.
     pub snapshot_regions: Vec<RegionIx>,

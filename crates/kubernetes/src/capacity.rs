@@ -13,6 +13,7 @@ use tidegate_proto::v1::FreeCapacity;
 
 pub(crate) const REGION_LABEL: &str = "topology.kubernetes.io/region";
 const OLD_REGION_LABEL: &str = "failure-domain.beta.kubernetes.io/region";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
@@ -96,19 +97,44 @@ pub(crate) struct Scheduling {
     pub(crate) affinity: Vec<AffinityTerm>,
 }
 
+fn holds(rule: &LabelSelectorRequirement, node: &Node) -> bool {
+    // `Gt` and `Lt` are not label selector operators, and are assumed to match.
+    Expression::try_from(rule.clone()).ok().is_none_or(|expression| expression.matches(&node.labels))
+}
+
 impl Scheduling {
     fn admits(&self, node: &Node) -> bool {
-        // `Gt` and `Lt` are not label selector operators, and are assumed to match.
-        let holds = |rule: &LabelSelectorRequirement| {
-            Expression::try_from(rule.clone()).ok().is_none_or(|expression| expression.matches(&node.labels))
-        };
-        let has_label = |(key, value): (&String, &String)| node.labels.get(key) == Some(value);
         let is_tolerated = |taint: &Taint| self.tolerations.iter().any(|toleration| toleration.tolerates(taint));
-        let term_holds = |term: &AffinityTerm| term.match_expressions.iter().all(holds);
-        self.node_selector.iter().all(has_label)
-            && node.taints.iter().all(is_tolerated)
-            && (self.affinity.is_empty() || self.affinity.iter().any(term_holds))
+        self.selects(node, |_| true) && node.taints.iter().all(is_tolerated)
     }
+
+    /// Whether the node meets the selector and the affinity, as far as they concern the labels that `count`.
+    fn selects(&self, node: &Node, count: fn(&str) -> bool) -> bool {
+        let has_label = |(key, value): (&String, &String)| !count(key) || node.labels.get(key) == Some(value);
+        let term_holds =
+            |term: &AffinityTerm| term.match_expressions.iter().all(|rule| !count(&rule.key) || holds(rule, node));
+        self.node_selector.iter().all(has_label) && (self.affinity.is_empty() || self.affinity.iter().any(term_holds))
+    }
+}
+
+/// Whether a pod could run on a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fit {
+    Fits,
+    /// It lacks only free resources.
+    Full,
+    /// The pod does not select the node, or does not tolerate it.
+    Excluded,
+}
+
+/// A node in a zone in which a pod may run.
+#[derive(Debug, Clone)]
+pub(crate) struct Candidate {
+    pub(crate) name: String,
+    pub(crate) zone: Option<String>,
+    /// The keys of its taints.
+    pub(crate) taints: Vec<String>,
+    pub(crate) fit: Fit,
 }
 
 #[derive(Debug)]
@@ -121,6 +147,19 @@ struct FreeNode {
 impl FreeNode {
     fn fits(&self, pod: &Scheduling) -> u64 {
         self.resources.fits(&pod.requests).unwrap_or(u64::MAX).min(self.pods)
+    }
+
+    fn candidate(&self, pod: &Scheduling) -> Candidate {
+        let node = &self.node;
+        let fit = if !pod.admits(node) {
+            Fit::Excluded
+        } else if self.fits(pod) == 0 {
+            Fit::Full
+        } else {
+            Fit::Fits
+        };
+        let taints = node.taints.iter().map(|taint| taint.key.clone()).collect();
+        Candidate { name: node.name.clone(), zone: node.labels.get(ZONE_LABEL).cloned(), taints, fit }
     }
 }
 
@@ -167,13 +206,13 @@ impl Capacity {
         saturate(eligible.map(|free| free.fits(pod)).fold(0, u64::saturating_add))
     }
 
-    /// The sorted names of the nodes on which the pod fits, and whose labels are `allowed`.
-    pub(crate) fn nodes_for(&self, pod: &Scheduling, allowed: impl Fn(&Labels) -> bool) -> Vec<String> {
-        let fitting = self.nodes.iter().filter(|free| pod.admits(&free.node) && free.fits(pod) > 0);
-        let mut names: Vec<_> =
-            fitting.filter(|free| allowed(&free.node.labels)).map(|free| free.node.name.clone()).collect();
-        names.sort();
-        names
+    /// The nodes whose labels are `allowed` and whose zone the pod accepts, sorted by name.
+    pub(crate) fn candidates(&self, pod: &Scheduling, allowed: impl Fn(&Labels) -> bool) -> Vec<Candidate> {
+        let in_zones = self.nodes.iter().filter(|free| pod.selects(&free.node, |key| key == ZONE_LABEL));
+        let mut all: Vec<Candidate> =
+            in_zones.filter(|free| allowed(&free.node.labels)).map(|free| free.candidate(pod)).collect();
+        all.sort_by(|a, b| a.name.cmp(&b.name));
+        all
     }
 }
 

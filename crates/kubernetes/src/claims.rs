@@ -14,6 +14,8 @@ use tidegate_volumes::marks::{EPOCH_ANNOTATION, REPLACES_ANNOTATION, WORKLOAD_LA
 /// Tells a `WaitForFirstConsumer` class where to provision. Normally the scheduler sets it.
 pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
+/// The start of the names of Kubernetes' own provisioners.
+const IN_TREE_PREFIX: &str = "kubernetes.io/";
 
 fn entry<T>(raw: &Value, group: &str, value: T) -> Entry<T> {
     let key = text(&raw["metadata"]["name"]);
@@ -76,7 +78,9 @@ impl Claim {
         let pinned = match volume.map(|volume| volume.source) {
             Some(Source::Local) => "is a local volume, which cannot be snapshotted",
             Some(Source::Other) => "is not a CSI volume, so it cannot be snapshotted or fenced",
-            _ if class.is_some_and(|class| !class.provisions) => "has a StorageClass that cannot provision volumes",
+            _ if class.is_some_and(|class| class.provisioner == NO_PROVISIONER) => {
+                "has a StorageClass that cannot provision volumes"
+            }
             _ if self.block => "has `volumeMode: Block`, which csi-gate cannot fence",
             _ if mounts.deleted_on_scale_down => {
                 "would be deleted when its pod stops, because the StatefulSet has `whenScaled: Delete`"
@@ -115,6 +119,12 @@ enum Source {
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Volume {
+    name: String,
+    /// The claim that has it, or had it last. Both are empty if there is none.
+    claim_namespace: String,
+    claim_name: String,
+    /// Empty unless it is a CSI volume.
+    driver: String,
     source: Source,
     retained: bool,
     /// The CSI driver's ID. Unlike the object's name, it changes when another disk is put in its place.
@@ -136,20 +146,36 @@ impl Projection for Volume {
         };
         let retained = raw["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
         let handle = text(&raw["spec"]["csi"]["volumeHandle"]);
-        entry(&raw, &text(&raw["metadata"]["name"]), Self { source, retained, handle })
+        let name = text(&raw["metadata"]["name"]);
+        let volume = Self {
+            name: name.clone(),
+            claim_namespace: text(&raw["spec"]["claimRef"]["namespace"]),
+            claim_name: text(&raw["spec"]["claimRef"]["name"]),
+            driver: text(&raw["spec"]["csi"]["driver"]),
+            source,
+            retained,
+            handle,
+        };
+        entry(&raw, &name, volume)
     }
 }
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct StorageClass {
     name: String,
-    provisions: bool,
+    pub(crate) provisioner: String,
     pub(crate) waits_for_consumer: bool,
     /// `allowedTopologies`: node labels and their values, of which one term must match.
     topologies: Vec<Vec<(String, Vec<String>)>>,
 }
 
 impl StorageClass {
+    /// The volumes of an in-tree provisioner have no `spec.csi`, even if a CSI driver does the work, so they
+    /// would be pinned.
+    pub(crate) fn is_in_tree(&self) -> bool {
+        self.provisioner.starts_with(IN_TREE_PREFIX)
+    }
+
     pub(crate) fn allows(&self, node: &Labels) -> bool {
         let holds = |(key, values): &(String, Vec<String>)| node.get(key).is_some_and(|value| values.contains(value));
         self.topologies.is_empty() || self.topologies.iter().any(|term| term.iter().all(holds))
@@ -166,7 +192,7 @@ impl Projection for StorageClass {
         };
         let class = Self {
             name: text(&raw["metadata"]["name"]),
-            provisions: raw["provisioner"] != NO_PROVISIONER,
+            provisioner: text(&raw["provisioner"]),
             waits_for_consumer: raw["volumeBindingMode"] == "WaitForFirstConsumer",
             topologies: items(&raw["allowedTopologies"]).map(term).collect(),
         };
@@ -250,12 +276,33 @@ impl Storage {
     pub(crate) fn class_names(&self) -> Vec<String> {
         let mut names = Vec::new();
         self.classes.for_each(|class| {
-            if class.provisions {
+            if !class.is_in_tree() {
                 names.push(class.name.clone());
             }
         });
         names.sort();
         names
+    }
+
+    /// The sorted names of the volumes whose claim in `namespace` is, or was, one that `is_own` accepts.
+    pub(crate) fn volume_names(&self, namespace: &str, is_own: impl Fn(&str) -> bool) -> Vec<String> {
+        let mut names = Vec::new();
+        self.volumes.for_each(|volume| {
+            if volume.claim_namespace == namespace && is_own(&volume.claim_name) {
+                names.push(volume.name.clone());
+            }
+        });
+        names.sort();
+        names
+    }
+
+    pub(crate) fn has_driver(&self, claim: &Claim, driver: &str) -> bool {
+        self.volumes.first(&claim.volume).is_some_and(|volume| volume.driver == driver)
+    }
+
+    /// Whether a working watch has yet to deliver the claim's volume. Until then, a report cannot say if it is pinned.
+    pub(crate) fn awaits_volume(&self, claim: &Claim) -> bool {
+        self.volumes.state() == ListState::Current && self.volumes.first(&claim.volume).is_none()
     }
 
     /// Whether deleting the claim would delete its volume.

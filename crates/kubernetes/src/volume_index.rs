@@ -2,6 +2,7 @@
 
 use crate::client::Client;
 use crate::object::{Entry, Kind, Labels, Projection};
+use crate::store::ListState;
 use crate::watch::Watch;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -130,6 +131,12 @@ impl VolumeIndex {
     pub fn start(client: Client) -> Self {
         let volumes = Watch::start(client.kube.clone(), None, Arc::default());
         Self { volumes, claims: Watch::start(client.kube.clone(), None, Arc::default()), client }
+    }
+
+    /// Whether RBAC keeps it from watching volumes or claims.
+    #[must_use]
+    pub fn is_denied(&self) -> bool {
+        [self.volumes.state(), self.claims.state()].iter().any(|state| matches!(state, ListState::Denied(_)))
     }
 
     fn volumes(&self, handle: &str) -> Vec<Arc<Volume>> {

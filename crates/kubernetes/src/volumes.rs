@@ -6,6 +6,8 @@
 //! Each pass reads the objects from the API and takes the next step, so a restarted agent continues where it stopped.
 
 mod api;
+mod backups;
+mod nodes;
 mod restore;
 mod seal;
 mod snapshots;
@@ -21,8 +23,10 @@ use crate::object::Projection;
 use crate::problems::shorten;
 use crate::scalable::Workload;
 use crate::store::ListState;
+use crate::watch::Watch;
 use api::{Api, Result, StepError, fail};
 use arc_swap::ArcSwapOption;
+use backups::Backup;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,6 +45,11 @@ const POLL_MAX: Duration = Duration::from_secs(1);
 const POLL_IDLE: Duration = Duration::from_secs(3);
 /// A restarting API server is unavailable, and then refuses requests until its caches are filled.
 const ERROR_GRACE: Duration = Duration::from_secs(10);
+/// The most PersistentVolumes in a report.
+const VOLUMES_REPORTED_MAX: usize = 16;
+/// Google allows six snapshots of a persistent disk in an hour.
+const GOOGLE_DISK_DRIVER: &str = "pd.csi.storage.gke.io";
+const GOOGLE_SNAPSHOTS_PER_HOUR: u32 = 6;
 
 /// The agent's settings for managed volumes.
 #[derive(Debug, Clone)]
@@ -97,6 +106,7 @@ impl Volumes {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             storage: Storage::watch(cluster, namespace),
+            backups: cluster.watch(&cluster.settings.velero_namespace),
             capacity: Arc::clone(&cluster.capacity),
             workload: ArcSwapOption::empty(),
             changed: Arc::clone(&cluster.changed),
@@ -155,6 +165,7 @@ struct Context {
     namespace: String,
     name: String,
     storage: Storage,
+    backups: Arc<Watch<Backup>>,
     capacity: Arc<ArcSwapOption<Capacity>>,
     workload: ArcSwapOption<Workload>,
     changed: Arc<Notify>,
@@ -278,6 +289,8 @@ struct Executor {
     task_report: TaskReport,
     task_started: Instant,
     failing_since: Option<Instant>,
+    /// The last `delete_before_ms` that was acted on.
+    deleted_before_ms: Option<i64>,
 }
 
 impl Executor {
@@ -292,6 +305,7 @@ impl Executor {
             task_report: TaskReport::default(),
             task_started: Instant::now(),
             failing_since: None,
+            deleted_before_ms: None,
         }
     }
 
@@ -300,10 +314,43 @@ impl Executor {
             let input = inputs.borrow_and_update().clone();
             let result = self.pass(&input).await;
             let delay = self.conclude(result);
+            self.survey(&input);
             self.publish();
             if let Ok(Err(_)) = tokio::time::timeout(delay, inputs.changed()).await {
                 return;
             }
+        }
+    }
+
+    /// Adds to the report what the watches show. It follows a failed pass too: a forbidden cluster that has lost the
+    /// namespace, and so the agent's Role, may still have the volumes.
+    fn survey(&mut self, input: &Input) {
+        let Some(report) = &mut self.output.report else { return };
+        let context = &self.context;
+        let order = &input.order;
+        report.backups = context.backup_inventory(order, &self.task_report.name);
+        report.restore_nodes = context.restore_nodes(order);
+
+        let is_mounted = |name: &str| input.mounts.as_ref().is_some_and(|mounts| mounts.contains(name));
+        let is_own = |name: &str| is_mounted(name) || order.claims.iter().any(|claim| claim.name == name);
+        report.persistent_volumes = context.storage.volume_names(&context.namespace, is_own);
+        report.persistent_volumes.truncate(VOLUMES_REPORTED_MAX);
+
+        let is_google_disk = |watched: &WatchedClaim| context.storage.has_driver(&watched.claim, GOOGLE_DISK_DRIVER);
+        let has_limit = input.claims.iter().any(is_google_disk);
+        report.snapshots_per_hour = if has_limit { GOOGLE_SNAPSHOTS_PER_HOUR } else { 0 };
+    }
+
+    /// Deletes old backups, once for each new one. A failure must not hold up backups or moves, so it is only logged,
+    /// and the next backup brings another attempt.
+    async fn delete_outdated_backups(&mut self, order: &VolumeOrder) {
+        let is_new = order.delete_before_ms.is_some() && order.delete_before_ms != self.deleted_before_ms;
+        if !is_new || !self.context.knows_backups() || !self.report().backup_problem.is_empty() {
+            return;
+        }
+        self.deleted_before_ms = order.delete_before_ms;
+        if let Err(error) = self.context.delete_outdated_backups(order).await {
+            tracing::warn!(workload = %self.context, %error, "cannot delete old backups");
         }
     }
 
@@ -362,6 +409,7 @@ impl Executor {
             self.output.prepared = Some(order.clone());
             self.publish();
         }
+        self.delete_outdated_backups(order).await;
         let Some(task) = task else { return Ok(()) };
         if self.task_report.state() != State::Running {
             return Ok(());

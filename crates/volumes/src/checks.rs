@@ -1,9 +1,9 @@
-//! Decides whether a move or failover may begin, and estimates it.
+//! Decides whether a move or failover may begin.
 
 use crate::facts::Facts;
+use crate::prerequisites::{copy_problem, node_problem, target_problem};
 use crate::record::{Backup, Cause, Claim, Migration, Phase, VolumeRecord};
 use tidegate_domain::{Millis, Wall};
-use tidegate_proto::v1::VolumeReport;
 
 /// A request to change the holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,37 +16,9 @@ pub enum Request {
     Abort { cause: Cause },
 }
 
-/// What a migration is expected to take.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Estimate {
-    pub duration: Millis,
-    /// The part of `duration` in which nothing can be written.
-    pub write_pause: Millis,
-    /// The period of writes that may be lost.
-    pub loss: Millis,
-}
-
-/// Estimates the migration of `record`, which has just begun. Starting and stopping pods is not included.
-#[must_use]
-pub fn estimate(record: &VolumeRecord, facts: &Facts) -> Estimate {
-    let settings = &facts.settings;
-    let bytes = record.bytes();
-    let copy = settings.copy_time(bytes).0;
-    let is_failover = record.migration.as_ref().is_some_and(Migration::is_failover);
-    if !is_failover {
-        // Nothing can be written during the final backup and the restore.
-        let write_pause = Millis(copy.saturating_mul(2));
-        return Estimate { duration: settings.move_time(bytes), write_pause, loss: Millis(0) };
-    }
-    let duration = Millis(record.fence.wait().0.saturating_add(copy));
-    let newest = record.backups_in(&settings.backup_location.bucket).next();
-    let loss = newest.map(|backup| expected_loss(record, backup, facts)).unwrap_or_default();
-    Estimate { duration, write_pause: duration, loss }
-}
-
 /// The period of writes that restoring `backup` would lose. A holder that seems down may still be writing until the
 /// fence is proven, so the wait for that counts too.
-fn expected_loss(record: &VolumeRecord, backup: &Backup, facts: &Facts) -> Millis {
+pub(crate) fn expected_loss(record: &VolumeRecord, backup: &Backup, facts: &Facts) -> Millis {
     facts.wall + record.fence.wait() - Wall(backup.point_ms)
 }
 
@@ -59,15 +31,12 @@ pub fn failover_outlook(record: &VolumeRecord, facts: &Facts) -> Result<String, 
     best.cloned().unwrap_or_else(|| Err("no other cluster is permitted; add one".to_owned()))
 }
 
-/// Checks a planned move to `to`, and returns its migration. Within one provider it uses snapshots instead of the
-/// bucket, if both clusters have a snapshot class.
+/// Checks a planned move to `to`, and returns its migration. It uses snapshots instead of the bucket if the target can
+/// read those of the source.
 pub(crate) fn planned(record: &VolumeRecord, facts: &Facts, to: &str, cause: &Cause) -> Result<Migration, String> {
     let from = &record.holder;
-    let snapshot_provider = |name: &str| {
-        let cluster = facts.clusters.get(name)?;
-        if cluster.snapshot_class.is_empty() { None } else { Some(&cluster.provider) }
-    };
-    let snapshots = snapshot_provider(from).is_some() && snapshot_provider(from) == snapshot_provider(to);
+    let snapshot_scope = |name: &str| facts.clusters.get(name).and_then(|cluster| cluster.snapshot_scope.as_ref());
+    let snapshots = snapshot_scope(from).is_some() && snapshot_scope(from) == snapshot_scope(to);
     check(record, facts, to, &record.claims, snapshots)?;
     if let Some(why) = record.replacement() {
         return Err(why);
@@ -83,19 +52,13 @@ pub(crate) fn planned(record: &VolumeRecord, facts: &Facts, to: &str, cause: &Ca
     if let Some(problem) = copy_problem(source, snapshots) {
         return Err(format!("cluster {from}: {problem}"));
     }
-    Ok(Migration { snapshots, ..migration(record, facts, to, cause) })
-}
-
-/// Why a cluster's agent cannot copy volumes, if it reports a reason. Snapshots need no bucket, so they ignore its
-/// problems.
-fn copy_problem(report: &VolumeReport, snapshots: bool) -> Option<&str> {
-    if !report.problem.is_empty() {
-        Some(&report.problem)
-    } else if !snapshots && !report.backup_problem.is_empty() {
-        Some(&report.backup_problem)
-    } else {
-        None
+    // The pods of a forbidden cluster are stopped already, so an attempt that fails costs nothing.
+    if facts.permits(from)
+        && let Some(why) = node_problem(facts, to, snapshots)
+    {
+        return Err(why);
     }
+    Ok(Migration { snapshots, ..migration(record, facts, to, cause) })
 }
 
 /// Checks a failover to `to`, and returns its migration. Fencing stops a holder that may still be serving, so a
@@ -172,23 +135,7 @@ fn check(record: &VolumeRecord, facts: &Facts, to: &str, claims: &[Claim], snaps
     if let Some(why) = record.immovable() {
         return Err(why);
     }
-    let Some((workload, report)) = facts.report(to) else {
-        return Err(format!("cluster {to} is not reporting its volumes; see `tidegate clusters`"));
-    };
-    if let Some(claim) = claims.iter().find(|claim| !report.storage_classes.contains(&claim.storage_class)) {
-        let name = &claim.name;
-        let class = &claim.storage_class;
-        return Err(format!(
-            "cluster {to} has no StorageClass `{class}`, which claim {name} needs; create it there, with a CSI provisioner"
-        ));
-    }
-    if let Some(problem) = copy_problem(report, snapshots) {
-        return Err(format!("cluster {to}: {problem}"));
-    }
-    if let Some(claim) = workload.claims.iter().find(|claim| !claim.pinned.is_empty()) {
-        return Err(format!("cluster {to}: claim {} {}", claim.name, claim.pinned));
-    }
-    Ok(())
+    target_problem(facts, to, claims, snapshots).map_or(Ok(()), Err)
 }
 
 /// Why residency forbids a migration to `to`, if it does (I6). Unless it uses snapshots, the data passes through the

@@ -4,7 +4,7 @@
 //! newest data, so any failure restarts it. From then on the target may have written, so no failure does.
 //!
 //! A restore is verified if it completed without errors, and every claim of the backup is bound, was created by this
-//! restore, and has a completed download. A failed failover is repeated after `failoverAfter`.
+//! restore, can be fenced, and has a completed download. A failed failover is repeated after `failoverAfter`.
 
 use crate::adopt::adopt;
 use crate::checks::{self, Request};
@@ -165,12 +165,7 @@ impl Coordinator {
         let is_failover = migration.is_failover();
         let is_overdue = waited > facts.ready_timeout;
         match phase {
-            Phase::Copying => {
-                if let Some(backup) = draft.finished_backup()? {
-                    draft.keep(backup, migration.snapshots);
-                    draft.stop_source(Phase::Stopping);
-                }
-            }
+            Phase::Copying => draft.finish_copying(migration)?,
             Phase::Stopping => match facts.report(from) {
                 Some((pods, _)) if pods.replicas == 0 && pods.running == 0 => draft.stop_source(Phase::Fencing),
                 _ if is_overdue => return Err(format!("the pods in {from} did not stop within `readyTimeout`")),

@@ -4,6 +4,7 @@ use crate::checks::{self, Request};
 use crate::coordinator::Step;
 use crate::facts::Facts;
 use crate::fence::Fence;
+use crate::prerequisites::{SYNC_TIMEOUT, stop_blocker};
 use crate::record::{Backup, Cause, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
 use tidegate_domain::{Millis, Wall};
 use tidegate_proto::v1::task_report::State;
@@ -29,6 +30,7 @@ impl<'a> Draft<'a> {
         let mut next = record.clone();
         let mut event = None;
         next.update_address(facts);
+        next.count_snapshot(facts);
         if record.holder_epoch == record.epoch {
             next.fence.configure(facts, &record.holder);
             let current = facts.report(&record.holder).filter(|(_, volumes)| volumes.epoch == record.epoch);
@@ -108,10 +110,33 @@ impl<'a> Draft<'a> {
             // The first backup exists to shorten the pause in writes. The pods of a forbidden cluster are stopped
             // already, so it is skipped.
             None if !self.facts.permits(&from) => self.stop_source(Phase::Stopping),
+            // It is also skipped if it would use up the snapshot that the final backup needs.
+            None if !self.next.may_take_snapshots(2, self.facts) => self.next.enter(Phase::Copying, self.facts.wall),
             None => self.begin_task(Phase::Copying, String::new()),
         }
         let kind = loss_max_ms.map_or("move".to_owned(), |ms| format!("failover that may lose {}", Millis(ms)));
         self.event = Some(format!("beginning a {kind} from {from} to {to} ({})", cause.describe()));
+        Ok(())
+    }
+
+    /// Stops the writers of a planned move, once its first backup is done and nothing would keep them stopped for
+    /// longer than the copy takes.
+    pub(crate) fn finish_copying(&mut self, migration: &Migration) -> Result<(), String> {
+        let facts = self.facts;
+        if self.next.task.is_some() {
+            let Some(backup) = self.finished_backup()? else { return Ok(()) };
+            self.keep(backup, migration.snapshots);
+            self.next.enter(Phase::Copying, facts.wall);
+        }
+        let Some(why) = stop_blocker(&self.next, facts, migration) else {
+            self.stop_source(Phase::Stopping);
+            return Ok(());
+        };
+        // No scheduled backup runs during a move, so a longer wait would let the recovery point grow old.
+        let limit = Millis(facts.settings.backup_every.0.saturating_add(SYNC_TIMEOUT.0));
+        if self.next.time_in_phase(facts.wall) > limit {
+            return Err(format!("the writers were not stopped, because after {limit} of waiting {why}"));
+        }
         Ok(())
     }
 
@@ -178,11 +203,27 @@ impl<'a> Draft<'a> {
             return Err(why);
         }
         let Some(Task { name, bucket, since_ms }) = self.next.task.clone() else { return Ok(None) };
-        Ok(Some(Backup { name, bucket, point_ms: since_ms, claims }))
+        let report = self.facts.report(holder).and_then(|(_, report)| report.task.as_ref());
+        Ok(Some(Backup {
+            name,
+            bucket,
+            point_ms: since_ms,
+            claims,
+            duration_ms: (self.facts.wall - Wall(since_ms)).0,
+            bytes: report.map_or(0, |report| report.bytes_total),
+            is_kept: report.is_some_and(|report| report.is_kept),
+        }))
     }
 
     pub(crate) fn finished_restore(&self, migration: &Migration) -> Result<Option<Vec<Claim>>, String> {
-        self.finished_task(&migration.to, "restore", migration.source.as_ref().map_or(&[], |source| &source.claims))
+        let to = &migration.to;
+        let expected: &[Claim] = migration.source.as_ref().map_or(&[], |source| &source.claims);
+        let Some(claims) = self.finished_task(to, "restore", expected)? else { return Ok(None) };
+        // Only the volume shows what its provisioner makes. A pinned one could be neither fenced nor backed up.
+        if let Some(Claim { name, pinned, .. }) = claims.iter().find(|claim| !claim.pinned.is_empty()) {
+            return Err(format!("the restored claim {name} in {to} {pinned}; fix that there, and delete the claim"));
+        }
+        Ok(Some(claims))
     }
 
     /// Records a backup as a recovery point. A snapshot is not recorded: it stays with its provider, so it would be
@@ -219,7 +260,7 @@ impl<'a> Draft<'a> {
             Err(why)
         } else if is_running {
             self.finished_backup()
-        } else if is_due {
+        } else if is_due && self.next.may_take_snapshots(1, facts) {
             self.next.task = Some(self.new_task());
             return;
         } else if is_overdue && let Some(Claim { name, .. }) = unbound {
@@ -289,6 +330,7 @@ impl<'a> Draft<'a> {
         next.follow_holder(self.facts, migration.snapshots);
         next.backups = Vec::new();
         next.next_backup_ms = 0;
+        next.snapshots_ms.clear();
         next.fence = Fence::default();
         next.fence.configure(self.facts, &migration.to);
         if let Some(source) = migration.source.clone() {

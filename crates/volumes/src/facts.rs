@@ -41,10 +41,13 @@ pub struct ClusterFacts {
     pub closed: Option<String>,
     /// Probes find it down, and its agent is silent.
     pub down: bool,
-    pub provider: String,
     /// The URL at which nodes can reach its agent as a witness. Empty if it is none.
     pub witness: String,
-    pub snapshot_class: String,
+    /// Volumes move by VolumeSnapshots between clusters that have the same scope.
+    pub snapshot_scope: Option<String>,
+    pub node_autoscaling: bool,
+    /// By node: the problem that its `csi-gate` reports, which is empty if it has none. A silent one has no entry.
+    pub gates: BTreeMap<String, String>,
 }
 
 /// The planner's choice of another cluster.

@@ -30,11 +30,14 @@
 //! 12. After a store restore, every permitted cluster must report. The newest holder that any of them knows continues,
 //!     under an epoch above all that they have seen. Its pods restart, and its backups are forgotten.
 //! 13. A claim whose volume was replaced is neither backed up nor moved until an operator decides which data counts.
+//! 14. Backups do not expire. The holder deletes old ones, and only while it takes new ones in a permitted bucket. It
+//!     never deletes a recovery point.
 
 mod adopt;
 mod checks;
 mod coordinator;
 mod draft;
+mod estimate;
 mod facts;
 mod fence;
 mod identity;
@@ -42,18 +45,24 @@ mod location;
 pub mod marks;
 mod node;
 mod order;
+mod prerequisites;
 mod record;
+mod risks;
+mod snapshot_limit;
 mod store;
 #[cfg(test)]
 mod tests;
 
-pub use checks::{Estimate, Request, estimate, failover_outlook};
+pub use checks::{Request, failover_outlook};
 pub use coordinator::{Coordinator, Step};
+pub use estimate::{Estimate, estimate, restore_time};
 pub use facts::{Advice, ClusterFacts, Facts};
 pub use fence::{Fence, LeaseError};
 pub use location::LOCATION_FIX;
 pub use node::NodeLease;
 pub use order::order;
+pub use prerequisites::{stop_blocker, target_warnings};
 pub use record::{Address, Backup, Cause, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
+pub use risks::{NOT_PRESERVED, risks};
 pub use store::{LOCK_PREFIX, RecordStore, Stored};
 pub use tidegate_proto::v1::WorkloadReport;

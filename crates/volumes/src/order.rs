@@ -25,8 +25,21 @@ pub fn order(record: Option<&VolumeRecord>, settings: &VolumeSettings, cluster: 
         holder_epoch: record.holder_epoch,
         replicas: Some(if runs { settings.replicas } else { 0 }),
         task: task(record, settings, cluster),
+        claims: record.claims.iter().map(Into::into).collect(),
+        recovery_points: record.backups.iter().map(|backup| backup.name.clone()).collect(),
+        delete_before_ms: if runs { delete_before(record, settings) } else { None },
         ..report_only
     }
+}
+
+/// The time before which backups are no longer needed (rule 14). It follows the newest backup instead of the clock, so
+/// nothing more is deleted once backups stop. A forbidden bucket or a replaced volume is a `backup_error` too.
+fn delete_before(record: &VolumeRecord, settings: &VolumeSettings) -> Option<i64> {
+    if record.phase != Phase::Serving || record.backup_error.is_some() {
+        return None;
+    }
+    let newest = record.backups_in(&settings.backup_location.bucket).next()?;
+    Some(newest.point_ms.saturating_sub_unsigned(settings.keep_for.0))
 }
 
 fn task(record: &VolumeRecord, settings: &VolumeSettings, cluster: &str) -> Option<Task> {
@@ -37,7 +50,7 @@ fn task(record: &VolumeRecord, settings: &VolumeSettings, cluster: &str) -> Opti
     let snapshots =
         record.migration.as_ref().is_some_and(|migration| migration.snapshots) && record.phase < Phase::Starting;
     if record.phase != Phase::Restoring {
-        let backup = BackupTask { name, snapshots, keep_ms: settings.keep_for.0, timeout_ms };
+        let backup = BackupTask { name, snapshots, keep_ms: settings.keep_for.0, timeout_ms, keep_until_deleted: true };
         return (record.holder == cluster).then_some(Task::Backup(backup));
     }
     let incoming = record.migration.as_ref().filter(|migration| migration.to == cluster)?;

@@ -3,7 +3,7 @@
 
 use crate::fence::Fence;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Millis, Wall};
 use tidegate_proto::v1::{BucketAddress, VolumeClaim};
 
@@ -38,6 +38,9 @@ pub struct VolumeRecord {
     /// The backup or restore that an agent is running.
     pub task: Option<Task>,
     pub next_backup_ms: i64,
+    /// When the holder's disks were recently snapshotted. Empty unless their provider limits that.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub snapshots_ms: BTreeSet<i64>,
     /// Why the last scheduled backup failed.
     pub backup_error: Option<String>,
     /// Present in every phase but [`Phase::Serving`].
@@ -53,7 +56,7 @@ pub struct VolumeRecord {
 pub enum Phase {
     #[default]
     Serving,
-    /// A first backup is taken while the workload runs.
+    /// A first backup is taken while the workload runs. Without a task, the move waits until it may stop the writers.
     Copying,
     Stopping,
     /// The epoch has risen, and the source's leases have not provably ended.
@@ -179,13 +182,26 @@ impl From<Address> for BucketAddress {
 }
 
 /// A completed backup of all claims.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Backup {
     pub name: String,
     pub bucket: String,
     /// It contains every write that was acknowledged before this time.
     pub point_ms: i64,
     pub claims: Vec<Claim>,
+    /// The time from its order until it was complete. 0 if that is not known.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub duration_ms: u64,
+    /// The size of its files. 0 if that is not known.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub bytes: u64,
+    /// It stays until Tidegate orders its deletion. Otherwise Velero deletes it after `keepFor`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_kept: bool,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -2,7 +2,9 @@
 //! become ready.
 
 mod locations;
+mod prerequisites;
 mod replaced;
+mod retention;
 
 use crate::*;
 use tidegate_domain::{BackupLocation, Millis, Mono, VolumeSettings, Wall};
@@ -71,6 +73,22 @@ impl World {
         self.facts.clusters.get_mut("a").unwrap().report.as_mut().unwrap()
     }
 
+    fn cluster(&mut self, name: &str) -> &mut ClusterFacts {
+        self.facts.clusters.get_mut(name).unwrap()
+    }
+
+    fn volumes(&mut self, cluster: &str) -> &mut VolumeReport {
+        self.cluster(cluster).report.as_mut().unwrap().volumes.as_mut().unwrap()
+    }
+
+    fn wait(&mut self, time: Millis) {
+        self.facts.wall = self.facts.wall + time;
+    }
+
+    fn has_risk(&self, text: &str) -> bool {
+        risks(&self.record, &self.facts).iter().any(|risk| risk.contains(text))
+    }
+
     fn step(&mut self) -> Option<String> {
         let step = Coordinator::default().step(Some(&self.record), &self.facts);
         self.record = step.record.unwrap_or(self.record.clone());
@@ -90,6 +108,16 @@ impl World {
         self.step();
     }
 
+    /// A holder with one recovery point.
+    fn backed_up() -> Self {
+        let mut world = Self::new();
+        world.facts.settings.loss_max = Millis::HOUR;
+        world.step();
+        world.finish_backup();
+        assert_eq!(world.record.backups.len(), 1);
+        world
+    }
+
     /// Returns the grant's witness version.
     fn renew(&mut self, witness_version: u64) -> u64 {
         let (grant, next) = self.record.renew(0, &LeaseRequest { witness_version, ..request() }).unwrap();
@@ -101,6 +129,14 @@ impl World {
     fn witnesses(&self) -> (String, String) {
         (self.record.fence.witnesses.keys().cloned().collect(), self.record.fence.counted.iter().cloned().collect())
     }
+}
+
+fn planned_move() -> Request {
+    Request::Move { to: "b".into(), cause: Cause::Drain }
+}
+
+fn failover(accept_loss: Option<Millis>) -> Request {
+    Request::Failover { to: "b".into(), cause: Cause::Outage, accept_loss }
 }
 
 fn request() -> LeaseRequest {
@@ -182,7 +218,8 @@ fn accepting_loss_raises_the_bound_but_never_overrides_residency() {
     let mut world = World::new();
     world.step();
     let claims = world.record.claims.clone();
-    world.record.backups = vec![Backup { name: "old".into(), bucket: "eu".into(), point_ms: 0, claims }];
+    world.record.backups =
+        vec![Backup { name: "old".into(), bucket: "eu".into(), point_ms: 0, claims, ..Backup::default() }];
     world.facts.wall = Wall(0) + Millis::HOUR;
     let fail_over = |world: &World, accept_loss| {
         let request = Request::Failover { to: "b".into(), cause: Cause::Outage, accept_loss };

@@ -31,8 +31,15 @@ async fn agent_carries_out_volume_orders() -> Result<()> {
     let cluster = Cluster::start().await?;
     let mut class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "disk"}});
     (class["provisioner"], class["volumeBindingMode"]) = (json!(DRIVER), json!("WaitForFirstConsumer"));
-    let velero = cluster.namespace("velero", &[class]).await?;
+    // Agents must leave this one out of their reports.
+    let mut in_tree = class.clone();
+    in_tree["metadata"]["name"] = json!("in-tree");
+    in_tree["provisioner"] = json!("kubernetes.io/aws-ebs");
+    let velero = cluster.namespace("velero", &[class, in_tree]).await?;
     cluster.plane.apply(&kubernetes::volume_crds()?).await?;
+    if velero.get("crd/deletebackuprequests.velero.io").await.is_err() {
+        velero.create(&[deletion_crd()]).await?;
+    }
     velero.kubectl("wait crd --all --for=condition=Established --timeout=150s").await?;
     let spec = json!({"provider": "aws", "objectStorage": {"bucket": "eu"}});
     let mut location = object("velero.io/v1", "BackupStorageLocation", "eu", &spec);
@@ -46,7 +53,20 @@ async fn agent_carries_out_volume_orders() -> Result<()> {
         restore_replaces_claims_and_retains_their_volumes(&cluster),
         snapshots_are_taken_and_imported(&cluster),
         replaced_volume_and_its_acceptance_are_reported(&cluster),
+        backups_do_not_expire_and_are_deleted_only_by_order(&cluster),
+        volume_is_reported_after_its_workload_and_claim_are_gone(&cluster),
     )
+}
+
+fn deletion_crd() -> Value {
+    let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    let spec = json!({
+        "group": "velero.io",
+        "scope": "Namespaced",
+        "names": {"kind": "DeleteBackupRequest", "plural": "deletebackuprequests"},
+        "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}}],
+    });
+    object("apiextensions.k8s.io/v1", "CustomResourceDefinition", "deletebackuprequests.velero.io", &spec)
 }
 
 fn claim_spec() -> Value {
@@ -98,7 +118,11 @@ fn phase(name: &str) -> Value {
 }
 
 fn backup(name: &str, snapshots: bool) -> Task {
-    Task::Backup(BackupTask { name: name.into(), snapshots, keep_ms: 3_600_000, timeout_ms: 60_000 })
+    Task::Backup(BackupTask { snapshots, ..backup_task(name) })
+}
+
+fn backup_task(name: &str) -> BackupTask {
+    BackupTask { name: name.into(), keep_ms: 3_600_000, timeout_ms: 3_600_000, ..BackupTask::default() }
 }
 
 fn restore(name: &str, snapshots: bool, claims: &[VolumeClaim]) -> Task {
@@ -313,6 +337,46 @@ async fn backup_succeeds_only_with_the_data_of_every_claim(cluster: &Cluster) ->
     ensure!(f.until_task(State::Done, "").await?.claims == f.claims);
     let spec = &f.velero.get("backups.velero.io/good").await?["spec"];
     ensure!(spec["snapshotMoveData"] == true && spec["labelSelector"]["matchLabels"]["tidegate/workload"] == "db");
+    ensure!(spec["defaultVolumesToFsBackup"] == false && spec["csiSnapshotTimeout"] == "600000ms");
+    ensure!(spec["ttl"] == "3600000ms", "a server of an earlier release orders no deletions");
+    Ok(())
+}
+
+async fn backups_do_not_expire_and_are_deleted_only_by_order(cluster: &Cluster) -> Result<()> {
+    // The admission policy lets the agent delete only backups with names of this form.
+    const OLD: &str = "retention-0000abcd-1800000000-1";
+    const NEWEST: &str = "retention-0000abcd-1800000000-2";
+    let mut f = Fixture::start(cluster, "retention").await?;
+    for name in [OLD, NEWEST] {
+        let task = Task::Backup(BackupTask { keep_until_deleted: true, ..backup_task(name) });
+        ensure!(f.run(task, State::Running, "until Velero starts").await?.is_kept);
+        let created = format!("backups.velero.io/{name}");
+        ensure!(f.velero.get(&created).await?["spec"]["ttl"] == "876000h");
+        f.set_status(&created, &phase("Completed")).await?;
+    }
+    f.order.recovery_points = vec![OLD.into(), NEWEST.into(), "unsynced".into()];
+    f.next(|order| order.task = None);
+    f.until(|v| v.backups.as_ref().is_some_and(|backups| backups.visible == [OLD, NEWEST])).await?;
+    let is_deleted = async |name: &str| f.velero.get(&format!("deletebackuprequests/{name}")).await.is_ok();
+    ensure!(!is_deleted(OLD).await);
+
+    let recovery_points = vec![NEWEST.to_owned()];
+    let revision = f.order.revision + 1;
+    f.send(&VolumeOrder { revision, recovery_points, delete_before_ms: Some(i64::MAX), ..f.order.clone() });
+    f.until(|v| v.backups.as_ref().is_some_and(|backups| backups.visible == [NEWEST])).await?;
+    ensure!(is_deleted(OLD).await && !is_deleted(NEWEST).await);
+    Ok(())
+}
+
+async fn volume_is_reported_after_its_workload_and_claim_are_gone(cluster: &Cluster) -> Result<()> {
+    let mut f = Fixture::start(cluster, "leftover").await?;
+    f.order.claims = f.claims.clone();
+    f.next(|order| order.holder = "other".into());
+    let has_node = |v: &VolumeReport| v.restore_nodes.as_ref().is_some_and(|nodes| !nodes.pod_nodes.is_empty());
+    f.until(has_node).await?;
+    f.until_annotation(CLAIM, "tidegate/epoch", |epoch| epoch == "0").await?;
+    f.ns.kubectl(&format!("delete statefulset/db pvc/{CLAIM} rolebinding/tidegate-volumes")).await?;
+    f.until(|v| !v.problem.is_empty() && v.restore_nodes.is_none() && v.persistent_volumes == ["leftover"]).await?;
     Ok(())
 }
 
@@ -331,6 +395,8 @@ async fn restore_replaces_claims_and_retains_their_volumes(cluster: &Cluster) ->
     f.order.holder = "other".into();
     let fast = [VolumeClaim { storage_class: "fast".into(), ..claims[0].clone() }];
     f.run(restore("classless", false, &fast), State::Failed, "no StorageClass `fast`").await?;
+    let in_tree = [VolumeClaim { storage_class: "in-tree".into(), ..claims[0].clone() }];
+    f.run(restore("in-tree", false, &in_tree), State::Failed, "`in-tree` with a CSI provisioner").await?;
     f.run(restore("skipped", false, &claims), State::Running, "has synced Backup synced").await?;
     let mut synced = object("velero.io/v1", "Backup", "synced", &json!({"storageLocation": "eu"}));
     synced["status"] = phase("Completed");

@@ -89,8 +89,7 @@ fn backup_in_an_earlier_bucket_has_an_unknown_country() {
         copy_rate: 1,
         copy_timeout: Millis(1),
     });
-    let backup =
-        |bucket: &str| Backup { name: "b".to_owned(), bucket: bucket.to_owned(), point_ms: 0, claims: Vec::new() };
+    let backup = |bucket: &str| Backup { name: "b".to_owned(), bucket: bucket.to_owned(), ..Backup::default() };
     let record = VolumeRecord { backups: vec![backup("new"), backup("old")], ..VolumeRecord::default() };
     assert_eq!(countries(&backups(&fleet, &placement, Some(&record))), "DE ?");
     assert_eq!(countries(&backups(&fleet, &placement, Some(&VolumeRecord::default()))), "");

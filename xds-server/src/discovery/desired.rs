@@ -53,6 +53,7 @@ fn workload(model: &Model, records: &VolumeRecords, pool: PoolIx, replicas: Opti
     let record = records.get(&placement.deployment);
     let volumes = placement.volumes.as_ref().map(|settings| VolumeOrder {
         snapshot_class: cluster.storage.snapshot_class.clone(),
+        node_autoscaling: cluster.node_autoscaling,
         ..tidegate_volumes::order(record.map(|record| &**record), settings, cluster.name.as_str(), forbidden)
     });
     // While a forbidden pool drains, nothing is written: not even its old count, which could start pods.

@@ -100,8 +100,27 @@ fn clean_node_locations(report: &mut WorkloadReport) {
 fn clean_volumes(WorkloadReport { claims, volumes, .. }: &mut WorkloadReport) {
     let mut texts = Vec::new();
     let mut copied = None;
-    if let Some(VolumeReport { holder, writer_nodes, backup_problem, problem, task, .. }) = volumes {
-        texts.extend([holder, backup_problem, problem].into_iter().chain(writer_nodes));
+    if let Some(volumes) = volumes {
+        let VolumeReport {
+            holder,
+            writer_nodes,
+            backup_problem,
+            problem,
+            task,
+            backups,
+            restore_nodes,
+            persistent_volumes,
+            ..
+        } = volumes;
+        texts.extend([holder, backup_problem, problem].into_iter().chain(writer_nodes).chain(persistent_volumes));
+        if let Some(backups) = backups {
+            texts.push(&mut backups.queued);
+            texts.extend(&mut backups.other_locations);
+        }
+        if let Some(nodes) = restore_nodes {
+            texts.extend([&mut nodes.velero_problem, &mut nodes.snapshot_problem, &mut nodes.warning]);
+            texts.extend(&mut nodes.pod_nodes);
+        }
         if let Some(task) = task {
             texts.push(&mut task.message);
             copied = Some(&mut task.claims);

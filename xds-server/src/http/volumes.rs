@@ -10,7 +10,7 @@ use axum::Json;
 use tidegate_api::{self as api, MigrateAction};
 use tidegate_controller::{Model, OperatorCommand};
 use tidegate_domain::{DeploymentName, Millis};
-use tidegate_volumes::{Cause, Facts, Request, VolumeRecord};
+use tidegate_volumes::{Cause, Facts, NOT_PRESERVED, Request, VolumeRecord, target_warnings};
 
 #[utoipa::path(get, path = "/v1/volumes", responses((status = 200, body = api::Volumes)))]
 pub(super) async fn volumes(_: Caller, app: Shared) -> JsonResult<api::Volumes> {
@@ -46,11 +46,21 @@ pub(super) async fn migrate(
     }
     let (record, facts) = result?;
     let migration = render::running(&record, &facts).or_else(|| record.last.as_ref().map(render::ended));
+    let mut warnings = Vec::new();
+    let mut not_preserved = Vec::new();
+    if let Some(begun) = &record.migration {
+        warnings = target_warnings(&record, &facts, &begun.to, begun.snapshots);
+        if !begun.snapshots {
+            not_preserved = Vec::from(NOT_PRESERVED.map(String::from));
+        }
+    }
     Ok(Json(api::MigrateAnswer {
         api_version: api::VERSION.to_owned(),
         dry_run: body.dry_run,
         migration: migration.unwrap_or_default(),
         estimate: estimate(&*app.model()?, &workload, &record, &facts),
+        warnings,
+        not_preserved,
     }))
 }
 
@@ -73,6 +83,7 @@ fn estimate(
         duration_ms: times.duration.0,
         write_pause_ms: times.write_pause.0,
         loss_ms: times.loss.0,
+        is_measured: times.is_measured,
         cost: cost.map(|cost| cost.to_string()),
     })
 }

@@ -5,6 +5,7 @@
 //! to it. Only the leader starts or advances a move. It writes under the workload's lock, so that a server that still
 //! takes itself for the leader cannot advance the same move.
 
+mod gates;
 mod holders;
 mod leases;
 mod metrics;
@@ -14,10 +15,11 @@ mod worker;
 
 use crate::runtime::lock_task::{Contender, LockTask};
 use crate::runtime::{InputSender, ModelWatch, clock, lock};
+use gates::Gates;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::{Input, Model, Now};
 use tidegate_domain::{DeploymentName, Fleet, Name, PoolKey};
@@ -61,6 +63,7 @@ pub(crate) struct VolumeDependencies {
     pub(crate) model: ModelWatch,
     pub(crate) inputs: InputSender,
     pub(crate) reports: Arc<dyn WorkloadReports>,
+    pub(crate) gates: Arc<Gates>,
 }
 
 impl VolumeDependencies {
@@ -68,7 +71,13 @@ impl VolumeDependencies {
     fn facts(&self, model: &Model, workload: &DeploymentName, incarnation: u64) -> Option<Facts> {
         let report = |cluster: &Name| self.reports.live(&(cluster.clone(), workload.clone()));
         let now = || Now { mono: clock::boot_time(), wall: clock::wall() };
-        model.volume_facts(workload, report, incarnation, now)
+        let mut facts = model.volume_facts(workload, report, incarnation, now)?;
+        for (name, cluster) in &mut facts.clusters {
+            let Some(volumes) = cluster.report.as_ref().and_then(|report| report.volumes.as_ref()) else { continue };
+            let pod_nodes = volumes.restore_nodes.iter().flat_map(|nodes| &nodes.pod_nodes);
+            cluster.gates = self.gates.problems(name, pod_nodes.chain(&volumes.writer_nodes), Instant::now());
+        }
+        Some(facts)
     }
 }
 

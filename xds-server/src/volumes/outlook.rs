@@ -7,7 +7,7 @@ use tidegate_controller::Model;
 use tidegate_domain::{DeploymentName, Fleet, Mono, RegionIx};
 use tidegate_readiness::Loss;
 use tidegate_readiness::data::{Outcome, Prediction};
-use tidegate_volumes::{Facts, VolumeRecord, failover_outlook};
+use tidegate_volumes::{Facts, VolumeRecord, failover_outlook, restore_time, target_warnings};
 
 /// The failover of a workload whose holder is lost.
 struct Failover {
@@ -61,6 +61,12 @@ impl Failover {
         };
         // The receiver may reach the same store at another address, which only a restore would show.
         if let Some(reason) = record.address_risks(&self.facts).into_iter().next() {
+            return Outcome::Unknown { reason };
+        }
+        // None of these refuses a failover, which may choose any permitted cluster.
+        let mut targets = self.facts.clusters.iter().filter(|(_, cluster)| cluster.permitted);
+        let first_warning = |to: &str| target_warnings(record, &self.facts, to, false).into_iter().next();
+        if let Some(reason) = targets.find_map(|(name, _)| first_warning(name)) {
             return Outcome::Unknown { reason };
         }
         let loss_max = self.facts.settings.loss_max;
@@ -125,7 +131,7 @@ impl Volumes {
 fn downtime(workload: &DeploymentName, record: &VolumeRecord, facts: &Facts, to: &str) -> String {
     let after = facts.settings.failover_after;
     let fencing = record.fence.wait();
-    let copy = facts.settings.copy_time(record.bytes());
+    let copy = restore_time(record, facts);
     let loss = facts.settings.loss_max;
     format!(
         "{workload} would be down until it is restored in {to}: {after} of waiting, {fencing} of fencing and about \

@@ -5,7 +5,7 @@ use crate::runtime::{Problem, clock, lock};
 use tidegate_api as api;
 use tidegate_controller::Model;
 use tidegate_domain::{Fleet, Placement, RegionIx, VolumeSettings, Wall};
-use tidegate_volumes::{Claim, Facts, Migration, Outcome, Phase, VolumeRecord, failover_outlook};
+use tidegate_volumes::{Claim, Facts, Migration, Outcome, Phase, VolumeRecord, risks, stop_blocker};
 
 impl Volumes {
     /// `GET /v1/volumes`.
@@ -127,32 +127,6 @@ impl Volumes {
     }
 }
 
-fn risks(record: &VolumeRecord, facts: &Facts) -> Vec<String> {
-    let mut all = Vec::from_iter(record.backup_error.clone());
-    if record.phase == Phase::Serving
-        && let Err(why) = failover_outlook(record, facts)
-        && !all.contains(&why)
-    {
-        all.push(format!("it could not fail over: {why}"));
-    }
-    all.extend(record.address_risks(facts));
-    let copy = facts.settings.copy_time(record.bytes());
-    let limit = facts.settings.copy_timeout;
-    if copy > limit {
-        all.push(format!("copying full claims at `copyRate` takes {copy}, but `copyTimeout` is {limit}; raise it"));
-    }
-    for (name, cluster) in &facts.clusters {
-        let Some((report, volumes)) = facts.report(name) else { continue };
-        if !cluster.permitted && *name != record.holder && report.claims.iter().any(|claim| claim.bound) {
-            all.push(format!("cluster {name}, which residency forbids, has a copy; delete its claims and volumes"));
-        }
-        if !volumes.problem.is_empty() && *name == record.holder {
-            all.push(format!("cluster {name}: {}", volumes.problem));
-        }
-    }
-    all
-}
-
 /// The migration in progress.
 pub(crate) fn running(record: &VolumeRecord, facts: &Facts) -> Option<api::MigrationLine> {
     let migration = record.migration.as_ref()?;
@@ -160,8 +134,13 @@ pub(crate) fn running(record: &VolumeRecord, facts: &Facts) -> Option<api::Migra
     // The agent may still report on an earlier task, whose progress is not this migration's.
     let task = facts.report(cluster).and_then(|(_, report)| report.task.clone());
     let task = task.filter(|task| record.task.as_ref().is_some_and(|own| own.name == task.name)).unwrap_or_default();
+    let progress = if record.phase == Phase::Copying && record.task.is_none() {
+        stop_blocker(record, facts, migration).map(|why| format!("waiting to stop the writers: {why}"))
+    } else {
+        Some(task.message).filter(|message| !message.is_empty())
+    };
     Some(api::MigrationLine {
-        progress: Some(task.message).filter(|message| !message.is_empty()),
+        progress,
         bytes_done: task.bytes_done,
         bytes_total: task.bytes_total,
         ..migration_line(migration, facts.wall)

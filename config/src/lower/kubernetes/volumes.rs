@@ -13,6 +13,8 @@ use tidegate_domain::{
 
 const SECOND: Millis = Millis(1_000);
 const BACKUP_EVERY: Millis = Millis(900_000);
+/// Google allows six snapshots of a disk in an hour. This interval takes four, and leaves two for a move.
+const GOOGLE_BACKUP_EVERY_MIN: Millis = Millis(900_000);
 const FAILOVER_AFTER: Millis = Millis(60_000);
 const LEASE: Millis = Millis(30_000);
 const LEASE_MIN: Millis = Millis(2_000);
@@ -172,6 +174,18 @@ pub(super) fn check(declared: &DeclaredPlacement, fleet: &Fleet, spec: &mut Spec
         && settings.keep_for <= settings.backup_every
     {
         spec.error(keep, "volumes.keepFor", "each backup would expire before the next", "exceed `backupEvery`");
+    }
+    if settings.keep_for <= settings.loss_max {
+        let what = "an agent that cannot delete backups lets them expire while a failover may still need them";
+        let line = at.value.keep_for.as_ref().map_or(at.line, |keep| keep.line);
+        spec.sink.warn(spec.src, line, "spec.volumes.keepFor", what, "exceed `lossMax`");
+    }
+    if let Some(every) = &at.value.backup_every
+        && settings.backup_every < GOOGLE_BACKUP_EVERY_MIN
+        && declared.clusters.iter().any(|i| fleet.is_at_google(&fleet.kubernetes.clusters[*i]))
+    {
+        let what = "Google allows six snapshots of a disk in an hour, so backups or moves would have to wait";
+        spec.sink.warn(spec.src, every.line, "spec.volumes.backupEvery", what, "write 15min or more");
     }
     check_clusters(declared, at, settings, fleet, spec);
 }

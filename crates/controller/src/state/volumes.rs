@@ -2,6 +2,7 @@
 
 use crate::protocol::input::Now;
 use crate::state::model::Model;
+use std::collections::BTreeMap;
 use tidegate_domain::{
     DeploymentName, MoveKind, Name, Placement, PoolIx, PoolObservation, PoolStatus, ProblemKind, RegionIx,
 };
@@ -91,9 +92,11 @@ impl Model {
             // If the holder stays `down`, the coordinator fails over, which loses writes. Failed probes are not enough
             // for that: a cluster whose agent still reports is alive, and a restore would not cure its pods.
             down: self.pool_status(pool) == Some(PoolStatus::Down) && !is_fresh,
-            provider: fleet.providers[fleet.provider_of(cluster.region).at()].name.to_string(),
             witness: cluster.storage.witness.clone(),
-            snapshot_class: cluster.storage.snapshot_class.clone(),
+            snapshot_scope: fleet.snapshot_scope(cluster),
+            node_autoscaling: cluster.node_autoscaling,
+            // They report to the server, which adds them.
+            gates: BTreeMap::new(),
         }
     }
 

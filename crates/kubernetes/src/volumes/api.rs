@@ -68,14 +68,23 @@ impl<'a> Api<'a> {
         Ok(items(&list["items"]).cloned().collect())
     }
 
-    pub(crate) async fn create(&self, kind: &str, mut object: Value) -> Result<Value> {
+    pub(crate) async fn create(&self, kind: &str, object: Value) -> Result<Value> {
+        let created = self.post(kind, object, &strict("")).await?;
+        tracing::info!(kind, path = self.path, name = created["metadata"]["name"].as_str(), "created");
+        Ok(created)
+    }
+
+    /// Passes through authorisation and admission like [`Self::create`], and stores nothing.
+    pub(crate) async fn dry_run_create(&self, kind: &str, object: Value) -> Result<()> {
+        let query = format!("{}&dryRun=All", strict(""));
+        self.post(kind, object, &query).await.map(drop)
+    }
+
+    async fn post(&self, kind: &str, mut object: Value, query: &str) -> Result<Value> {
         let Kind { group, version, .. } = self.kind;
         object["apiVersion"] = json!(format!("{group}/{version}").trim_start_matches('/'));
         object["kind"] = json!(kind);
-        let created = self.send("create", Method::POST, &strict(""), Some(&object)).await?;
-        let created = created.ok_or_else(|| self.not_served())?;
-        tracing::info!(kind, path = self.path, name = object["metadata"]["name"].as_str(), "created");
-        Ok(created)
+        self.send("create", Method::POST, query, Some(&object)).await?.ok_or_else(|| self.not_served())
     }
 
     /// A merge patch. With `metadata.resourceVersion` it is a compare-and-set.

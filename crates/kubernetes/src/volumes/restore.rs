@@ -36,8 +36,10 @@ impl Context {
         for VolumeClaim { name, storage_class, .. } in &task.claims {
             if !mounts.contains(name) {
                 return fail(format!("{self} does not mount claim {name} in this cluster: deploy the same manifest"));
-            } else if self.storage.class(storage_class).is_none() {
-                return fail(format!("this cluster has no StorageClass `{storage_class}` for claim {name}: create it"));
+            } else if self.storage.class(storage_class).is_none_or(|class| class.is_in_tree()) {
+                return fail(format!(
+                    "this cluster has no StorageClass `{storage_class}` with a CSI provisioner for claim {name}: create it"
+                ));
             }
         }
         let restore = Restore { context: self, order, task, mounts, stopped, age };
@@ -83,23 +85,18 @@ impl Restore<'_> {
         }))
     }
 
-    /// A `WaitForFirstConsumer` class provisions nothing without a node, and no pod may start before the restore ends.
-    /// Returns what the restore must wait for, if anything.
+    /// Gives a node to the claims that are not provisioned without one. Returns what the restore must wait for, if
+    /// anything.
     pub(super) async fn select_nodes(&self, claims: &[Claim]) -> Result<Option<TaskReport>> {
         let context = self.context;
-        let capacity = context.capacity.load_full();
-        let workload = context.workload.load_full();
-        let classes: Vec<_> = self.task.claims.iter().filter_map(|c| context.storage.class(&c.storage_class)).collect();
         let waits = |claim: &Claim| context.storage.class(&claim.class).is_some_and(|class| class.waits_for_consumer);
         // One claim for each pass, so that the next one sees its choice.
         let Some(claim) = claims.iter().find(|claim| !claim.bound && claim.selected_node.is_empty() && waits(claim))
         else {
             return Ok(None);
         };
-        let nodes = capacity.zip(workload).map(|(capacity, workload)| {
-            capacity.nodes_for(&workload.template.scheduling, |node| classes.iter().all(|class| class.allows(node)))
-        });
-        let nodes = nodes.unwrap_or_default();
+        let mut nodes = context.nodes_to_select(self.order, &self.task.claims, !self.task.snapshots);
+        rotate_for(&context.to_string(), &mut nodes);
         let Some(node) = choose_node(claim, claims, self.mounts, &nodes) else {
             let fix = "add a node, and check that the agent may list nodes and pods";
             return Ok(Some(running(format!("waiting for a ready node that fits the pods of {context}: {fix}"))));
@@ -111,7 +108,8 @@ impl Restore<'_> {
 
     /// The result once the data has been copied into `claims`.
     pub(super) fn finish(&self, claims: &[Claim]) -> TaskReport {
-        let is_bound = |name: &str| claims.iter().any(|claim| claim.name == name && claim.bound && !claim.deleting);
+        let has_volume = |claim: &Claim| claim.bound && !claim.deleting && !self.context.storage.awaits_volume(claim);
+        let is_bound = |name: &str| claims.iter().any(|claim| claim.name == name && has_volume(claim));
         match self.task.claims.iter().find(|wanted| !is_bound(&wanted.name)) {
             Some(VolumeClaim { name, .. }) => {
                 let fix = format!("see `kubectl -n {} describe pvc {name}`", self.context.namespace);
@@ -120,6 +118,14 @@ impl Restore<'_> {
             None => done(claims.iter().map(|claim| self.context.storage.report(claim, self.mounts)).collect()),
         }
     }
+}
+
+/// Lets each workload begin at another node. By default Velero runs one download at a time on a node, and after an
+/// outage all workloads are restored at once.
+fn rotate_for(workload: &str, nodes: &mut [String]) {
+    let sum: usize = workload.bytes().map(usize::from).sum();
+    let first = sum.checked_rem(nodes.len()).unwrap_or(0);
+    nodes.rotate_left(first);
 }
 
 /// The claims of one pod get the same node, and the pods of a StatefulSet are spread over `nodes`.
@@ -136,6 +142,17 @@ fn choose_node<'a>(claim: &Claim, all: &'a [Claim], mounts: &Mounts, nodes: &'a 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn workloads_begin_at_different_nodes() {
+        let first = |workload: &str| {
+            let mut nodes = ["a", "b"].map(String::from);
+            rotate_for(workload, &mut nodes);
+            nodes[0].clone()
+        };
+        assert_ne!(first("pay/db1"), first("pay/db2"));
+        rotate_for("pay/db1", &mut []);
+    }
 
     #[test]
     fn claims_of_one_pod_share_a_node_and_pods_are_spread() {

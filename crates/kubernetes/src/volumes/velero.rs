@@ -2,7 +2,8 @@
 //!
 //! Velero reports `Completed` even if it has copied no data, so each claim needs its own DataUpload or DataDownload.
 
-use super::api::{Api, Result, fail};
+use super::api::{Api, Result, StepError, fail};
+use super::backups::{BACKUPS, KEPT_IN, NO_EXPIRY};
 use super::restore::Restore;
 use super::{Context, done, running};
 use crate::object::{Kind, items, text};
@@ -13,15 +14,19 @@ use tidegate_volumes::marks::WORKLOAD_LABEL;
 use tidegate_volumes::{Address, LOCATION_FIX};
 
 const LOCATIONS: Kind = Kind::new("velero.io", "v1", "backupstoragelocations");
-const BACKUPS: Kind = Kind::new("velero.io", "v1", "backups");
 const RESTORES: Kind = Kind::new("velero.io", "v1", "restores");
 const UPLOADS: Kind = Kind::new("velero.io", "v2alpha1", "datauploads");
 const DOWNLOADS: Kind = Kind::new("velero.io", "v2alpha1", "datadownloads");
 /// Velero shortens values beyond 63 characters, but a task's name is a DNS label.
 const BACKUP_LABEL: &str = "velero.io/backup-name";
 const RESTORE_LABEL: &str = "velero.io/restore-name";
-/// Writes are paused while the target waits to see a backup. By default, Velero syncs every minute.
+/// Writes are paused while the target waits to see a backup. Velero syncs at most once a minute.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(180);
+/// Velero's default for `csiSnapshotTimeout`. It waits that long for a snapshot that keeps failing, and starts no other
+/// backup meanwhile. The time until a snapshot is ready to use has another limit, in the node agent.
+const SNAPSHOT_TIMEOUT_MS: u64 = 600_000;
+/// Parts of the messages with which a transfer fails at that other limit.
+const PREPARE_TIMEOUT_CAUSES: [&str; 2] = ["timeout on preparing", "error wait volume snapshot ready"];
 const RESOURCES: [&str; 2] = ["persistentvolumeclaims", "persistentvolumes"];
 /// The keys of a location's `config` with which the plugins for AWS, Azure and GCP take a store's URL.
 const URL_KEYS: [&str; 3] = ["s3Url", "storageAccountURI", "storeEndpoint"];
@@ -80,7 +85,7 @@ fn location_problem(location: Option<&Value>, order: &VolumeOrder, access: Acces
         // Its message holds request IDs, which would change the report at each of Velero's checks.
         Some("is not Available: see its `status.message`, and check that Velero runs".to_owned())
     } else if matches!(location["spec"]["backupSyncPeriod"].as_str(), Some("0" | "0s")) {
-        Some("does not sync backups from other clusters: set its `backupSyncPeriod` to a few seconds".to_owned())
+        Some("does not sync backups from other clusters: set its `backupSyncPeriod` to 30s".to_owned())
     } else if access == Access::Write && location["spec"]["accessMode"] == "ReadOnly" {
         Some("is read-only: set its `accessMode` to ReadWrite".to_owned())
     } else {
@@ -98,6 +103,11 @@ fn progress(kind: &str, object: &Value, transfers: &[Value], claims: &[VolumeCla
         let claim = claim_of(transfer);
         let state = phase(transfer);
         let cause = text(&transfer["status"]["message"]);
+        let fix = if PREPARE_TIMEOUT_CAUSES.iter().any(|known| cause.contains(known)) {
+            format!("a large disk needs a longer --data-mover-prepare-timeout of the node agent; {fix}")
+        } else {
+            fix
+        };
         return fail(format!("{kind} {name}: the copy of claim {claim} is {state} ({fix}): {cause}"));
     }
     // This includes the phases between a first error and `PartiallyFailed`, which can last as long as the copy.
@@ -129,7 +139,7 @@ fn with_bytes(report: TaskReport, transfers: &[Value]) -> TaskReport {
 }
 
 impl Context {
-    fn velero(&self, kind: Kind) -> Api<'_> {
+    pub(super) fn velero(&self, kind: Kind) -> Api<'_> {
         Api::new(&self.client, kind, Some(&self.settings.velero_namespace))
     }
 
@@ -148,11 +158,31 @@ impl Context {
         problem.map_or(Ok(()), |problem| fail(format!("BackupStorageLocation {namespace}/{name} {problem}")))
     }
 
-    async fn create(&self, resource: Kind, kind: &str, name: &str, mut spec: Value) -> Result<Value> {
+    /// A Backup or Restore of the workload's claims and volumes.
+    fn velero_object(&self, name: &str, mut spec: Value) -> Value {
         spec["includedNamespaces"] = json!([self.namespace]);
         spec["includedResources"] = json!(RESOURCES);
-        let metadata = json!({"name": name, "labels": {WORKLOAD_LABEL: self.name}});
-        self.velero(resource).create(kind, json!({"metadata": metadata, "spec": spec})).await
+        json!({"metadata": {"name": name, "labels": {WORKLOAD_LABEL: self.name}}, "spec": spec})
+    }
+
+    async fn create_backup(&self, order: &VolumeOrder, task: &BackupTask) -> Result<Value> {
+        self.check_location(order, Access::Write).await?;
+        let spec = json!({
+            "labelSelector": {"matchLabels": {WORKLOAD_LABEL: self.name}},
+            "snapshotMoveData": true,
+            // If the server's default is true, it takes no snapshot of a mounted claim.
+            "defaultVolumesToFsBackup": false,
+            "storageLocation": order.backup_location,
+            "ttl": duration(task.keep_ms),
+            "csiSnapshotTimeout": duration(task.timeout_ms.min(SNAPSHOT_TIMEOUT_MS)),
+            "itemOperationTimeout": duration(task.timeout_ms),
+        });
+        let mut backup = self.velero_object(&task.name, spec);
+        if task.keep_until_deleted && self.may_delete_backup(&task.name).await? {
+            backup["spec"]["ttl"] = json!(NO_EXPIRY);
+            backup["metadata"]["annotations"] = json!({KEPT_IN: order.bucket});
+        }
+        self.velero(BACKUPS).create("Backup", backup).await
     }
 
     pub(super) async fn velero_backup(
@@ -163,23 +193,13 @@ impl Context {
     ) -> Result<TaskReport> {
         let backup = match self.velero(BACKUPS).get(&task.name).await? {
             Some(backup) => backup,
-            None => {
-                self.check_location(order, Access::Write).await?;
-                let spec = json!({
-                    "labelSelector": {"matchLabels": {WORKLOAD_LABEL: self.name}},
-                    "snapshotMoveData": true,
-                    "storageLocation": order.backup_location,
-                    "ttl": duration(task.keep_ms),
-                    "csiSnapshotTimeout": duration(task.timeout_ms),
-                    "itemOperationTimeout": duration(task.timeout_ms),
-                });
-                self.create(BACKUPS, "Backup", &task.name, spec).await?
-            }
+            None => self.create_backup(order, task).await?,
         };
         // Read after the Backup, so that they are at least as recent as its phase.
         let uploads = self.velero(UPLOADS).list(&format!("{BACKUP_LABEL}={}", task.name)).await?;
-        let report = progress("Backup", &backup, &uploads, &claims)?;
-        Ok(with_bytes(report.unwrap_or_else(|| done(claims)), &uploads))
+        let report = progress("Backup", &backup, &uploads, &claims)?.unwrap_or_else(|| done(claims));
+        let is_kept = backup["metadata"]["annotations"][KEPT_IN].is_string();
+        Ok(with_bytes(TaskReport { is_kept, ..report }, &uploads))
     }
 }
 
@@ -220,7 +240,7 @@ impl Restore<'_> {
             let fix = "check that it is still in the bucket, and the location's `prefix` and `backupSyncPeriod`";
             return fail(format!("Velero has not synced Backup {name} into this cluster: {fix}"));
         } else if state != "Completed" {
-            let fix = "a shorter `backupSyncPeriod` of the location speeds this up";
+            let fix = "it does that at most once a minute";
             return Ok(running(format!("waiting until Velero has synced Backup {name} into this cluster; {fix}")));
         }
         if let Some(report) = self.cancel_abandoned().await? {
@@ -230,10 +250,26 @@ impl Restore<'_> {
         if let Some(report) = self.retire(&old_claims).await? {
             return Ok(report);
         }
-        let spec =
-            json!({"backupName": name, "restorePVs": true, "itemOperationTimeout": duration(self.task.timeout_ms)});
-        context.create(RESTORES, "Restore", &self.task.name, spec).await?;
+        self.create_restore().await?;
         Ok(running(format!("waiting until Velero starts Restore {}", self.task.name)))
+    }
+
+    async fn create_restore(&self) -> Result<()> {
+        let context = self.context;
+        let restores = context.velero(RESTORES);
+        let timeout = duration(self.task.timeout_ms);
+        let spec = json!({"backupName": self.task.backup, "restorePVs": true, "itemOperationTimeout": timeout});
+        let plain = context.velero_object(&self.task.name, spec);
+        // Otherwise the holes of sparse files are written as zeros, which may not fit in the claim.
+        let mut sparse = plain.clone();
+        sparse["spec"]["uploaderConfig"] = json!({"writeSparseFiles": true});
+        match restores.create("Restore", sparse).await {
+            Err(StepError::Refused(why)) if why.contains("uploaderConfig") => {
+                tracing::warn!(workload = %context, "Velero is older than 1.13, so sparse files are restored in full");
+                restores.create("Restore", plain).await.map(drop)
+            }
+            result => result.map(drop),
+        }
     }
 
     /// A download finds its claim by name, so one from an abandoned restore could bind older data to the new claim.
@@ -283,6 +319,8 @@ mod tests {
         assert_eq!(judge(&completed, &completed), "done");
         assert!(judge(&completed, &none).contains("without the data of claim data"));
         assert!(judge(&none, &json!({"phase": "Canceled", "message": "node lost"})).ends_with("node lost"));
+        let slow_snapshot = json!({"phase": "Failed", "message": "timeout on preparing data upload"});
+        assert!(judge(&none, &slow_snapshot).contains("--data-mover-prepare-timeout"));
     }
 
     fn order(bucket: &str) -> VolumeOrder {

@@ -4,27 +4,9 @@ use super::*;
 
 const REPLACED: &str = "claim data in a has volume other instead of disk-a";
 
-/// A holder with one recovery point.
-fn backed_up() -> World {
-    let mut world = World::new();
-    world.facts.settings.loss_max = Millis::HOUR;
-    world.step();
-    world.finish_backup();
-    assert_eq!(world.record.backups.len(), 1);
-    world
-}
-
-fn planned_move() -> Request {
-    Request::Move { to: "b".into(), cause: Cause::Drain }
-}
-
-fn failover(accept_loss: Option<Millis>) -> Request {
-    Request::Failover { to: "b".into(), cause: Cause::Outage, accept_loss }
-}
-
 #[test]
 fn replaced_volume_blocks_backups_and_moves_until_it_is_bound_again() {
-    let mut world = backed_up();
+    let mut world = World::backed_up();
     let recovery_points = world.record.backups.clone();
     let original = world.holder().claims.remove(0);
     world.step();
@@ -64,7 +46,7 @@ fn claim_may_return_empty_once_no_recovery_point_has_it() {
 
 #[test]
 fn accepted_volume_has_no_loss_bound_until_its_first_backup() {
-    let mut world = backed_up();
+    let mut world = World::backed_up();
     world.holder().claims[0].volume_handle = "other".into();
     world.holder().claims[0].replaces = "an earlier disk".into();
     assert!(world.step().is_some());
@@ -77,7 +59,7 @@ fn accepted_volume_has_no_loss_bound_until_its_first_backup() {
 
 #[test]
 fn move_is_abandoned_if_its_final_backup_is_of_another_volume() {
-    let mut world = backed_up();
+    let mut world = World::backed_up();
     world.record = world.request(&planned_move()).unwrap();
     world.finish_backup();
     world.holder().replicas = 0;
@@ -92,7 +74,7 @@ fn move_is_abandoned_if_its_final_backup_is_of_another_volume() {
 #[test]
 fn failover_is_abandoned_only_for_a_holder_that_returns_with_its_volumes() {
     let continues_after = |change: fn(&mut Vec<VolumeClaim>)| {
-        let mut world = backed_up();
+        let mut world = World::backed_up();
         world.record = world.request(&failover(None)).unwrap();
         change(&mut world.holder().claims);
         world.step();
@@ -107,7 +89,7 @@ fn failover_is_abandoned_only_for_a_holder_that_returns_with_its_volumes() {
 
 #[test]
 fn replacement_is_remembered_across_a_restore_of_the_store() {
-    let mut world = backed_up();
+    let mut world = World::backed_up();
     world.holder().claims[0].volume_handle = "other".into();
     world.facts.incarnation += 1;
     world.step();

@@ -89,7 +89,9 @@ kind: Role
 metadata:
   {{- include "tidegate.metadata" (list . $velero .Values.volumes.veleroNamespace) | nindent 2 }}
 rules:
-  - { apiGroups: [velero.io], resources: [backups, restores], verbs: [get, create] }
+  - { apiGroups: [velero.io], resources: [backups], verbs: [get, list, watch, create] }
+  - { apiGroups: [velero.io], resources: [restores], verbs: [get, create] }
+  - { apiGroups: [velero.io], resources: [deletebackuprequests], verbs: [create] }
   - { apiGroups: [velero.io], resources: [backupstoragelocations], verbs: [get] }
   - { apiGroups: [velero.io], resources: [datauploads], verbs: [list] }
   - { apiGroups: [velero.io], resources: [datadownloads], verbs: [list, patch] }

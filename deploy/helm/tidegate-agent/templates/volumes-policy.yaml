@@ -13,6 +13,7 @@ spec:
       - { apiGroups: [""], apiVersions: [v1], operations: ["*"], resources: [persistentvolumes, persistentvolumeclaims] }
       - { apiGroups: [coordination.k8s.io], apiVersions: [v1], operations: ["*"], resources: [leases] }
       - { apiGroups: [velero.io], apiVersions: ["*"], operations: ["*"], resources: [backups, restores, datadownloads] }
+      - { apiGroups: [velero.io], apiVersions: ["*"], operations: ["*"], resources: [deletebackuprequests] }
   matchConditions:
     - name: agent-only
       expression: request.userInfo.username == 'system:serviceaccount:{{ .Release.Namespace }}:{{ $name }}'
@@ -59,6 +60,10 @@ spec:
         !(variables.resource in ['backups', 'restores']) ||
         (variables.spec.?includedResources.orValue([]) == ['persistentvolumeclaims', 'persistentvolumes'] &&
         ['hooks', 'namespaceMapping', 'resourceModifier'].all(k, !(k in variables.spec)))
+    - message: the agent may delete only backups that are named like its own
+      expression: >-
+        variables.resource != 'deletebackuprequests' ||
+        variables.spec.backupName.matches('-[0-9a-f]{8}-[0-9]{10,}-[0-9]+$')
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

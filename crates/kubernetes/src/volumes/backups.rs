@@ -1,0 +1,191 @@
+//! The Backups that a cluster's Velero knows, and the deletion of old ones.
+//!
+//! A Backup's expiry is written into the bucket, and every cluster's Velero enforces it. So a standby would delete the
+//! last copy of a lost holder's data, and nothing could stop that. Backups are therefore created without a real expiry,
+//! and the holder's agent deletes them when it is ordered to.
+
+use super::Context;
+use super::api::{Result, StepError};
+use crate::cluster::has_view;
+use crate::object::{Entry, Kind, Projection, text};
+use crate::store::{ListState, Store};
+use k8s_openapi::jiff::Timestamp;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use tidegate_proto::v1::{BackupInventory, VolumeOrder};
+use tidegate_volumes::marks::WORKLOAD_LABEL;
+
+pub(super) const BACKUPS: Kind = Kind::new("velero.io", "v1", "backups");
+const DELETIONS: Kind = Kind::new("velero.io", "v1", "deletebackuprequests");
+const DELETION_KIND: &str = "DeleteBackupRequest";
+/// An annotation on a Backup that stays until an agent deletes it: the name of its bucket.
+pub(super) const KEPT_IN: &str = "tidegate/kept-in";
+/// A hundred years. Velero replaces a `ttl` of 0 with its default.
+pub(super) const NO_EXPIRY: &str = "876000h";
+/// Deletions after each new backup. A backlog shrinks with every one.
+const DELETIONS_MAX: usize = 16;
+/// The group of the backups that a new one waits for. The others are grouped by `NAMESPACE/WORKLOAD`.
+const QUEUE: &str = "queue";
+
+#[derive(Debug, PartialEq)]
+pub(super) struct Backup {
+    name: String,
+    phase: String,
+    location: String,
+    /// The annotation [`KEPT_IN`].
+    kept_in: String,
+    /// Unix time. `None` if it is malformed.
+    began_ms: Option<i64>,
+}
+
+impl Projection for Backup {
+    type Raw = Value;
+    const KIND: Kind = BACKUPS;
+
+    fn project(raw: Value) -> Entry<Self> {
+        let metadata = &raw["metadata"];
+        // A backup that failed validation has never started.
+        let began = raw["status"]["startTimestamp"].as_str().or(metadata["creationTimestamp"].as_str());
+        let backup = Self {
+            name: text(&metadata["name"]),
+            phase: text(&raw["status"]["phase"]),
+            location: text(&raw["spec"]["storageLocation"]),
+            kept_in: text(&metadata["annotations"][KEPT_IN]),
+            began_ms: began.and_then(|time| time.parse::<Timestamp>().ok()).map(|time| time.as_millisecond()),
+        };
+        // By default Velero works on one backup at a time, until that has its snapshots and only uploads are left.
+        let group = if matches!(backup.phase.as_str(), "" | "New" | "Queued" | "ReadyToStart" | "InProgress") {
+            QUEUE.to_owned()
+        } else {
+            format!("{}/{}", text(&raw["spec"]["includedNamespaces"][0]), text(&metadata["labels"][WORKLOAD_LABEL]))
+        };
+        Entry { key: backup.name.clone(), group, resource_version: text(&metadata["resourceVersion"]), value: backup }
+    }
+}
+
+/// `workload` is `NAMESPACE/NAME`. The watch may lag, so the backup of the current `task` never counts as queued.
+fn inventory(all: &Store<Backup>, workload: &str, order: &VolumeOrder, task: &str) -> BackupInventory {
+    let queued = all.read(QUEUE, |queue| queue.items.keys().find(|name| *name != task).cloned());
+    all.read(workload, |own| {
+        let is_visible = |name: &&String| own.items.get(*name).is_some_and(|backup| backup.phase == "Completed");
+        let locations = own.items.values().map(|backup| &backup.location);
+        let others: BTreeSet<&String> = locations.filter(|location| **location != order.backup_location).collect();
+        BackupInventory {
+            visible: order.recovery_points.iter().filter(is_visible).cloned().collect(),
+            queued: queued.unwrap_or_default(),
+            other_locations: others.into_iter().cloned().collect(),
+        }
+    })
+}
+
+/// The names of the backups that `order` wants deleted. Those in an earlier bucket stay, because residency may have
+/// forbidden it, and an operator must then decide.
+fn outdated(all: &Store<Backup>, workload: &str, order: &VolumeOrder) -> Vec<String> {
+    let Some(limit) = order.delete_before_ms else { return Vec::new() };
+    let is_outdated = |backup: &Backup| {
+        backup.began_ms.is_some_and(|began| began < limit)
+            && backup.location == order.backup_location
+            && backup.kept_in == order.bucket
+            && backup.phase != "Deleting"
+            && !order.recovery_points.contains(&backup.name)
+    };
+    all.read(workload, |own| {
+        own.items.values().filter(|backup| is_outdated(backup)).map(|backup| backup.name.clone()).collect()
+    })
+}
+
+fn deletion(backup: &str) -> Value {
+    json!({"metadata": {"name": backup}, "spec": {"backupName": backup}})
+}
+
+impl Context {
+    pub(super) fn knows_backups(&self) -> bool {
+        has_view(&self.backups.state())
+    }
+
+    pub(super) fn backup_inventory(&self, order: &VolumeOrder, task: &str) -> Option<BackupInventory> {
+        self.knows_backups().then(|| inventory(&self.backups, &self.to_string(), order, task))
+    }
+
+    /// Whether this agent could delete a backup of this name later. With the permissions of an earlier release it
+    /// cannot, and backups that do not expire would fill the bucket.
+    pub(super) async fn may_delete_backup(&self, name: &str) -> Result<bool> {
+        match self.velero(DELETIONS).dry_run_create(DELETION_KIND, deletion(name)).await {
+            Ok(()) => Ok(!matches!(self.backups.state(), ListState::Denied(_))),
+            Err(StepError::Refused(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) async fn delete_outdated_backups(&self, order: &VolumeOrder) -> Result<()> {
+        let mut names = outdated(&self.backups, &self.to_string(), order);
+        names.truncate(DELETIONS_MAX);
+        for name in names {
+            match self.velero(DELETIONS).create(DELETION_KIND, deletion(&name)).await {
+                // The request exists already. If it has failed, Velero removes it after a day.
+                Ok(_) | Err(StepError::Outdated) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::object::project;
+
+    /// A completed backup of `pay/db` from the first second of 1970, which is kept in the location and bucket `eu`.
+    fn backup(name: &str) -> Value {
+        json!({
+            "metadata": {"name": name, "labels": {WORKLOAD_LABEL: "db"}, "annotations": {KEPT_IN: "eu"}},
+            "spec": {"includedNamespaces": ["pay"], "storageLocation": "eu"},
+            "status": {"phase": "Completed", "startTimestamp": "1970-01-01T00:00:01Z"},
+        })
+    }
+
+    fn store() -> Store<Backup> {
+        let all = Store::default();
+        for (name, pointer, value) in [
+            ("old", "/status/phase", "Completed"),
+            ("failed", "/status/phase", "PartiallyFailed"),
+            ("recovery-point", "/status/phase", "Completed"),
+            ("recent", "/status/startTimestamp", "1970-01-01T00:00:09Z"),
+            ("running", "/status/phase", "InProgress"),
+            ("other-bucket", "/metadata/annotations/tidegate~1kept-in", "us"),
+            ("other-location", "/spec/storageLocation", "us"),
+            ("other-namespace", "/spec/includedNamespaces/0", "shop"),
+        ] {
+            let mut raw = backup(name);
+            *raw.pointer_mut(pointer).unwrap() = json!(value);
+            all.insert(project(raw));
+        }
+        all
+    }
+
+    fn order() -> VolumeOrder {
+        VolumeOrder {
+            backup_location: "eu".into(),
+            bucket: "eu".into(),
+            recovery_points: vec!["unsynced".into(), "recovery-point".into()],
+            ..VolumeOrder::default()
+        }
+    }
+
+    #[test]
+    fn only_the_workloads_old_backups_in_the_ordered_bucket_are_deleted() {
+        assert!(outdated(&store(), "pay/db", &order()).is_empty());
+        let order = VolumeOrder { delete_before_ms: Some(5_000), ..order() };
+        assert_eq!(outdated(&store(), "pay/db", &order), ["failed", "old"]);
+    }
+
+    #[test]
+    fn inventory_has_the_queue_the_visible_recovery_points_and_other_locations() {
+        let found = inventory(&store(), "pay/db", &order(), "");
+        assert_eq!(found.visible, ["recovery-point"]);
+        assert_eq!(found.queued, "running");
+        assert_eq!(found.other_locations, ["us"]);
+        assert_eq!(inventory(&store(), "pay/db", &order(), "running").queued, "");
+    }
+}

@@ -1,0 +1,178 @@
+//! Checks what a restore needs, while the writers still run.
+//!
+//! A failover has no alternative, so only a [`target_problem`] refuses it: the restore would certainly fail, or leave
+//! the data unfenced. The other findings can pass or be mistaken. They hold back a planned move, and are warnings for a
+//! failover. What an older agent does not report is unknown, which holds back nothing.
+
+use crate::facts::Facts;
+use crate::record::{Claim, Migration, VolumeRecord};
+use tidegate_domain::{Millis, Wall};
+use tidegate_proto::v1::VolumeReport;
+
+/// A healthy Velero has found a backup of another cluster after this long. With its default settings it can take two
+/// minutes.
+pub(crate) const SYNC_TIMEOUT: Millis = Millis(180_000);
+
+/// How far a cluster's Velero has followed the recovery points.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SyncState<'a> {
+    Unknown,
+    /// It has one, and any newer ones are too recent to be expected.
+    Current,
+    /// It has none, but all are too recent to be expected.
+    Pending,
+    /// It lacks the backup of this name, and all newer ones.
+    Overdue(&'a str),
+}
+
+fn sync_state<'a>(record: &'a VolumeRecord, facts: &'a Facts, cluster: &str) -> SyncState<'a> {
+    let Some(inventory) = facts.report(cluster).and_then(|(_, report)| report.backups.as_ref()) else {
+        return SyncState::Unknown;
+    };
+    for backup in record.backups_in(&facts.settings.backup_location.bucket) {
+        if inventory.visible.contains(&backup.name) {
+            return SyncState::Current;
+        }
+        let completed = Wall(backup.point_ms) + Millis(backup.duration_ms);
+        if facts.wall > completed + SYNC_TIMEOUT {
+            return SyncState::Overdue(&backup.name);
+        }
+    }
+    SyncState::Pending
+}
+
+fn unsynced(cluster: &str, backup: &str) -> String {
+    format!(
+        "Velero in cluster {cluster} has not found backup {backup}; check that its location is the holder's, and that \
+         its `backupSyncPeriod` is at most a minute"
+    )
+}
+
+/// Why a cluster's agent cannot copy volumes, if it reports a reason. Snapshots need no bucket, so they ignore its
+/// problems.
+pub(crate) fn copy_problem(report: &VolumeReport, snapshots: bool) -> Option<&str> {
+    if !report.problem.is_empty() {
+        Some(&report.problem)
+    } else if !snapshots && !report.backup_problem.is_empty() {
+        Some(&report.backup_problem)
+    } else {
+        None
+    }
+}
+
+/// Why `claims` can certainly not be restored in `to`, if there is a reason.
+pub(crate) fn target_problem(facts: &Facts, to: &str, claims: &[Claim], snapshots: bool) -> Option<String> {
+    let Some((workload, report)) = facts.report(to) else {
+        return Some(format!("cluster {to} is not reporting its volumes; see `tidegate clusters`"));
+    };
+    if let Some(claim) = claims.iter().find(|claim| !report.storage_classes.contains(&claim.storage_class)) {
+        let name = &claim.name;
+        let class = &claim.storage_class;
+        return Some(format!(
+            "cluster {to} has no StorageClass `{class}` with a CSI provisioner, which claim {name} needs; create one there"
+        ));
+    }
+    if let Some(problem) = copy_problem(report, snapshots) {
+        return Some(format!("cluster {to}: {problem}"));
+    }
+    let pinned = workload.claims.iter().find(|claim| !claim.pinned.is_empty())?;
+    Some(format!("cluster {to}: claim {} {}", pinned.name, pinned.pinned))
+}
+
+/// Why the nodes of `to` could not restore the volumes or run the pods now, if there is a reason.
+pub(crate) fn node_problem(facts: &Facts, to: &str, snapshots: bool) -> Option<String> {
+    let cluster = facts.clusters.get(to)?;
+    let (workload, report) = facts.report(to)?;
+    let replicas = facts.settings.replicas;
+    if let Some(headroom) = workload.node_headroom
+        && headroom < replicas
+        && !cluster.node_autoscaling
+    {
+        return Some(format!(
+            "the nodes of cluster {to} fit {headroom} of {replicas} pods; add nodes, or set the Cluster's \
+             `nodeAutoscaling` if it has that"
+        ));
+    }
+    let nodes = report.restore_nodes.as_ref()?;
+    let problem = if snapshots { &nodes.snapshot_problem } else { &nodes.velero_problem };
+    if !problem.is_empty() {
+        return Some(format!("cluster {to}: {problem}"));
+    }
+    gate_problem(facts, to, &nodes.pod_nodes)
+}
+
+/// The first problem that `csi-gate` reports on one of a cluster's `nodes`.
+pub(crate) fn gate_problem(facts: &Facts, cluster: &str, nodes: &[String]) -> Option<String> {
+    let gates = &facts.clusters.get(cluster)?.gates;
+    let (node, problem) = gates.iter().find(|(node, problem)| nodes.contains(node) && !problem.is_empty())?;
+    Some(format!("csi-gate on node {node} of {cluster}: {problem}"))
+}
+
+/// Describes a node of `to` on which the pods could start, and from which no `csi-gate` reports.
+fn silent_gate(facts: &Facts, to: &str) -> Option<String> {
+    let gates = &facts.clusters.get(to)?.gates;
+    let (_, report) = facts.report(to)?;
+    let node = report.restore_nodes.as_ref()?.pod_nodes.iter().find(|node| !gates.contains_key(*node))?;
+    Some(format!(
+        "no csi-gate reports from node {node} of {to}, so a pod there may be unfenced or fail to start; install or \
+         upgrade it, and check its --server, --cluster and --node"
+    ))
+}
+
+/// Why a planned move must not stop the writers yet, if there is a reason. The first backup can take hours, so this
+/// repeats the checks of the target.
+#[must_use]
+pub fn stop_blocker(record: &VolumeRecord, facts: &Facts, migration: &Migration) -> Option<String> {
+    let from = &migration.from;
+    let to = &migration.to;
+    // The pods of a forbidden cluster are stopped already.
+    if !facts.permits(from) {
+        return None;
+    }
+    let problem = target_problem(facts, to, &record.claims, migration.snapshots);
+    if let Some(why) = problem.or_else(|| node_problem(facts, to, migration.snapshots)) {
+        return Some(why);
+    }
+    if !record.may_take_snapshots(1, facts) {
+        return Some(format!("the provider of {from} allows no further snapshot of the disks within the hour"));
+    }
+    if migration.snapshots {
+        return None;
+    }
+    match sync_state(record, facts, to) {
+        SyncState::Overdue(backup) => return Some(unsynced(to, backup)),
+        SyncState::Pending => return Some(format!("Velero in cluster {to} has not found any of the backups yet")),
+        SyncState::Current | SyncState::Unknown => {}
+    }
+    let (_, source) = facts.report(from)?;
+    let queued = &source.backups.as_ref()?.queued;
+    (!queued.is_empty()).then(|| format!("the final backup would wait in {from} for Velero's backup {queued}"))
+}
+
+/// The faults in `to` that could make a restore there fail, and that an operator can fix.
+pub(crate) fn target_risks(record: &VolumeRecord, facts: &Facts, to: &str, snapshots: bool) -> Vec<String> {
+    let mut risks = Vec::from_iter(node_problem(facts, to, snapshots));
+    risks.extend(silent_gate(facts, to));
+    if !snapshots && let SyncState::Overdue(backup) = sync_state(record, facts, to) {
+        risks.push(unsynced(to, backup));
+    }
+    risks
+}
+
+/// The faults that could make a restore in `to` fail, followed by what could not be checked.
+#[must_use]
+pub fn target_warnings(record: &VolumeRecord, facts: &Facts, to: &str, snapshots: bool) -> Vec<String> {
+    let Some((_, report)) = facts.report(to) else { return Vec::new() };
+    let mut warnings = target_risks(record, facts, to, snapshots);
+    let unchecked =
+        |subject: &str| format!("the agent of cluster {to} has not checked {subject}; upgrade it and its permissions");
+    match &report.restore_nodes {
+        None => warnings.push(unchecked("its nodes")),
+        Some(nodes) if !nodes.warning.is_empty() => warnings.push(format!("cluster {to}: {}", nodes.warning)),
+        Some(_) => {}
+    }
+    if !snapshots && report.backups.is_none() {
+        warnings.push(unchecked("that Velero finds the backups"));
+    }
+    warnings
+}
