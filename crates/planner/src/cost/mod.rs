@@ -311,7 +311,7 @@ pub fn volume_move_cost(fleet: &Fleet, site: &VolumeSite, to: RegionIx) -> Optio
     let declared = fleet.classes[class.at()].demand.iter().fold(0, |sum, demand| demand.load.0.saturating_add(sum));
     let demand = MilliRps(declared.max(1));
     let model = CostModel { fleet, economics, workload, demand, class_demand: demand };
-    Some(model.moving(fleet.cluster_of(site.holder).region, to).total())
+    Some(model.moving_with(Some(site.placement), fleet.cluster_of(site.holder).region, to).total())
 }
 
 /// Whether most of the region's instances have an eviction notice. Single evictions are routine and say nothing about

@@ -6,7 +6,7 @@
 //! | Term | Per hour | Per move |
 //! |---|---|---|
 //! | Compute | Instances needed (demand ÷ `perInstance`, and those of followers) × the price of the region's mix of on-demand, spot and spare instances | |
-//! | Egress | Responses to the edge's region and from there to clients, at the month's volume tier, traffic between zones, and traffic with an external database in another region | Copying the stored data (`volume`), at the rate between the two regions |
+//! | Egress | Responses to the edge's region and from there to clients, at the month's volume tier, traffic between zones, and traffic with an external database in another region | Copying the stored data (`volume`), at the rate between the two regions. Managed volumes come from their bucket |
 //! | NAT | Bytes, gateway and public addresses | That copy, if `behindNat` |
 //! | DNS | Queries | |
 //! | Replication | Bytes to each replica, and their CPU. A replica in the same region counts as in another zone | That CPU during the overlap |
@@ -20,8 +20,8 @@
 
 use super::prices::InstancePrice;
 use tidegate_domain::{
-    CostTerm, CostTerms, DatabaseTraffic, Economics, Fleet, GB, GroupIx, MilliRps, Millis, PicoDollars, RegionIx,
-    Tariff, Workload,
+    CostTerm, CostTerms, DatabaseTraffic, Economics, Fleet, GB, GroupIx, MilliRps, Millis, PicoDollars, PlacementIx,
+    RegionIx, Tariff, Workload,
 };
 
 /// Hours in a billed month.
@@ -134,13 +134,63 @@ impl CostModel<'_> {
     /// does not fluctuate with the market.
     #[must_use]
     pub fn moving(&self, from: RegionIx, to: RegionIx) -> CostTerms {
+        if from == to {
+            return CostTerms::default();
+        }
+        self.moving_with(self.managed_volumes(), from, to)
+    }
+
+    /// The placement whose managed volumes are the class's stored data.
+    fn managed_volumes(&self) -> Option<PlacementIx> {
+        if self.workload.volume == 0 {
+            return None;
+        }
+        let index = self.fleet.kubernetes.placements.iter().position(|placement| {
+            placement.volumes.is_some() && !placement.is_worker() && placement.classes.contains(&self.workload.class)
+        });
+        index.map(PlacementIx::from)
+    }
+
+    /// The cost of Velero's download of a placement's volumes, from the most expensive of the bucket's regions. The
+    /// scheduled backups have uploaded all but the last changes.
+    ///
+    /// `None` if snapshots are used instead. Also if the bucket has no tariff, because an unknown price must not make a
+    /// move look free.
+    fn download_cost(&self, placement: PlacementIx, from: RegionIx, to: RegionIx) -> Option<TransferCost> {
+        let fleet = self.fleet;
+        let snapshot_scope = |region: RegionIx| {
+            let mut clusters = fleet.pools_of(placement).map(|pool| fleet.cluster_of(pool));
+            fleet.snapshot_scope(clusters.find(|cluster| cluster.region == region)?)
+        };
+        if snapshot_scope(from).is_some() && snapshot_scope(from) == snapshot_scope(to) {
+            return None;
+        }
+        let settings = fleet.kubernetes.placements[placement.at()].volumes.as_ref()?;
+        let priced = settings.backup_location.regions.iter().filter(|bucket| self.tariff(**bucket).is_some());
+        priced.map(|bucket| self.download_from(*bucket, to)).max_by_key(|cost| cost.egress + cost.nat)
+    }
+
+    /// A bucket has no zone and no NAT gateway. But a download from another provider passes the receiver's gateway.
+    fn download_from(&self, bucket: RegionIx, to: RegionIx) -> TransferCost {
+        if bucket == to {
+            return TransferCost::default();
+        }
+        let bytes = self.workload.volume;
+        let passes_nat = self.workload.behind_nat && self.fleet.provider_of(bucket) != self.fleet.provider_of(to);
+        let nat = match self.tariff(to) {
+            Some(tariff) if passes_nat => self.prorate(tariff.nat_per_gb.mul_div(bytes, GB)),
+            Some(_) | None => PicoDollars::ZERO,
+        };
+        TransferCost { egress: self.transfer_cost(bucket, to, bytes).egress, nat }
+    }
+
+    /// The cost of a move between two clusters, which takes the managed volumes of a placement with it if there is one.
+    pub(super) fn moving_with(&self, volumes: Option<PlacementIx>, from: RegionIx, to: RegionIx) -> CostTerms {
         let workload = self.workload;
         let mut terms = CostTerms::default();
-        if from == to {
-            return terms;
-        }
         terms[CostTerm::Migration] = self.migration_cost();
-        let copy = self.transfer_cost(from, to, workload.volume);
+        let download = volumes.and_then(|placement| self.download_cost(placement, from, to));
+        let copy = download.unwrap_or_else(|| self.transfer_cost(from, to, workload.volume));
         terms[CostTerm::Egress] = copy.egress;
         terms[CostTerm::Nat] = copy.nat;
         let snapshot = self.tariff(from).map_or(PicoDollars::ZERO, |t| t.snapshot_per_gb.mul_div(workload.volume, GB));

@@ -193,3 +193,16 @@ fn economic_move_must_pay_for_copying_the_observed_volumes() {
     world.await_holder(4 * 3_600, "azure-nl");
     assert_eq!(world.volume_record().last.unwrap().migration.cause, Cause::Cost);
 }
+
+#[test]
+fn move_is_priced_from_the_bucket_to_the_target() {
+    let prices = prices();
+    let cost_with = |bucket: &str| {
+        let world = &mut world(&[("kind: Rules", &prices), ("regions: [outside/frankfurt]", bucket)]).0;
+        let model = world.model();
+        let azure = model.fleet.region(&RegionName::new("azure/westeurope").unwrap()).unwrap();
+        tidegate_planner::cost::volume_move_cost(&model.fleet, &model.pods.volumes[0], azure).unwrap()
+    };
+    let egress = cost_with("regions: [aws/eu-central-1]") - cost_with("regions: [azure/westeurope]");
+    assert!(egress > PicoDollars::DOLLAR.mul_div(8, 1), "100 GB leave AWS at $0.09 each, not for {egress}");
+}
