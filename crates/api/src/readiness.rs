@@ -34,6 +34,20 @@ pub struct LossReadiness {
     pub last_drilled_ms: Option<i64>,
 }
 
+impl LossReadiness {
+    /// The loss as alerts judge it. A manual item fails for good, so an alert on it would never end, and would hide
+    /// every later fault of the same loss.
+    #[must_use]
+    pub fn without_manual_items(&self) -> Self {
+        let mut loss = self.clone();
+        loss.items.retain(|item| !item.is_manual);
+        if loss.items.len() < self.items.len() {
+            loss.protection = Protection::of(&loss.items);
+        }
+        loss
+    }
+}
+
 /// Whether the failover after a loss would work. The order is from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -77,19 +91,28 @@ pub struct ReadinessItem {
     /// loss, and the same in every loss that needs the thing.
     pub subject: String,
     pub state: ItemState,
+    /// The item fails because the configuration leaves this failover to an operator, so there is nothing to repair. The
+    /// loss is unprotected, but no alert is raised for the item.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_manual: bool,
 }
 
 impl ReadinessItem {
     #[must_use]
+    pub fn new(kind: ItemKind, subject: impl Into<String>, state: ItemState) -> Self {
+        Self { kind, subject: subject.into(), state, is_manual: false }
+    }
+
+    #[must_use]
     pub fn verified(kind: ItemKind, subject: impl Into<String>, evidence: impl Into<String>, age_ms: u64) -> Self {
         let state = ItemState::Verified { evidence: evidence.into(), age_ms };
-        Self { kind, subject: subject.into(), state }
+        Self::new(kind, subject, state)
     }
 
     #[must_use]
     pub fn unverified(kind: ItemKind, subject: impl Into<String>, reason: impl Into<String>) -> Self {
         let state = ItemState::Unverified { reason: reason.into() };
-        Self { kind, subject: subject.into(), state }
+        Self::new(kind, subject, state)
     }
 
     #[must_use]
@@ -100,7 +123,7 @@ impl ReadinessItem {
         fix: impl Into<String>,
     ) -> Self {
         let state = ItemState::Failed { problem: problem.into(), fix: fix.into() };
-        Self { kind, subject: subject.into(), state }
+        Self::new(kind, subject, state)
     }
 }
 

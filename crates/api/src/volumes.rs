@@ -27,7 +27,12 @@ pub struct VolumeLine {
     pub holder: Option<String>,
     /// The fencing token.
     pub epoch: u64,
-    /// `unknown`, `serving`, `copying`, `stopping`, `fencing`, `final_backup`, `restoring`, `starting` or `routing`.
+    /// `lease` or `unmount`, as in force now. With `unmount`, a failover needs an admin's attestation. Absent until the
+    /// holder is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fencing: Option<String>,
+    /// `unknown`, `serving`, `copying`, `closing`, `stopping`, `fencing`, `final_backup`, `restoring`, `starting` or
+    /// `routing`.
     pub phase: String,
     /// Why the volumes cannot get to where they are needed.
     pub blocked: Option<String>,
@@ -70,10 +75,13 @@ pub struct MigrationLine {
     pub from: String,
     pub to: String,
     pub reason: String,
+    /// For a failover without the source's proof: how an admin knows that the source's nodes are off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attestation: Option<String>,
     /// Unix milliseconds. It identifies the migration.
     pub began_ms: i64,
     pub ended_ms: Option<i64>,
-    /// What the running backup or restore is doing.
+    /// What the running backup or restore is doing, or what the migration waits for.
     pub progress: Option<String>,
     pub bytes_done: u64,
     pub bytes_total: u64,
@@ -111,18 +119,23 @@ pub enum MigrateAction {
         to: String,
         /// A break-glass that replaces `lossMax`.
         accept_loss_ms: Option<u64>,
+        /// For `fencing: unmount`: attests that the holder's nodes are off and will stay off, and says how that is
+        /// known. At most 400 bytes.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        fenced: Option<String>,
     },
     /// Abandons the migration in progress, and restarts the source.
     Abort,
 }
 
 impl MigrateRequest {
-    /// Required role. Accepting more loss than configured needs admin.
+    /// Required role. Accepting more loss than configured, or attesting a fence, needs admin.
     #[must_use]
     pub fn role(&self) -> Role {
         match self.action {
             _ if self.dry_run => Role::Viewer,
             MigrateAction::Failover { accept_loss_ms: Some(_), .. } => Role::Admin,
+            MigrateAction::Failover { fenced: Some(_), .. } => Role::Admin,
             MigrateAction::Move { .. } | MigrateAction::Failover { .. } | MigrateAction::Abort => Role::Operator,
         }
     }
@@ -132,9 +145,11 @@ impl MigrateRequest {
     pub fn description(&self, workload: &str) -> String {
         match &self.action {
             MigrateAction::Move { to } => format!("a move of the volumes of {workload} to {to}"),
-            MigrateAction::Failover { to, accept_loss_ms } => {
+            MigrateAction::Failover { to, accept_loss_ms, fenced } => {
                 let loss = accept_loss_ms.map(|ms| format!(" by break-glass, accepting a loss of {}", Millis(ms)));
-                format!("a failover of the volumes of {workload} to {to}{}", loss.unwrap_or_default())
+                let fence = fenced.as_ref().map(|how| format!(", attesting that the holder is fenced: {}", how.trim()));
+                let overrides = [loss.unwrap_or_default(), fence.unwrap_or_default()].concat();
+                format!("a failover of the volumes of {workload} to {to}{overrides}")
             }
             MigrateAction::Abort => format!("an abort of the move of {workload}"),
         }

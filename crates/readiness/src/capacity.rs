@@ -28,7 +28,7 @@ pub fn items(loss: &Loss, evidence: &CapacityEvidence, now: Mono) -> Vec<Readine
     let mut items = Vec::new();
     for receiver in &receivers {
         let subject = loss.fleet.pool_name(receiver.pool);
-        let mut add = |kind, state| items.push(ReadinessItem { kind, subject: subject.clone(), state });
+        let mut add = |kind, state| items.push(ReadinessItem::new(kind, subject.clone(), state));
         let Some(report) = receiver.report.filter(|report| report.is_current(now)) else {
             let cluster = &loss.fleet.cluster_of(receiver.pool).name;
             let reason = format!("cluster {cluster} has sent no current report; see `tidegate clusters`");

@@ -35,6 +35,9 @@ volumes:
   # Lets the agent back up and restore the claims in the scaled namespaces. Install Velero first.
   enabled: false
   veleroNamespace: velero
+  # For Placements with `volumes.fencing: unmount`. Adds a policy that refuses pods which mount a closed claim, and lets
+  # the agent annotate the scaled namespaces to close them.
+  unmountFencing: false
   # Serves the Cluster's `witness`. The nodes of the other clusters must reach this Service.
   witness:
     enabled: false

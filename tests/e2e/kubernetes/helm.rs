@@ -63,7 +63,7 @@ impl Helm {
         let agent = json!({
             "cluster": "test", "servers": servers, "probers": probers,
             "namespaces": {"scaled": ["payroll", NAMESPACE], "observed": ["default"], "gateways": [NAMESPACE]},
-            "volumes": {"enabled": true, "veleroNamespace": NAMESPACE, "witness": witness},
+            "volumes": {"enabled": true, "unmountFencing": true, "veleroNamespace": NAMESPACE, "witness": witness},
             "rehearsePods": true,
             // The harness's API server publishes no endpoints for the Service `kubernetes`.
             "env": {"KUBERNETES_SERVICE_HOST": ip, "KUBERNETES_SERVICE_PORT": "6443"},
@@ -246,6 +246,7 @@ async fn bad_values_are_refused_with_their_cause() -> Result<()> {
         (edge, "autoscaling.enabled=true,autoscaling.minReplicas=11", "above maxReplicas"),
         (agent, "probers[1].name=aws-1", "aws-1 repeats a name"),
         (agent, "namespaces.observed={payroll}", "both scaled and observed"),
+        (agent, "volumes.enabled=false,volumes.witness.enabled=false", "unmountFencing needs the permissions"),
         (DNS_CHART, "name=", "set name"),
         (edge, "servers=null", "set servers"),
         (edge, "listeners=null", "set listeners"),
@@ -338,12 +339,12 @@ async fn life_cycle(helm: &mut Helm, plane: &ControlPlane, fleet: Option<&RealFl
 async fn check_agent_permissions(plane: &ControlPlane) -> Result<()> {
     let files = ["rbac", "workload-role", "gateway-role", "admission-policy", "flow-schema"];
     let files = files.into_iter().chain(["volumes-rbac", "volume-role", "volumes-policy"]);
-    let files = files.chain(["rehearsal-policy", "rehearsal-role"]);
+    let files = files.chain(["rehearsal-policy", "rehearsal-role", "fence-policy", "fence-rbac", "fence-role"]);
     let documents = files.map(|file| fs::read_to_string(format!("{MANIFESTS}/{file}.yaml")));
     let plain = documents.collect::<Result<Vec<_>, _>>()?.join("---\n").replace("  namespace: velero\n", "");
     let rename = |text: &str| {
         let role = |text: String, role| text.replace(&format!("tidegate-{role}"), &format!("cluster-agent-{role}"));
-        let text = ["workloads", "gateway", "volumes", "velero"].into_iter().fold(text.to_owned(), role);
+        let text = ["workloads", "gateway", "volumes", "velero", "fence"].into_iter().fold(text.to_owned(), role);
         text.replace("tidegate-cluster-agent", "cluster-agent").replace("cluster-agent", "tidegate-agent")
     };
     let run = async |verb: &[&str], input: &str| {
