@@ -28,6 +28,10 @@ pub(crate) struct Migrate {
     /// residency or fencing. Requires the admin role.
     #[arg(long, value_name = "DURATION", value_parser = parse_millis, requires = "failover")]
     accept_loss: Option<u64>,
+    /// With --failover and `fencing: unmount`: attest that the holder's nodes are off and will stay off, and say how you
+    /// know. If that is false, two clusters write. Requires the admin role.
+    #[arg(long, value_name = "TEXT", requires = "failover")]
+    fenced: Option<String>,
     /// Abandon the move in progress and restart the source. Refused once the target may have written.
     #[arg(long, conflicts_with_all = ["to", "failover", "wait"])]
     abort: bool,
@@ -58,6 +62,9 @@ pub(crate) async fn volumes(client: &Client, out: Output) -> Result<u8, Failure>
             let name = &line.name;
             let latest = line.migration.as_ref().or(line.last.as_ref());
             latest.into_iter().for_each(|migration| out!("{name}: {}", describe(migration, &line.phase)));
+            if line.fencing.as_deref() == Some("unmount") {
+                out!("{name}: fenced by unmount, so a failover needs an admin's attestation");
+            }
             print_marked("blocked", line.blocked.iter().map(|why| format!("{name}: {why}")));
             print_marked("warning", line.risks.iter().map(|risk| format!("{name}: {risk}")));
         }
@@ -97,12 +104,14 @@ fn describe(migration: &MigrationLine, phase: &str) -> String {
         ),
         (None, None, _) => format!("is in progress: {}", progress(migration, phase)),
     };
-    format!("the {kind} from {from} to {to} ({reason}) {state}")
+    let attested = migration.attestation.as_ref().map(|how| format!("; attested: {how}")).unwrap_or_default();
+    format!("the {kind} from {from} to {to} ({reason}{attested}) {state}")
 }
 
 fn progress(migration: &MigrationLine, phase: &str) -> String {
     let step = match phase {
         "copying" => "backing up while the workload runs",
+        "closing" => "closing the clusters to new pods while the workload runs",
         "stopping" => "stopping the writers",
         "fencing" => "waiting until the source provably cannot write",
         "final_backup" => "taking the final backup",
@@ -131,7 +140,9 @@ pub(crate) async fn migrate(client: &Client, out: Output, args: &Migrate) -> Res
     };
     let action = match args.to.clone() {
         None => MigrateAction::Abort,
-        Some(to) if args.failover => MigrateAction::Failover { to, accept_loss_ms: args.accept_loss },
+        Some(to) if args.failover => {
+            MigrateAction::Failover { to, accept_loss_ms: args.accept_loss, fenced: args.fenced.clone() }
+        }
         Some(to) => MigrateAction::Move { to },
     };
     let reason = args.reason.clone().unwrap_or_else(|| "a dry run".to_owned());

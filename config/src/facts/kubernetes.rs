@@ -3,8 +3,8 @@
 
 use super::{Keys, Object, keys, listed, region_names, time};
 use tidegate_domain::{
-    BackupLocation, Cluster, ClusterStorage, Fleet, FollowerSize, Kubernetes, Leader, MilliRps, Placement, Reach,
-    ServicePort, VolumeSettings, WorkloadKind, WorkloadRole,
+    BackupLocation, Cluster, ClusterStorage, Fencing, Fleet, FollowerSize, Kubernetes, Leader, MilliRps, Placement,
+    Reach, ServicePort, VolumeSettings, WorkloadKind, WorkloadRole,
 };
 
 pub(super) fn objects(kubernetes: &Kubernetes, fleet: &Fleet) -> Vec<Object> {
@@ -69,6 +69,7 @@ fn volume_keys(settings: &VolumeSettings, fleet: &Fleet) -> Keys {
         keep_for,
         loss_max,
         failover_after,
+        fencing,
         lease,
         copy_rate,
         copy_timeout,
@@ -86,6 +87,9 @@ fn volume_keys(settings: &VolumeSettings, fleet: &Fleet) -> Keys {
         ("volumes.copyRate", format!("{copy_rate} B")),
         ("volumes.copyTimeout", time(*copy_timeout)),
     ]);
+    if *fencing != Fencing::default() {
+        all.extend(keys([("volumes.fencing", fencing.as_str().to_owned())]));
+    }
     if let Some(store) = store {
         all.extend(keys([
             ("volumes.backupLocation.provider", store.provider.clone()),

@@ -53,7 +53,12 @@ pub(crate) struct VolumesSpec {
     pub(crate) loss_max: At<DurationText>,
     /// How long the cluster must be down before a failover. Defaults to 60s.
     pub(crate) failover_after: Option<At<DurationText>>,
-    /// How long a node may write without a renewal. It must outlast a restart of `csi-gate`. Defaults to 30s.
+    /// How the old holder is kept from writing. `lease` needs csi-gate on every node, and allows automatic failover.
+    /// `unmount` works with a provider's own CSI driver, but a failover needs an admin's attestation. Defaults to
+    /// `lease`.
+    pub(crate) fencing: Option<At<FencingSpec>>,
+    /// How long a node may write without a renewal. It must outlast a restart of `csi-gate`. With `fencing: unmount`,
+    /// how long API servers get to begin refusing pods. Defaults to 30s.
     pub(crate) lease: Option<At<DurationText>>,
     /// A backup is deleted once the newest one is this much younger. The last three always stay. Defaults to 7d.
     pub(crate) keep_for: Option<At<DurationText>>,
@@ -61,6 +66,16 @@ pub(crate) struct VolumesSpec {
     pub(crate) copy_rate: Option<At<SizeText>>,
     /// Time allowed for one backup or restore. Defaults to 4h.
     pub(crate) copy_timeout: Option<At<DurationText>>,
+}
+
+/// How the old holder of a workload's volumes is kept from writing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum FencingSpec {
+    /// By the leases that csi-gate holds on each node.
+    Lease,
+    /// By an admission policy, and the nodes' reports that they have unmounted the volumes.
+    Unmount,
 }
 
 /// A Velero BackupStorageLocation.

@@ -196,6 +196,16 @@ fn risky_backup_schedule_loads_with_a_warning() {
 }
 
 #[test]
+fn only_unmount_fencing_changes_the_revision_and_needs_no_witness() {
+    let with = |keys: &str| load(&[("replicas: 6", VOLUMES), ("lossMax: 1h", keys)]).unwrap();
+    let omitted = with("lossMax: 1h");
+    let by_unmount = with("lossMax: 1h, fencing: unmount");
+    assert!(compare(&omitted.fleet, &with("lossMax: 1h, fencing: lease").fleet).same);
+    assert!(!compare(&omitted.fleet, &by_unmount.fleet).same);
+    assert!(by_unmount.warnings.iter().all(|warning| !warning.to_string().contains("witness")));
+}
+
+#[test]
 fn only_keep_original_removes_the_floor_or_changes_the_revision() {
     let omitted = load(&[]).unwrap().fleet;
     let zero = load(&[("perPod", "keepOriginal: false, perPod")]).unwrap().fleet;

@@ -8,8 +8,16 @@ import { Badge, Card, Empty, List, Loaded, Notice, Page, Prose, Table, Text, use
 type Volume = Api["VolumeLine"];
 type Migration = Api["MigrationLine"];
 
-const MOVE_STEPS = ["copying", "stopping", "fencing", "final_backup", "restoring", "starting", "routing"];
-const FAILOVER_STEPS = ["fencing", "restoring", "starting", "routing"];
+const STEPS = ["copying", "closing", "stopping", "fencing", "final_backup", "restoring", "starting", "routing"];
+
+function stepsOf({ kind, attestation }: Migration, fencing: Volume["fencing"]) {
+  const provesUnmount = fencing === "unmount" && attestation == null;
+  const skipped: string[] = [];
+  if (!provesUnmount) skipped.push("closing");
+  if (kind === "failover") skipped.push("copying", "final_backup");
+  if (kind === "failover" && !provesUnmount) skipped.push("stopping");
+  return STEPS.filter((step) => !skipped.includes(step));
+}
 
 const CLAIM_COLUMNS: Column<Api["ClaimLine"]>[] = [
   ["Claim", (c) => <strong>{c.name}</strong>, "name"],
@@ -26,9 +34,9 @@ function outcome({ error, loss_ms, write_pause_ms, copy_ms }: Migration) {
   return `Writes paused for about ${duration(write_pause_ms ?? 0)}, of which the final backup and the restore took ${duration(copy_ms)}.`;
 }
 
-function Running({ migration, phase }: { migration: Migration; phase: string }) {
-  const { kind, method, began_ms, write_pause_ms, loss_ms, progress, bytes_done, bytes_total } = migration;
-  const steps = kind === "failover" ? FAILOVER_STEPS : MOVE_STEPS;
+function Running({ migration, volume: { phase, fencing } }: { migration: Migration; volume: Volume }) {
+  const { attestation, method, began_ms, write_pause_ms, loss_ms, progress, bytes_done, bytes_total } = migration;
+  const steps = stepsOf(migration, fencing);
   const [current, fraction] = [steps.indexOf(phase), Math.min(1, bytes_done / bytes_total)];
   return (
     <div class="migration">
@@ -46,6 +54,7 @@ function Running({ migration, phase }: { migration: Migration; phase: string }) 
         Began {dateTime(began_ms)}, with {method === "velero" ? "Velero" : label(method)}.
         {write_pause_ms != null && ` Writes have been paused for ${duration(write_pause_ms)}.`}
         {loss_ms != null && ` Up to ${duration(loss_ms)} of writes may be lost.`}
+        {attestation != null && ` An admin attests that ${migration.from} is fenced: ${attestation}`}
       </p>
     </div>
   );
@@ -102,12 +111,18 @@ function Workload({ volume: v }: { volume: Volume }) {
           <dt>Loss allowed</dt>
           <dd>{duration(v.loss_max_ms)}</dd>
         </div>
+        {v.fencing === "unmount" && (
+          <div>
+            <dt>Failover</dt>
+            <dd>Only on an admin's attestation</dd>
+          </div>
+        )}
         <div>
           <dt>Bucket</dt>
           <dd>{v.bucket}</dd>
         </div>
       </dl>
-      {v.migration && <Running migration={v.migration} phase={v.phase} />}
+      {v.migration && <Running migration={v.migration} volume={v} />}
       <List items={notes} size={10} />
       {v.claims.length > 0 && (
         <details>

@@ -111,4 +111,4 @@ pub use verdict::{
     LowVisibility, Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Slowness, Subject, SuspectedPath,
     Verdict, Vote, VoteKind, user_path_message,
 };
-pub use volumes::{BackupLocation, ClusterStorage, ObjectStore, VolumeSettings, VolumeSite};
+pub use volumes::{BackupLocation, ClusterStorage, Fencing, ObjectStore, VolumeSettings, VolumeSite};

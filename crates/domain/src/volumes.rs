@@ -17,7 +17,8 @@ pub struct VolumeSettings {
     pub loss_max: Millis,
     /// How long the holder must be down before a failover.
     pub failover_after: Millis,
-    /// How long a node may write on one renewal.
+    pub fencing: Fencing,
+    /// How long a node may write on one renewal. With [`Fencing::Unmount`], how long API servers get to refuse pods.
     pub lease: Millis,
     /// Bytes per second of a backup or restore. Must be positive. Used in estimates only.
     pub copy_rate: u64,
@@ -37,6 +38,29 @@ impl VolumeSettings {
     #[must_use]
     pub fn move_time(&self, bytes: u64) -> Millis {
         Millis(self.copy_time(bytes).0.saturating_mul(3))
+    }
+}
+
+/// How the old holder is kept from writing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub enum Fencing {
+    /// Nodes write only under the leases that `csi-gate` holds, so one that is cut off stops by itself.
+    #[default]
+    Lease,
+    /// An admission policy refuses new pods, and the holder proves that no node has a volume mounted.
+    Unmount,
+}
+
+impl Fencing {
+    /// Stored records have the position in this list.
+    pub const ALL: [Self; 2] = [Self::Lease, Self::Unmount];
+
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Lease => "lease",
+            Self::Unmount => "unmount",
+        }
     }
 }
 

@@ -41,6 +41,13 @@ pub enum Outcome {
         problem: String,
         fix: String,
     },
+    /// By its configuration, it fails over only when an operator says so.
+    Manual {
+        problem: String,
+        fix: String,
+        /// What would follow the operator's decision.
+        afterwards: Box<Outcome>,
+    },
     Unknown {
         reason: String,
     },
@@ -53,7 +60,7 @@ pub fn items(loss: &Loss<'_>, evidence: &DataEvidence, now: Mono) -> Vec<Readine
     let mut items = Vec::new();
     for prediction in evidence.databases.get(&location).into_iter().flatten() {
         let subject = format!("database {}", prediction.name);
-        items.extend(item(ItemKind::Database, &subject, &prediction.outcome, now));
+        items.extend(items_of(ItemKind::Database, &subject, &prediction.outcome, now));
     }
     let predictions = evidence.volumes.get(&location).map(Vec::as_slice).unwrap_or_default();
     for workload in exposed_workloads(loss) {
@@ -61,7 +68,7 @@ pub fn items(loss: &Loss<'_>, evidence: &DataEvidence, now: Mono) -> Vec<Readine
         let unobserved = Outcome::Unknown { reason: format!("the record of the {subject} has not been read") };
         let prediction = predictions.iter().find(|prediction| prediction.name == workload);
         let outcome = prediction.map_or(&unobserved, |prediction| &prediction.outcome);
-        items.extend(item(ItemKind::Backup, &subject, outcome, now));
+        items.extend(items_of(ItemKind::Backup, &subject, outcome, now));
     }
     items
 }
@@ -92,14 +99,22 @@ fn exposed_workloads(loss: &Loss<'_>) -> Vec<String> {
     workloads
 }
 
-fn item(kind: ItemKind, subject: &str, outcome: &Outcome, now: Mono) -> Option<ReadinessItem> {
-    Some(match outcome {
-        Outcome::Unaffected => return None,
+fn items_of(kind: ItemKind, subject: &str, outcome: &Outcome, now: Mono) -> Vec<ReadinessItem> {
+    let item = match outcome {
+        Outcome::Unaffected => return Vec::new(),
+        // The lack of automation is an item of its own, so that it does not hide what the operator's failover needs.
+        Outcome::Manual { problem, fix, afterwards } => {
+            let failed = ReadinessItem::failed(kind, format!("automatic failover of the {subject}"), problem, fix);
+            let mut items = vec![ReadinessItem { is_manual: true, ..failed }];
+            items.extend(items_of(kind, subject, afterwards, now));
+            return items;
+        }
         Outcome::Recovers { how, observed_at } => match fresh_age(kind, subject, Some(*observed_at), now) {
             Ok(age) => ReadinessItem::verified(kind, subject, how, age.0),
             Err(item) => item,
         },
         Outcome::Stops { problem, fix } => ReadinessItem::failed(kind, subject, problem, fix),
         Outcome::Unknown { reason } => ReadinessItem::unverified(kind, subject, reason),
-    })
+    };
+    vec![item]
 }

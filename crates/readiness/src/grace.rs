@@ -32,7 +32,8 @@ impl Grace {
     pub fn apply(&mut self, losses: &mut [LossReadiness], evidence: &Evidence, now: Mono) {
         let earlier = std::mem::take(&mut self.failing_since);
         for loss in losses {
-            for item in &mut loss.items {
+            // No restart explains a manual item.
+            for item in loss.items.iter_mut().filter(|item| !item.is_manual) {
                 let ItemState::Failed { problem, .. } = &item.state else { continue };
                 let key = ItemKey { location: loss.location.clone(), kind: item.kind, subject: item.subject.clone() };
                 let since = earlier.get(&key).copied().unwrap_or(now);

@@ -391,6 +391,26 @@ fn database_follows_the_prediction_while_that_is_fresh() {
 }
 
 #[test]
+fn manual_failover_is_unprotected_at_once_and_hides_no_other_finding() {
+    for (afterwards, expected) in [
+        (Outcome::Recovers { how: "nl has the backup".to_owned(), observed_at: NOW }, Protected),
+        (Outcome::Unknown { reason: "nl is silent".to_owned() }, Unverified),
+        (Outcome::Stops { problem: "no backup".to_owned(), fix: "take one".to_owned() }, Unprotected),
+    ] {
+        let mut case = Case::healthy();
+        let problem = "an admin must attest".to_owned();
+        case.set_database(Outcome::Manual {
+            problem,
+            fix: "run csi-gate".to_owned(),
+            afterwards: Box::new(afterwards),
+        });
+        assert_eq!(case.with_grace(&mut Grace::default(), 0), Unprotected);
+        let repairable: Vec<_> = case.items(NOW).into_iter().filter(|item| !item.is_manual).collect();
+        assert_eq!(Protection::of(&repairable), expected);
+    }
+}
+
+#[test]
 fn loss_that_takes_only_a_database_member_needs_a_leader() {
     let mut case = Case::healthy();
     // No endpoint is lost, so the control plane has no item of its own.

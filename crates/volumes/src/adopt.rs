@@ -3,6 +3,7 @@
 use crate::facts::Facts;
 use crate::fence::UNKNOWN_SESSIONS;
 use crate::record::VolumeRecord;
+use tidegate_domain::Fencing;
 use tidegate_proto::v1::WorkloadReport;
 
 /// Returns the record, or the reason why there cannot be one yet (rule 12).
@@ -30,6 +31,9 @@ pub(crate) fn adopt(old: Option<&VolumeRecord>, facts: &Facts) -> Result<VolumeR
         }
         None => record.holder = first_holder(facts)?,
     }
+    // A change back to leases must wait until the holder shows that its pods have them.
+    let was_unmount = old.is_some_and(|old| old.fencing == Fencing::Unmount);
+    record.fencing = if was_unmount { Fencing::Unmount } else { facts.settings.fencing };
     record.address = old.and_then(|old| old.address.clone());
     // If the volumes have moved since the store's backup, even to come back, their handles have changed.
     let is_unmoved = |old: &&VolumeRecord| newest_holder == Some((old.holder_epoch, &old.holder));

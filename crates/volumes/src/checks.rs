@@ -3,15 +3,16 @@
 use crate::facts::Facts;
 use crate::prerequisites::{copy_problem, node_problem, target_problem};
 use crate::record::{Backup, Cause, Claim, Migration, Phase, VolumeRecord};
-use tidegate_domain::{Millis, Wall};
+use tidegate_domain::{Fencing, Millis, Wall};
 
 /// A request to change the holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     /// Moves the volumes without losing a write.
     Move { to: String, cause: Cause },
-    /// Restores the newest backup. `accept_loss` is a break-glass that replaces the configured bound.
-    Failover { to: String, cause: Cause, accept_loss: Option<Millis> },
+    /// Restores the newest backup. `accept_loss` is a break-glass that replaces the configured bound, and
+    /// `attestation` is an admin's statement that the holder's nodes are off.
+    Failover { to: String, cause: Cause, accept_loss: Option<Millis>, attestation: Option<String> },
     /// Abandons the migration, and restarts the source.
     Abort { cause: Cause },
 }
@@ -22,7 +23,8 @@ pub(crate) fn expected_loss(record: &VolumeRecord, backup: &Backup, facts: &Fact
     facts.wall + record.fence.wait() - Wall(backup.point_ms)
 }
 
-/// The first cluster that could take over if the holder failed now, or the reason why none could.
+/// The first cluster that could take over if the holder failed now, or the reason why none could. With
+/// [`Fencing::Unmount`], it supposes that an admin attests the fence.
 pub fn failover_outlook(record: &VolumeRecord, facts: &Facts) -> Result<String, String> {
     let later = Facts { wall: facts.wall + facts.settings.failover_after, ..facts.clone() };
     let others = facts.clusters.keys().filter(|name| **name != record.holder && facts.permits(name));
@@ -80,7 +82,8 @@ pub(crate) fn failover(
         return Err(why);
     }
     let counted = &record.fence.counted;
-    if !counted.is_empty() && counted.iter().all(|witness| facts.report(witness).is_none()) {
+    let needs_witness = record.fencing == Fencing::Lease && !counted.is_empty();
+    if needs_witness && counted.iter().all(|witness| facts.report(witness).is_none()) {
         let names = Vec::from_iter(counted.iter().map(String::as_str)).join(" or ");
         return Err(format!("the fence cannot be proven until the agent of {names} reports"));
     }
@@ -104,6 +107,7 @@ fn migration(record: &VolumeRecord, facts: &Facts, to: &str, cause: &Cause) -> M
         to: to.to_owned(),
         cause: cause.clone(),
         loss_max_ms: None,
+        attestation: None,
         snapshots: false,
         began_ms: facts.wall.0,
         stopped_ms: None,
@@ -159,8 +163,14 @@ impl VolumeRecord {
         if self.claims.is_empty() {
             return Some(format!("the workload has no claim in cluster {}", self.holder));
         }
+        if self.fencing == Fencing::Unmount {
+            return None;
+        }
         let node = self.fence.unfenced.first()?;
         let holder = &self.holder;
-        Some(format!("node {node} of {holder} runs a pod without a lease, so it cannot be fenced; run csi-gate there"))
+        Some(format!(
+            "node {node} of {holder} runs a pod without a lease, so it cannot be fenced; run csi-gate there, or set \
+             `volumes.fencing: unmount`"
+        ))
     }
 }

@@ -10,9 +10,10 @@ use crate::adopt::adopt;
 use crate::checks::{self, Request};
 use crate::draft::Draft;
 use crate::facts::Facts;
+use crate::prerequisites::closing_blocker;
 use crate::record::{Cause, Migration, Phase, VolumeRecord};
 use std::collections::BTreeMap;
-use tidegate_domain::{Millis, Mono, Wall};
+use tidegate_domain::{Fencing, Millis, Mono, Wall};
 
 /// The longest wait for proxies to acknowledge the new route.
 const ROUTE_TIMEOUT: Millis = Millis(5_000);
@@ -22,6 +23,7 @@ const ROUTE_TIMEOUT: Millis = Millis(5_000);
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Coordinator {
     sealed: Option<Seal>,
+    closed: Option<Closure>,
     /// By cluster: since when it has not reported.
     silent: BTreeMap<String, Mono>,
     down: Option<Outage>,
@@ -32,6 +34,14 @@ pub struct Coordinator {
 struct Seal {
     incarnation: u64,
     epoch: u64,
+    seen: Mono,
+}
+
+/// This server has seen the clusters of a migration refuse pods under one revision of the record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Closure {
+    incarnation: u64,
+    revision: u64,
     seen: Mono,
 }
 
@@ -105,9 +115,14 @@ impl Coordinator {
         }
         // A seal says nothing about the leases of a later epoch, or about those from a restored store.
         self.sealed = self.sealed.filter(|seal| seal.incarnation == record.incarnation && seal.epoch == record.epoch);
-        if record.phase == Phase::Fencing && record.is_sealed(facts) {
+        if record.fencing == Fencing::Lease && record.phase == Phase::Fencing && record.is_sealed(facts) {
             self.sealed.get_or_insert(Seal { incarnation: record.incarnation, epoch: record.epoch, seen: facts.now });
         }
+        // A cluster may have been opened between two revisions, so the wait counts under one only (rule 16).
+        let VolumeRecord { incarnation, revision, .. } = *record;
+        let running = self.closed.filter(|closure| closure.incarnation == incarnation && closure.revision == revision);
+        let closure = running.unwrap_or(Closure { incarnation, revision, seen: facts.now });
+        self.closed = record.is_closed(facts).then_some(closure);
     }
 
     /// Follows the planner's advice, or else keeps up the backups.
@@ -164,10 +179,20 @@ impl Coordinator {
         }
         let is_failover = migration.is_failover();
         let is_overdue = waited > facts.ready_timeout;
+        let is_fence_overdue = waited.0 > facts.ready_timeout.0.saturating_add(draft.next.fence.wait().0);
+        // GitOps may scale a closed cluster up again, which starts no pod.
+        let is_closed = draft.next.needs_unmount_proof();
         match phase {
             Phase::Copying => draft.finish_copying(migration)?,
+            Phase::Closing => match closing_blocker(&draft.next, facts, migration) {
+                None if self.has_waited_closed(&draft.next, facts) => draft.stop_source(Phase::Stopping),
+                Some(why) if is_fence_overdue => return Err(format!("the writers were not stopped, because {why}")),
+                _ => {}
+            },
             Phase::Stopping => match facts.report(from) {
-                Some((pods, _)) if pods.replicas == 0 && pods.running == 0 => draft.stop_source(Phase::Fencing),
+                Some((pods, _)) if pods.running == 0 && (is_closed || pods.replicas == 0) => {
+                    draft.stop_source(Phase::Fencing);
+                }
                 _ if is_overdue => return Err(format!("the pods in {from} did not stop within `readyTimeout`")),
                 _ => {}
             },
@@ -178,7 +203,11 @@ impl Coordinator {
                 }
                 draft.begin_task(Phase::FinalBackup, "the fence is proven; taking the final backup".to_owned());
             }
-            Phase::Fencing if waited.0 > facts.ready_timeout.0.saturating_add(draft.next.fence.wait().0) => {
+            Phase::Fencing if is_fence_overdue && draft.next.needs_unmount_proof() => {
+                let why = draft.next.proof_blocker(facts).unwrap_or("its agent reported no result");
+                return Err(format!("the unmount in {from} was not proven: {why}"));
+            }
+            Phase::Fencing if is_fence_overdue && draft.next.fencing == Fencing::Lease => {
                 return Err("the fence was not proven, because no witness reported the new epoch".to_owned());
             }
             Phase::FinalBackup => {
@@ -220,8 +249,11 @@ impl Coordinator {
         if migration.cause == Cause::Outage && has_returned && facts.permits(from) {
             return Err(format!("cluster {from} returned, so it continues without losing a write"));
         }
-        // A failover never needs the source, and a planned move needs it only until the final backup is done.
-        let needs_source = !migration.is_failover() && phase < Phase::Restoring;
+        if let Some(why) = record.broken_fence(facts, migration) {
+            return Err(why);
+        }
+        // The source is needed only for a final backup, and to prove its unmount.
+        let needs_source = (!migration.is_failover() || record.needs_unmount_proof()) && phase < Phase::Restoring;
         if needs_source && self.is_gone(from, facts) {
             return Err(format!("{from} stopped reporting"));
         }
@@ -236,9 +268,29 @@ impl Coordinator {
         self.silent.get(cluster).is_some_and(|since| facts.now >= *since + facts.settings.failover_after)
     }
 
-    /// Whether the source provably cannot write (rule 8). Either its nodes have released every session, or the longest
-    /// lease has run out since the seal, after which none could be extended.
+    /// Whether every API server of the closed clusters must by now refuse pods (rule 16).
+    fn has_waited_closed(&self, record: &VolumeRecord, facts: &Facts) -> bool {
+        self.closed.is_some_and(|closure| facts.now >= closure.seen + record.fence.wait())
+    }
+
+    /// Whether the source cannot write.
     fn is_fenced(&self, record: &VolumeRecord, facts: &Facts) -> bool {
+        match record.fencing {
+            Fencing::Lease => self.have_leases_ended(record, facts),
+            // Without gates there are no sessions, so their absence proves nothing.
+            Fencing::Unmount if record.needs_unmount_proof() => record.is_unmounted(facts),
+            // A target with an older agent or without the policy never reports closed. That delays a failover, but
+            // must not prevent it.
+            Fencing::Unmount => {
+                let limit = Millis(record.fence.wait().0.saturating_mul(2));
+                self.has_waited_closed(record, facts) || record.time_in_phase(facts.wall) >= limit
+            }
+        }
+    }
+
+    /// Rule 8: either the source's nodes have released every session, or the longest lease has run out since the seal,
+    /// after which none could be extended.
+    fn have_leases_ended(&self, record: &VolumeRecord, facts: &Facts) -> bool {
         record.fence.sessions.is_empty() || self.sealed.is_some_and(|seal| facts.now >= seal.seen + record.fence.wait())
     }
 }

@@ -44,6 +44,7 @@ impl<'a> Draft<'a> {
                 next.claims = claims.map(Claim::from).collect();
             }
             event = next.update_volumes().map(|claim| format!("an operator accepted the new volume of claim {claim}"));
+            event = next.update_fencing(facts).or(event);
         }
         Self { next, facts, event, blocked: None }
     }
@@ -67,7 +68,7 @@ impl<'a> Draft<'a> {
     pub(crate) fn follow(&mut self, advised: &str, cause: &Cause) -> Result<(), String> {
         let request = |to: &str| {
             if *cause == Cause::Outage {
-                Request::Failover { to: to.to_owned(), cause: Cause::Outage, accept_loss: None }
+                Request::Failover { to: to.to_owned(), cause: Cause::Outage, accept_loss: None, attestation: None }
             } else {
                 Request::Move { to: to.to_owned(), cause: cause.clone() }
             }
@@ -86,8 +87,10 @@ impl<'a> Draft<'a> {
     pub(crate) fn request(&mut self, request: &Request) -> Result<(), String> {
         let migration = match request {
             Request::Move { to, cause } => checks::planned(&self.next, self.facts, to, cause)?,
-            Request::Failover { to, cause, accept_loss } => {
-                checks::failover(&self.next, self.facts, to, cause, *accept_loss)?
+            Request::Failover { to, cause, accept_loss, attestation } => {
+                self.next.check_attestation(self.facts, to, cause, attestation.is_some())?;
+                let failover = checks::failover(&self.next, self.facts, to, cause, *accept_loss)?;
+                Migration { attestation: attestation.clone(), ..failover }
             }
             Request::Abort { cause } => {
                 return match self.next.phase {
@@ -103,19 +106,24 @@ impl<'a> Draft<'a> {
                 };
             }
         };
+        if let Some(why) = self.next.proof_problem(self.facts, &migration) {
+            return Err(why);
+        }
         let Migration { from, to, cause, loss_max_ms, .. } = migration.clone();
         self.next.migration = Some(migration);
         match loss_max_ms {
-            Some(_) => self.stop_source(Phase::Fencing),
+            Some(_) => self.close_or_stop_source(Phase::Fencing),
             // The first backup exists to shorten the pause in writes. The pods of a forbidden cluster are stopped
             // already, so it is skipped.
-            None if !self.facts.permits(&from) => self.stop_source(Phase::Stopping),
+            None if !self.facts.permits(&from) => self.close_or_stop_source(Phase::Stopping),
             // It is also skipped if it would use up the snapshot that the final backup needs.
             None if !self.next.may_take_snapshots(2, self.facts) => self.next.enter(Phase::Copying, self.facts.wall),
             None => self.begin_task(Phase::Copying, String::new()),
         }
         let kind = loss_max_ms.map_or("move".to_owned(), |ms| format!("failover that may lose {}", Millis(ms)));
-        self.event = Some(format!("beginning a {kind} from {from} to {to} ({})", cause.describe()));
+        let attested = self.next.attestation().map(|how| format!("; an admin attests that {from} is fenced: {how}"));
+        let attested = attested.unwrap_or_default();
+        self.event = Some(format!("beginning a {kind} from {from} to {to} ({}){attested}", cause.describe()));
         Ok(())
     }
 
@@ -129,7 +137,7 @@ impl<'a> Draft<'a> {
             self.next.enter(Phase::Copying, facts.wall);
         }
         let Some(why) = stop_blocker(&self.next, facts, migration) else {
-            self.stop_source(Phase::Stopping);
+            self.close_or_stop_source(Phase::Stopping);
             return Ok(());
         };
         // No scheduled backup runs during a move, so a longer wait would let the recovery point grow old.
@@ -138,6 +146,17 @@ impl<'a> Draft<'a> {
             return Err(format!("the writers were not stopped, because after {limit} of waiting {why}"));
         }
         Ok(())
+    }
+
+    /// Enters [`Phase::Closing`] if the source must prove its unmount, and otherwise `phase`. The wait for the API
+    /// servers comes before the writers stop, so that it is no part of the pause.
+    fn close_or_stop_source(&mut self, phase: Phase) {
+        if self.next.needs_unmount_proof() {
+            self.next.enter(Phase::Closing, self.facts.wall);
+            self.event = Some(format!("closing {} and the target to new pods", self.next.holder));
+        } else {
+            self.stop_source(phase);
+        }
     }
 
     /// Enters [`Phase::Stopping`] or [`Phase::Fencing`]. The latter raises the epoch, which ends the renewal of leases.

@@ -3,7 +3,7 @@
 use crate::checks::expected_loss;
 use crate::facts::Facts;
 use crate::record::{Backup, Migration, VolumeRecord};
-use tidegate_domain::Millis;
+use tidegate_domain::{Fencing, Millis};
 
 /// Velero looks for the backups of other clusters once a minute, however short `backupSyncPeriod` is.
 const SYNC_PERIOD: Millis = Millis(60_000);
@@ -35,7 +35,8 @@ pub fn estimate(record: &VolumeRecord, facts: &Facts) -> Estimate {
     let uses_snapshots = record.migration.as_ref().is_some_and(|migration| migration.snapshots);
     let sync = if uses_snapshots { Millis(0) } else { SYNC_PERIOD };
     let write_pause = sum(&[backup, sync, restore]);
-    Estimate { duration: sum(&[backup, write_pause]), write_pause, loss: Millis(0), is_measured }
+    let closing = if record.fencing == Fencing::Unmount { record.fence.wait() } else { Millis(0) };
+    Estimate { duration: sum(&[backup, closing, write_pause]), write_pause, loss: Millis(0), is_measured }
 }
 
 /// The expected duration of a restore. A backup uploads only changes, but a restore downloads every file. So the

@@ -4,11 +4,13 @@
 //! A [`Coordinator`] turns a [`VolumeRecord`] and the current [`Facts`] into the next record. Agents get a new
 //! [`order`] only once that is stored, so a server that takes over finds every step that they may have acted on. Nodes
 //! write under a [`NodeLease`], which servers grant from the record. A node that is cut off therefore stops by itself,
-//! and another cluster can safely take over.
+//! and another cluster can safely take over. Without `csi-gate`, a reachable source proves its unmount instead.
 //!
 //! # Rules
 //!
-//! The code cites these rules by number. A *witness* is the agent of another of the workload's clusters.
+//! The code cites these rules by number. A *witness* is the agent of another of the workload's clusters. Rules 2 to 8
+//! are the proof for `fencing: lease`, and rules 15 to 20 that for `fencing: unmount`. There, a cluster is *closed* if
+//! its admission policy refuses every new pod that mounts one of the claims.
 //!
 //! 1. A coordinator changes the record by compare-and-set, under the lock `volume/NAMESPACE/NAME`. Agents act only on a
 //!    stored record, and ignore one that is older than the newest that their cluster has seen.
@@ -32,6 +34,16 @@
 //! 13. A claim whose volume was replaced is neither backed up nor moved until an operator decides which data counts.
 //! 14. Backups do not expire. The holder deletes old ones, and only while it takes new ones in a permitted bucket. It
 //!     never deletes a recovery point.
+//! 15. Every cluster but the running holder is closed. The annotation that closes it has its order's revision, and an
+//!     older order does not change it.
+//! 16. A cluster counts as closed once a dry run has shown that the policy sees this revision, and one `lease` has
+//!     passed. A new revision or coordinator starts that wait again.
+//! 17. The unmount is proven by finding no pod, then no VolumeAttachment, then no Node that uses a volume, under the
+//!     revision that asks for it.
+//! 18. The node that last used a volume must itself report the unmount, while Ready, unless the volume was since
+//!     attached to another node.
+//! 19. A restore begins only when no pod mounts the claims.
+//! 20. Without that proof, the holder changes only on an admin's attestation, and after the target's wait.
 
 mod adopt;
 mod checks;
@@ -52,6 +64,7 @@ mod snapshot_limit;
 mod store;
 #[cfg(test)]
 mod tests;
+mod unmount;
 
 pub use checks::{Request, failover_outlook};
 pub use coordinator::{Coordinator, Step};
@@ -61,7 +74,7 @@ pub use fence::{Fence, LeaseError};
 pub use location::LOCATION_FIX;
 pub use node::NodeLease;
 pub use order::order;
-pub use prerequisites::{stop_blocker, target_warnings};
+pub use prerequisites::{closing_blocker, stop_blocker, target_warnings};
 pub use record::{Address, Backup, Cause, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
 pub use risks::{NOT_PRESERVED, risks};
 pub use store::{LOCK_PREFIX, RecordStore, Stored};

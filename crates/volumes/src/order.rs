@@ -28,6 +28,7 @@ pub fn order(record: Option<&VolumeRecord>, settings: &VolumeSettings, cluster: 
         claims: record.claims.iter().map(Into::into).collect(),
         recovery_points: record.backups.iter().map(|backup| backup.name.clone()).collect(),
         delete_before_ms: if runs { delete_before(record, settings) } else { None },
+        fence_step: record.fence_step(cluster, runs).into(),
         ..report_only
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::facts::Facts;
 use crate::record::{Claim, Migration, VolumeRecord};
-use tidegate_domain::{Millis, Wall};
+use tidegate_domain::{Fencing, Millis, Wall};
 use tidegate_proto::v1::VolumeReport;
 
 /// A healthy Velero has found a backup of another cluster after this long. With its default settings it can take two
@@ -133,6 +133,9 @@ pub fn stop_blocker(record: &VolumeRecord, facts: &Facts, migration: &Migration)
     if let Some(why) = problem.or_else(|| node_problem(facts, to, migration.snapshots)) {
         return Some(why);
     }
+    if let Some(why) = record.proof_problem(facts, migration) {
+        return Some(why);
+    }
     if !record.may_take_snapshots(1, facts) {
         return Some(format!("the provider of {from} allows no further snapshot of the disks within the hour"));
     }
@@ -149,10 +152,26 @@ pub fn stop_blocker(record: &VolumeRecord, facts: &Facts, migration: &Migration)
     (!queued.is_empty()).then(|| format!("the final backup would wait in {from} for Velero's backup {queued}"))
 }
 
+/// Why a migration that is closing its clusters must not stop the writers yet, if there is a reason besides the wait.
+#[must_use]
+pub fn closing_blocker(record: &VolumeRecord, facts: &Facts, migration: &Migration) -> Option<String> {
+    let problem = record.proof_problem(facts, migration).or_else(|| record.unmount_problem(facts, &migration.to));
+    if problem.is_some() {
+        return problem;
+    }
+    if let Some(cluster) = record.open_cluster(facts, migration) {
+        return Some(format!("cluster {cluster} did not report that it refuses pods"));
+    }
+    if migration.is_failover() { None } else { stop_blocker(record, facts, migration) }
+}
+
 /// The faults in `to` that could make a restore there fail, and that an operator can fix.
 pub(crate) fn target_risks(record: &VolumeRecord, facts: &Facts, to: &str, snapshots: bool) -> Vec<String> {
     let mut risks = Vec::from_iter(node_problem(facts, to, snapshots));
-    risks.extend(silent_gate(facts, to));
+    risks.extend(match record.fencing {
+        Fencing::Lease => silent_gate(facts, to),
+        Fencing::Unmount => record.target_unmount_problem(facts, to),
+    });
     if !snapshots && let SyncState::Overdue(backup) = sync_state(record, facts, to) {
         risks.push(unsynced(to, backup));
     }

@@ -4,7 +4,7 @@
 use crate::fence::Fence;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{Millis, Wall};
+use tidegate_domain::{Fencing, Millis, Wall};
 use tidegate_proto::v1::{BucketAddress, VolumeClaim};
 
 /// Everything that a new coordinator needs to continue.
@@ -23,6 +23,9 @@ pub struct VolumeRecord {
     pub phase: Phase,
     /// When the phase began.
     pub since_ms: i64,
+    /// The fencing that is in force. It follows the configuration only when that is safe.
+    #[serde(default, with = "StoredFencing", skip_serializing_if = "is_default")]
+    pub fencing: Fencing,
     pub fence: Fence,
     /// The holder's claims, as last reported.
     pub claims: Vec<Claim>,
@@ -50,6 +53,13 @@ pub struct VolumeRecord {
     pub moved_ms: Option<i64>,
 }
 
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Fencing", rename_all = "snake_case")]
+enum StoredFencing {
+    Lease,
+    Unmount,
+}
+
 /// The steps of a move, in order. A failover skips those that need the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -58,8 +68,10 @@ pub enum Phase {
     Serving,
     /// A first backup is taken while the workload runs. Without a task, the move waits until it may stop the writers.
     Copying,
+    /// Only with [`Fencing::Unmount`]: the source and the target begin to refuse new pods. Running ones still write.
+    Closing,
     Stopping,
-    /// The epoch has risen, and the source's leases have not provably ended.
+    /// The epoch has risen, and it is not proven yet that the source cannot write.
     Fencing,
     FinalBackup,
     Restoring,
@@ -74,6 +86,7 @@ impl Phase {
         match self {
             Self::Serving => "serving",
             Self::Copying => "copying",
+            Self::Closing => "closing",
             Self::Stopping => "stopping",
             Self::Fencing => "fencing",
             Self::FinalBackup => "final_backup",
@@ -245,6 +258,9 @@ pub struct Migration {
     pub cause: Cause,
     /// Set for a failover: the most that it may lose, by the configuration or a break-glass.
     pub loss_max_ms: Option<u64>,
+    /// An admin's statement that the source's nodes are off. It takes the place of the source's proof.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attestation: Option<String>,
     /// Uses VolumeSnapshots instead of Velero.
     pub snapshots: bool,
     pub began_ms: i64,

@@ -37,6 +37,7 @@ pub fn risks(record: &VolumeRecord, facts: &Facts) -> Vec<String> {
     }
     all.extend(record.address_risks(facts));
     all.extend(holder_risks(record, facts));
+    all.extend(record.unmount_risks(facts));
     all.extend(forbidden_copies(record, facts));
     all.extend(undeclared_backups(facts));
     all

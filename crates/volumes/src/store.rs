@@ -3,7 +3,7 @@
 use crate::fence::LeaseError;
 use crate::record::VolumeRecord;
 use serde::{Deserialize, Serialize};
-use tidegate_domain::Incarnation;
+use tidegate_domain::{Fencing, Incarnation};
 use tidegate_global::backup::VOLUMES;
 use tidegate_global::lock::Guard;
 use tidegate_global::{GlobalStore, incarnation, incarnation_is};
@@ -20,6 +20,23 @@ const ATTEMPTS: usize = 8;
 enum Format {
     #[serde(rename = "1")]
     First(VolumeRecord),
+    /// The same fields. A server that does not know `fencing` would ignore it, find no sessions, and take the fence for
+    /// proven. It refuses this format instead.
+    #[serde(rename = "2")]
+    Second(VolumeRecord),
+}
+
+pub(crate) fn encode(record: VolumeRecord) -> Vec<u8> {
+    let tagged = match record.fencing {
+        Fencing::Lease => Format::First(record),
+        Fencing::Unmount => Format::Second(record),
+    };
+    serde_json::to_vec(&tagged).expect("a record has only string keys")
+}
+
+pub(crate) fn decode(bytes: &[u8]) -> serde_json::Result<VolumeRecord> {
+    let (Format::First(record) | Format::Second(record)) = serde_json::from_slice::<Format>(bytes)?;
+    Ok(record)
 }
 
 /// One read of a record.
@@ -55,11 +72,10 @@ impl RecordStore<'_> {
     pub fn read(self) -> Result<Stored, StoreError> {
         let Incarnation(incarnation) = incarnation(self.store)?;
         let row = self.store.get(&self.key())?;
-        let decoded = row.as_ref().map(|row| serde_json::from_slice(&row.value)).transpose().map_err(|error| {
+        let record = row.as_ref().map(|row| decode(&row.value)).transpose().map_err(|error| {
             let hint = "use the newest build that wrote it, or restore a backup of the global store";
             StoreError::Corrupt { file: format!("the record `{}`", self.key()), what: error.to_string(), hint }
         })?;
-        let record = decoded.map(|Format::First(record)| record);
         Ok(Stored { record, incarnation, modified: row.map(|row| row.modified) })
     }
 
@@ -70,7 +86,7 @@ impl RecordStore<'_> {
         next: VolumeRecord,
         guard: Option<&Guard>,
     ) -> Result<Option<Stored>, StoreError> {
-        let bytes = serde_json::to_vec(&Format::First(next.clone())).expect("a record has only string keys");
+        let bytes = encode(next.clone());
         let unchanged = before.modified.map_or(Condition::Absent, Condition::Modified);
         let mut txn = Txn::of(vec![Op::put(self.key(), bytes)]).when(self.key(), unchanged).urgent();
         txn.compares.push(incarnation_is(Incarnation(before.incarnation)));

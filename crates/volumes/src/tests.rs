@@ -5,9 +5,10 @@ mod locations;
 mod prerequisites;
 mod replaced;
 mod retention;
+mod unmount;
 
 use crate::*;
-use tidegate_domain::{BackupLocation, Millis, Mono, VolumeSettings, Wall};
+use tidegate_domain::{BackupLocation, Fencing, Millis, Mono, VolumeSettings, Wall};
 use tidegate_proto::v1::task_report::State;
 use tidegate_proto::v1::volume_order::Task;
 use tidegate_proto::v1::{LeaseRequest, TaskReport, VolumeClaim, VolumeReport};
@@ -47,6 +48,7 @@ impl World {
             keep_for: MINUTE,
             loss_max: MINUTE,
             failover_after: MINUTE,
+            fencing: Fencing::Lease,
             lease: MINUTE,
             copy_rate: 1,
             copy_timeout: MINUTE,
@@ -136,7 +138,7 @@ fn planned_move() -> Request {
 }
 
 fn failover(accept_loss: Option<Millis>) -> Request {
-    Request::Failover { to: "b".into(), cause: Cause::Outage, accept_loss }
+    Request::Failover { to: "b".into(), cause: Cause::Outage, accept_loss, attestation: None }
 }
 
 fn request() -> LeaseRequest {
@@ -221,10 +223,7 @@ fn accepting_loss_raises_the_bound_but_never_overrides_residency() {
     world.record.backups =
         vec![Backup { name: "old".into(), bucket: "eu".into(), point_ms: 0, claims, ..Backup::default() }];
     world.facts.wall = Wall(0) + Millis::HOUR;
-    let fail_over = |world: &World, accept_loss| {
-        let request = Request::Failover { to: "b".into(), cause: Cause::Outage, accept_loss };
-        Coordinator::request(&world.record, &world.facts, &request).map(|step| step.record.unwrap())
-    };
+    let fail_over = |world: &World, accept_loss| world.request(&failover(accept_loss));
     for too_little in [None, Some(Millis(Millis::HOUR.0 - 1))] {
         assert!(fail_over(&world, too_little).unwrap_err().contains("--accept-loss"));
     }

@@ -2,7 +2,7 @@
 
 use super::uses::{Collector, backups, pods};
 use super::*;
-use tidegate_domain::{BackupLocation, ClassIx, Fleet, Millis, PoolIx, VolumeSettings};
+use tidegate_domain::{BackupLocation, ClassIx, Fencing, Fleet, Millis, PoolIx, VolumeSettings};
 use tidegate_proto::v1::workload_problem::Kind;
 use tidegate_proto::v1::{NodeLocation, WorkloadProblem, WorkloadReport};
 use tidegate_store::record::{CountryUse, UseKind};
@@ -85,6 +85,7 @@ fn backup_in_an_earlier_bucket_has_an_unknown_country() {
         keep_for: Millis(1),
         loss_max: Millis(1),
         failover_after: Millis(1),
+        fencing: Fencing::Lease,
         lease: Millis(1),
         copy_rate: 1,
         copy_timeout: Millis(1),

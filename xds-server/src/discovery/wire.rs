@@ -110,6 +110,7 @@ fn clean_volumes(WorkloadReport { claims, volumes, .. }: &mut WorkloadReport) {
             backups,
             restore_nodes,
             persistent_volumes,
+            unmount,
             ..
         } = volumes;
         texts.extend([holder, backup_problem, problem].into_iter().chain(writer_nodes).chain(persistent_volumes));
@@ -120,6 +121,9 @@ fn clean_volumes(WorkloadReport { claims, volumes, .. }: &mut WorkloadReport) {
         if let Some(nodes) = restore_nodes {
             texts.extend([&mut nodes.velero_problem, &mut nodes.snapshot_problem, &mut nodes.warning]);
             texts.extend(&mut nodes.pod_nodes);
+        }
+        if let Some(unmount) = unmount {
+            texts.extend([&mut unmount.problem, &mut unmount.blocker]);
         }
         if let Some(task) = task {
             texts.push(&mut task.message);

@@ -12,6 +12,8 @@ use tidegate_controller::{Model, OperatorCommand};
 use tidegate_domain::{DeploymentName, Millis};
 use tidegate_volumes::{Cause, Facts, NOT_PRESERVED, Request, VolumeRecord, target_warnings};
 
+const ATTESTATION_MAX_BYTES: usize = 400;
+
 #[utoipa::path(get, path = "/v1/volumes", responses((status = 200, body = api::Volumes)))]
 pub(super) async fn volumes(_: Caller, app: Shared) -> JsonResult<api::Volumes> {
     Ok(Json(app.volumes.status(&*app.model()?)))
@@ -31,8 +33,13 @@ pub(super) async fn migrate(
     let cause = Cause::Operator(format!("{}: {}", caller.subject, body.reason.trim()));
     let wanted = match body.action.clone() {
         MigrateAction::Move { to } => Request::Move { to, cause },
-        MigrateAction::Failover { to, accept_loss_ms } => {
-            Request::Failover { to, cause, accept_loss: accept_loss_ms.map(Millis) }
+        MigrateAction::Failover { to, accept_loss_ms, fenced } => {
+            let attestation = fenced.map(|how| how.trim().to_owned());
+            if let Some(why) = attestation.as_deref().and_then(attestation_error) {
+                let remedy = "say briefly how you know that the holder's nodes are off";
+                return Err(write.bad_request(why, remedy).await);
+            }
+            Request::Failover { to, cause, accept_loss: accept_loss_ms.map(Millis), attestation }
         }
         MigrateAction::Abort => Request::Abort { cause },
     };
@@ -62,6 +69,14 @@ pub(super) async fn migrate(
         warnings,
         not_preserved,
     }))
+}
+
+fn attestation_error(attestation: &str) -> Option<String> {
+    match attestation.len() {
+        0 => Some("the attestation is empty".to_owned()),
+        1..=ATTESTATION_MAX_BYTES => None,
+        bytes => Some(format!("the attestation has {bytes} bytes, and the limit is {ATTESTATION_MAX_BYTES}")),
+    }
 }
 
 fn estimate(

@@ -4,9 +4,11 @@ use super::{MetricBuilder, SERIES_MAX};
 use tidegate_api::{ItemState, Protection, Readiness};
 
 const PROTECTIONS: [Protection; 3] = [Protection::Protected, Protection::Unverified, Protection::Unprotected];
+const MANUAL: &str = "manual";
 
 pub(super) fn export(make: &MetricBuilder<'_>, readiness: &Readiness) -> anyhow::Result<()> {
-    let help = "1 for the current protection against the loss of this provider or region.";
+    let help = "1 for the current protection against the loss of this provider or region. A failover that the \
+                configuration leaves to an operator is `manual` if all else is verified, and is otherwise left out.";
     let protections = make.vec("loss_protection", help, &["location", "protection"])?;
     let help = "Prerequisites of the failover after this loss that have failed, by kind.";
     let failed = make.vec("loss_failed_items", help, &["location", "kind"])?;
@@ -14,8 +16,12 @@ pub(super) fn export(make: &MetricBuilder<'_>, readiness: &Readiness) -> anyhow:
     let drilled = make.vec("loss_drilled_timestamp_seconds", help, &["location"])?;
     for loss in readiness.losses.iter().take(SERIES_MAX / PROTECTIONS.len()) {
         let location = loss.location.as_str();
-        for protection in PROTECTIONS {
-            protections.with_label_values(&[location, protection.name()]).set(i64::from(loss.protection == protection));
+        // The alert rules select `unprotected` and `unverified`. A manual failover is neither a fault nor protection.
+        let repairable = loss.without_manual_items().protection;
+        let has_manual_item = loss.items.iter().any(|item| item.is_manual);
+        let current = if has_manual_item && repairable == Protection::Protected { MANUAL } else { repairable.name() };
+        for name in PROTECTIONS.map(Protection::name).into_iter().chain(has_manual_item.then_some(MANUAL)) {
+            protections.with_label_values(&[location, name]).set(i64::from(name == current));
         }
         for item in &loss.items {
             let has_failed = matches!(item.state, ItemState::Failed { .. });

@@ -31,6 +31,13 @@ pub(super) fn add(board: &mut Board, readiness: &Readiness) {
         let kind = open.item.kind;
         let losses = abridged(&open.locations, " or ");
         let mut symptom = match &open.item.state {
+            ItemState::Failed { problem, fix } if open.item.is_manual => {
+                Symptom::new(format!("manual:{}", kind.name()), ProblemSeverity::Notice, RUNBOOK)
+                    .title("A failover would wait for an admin")
+                    .impact(format!("None yet. If {losses} fails, the workload is down until an admin acts."))
+                    .next_step(fix, COMMAND)
+                    .explains([Tag::Message(problem.clone())])
+            }
             ItemState::Failed { fix, .. } => {
                 Symptom::new(format!("unprotected:{}", kind.name()), ProblemSeverity::Warning, RUNBOOK)
                     .title(format!("A failover would lack {}", need(kind)))

@@ -2,7 +2,7 @@
 
 use crate::runtime::Problem;
 use tidegate_api::render::readiness::loss_lines;
-use tidegate_api::{Protection, Readiness};
+use tidegate_api::{LossReadiness, Protection, Readiness};
 use tidegate_domain::Wall;
 use tidegate_proto::v1::PeerCertificate;
 
@@ -18,8 +18,10 @@ pub(crate) fn loss_problems(readiness: &Readiness, is_leader: bool) -> Vec<Probl
     if !is_leader {
         return Vec::new();
     }
+    let losses = readiness.losses.iter().map(LossReadiness::without_manual_items).collect();
+    let repairable = Readiness { losses, ..Readiness::default() };
     let problems = |protection, alert: &'static str| {
-        loss_lines(readiness, protection).into_iter().map(move |message| Problem { alert, message })
+        loss_lines(&repairable, protection).into_iter().map(move |message| Problem { alert, message })
     };
     let unprotected = problems(Protection::Unprotected, "TidegateLossUnprotected");
     unprotected.chain(problems(Protection::Unverified, "TidegateLossUnverified")).collect()
@@ -61,6 +63,25 @@ pub(crate) fn certificate_problems(certificates: &[PeerCertificate], now: Wall) 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tidegate_api::{ItemKind, ReadinessItem};
+
+    #[test]
+    fn manual_failover_raises_no_alert_and_hides_none() {
+        let failed = ReadinessItem::failed(ItemKind::Backup, "ledger", "an admin must attest", "run csi-gate");
+        let manual = ReadinessItem { is_manual: true, ..failed };
+        let alerts_with = |other: ReadinessItem| -> Vec<&'static str> {
+            let items = vec![manual.clone(), other];
+            let protection = Protection::of(&items);
+            let loss = LossReadiness { location: "aws".to_owned(), protection, items, last_drilled_ms: None };
+            let readiness = Readiness { losses: vec![loss], ..Readiness::default() };
+            loss_problems(&readiness, true).iter().map(|problem| problem.alert).collect()
+        };
+        assert!(alerts_with(ReadinessItem::verified(ItemKind::Store, "etcd", "3 of 3 answer", 1)).is_empty());
+        let unverified = ReadinessItem::unverified(ItemKind::Store, "etcd", "no member is declared");
+        assert_eq!(alerts_with(unverified), ["TidegateLossUnverified"]);
+        let broken = ReadinessItem::failed(ItemKind::Store, "etcd", "a member is dead", "replace it");
+        assert_eq!(alerts_with(broken), ["TidegateLossUnprotected"]);
+    }
 
     fn problems(days_left: &[i64]) -> CertificateProblems {
         let now = 100 * DAY_SECONDS;

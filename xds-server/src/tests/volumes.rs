@@ -40,6 +40,7 @@ fn moving_record() -> VolumeRecord {
         to: "de".to_owned(),
         cause: Cause::Drain,
         loss_max_ms: None,
+        attestation: None,
         snapshots: false,
         began_ms: 0,
         stopped_ms: Some(0),
@@ -77,18 +78,37 @@ async fn removing_volumes_during_a_move_must_be_confirmed() -> Result<()> {
     Ok(())
 }
 
+fn attested(how: &str) -> MigrateAction {
+    MigrateAction::Failover { to: "de".to_owned(), accept_loss_ms: None, fenced: Some(how.to_owned()) }
+}
+
 #[tokio::test]
-async fn moves_need_an_operator_and_accepting_loss_needs_an_admin() -> Result<()> {
+async fn attestation_must_be_neither_empty_nor_long() -> Result<()> {
+    let (admin, line) = new_token("ada", Role::Admin, None)?;
+    let mut server = TestServer::with_tokens(&line)?;
+    for (how, expected) in [(" ".to_owned(), "the attestation is empty"), ("x".repeat(401), "the limit is 400")] {
+        let request = MigrateRequest { action: attested(&how), dry_run: false, reason: "a test".to_owned() };
+        let body = serde_json::to_value(request)?;
+        let (status, text) = server.post("/v1/volumes/pay/unknown/migrate", Some(&admin), &body).await?;
+        assert!(status.is_client_error() && text.contains(expected), "{status}: {text}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn moves_need_an_operator_and_accepting_loss_or_attesting_needs_an_admin() -> Result<()> {
     let [viewer, operator, admin] = [("vera", Role::Viewer), ("otto", Role::Operator), ("ada", Role::Admin)]
         .map(|(name, role)| new_token(name, role, None).unwrap());
     let mut server = TestServer::with_tokens(&[&*viewer.1, &operator.1, &admin.1].join("\n"))?;
-    let failover = |accept_loss_ms| MigrateAction::Failover { to: "de".to_owned(), accept_loss_ms };
+    let failover = |accept_loss_ms| MigrateAction::Failover { to: "de".to_owned(), accept_loss_ms, fenced: None };
     for (action, dry_run, least) in [
         (failover(Some(1)), true, 0),
         (MigrateAction::Move { to: "de".to_owned() }, false, 1),
         (MigrateAction::Abort, false, 1),
         (failover(None), false, 1),
         (failover(Some(1)), false, 2),
+        (attested("the machines are deleted"), true, 0),
+        (attested("the machines are deleted"), false, 2),
     ] {
         let body = serde_json::to_value(MigrateRequest { action, dry_run, reason: "a test".to_owned() })?;
         for (rank, (token, _)) in [&viewer, &operator, &admin].into_iter().enumerate() {

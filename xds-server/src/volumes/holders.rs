@@ -49,6 +49,7 @@ mod tests {
             to: "nl".to_owned(),
             cause: Cause::Drain,
             loss_max_ms: None,
+            attestation: None,
             snapshots: false,
             began_ms: 0,
             stopped_ms,

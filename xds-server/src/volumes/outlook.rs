@@ -4,10 +4,18 @@ use super::Volumes;
 use crate::runtime::{clock, lock};
 use tidegate_api as api;
 use tidegate_controller::Model;
-use tidegate_domain::{DeploymentName, Fleet, Mono, RegionIx};
+use tidegate_domain::{DeploymentName, Fencing, Fleet, Mono, RegionIx};
 use tidegate_readiness::Loss;
 use tidegate_readiness::data::{Outcome, Prediction};
 use tidegate_volumes::{Facts, VolumeRecord, failover_outlook, restore_time, target_warnings};
+
+pub(super) const ATTESTATION_FIX: &str =
+    "see the runbook volume-blocked, or run csi-gate and set `volumes.fencing: lease`";
+
+/// Describes the limit of [`Fencing::Unmount`].
+pub(super) fn needs_attestation(workload: &DeploymentName, record: &VolumeRecord) -> String {
+    format!("the volumes of {workload} fail over only when an admin attests that {} is off", record.holder)
+}
 
 /// The failover of a workload whose holder is lost.
 struct Failover {
@@ -102,6 +110,7 @@ impl Volumes {
             let Some(facts) = self.deps.facts(model, &workload, record.incarnation) else { continue };
             let Some(failover) = Failover::new(fleet, &record, facts, &is_lost) else { continue };
             match failover.receiver(&record) {
+                Ok(_) if record.fencing == Fencing::Unmount => plan.gaps.push(needs_attestation(&workload, &record)),
                 Ok(to) => plan.volumes.push(downtime(&workload, &record, &failover.facts, &to)),
                 Err(why) => plan.gaps.push(format!("the volumes of {workload} could not fail over: {why}")),
             }
@@ -117,11 +126,16 @@ impl Volumes {
             let Some(facts) = self.deps.facts(model, &workload, record.incarnation) else { continue };
             let status = lock(&self.observed.statuses).get(&workload).cloned().unwrap_or_default();
             let failover = Failover::new(loss.fleet, &record, facts, &|region| loss.includes(region));
-            let outcome = match (failover, status.store_error) {
+            let is_manual = failover.is_some() && record.fencing == Fencing::Unmount;
+            let mut outcome = match (failover, status.store_error) {
                 (None, _) => Outcome::Unaffected,
                 (Some(_), Some(error)) => stops(&workload, &error),
                 (Some(failover), None) => failover.outcome(&record, &workload, model),
             };
+            if is_manual {
+                let problem = needs_attestation(&workload, &record);
+                outcome = Outcome::Manual { problem, fix: ATTESTATION_FIX.to_owned(), afterwards: Box::new(outcome) };
+            }
             predictions.push(Prediction { name: workload.to_string(), outcome });
         }
         predictions

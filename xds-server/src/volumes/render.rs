@@ -1,11 +1,12 @@
 //! Managed volumes for operators: API lines, alarms, checks and previews.
 
 use super::Volumes;
+use super::outlook::{ATTESTATION_FIX, needs_attestation};
 use crate::runtime::{Problem, clock, lock};
 use tidegate_api as api;
 use tidegate_controller::Model;
-use tidegate_domain::{Fleet, Placement, RegionIx, VolumeSettings, Wall};
-use tidegate_volumes::{Claim, Facts, Migration, Outcome, Phase, VolumeRecord, risks, stop_blocker};
+use tidegate_domain::{Fencing, Fleet, Placement, RegionIx, VolumeSettings, Wall};
+use tidegate_volumes::{Claim, Facts, Migration, Outcome, Phase, VolumeRecord, closing_blocker, risks, stop_blocker};
 
 impl Volumes {
     /// `GET /v1/volumes`.
@@ -57,6 +58,7 @@ impl Volumes {
         api::VolumeLine {
             holder: Some(record.holder.clone()),
             epoch: record.epoch,
+            fencing: Some(record.fencing.as_str().to_owned()),
             phase: record.phase.as_str().to_owned(),
             bytes: record.bytes(),
             claims: record.claims.iter().map(claim).collect(),
@@ -109,6 +111,20 @@ impl Volumes {
         [blocked, at_risk].concat()
     }
 
+    /// Describes the workloads that fail over only on an attestation.
+    fn manual_failovers(&self, fleet: &Fleet) -> Vec<String> {
+        let records = self.observed.records.borrow();
+        let mut all = Vec::new();
+        for workload in super::managed(fleet) {
+            if let Some(record) = records.get(workload)
+                && record.fencing == Fencing::Unmount
+            {
+                all.push(needs_attestation(workload, record));
+            }
+        }
+        all
+    }
+
     /// The lines of `tidegate check`.
     pub(crate) fn checks(&self, model: &Model) -> Vec<api::CheckLine> {
         let line = |grade: &str, found: String| api::CheckLine {
@@ -118,10 +134,13 @@ impl Volumes {
             hint: if grade == "ok" { "" } else { "run `tidegate volumes`" }.to_owned(),
         };
         let mut all: Vec<_> = self.problems(model).into_iter().map(|problem| line("failed", problem.message)).collect();
-        let managed = super::managed(&model.fleet).count();
-        if all.is_empty() && managed > 0 {
-            all.push(line("ok", api::render::counted(managed, "workload")));
+        let manual = self.manual_failovers(&model.fleet);
+        let automatic = super::managed(&model.fleet).count().saturating_sub(manual.len());
+        if all.is_empty() && automatic > 0 {
+            all.push(line("ok", api::render::counted(automatic, "workload")));
         }
+        let warning = |found| api::CheckLine { hint: ATTESTATION_FIX.to_owned(), ..line("warning", found) };
+        all.extend(manual.into_iter().map(warning));
         all.extend(self.pinned(&model.fleet).into_iter().map(|found| line("warning", found)));
         all
     }
@@ -134,10 +153,12 @@ pub(crate) fn running(record: &VolumeRecord, facts: &Facts) -> Option<api::Migra
     // The agent may still report on an earlier task, whose progress is not this migration's.
     let task = facts.report(cluster).and_then(|(_, report)| report.task.clone());
     let task = task.filter(|task| record.task.as_ref().is_some_and(|own| own.name == task.name)).unwrap_or_default();
-    let progress = if record.phase == Phase::Copying && record.task.is_none() {
-        stop_blocker(record, facts, migration).map(|why| format!("waiting to stop the writers: {why}"))
-    } else {
-        Some(task.message).filter(|message| !message.is_empty())
+    let waiting = |why: String| format!("waiting to stop the writers: {why}");
+    let progress = match record.phase {
+        Phase::Copying if record.task.is_none() => stop_blocker(record, facts, migration).map(waiting),
+        Phase::Closing => closing_blocker(record, facts, migration).map(waiting),
+        Phase::Fencing => record.proof_blocker(facts).map(str::to_owned),
+        _ => Some(task.message).filter(|message| !message.is_empty()),
     };
     Some(api::MigrationLine {
         progress,
@@ -160,6 +181,7 @@ fn migration_line(migration: &Migration, until: Wall) -> api::MigrationLine {
         from: migration.from.clone(),
         to: migration.to.clone(),
         reason: migration.cause.describe().to_owned(),
+        attestation: migration.attestation.clone(),
         began_ms: migration.began_ms,
         backup: migration.source.as_ref().map(|backup| backup.name.clone()),
         write_pause_ms: migration.stopped_ms.map(|at| (until - Wall(at)).0),

@@ -12,7 +12,7 @@ use tidegate_global::lock::Guard;
 use tidegate_store::StoreError;
 use tidegate_volumes::{Coordinator, Facts, Phase, RecordStore, Request, Step, Stored, VolumeRecord};
 
-/// The interval between steps once the first copy is done. The workload's writes are then paused, so every delay
+/// The interval between steps once the source is being stopped. The workload's writes are then paused, so every delay
 /// lengthens its outage.
 const URGENT: Duration = Duration::from_millis(40);
 /// The interval between steps at other times, and after an error.
@@ -82,7 +82,7 @@ impl Worker {
         } else {
             contender.release()?;
         }
-        Ok(if phase > Phase::Copying { URGENT } else { RELAXED })
+        Ok(if phase >= Phase::Stopping { URGENT } else { RELAXED })
     }
 
     /// Reads and publishes the record. Returns `None` if there is no snapshot yet, or the fleet lacks the workload.

@@ -4,11 +4,11 @@ use super::super::Tables;
 use super::super::economics::SpecReader;
 use super::placement::{DeclaredPlacement, line};
 use super::{PODS_MAX, is_label, object_name};
-use crate::raw::{At, ClusterSpec, Doc, DurationText, PlacementSpec, VolumesSpec};
+use crate::raw::{At, ClusterSpec, Doc, DurationText, FencingSpec, PlacementSpec, VolumesSpec};
 use crate::units;
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    BackupLocation, Bps, ClusterStorage, Fleet, Millis, ObjectStore, RegionIx, Scaler, VolumeSettings,
+    BackupLocation, Bps, ClusterStorage, Fencing, Fleet, Millis, ObjectStore, RegionIx, Scaler, VolumeSettings,
 };
 
 const SECOND: Millis = Millis(1_000);
@@ -76,6 +76,10 @@ pub(super) fn settings(
     {
         spec.error(rate, "volumes.copyRate", "is zero", "write the amount per second, such as 100 MB");
     }
+    let fencing = match raw.fencing.as_ref().map(|at| at.value) {
+        None | Some(FencingSpec::Lease) => Fencing::Lease,
+        Some(FencingSpec::Unmount) => Fencing::Unmount,
+    };
     let mut time = |text: &Option<At<DurationText>>, key: &str, least: Millis, default: Millis| {
         let key = format!("volumes.{key}");
         let value = spec.optional(text, units::duration, &key).unwrap_or(default);
@@ -100,6 +104,7 @@ pub(super) fn settings(
             store: object_store(raw, spec),
         },
         replicas: replicas.unwrap_or(1),
+        fencing,
         copy_rate,
     }
 }
@@ -214,7 +219,7 @@ fn check_clusters(
             let hint = "store its snapshots in a permitted country, or list only the other clusters in `clusters`";
             spec.error(at, "clusters", &format!("cluster `{name}` stores snapshots in {place}"), hint);
         }
-        if cluster.storage.witness.is_empty() && declared.clusters.len() > 1 {
+        if settings.fencing == Fencing::Lease && cluster.storage.witness.is_empty() && declared.clusters.len() > 1 {
             let what = format!("cluster `{name}` has no `witness`, so an outage of all servers may stop the writer");
             spec.sink.warn(spec.src, at.line, "spec.volumes", what, "set `witness` in the Cluster");
         }

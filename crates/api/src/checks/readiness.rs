@@ -79,6 +79,10 @@ pub(super) fn protected(readiness: &Readiness, why_unknown: Option<&String>) -> 
 
 fn failure_line(open: &OpenItem<'_>) -> Option<CheckLine> {
     let ItemState::Failed { fix, .. } = &open.item.state else { return None };
+    // It has a check of its own, which only warns.
+    if open.item.is_manual {
+        return None;
+    }
     let grade = match open.item.kind {
         // These have checks of their own.
         ItemKind::Plan | ItemKind::Probers => return None,
@@ -124,6 +128,12 @@ mod tests {
         let gap = ReadinessItem::failed(ItemKind::Plan, "plan", "20 % would be shed", "add capacity");
         assert_eq!(planned(&readiness([("aws", vec![gap.clone()])])).grade, "warning");
         assert_eq!(grades(vec![gap]), ["warning"]);
+    }
+
+    #[test]
+    fn manual_failover_only_warns() {
+        let failed = ReadinessItem::failed(ItemKind::Backup, "ledger", "an admin must attest", "run csi-gate");
+        assert_eq!(grades(vec![ReadinessItem { is_manual: true, ..failed }]), ["warning"]);
     }
 
     #[test]

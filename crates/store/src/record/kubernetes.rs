@@ -2,10 +2,10 @@
 
 use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, required, unset_if_default, values};
 use tidegate_domain::{
-    BackupLocation, ClassIx, Cluster, ClusterObservation, ClusterStorage, DeploymentName, FollowerSize, Kubernetes,
-    Leader, Mono, ObjectStore, PicoDollars, Placement, PodPool, PodView, PoolObservation, PoolProblem, PoolReport,
-    PoolState, PoolStatus, ProblemKind, Reach, RegionIx, Replicas, Scaler, ServicePort, VolumeSettings, VolumeSite,
-    WorkloadKind, WorkloadRole,
+    BackupLocation, ClassIx, Cluster, ClusterObservation, ClusterStorage, DeploymentName, Fencing, FollowerSize,
+    Kubernetes, Leader, Mono, ObjectStore, PicoDollars, Placement, PodPool, PodView, PoolObservation, PoolProblem,
+    PoolReport, PoolState, PoolStatus, ProblemKind, Reach, RegionIx, Replicas, Scaler, ServicePort, VolumeSettings,
+    VolumeSite, WorkloadKind, WorkloadRole,
 };
 use tidegate_proto::record as w;
 
@@ -18,7 +18,7 @@ mirror! {
     BackupLocation => w::BackupLocation { name, bucket, regions, store }
     ObjectStore => w::ObjectStore { provider, account, urls, prefix }
     VolumeSettings => w::VolumeSettings { replicas, backup_every, keep_for, loss_max, failover_after, lease, copy_rate,
-        copy_timeout; backup_location }
+        copy_timeout, fencing; backup_location }
     VolumeSite => w::VolumeSite { placement, holder, bytes, stopped }
     ServicePort => w::ServicePort { namespace, name, port }
     DeploymentName => w::DeploymentName { namespace, name }
@@ -39,6 +39,7 @@ mirror! {
 
 values! {
     Scaler => u32, |v| *v as u32, |field, v| variant_at(field, &Self::ALL, v);
+    Fencing => u32, |v| *v as u32, |field, v| variant_at(field, &Self::ALL, v);
     ProblemKind => u32, |v| *v as u32, |field, v| variant_at(field, &Self::ALL, v);
     PoolStatus => u32, |v| *v as u32, |field, v| variant_at(field, &Self::ALL, v);
     (Mono, u32) => w::CountAt, |&(at, count)| w::CountAt { at: at.0, count }, |_, v| Ok((Mono(v.at), v.count));

@@ -184,7 +184,9 @@ pub(super) fn random_faults(seed: u64) -> Result<(World, String)> {
             ("drain", provider) if on => _ = world.drain(provider),
             ("drain", provider) => _ = world.restore(provider),
             ("move", _) => _ = world.migrate(&Request::Move { to, cause }),
-            ("failover", _) => _ = world.migrate(&Request::Failover { to, cause, accept_loss: None }),
+            ("failover", _) => {
+                _ = world.migrate(&Request::Failover { to, cause, accept_loss: None, attestation: None })
+            }
             ("abort", _) => _ = world.migrate(&Request::Abort { cause }),
             _ => {
                 world.restart_server()?;

@@ -5,6 +5,8 @@
 
 #[cfg(test)]
 mod search;
+#[cfg(test)]
+mod unmount;
 
 use std::collections::BTreeMap;
 use tidegate_domain::{LeaseTimes, Millis, Mono, VolumeSettings};

@@ -3,7 +3,7 @@
 use super::{Action, Model, Rule};
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use tidegate_domain::{BackupLocation, Millis, Mono, VolumeSettings, Wall};
+use tidegate_domain::{BackupLocation, Fencing, Millis, Mono, VolumeSettings, Wall};
 use tidegate_volumes::{Cause, ClusterFacts, Coordinator, Facts, Phase, Request};
 
 const CLUSTERS: [&str; 2] = ["a", "b"];
@@ -51,6 +51,7 @@ fn settings() -> VolumeSettings {
         keep_for: FOREVER,
         loss_max: FOREVER,
         failover_after: FOREVER,
+        fencing: Fencing::Lease,
         lease: LEASE,
         copy_rate: 1,
         copy_timeout: FOREVER,
@@ -58,7 +59,7 @@ fn settings() -> VolumeSettings {
 }
 
 /// The wall clock is fixed, so that timeouts are left to `Event::Abort`.
-fn facts(model: &Model) -> Facts {
+pub(super) fn facts(model: &Model) -> Facts {
     let cluster = |name: &str| {
         let report = Some(model.report(name));
         (name.to_owned(), ClusterFacts { report, permitted: true, witness: name.to_owned(), ..Default::default() })
@@ -126,7 +127,7 @@ fn apply(state: &State, event: Event) -> Option<State> {
     let (to, cause) = (if record.holder == "a" { "b" } else { "a" }.to_owned(), Cause::Operator(String::new()));
     let request = match event {
         Event::Move => Request::Move { to, cause },
-        Event::Failover => Request::Failover { to, cause, accept_loss: None },
+        Event::Failover => Request::Failover { to, cause, accept_loss: None, attestation: None },
         Event::Abort => Request::Abort { cause },
         Event::Tick | Event::NewLeader | Event::Coordinate | Event::In(..) => {
             match event {

@@ -15,7 +15,7 @@ fn move_to(to: &str) -> Request {
 }
 
 fn fail_over(to: &str, accept_loss: Option<Millis>) -> Request {
-    Request::Failover { to: to.to_owned(), cause: Cause::Operator("sre".to_owned()), accept_loss }
+    Request::Failover { to: to.to_owned(), cause: Cause::Operator("sre".to_owned()), accept_loss, attestation: None }
 }
 
 impl World {
