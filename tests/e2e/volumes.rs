@@ -1,20 +1,35 @@
-//! Runs the volume scenarios on real kubelets and a real S3 server. Their own checks must hold.
+//! Runs the volume scenarios and cases on real kubelets and a real S3 server. Their own checks must hold.
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
 use std::time::Duration;
 use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::{scenarios, skip, skip_unsupported};
+use tidegate_harness::volumes::cases::Case;
 
 const LIMIT: Duration = Duration::from_secs(600);
 
+/// The result of skipping the test, if this machine cannot run it.
+fn skipped() -> Option<Result<()>> {
+    if !tidegate_harness::volumes::is_installed() {
+        return Some(skip("containerd, the kubelet or SeaweedFS is missing: run `cargo xtask setup` on Debian"));
+    }
+    tidegate_harness::volumes::unsupported().map(|reason| skip_unsupported(&reason))
+}
+
+async fn play(case: Case) -> Result<()> {
+    if let Some(result) = skipped() {
+        return result;
+    }
+    let _host_lock = exclusive_host().await;
+    let dir = tempfile::tempdir()?;
+    case.play(dir.path()).await
+}
+
 /// Runs `names` on one pair of clusters, and passes their results to `check`.
 async fn run(names: &[&str], check: impl Fn(&[Value]) -> bool) -> Result<()> {
-    if !tidegate_harness::volumes::is_installed() {
-        return skip("containerd, the kubelet or SeaweedFS is missing: run `cargo xtask setup` on Debian");
-    }
-    if let Some(reason) = tidegate_harness::volumes::unsupported() {
-        return skip_unsupported(&reason);
+    if let Some(result) = skipped() {
+        return result;
     }
     let (_host_lock, dir) = (exclusive_host().await, tempfile::tempdir()?);
     let args: Vec<&str> = names.iter().flat_map(|name| ["--story", name]).chain(["--untimed"]).collect();
@@ -37,4 +52,29 @@ async fn move_loses_no_record_and_failover_keeps_one_history() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn storage_faults_and_leader_kills_lose_no_record() -> Result<()> {
     run(&["volume-faults"], |results| results[0]["lost_records"] == 0).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_replicas_move_return_and_fail_over_with_the_gate() -> Result<()> {
+    play(Case::WithGate).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_replicas_move_return_and_fail_over_by_attestation_without_the_gate() -> Result<()> {
+    play(Case::WithoutGate).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn move_can_be_aborted_outlasts_its_leader_and_reports_a_forbidden_copy() -> Result<()> {
+    play(Case::Operations).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broken_gate_is_reported_and_last_backup_outlives_a_blocked_failover() -> Result<()> {
+    play(Case::Retention).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn volume_moves_and_fails_over_between_cells() -> Result<()> {
+    play(Case::Cells).await
 }

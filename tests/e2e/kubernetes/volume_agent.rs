@@ -37,9 +37,6 @@ async fn agent_carries_out_volume_orders() -> Result<()> {
     in_tree["provisioner"] = json!("kubernetes.io/aws-ebs");
     let velero = cluster.namespace("velero", &[class, in_tree]).await?;
     cluster.plane.apply(&kubernetes::volume_crds()?).await?;
-    if velero.get("crd/deletebackuprequests.velero.io").await.is_err() {
-        velero.create(&[deletion_crd()]).await?;
-    }
     velero.kubectl("wait crd --all --for=condition=Established --timeout=150s").await?;
     let spec = json!({"provider": "aws", "objectStorage": {"bucket": "eu"}});
     let mut location = object("velero.io/v1", "BackupStorageLocation", "eu", &spec);
@@ -56,17 +53,6 @@ async fn agent_carries_out_volume_orders() -> Result<()> {
         backups_do_not_expire_and_are_deleted_only_by_order(&cluster),
         volume_is_reported_after_its_workload_and_claim_are_gone(&cluster),
     )
-}
-
-fn deletion_crd() -> Value {
-    let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
-    let spec = json!({
-        "group": "velero.io",
-        "scope": "Namespaced",
-        "names": {"kind": "DeleteBackupRequest", "plural": "deletebackuprequests"},
-        "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}}],
-    });
-    object("apiextensions.k8s.io/v1", "CustomResourceDefinition", "deletebackuprequests.velero.io", &spec)
 }
 
 fn claim_spec() -> Value {
@@ -416,6 +402,7 @@ async fn restore_replaces_claims_and_retains_their_volumes(cluster: &Cluster) ->
     ensure!(f.velero.get("datadownload/skipped").await?["spec"]["cancel"] == true);
     f.set_status("datadownload/skipped", &phase("Canceled")).await?;
     f.until_task(State::Running, "until Velero starts").await?;
+    ensure!(f.velero.get("restore/restored").await?["spec"]["uploaderConfig"]["writeSparseFiles"] == true);
     f.ns.create(&[claim(&json!({"velero.io/restore-name": "restored"}))]).await?;
     f.until_annotation(CLAIM, "volume.kubernetes.io/selected-node", |node| !node.is_empty()).await?;
     f.velero.create(&[transfer("DataDownload", "restored", "restore", &phase("Completed"))]).await?;

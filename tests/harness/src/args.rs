@@ -61,9 +61,9 @@ enum Subcommands {
     /// Synthetic subscribers.
     #[command(hide = true)]
     Subscribers { spec: PathBuf },
-    /// The node plugin of the fake CSI driver.
+    /// The node plugin of the fake CSI driver. It registers the socket `endpoint` with the kubelet.
     #[command(hide = true)]
-    FakeCsi { disks: PathBuf },
+    FakeCsi { disks: PathBuf, endpoint: String },
     /// The application of the volume scenarios.
     #[command(hide = true)]
     Ledger { cluster: String },
@@ -193,7 +193,9 @@ async fn run(verb: Subcommands) -> Result<bool> {
         Subcommands::Rehearse { runs, loopback } => crate::demo::rehearse(runs, loopback).await,
         Subcommands::Backend { spec } => crate::backend::serve(read_spec(&spec)?).await.map(|()| true),
         Subcommands::Load { spec } => crate::load::run(read_spec(&spec)?).await.map(|()| true),
-        Subcommands::FakeCsi { disks } => crate::volumes::fake_csi::serve(disks).await.map(|()| true),
+        Subcommands::FakeCsi { disks, endpoint } => {
+            crate::volumes::fake_csi::serve(disks, endpoint).await.map(|()| true)
+        }
         Subcommands::Ledger { cluster } => crate::volumes::app::serve(cluster).await.map(|()| true),
         Subcommands::Reference { address } => crate::reference::serve(address).await.map(|()| true),
         Subcommands::Subscribers { spec } => crate::subscribers::run(read_spec(&spec)?).await.map(|()| true),

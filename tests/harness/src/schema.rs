@@ -99,7 +99,7 @@ pub(crate) struct VolumeMeasures {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WritePause {
     pub total_ms: i64,
-    /// The final backup, the delay until the target saw it, and the restore, as the fake Velero measured them.
+    /// The final backup, the delay until the target saw it, and the restore, as Velero's objects show them.
     pub backup_ms: i64,
     pub sync_ms: i64,
     pub restore_ms: i64,
@@ -108,16 +108,21 @@ pub(crate) struct WritePause {
     /// The parts of `added_ms` before the final backup and after the restore.
     pub stop_ms: i64,
     pub start_ms: i64,
+    /// The part of `added_ms` in which Kubernetes stopped the last pod, detached its volumes and started the first pod.
+    #[serde(default)]
+    pub kubernetes_ms: i64,
 }
 
 impl std::fmt::Display for WritePause {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { total_ms, backup_ms, sync_ms, restore_ms, added_ms, stop_ms, start_ms } = self;
+        let Self { total_ms, backup_ms, sync_ms, restore_ms, added_ms, stop_ms, start_ms, kubernetes_ms } = self;
         write!(
             f,
             "writes paused for {total_ms} ms: final backup {backup_ms}, sync {sync_ms}, restore {restore_ms}, and \
-             {added_ms} added (stop and fence {stop_ms}, between the copies {}, start and route {start_ms})",
-            added_ms - stop_ms - start_ms
+             {added_ms} added (stop and fence {stop_ms}, between the copies {}, start and route {start_ms}), of which \
+             Kubernetes took {kubernetes_ms} and Tidegate {}",
+            added_ms - stop_ms - start_ms,
+            added_ms - kubernetes_ms
         )
     }
 }

@@ -3,7 +3,8 @@
 //! Real: the control planes, kubelets and pods, the CSI protocol, all of Tidegate, the S3 server and the data. Fake:
 //! Velero, and the CSI driver with its provisioner and snapshotter.
 //!
-//! The checks compare the client's acknowledgements with the files in both clusters.
+//! The checks compare the client's acknowledgements with the files in both clusters. The [`cases`] use the same
+//! testbed, and run only as tests.
 //!
 //! | Scenario | What happens | What must hold |
 //! |---|---|---|
@@ -12,7 +13,9 @@
 //! | `volume-faults` | A Deployment's moves meet a missing storage class, a full bucket, a missing bucket and a corrupt backup. The only server is killed and restarted in every phase. The last move uses VolumeSnapshots | Each error names its cause, every interrupted move resumes, no record is lost, and all old volumes are kept |
 
 pub(crate) mod app;
+pub mod cases;
 mod cluster;
+mod diagnostics;
 mod evidence;
 mod failover;
 pub(crate) mod fake_csi;
@@ -20,9 +23,12 @@ mod fake_storage;
 mod fake_velero;
 mod faults;
 mod objects;
+mod observer;
 mod planned;
 mod s3;
+mod samples;
 mod testbed;
+mod velero;
 pub(crate) mod workload;
 
 use crate::deployment::DeploymentOptions;
@@ -51,8 +57,8 @@ const FORBIDDEN_REGION: &str = "gcp/europe-west1";
 /// As in [`TWO_PROVIDERS`].
 const BACKUP_EVERY: Duration = Duration::from_secs(4);
 const LEASE: Duration = Duration::from_secs(5);
-/// Limit of every wait. On an idle machine, none takes more than 15 s.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// Limit of every wait, of which the longest is a whole move.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VolumeScenario {
@@ -89,6 +95,8 @@ impl VolumeScenario {
 enum Workload {
     /// With a storage class that waits for the first consumer.
     StatefulSet,
+    /// The same with two replicas, each of which has two claims.
+    Replicated,
     /// With a storage class that binds at once, so that both clusters begin with a bound claim.
     Deployment,
 }
@@ -96,12 +104,46 @@ enum Workload {
 impl Workload {
     /// Its key in a Placement's `target`.
     fn key(self) -> &'static str {
-        if self == Self::StatefulSet { "statefulSet" } else { "deployment" }
+        if self == Self::Deployment { "deployment" } else { "statefulSet" }
     }
 
-    fn claim(self) -> &'static str {
-        if self == Self::StatefulSet { "data-ledger-0" } else { "data" }
+    fn replicas(self) -> usize {
+        if self == Self::Replicated { 2 } else { 1 }
     }
+
+    /// The names of a pod's volumes.
+    fn mounts(self) -> &'static [&'static str] {
+        if self == Self::Replicated { &app::MOUNTS } else { &app::MOUNTS[..1] }
+    }
+
+    /// The claims of every pod's first volume, followed by those of its second.
+    fn claims(self) -> &'static [&'static str] {
+        match self {
+            Self::StatefulSet => &["data-ledger-0"],
+            Self::Replicated => &["data-ledger-0", "data-ledger-1", "journal-ledger-0", "journal-ledger-1"],
+            Self::Deployment => &["data"],
+        }
+    }
+}
+
+/// The state of `csi-gate` on a cluster's node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Gate {
+    Working,
+    /// The watchdog runs only once a scenario starts it.
+    WithoutWatchdog,
+    /// The kubelet calls the driver itself. The cluster is set up for `fencing: unmount`.
+    Absent,
+}
+
+/// Tidegate's servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Servers {
+    Single,
+    /// One in each provider, which share an etcd.
+    OnEtcd,
+    /// One cell in each provider, with an etcd as their global store.
+    Cells,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -110,6 +152,7 @@ struct ClusterPlan {
     region: &'static str,
     /// The last octet of its address. Its pods get the next fifty.
     last: u8,
+    gate: Gate,
 }
 
 impl ClusterPlan {
@@ -128,18 +171,21 @@ struct Setup {
     /// The backup location's bucket and its region.
     bucket: (&'static str, &'static str),
     snapshots: bool,
+    servers: Servers,
 }
 
-const NETHERLANDS: ClusterPlan = ClusterPlan { name: "gcp-nl-1", region: RECEIVER, last: 170 };
+const GERMANY: ClusterPlan = ClusterPlan { name: "aws-de-1", region: SOURCE, last: 100, gate: Gate::Working };
+const NETHERLANDS: ClusterPlan = ClusterPlan { name: "gcp-nl-1", region: RECEIVER, last: 170, gate: Gate::Working };
 const TWO_PROVIDERS: Setup = Setup {
-    clusters: [ClusterPlan { name: "aws-de-1", region: SOURCE, last: 100 }, NETHERLANDS],
+    clusters: [GERMANY, NETHERLANDS],
     workload: Workload::StatefulSet,
     schedule: "backupEvery: 4s, failoverAfter: 5s, lossMax: 60s",
     bucket: (BUCKET, RECEIVER),
     snapshots: false,
+    servers: Servers::Single,
 };
 const ONE_PROVIDER: Setup = Setup {
-    clusters: [ClusterPlan { name: "gcp-us-1", region: "gcp/us-east4", last: 100 }, NETHERLANDS],
+    clusters: [ClusterPlan { name: "gcp-us-1", region: "gcp/us-east4", ..GERMANY }, NETHERLANDS],
     workload: Workload::Deployment,
     schedule: "backupEvery: 1h, failoverAfter: 10min, lossMax: 2h",
     ..TWO_PROVIDERS
@@ -172,11 +218,12 @@ impl Setup {
         });
         let (key, schedule, (bucket, region), lease) =
             (self.workload.key(), self.schedule, self.bucket, LEASE.as_secs());
+        let replicas = self.workload.replicas();
         let location = format!("{{ name: {LOCATION_NAME}, bucket: {bucket}, regions: [{region}] }}");
         format!(
             "{}apiVersion: tidegate/v1\nkind: Placement\nname: payroll/{APP}\nspec:\n  \
              target: {{ namespace: payroll, {key}: {APP}, service: {APP} }}\n  \
-             perPod: 100 rps\n  scaledBy: tidegate\n  replicas: 1\n  \
+             perPod: 100 rps\n  scaledBy: tidegate\n  replicas: {replicas}\n  \
              volumes: {{ backupLocation: {location}, {schedule}, lease: {lease}s }}\n",
             clusters.concat()
         )
@@ -235,9 +282,7 @@ impl VolumeTestbed<'_> {
         match result {
             Ok(measures) => row.measures.volumes = Some(measures),
             Err(error) => {
-                let state = self.cli(&["volumes"]).await.unwrap_or_default();
-                let logs = self.tidegate.paths.file("logs");
-                self.timeline.log(Icon::Failed, &format!("{error:#}\n{state}Logs are in {}", logs.display()));
+                self.timeline.log(Icon::Failed, &format!("{error:#}\n{}", self.diagnostics().await));
                 row.violations.push(format!("{error:#}"));
             }
         }

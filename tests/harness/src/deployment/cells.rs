@@ -172,7 +172,7 @@ impl TestDeployment {
             let hears_all = s.vantages_eligible == s.vantages_configured;
             // On a busy host the whole service can count as slow, which moves no traffic.
             let all_up = s.unhealthy.iter().all(|subject| subject.what.starts_with("service "));
-            ensure!(hears_all && s.generation > 0 && all_up, "{}: {s:?}", group(i));
+            ensure!(hears_all && s.generation > 0 && all_up, "{}: {s:?}", self.topology.servers[i].name);
             Ok(())
         };
         try_join_all(servers.map(|i| until_every(POLL_INTERVAL, "all is healthy", TIMEOUT, move || is_healthy(i))))

@@ -1,14 +1,22 @@
 //! A deployment for the volume scenarios: mutual TLS between all components, and one edge without generated load.
 
 use super::TestDeployment;
+use crate::fleet_dir::{self, document};
 use crate::kubernetes::Cluster;
 use crate::process::output;
 use crate::programs;
 use crate::server_api::ApiClient;
 use crate::timeline::Timeline;
+use crate::topology::Topology;
+use crate::wait::wait_for_listener;
 use anyhow::{Context, Result};
+use serde_json::json;
 use std::net::SocketAddr;
+use std::time::Duration;
 use tokio::process::Command;
+
+/// The flag that a server with a certificate needs, because the harness's etcd has none.
+const PLAIN_ETCD: &str = "--insecure-plaintext";
 
 impl TestDeployment {
     /// Issues certificates as an operator would. Every component that starts afterwards uses them.
@@ -40,7 +48,48 @@ impl TestDeployment {
     /// Starts the control plane and the proxies.
     pub(crate) async fn start_without_load(&mut self, timeline: &Timeline) -> Result<()> {
         self.start_references()?;
-        self.start_control(&[], timeline).await?;
+        let flags = if self.topology.servers.len() > 1 { vec![PLAIN_ETCD.to_owned()] } else { Vec::new() };
+        self.start_control(&flags, timeline).await?;
         self.start_proxies(timeline).await
+    }
+
+    /// Like [`Self::start_without_load`], but each provider's server is a cell with one client group and a local store.
+    /// Their etcd is the global store.
+    pub(crate) async fn start_cells_without_load(&mut self) -> Result<()> {
+        let servers = self.topology.servers.clone();
+        let mut cells = Vec::new();
+        for (at, group) in servers.iter().zip(&self.fleet.groups) {
+            let url = self.paths.url(at.ads);
+            let spec = json!({ "providers": [at.site], "clientGroups": [group.name.as_str()], "servers": [url] });
+            cells.push(document("Cell", &at.site, &spec));
+        }
+        self.policy.push(fleet_dir::file("cells.yaml", &cells));
+        fleet_dir::write(&self.paths.file("fleet"), &fleet_dir::documents(&self.fleet, &self.policy)?)?;
+        self.start_references()?;
+        let global_store = self.start_etcd().await?;
+        for at in &servers {
+            let store = self.paths.file(&format!("store-{}", at.site)).display().to_string();
+            let mut spec = programs::server(&self.paths, &self.secrets, at, Some(store))?;
+            spec.args.push(format!("--cell={}", at.site));
+            spec.args.extend([format!("--global-store={global_store}"), PLAIN_ETCD.to_owned()]);
+            self.start(&spec)?;
+        }
+        self.start_agents().await?;
+        for vantage in self.topology.vantages.clone() {
+            self.start(&programs::prober(&self.paths, &self.cell_at(&vantage.site), &self.secrets, &vantage)?)?;
+        }
+        self.await_healthy(0..servers.len()).await?;
+        // The edge has the first client group.
+        let edge = self.topology.proxy("edge").context("no edge")?.clone();
+        self.start(&programs::edge(&self.paths, &self.cell_at(&servers[0].site), &edge)?)?;
+        let listens = wait_for_listener("the edge", edge.address, Duration::from_secs(60)).await;
+        listens.with_context(|| self.log_tail(&edge.name))
+    }
+
+    /// The topology with only the server at `site`, or with the first one if there is none.
+    fn cell_at(&self, site: &str) -> Topology {
+        let servers = &self.topology.servers;
+        let own = servers.iter().find(|server| server.site == site).unwrap_or(&servers[0]);
+        Topology { servers: vec![own.clone()], ..self.topology.clone() }
     }
 }

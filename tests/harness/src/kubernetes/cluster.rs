@@ -87,6 +87,11 @@ impl Cluster {
         self.label_nodes().await
     }
 
+    /// Kills the kubelet and every container, as a loss of power does. The control plane keeps running.
+    pub(crate) fn turn_off_real_node(&mut self) {
+        self.real_node = None;
+    }
+
     /// Gives the nodes their region label, as a cloud provider does. The agent warns of nodes without one.
     async fn label_nodes(&self) -> Result<()> {
         let (_provider, region) = self.region.split_once('/').context("a region is named PROVIDER/REGION")?;

@@ -252,6 +252,10 @@ cni = {{ bin_dir = "{}/usr/lib/cni", conf_dir = "{}/cni" }}
         "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
         "cgroupDriver": "cgroupfs",
         "failSwapOn": false,
+        // A volume is attached and detached only after the node's status shows its use, by default within 10 s.
+        "nodeStatusUpdateFrequency": "1s",
+        // The default, which setting the key above would replace. An unchanged status is sent only this often.
+        "nodeStatusReportFrequency": "5m",
         "makeIPTablesUtilChains": false,
         "oomScoreAdj": 0,
         "maxOpenFiles": getrlimit(Resource::RLIMIT_NOFILE)?.1,

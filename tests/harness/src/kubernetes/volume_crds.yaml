@@ -70,6 +70,33 @@ spec:
               backupName: { type: string }
               restorePVs: { type: boolean }
               existingResourcePolicy: { type: string }
+              uploaderConfig:
+                type: object
+                properties:
+                  writeSparseFiles: { type: boolean }
+          status: { type: object, x-kubernetes-preserve-unknown-fields: true }
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: deletebackuprequests.velero.io
+spec:
+  group: velero.io
+  scope: Namespaced
+  names: { kind: DeleteBackupRequest, plural: deletebackuprequests }
+  versions:
+  - name: v1
+    served: true
+    storage: true
+    schema:
+      openAPIV3Schema:
+        type: object
+        properties:
+          spec:
+            type: object
+            required: [backupName]
+            properties:
+              backupName: { type: string }
           status: { type: object, x-kubernetes-preserve-unknown-fields: true }
 ---
 apiVersion: apiextensions.k8s.io/v1

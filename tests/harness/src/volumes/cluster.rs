@@ -1,21 +1,21 @@
-//! A cluster with a real node, the shipped permissions, `csi-gate` in front of the fake CSI driver, and the fake Velero.
+//! A cluster with a real node, the shipped permissions, Velero, and the fake CSI driver with or without `csi-gate`.
 
-use super::evidence::CopyLog;
+use super::evidence::StepLog;
 use super::fake_csi::{DRIVER, DRIVER_SOCKET, GATE_SOCKET};
 use super::fake_storage::FakeStorage;
-use super::fake_velero::FakeVelero;
-use super::objects::{CLAIM, LOCATION, Objects, POD, SNAPSHOT_CLASS, STORAGE_CLASS, text};
-use super::{APP, BUCKET, ClusterPlan, Setup, TIMEOUT, Workload};
+use super::objects::{CLAIM, Objects, POD, SNAPSHOT_CLASS, STORAGE_CLASS, is_ready, text};
+use super::observer::Observer;
+use super::velero::Velero;
+use super::{APP, ClusterPlan, Gate, Setup, TIMEOUT, Workload};
 use crate::deployment::TestDeployment;
 use crate::kubernetes::{Cluster, ControlPlane, Rates, real_node, volume_crds};
 use crate::programs;
 use crate::topology::DATA_PORT;
 use crate::wait::until;
-use anyhow::{Context, Result};
+use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use tokio::task::JoinSet;
 
 pub(super) const STORAGE_CLASS_NAME: &str = "standard";
@@ -26,13 +26,22 @@ const AGENT_MANIFESTS: [&str; 2] = [
 ];
 const VOLUME_ROLE: &str = include_str!("../../../../deploy/kubernetes/volume-role.yaml");
 const GATE_MANIFEST: &str = include_str!("../../../../deploy/kubernetes/csi-gate.yaml");
+const FENCE_MANIFESTS: [&str; 2] = [
+    include_str!("../../../../deploy/kubernetes/fence-policy.yaml"),
+    include_str!("../../../../deploy/kubernetes/fence-rbac.yaml"),
+];
+const FENCE_ROLE: &str = include_str!("../../../../deploy/kubernetes/fence-role.yaml");
+/// The watchdog starts once this file in the cluster's directory is gone.
+const NO_WATCHDOG: &str = "no-watchdog";
 
 pub(super) struct VolumeCluster {
     pub plan: ClusterPlan,
     pub objects: Objects,
-    pub velero: FakeVelero,
+    pub velero: Velero,
+    storage: FakeStorage,
     workload: Workload,
-    _fakes: JoinSet<()>,
+    dir: PathBuf,
+    _tasks: JoinSet<()>,
     pub cluster: Cluster,
 }
 
@@ -43,43 +52,47 @@ impl VolumeCluster {
         setup: &Setup,
         plan: ClusterPlan,
         s3_url: &str,
-        log: &CopyLog,
+        log: &StepLog,
     ) -> Result<Self> {
         let (name, dir) = (plan.name, tidegate.paths.file(plan.name));
         let control_plane =
             ControlPlane::start_on(tidegate.cluster_host(name, plan.last)?, &dir, Rates::Default).await?;
-        let manifests = manifests(setup.workload, name, &tidegate.paths.program("tidegate-stage")?);
+        let manifests = manifests(setup.workload, plan, &tidegate.paths.program("tidegate-stage")?);
         let mut cluster = Cluster::new(name, plan.region, control_plane, &manifests).await?;
         let gate_kubeconfig = install(&cluster.control_plane).await?;
+        if plan.gate == Gate::Absent {
+            install_fence(&cluster.control_plane).await?;
+        }
         let provider = plan.region.split('/').next().unwrap_or_default();
         let disks = tidegate.paths.file(&format!("disks-{provider}"));
         std::fs::create_dir_all(dir.join("node"))?;
-        std::fs::write(dir.join("node/services.sh"), node_services(tidegate, name, &disks, &gate_kubeconfig)?)?;
+        std::fs::write(dir.join("node/services.sh"), node_services(tidegate, plan, &disks, &gate_kubeconfig)?)?;
+        if plan.gate == Gate::WithoutWatchdog {
+            std::fs::write(dir.join(NO_WATCHDOG), "")?;
+        }
         cluster.add_real_node(plan.last + 1..=plan.last + 50).await?;
         let objects = Objects(cluster.control_plane.client());
         let storage = FakeStorage { objects: objects.clone(), disks, log: log.of(name) };
-        let (velero, mut fakes) = (FakeVelero { storage: storage.clone(), transfers: Arc::default() }, JoinSet::new());
-        fakes.spawn(storage.run());
-        fakes.spawn(velero.clone().run());
-        let this = Self { plan, objects, velero, workload: setup.workload, _fakes: fakes, cluster };
+        let mut tasks = JoinSet::new();
+        tasks.spawn(storage.clone().run());
+        tasks.spawn(Observer { objects: objects.clone(), log: log.of(name) }.run());
+        let velero = Velero::start(&storage, s3_url).await?;
+        let this = Self { plan, objects, velero, storage, workload: setup.workload, dir, _tasks: tasks, cluster };
         this.create_storage_class().await?;
         let class =
             json!({ "metadata": { "name": SNAPSHOT_CLASS_NAME }, "driver": DRIVER, "deletionPolicy": "Delete" });
         this.objects.create(SNAPSHOT_CLASS, class).await?;
-        let spec = json!({
-            "provider": "aws",
-            "objectStorage": { "bucket": BUCKET },
-            "config": { "s3Url": s3_url },
-            "backupSyncPeriod": "1s",
-            "validationFrequency": "1s",
-        });
-        this.objects.create(LOCATION, json!({ "metadata": { "name": super::LOCATION_NAME }, "spec": spec })).await?;
         Ok(this)
+    }
+
+    /// Repairs [`Gate::WithoutWatchdog`].
+    pub(super) fn start_watchdog(&self) -> Result<()> {
+        Ok(std::fs::remove_file(self.dir.join(NO_WATCHDOG))?)
     }
 
     /// Its volumes are deleted with their claims, unless Tidegate retains them.
     pub(super) async fn create_storage_class(&self) -> Result<()> {
-        let mode = if self.workload == Workload::StatefulSet { "WaitForFirstConsumer" } else { "Immediate" };
+        let mode = if self.workload == Workload::Deployment { "Immediate" } else { "WaitForFirstConsumer" };
         let class =
             json!({ "metadata": { "name": STORAGE_CLASS_NAME }, "provisioner": DRIVER, "volumeBindingMode": mode });
         self.objects.create(STORAGE_CLASS, class).await.map(drop)
@@ -89,7 +102,7 @@ impl VolumeCluster {
         self.cluster.control_plane.kubectl(args).await
     }
 
-    pub(super) async fn scale(&self, replicas: u32) -> Result<()> {
+    pub(super) async fn scale(&self, replicas: usize) -> Result<()> {
         let (target, replicas) =
             (format!("{}/{APP}", self.workload.key().to_lowercase()), format!("--replicas={replicas}"));
         self.kubectl(&["scale", "-n", Cluster::NAMESPACE, &target, &replicas]).await.map(drop)
@@ -99,20 +112,24 @@ impl VolumeCluster {
         self.objects.list(POD, &format!("app={APP}")).await
     }
 
-    /// Waits for a ready pod, and returns its address.
+    /// Waits until all replicas are ready, and returns the address of the first.
     pub(super) async fn ready_pod(&self) -> Result<SocketAddr> {
-        until(&format!("a pod is ready in {}", self.plan.name), TIMEOUT, || async {
+        until(&format!("the pods are ready in {}", self.plan.name), TIMEOUT, || async {
             let pods = self.pods().await?;
-            let pod = pods.iter().find(|pod| pod["status"]["containerStatuses"][0]["ready"] == true);
-            let pod = pod.with_context(|| json!(pods.first().map(|pod| &pod["status"])).to_string())?;
-            Ok(SocketAddr::new(text(pod, "/status/podIP").parse()?, DATA_PORT))
+            let ready: Vec<&Value> = pods.iter().filter(|pod| is_ready(pod)).collect();
+            ensure!(ready.len() >= self.workload.replicas(), "{}", json!(pods.last().map(|pod| &pod["status"])));
+            Ok(SocketAddr::new(text(ready[0], "/status/podIP").parse()?, DATA_PORT))
         })
         .await
     }
 
-    /// The directory behind the workload's current claim.
-    pub(super) async fn volume(&self) -> Result<PathBuf> {
-        self.velero.storage.directory(&self.objects.get(CLAIM, self.workload.claim()).await?).await
+    /// The directories behind the workload's current claims, in the order of [`Workload::claims`].
+    pub(super) async fn volumes(&self) -> Result<Vec<PathBuf>> {
+        let mut all = Vec::new();
+        for claim in self.workload.claims() {
+            all.push(self.storage.directory(&self.objects.get(CLAIM, claim).await?).await?);
+        }
+        Ok(all)
     }
 }
 
@@ -129,25 +146,38 @@ async fn install(control_plane: &ControlPlane) -> Result<PathBuf> {
     control_plane.service_account_kubeconfig("tidegate", "csi-gate").await
 }
 
-/// The shell commands that start the driver and `csi-gate` in the node's namespaces, as a DaemonSet would.
-fn node_services(tidegate: &TestDeployment, cluster: &str, disks: &Path, kubeconfig: &Path) -> Result<String> {
+/// Creates the shipped admission policy and permissions for `fencing: unmount`.
+async fn install_fence(control_plane: &ControlPlane) -> Result<()> {
+    control_plane.apply(&FENCE_MANIFESTS.join("---\n")).await?;
+    let apply = ["apply", "--server-side", "-n", Cluster::NAMESPACE, "-f", "-"];
+    control_plane.kubectl_with_input(&apply, FENCE_ROLE).await.map(drop)
+}
+
+/// The shell commands that start the driver and `csi-gate` in the node's namespaces, as a DaemonSet would. They run in
+/// the node's directory, which is in the cluster's.
+fn node_services(tidegate: &TestDeployment, plan: ClusterPlan, disks: &Path, kubeconfig: &Path) -> Result<String> {
     let paths = &tidegate.paths;
+    let cluster = plan.name;
     let (stage, gate) = (paths.program("tidegate-stage")?, paths.program("csi-gate")?);
     let (stage, gate, disks, kubeconfig) = (stage.display(), gate.display(), disks.display(), kubeconfig.display());
     let servers = programs::servers(paths, &tidegate.topology, cluster).join(" ");
     let [driver_log, watchdog_log, proxy_log] =
         ["fake-csi", "watchdog", "gate"].map(|name| paths.log(&format!("{name} {cluster}")).display().to_string());
+    if plan.gate == Gate::Absent {
+        return Ok(format!("'{stage}' fake-csi {disks} {DRIVER_SOCKET} >{driver_log} 2>&1 &\n"));
+    }
     Ok(format!(
         "export NO_COLOR=1\nmkdir /run/csi-gate\n\
-         '{stage}' fake-csi {disks} >{driver_log} 2>&1 &\n\
-         '{gate}' watchdog --state-dir /run/csi-gate >{watchdog_log} 2>&1 &\n\
+         '{stage}' fake-csi {disks} {GATE_SOCKET} >{driver_log} 2>&1 &\n\
+         (while [ -e ../{NO_WATCHDOG} ]; do sleep 0.2; done; \
+         exec '{gate}' watchdog --state-dir /run/csi-gate) >{watchdog_log} 2>&1 &\n\
          '{gate}' proxy --listen {GATE_SOCKET} --driver {DRIVER_SOCKET} --state-dir /run/csi-gate --cluster {cluster} \
          --node node --kubeconfig {kubeconfig} {servers} >{proxy_log} 2>&1 &\n"
     ))
 }
 
 /// The pod runs the harness's own program, mounted from the machine with its libraries.
-fn manifests(workload: Workload, cluster: &str, program: &Path) -> String {
+fn manifests(workload: Workload, plan: ClusterPlan, program: &Path) -> String {
     let libraries = ["/lib", "/lib64", "/usr/lib"].map(|dir| (Path::new(dir), dir));
     let files = [(program, "/app")].into_iter().chain(libraries).filter(|(from, _)| from.exists());
     let mount = |(i, (from, to))| {
@@ -158,34 +188,39 @@ fn manifests(workload: Workload, cluster: &str, program: &Path) -> String {
         )
     };
     let (mut volumes, mut mounts): (Vec<_>, Vec<_>) = files.enumerate().map(mount).unzip();
-    mounts.push(json!({ "name": "data", "mountPath": "/data" }));
+    mounts.extend(workload.mounts().iter().map(|name| json!({ "name": name, "mountPath": format!("/{name}") })));
     let namespace = Cluster::NAMESPACE;
     let (metadata, labels) = (json!({ "name": APP, "namespace": namespace }), json!({ "app": APP }));
     let claim = json!({
         "accessModes": ["ReadWriteOnce"], "storageClassName": STORAGE_CLASS_NAME, "resources": { "requests": { "storage": "64Mi" } },
     });
     let service = json!({ "selector": labels, "ports": [{ "port": DATA_PORT }] });
-    let driver = json!({ "attachRequired": false, "fsGroupPolicy": "None" });
+    // Nodes report the unmount only of volumes that are attached.
+    let driver = json!({ "attachRequired": plan.gate == Gate::Absent, "fsGroupPolicy": "None" });
     let mut items = vec![
         json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": namespace } }),
         json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": service }),
         json!({ "apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver", "metadata": { "name": DRIVER }, "spec": driver }),
     ];
     let mut spec = json!({ "replicas": 0, "selector": { "matchLabels": labels } });
-    if workload == Workload::StatefulSet {
-        spec["serviceName"] = APP.into();
-        spec["volumeClaimTemplates"] = json!([{ "metadata": { "name": "data" }, "spec": claim }]);
-    } else {
+    let kind = if workload == Workload::Deployment {
+        let name = workload.claims()[0];
         spec["strategy"] = json!({ "type": "Recreate" });
-        volumes.push(json!({ "name": "data", "persistentVolumeClaim": { "claimName": workload.claim() } }));
-        let metadata = json!({ "name": workload.claim(), "namespace": namespace });
+        volumes.push(json!({ "name": "data", "persistentVolumeClaim": { "claimName": name } }));
+        let metadata = json!({ "name": name, "namespace": namespace });
         items.push(json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": claim }));
-    }
+        "Deployment"
+    } else {
+        let templates = workload.mounts().iter().map(|name| json!({ "metadata": { "name": name }, "spec": claim }));
+        spec["serviceName"] = APP.into();
+        spec["volumeClaimTemplates"] = templates.collect();
+        "StatefulSet"
+    };
     let container = json!({
         "name": APP,
         "image": real_node::IMAGE,
         "imagePullPolicy": "Never",
-        "command": ["/app", "ledger", cluster],
+        "command": ["/app", "ledger", plan.name],
         "volumeMounts": mounts,
         "readinessProbe": { "httpGet": { "path": "/healthz", "port": DATA_PORT }, "periodSeconds": 1, "timeoutSeconds": 5 },
     });
@@ -193,6 +228,6 @@ fn manifests(workload: Workload, cluster: &str, program: &Path) -> String {
         "automountServiceAccountToken": false, "dnsPolicy": "Default", "containers": [container], "volumes": volumes,
     });
     spec["template"] = json!({ "metadata": { "labels": labels }, "spec": pod });
-    items.push(json!({ "apiVersion": "apps/v1", "kind": format!("{workload:?}"), "metadata": metadata, "spec": spec }));
+    items.push(json!({ "apiVersion": "apps/v1", "kind": kind, "metadata": metadata, "spec": spec }));
     json!({ "apiVersion": "v1", "kind": "List", "items": items }).to_string()
 }

@@ -1,5 +1,5 @@
-//! The node plugin of a fake CSI driver whose volumes are directories. It speaks the real protocol, and registers the
-//! socket of `csi-gate` with the kubelet. It runs in the node's namespaces.
+//! The node plugin of a fake CSI driver whose volumes are directories. It speaks the real protocol, and runs in the
+//! node's namespaces.
 
 use crate::demo::grpc::frame;
 use anyhow::{Context, Result, ensure};
@@ -46,16 +46,17 @@ struct VolumeRequest {
     fourth: Vec<u8>,
 }
 
-/// Serves the volumes in `disks` until it is killed.
-pub(crate) async fn serve(disks: PathBuf) -> Result<()> {
+/// Serves the volumes in `disks` until it is killed. It registers `endpoint` with the kubelet, which is its own
+/// socket or that of `csi-gate`.
+pub(crate) async fn serve(disks: PathBuf, endpoint: String) -> Result<()> {
     let driver = UnixListener::bind(DRIVER_SOCKET)?;
     let register = async {
-        let has_gate = || async { Path::new(GATE_SOCKET).exists().then_some(()) };
-        crate::wait::until_some("csi-gate listens", std::time::Duration::from_secs(120), has_gate).await?;
+        let exists = || async { Path::new(&endpoint).exists().then_some(()) };
+        crate::wait::until_some("the endpoint listens", std::time::Duration::from_secs(120), exists).await?;
         std::fs::create_dir_all(REGISTRY)?;
         let listener = UnixListener::bind(format!("{REGISTRY}/{DRIVER}-reg.sock"))?;
         while let Ok((socket, _)) = listener.accept().await {
-            tokio::spawn(answer_registration(socket));
+            tokio::spawn(answer_registration(socket, endpoint.clone()));
         }
         Ok(())
     };
@@ -64,7 +65,7 @@ pub(crate) async fn serve(disks: PathBuf) -> Result<()> {
 
 /// Answers every call with the `PluginInfo`, which the kubelet also accepts as the empty reply to its second call.
 /// This writes HTTP/2 frames itself, because here the kubelet's `:authority` is a path, which hyper rejects.
-async fn answer_registration(mut socket: UnixStream) -> Result<()> {
+async fn answer_registration(mut socket: UnixStream, endpoint: String) -> Result<()> {
     const DATA: u8 = 0;
     const HEADERS: u8 = 1;
     const SETTINGS: u8 = 4;
@@ -73,7 +74,7 @@ async fn answer_registration(mut socket: UnixStream) -> Result<()> {
         [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], stream, payload].concat()
     };
     let (kind, versions) = ("CSIPlugin".into(), vec!["1.0.0".into()]);
-    let info = frame(&PluginInfo { kind, name: DRIVER.into(), endpoint: GATE_SOCKET.into(), versions });
+    let info = frame(&PluginInfo { kind, name: DRIVER.into(), endpoint, versions });
     socket.read_exact(&mut [0; b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".len()]).await?;
     socket.write_all(&encode(SETTINGS, 0, &[0; 4], &[])).await?;
     loop {

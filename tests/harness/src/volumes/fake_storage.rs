@@ -1,10 +1,11 @@
-//! The fake CSI driver's provisioner and snapshotter. Volumes and snapshots are flat directories, and the clusters of
-//! one provider see the same ones.
+//! The fake CSI driver's provisioner, attacher and snapshotter. Volumes and snapshots are directories, and the clusters
+//! of one provider see the same ones. Only a volume without subdirectories can be snapshotted.
 
-use super::evidence::{CopyKind, CopyLog};
+use super::evidence::{StepKind, StepLog};
 use super::fake_csi::DRIVER;
 use super::objects::{
-    CLAIM, Objects, POLL, SNAPSHOT, SNAPSHOT_CLASS, SNAPSHOT_CONTENT, STORAGE_CLASS, VOLUME, name, text, timestamp,
+    ATTACHMENT, CLAIM, Objects, POLL, SNAPSHOT, SNAPSHOT_CLASS, SNAPSHOT_CONTENT, STORAGE_CLASS, VOLUME, name, text,
+    timestamp,
 };
 use crate::clock::now_ns;
 use anyhow::{Context, Result};
@@ -15,10 +16,10 @@ use std::path::{Path, PathBuf};
 pub(super) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
 /// The contents of a volume, by file name.
-pub(super) type Files = BTreeMap<String, Vec<u8>>;
+type Files = BTreeMap<String, Vec<u8>>;
 
 /// Reads a volume. Its only changing file is appended to, so the result is the volume at one point in time.
-pub(super) fn read_files(dir: &Path) -> Result<Files> {
+fn read_files(dir: &Path) -> Result<Files> {
     let read = |entry: std::io::Result<std::fs::DirEntry>| {
         let entry = entry?;
         Ok((entry.file_name().to_string_lossy().into_owned(), std::fs::read(entry.path())?))
@@ -36,7 +37,7 @@ pub(super) struct FakeStorage {
     pub objects: Objects,
     /// The provider's volumes and snapshots, by handle.
     pub disks: PathBuf,
-    pub log: CopyLog,
+    pub log: StepLog,
 }
 
 impl FakeStorage {
@@ -49,6 +50,7 @@ impl FakeStorage {
         tokio::join!(
             self.objects.for_each(CLAIM, is_new, |claim| self.clone().provision(claim)),
             self.objects.for_each(VOLUME, is_garbage, |volume| self.clone().reclaim(volume)),
+            self.objects.for_each(ATTACHMENT, |_| true, |attachment| self.clone().attach(attachment)),
             self.objects.for_each(SNAPSHOT, |_| true, |snapshot| self.clone().snapshot(snapshot)),
         );
     }
@@ -75,9 +77,9 @@ impl FakeStorage {
             if self.has_consumer(&claim).await.unwrap_or(false)
                 && let Ok(files) = self.initial_files(&claim).await
             {
-                self.create_volume(&claim, &files).await?;
+                self.create_volume(&claim, |dir| write_files(dir, &files)).await?;
                 if let Some(source) = claim["spec"]["dataSource"]["name"].as_str() {
-                    self.log.record(CopyKind::Clone, source, "Completed", began_ns, 0);
+                    self.log.record(StepKind::Clone, source, "Completed", began_ns);
                 }
                 return Ok(());
             }
@@ -94,12 +96,12 @@ impl FakeStorage {
         read_files(&self.disks.join(text(&content, "/status/snapshotHandle")))
     }
 
-    /// Creates a volume with `files` that is reserved for `claim`. Kubernetes binds the two.
-    pub(super) async fn create_volume(&self, claim: &Value, files: &Files) -> Result<()> {
+    /// Creates a volume that is reserved for `claim`. `fill` creates its directory. Kubernetes binds the two.
+    pub(super) async fn create_volume(&self, claim: &Value, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
         let (spec, uid) = (&claim["spec"], text(claim, "/metadata/uid"));
         let class = self.objects.get(STORAGE_CLASS, text(spec, "/storageClassName")).await?;
         let handle = format!("vol-{}", crate::random_hex(6));
-        write_files(&self.disks.join(&handle), files)?;
+        fill(&self.disks.join(&handle))?;
         let volume = json!({
             "metadata": {
                 "name": format!("pvc-{uid}"),
@@ -116,6 +118,11 @@ impl FakeStorage {
             },
         });
         self.objects.create(VOLUME, volume).await.map(drop)
+    }
+
+    /// Every node can reach the directories, so there is nothing to do. Deleting the object completes the detach.
+    async fn attach(self, attachment: Value) -> Result<()> {
+        self.objects.set_status(ATTACHMENT, name(&attachment), json!({ "attached": true })).await.map(drop)
     }
 
     async fn reclaim(self, volume: Value) -> Result<()> {
@@ -144,7 +151,7 @@ impl FakeStorage {
             "restoreSize": content["status"]["restoreSize"].to_string(),
         });
         self.objects.set_status(SNAPSHOT, own, status).await?;
-        self.log.record(CopyKind::Snapshot, own, "Completed", began_ns, 0);
+        self.log.record(StepKind::Snapshot, own, "Completed", began_ns);
         while !matches!(self.objects.find(SNAPSHOT, own).await, Ok(None)) {
             tokio::time::sleep(POLL * 20).await;
         }

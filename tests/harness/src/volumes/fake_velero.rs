@@ -1,21 +1,34 @@
-//! A fake of Velero with its CSI data mover, for the claims of one namespace. It follows Velero's phases and labels,
-//! and keeps the data in a real bucket. It does not expire backups, and reacts at once where Velero polls.
+//! A fake of Velero with its CSI data mover, for the claims of one namespace. It follows Velero's source in its phases,
+//! labels, queue and expiry, and keeps the data in a real bucket. Its timers are shortened by [`TIME_SCALE`], and it
+//! notices a finished transfer at once, where Velero polls every 10 s.
 
+mod deletion;
+mod kopia;
 mod restore;
 
-use super::evidence::CopyKind;
-use super::fake_storage::{FakeStorage, read_files};
-use super::objects::{BACKUP, CLAIM, Kind, LOCATION, POLL, RESTORE, UPLOAD, name, text, timestamp};
+use super::fake_storage::FakeStorage;
+use super::objects::{
+    BACKUP, CLAIM, DELETION, Kind, LOCATION, POLL, RESTORE, UPLOAD, is_finished, name, text, timestamp,
+};
 use super::s3::Bucket;
-use crate::clock::now_ns;
+use crate::clock::ticks;
 use crate::kubernetes::Cluster;
 use anyhow::{Context, Result, ensure};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
+use kopia::Tree;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::{Mutex, OwnedMutexGuard, RwLock};
 
+/// A minute of Velero's takes a second.
+const TIME_SCALE: u32 = 60;
+/// Velero considers a sync only this often, however short a location's `backupSyncPeriod` is.
+const SYNC_TICK: Duration = Duration::from_secs(60);
+const DEFAULT_TTL_SECONDS: u64 = 30 * 24 * 3_600;
 const BACKUP_LABEL: &str = "velero.io/backup-name";
 /// The object that makes a backup visible to other clusters, below `backups/NAME/`.
 const METADATA: &str = "velero-backup.json";
@@ -24,8 +37,16 @@ const METADATA: &str = "velero-backup.json";
 #[derive(Serialize, Deserialize)]
 struct SavedClaim {
     claim: Value,
-    /// SHA-256 by file name. `None` if its data was not uploaded.
-    checksums: Option<BTreeMap<String, String>>,
+    /// `None` if its data was not uploaded.
+    index: Option<Index>,
+}
+
+/// What was uploaded of a volume.
+#[derive(Serialize, Deserialize)]
+struct Index {
+    directories: Vec<String>,
+    /// SHA-256 by path.
+    checksums: BTreeMap<String, String>,
 }
 
 /// The prefix of the keys of a backup's data.
@@ -39,47 +60,55 @@ fn claims_key(backup: &str) -> String {
 
 #[derive(Clone)]
 pub(super) struct FakeVelero {
-    pub storage: FakeStorage,
-    /// No upload or download gets past `Accepted` while a scenario holds this for writing.
-    pub transfers: Arc<tokio::sync::RwLock<()>>,
+    storage: FakeStorage,
+    /// No upload or download gets past `Accepted` while this is held for writing.
+    pub transfers: Arc<RwLock<()>>,
+    /// A backup holds this from `ReadyToStart` until it has its snapshots. Uploads of several backups may overlap.
+    queue: Arc<Mutex<()>>,
+    /// By claim: the files of its last backup.
+    previous: Arc<std::sync::Mutex<BTreeMap<String, Tree>>>,
 }
 
 impl FakeVelero {
+    pub(super) fn new(storage: FakeStorage) -> Self {
+        Self { storage, transfers: Arc::default(), queue: Arc::default(), previous: Arc::default() }
+    }
+
     pub(super) async fn run(self) {
         let (objects, is_new) = (&self.storage.objects, |object: &Value| object["status"]["phase"].is_null());
         tokio::join!(
             objects.for_each(LOCATION, |_| true, |location| self.clone().follow_location(location)),
             objects.for_each(BACKUP, is_new, |backup| self.clone().backup(backup)),
             objects.for_each(RESTORE, is_new, |restore| self.clone().restore(restore)),
+            objects.for_each(DELETION, is_new, |request| self.clone().process_deletion(request)),
+            self.collect_garbage(),
         );
     }
 
-    /// Validates a location, and syncs its backups, at the intervals that it specifies.
+    /// Validates a location at every tick, and syncs its backups at those at which its period has passed.
     async fn follow_location(self, first: Value) -> Result<()> {
         let (objects, own) = (&self.storage.objects, name(&first));
-        let (mut validate_at, mut sync_at) = (Instant::now(), Instant::now());
-        while let Some(mut location) = objects.find(LOCATION, own).await? {
-            if Instant::now() >= validate_at {
-                validate_at = Instant::now() + duration(&location, "validationFrequency", 60);
-                let problem = bucket(&location)?.list("metadata/").await.err();
-                let status = json!({
-                    "phase": if problem.is_some() { "Unavailable" } else { "Available" },
-                    "message": problem.map(|error| format!("BackupStorageLocation \"{own}\" is unavailable: {error:#}")),
-                    "lastValidationTime": timestamp(),
-                });
-                location = objects.set_status(LOCATION, own, status).await?;
+        let mut tick = ticks(SYNC_TICK / TIME_SCALE);
+        let mut synced_at: Option<Instant> = None;
+        loop {
+            tick.tick().await;
+            let Some(location) = objects.find(LOCATION, own).await? else { return Ok(()) };
+            let problem = bucket(&location)?.list("metadata/").await.err();
+            let status = json!({
+                "phase": if problem.is_some() { "Unavailable" } else { "Available" },
+                "message": problem.map(|error| format!("BackupStorageLocation \"{own}\" is unavailable: {error:#}")),
+                "lastValidationTime": timestamp(),
+            });
+            let location = objects.set_status(LOCATION, own, status).await?;
+            let period = duration(&location, "backupSyncPeriod", 60) / TIME_SCALE;
+            let is_due = synced_at.is_none_or(|at| at.elapsed() >= period);
+            if is_due && self.sync(&location).await.is_ok() {
+                synced_at = Some(Instant::now());
             }
-            if Instant::now() >= sync_at {
-                sync_at = Instant::now() + duration(&location, "backupSyncPeriod", 60);
-                // The next sync tries again.
-                let _ = self.sync(&location).await;
-            }
-            tokio::time::sleep_until(validate_at.min(sync_at).into()).await;
         }
-        Ok(())
     }
 
-    /// Creates the Backups that only the bucket has, and deletes the completed ones that it lacks.
+    /// Creates the Backups that only the bucket has, and deletes the stored ones that it lacks.
     async fn sync(&self, location: &Value) -> Result<()> {
         ensure!(location["status"]["phase"] == "Available", "unavailable");
         let (objects, bucket) = (&self.storage.objects, bucket(location)?);
@@ -87,17 +116,17 @@ impl FakeVelero {
         let key_of = |backup: &Value| format!("backups/{}/{METADATA}", name(backup));
         for key in keys.iter().filter(|key| !known.iter().any(|backup| key_of(backup) == **key)) {
             let saved: Value = serde_json::from_slice(&bucket.get(key).await?)?;
-            if !matches!(text(&saved, "/status/phase"), "Completed" | "PartiallyFailed" | "Failed") {
+            if !is_finished(&saved) {
                 continue;
             }
             let mut backup = json!({ "metadata": portable(&saved), "spec": saved["spec"], "status": saved["status"] });
             backup["spec"]["storageLocation"] = name(location).into();
             backup["metadata"]["labels"]["velero.io/storage-location"] = name(location).into();
             objects.create(BACKUP, backup).await?;
-            self.storage.log.record(CopyKind::Sync, name(&saved), text(&saved, "/status/phase"), now_ns(), 0);
         }
         for backup in known.iter().filter(|backup| backup["spec"]["storageLocation"] == name(location)) {
-            if backup["status"]["phase"] == "Completed" && !keys.contains(&key_of(backup)) {
+            let is_stored = matches!(text(backup, "/status/phase"), "Completed" | "PartiallyFailed");
+            if is_stored && !keys.contains(&key_of(backup)) {
                 objects.delete(BACKUP, name(backup)).await?;
             }
         }
@@ -116,77 +145,99 @@ impl FakeVelero {
         Ok(location)
     }
 
-    async fn backup(self, backup: Value) -> Result<()> {
-        let (own, began_ns) = (name(&backup), now_ns());
-        self.set_phase(BACKUP, own, "Queued").await?;
-        self.set_phase(BACKUP, own, "ReadyToStart").await?;
-        let location = self.location_of(&backup).await.and_then(|location| {
-            ensure!(location["spec"]["accessMode"] != "ReadOnly", "the location is in read-only mode");
-            Ok(location)
-        });
-        let status = match location {
-            Ok(location) => self.run_backup(&backup, &bucket(&location)?).await.unwrap_or_else(|error| failed(&error)),
-            Err(error) => invalid(&error),
-        };
-        let phase = text(&status, "/phase").to_owned();
-        self.storage.objects.set_status(BACKUP, own, status).await?;
-        self.storage.log.record(CopyKind::Backup, own, &phase, began_ns, 0);
-        Ok(())
+    /// The bucket of a backup, if its location is available and may be written.
+    async fn writable_bucket(&self, backup: &Value) -> Result<Bucket> {
+        let location = self.location_of(backup).await?;
+        ensure!(location["spec"]["accessMode"] != "ReadOnly", "the location is in read-only mode");
+        bucket(&location)
     }
 
-    /// Returns the final status, unless the backup fails as a whole.
-    async fn run_backup(&self, backup: &Value, bucket: &Bucket) -> Result<Value> {
+    async fn backup(self, backup: Value) -> Result<()> {
+        let own = name(&backup);
+        self.set_phase(BACKUP, own, "Queued").await?;
+        let turn = Arc::clone(&self.queue).lock_owned().await;
+        self.set_phase(BACKUP, own, "ReadyToStart").await?;
+        let status = match self.writable_bucket(&backup).await {
+            Ok(bucket) => self.run_backup(&backup, &bucket, turn).await.unwrap_or_else(|error| failed(&error)),
+            Err(error) => invalid(&error),
+        };
+        self.storage.objects.set_status(BACKUP, own, status).await.map(drop)
+    }
+
+    /// Returns the final status, unless the backup fails as a whole. `turn` is its place at the head of the queue.
+    async fn run_backup(&self, backup: &Value, bucket: &Bucket, turn: OwnedMutexGuard<()>) -> Result<Value> {
         let (objects, own, spec) = (&self.storage.objects, name(backup), &backup["spec"]);
         let key = format!("backups/{own}/{METADATA}");
-        let started = json!({ "phase": "InProgress", "startTimestamp": timestamp() });
+        let expiration = Timestamp::now().checked_add(duration(backup, "ttl", DEFAULT_TTL_SECONDS))?;
+        let started = json!({ "phase": "InProgress", "startTimestamp": timestamp(), "expiration": Time(expiration) });
         let started = objects.set_status(BACKUP, own, started).await?;
         ensure!(!bucket.list(&key).await?.contains(&key), "backup already exists in object storage");
         let labels = spec["labelSelector"]["matchLabels"].as_object().into_iter().flatten();
         let labels: Vec<String> = labels.map(|(key, value)| format!("{key}={}", text(value, ""))).collect();
         let claims = if includes_claims(spec) { objects.list(CLAIM, &labels.join(",")).await? } else { Vec::new() };
         let moves_data = spec["snapshotMoveData"] == true && spec["snapshotVolumes"] != false;
+        let mut snapshots = BTreeMap::new();
+        for claim in &claims {
+            if moves_data && claim["status"]["phase"] == "Bound" {
+                snapshots.insert(name(claim).to_owned(), self.snapshot(claim).await?);
+            }
+        }
         bucket.put(&key, serde_json::to_vec(&started)?).await.context("error putting the backup's metadata")?;
         self.set_phase(BACKUP, own, "WaitingForPluginOperations").await?;
-        let (mut saved, mut attempted, mut errors) = (Vec::new(), 0, 0);
+        drop(turn);
+
+        let mut saved = Vec::new();
+        let mut errors = 0;
         for claim in claims {
-            let mut checksums = None;
-            if moves_data && claim["status"]["phase"] == "Bound" {
-                checksums = self.upload(backup, &claim, bucket).await?;
-                (attempted, errors) = (attempted + 1, errors + u32::from(checksums.is_none()));
+            let mut index = None;
+            if let Some(tree) = snapshots.get(name(&claim)) {
+                index = self.upload(backup, name(&claim), tree, bucket).await?;
+                errors += u32::from(index.is_none());
             }
-            saved.push(SavedClaim { claim, checksums });
+            saved.push(SavedClaim { claim, index });
         }
         let mut finished = self.set_phase(BACKUP, own, finalizing(errors)).await?;
-        let mut status = outcome("backup", attempted, errors);
+        let mut status = outcome("backup", snapshots.len().try_into()?, errors);
         status["progress"] = json!({ "totalItems": saved.len(), "itemsBackedUp": saved.len() });
-        status["startTimestamp"] = started["status"]["startTimestamp"].clone();
+        for time in ["startTimestamp", "expiration"] {
+            status[time] = started["status"][time].clone();
+        }
         finished["status"] = status.clone();
         bucket.put(&claims_key(own), serde_json::to_vec(&saved)?).await?;
         bucket.put(&key, serde_json::to_vec(&finished)?).await?;
         Ok(status)
     }
 
-    /// Copies one claim under a DataUpload. Returns its checksums, or `None` if the DataUpload failed.
-    async fn upload(&self, backup: &Value, claim: &Value, bucket: &Bucket) -> Result<Option<BTreeMap<String, String>>> {
-        let files = read_files(&self.storage.directory(claim).await?)?;
+    /// Reads a claim's volume. Its changing file is only appended to, so the result is the volume at one point in time.
+    async fn snapshot(&self, claim: &Value) -> Result<Tree> {
+        let volume = self.storage.directory(claim).await?;
+        let mut all = crate::lock(&self.previous);
+        let previous = all.entry(name(claim).to_owned()).or_default();
+        *previous = Tree::read(&volume, previous)?;
+        Ok(previous.clone())
+    }
+
+    /// Copies one claim's files under a DataUpload. Returns `None` if that failed.
+    async fn upload(&self, backup: &Value, claim: &str, tree: &Tree, bucket: &Bucket) -> Result<Option<Index>> {
         let spec = json!({
             "backupStorageLocation": backup["spec"]["storageLocation"],
             "operationTimeout": backup["spec"]["csiSnapshotTimeout"].as_str().unwrap_or("10m0s"),
             "snapshotType": "CSI",
             "sourceNamespace": Cluster::NAMESPACE,
-            "sourcePVC": name(claim),
+            "sourcePVC": claim,
         });
         let upload = self.create_transfer(UPLOAD, backup, BACKUP_LABEL, spec).await?;
         let copy = async {
             self.begin_transfer(UPLOAD, &upload).await?;
-            for (file, bytes) in &files {
-                let key = format!("{}{}/{file}", data_prefix(name(backup)), name(claim));
-                bucket.put(&key, bytes.clone()).await.context("data path backup failed")?;
+            for (path, bytes) in &tree.files {
+                let key = format!("{}{claim}/{path}", data_prefix(name(backup)));
+                bucket.put(&key, bytes.to_vec()).await.context("data path backup failed")?;
             }
-            Ok(files.values().map(Vec::len).sum())
+            anyhow::Ok(tree.size())
         };
-        let checksums = files.iter().map(|(file, bytes)| (file.clone(), crate::sha256_hex(bytes))).collect();
-        Ok(self.finish_transfer(UPLOAD, &upload, copy.await).await?.then_some(checksums))
+        let checksums = tree.files.iter().map(|(path, bytes)| (path.clone(), crate::sha256_hex(bytes))).collect();
+        let index = Index { directories: tree.directories.clone(), checksums };
+        Ok(self.finish_transfer(UPLOAD, &upload, copy.await).await?.then_some(index))
     }
 
     /// Creates a DataUpload or DataDownload, and returns its name.

@@ -2,10 +2,10 @@
 
 use super::app::Client;
 use super::cluster::STORAGE_CLASS_NAME;
-use super::evidence::CopyKind;
-use super::fake_velero::data_prefix;
-use super::objects::{DOWNLOAD, STORAGE_CLASS, text};
+use super::evidence::StepKind;
+use super::objects::{DOWNLOAD, STORAGE_CLASS};
 use super::testbed::{ARCHIVE, VolumeTestbed};
+use super::velero::corrupt_file;
 use super::{BUCKET, Setup, TIMEOUT};
 use crate::clock::now_ns;
 use crate::schema::VolumeMeasures;
@@ -30,30 +30,11 @@ impl VolumeTestbed<'_> {
         self.move_by_snapshots(&client).await
     }
 
-    /// Checks that `result` is an error with all of `fragments`.
-    pub(super) fn check_error(&self, result: Result<String>, fragments: &[&str]) {
-        let error = result.err().map(|error| format!("{error:#}")).unwrap_or_default();
-        let holds = fragments.iter().all(|fragment| error.contains(fragment));
-        let found = if holds { String::new() } else { format!("; it is {error:?}") };
-        self.check(&format!("it fails, and the error has {fragments:?}{found}"), holds);
-    }
-
     /// Checks the error of a move out of the first cluster, and that the workload goes on there.
     async fn check_failed_move(&self, client: &Client, result: Result<String>, fragments: &[&str]) -> Result<()> {
         self.check_error(result, fragments);
         self.await_serving(0).await?;
         self.check_nothing_lost(client, 0).await.map(drop)
-    }
-
-    /// Waits until Tidegate would accept a move to cluster `to`, or with `wanted` false, refuse it.
-    async fn await_movable(&self, to: usize, wanted: bool) -> Result<()> {
-        let args = ["migrate", "payroll/ledger", "--to", self.setup.clusters[to].name, "--reason", "demo", "--dry-run"];
-        until("the agents report the change", TIMEOUT, || async {
-            let result = self.cli(&args).await;
-            ensure!(result.is_ok() == wanted, "{result:?}");
-            Ok(())
-        })
-        .await
     }
 
     async fn missing_storage_class(&self, client: &Client) -> Result<()> {
@@ -100,15 +81,11 @@ impl VolumeTestbed<'_> {
 
     async fn corrupt_backup(&self, client: &Client) -> Result<()> {
         let (target, bucket) = (&self.clusters[1], self.s3.bucket(BUCKET)?);
-        let hold = target.velero.transfers.write().await;
+        let hold = target.velero.hold_transfers().await;
         let corrupt = async {
             let begun = || async { target.objects.list(DOWNLOAD, "").await?.pop().context("no DataDownload") };
             let download = until("the restore begins", TIMEOUT, begun).await?;
-            let keys = bucket.list(&data_prefix(text(&download, "/spec/snapshotID"))).await?;
-            let key = keys.iter().find(|key| key.ends_with(ARCHIVE)).context("the backup has no data")?;
-            let mut bytes = bucket.get(key).await?.to_vec();
-            bytes[0] ^= 1;
-            bucket.put(key, bytes).await?;
+            corrupt_file(&bucket, &download, ARCHIVE).await?;
             self.timeline.log(Icon::Fault, "one bit of the final backup flips in the bucket");
             drop(hold);
             anyhow::Ok(())
@@ -129,12 +106,12 @@ impl VolumeTestbed<'_> {
         while volumes.len() < 2 || !left.is_empty() {
             ensure!(volumes.len() < 6, "the leader was never caught in {left:?}");
             let (from, to) = self.holder_and_other().await?;
-            let old = self.clusters[from].volume().await?;
+            let old = self.clusters[from].volumes().await?;
             self.await_movable(to, true).await?;
             self.migrate(to, &[]).await?;
             self.kill_until_moved(to, &mut left).await?;
             self.check_nothing_lost(client, to).await?;
-            self.check_checksums(&old, &self.clusters[to].volume().await?)?;
+            self.check_checksums(&old, to).await?;
             volumes.push((from, old));
         }
         self.check(&format!("the leader was killed in {}", PHASES.join(", ")), true);
@@ -177,11 +154,11 @@ impl VolumeTestbed<'_> {
         self.timeline.log(Icon::Act, "both clusters, which are in one provider, get a VolumeSnapshotClass");
         self.reload(Setup { snapshots: true, ..self.setup }).await?;
         let ((from, to), began_ns) = (self.holder_and_other().await?, now_ns());
-        let old = self.clusters[from].volume().await?;
+        let old = self.clusters[from].volumes().await?;
         self.migrate(to, &["--wait"]).await?;
-        let [clones, restores] = [CopyKind::Clone, CopyKind::Restore].map(|kind| self.log.since(kind, began_ns).len());
+        let [clones, restores] = [StepKind::Clone, StepKind::Restore].map(|kind| self.log.since(kind, began_ns).len());
         self.check("the new volume came from a VolumeSnapshot, not from Velero", (clones, restores) == (1, 0));
-        self.check_checksums(&old, &self.clusters[to].volume().await?)?;
+        self.check_checksums(&old, to).await?;
         self.check_kept(from, &old).await?;
         self.check_nothing_lost(client, to).await
     }

@@ -3,6 +3,8 @@
 use crate::kubernetes::Cluster;
 use anyhow::{Context, Result};
 use futures::StreamExt;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
 use kube::api::{
     ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams, PostParams,
 };
@@ -20,16 +22,19 @@ const APP: Option<&str> = Some(Cluster::NAMESPACE);
 const VELERO: Option<&str> = Some("velero");
 pub(super) const SNAPSHOT_GROUP: &str = "snapshot.storage.k8s.io";
 
+pub(super) const NODE: Kind = Kind("", "v1", "Node", None);
 pub(super) const POD: Kind = Kind("", "v1", "Pod", APP);
 pub(super) const EVENT: Kind = Kind("", "v1", "Event", APP);
 pub(super) const CLAIM: Kind = Kind("", "v1", "PersistentVolumeClaim", APP);
 pub(super) const VOLUME: Kind = Kind("", "v1", "PersistentVolume", None);
 pub(super) const STORAGE_CLASS: Kind = Kind("storage.k8s.io", "v1", "StorageClass", None);
+pub(super) const ATTACHMENT: Kind = Kind("storage.k8s.io", "v1", "VolumeAttachment", None);
 pub(super) const SNAPSHOT: Kind = Kind(SNAPSHOT_GROUP, "v1", "VolumeSnapshot", APP);
 pub(super) const SNAPSHOT_CONTENT: Kind = Kind(SNAPSHOT_GROUP, "v1", "VolumeSnapshotContent", None);
 pub(super) const SNAPSHOT_CLASS: Kind = Kind(SNAPSHOT_GROUP, "v1", "VolumeSnapshotClass", None);
 pub(super) const BACKUP: Kind = Kind("velero.io", "v1", "Backup", VELERO);
 pub(super) const RESTORE: Kind = Kind("velero.io", "v1", "Restore", VELERO);
+pub(super) const DELETION: Kind = Kind("velero.io", "v1", "DeleteBackupRequest", VELERO);
 pub(super) const LOCATION: Kind = Kind("velero.io", "v1", "BackupStorageLocation", VELERO);
 pub(super) const UPLOAD: Kind = Kind("velero.io", "v2alpha1", "DataUpload", VELERO);
 pub(super) const DOWNLOAD: Kind = Kind("velero.io", "v2alpha1", "DataDownload", VELERO);
@@ -46,9 +51,18 @@ pub(super) fn name(object: &Value) -> &str {
     text(object, "/metadata/name")
 }
 
+/// Whether a Backup or Restore has reached its last phase.
+pub(super) fn is_finished(object: &Value) -> bool {
+    matches!(text(object, "/status/phase"), "Completed" | "PartiallyFailed" | "Failed" | "FailedValidation")
+}
+
+pub(super) fn is_ready(pod: &Value) -> bool {
+    pod["status"]["containerStatuses"][0]["ready"] == true
+}
+
 /// The current time, as Kubernetes writes it.
 pub(super) fn timestamp() -> Value {
-    json!(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(k8s_openapi::jiff::Timestamp::now()))
+    json!(Time(Timestamp::now()))
 }
 
 /// An administrator's access to one cluster.
@@ -84,17 +98,38 @@ impl Objects {
         Ok(json!(self.api(kind).create(&PostParams::default(), &serde_json::from_value(object)?).await?))
     }
 
-    /// Merges `status` into the object's. Velero's resources have no status subresource.
-    pub(super) async fn set_status(&self, kind: Kind, name: &str, status: Value) -> Result<Value> {
-        let (api, params, patch) = (self.api(kind), PatchParams::default(), Patch::Merge(json!({ "status": status })));
-        if kind.3 == VELERO {
-            return Ok(json!(api.patch(name, &params, &patch).await?));
-        }
-        Ok(json!(api.patch_status(name, &params, &patch).await?))
+    /// Merges `patch` into the object.
+    pub(super) async fn patch(&self, kind: Kind, name: &str, patch: Value) -> Result<Value> {
+        Ok(json!(self.api(kind).patch(name, &PatchParams::default(), &Patch::Merge(patch)).await?))
     }
 
+    /// Merges `status` into the object's. Velero's resources have no status subresource.
+    pub(super) async fn set_status(&self, kind: Kind, name: &str, status: Value) -> Result<Value> {
+        let patch = json!({ "status": status });
+        if kind.3 == VELERO {
+            return self.patch(kind, name, patch).await;
+        }
+        Ok(json!(self.api(kind).patch_status(name, &PatchParams::default(), &Patch::Merge(patch)).await?))
+    }
+
+    /// Deletes the object, if it exists.
     pub(super) async fn delete(&self, kind: Kind, name: &str) -> Result<()> {
-        Ok(self.api(kind).delete(name, &DeleteParams::default()).await.map(drop)?)
+        match self.api(kind).delete(name, &DeleteParams::default()).await {
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+            result => Ok(result.map(drop)?),
+        }
+    }
+
+    /// Calls `handle` with each version of each object, and with whether the object has been deleted. Never returns.
+    pub(super) async fn watch(&self, kind: Kind, mut handle: impl FnMut(Value, bool)) {
+        let mut events = watcher(self.api(kind), watcher::Config::default()).default_backoff().boxed();
+        while let Some(event) = events.next().await {
+            match event {
+                Ok(watcher::Event::Apply(object) | watcher::Event::InitApply(object)) => handle(json!(object), false),
+                Ok(watcher::Event::Delete(object)) => handle(json!(object), true),
+                _ => {}
+            }
+        }
     }
 
     /// Runs `handle` once for each object, from when it first satisfies `wanted`. Errors are printed. Never returns.

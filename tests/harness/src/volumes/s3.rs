@@ -108,6 +108,14 @@ impl Bucket {
         self.call("GetObject", Method::GET, &format!("/{key}"), Vec::new()).await
     }
 
+    /// Deletes the objects whose keys begin with `prefix`.
+    pub(super) async fn remove(&self, prefix: &str) -> Result<()> {
+        for key in self.list(prefix).await? {
+            self.call("DeleteObject", Method::DELETE, &format!("/{key}"), Vec::new()).await?;
+        }
+        Ok(())
+    }
+
     /// The first 1,000 keys that begin with `prefix`.
     pub(super) async fn list(&self, prefix: &str) -> Result<Vec<String>> {
         let body =

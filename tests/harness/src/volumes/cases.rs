@@ -1,0 +1,147 @@
+//! Cases of volume moves that run only as tests. Each has its own deployment, and a client that writes throughout.
+//! None depends on Velero being the fake, and none has a time target.
+
+mod operations;
+mod retention;
+mod round_trip;
+
+use super::app::Client;
+use super::objects::BACKUP;
+use super::testbed::VolumeTestbed;
+use super::{ClusterPlan, GERMANY, Gate, NETHERLANDS, Servers, Setup, TIMEOUT, TWO_PROVIDERS, Workload};
+use crate::deployment::DeploymentOptions;
+use crate::timeline::Timeline;
+use crate::wait::until;
+use anyhow::{Context, Result, ensure};
+use std::path::{Path, PathBuf};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Case {
+    /// Two replicas with two claims each move, move back and fail over, behind `csi-gate`.
+    WithGate,
+    /// The same with `fencing: unmount`. The source is scaled up during the move, and an admin attests the failover.
+    WithoutGate,
+    /// One move is aborted, and another outlasts its leader. Then the country of the old copy is forbidden.
+    Operations,
+    /// The target's gate has no watchdog at first. Old backups are deleted, but the last one outlives `keepFor` while
+    /// a failover is blocked, until an admin accepts the loss.
+    Retention,
+    /// The volume moves to the cluster of another cell, and fails over from there.
+    Cells,
+}
+
+impl Case {
+    fn setup(self) -> Setup {
+        match self {
+            Self::WithGate => Setup { workload: Workload::Replicated, ..TWO_PROVIDERS },
+            Self::WithoutGate => Setup {
+                clusters: [GERMANY, NETHERLANDS].map(|plan| ClusterPlan { gate: Gate::Absent, ..plan }),
+                workload: Workload::Replicated,
+                schedule: "fencing: unmount, backupEvery: 1h, failoverAfter: 10s, lossMax: 2h",
+                ..TWO_PROVIDERS
+            },
+            Self::Operations => Setup {
+                clusters: [ClusterPlan { name: "aws-us-1", region: "aws/us-east-1", ..GERMANY }, NETHERLANDS],
+                schedule: "backupEvery: 1h, failoverAfter: 10min, lossMax: 2h",
+                servers: Servers::OnEtcd,
+                ..TWO_PROVIDERS
+            },
+            Self::Retention => Setup {
+                clusters: [GERMANY, ClusterPlan { gate: Gate::WithoutWatchdog, ..NETHERLANDS }],
+                schedule: retention::SCHEDULE,
+                ..TWO_PROVIDERS
+            },
+            Self::Cells => Setup { servers: Servers::Cells, ..TWO_PROVIDERS },
+        }
+    }
+
+    /// Plays the case and prints its steps, with raw files in `runs`. Check [`super::unsupported`] first.
+    pub async fn play(self, runs: &Path) -> Result<()> {
+        let timeline = Timeline::new(false);
+        let options = DeploymentOptions { runs: runs.to_owned(), ..DeploymentOptions::default() };
+        // The futures are boxed, because a test's thread has a small stack.
+        let mut testbed = Box::pin(VolumeTestbed::start(self.setup(), options, &timeline)).await?;
+        let result = Box::pin(testbed.play(self)).await;
+        let mut problems = testbed.take_violations();
+        problems.extend(result.err().map(|error| format!("{error:#}")));
+        problems.extend(testbed.tidegate.unexpected_exits(&[]));
+        ensure!(problems.is_empty(), "{}\n{}", problems.join("\n"), testbed.diagnostics().await);
+        testbed.close().await;
+        Ok(())
+    }
+}
+
+impl VolumeTestbed<'_> {
+    async fn play(&mut self, case: Case) -> Result<()> {
+        let client = self.client("case")?;
+        self.await_writes(&client, 0).await?;
+        match case {
+            Case::WithGate => self.round_trip_with_gate(&client).await,
+            Case::WithoutGate => self.round_trip_without_gate(&client).await,
+            Case::Operations => self.operations(&client).await,
+            Case::Retention => self.retention(&client).await,
+            Case::Cells => {
+                self.move_to(&client, 1).await?;
+                self.fail_over_automatically(&client, 0).await
+            }
+        }
+    }
+
+    /// Begins a move that waits in `restoring`, with its writers stopped, until the sync in cluster `to` is resumed.
+    /// Needs a long `backupEvery`, because the move begins only while the target knows a recent backup.
+    async fn begin_held_move(&self, to: usize) -> Result<()> {
+        let target = &self.clusters[to];
+        self.await_movable(to, true).await?;
+        until("the target has found the newest backup", TIMEOUT, || async {
+            let newest = self.status().await?.backup.context("there is no backup")?;
+            target.objects.get(BACKUP, &newest).await
+        })
+        .await?;
+        target.velero.pause_sync().await?;
+        self.migrate(to, &[]).await?;
+        self.await_status("the move waits for the target's Velero", |status| status.phase == "restoring").await?;
+        Ok(())
+    }
+
+    /// Cuts the holder off, and checks that cluster `to` takes over by itself.
+    async fn fail_over_automatically(&self, client: &Client, to: usize) -> Result<()> {
+        let from = 1 - to;
+        let old = self.clusters[from].volumes().await?;
+        self.await_backup().await?;
+        // The edge cannot reach a cluster that is cut off, so only a local client shows when its writes end.
+        let local = self.client_of("local", self.clusters[from].ready_pod().await?)?;
+        local.await_writes(self.setup.clusters[from].name).await?;
+        self.cut_off(from)?;
+        self.check_failed_over(&[client, &local], &old, to).await
+    }
+
+    /// Waits until cluster `to` has taken over from the volumes `old`, and checks the loss. The first of `clients`
+    /// uses the edge.
+    async fn check_failed_over(&self, clients: &[&Client], old: &[PathBuf], to: usize) -> Result<()> {
+        let status = self.await_serving(to).await?;
+        self.await_writes(clients[0], to).await?;
+        self.show(&["volumes"]).await?;
+        self.check_kept(1 - to, old).await?;
+        self.check_one_history(clients, old, to, &status).await.map(drop)
+    }
+
+    /// Waits until the workload is blocked for a reason that contains `fragment`.
+    async fn await_blocked(&self, fragment: &str) -> Result<()> {
+        let what = format!("it is blocked, and the reason has `{fragment}`");
+        self.await_status(&what, |status| status.blocked.as_ref().is_some_and(|why| why.contains(fragment))).await?;
+        self.show(&["volumes"]).await.map(drop)
+    }
+
+    /// Waits until `tidegate status` has an alarm that contains `fragment`, or with `wanted` false, until it has none.
+    async fn await_alarm(&self, fragment: &str, wanted: bool) -> Result<()> {
+        let what = format!("{} alarm has `{fragment}`", if wanted { "an" } else { "no" });
+        until(&what, TIMEOUT, || async {
+            let alarms = self.tidegate.server.status().await?.alarms;
+            ensure!(alarms.iter().any(|alarm| alarm.contains(fragment)) == wanted, "{alarms:?}");
+            Ok(())
+        })
+        .await?;
+        self.check(&what, true);
+        Ok(())
+    }
+}
