@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_proto::v1::VolumeClaim;
-use tidegate_volumes::marks::{EPOCH_ANNOTATION, REPLACES_ANNOTATION, WORKLOAD_LABEL};
+use tidegate_volumes::marks::{EPOCH_ANNOTATION, LAST_NODE_ANNOTATION, REPLACES_ANNOTATION, WORKLOAD_LABEL};
 
 /// Tells a `WaitForFirstConsumer` class where to provision. Normally the scheduler sets it.
 pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
@@ -119,16 +119,20 @@ enum Source {
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Volume {
-    name: String,
+    pub(crate) name: String,
     /// The claim that has it, or had it last. Both are empty if there is none.
     claim_namespace: String,
     claim_name: String,
     /// Empty unless it is a CSI volume.
-    driver: String,
+    pub(crate) driver: String,
     source: Source,
     retained: bool,
     /// The CSI driver's ID. Unlike the object's name, it changes when another disk is put in its place.
-    handle: String,
+    pub(crate) handle: String,
+    /// It has an access mode that allows several nodes.
+    pub(crate) is_shared: bool,
+    /// The annotation `tidegate/last-node`.
+    pub(crate) last_node: String,
 }
 
 impl Projection for Volume {
@@ -147,6 +151,7 @@ impl Projection for Volume {
         let retained = raw["spec"]["persistentVolumeReclaimPolicy"] == "Retain";
         let handle = text(&raw["spec"]["csi"]["volumeHandle"]);
         let name = text(&raw["metadata"]["name"]);
+        let modes: Vec<String> = parse(&raw["spec"]["accessModes"]);
         let volume = Self {
             name: name.clone(),
             claim_namespace: text(&raw["spec"]["claimRef"]["namespace"]),
@@ -155,6 +160,8 @@ impl Projection for Volume {
             source,
             retained,
             handle,
+            is_shared: modes.iter().any(|mode| mode != "ReadWriteOnce" && mode != "ReadWriteOncePod"),
+            last_node: text(&raw["metadata"]["annotations"][LAST_NODE_ANNOTATION]),
         };
         entry(&raw, &name, volume)
     }
@@ -234,6 +241,11 @@ impl Mounts {
         self.names.contains(claim) || self.ordinal(claim).is_some()
     }
 
+    /// The claims' names, with `*` in place of an ordinal.
+    pub(crate) fn patterns(&self) -> Vec<String> {
+        self.names.iter().cloned().chain(self.prefixes.iter().map(|prefix| format!("{prefix}*"))).collect()
+    }
+
     /// The ordinal of the StatefulSet's pod for which `claim` is made from a template.
     pub(crate) fn ordinal(&self, claim: &str) -> Option<usize> {
         // Only the form that Kubernetes writes counts, not `01` or `+1`.
@@ -273,10 +285,22 @@ impl Storage {
         self.classes.first(name)
     }
 
+    pub(crate) fn volume(&self, claim: &Claim) -> Option<Arc<Volume>> {
+        self.volumes.first(&claim.volume)
+    }
+
     pub(crate) fn class_names(&self) -> Vec<String> {
+        self.sorted_class_names(|class| !class.is_in_tree())
+    }
+
+    pub(crate) fn class_names_of(&self, drivers: &BTreeSet<String>) -> Vec<String> {
+        self.sorted_class_names(|class| drivers.contains(&class.provisioner))
+    }
+
+    fn sorted_class_names(&self, is_wanted: impl Fn(&StorageClass) -> bool) -> Vec<String> {
         let mut names = Vec::new();
         self.classes.for_each(|class| {
-            if !class.is_in_tree() {
+            if is_wanted(class) {
                 names.push(class.name.clone());
             }
         });

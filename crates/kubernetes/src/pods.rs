@@ -112,6 +112,14 @@ fn deployment_of(pod: &Meta) -> Option<&str> {
     without_hash.strip_suffix('-')
 }
 
+/// The [`group`] of the pod's StatefulSet or Deployment.
+pub(crate) fn workload_group(pod: &Meta) -> String {
+    match pod.owner_references.iter().find(|owner| owner.kind == "StatefulSet") {
+        Some(owner) => group(&ScalableKind::StatefulSet, &pod.namespace, &owner.name),
+        None => group(&ScalableKind::Deployment, &pod.namespace, deployment_of(pod).unwrap_or_default()),
+    }
+}
+
 impl Projection for Pod {
     type Raw = Object<PodSpec, RawStatus>;
     const KIND: Kind = Kind::new("", "v1", "pods");
@@ -134,10 +142,7 @@ impl Projection for Pod {
             failure: if terminating { None } else { containers.find_map(RawContainer::failure) },
             node: spec.node_name,
         };
-        let group = match metadata.owner_references.iter().find(|owner| owner.kind == "StatefulSet") {
-            Some(owner) => group(&ScalableKind::StatefulSet, &metadata.namespace, &owner.name),
-            None => group(&ScalableKind::Deployment, &metadata.namespace, deployment_of(&metadata).unwrap_or_default()),
-        };
+        let group = workload_group(&metadata);
         metadata.entry(group, pod)
     }
 }

@@ -230,6 +230,7 @@ impl Tracker {
         self.pods.read(&group, |pods| self.counts.update(pods));
         if let Some(order) = &spec.volumes {
             let volumes = self.volumes.get_or_insert_with(|| Volumes::new(cluster, namespace, name));
+            volumes.watch_fence(cluster, order, &group, &self.pods);
             volumes.update(order, workload.clone(), current.then_some(self.counts.total));
         } else {
             self.volumes = None;

@@ -1,16 +1,21 @@
-//! Carries out a workload's [`VolumeOrder`]: the seal, the marks on its claims, and then the backup or restore.
+//! Carries out a workload's [`VolumeOrder`]: the seal, the marks on its claims, the fence, and then the backup or
+//! restore.
 //!
 //! The *seal* is the newest order that this cluster has seen, stored in a Lease. Older orders are ignored. The *marks*
 //! are a label that names a claim's workload, and an annotation with the epoch under which it may be written.
 //!
 //! Each pass reads the objects from the API and takes the next step, so a restarted agent continues where it stopped.
 
+mod admission;
 mod api;
 mod backups;
+mod last_node;
 mod nodes;
+mod proof;
 mod restore;
 mod seal;
 mod snapshots;
+mod unmount;
 mod velero;
 
 pub use seal::SealError;
@@ -20,6 +25,7 @@ use crate::claims::{Claim, Mounts, Storage, Volume};
 use crate::client::Client;
 use crate::cluster::{Cluster, has_view};
 use crate::object::Projection;
+use crate::pods::Pod;
 use crate::problems::shorten;
 use crate::scalable::Workload;
 use crate::store::ListState;
@@ -32,10 +38,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidegate_proto::v1::task_report::State;
 use tidegate_proto::v1::volume_order::Task;
-use tidegate_proto::v1::{BackupTask, BucketAddress, TaskReport, VolumeClaim, VolumeOrder, VolumeReport};
+use tidegate_proto::v1::{BackupTask, BucketAddress, FenceStep, TaskReport, VolumeClaim, VolumeOrder, VolumeReport};
 use tidegate_volumes::marks::{EPOCH_ANNOTATION, WORKLOAD_LABEL};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
+use unmount::{FenceView, Fencer, fence_step};
 use velero::Access;
 
 /// A running task is polled after a fiftieth of its age, within these limits.
@@ -109,10 +116,17 @@ impl Volumes {
             backups: cluster.watch(&cluster.settings.velero_namespace),
             capacity: Arc::clone(&cluster.capacity),
             workload: ArcSwapOption::empty(),
+            fence_view: ArcSwapOption::empty(),
             changed: Arc::clone(&cluster.changed),
         };
         let (publish, output) = watch::channel(Output::default());
         Self { input: watch::Sender::default(), output, context: Arc::new(context), task: None, publish }
+    }
+
+    /// Follows the nodes' volumes and the `pods` of `pod_group`, for as long as the order has a fence step.
+    pub(crate) fn watch_fence(&self, cluster: &Cluster, order: &VolumeOrder, pod_group: &str, pods: &Watch<Pod>) {
+        let is_needed = fence_step(order) != FenceStep::Unspecified;
+        self.context.fence_view.store(is_needed.then(|| Arc::new(FenceView::new(cluster, pod_group, pods))));
     }
 
     /// `pods` counts the workload's pods; `None` unless they and the workload are being watched.
@@ -168,6 +182,7 @@ struct Context {
     backups: Arc<Watch<Backup>>,
     capacity: Arc<ArcSwapOption<Capacity>>,
     workload: ArcSwapOption<Workload>,
+    fence_view: ArcSwapOption<FenceView>,
     changed: Arc<Notify>,
 }
 
@@ -282,6 +297,7 @@ struct Executor {
     output: Output,
     /// The input for which the claims have been marked.
     marked: Option<Input>,
+    fencer: Fencer,
     location_checked: Option<LocationCheck>,
     /// Where the backup location pointed when it was last read.
     address: Option<BucketAddress>,
@@ -300,6 +316,7 @@ impl Executor {
             publish,
             output: Output::default(),
             marked: None,
+            fencer: Fencer::default(),
             location_checked: None,
             address: None,
             task_report: TaskReport::default(),
@@ -313,7 +330,7 @@ impl Executor {
         loop {
             let input = inputs.borrow_and_update().clone();
             let result = self.pass(&input).await;
-            let delay = self.conclude(result);
+            let delay = self.conclude(result).min(self.fencer.poll_interval());
             self.survey(&input);
             self.publish();
             if let Ok(Err(_)) = tokio::time::timeout(delay, inputs.changed()).await {
@@ -406,9 +423,8 @@ impl Executor {
         if self.marked.as_ref() != Some(input) {
             context.mark(order, &input.mounts.clone().unwrap_or_default()).await?;
             self.marked = Some(input.clone());
-            self.output.prepared = Some(order.clone());
-            self.publish();
         }
+        self.fence_and_allow_scaling(input).await;
         self.delete_outdated_backups(order).await;
         let Some(task) = task else { return Ok(()) };
         if self.task_report.state() != State::Running {
@@ -422,6 +438,22 @@ impl Executor {
             }
         };
         self.record(step)
+    }
+
+    /// Closing never delays a scale-down. A scale-up waits until the cluster is open, because the workload's controller
+    /// backs off once a pod has been refused.
+    async fn fence_and_allow_scaling(&mut self, input: &Input) {
+        let order = &input.order;
+        if order.replicas.unwrap_or(0) == 0 {
+            self.output.prepared = Some(order.clone());
+            self.publish();
+        }
+        self.fencer.advance(&self.context, input).await;
+        self.report().unmount = self.fencer.report();
+        if !self.fencer.is_opening() {
+            self.output.prepared = Some(order.clone());
+        }
+        self.publish();
     }
 
     /// The new text of `backup_problem`, if a check was due and the API answered.

@@ -1,4 +1,4 @@
-//! The marks that a cluster agent puts on a managed PersistentVolumeClaim, and that the nodes read.
+//! The labels and annotations of managed PersistentVolumeClaims and their volumes.
 
 /// A label that selects the claims of one workload. Its value is the workload's name.
 pub const WORKLOAD_LABEL: &str = "tidegate/workload";
@@ -6,3 +6,5 @@ pub const WORKLOAD_LABEL: &str = "tidegate/workload";
 pub const EPOCH_ANNOTATION: &str = "tidegate/epoch";
 /// An annotation by which an operator accepts that a claim has a new volume. Its value is the old volume's handle.
 pub const REPLACES_ANNOTATION: &str = "tidegate/replaces";
+/// An annotation on a PersistentVolume that is fenced by unmount: `NAME/UID` of the node that may have it mounted.
+pub const LAST_NODE_ANNOTATION: &str = "tidegate/last-node";

@@ -14,6 +14,7 @@ macro_rules! concurrently {
 mod discovery;
 pub(crate) mod fake_server;
 mod faults;
+mod fence;
 pub(crate) mod fixture;
 pub(crate) mod fleet;
 mod gitops;

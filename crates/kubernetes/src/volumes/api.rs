@@ -2,9 +2,10 @@
 //! unknown field, such as one that an older Velero lacks, with only a warning.
 
 use crate::client::Client;
-use crate::object::{Kind, items};
+use crate::object::{Kind, PAGE_DEFAULT, items, text};
 use crate::scalable::FIELD_MANAGER;
 use http::Method;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -33,7 +34,15 @@ pub(crate) fn fail<T>(message: String) -> Result<T> {
 }
 
 pub(crate) fn denied(verb: &str, kind: Kind) -> String {
-    let fix = "apply volumes-rbac.yaml, and volume-role.yaml in the workload's namespace, from deploy/kubernetes";
+    let is_for_unmount = matches!(kind.plural, "namespaces" | "nodes" | "csidrivers" | "volumeattachments")
+        || (kind.plural == "persistentvolumes" && verb == "get");
+    let fix = if is_for_unmount {
+        "apply fence-rbac.yaml, and fence-role.yaml in the workload's namespace, from deploy/kubernetes"
+    } else if kind.plural == "pods" {
+        "apply workload-role.yaml in the workload's namespace, from deploy/kubernetes"
+    } else {
+        "apply volumes-rbac.yaml, and volume-role.yaml in the workload's namespace, from deploy/kubernetes"
+    };
     let first = if kind.group == "velero.io" { "install Velero, then " } else { "" };
     format!("the agent may not {verb} {}: {first}{fix}", kind.qualified())
 }
@@ -66,6 +75,27 @@ impl<'a> Api<'a> {
         let query = format!("?labelSelector={}", selector.replace('/', "%2F").replace('=', "%3D"));
         let list = self.send("list", Method::GET, &query, None).await?.ok_or_else(|| self.not_served())?;
         Ok(items(&list["items"]).cloned().collect())
+    }
+
+    /// Lists everything, for kinds that have too many objects to keep whole. The pages are of one snapshot. An object
+    /// that cannot be parsed is an error, because leaving it out could pass for a proof.
+    pub(crate) async fn list_as<T: DeserializeOwned>(&self) -> Result<Vec<T>> {
+        let mut all = Vec::new();
+        let mut token = String::new();
+        loop {
+            let query = format!("?limit={PAGE_DEFAULT}&continue={token}");
+            let page = self.send("list", Method::GET, &query, None).await?.ok_or_else(|| self.not_served())?;
+            for item in items(&page["items"]) {
+                let parsed = <T as serde::Deserialize>::deserialize(item);
+                all.push(
+                    parsed.map_err(|error| StepError::Failed(format!("unexpected JSON in {}: {error}", self.path)))?,
+                );
+            }
+            token = text(&page["metadata"]["continue"]);
+            if token.is_empty() {
+                return Ok(all);
+            }
+        }
     }
 
     pub(crate) async fn create(&self, kind: &str, object: Value) -> Result<Value> {

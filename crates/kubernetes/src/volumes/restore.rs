@@ -1,11 +1,12 @@
 //! The steps that both kinds of restore share: checks, retiring old claims, and choosing nodes for new ones.
 
 use super::api::{Result, StepError, fail};
+use super::unmount::fence_step;
 use super::{Context, done, running};
 use crate::claims::{Claim, Mounts, SELECTED_NODE};
 use serde_json::json;
 use std::time::Duration;
-use tidegate_proto::v1::{RestoreTask, TaskReport, VolumeClaim, VolumeOrder};
+use tidegate_proto::v1::{FenceStep, RestoreTask, TaskReport, VolumeClaim, VolumeOrder};
 
 /// An annotation on a volume whose claim was replaced: the name of that restore.
 const RETIRED: &str = "tidegate/retired";
@@ -64,6 +65,12 @@ impl Restore<'_> {
         let context = self.context;
         if !self.stopped {
             return Ok(Some(running(format!("waiting until {context} has no pods in this cluster"))));
+        }
+        // A pod from before the cluster was closed may be Pending, and would mount the restored volume (rule 19).
+        if fence_step(self.order) != FenceStep::Unspecified
+            && let Some(pod) = context.mounting_pods(self.order, self.mounts).await?.first()
+        {
+            return Ok(Some(running(format!("waiting until pod {} no longer mounts claim {}", pod.name, pod.claim))));
         }
         for claim in old.iter().filter(|claim| !claim.deleting) {
             if !claim.volume.is_empty() {

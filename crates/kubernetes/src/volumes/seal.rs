@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tidegate_proto::v1::VolumeOrder;
 use tidegate_volumes::marks::EPOCH_ANNOTATION;
 
-const LEASES: Kind = Kind::new("coordination.k8s.io", "v1", "leases");
+pub(super) const LEASES: Kind = Kind::new("coordination.k8s.io", "v1", "leases");
 const INCARNATION: &str = "tidegate/incarnation";
 const REVISION: &str = "tidegate/revision";
 const HOLDER: &str = "tidegate/holder";
@@ -67,7 +67,7 @@ impl Seal {
     }
 }
 
-fn lease_name(workload: &str) -> String {
+pub(super) fn lease_name(workload: &str) -> String {
     format!("tidegate-{workload}")
 }
 
