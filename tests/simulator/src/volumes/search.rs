@@ -38,7 +38,7 @@ enum Event {
     In(&'static str, Action),
 }
 
-fn settings() -> VolumeSettings {
+pub(super) fn settings() -> VolumeSettings {
     VolumeSettings {
         replicas: 1,
         backup_location: BackupLocation {

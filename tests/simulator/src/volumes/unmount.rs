@@ -1,9 +1,11 @@
 //! A model check of I18 for `volumes.fencing: unmount`, which moves volumes without `csi-gate`.
 //!
 //! `kubernetes` models one cluster, `agent` and `coordinator` model the protocol, and `search` tries every order of
-//! their events. Nothing happens unless an event makes it, so an event that is never taken is a crash or a partition,
-//! and every state is checked with each of them. Anyone may create a pod at any time, as GitOps does when it scales a
-//! cluster up again, and every deletion of a pod is a forced one.
+//! their events. `real` puts the coordinator that ships under the same search.
+//!
+//! Nothing happens unless an event makes it, so an event that is never taken is a crash or a partition, and every state
+//! is checked with each of them. Anyone may create a pod at any time, as GitOps does when it scales a cluster up again,
+//! and every deletion of a pod is a forced one.
 //!
 //! The model assumes the following, and so cannot check it:
 //!
@@ -19,11 +21,15 @@
 mod agent;
 mod coordinator;
 mod kubernetes;
+mod real;
 mod rules;
 mod search;
 
+use coordinator::{Coordinator, Protocol};
+use real::Server;
 use rules::{Rule, Rules};
 use search::{Budget, Focus, Milestone, search};
+use std::rc::Rc;
 
 const ONE_MOVE: Budget = Budget { requests: 1, faults: 2, allows_failover: false };
 /// Enough for a move, its abort and another move, so that old reports and timers meet a new attempt.
@@ -31,7 +37,11 @@ const REPEATED_MOVES: Budget = Budget { requests: 3, faults: 0, allows_failover:
 const MOVE_OR_FAILOVER: Budget = Budget { requests: 1, faults: 1, allows_failover: true };
 
 fn assert_safe(focus: Focus, budget: Budget, expected: &[Milestone]) {
-    let coverage = search(Rules::ALL, focus, budget).unwrap();
+    assert_safe_with::<Coordinator>(focus, budget, expected);
+}
+
+fn assert_safe_with<P: Protocol>(focus: Focus, budget: Budget, expected: &[Milestone]) {
+    let coverage = search::<P>(Rules::ALL, focus, budget).unwrap();
     println!("{focus:?}, {budget:?}: {} states", coverage.states);
     for milestone in expected {
         assert!(coverage.milestones.contains(milestone), "no run reaches {milestone:?}");
@@ -66,6 +76,14 @@ fn i18_holds_when_the_source_returns_after_a_failover() {
 }
 
 #[test]
+fn i18_holds_with_the_real_coordinator() {
+    assert_safe_with::<Rc<Server>>(Focus::Agents, MOVE_OR_FAILOVER, &[Milestone::Moved, Milestone::FailedOver]);
+    assert_safe_with::<Rc<Server>>(Focus::Agents, REPEATED_MOVES, &[Milestone::MovedBack]);
+    let budget = Budget { requests: 2, faults: 0, allows_failover: true };
+    assert_safe_with::<Rc<Server>>(Focus::Agents, budget, &[Milestone::MovedBackAfterFailover]);
+}
+
+#[test]
 #[ignore = "a longer search: run it when the rules change"]
 fn i18_holds_with_larger_budgets() {
     assert_safe(Focus::Nodes, Budget { faults: 3, ..ONE_MOVE }, &[Milestone::MovedAfterLosingNode]);
@@ -96,7 +114,9 @@ fn i18_breaks_without_any_one_rule() {
             Rule::WaitIsForOneRevision | Rule::ReportIsCurrent => (Focus::Agents, REPEATED_MOVES),
             Rule::FailoverNeedsAttestation | Rule::FailoverWaitsForTarget => (Focus::Agents, MOVE_OR_FAILOVER),
         };
-        let Err(violation) = search(Rules::without(rule), focus, budget) else { panic!("I18 holds without {rule:?}") };
+        let Err(violation) = search::<Coordinator>(Rules::without(rule), focus, budget) else {
+            panic!("I18 holds without {rule:?}")
+        };
         println!("without {rule:?}: {violation}");
     }
 }

@@ -1,7 +1,7 @@
 //! Tries every order of events, breadth first, and checks I18 in every state.
 
 use super::agent::{Agent, AgentEvent};
-use super::coordinator::{Coordinator, Phase, Site};
+use super::coordinator::{Command, Phase, Protocol, Site};
 use super::kubernetes::{Cluster, ClusterEvent, Node, Pod};
 use super::rules::{Rule, Rules};
 use std::collections::{BTreeSet, HashSet};
@@ -44,7 +44,8 @@ impl Focus {
             Self::Nodes => match event {
                 Event::Agent(_, AgentEvent::Obey | AgentEvent::DeliverReport | AgentEvent::Restore) => Timing::AtOnce,
                 Event::Coordinate | Event::Cluster(_, ClusterEvent::ApiServersCatchUp) => Timing::AtOnce,
-                Event::Move | Event::Agent(Site::A, AgentEvent::NoteNode | AgentEvent::Read) => Timing::AnyTime,
+                Event::Request(Command::Move) => Timing::AnyTime,
+                Event::Agent(Site::A, AgentEvent::NoteNode | AgentEvent::Read) => Timing::AnyTime,
                 Event::Cluster(Site::A, event) if event != ClusterEvent::ReplaceNamespace => Timing::AnyTime,
                 _ => Timing::Never,
             },
@@ -80,9 +81,7 @@ pub(super) struct Coverage {
 
 #[derive(Debug, Clone, Copy)]
 enum Event {
-    Move,
-    Failover,
-    Abort,
+    Request(Command),
     Coordinate,
     ChangeLeader,
     /// An admin turns on the nodes that were turned off for a failover.
@@ -93,7 +92,8 @@ enum Event {
 
 impl Event {
     fn all() -> Vec<Self> {
-        let mut all = vec![Self::Move, Self::Failover, Self::Abort, Self::Coordinate, Self::ChangeLeader];
+        let mut all = Vec::from([Command::Move, Command::Failover, Command::Abort].map(Self::Request));
+        all.extend([Self::Coordinate, Self::ChangeLeader]);
         for site in Site::ALL {
             all.push(Self::TurnOn(site));
             all.extend(AgentEvent::ALL.map(|event| Self::Agent(site, event)));
@@ -106,29 +106,27 @@ impl Event {
         match self {
             Self::Agent(_, event) => event == AgentEvent::Replace,
             Self::Cluster(_, event) => event.is_fault(),
-            Self::Move | Self::Failover | Self::Abort | Self::Coordinate | Self::ChangeLeader | Self::TurnOn(_) => {
-                false
-            }
+            Self::Request(_) | Self::Coordinate | Self::ChangeLeader | Self::TurnOn(_) => false,
         }
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct World {
-    coordinator: Coordinator,
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct World<P> {
+    coordinator: P,
     agents: [Agent; 2],
     clusters: [Cluster; 2],
     budget: Budget,
 }
 
-impl World {
+impl<P: Protocol> World<P> {
     /// `A` is writing, and `B` has neither a volume nor a mark. `A` may be set up wrongly.
     fn initial(budget: Budget) -> [Self; 3] {
         let serving = Cluster::serving(false);
         let mut without_policy = serving;
         without_policy.lacks_policy = true;
         [serving, without_policy, Cluster::serving(true)].map(|source| Self {
-            coordinator: Coordinator::default(),
+            coordinator: P::initial(),
             agents: Default::default(),
             clusters: [source, Cluster::default()],
             budget,
@@ -141,17 +139,18 @@ impl World {
 
     /// I18: only the holder can write, and nobody can between the fence and the hand-over.
     fn forbidden_writer(&self) -> Option<Site> {
-        let may_write = |site: Site| site == self.coordinator.holder && self.coordinator.phase != Phase::Restoring;
+        let may_write =
+            |site: Site| site == self.coordinator.stage().holder && self.coordinator.stage().phase != Phase::Restoring;
         Site::ALL.into_iter().find(|site| self.clusters[site.at()].can_write() && !may_write(*site))
     }
 
     /// The next state, or `None` if the event is not possible or changes nothing.
     fn after(&self, event: Event, rules: Rules) -> Option<Self> {
-        let mut next = *self;
+        let mut next = self.clone();
         match event {
-            Event::Move | Event::Failover | Event::Abort => {
+            Event::Request(command) => {
                 next.budget.requests = self.budget.requests.checked_sub(1)?;
-                next.request(event, rules)?;
+                next.request(command, rules)?;
             }
             Event::Coordinate => next.coordinator.step(self.agents.map(|agent| agent.delivered), self.lagging(), rules),
             Event::ChangeLeader => next.coordinator.change_leader(),
@@ -183,45 +182,42 @@ impl World {
 
     /// Once the last migration has ended, only the other cluster can break the invariant.
     fn cannot_matter(&self, site: Site) -> bool {
-        self.budget.requests == 0 && self.coordinator.phase == Phase::Serving && site == self.coordinator.holder
+        self.budget.requests == 0
+            && self.coordinator.stage().phase == Phase::Serving
+            && site == self.coordinator.stage().holder
     }
 
-    fn request(&mut self, event: Event, rules: Rules) -> Option<()> {
-        let holder = self.coordinator.holder;
-        let is_serving = self.coordinator.phase == Phase::Serving;
-        match event {
-            Event::Move if is_serving => self.coordinator.enter(Phase::Closing, rules),
-            Event::Abort if !is_serving => self.coordinator.enter(Phase::Serving, rules),
-            Event::Failover if is_serving && self.budget.allows_failover => {
-                if rules.has(Rule::FailoverNeedsAttestation) {
-                    self.clusters[holder.at()].turn_off();
-                }
-                self.coordinator.enter(Phase::Fencing, rules);
-                self.coordinator.skips_proof = true;
+    fn request(&mut self, command: Command, rules: Rules) -> Option<()> {
+        let holder = self.coordinator.stage().holder;
+        if command == Command::Failover {
+            if !self.budget.allows_failover {
+                return None;
             }
-            _ => return None,
+            if rules.has(Rule::FailoverNeedsAttestation) {
+                self.clusters[holder.at()].turn_off();
+            }
         }
-        Some(())
+        self.coordinator.command(command, rules)
     }
 
     /// The admin's side of an attestation.
     fn may_turn_on(&self, site: Site) -> bool {
-        if site == self.coordinator.holder {
-            return self.coordinator.phase == Phase::Serving;
+        if site == self.coordinator.stage().holder {
+            return self.coordinator.stage().phase == Phase::Serving;
         }
         let cluster = &self.clusters[site.at()];
         let report = self.agents[site.at()].delivered;
-        let is_closed = report.revision == self.coordinator.revision && report.is_closed;
+        let is_closed = report.revision == self.coordinator.stage().revision && report.is_closed;
         is_closed && !cluster.is_lagging && cluster.pod == Pod::Absent
     }
 
     /// What is reached if the holder changes in this state.
     fn milestone(&self) -> Milestone {
-        let source = &self.clusters[self.coordinator.holder.at()];
-        let target = &self.clusters[self.coordinator.holder.other().at()];
+        let source = &self.clusters[self.coordinator.stage().holder.at()];
+        let target = &self.clusters[self.coordinator.stage().holder.other().at()];
         let has_lost_node = source.nodes.iter().any(Node::is_deleted_while_mounted);
-        match self.coordinator.holder {
-            _ if self.coordinator.skips_proof => Milestone::FailedOver,
+        match self.coordinator.stage().holder {
+            _ if self.coordinator.stage().skips_proof => Milestone::FailedOver,
             Site::A if has_lost_node => Milestone::MovedAfterLosingNode,
             Site::A => Milestone::Moved,
             Site::B if target.is_off => Milestone::MovedBackAfterFailover,
@@ -252,13 +248,13 @@ impl Hasher for FieldHasher {
 }
 
 /// A state, and how it was first reached.
-struct Visit {
-    world: World,
+struct Visit<P> {
+    world: World<P>,
     /// The index of the previous visit, and the event since.
     origin: Option<(usize, Event)>,
 }
 
-fn path(visits: &[Visit], mut index: usize) -> Vec<Event> {
+fn path<P>(visits: &[Visit<P>], mut index: usize) -> Vec<Event> {
     let mut events = Vec::new();
     while let Some((previous, event)) = visits[index].origin {
         events.push(event);
@@ -269,25 +265,26 @@ fn path(visits: &[Visit], mut index: usize) -> Vec<Event> {
 }
 
 /// The error describes a shortest run that breaks the invariant, without the events that happen at once.
-pub(super) fn search(rules: Rules, focus: Focus, budget: Budget) -> Result<Coverage, String> {
+pub(super) fn search<P: Protocol>(rules: Rules, focus: Focus, budget: Budget) -> Result<Coverage, String> {
     let events = focus.events(Timing::AnyTime);
     let reactions = focus.events(Timing::AtOnce);
-    let initial = World::initial(budget).map(|world| world.settle(&reactions, rules));
+    let initial = World::<P>::initial(budget).map(|world| world.settle(&reactions, rules));
     let mut visits = Vec::from(initial.map(|world| Visit { world, origin: None }));
-    let mut seen: HashSet<World, BuildHasherDefault<FieldHasher>> = visits.iter().map(|visit| visit.world).collect();
+    let mut seen: HashSet<World<P>, BuildHasherDefault<FieldHasher>> =
+        visits.iter().map(|visit| visit.world.clone()).collect();
     let mut milestones = BTreeSet::new();
     let mut index = 0;
-    while let Some(&Visit { world, .. }) = visits.get(index) {
+    while let Some(world) = visits.get(index).map(|visit| visit.world.clone()) {
         if let Some(site) = world.forbidden_writer() {
             return Err(format!("I18: {site:?} can write after {:?}", path(&visits, index)));
         }
         for &event in &events {
             let Some(next) = world.after(event, rules) else { continue };
             let settled = next.settle(&reactions, rules);
-            if settled.coordinator.holder != world.coordinator.holder {
+            if settled.coordinator.stage().holder != world.coordinator.stage().holder {
                 milestones.insert(world.milestone());
             }
-            if seen.insert(settled) {
+            if seen.insert(settled.clone()) {
                 visits.push(Visit { world: settled, origin: Some((index, event)) });
             }
         }
