@@ -28,8 +28,8 @@ pub(crate) struct Migrate {
     /// residency or fencing. Requires the admin role.
     #[arg(long, value_name = "DURATION", value_parser = parse_millis, requires = "failover")]
     accept_loss: Option<u64>,
-    /// With --failover and `fencing: unmount`: attest that the holder's nodes are off and will stay off, and say how you
-    /// know. If that is false, two clusters write. Requires the admin role.
+    /// With --failover and `fencing: unmount`: attest that the holder's nodes are off and will stay off, and say how
+    /// you know. If that is false, two clusters write. Requires the admin role.
     #[arg(long, value_name = "TEXT", requires = "failover")]
     fenced: Option<String>,
     /// Abandon the move in progress and restart the source. Refused once the target may have written.

@@ -7,8 +7,8 @@ const PROTECTIONS: [Protection; 3] = [Protection::Protected, Protection::Unverif
 const MANUAL: &str = "manual";
 
 pub(super) fn export(make: &MetricBuilder<'_>, readiness: &Readiness) -> anyhow::Result<()> {
-    let help = "1 for the current protection against the loss of this provider or region. A failover that the \
-                configuration leaves to an operator is `manual` if all else is verified, and is otherwise left out.";
+    let help =
+        "1 for the current protection against this loss. `manual` means that only an admin's decision is missing.";
     let protections = make.vec("loss_protection", help, &["location", "protection"])?;
     let help = "Prerequisites of the failover after this loss that have failed, by kind.";
     let failed = make.vec("loss_failed_items", help, &["location", "kind"])?;

@@ -106,7 +106,8 @@ impl ClaimVolume {
         let last_node = nodes.iter().map(|node| &**node).find(|node| node.id == last);
         if let Some(node) = self.users(nodes).into_iter().chain(last_node).find(|node| !node.is_ready) {
             return Some(format!(
-                "node {} may have claim {claim} mounted, and is not Ready; repair it, or delete its machine and its Node",
+                "node {} may have claim {claim} mounted, and is not Ready; repair it, or delete its machine and \
+                 its Node",
                 node.name
             ));
         }

@@ -105,7 +105,7 @@ impl Context {
     /// Tries the proof once, in a closed cluster. Returns what may still write, or `None` if nothing can.
     ///
     /// The order of the reads matters. Without a pod, no volume is attached again. Without an attachment, no kubelet
-    /// can begin a mount, not even for a deleted pod that it still knows. Only then do the Nodes' lists show all mounts.
+    /// can begin a mount, not even for a deleted pod that it still knows. Only then do the Nodes list every mount.
     pub(super) async fn find_possible_writer(
         &self,
         order: &VolumeOrder,

@@ -1,8 +1,8 @@
 //! Puts the coordinator that ships in the place of the modelled one.
 //!
 //! The model has no backups and does not count pods. So every backup is done at once and no pod is ever reported as
-//! running, which lets the coordinator advance as early as it can. Its phases that wait only for those are passed within
-//! one step.
+//! running, which lets the coordinator advance as early as it can. Its phases that wait only for those are passed
+//! within one step.
 
 use super::agent::{Order, Report, Step};
 use super::coordinator::{Command, Phase, Protocol, Site, Stage};
