@@ -41,8 +41,22 @@ pub(crate) type Records = BTreeMap<DeploymentName, Arc<VolumeRecord>>;
 #[derive(Debug, Clone, Default)]
 struct Status {
     blocked: Option<String>,
+    /// Identifies the migration that was in progress before the step.
+    migration_began_ms: Option<i64>,
     /// Why the record cannot be read or written.
     store_error: Option<String>,
+}
+
+impl Status {
+    /// Why the workload is blocked, if the step still describes `record`. A request or another server may have begun a
+    /// migration since, and the blocker that this overcomes must not be shown as its own.
+    fn blocker(&self, record: Option<&VolumeRecord>) -> Option<String> {
+        if self.migration_began_ms == migration_began_ms(record) { self.blocked.clone() } else { None }
+    }
+}
+
+fn migration_began_ms(record: Option<&VolumeRecord>) -> Option<i64> {
+    Some(record?.migration.as_ref()?.began_ms)
 }
 
 /// The cluster agents' reports on workloads.
@@ -129,9 +143,10 @@ impl Volumes {
 
     /// The reason why the workload `NAMESPACE/NAME` is blocked.
     pub(crate) fn blocker(&self, workload: &str) -> Option<String> {
+        let records = self.observed.records.borrow();
         let statuses = lock(&self.observed.statuses);
-        let (_, status) = statuses.iter().find(|(name, _)| name.to_string() == workload)?;
-        status.blocked.clone()
+        let (name, status) = statuses.iter().find(|(name, _)| name.to_string() == workload)?;
+        status.blocker(records.get(name).map(Arc::as_ref))
     }
 
     /// Describes each move that would be left half done if `new` replaced `old`.
@@ -200,4 +215,41 @@ impl Volumes {
 /// The workloads whose volumes `fleet` manages.
 fn managed(fleet: &Fleet) -> impl Iterator<Item = &DeploymentName> {
     fleet.kubernetes.placements.iter().filter(|p| p.volumes.is_some()).map(|p| &p.deployment)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_volumes::{Cause, Migration};
+
+    fn failing_over(began_ms: i64) -> VolumeRecord {
+        let migration = Migration {
+            from: "de".to_owned(),
+            to: "nl".to_owned(),
+            cause: Cause::Outage,
+            loss_max_ms: Some(1),
+            attestation: None,
+            snapshots: false,
+            began_ms,
+            stopped_ms: None,
+            fenced_ms: None,
+            source: None,
+            loss_ms: None,
+            copy_ms: 0,
+        };
+        VolumeRecord { migration: Some(migration), ..VolumeRecord::default() }
+    }
+
+    #[test]
+    fn blocker_is_not_shown_for_a_migration_that_began_after_its_step() {
+        for before in [VolumeRecord::default(), failing_over(1)] {
+            let status = Status {
+                blocked: Some("too much loss".to_owned()),
+                migration_began_ms: migration_began_ms(Some(&before)),
+                store_error: None,
+            };
+            assert_eq!(status.blocker(Some(&before)), status.blocked);
+            assert_eq!(status.blocker(Some(&failing_over(2))), None);
+        }
+    }
 }

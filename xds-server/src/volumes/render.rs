@@ -27,6 +27,7 @@ impl Volumes {
         let workload = &placement.deployment;
         let location = &settings.backup_location;
         let now = clock::wall();
+        let record = self.observed.records.borrow().get(workload).cloned();
         let status = lock(&self.observed.statuses).get(workload).cloned().unwrap_or_default();
         let place = |region: &RegionIx| {
             let region = &model.fleet.regions[region.at()];
@@ -36,7 +37,7 @@ impl Volumes {
             name: placement.name.clone(),
             workload: workload.to_string(),
             phase: "unknown".to_owned(),
-            blocked: status.blocked,
+            blocked: status.blocker(record.as_deref()),
             bucket: format!("{} in {}", location.bucket, Vec::from_iter(location.regions.iter().map(place)).join(", ")),
             loss_max_ms: settings.loss_max.0,
             risks: Vec::from_iter(
@@ -44,7 +45,6 @@ impl Volumes {
             ),
             ..api::VolumeLine::default()
         };
-        let record = self.observed.records.borrow().get(workload).cloned();
         let Some(record) = record else { return line };
         let Some(facts) = self.deps.facts(model, workload, record.incarnation) else { return line };
         let claim = |claim: &Claim| api::ClaimLine {

@@ -1,6 +1,6 @@
 //! The I/O around one workload's coordinator. Every call blocks on the global store.
 
-use super::{Observed, Status, VolumeDependencies};
+use super::{Observed, Status, VolumeDependencies, migration_began_ms};
 use crate::runtime::lock_task::{Contender, LockAttempt, LockUser};
 use crate::runtime::{lock, require_leader};
 use std::sync::Arc;
@@ -66,6 +66,7 @@ impl Worker {
         let Some(StepInputs { model, stored, facts }) = self.read()? else { return Ok(RELAXED) };
         let mut step = self.coordinator.step(stored.record.as_ref(), &facts);
         status.blocked = step.blocked.take();
+        status.migration_began_ms = migration_began_ms(stored.current());
         let phase = stored.current().map_or(Phase::Serving, |record| record.phase);
         let is_moving = phase != Phase::Serving;
         let has_work = is_moving || step.record.is_some();
