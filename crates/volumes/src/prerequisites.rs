@@ -119,6 +119,20 @@ fn silent_gate(facts: &Facts, to: &str) -> Option<String> {
     ))
 }
 
+/// Describes the workload's pods in `to`, for which a restore would wait. They can stay for good after a failover: a
+/// StatefulSet with `OrderedReady` removes no pod while its last one and an earlier one are not ready.
+fn leftover_pods(facts: &Facts, to: &str) -> Option<String> {
+    let (pods, _) = facts.report(to)?;
+    let has_pods = pods.running > 0 || pods.unschedulable > 0;
+    has_pods.then(|| {
+        format!(
+            "cluster {to} still has pods of {}, and a restore waits until they are gone; if they stay, remove them \
+             with `kubectl delete pod`",
+            facts.workload
+        )
+    })
+}
+
 /// Why a planned move must not stop the writers yet, if there is a reason. The first backup can take hours, so this
 /// repeats the checks of the target.
 #[must_use]
@@ -133,7 +147,7 @@ pub fn stop_blocker(record: &VolumeRecord, facts: &Facts, migration: &Migration)
     if let Some(why) = problem.or_else(|| node_problem(facts, to, migration.snapshots)) {
         return Some(why);
     }
-    if let Some(why) = record.proof_problem(facts, migration) {
+    if let Some(why) = leftover_pods(facts, to).or_else(|| record.proof_problem(facts, migration)) {
         return Some(why);
     }
     if !record.may_take_snapshots(1, facts) {
@@ -168,6 +182,7 @@ pub fn closing_blocker(record: &VolumeRecord, facts: &Facts, migration: &Migrati
 /// The faults in `to` that could make a restore there fail, and that an operator can fix.
 pub(crate) fn target_risks(record: &VolumeRecord, facts: &Facts, to: &str, snapshots: bool) -> Vec<String> {
     let mut risks = Vec::from_iter(node_problem(facts, to, snapshots));
+    risks.extend(leftover_pods(facts, to));
     risks.extend(match record.fencing {
         Fencing::Lease => silent_gate(facts, to),
         Fencing::Unmount => record.target_unmount_problem(facts, to),

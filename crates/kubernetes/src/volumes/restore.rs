@@ -64,7 +64,8 @@ impl Restore<'_> {
     pub(super) async fn retire(&self, old: &[Claim]) -> Result<Option<TaskReport>> {
         let context = self.context;
         if !self.stopped {
-            return Ok(Some(running(format!("waiting until {context} has no pods in this cluster"))));
+            let fix = "delete any that stay";
+            return Ok(Some(running(format!("waiting until {context} has no pods in this cluster: {fix}"))));
         }
         // A pod from before the cluster was closed may be Pending, and would mount the restored volume (rule 19).
         if fence_step(self.order) != FenceStep::Unspecified

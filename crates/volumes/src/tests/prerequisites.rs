@@ -79,6 +79,27 @@ fn writers_run_until_the_queue_is_free() {
 }
 
 #[test]
+fn writers_run_until_the_target_has_no_pods() {
+    const LEFTOVER: &str = "cluster b still has pods of shop/db";
+    for pods in [[2, 0], [0, 1]] {
+        let mut world = World::backed_up();
+        let set_pods = |world: &mut World, [running, unschedulable]: [u32; 2]| {
+            let report = world.cluster("b").report.as_mut().unwrap();
+            report.running = running;
+            report.unschedulable = unschedulable;
+        };
+        set_pods(&mut world, pods);
+        assert!(world.has_risk(LEFTOVER) && world.has_warning(LEFTOVER));
+        assert!(world.request(&failover(None)).is_ok());
+        world.copy();
+        assert!(world.stop_blocker().contains(LEFTOVER));
+        set_pods(&mut world, [0, 0]);
+        world.step();
+        assert_eq!(world.record.phase, Phase::Stopping);
+    }
+}
+
+#[test]
 fn move_is_abandoned_with_running_writers_if_the_target_finds_no_backup() {
     let mut world = World::backed_up();
     world.volumes("b").backups = Some(BackupInventory::default());
