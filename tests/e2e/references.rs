@@ -180,6 +180,7 @@ const METRIC_SOURCES: [(&str, &str, &[&str]); 13] = [
             "xds-server/src/metrics.rs",
             "xds-server/src/metrics/dns.rs",
             "xds-server/src/metrics/kubernetes.rs",
+            "xds-server/src/metrics/readiness.rs",
             "xds-server/src/alerting/delivery.rs",
             "xds-server/src/token_keys/mod.rs",
         ],
@@ -267,6 +268,17 @@ fn metric_rows(source: &str, prefix: &str) -> Vec<String> {
         rows.push(format!("| `{prefix}{name}` | {kind} | {} | {help} |", labels.join(", ")));
     }
     rows
+}
+
+#[test]
+fn every_metrics_module_of_the_server_is_a_source() -> Result<()> {
+    const DIRECTORY: &str = "xds-server/src/metrics";
+    for entry in fs::read_dir(repository(DIRECTORY))? {
+        let file = format!("{DIRECTORY}/{}", entry?.file_name().to_string_lossy());
+        let is_listed = METRIC_SOURCES.iter().any(|(_, _, files)| files.contains(&file.as_str()));
+        ensure!(is_listed, "add {file} to METRIC_SOURCES");
+    }
+    Ok(())
 }
 
 #[test]
