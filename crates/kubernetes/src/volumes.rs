@@ -305,8 +305,8 @@ struct Executor {
     task_report: TaskReport,
     task_started: Instant,
     failing_since: Option<Instant>,
-    /// The last `delete_before_ms` that was acted on.
-    deleted_before_ms: Option<i64>,
+    /// The recovery point that was the newest when old backups were last deleted.
+    deleted_after: Option<String>,
 }
 
 impl Executor {
@@ -322,7 +322,7 @@ impl Executor {
             task_report: TaskReport::default(),
             task_started: Instant::now(),
             failing_since: None,
-            deleted_before_ms: None,
+            deleted_after: None,
         }
     }
 
@@ -361,12 +361,13 @@ impl Executor {
     /// Deletes old backups, once for each new one. A failure must not hold up backups or moves, so it is only logged,
     /// and the next backup brings another attempt.
     async fn delete_outdated_backups(&mut self, order: &VolumeOrder) {
-        let is_new = order.delete_before_ms.is_some() && order.delete_before_ms != self.deleted_before_ms;
-        if !is_new || !self.context.knows_backups() || !self.report().backup_problem.is_empty() {
+        let newest = order.recovery_points.first().cloned();
+        if newest == self.deleted_after || !self.report().backup_problem.is_empty() {
             return;
         }
-        self.deleted_before_ms = order.delete_before_ms;
-        if let Err(error) = self.context.delete_outdated_backups(order).await {
+        let Some(names) = self.context.outdated_backups(order) else { return };
+        self.deleted_after = newest;
+        if let Err(error) = self.context.delete_backups(&names).await {
             tracing::warn!(workload = %self.context, %error, "cannot delete old backups");
         }
     }

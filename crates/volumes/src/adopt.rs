@@ -35,6 +35,7 @@ pub(crate) fn adopt(old: Option<&VolumeRecord>, facts: &Facts) -> Result<VolumeR
     let was_unmount = old.is_some_and(|old| old.fencing == Fencing::Unmount);
     record.fencing = if was_unmount { Fencing::Unmount } else { facts.settings.fencing };
     record.address = old.and_then(|old| old.address.clone());
+    record.backup_series = old.and_then(|old| old.backup_series);
     // If the volumes have moved since the store's backup, even to come back, their handles have changed.
     let is_unmoved = |old: &&VolumeRecord| newest_holder == Some((old.holder_epoch, &old.holder));
     record.volumes = old.filter(is_unmoved).map(|old| old.volumes.clone()).unwrap_or_default();

@@ -5,12 +5,10 @@ use crate::coordinator::Step;
 use crate::facts::Facts;
 use crate::fence::Fence;
 use crate::prerequisites::{SYNC_TIMEOUT, stop_blocker};
-use crate::record::{Backup, Cause, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
+use crate::record::{BACKUPS_MAX, Backup, Cause, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
 use tidegate_domain::{Millis, Wall};
 use tidegate_proto::v1::task_report::State;
 
-/// Recovery points that are remembered. A failover tries the older ones if the newest cannot be restored.
-const BACKUPS_MAX: usize = 3;
 /// A failed scheduled backup is repeated after at most this long.
 const BACKUP_RETRY: Millis = Millis(60_000);
 
@@ -173,11 +171,11 @@ impl<'a> Draft<'a> {
 
     pub(crate) fn begin_task(&mut self, phase: Phase, event: String) {
         self.next.enter(phase, self.facts.wall);
-        self.next.task = Some(self.new_task());
+        self.order_task();
         self.event = Some(event);
     }
 
-    fn new_task(&self) -> Task {
+    fn order_task(&mut self) {
         let Facts { workload, settings, wall, .. } = self.facts;
         // Velero puts the backups of all namespaces into its own, so the name must identify the workload. It has space
         // for only the start of `NAMESPACE/NAME`, and a hash (FNV-1a) tells apart those that start alike.
@@ -185,7 +183,8 @@ impl<'a> Draft<'a> {
         let short: String =
             workload.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).take(20).collect();
         let name = format!("{short}-{hash:08x}-{}-{}", wall.0 / 1_000, self.next.revision + 1);
-        Task { name, bucket: settings.backup_location.bucket.clone(), since_ms: wall.0 }
+        self.next.task = Some(Task { name, bucket: settings.backup_location.bucket.clone(), since_ms: wall.0 });
+        self.next.backup_series = self.next.backup_series.or(Some(wall.0));
     }
 
     /// The claims that the task in `cluster` has copied, once it is done and includes all of `expected`.
@@ -280,7 +279,7 @@ impl<'a> Draft<'a> {
         } else if is_running {
             self.finished_backup()
         } else if is_due && self.next.may_take_snapshots(1, facts) {
-            self.next.task = Some(self.new_task());
+            self.order_task();
             return;
         } else if is_overdue && let Some(Claim { name, .. }) = unbound {
             Err(format!("claim {name} is not bound, so no backup can be taken; fix its pod, or delete the claim"))
@@ -381,6 +380,11 @@ impl<'a> Draft<'a> {
     /// (rule 9).
     pub(crate) fn abandon(&mut self, why: String) {
         self.next.holder_epoch = self.next.epoch;
+        // Without an error, the next order would have old backups deleted from the forbidden bucket (rule 14).
+        if let Some(why) = &self.facts.bucket_forbidden {
+            self.next.backup_error = Some(why.clone());
+            self.next.next_backup_ms = 0;
+        }
         self.end(Some(why));
     }
 

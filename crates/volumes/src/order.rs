@@ -1,7 +1,7 @@
 //! Derives from a record what one cluster must do.
 
 use crate::location::expected;
-use crate::record::{Phase, VolumeRecord};
+use crate::record::{BACKUPS_MAX, Phase, VolumeRecord};
 use tidegate_domain::VolumeSettings;
 use tidegate_proto::v1::volume_order::Task;
 use tidegate_proto::v1::{BackupTask, RestoreTask, VolumeOrder};
@@ -27,20 +27,18 @@ pub fn order(record: Option<&VolumeRecord>, settings: &VolumeSettings, cluster: 
         task: task(record, settings, cluster),
         claims: record.claims.iter().map(Into::into).collect(),
         recovery_points: record.backups.iter().map(|backup| backup.name.clone()).collect(),
-        delete_before_ms: if runs { delete_before(record, settings) } else { None },
+        backup_series: record.backup_series,
+        delete_older_than_ms: (runs && may_delete_backups(record, settings)).then_some(settings.keep_for.0),
         fence_step: record.fence_step(cluster, runs).into(),
         ..report_only
     }
 }
 
-/// The time before which backups are no longer needed (rule 14). It follows the newest backup instead of the clock, so
-/// nothing more is deleted once backups stop. A forbidden bucket or a replaced volume is a `backup_error` too.
-fn delete_before(record: &VolumeRecord, settings: &VolumeSettings) -> Option<i64> {
-    if record.phase != Phase::Serving || record.backup_error.is_some() {
-        return None;
-    }
-    let newest = record.backups_in(&settings.backup_location.bucket).next()?;
-    Some(newest.point_ms.saturating_sub_unsigned(settings.keep_for.0))
+/// Rule 14. A forbidden bucket or a replaced volume is a `backup_error` too. A new holder or an accepted volume begins
+/// with fewer recovery points, and the earlier backups stay until there is a full set again.
+fn may_delete_backups(record: &VolumeRecord, settings: &VolumeSettings) -> bool {
+    let has_all_recovery_points = record.backups_in(&settings.backup_location.bucket).count() == BACKUPS_MAX;
+    record.phase == Phase::Serving && record.backup_error.is_none() && has_all_recovery_points
 }
 
 fn task(record: &VolumeRecord, settings: &VolumeSettings, cluster: &str) -> Option<Task> {
@@ -51,7 +49,7 @@ fn task(record: &VolumeRecord, settings: &VolumeSettings, cluster: &str) -> Opti
     let snapshots =
         record.migration.as_ref().is_some_and(|migration| migration.snapshots) && record.phase < Phase::Starting;
     if record.phase != Phase::Restoring {
-        let backup = BackupTask { name, snapshots, keep_ms: settings.keep_for.0, timeout_ms, keep_until_deleted: true };
+        let backup = BackupTask { name, snapshots, keep_ms: settings.keep_for.0, timeout_ms };
         return (record.holder == cluster).then_some(Task::Backup(backup));
     }
     let incoming = record.migration.as_ref().filter(|migration| migration.to == cluster)?;

@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Fencing, Millis, Wall};
 use tidegate_proto::v1::{BucketAddress, VolumeClaim};
 
+/// Recovery points that are remembered. A failover tries the older ones if the newest cannot be restored.
+pub(crate) const BACKUPS_MAX: usize = 3;
+
 /// Everything that a new coordinator needs to continue.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct VolumeRecord {
@@ -38,6 +41,10 @@ pub struct VolumeRecord {
     /// The recovery points of the holder's history, newest first. The bucket may hold newer backups that a deposed
     /// writer uploaded, so only these are ever restored.
     pub backups: Vec<Backup>,
+    /// Identifies this record's backups, by when it ordered the first. The bucket may hold others of the same workload
+    /// name: those of another fleet, or the last copies from before the store was lost. They are never deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_series: Option<i64>,
     /// The backup or restore that an agent is running.
     pub task: Option<Task>,
     pub next_backup_ms: i64,

@@ -104,11 +104,7 @@ fn phase(name: &str) -> Value {
 }
 
 fn backup(name: &str, snapshots: bool) -> Task {
-    Task::Backup(BackupTask { snapshots, ..backup_task(name) })
-}
-
-fn backup_task(name: &str) -> BackupTask {
-    BackupTask { name: name.into(), keep_ms: 3_600_000, timeout_ms: 3_600_000, ..BackupTask::default() }
+    Task::Backup(BackupTask { name: name.into(), snapshots, keep_ms: 3_600_000, timeout_ms: 3_600_000 })
 }
 
 fn restore(name: &str, snapshots: bool, claims: &[VolumeClaim]) -> Task {
@@ -333,22 +329,22 @@ async fn backups_do_not_expire_and_are_deleted_only_by_order(cluster: &Cluster) 
     const OLD: &str = "retention-0000abcd-1800000000-1";
     const NEWEST: &str = "retention-0000abcd-1800000000-2";
     let mut f = Fixture::start(cluster, "retention").await?;
-    for name in [OLD, NEWEST] {
-        let task = Task::Backup(BackupTask { keep_until_deleted: true, ..backup_task(name) });
-        ensure!(f.run(task, State::Running, "until Velero starts").await?.is_kept);
+    f.order.backup_series = Some(1);
+    for (name, began) in [(OLD, "2027-01-01T00:00:00Z"), (NEWEST, "2027-01-02T00:00:00Z")] {
+        ensure!(f.run(backup(name, false), State::Running, "until Velero starts").await?.is_kept);
         let created = format!("backups.velero.io/{name}");
         ensure!(f.velero.get(&created).await?["spec"]["ttl"] == "876000h");
-        f.set_status(&created, &phase("Completed")).await?;
+        f.set_status(&created, &json!({"phase": "Completed", "startTimestamp": began})).await?;
     }
-    f.order.recovery_points = vec![OLD.into(), NEWEST.into(), "unsynced".into()];
+    f.order.recovery_points = vec![NEWEST.into(), OLD.into(), "unsynced".into()];
     f.next(|order| order.task = None);
-    f.until(|v| v.backups.as_ref().is_some_and(|backups| backups.visible == [OLD, NEWEST])).await?;
+    f.until(|v| v.backups.as_ref().is_some_and(|backups| backups.visible == [NEWEST, OLD])).await?;
     let is_deleted = async |name: &str| f.velero.get(&format!("deletebackuprequests/{name}")).await.is_ok();
     ensure!(!is_deleted(OLD).await);
 
     let recovery_points = vec![NEWEST.to_owned()];
     let revision = f.order.revision + 1;
-    f.send(&VolumeOrder { revision, recovery_points, delete_before_ms: Some(i64::MAX), ..f.order.clone() });
+    f.send(&VolumeOrder { revision, recovery_points, delete_older_than_ms: Some(3_600_000), ..f.order.clone() });
     f.until(|v| v.backups.as_ref().is_some_and(|backups| backups.visible == [NEWEST])).await?;
     ensure!(is_deleted(OLD).await && !is_deleted(NEWEST).await);
     Ok(())

@@ -18,8 +18,8 @@ use tidegate_volumes::marks::WORKLOAD_LABEL;
 pub(super) const BACKUPS: Kind = Kind::new("velero.io", "v1", "backups");
 const DELETIONS: Kind = Kind::new("velero.io", "v1", "deletebackuprequests");
 const DELETION_KIND: &str = "DeleteBackupRequest";
-/// An annotation on a Backup that stays until an agent deletes it: the name of its bucket.
-pub(super) const KEPT_IN: &str = "tidegate/kept-in";
+/// An annotation on a Backup that stays until an agent deletes it. Its value is the [`series`].
+pub(super) const SERIES: &str = "tidegate/series";
 /// A hundred years. Velero replaces a `ttl` of 0 with its default.
 pub(super) const NO_EXPIRY: &str = "876000h";
 /// Deletions after each new backup. A backlog shrinks with every one.
@@ -32,8 +32,8 @@ pub(super) struct Backup {
     name: String,
     phase: String,
     location: String,
-    /// The annotation [`KEPT_IN`].
-    kept_in: String,
+    /// The annotation [`SERIES`].
+    series: String,
     /// Unix time. `None` if it is malformed.
     began_ms: Option<i64>,
 }
@@ -50,7 +50,7 @@ impl Projection for Backup {
             name: text(&metadata["name"]),
             phase: text(&raw["status"]["phase"]),
             location: text(&raw["spec"]["storageLocation"]),
-            kept_in: text(&metadata["annotations"][KEPT_IN]),
+            series: text(&metadata["annotations"][SERIES]),
             began_ms: began.and_then(|time| time.parse::<Timestamp>().ok()).map(|time| time.as_millisecond()),
         };
         // By default Velero works on one backup at a time, until that has its snapshots and only uploads are left.
@@ -78,20 +78,34 @@ fn inventory(all: &Store<Backup>, workload: &str, order: &VolumeOrder, task: &st
     })
 }
 
-/// The names of the backups that `order` wants deleted. Those in an earlier bucket stay, because residency may have
-/// forbidden it, and an operator must then decide.
-fn outdated(all: &Store<Backup>, workload: &str, order: &VolumeOrder) -> Vec<String> {
-    let Some(limit) = order.delete_before_ms else { return Vec::new() };
+/// Names the backups that `order` may have deleted, as `BUCKET/SERIES`. Those in an earlier bucket are not among them,
+/// because residency may have forbidden it, and an operator must then decide.
+pub(super) fn series(order: &VolumeOrder) -> Option<String> {
+    order.backup_series.map(|series| format!("{}/{series}", order.bucket))
+}
+
+/// The names of the backups to delete next. `None` if the order wants no deletions, or Velero does not have its newest
+/// recovery point.
+///
+/// Ages are counted from that backup, on Velero's clock. So nothing more is deleted once backups stop, a jump of a
+/// server's clock changes nothing, and a deposed holder's order never reaches the backups of its successor.
+fn outdated(all: &Store<Backup>, workload: &str, order: &VolumeOrder) -> Option<Vec<String>> {
+    let age_max = order.delete_older_than_ms?;
+    let own_series = series(order)?;
+    let backups = all.read(workload, |own| own.items.clone());
+    let newest = backups.get(order.recovery_points.first()?).filter(|backup| backup.phase == "Completed")?;
+    let limit = newest.began_ms?.saturating_sub_unsigned(age_max);
     let is_outdated = |backup: &Backup| {
         backup.began_ms.is_some_and(|began| began < limit)
             && backup.location == order.backup_location
-            && backup.kept_in == order.bucket
-            && backup.phase != "Deleting"
+            && backup.series == own_series
             && !order.recovery_points.contains(&backup.name)
     };
-    all.read(workload, |own| {
-        own.items.values().filter(|backup| is_outdated(backup)).map(|backup| backup.name.clone()).collect()
-    })
+    let mut found: Vec<&Backup> =
+        backups.values().map(|backup| &**backup).filter(|backup| is_outdated(backup)).collect();
+    // A backup whose deletion has failed stays in this phase. It is tried again, but must not hold up the others.
+    found.sort_by_key(|backup| backup.phase == "Deleting");
+    Some(found.into_iter().take(DELETIONS_MAX).map(|backup| backup.name.clone()).collect())
 }
 
 fn deletion(backup: &str) -> Value {
@@ -99,12 +113,8 @@ fn deletion(backup: &str) -> Value {
 }
 
 impl Context {
-    pub(super) fn knows_backups(&self) -> bool {
-        has_view(&self.backups.state())
-    }
-
     pub(super) fn backup_inventory(&self, order: &VolumeOrder, task: &str) -> Option<BackupInventory> {
-        self.knows_backups().then(|| inventory(&self.backups, &self.to_string(), order, task))
+        has_view(&self.backups.state()).then(|| inventory(&self.backups, &self.to_string(), order, task))
     }
 
     /// Whether this agent could delete a backup of this name later. With the permissions of an earlier release it
@@ -117,11 +127,13 @@ impl Context {
         }
     }
 
-    pub(super) async fn delete_outdated_backups(&self, order: &VolumeOrder) -> Result<()> {
-        let mut names = outdated(&self.backups, &self.to_string(), order);
-        names.truncate(DELETIONS_MAX);
+    pub(super) fn outdated_backups(&self, order: &VolumeOrder) -> Option<Vec<String>> {
+        outdated(&self.backups, &self.to_string(), order)
+    }
+
+    pub(super) async fn delete_backups(&self, names: &[String]) -> Result<()> {
         for name in names {
-            match self.velero(DELETIONS).create(DELETION_KIND, deletion(&name)).await {
+            match self.velero(DELETIONS).create(DELETION_KIND, deletion(name)).await {
                 // The request exists already. If it has failed, Velero removes it after a day.
                 Ok(_) | Err(StepError::Outdated) => {}
                 Err(error) => return Err(error),
@@ -136,10 +148,10 @@ mod tests {
     use super::*;
     use crate::object::project;
 
-    /// A completed backup of `pay/db` from the first second of 1970, which is kept in the location and bucket `eu`.
+    /// A completed backup of `pay/db` from the first second of 1970, in series 7 of the location and bucket `eu`.
     fn backup(name: &str) -> Value {
         json!({
-            "metadata": {"name": name, "labels": {WORKLOAD_LABEL: "db"}, "annotations": {KEPT_IN: "eu"}},
+            "metadata": {"name": name, "labels": {WORKLOAD_LABEL: "db"}, "annotations": {SERIES: "eu/7"}},
             "spec": {"includedNamespaces": ["pay"], "storageLocation": "eu"},
             "status": {"phase": "Completed", "startTimestamp": "1970-01-01T00:00:01Z"},
         })
@@ -151,9 +163,14 @@ mod tests {
             ("old", "/status/phase", "Completed"),
             ("failed", "/status/phase", "PartiallyFailed"),
             ("recovery-point", "/status/phase", "Completed"),
-            ("recent", "/status/startTimestamp", "1970-01-01T00:00:09Z"),
+            ("deleting", "/status/phase", "Deleting"),
+            ("recent", "/status/startTimestamp", "1970-01-01T00:00:06Z"),
+            ("newest", "/status/startTimestamp", "1970-01-01T00:00:09Z"),
+            ("of-a-successor", "/status/startTimestamp", "1971-01-01T00:00:00Z"),
             ("running", "/status/phase", "InProgress"),
-            ("other-bucket", "/metadata/annotations/tidegate~1kept-in", "us"),
+            ("other-bucket", "/metadata/annotations/tidegate~1series", "us/7"),
+            ("other-fleet", "/metadata/annotations/tidegate~1series", "eu/8"),
+            ("other-workload", "/metadata/labels/tidegate~1workload", "cache"),
             ("other-location", "/spec/storageLocation", "us"),
             ("other-namespace", "/spec/includedNamespaces/0", "shop"),
         ] {
@@ -168,22 +185,34 @@ mod tests {
         VolumeOrder {
             backup_location: "eu".into(),
             bucket: "eu".into(),
-            recovery_points: vec!["unsynced".into(), "recovery-point".into()],
+            recovery_points: vec!["newest".into(), "unsynced".into(), "recovery-point".into()],
+            backup_series: Some(7),
+            delete_older_than_ms: Some(4_000),
             ..VolumeOrder::default()
         }
     }
 
     #[test]
-    fn only_the_workloads_old_backups_in_the_ordered_bucket_are_deleted() {
-        assert!(outdated(&store(), "pay/db", &order()).is_empty());
-        let order = VolumeOrder { delete_before_ms: Some(5_000), ..order() };
-        assert_eq!(outdated(&store(), "pay/db", &order), ["failed", "old"]);
+    fn only_old_backups_of_the_ordered_series_are_deleted() {
+        assert_eq!(outdated(&store(), "pay/db", &order()).unwrap(), ["failed", "old", "deleting"]);
+    }
+
+    #[test]
+    fn nothing_is_deleted_without_an_order_or_without_the_newest_recovery_point() {
+        for order in [
+            VolumeOrder { delete_older_than_ms: None, ..order() },
+            VolumeOrder { backup_series: None, ..order() },
+            VolumeOrder { recovery_points: vec!["unsynced".into(), "newest".into()], ..order() },
+            VolumeOrder { recovery_points: vec!["deleting".into()], ..order() },
+        ] {
+            assert_eq!(outdated(&store(), "pay/db", &order), None);
+        }
     }
 
     #[test]
     fn inventory_has_the_queue_the_visible_recovery_points_and_other_locations() {
         let found = inventory(&store(), "pay/db", &order(), "");
-        assert_eq!(found.visible, ["recovery-point"]);
+        assert_eq!(found.visible, ["newest", "recovery-point"]);
         assert_eq!(found.queued, "running");
         assert_eq!(found.other_locations, ["us"]);
         assert_eq!(inventory(&store(), "pay/db", &order(), "running").queued, "");

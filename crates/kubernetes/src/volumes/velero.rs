@@ -3,7 +3,7 @@
 //! Velero reports `Completed` even if it has copied no data, so each claim needs its own DataUpload or DataDownload.
 
 use super::api::{Api, Result, StepError, fail};
-use super::backups::{BACKUPS, KEPT_IN, NO_EXPIRY};
+use super::backups::{BACKUPS, NO_EXPIRY, SERIES, series};
 use super::restore::Restore;
 use super::{Context, done, running};
 use crate::object::{Kind, items, text};
@@ -178,9 +178,11 @@ impl Context {
             "itemOperationTimeout": duration(task.timeout_ms),
         });
         let mut backup = self.velero_object(&task.name, spec);
-        if task.keep_until_deleted && self.may_delete_backup(&task.name).await? {
+        if let Some(series) = series(order)
+            && self.may_delete_backup(&task.name).await?
+        {
             backup["spec"]["ttl"] = json!(NO_EXPIRY);
-            backup["metadata"]["annotations"] = json!({KEPT_IN: order.bucket});
+            backup["metadata"]["annotations"] = json!({SERIES: series});
         }
         self.velero(BACKUPS).create("Backup", backup).await
     }
@@ -198,7 +200,7 @@ impl Context {
         // Read after the Backup, so that they are at least as recent as its phase.
         let uploads = self.velero(UPLOADS).list(&format!("{BACKUP_LABEL}={}", task.name)).await?;
         let report = progress("Backup", &backup, &uploads, &claims)?.unwrap_or_else(|| done(claims));
-        let is_kept = backup["metadata"]["annotations"][KEPT_IN].is_string();
+        let is_kept = backup["metadata"]["annotations"][SERIES].is_string();
         Ok(with_bytes(TaskReport { is_kept, ..report }, &uploads))
     }
 }

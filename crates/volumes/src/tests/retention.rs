@@ -1,38 +1,76 @@
 //! The deletion of old backups, and the copies that remain where they may not be.
 
 use super::*;
-use tidegate_proto::v1::BackupInventory;
+use tidegate_proto::v1::{BackupInventory, VolumeOrder};
 
 impl World {
-    fn delete_before(&self, cluster: &str) -> Option<i64> {
-        order(Some(&self.record), &self.facts.settings, cluster, false).delete_before_ms
+    fn order_for(&self, cluster: &str) -> VolumeOrder {
+        order(Some(&self.record), &self.facts.settings, cluster, false)
+    }
+
+    fn deletes_backups(&self) -> bool {
+        self.order_for("a").delete_older_than_ms.is_some()
+    }
+
+    fn take_next_backup(&mut self) {
+        self.wait(MINUTE);
+        self.step();
+        self.finish_backup();
+    }
+
+    fn with_three_backups() -> Self {
+        let mut world = Self::backed_up();
+        for _ in 0..2 {
+            assert!(!world.deletes_backups());
+            world.take_next_backup();
+        }
+        assert!(world.deletes_backups());
+        world
     }
 }
 
 #[test]
-fn deletion_follows_the_newest_backup_and_not_the_clock() {
-    let mut world = World::backed_up();
-    assert_eq!(world.delete_before("a"), Some(-60_000));
-    assert_eq!(world.delete_before("b"), None);
-    let holder = world.cluster("a").report.take();
-    world.wait(Millis::HOUR);
-    world.step();
-    assert_eq!(world.delete_before("a"), Some(-60_000));
+fn only_a_holder_with_three_recovery_points_deletes_backups() {
+    let mut world = World::with_three_backups();
+    assert_eq!(world.order_for("a").delete_older_than_ms, Some(MINUTE.0));
+    assert_eq!(world.order_for("a").recovery_points[0], world.record.backups[0].name);
+    assert_eq!(world.order_for("b").delete_older_than_ms, None);
 
-    world.cluster("a").report = holder;
+    world.holder().claims[0].volume_handle = "other".into();
     world.step();
-    world.finish_backup();
-    assert_eq!(world.delete_before("a"), Some(3_540_000));
-    assert_eq!(order(Some(&world.record), &world.facts.settings, "a", false).recovery_points.len(), 2);
+    assert!(!world.deletes_backups());
+    world.holder().claims[0].replaces = "disk-a".into();
+    world.step();
+    world.take_next_backup();
+    assert_eq!((world.record.backups.len(), world.deletes_backups()), (1, false));
+}
+
+#[test]
+fn series_outlasts_a_restore_of_the_store_but_not_its_loss() {
+    let mut world = World::with_three_backups();
+    assert_eq!(world.order_for("a").backup_series, Some(0));
+    world.facts.incarnation += 1;
+    world.step();
+    world.step();
+    assert_eq!((world.order_for("a").backup_series, world.deletes_backups()), (Some(0), false));
+
+    world.record = Coordinator::default().step(None, &world.facts).record.unwrap();
+    world.step();
+    assert_eq!(world.order_for("a").backup_series, Some(world.facts.wall.0));
 }
 
 #[test]
 fn forbidden_bucket_is_a_risk_and_nothing_in_it_is_deleted() {
-    let mut world = World::backed_up();
-    world.facts.bucket_forbidden = Some("residency forbids the bucket".into());
-    assert!(world.has_risk("residency forbids the bucket"));
-    world.step();
-    assert_eq!(world.delete_before("a"), None);
+    for is_moving in [false, true] {
+        let mut world = World::with_three_backups();
+        if is_moving {
+            world.record = world.request(&planned_move()).unwrap();
+        }
+        world.facts.bucket_forbidden = Some("residency forbids the bucket".into());
+        assert!(world.has_risk("residency forbids the bucket"));
+        world.step();
+        assert_eq!((world.record.phase, world.deletes_backups()), (Phase::Serving, false));
+    }
 }
 
 #[test]
