@@ -348,8 +348,8 @@ impl Executor {
         report.backups = context.backup_inventory(order, &self.task_report.name);
         report.restore_nodes = context.restore_nodes(order);
 
-        let is_mounted = |name: &str| input.mounts.as_ref().is_some_and(|mounts| mounts.contains(name));
-        let is_own = |name: &str| is_mounted(name) || order.claims.iter().any(|claim| claim.name == name);
+        let mounts = input.mounts.clone().unwrap_or_default();
+        let is_own = |name: &str| proof::is_own(name, order, &mounts);
         report.persistent_volumes = context.storage.volume_names(&context.namespace, is_own);
         report.persistent_volumes.truncate(VOLUMES_REPORTED_MAX);
 

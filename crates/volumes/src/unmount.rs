@@ -80,10 +80,7 @@ impl VolumeRecord {
     }
 
     /// Why a reporting cluster cannot be closed or checked, if there is a reason.
-    fn policy_problem(&self, facts: &Facts, cluster: &str) -> Option<String> {
-        if self.fencing == Fencing::Lease {
-            return None;
-        }
+    fn policy_problem(facts: &Facts, cluster: &str) -> Option<String> {
         let (_, volumes) = facts.report(cluster)?;
         let Some(found) = &volumes.unmount else {
             return Some(format!("the agent of cluster {cluster} has not checked its admission policy; upgrade it"));
@@ -96,7 +93,7 @@ impl VolumeRecord {
         if self.fencing == Fencing::Lease {
             return None;
         }
-        self.policy_problem(facts, cluster).or_else(|| {
+        Self::policy_problem(facts, cluster).or_else(|| {
             let blocker = &self.current_findings(facts, cluster)?.blocker;
             (!blocker.is_empty()).then(|| format!("cluster {cluster}: {blocker}"))
         })
@@ -107,7 +104,7 @@ impl VolumeRecord {
         if self.fencing == Fencing::Lease {
             return None;
         }
-        self.policy_problem(facts, to).or_else(|| {
+        Self::policy_problem(facts, to).or_else(|| {
             let unattached = &reported(facts, to)?.unattached_classes;
             let class =
                 self.claims.iter().map(|claim| &claim.storage_class).find(|class| unattached.contains(class))?;

@@ -68,7 +68,7 @@ pub(super) struct MountingPod {
 }
 
 /// Whether the workload mounts a claim of this name, in this cluster or in the holder.
-fn is_own(claim: &str, order: &VolumeOrder, mounts: &Mounts) -> bool {
+pub(super) fn is_own(claim: &str, order: &VolumeOrder, mounts: &Mounts) -> bool {
     mounts.contains(claim) || order.claims.iter().any(|own| own.name == claim)
 }
 
