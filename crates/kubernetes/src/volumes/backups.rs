@@ -78,8 +78,8 @@ fn inventory(all: &Store<Backup>, workload: &str, order: &VolumeOrder, task: &st
     })
 }
 
-/// Names the backups that `order` may have deleted, as `BUCKET/SERIES`. Those in an earlier bucket are not among them,
-/// because residency may have forbidden it, and an operator must then decide.
+/// Identifies the backups that may be deleted under `order`, as `BUCKET/SERIES`. Those in an earlier bucket are not
+/// among them, because residency may have forbidden it, and an operator must then decide.
 pub(super) fn series(order: &VolumeOrder) -> Option<String> {
     order.backup_series.map(|series| format!("{}/{series}", order.bucket))
 }
