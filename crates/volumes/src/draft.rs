@@ -26,7 +26,8 @@ impl<'a> Draft<'a> {
     /// supply the first claims.
     pub(crate) fn new(record: &VolumeRecord, facts: &'a Facts) -> Self {
         let mut next = record.clone();
-        let mut event = None;
+        // A migration finds its backup again by comparing it, so that must not change meanwhile.
+        let mut event = if record.migration.is_none() { next.correct_future_times(facts) } else { None };
         next.update_address(facts);
         next.count_snapshot(facts);
         if record.holder_epoch == record.epoch {
@@ -41,7 +42,8 @@ impl<'a> Draft<'a> {
                 let claims = facts.report(&record.holder).into_iter().flat_map(|(report, _)| &report.claims);
                 next.claims = claims.map(Claim::from).collect();
             }
-            event = next.update_volumes().map(|claim| format!("an operator accepted the new volume of claim {claim}"));
+            let accepted = next.update_volumes();
+            event = accepted.map(|claim| format!("an operator accepted the new volume of claim {claim}")).or(event);
             event = next.update_fencing(facts).or(event);
         }
         Self { next, facts, event, blocked: None }

@@ -47,6 +47,7 @@
 
 mod adopt;
 mod checks;
+mod clock;
 mod coordinator;
 mod draft;
 mod estimate;

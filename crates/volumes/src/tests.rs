@@ -1,6 +1,7 @@
 //! Cases that the model check leaves out: changes of configuration, operators' requests, and claims or pods that never
 //! become ready.
 
+mod clock;
 mod locations;
 mod prerequisites;
 mod replaced;

@@ -15,6 +15,7 @@ impl Gateless {
         let mut world = World::backed_up();
         world.facts.settings.fencing = Fencing::Unmount;
         // No scheduled backup changes the revision while a test lets time pass.
+        world.facts.settings.backup_every = Millis(1 << 40);
         world.record.next_backup_ms = 1 << 40;
         world.holder().running = 1;
         world.volumes("a").writer_nodes = vec!["n1".into()];
