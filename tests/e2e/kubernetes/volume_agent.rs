@@ -396,6 +396,10 @@ async fn restore_replaces_claims_and_retains_their_volumes(cluster: &Cluster) ->
 
     f.run(restore("restored", false, &claims), State::Running, "canceled DataDownload skipped").await?;
     ensure!(f.velero.get("datadownload/skipped").await?["spec"]["cancel"] == true);
+    ensure!(
+        f.ns.get(&format!("pvc/{CLAIM}")).await.is_err(),
+        "the download could still be waiting for this claim's node"
+    );
     f.set_status("datadownload/skipped", &phase("Canceled")).await?;
     f.until_task(State::Running, "until Velero starts").await?;
     ensure!(f.velero.get("restore/restored").await?["spec"]["uploaderConfig"]["writeSparseFiles"] == true);

@@ -245,11 +245,10 @@ impl Restore<'_> {
             let fix = "it does that at most once a minute";
             return Ok(running(format!("waiting until Velero has synced Backup {name} into this cluster; {fix}")));
         }
-        if let Some(report) = self.cancel_abandoned().await? {
-            return Ok(report);
-        }
+        // A download that waits for its claim's node ignores the cancellation, but fails once the claim is deleted.
+        let canceling = self.cancel_abandoned().await?;
         let (_, old_claims) = self.claims(RESTORE_LABEL).await?;
-        if let Some(report) = self.retire(&old_claims).await? {
+        if let Some(report) = self.retire(&old_claims).await?.or(canceling) {
             return Ok(report);
         }
         self.create_restore().await?;
