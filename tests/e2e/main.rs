@@ -18,6 +18,7 @@ mod etcd;
 mod etcd_faults;
 mod global;
 mod grafana;
+mod interop;
 mod kills;
 mod kubernetes;
 mod latency;

@@ -1,10 +1,11 @@
 //! Runs the volume scenarios and cases on real kubelets and a real S3 server. Their own checks must hold.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use std::time::Duration;
 use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::{scenarios, skip, skip_unsupported};
+use tidegate_harness::volumes::Programs;
 use tidegate_harness::volumes::cases::Case;
 
 const LIMIT: Duration = Duration::from_secs(600);
@@ -17,13 +18,14 @@ fn skipped() -> Option<Result<()>> {
     tidegate_harness::volumes::unsupported().map(|reason| skip_unsupported(&reason))
 }
 
-async fn play(case: Case) -> Result<()> {
+pub(crate) async fn play(case: Case, programs: Programs) -> Result<()> {
     if let Some(result) = skipped() {
         return result;
     }
     let _host_lock = exclusive_host().await;
     let dir = tempfile::tempdir()?;
-    case.play(dir.path()).await
+    let result = case.play(programs, dir.path()).await;
+    result.with_context(|| format!("the logs are kept in {}", dir.keep().display()))
 }
 
 /// Runs `names` on one pair of clusters, and passes their results to `check`.
@@ -56,25 +58,30 @@ async fn storage_faults_and_leader_kills_lose_no_record() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_replicas_move_return_and_fail_over_with_the_gate() -> Result<()> {
-    play(Case::WithGate).await
+    play(Case::WithGate, Programs::Fake).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_replicas_move_return_and_fail_over_by_attestation_without_the_gate() -> Result<()> {
-    play(Case::WithoutGate).await
+    play(Case::WithoutGate, Programs::Fake).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn move_can_be_aborted_outlasts_its_leader_and_reports_a_forbidden_copy() -> Result<()> {
-    play(Case::Operations).await
+    play(Case::Operations, Programs::Fake).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broken_gate_is_reported_and_last_backup_outlives_a_blocked_failover() -> Result<()> {
-    play(Case::Retention).await
+    play(Case::Retention, Programs::Fake).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn volume_moves_and_fails_over_between_cells() -> Result<()> {
-    play(Case::Cells).await
+    play(Case::Cells, Programs::Fake).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fake_velero_keeps_the_contract() -> Result<()> {
+    play(Case::Contract, Programs::Fake).await
 }

@@ -111,6 +111,17 @@ pub(crate) fn package(options: Options) -> Result<()> {
     write_checksums(&out)
 }
 
+/// Writes an image of static programs for tests into `out`. `files` are the programs, each with its path in the image.
+pub(crate) fn test_image(name: &str, version: &str, files: &[(PathBuf, String)], out: &Path) -> Result<()> {
+    let staging = Staging::new(out, false)?;
+    for (from, to) in files {
+        staging.run("install", &["-D", &from.to_string_lossy(), &format!("rootfs/{to}")])?;
+    }
+    fs::create_dir(staging.dir.join("rootfs/tmp"))?;
+    let file = image::build_plain(&staging, name, version)?;
+    Ok(fs::rename(staging.dir.join(&file), out.join(file))?)
+}
+
 fn check_version(program: &Path) -> Result<()> {
     let shown = program.display();
     let hint = "build all programs from this checkout, or omit --programs";

@@ -1,5 +1,6 @@
 //! `cargo xtask test`: builds every tier of tests, and runs the selected ones under cargo-nextest.
 
+mod interop;
 mod nextest;
 mod report;
 mod suites;
@@ -15,9 +16,9 @@ use suites::Selection;
 #[derive(Debug, Default, clap::Args)]
 #[command(after_help = suites::help())]
 pub(crate) struct Options {
-    /// Run only the tests whose name contains this. Without `--suite`, every tier is searched.
+    /// Run only the tests whose name contains this. Without `--suite`, all that `--all` runs are searched.
     filter: Option<String>,
-    /// Also run the slow suites.
+    /// Also run the slow suites, apart from `interop`.
     #[arg(long, conflicts_with = "suite")]
     all: bool,
     /// Run one slow suite.
@@ -43,6 +44,9 @@ pub(crate) fn test(options: &Options) -> Result<()> {
     let selection = options.selection()?;
     let purpose = if matches!(selection, Selection::DefaultTier) { Purpose::Tests } else { Purpose::SlowSuites };
     setup::setup(purpose, false)?;
+    if matches!(selection, Selection::Suite(suite) if suite.needs_go()) {
+        interop::install()?;
+    }
     build()?;
     let nextest = Nextest::find_binaries()?;
     let all_tests = nextest.list()?;

@@ -61,9 +61,9 @@ enum Subcommands {
     /// Synthetic subscribers.
     #[command(hide = true)]
     Subscribers { spec: PathBuf },
-    /// The node plugin of the fake CSI driver. It registers the socket `endpoint` with the kubelet.
+    /// The fake CSI driver. It registers the socket `endpoint` with the kubelet, if there is one.
     #[command(hide = true)]
-    FakeCsi { disks: PathBuf, endpoint: String },
+    FakeCsi { disks: PathBuf, endpoint: Option<String> },
     /// The application of the volume scenarios.
     #[command(hide = true)]
     Ledger { cluster: String },

@@ -22,6 +22,7 @@ mod envoy;
 pub mod etcd;
 mod expect;
 mod fleet_dir;
+pub mod interop;
 pub mod kubernetes;
 pub mod large_fleet;
 mod ledger;

@@ -1,7 +1,7 @@
 //! The scenarios that move a workload's volume between two clusters.
 //!
 //! Real: the control planes, kubelets and pods, the CSI protocol, all of Tidegate, the S3 server and the data. Fake:
-//! Velero, and the CSI driver with its provisioner and snapshotter.
+//! Velero, and the CSI driver with its provisioner and snapshotter. Tests can also use the real [`Programs`].
 //!
 //! The checks compare the client's acknowledgements with the files in both clusters. The [`cases`] use the same
 //! testbed, and run only as tests.
@@ -15,6 +15,7 @@
 pub(crate) mod app;
 pub mod cases;
 mod cluster;
+mod contract;
 mod diagnostics;
 mod evidence;
 mod failover;
@@ -25,6 +26,7 @@ mod faults;
 mod objects;
 mod observer;
 mod planned;
+mod real_programs;
 mod s3;
 mod samples;
 mod testbed;
@@ -57,8 +59,19 @@ const FORBIDDEN_REGION: &str = "gcp/europe-west1";
 /// As in [`TWO_PROVIDERS`].
 const BACKUP_EVERY: Duration = Duration::from_secs(4);
 const LEASE: Duration = Duration::from_secs(5);
-/// Limit of every wait, of which the longest is a whole move.
+/// Limit of every wait, of which the longest is a whole move with the fake Velero.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// Limit of a wait for the real Velero.
+const REAL_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Which Velero, snapshot controller and CSI sidecars run. The driver and its attacher are always fakes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Programs {
+    /// Tasks of the harness.
+    Fake,
+    /// Pods with the [`crate::interop`] image.
+    Real,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VolumeScenario {
@@ -136,6 +149,13 @@ enum Gate {
     Absent,
 }
 
+impl Gate {
+    /// The socket that the kubelet calls.
+    fn endpoint(self) -> &'static str {
+        if self == Self::Absent { fake_csi::DRIVER_SOCKET } else { fake_csi::GATE_SOCKET }
+    }
+}
+
 /// Tidegate's servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Servers {
@@ -172,6 +192,7 @@ struct Setup {
     bucket: (&'static str, &'static str),
     snapshots: bool,
     servers: Servers,
+    programs: Programs,
 }
 
 const GERMANY: ClusterPlan = ClusterPlan { name: "aws-de-1", region: SOURCE, last: 100, gate: Gate::Working };
@@ -183,6 +204,7 @@ const TWO_PROVIDERS: Setup = Setup {
     bucket: (BUCKET, RECEIVER),
     snapshots: false,
     servers: Servers::Single,
+    programs: Programs::Fake,
 };
 const ONE_PROVIDER: Setup = Setup {
     clusters: [ClusterPlan { name: "gcp-us-1", region: "gcp/us-east4", ..GERMANY }, NETHERLANDS],
@@ -192,6 +214,11 @@ const ONE_PROVIDER: Setup = Setup {
 };
 
 impl Setup {
+    /// Limit of a wait that includes Velero's work.
+    fn timeout(&self) -> Duration {
+        if self.programs == Programs::Real { REAL_TIMEOUT } else { TIMEOUT }
+    }
+
     /// The fleet without its clusters, whose addresses are not known yet.
     fn fleet(&self) -> Result<FleetConfig> {
         let mut config = two_regions(&[APP.to_owned()], 50)?;

@@ -14,11 +14,44 @@ const USER: u32 = 65532;
 const HOME: &str = "var/lib/tidegate";
 const MEDIA: &str = "application/vnd.oci.image";
 
-/// Builds an archive in the OCI image layout.
+/// What an image has besides its files.
+struct Image<'a> {
+    name: &'a str,
+    version: &'a str,
+    /// The user, the command and other defaults of its containers.
+    defaults: Value,
+}
+
+/// Builds Tidegate's image.
 pub(super) fn build(staging: &Staging) -> Result<String> {
     add_files(staging, "rootfs")?;
     staging.tar(0, &["-cf", "layer", "-C", "rootfs", &format!("--exclude=./{HOME}"), "."])?;
     staging.tar(USER, &["-rf", "layer", "-C", "rootfs", &format!("./{HOME}")])?;
+    // Keep in step with the Containerfile.
+    let defaults = json!({
+        "User": format!("{USER}:{USER}"),
+        "Env": ["PATH=/usr/bin"],
+        "WorkingDir": format!("/{HOME}"),
+        "Cmd": ["tidegate", "--help"],
+        "Labels": {
+            "org.opencontainers.image.title": "Tidegate",
+            "org.opencontainers.image.version": VERSION,
+            "org.opencontainers.image.licenses": env!("CARGO_PKG_LICENSE"),
+        },
+    });
+    archive(staging, &Image { name: "tidegate", version: VERSION, defaults })
+}
+
+/// Builds an image that has only the files in the directory `rootfs`, and runs as root.
+pub(super) fn build_plain(staging: &Staging, name: &str, version: &str) -> Result<String> {
+    staging.normalize_modes("rootfs")?;
+    staging.tar(0, &["-cf", "layer", "-C", "rootfs", "."])?;
+    archive(staging, &Image { name, version, defaults: json!({}) })
+}
+
+/// Turns the file `layer` into an archive in the OCI image layout.
+fn archive(staging: &Staging, image: &Image<'_>) -> Result<String> {
+    let Image { name, version, defaults } = image;
     fs::create_dir_all(staging.dir.join("oci/blobs/sha256"))?;
     let diff_id = digest(staging, "layer")?;
     let layer = if staging.compress {
@@ -37,18 +70,7 @@ pub(super) fn build(staging: &Staging) -> Result<String> {
         "created": created,
         "architecture": architecture,
         "os": "linux",
-        // Keep in step with the Containerfile.
-        "config": {
-            "User": format!("{USER}:{USER}"),
-            "Env": ["PATH=/usr/bin"],
-            "WorkingDir": format!("/{HOME}"),
-            "Cmd": ["tidegate", "--help"],
-            "Labels": {
-                "org.opencontainers.image.title": "Tidegate",
-                "org.opencontainers.image.version": VERSION,
-                "org.opencontainers.image.licenses": env!("CARGO_PKG_LICENSE"),
-            },
-        },
+        "config": defaults,
         "rootfs": { "type": "layers", "diff_ids": [diff_id] },
         "history": [{ "created": created, "created_by": "cargo xtask package" }],
     });
@@ -58,19 +80,19 @@ pub(super) fn build(staging: &Staging) -> Result<String> {
     let mut manifest = add_json(staging, &manifest, "manifest.v1+json")?;
     manifest["platform"] = json!({ "architecture": architecture, "os": "linux" });
     manifest["annotations"] = json!({
-        "io.containerd.image.name": format!("docker.io/library/tidegate:{VERSION}"),
-        "org.opencontainers.image.ref.name": VERSION,
+        "io.containerd.image.name": format!("docker.io/library/{name}:{version}"),
+        "org.opencontainers.image.ref.name": version,
     });
     let index = json!({ "schemaVersion": 2, "mediaType": format!("{MEDIA}.index.v1+json"), "manifests": [manifest] });
     staging.write("oci/index.json", index.to_string())?;
     staging.write("oci/oci-layout", json!({ "imageLayoutVersion": "1.0.0" }).to_string())?;
     // `docker load` reads this file instead of the index, unless Docker keeps its images in containerd.
     let path = |blob: &Value| blob_path(blob["digest"].as_str().unwrap_or_default());
-    let tag = format!("tidegate:{VERSION}");
+    let tag = format!("{name}:{version}");
     let docker = json!([{ "Config": path(&config), "RepoTags": [tag], "Layers": [path(&layer)] }]);
     staging.write("oci/manifest.json", docker.to_string())?;
     staging.normalize_modes("oci")?;
-    let file = format!("tidegate-{VERSION}-oci.tar");
+    let file = format!("{name}-{version}-oci.tar");
     staging.tar(0, &["-cf", &file, "-C", "oci", "oci-layout", "index.json", "manifest.json", "blobs"])?;
     Ok(file)
 }

@@ -8,6 +8,8 @@ use anyhow::{Context, Result, ensure};
 use std::fmt;
 
 const END_TO_END: &str = "tidegate-e2e";
+/// The suite that runs only when it is named.
+const INTEROP: &str = "interop";
 
 #[derive(Debug)]
 pub(super) struct Suite {
@@ -120,6 +122,13 @@ const SUITES: &[Suite] = &[
         also_by_default: &["volumes::move_loses_no_record_and_failover_keeps_one_history"],
     },
     Suite {
+        name: INTEROP,
+        about: "the real Velero, CSI sidecars, csi-sanity and Thanos. Needs Go, so --all leaves it out",
+        package: END_TO_END,
+        modules: &["interop"],
+        also_by_default: &[],
+    },
+    Suite {
         name: "console",
         about: "the web console in Chromium, also during staged incidents",
         package: END_TO_END,
@@ -150,6 +159,10 @@ const SUITES: &[Suite] = &[
 ];
 
 impl Suite {
+    pub(super) fn needs_go(&self) -> bool {
+        self.name == INTEROP
+    }
+
     fn contains(&self, test: &Test) -> bool {
         self.modules.iter().any(|module| self.has_in_module(test, module))
     }
@@ -179,6 +192,7 @@ impl Suite {
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Selection {
     DefaultTier,
+    /// Every test that needs no Go.
     Everything,
     Suite(&'static Suite),
 }
@@ -187,7 +201,7 @@ impl Selection {
     pub(super) fn contains(self, test: &Test) -> bool {
         match self {
             Self::DefaultTier => !SUITES.iter().any(|suite| suite.defers(test)),
-            Self::Everything => true,
+            Self::Everything => !SUITES.iter().any(|suite| suite.needs_go() && suite.contains(test)),
             Self::Suite(suite) => suite.contains(test),
         }
     }
@@ -199,7 +213,11 @@ impl Selection {
                 let deferred: Vec<String> = SUITES.iter().map(Suite::deferred_filterset).collect();
                 format!("not ({})", deferred.join(" or "))
             }
-            Self::Everything => "all()".to_owned(),
+            Self::Everything => {
+                let left_out: Vec<String> =
+                    SUITES.iter().filter(|suite| suite.needs_go()).map(Suite::filterset).collect();
+                format!("not ({})", left_out.join(" or "))
+            }
             Self::Suite(suite) => suite.filterset(),
         }
     }
@@ -209,7 +227,7 @@ impl fmt::Display for Selection {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::DefaultTier => write!(out, "the default tier"),
-            Self::Everything => write!(out, "any tier"),
+            Self::Everything => write!(out, "any suite but `{INTEROP}`"),
             Self::Suite(suite) => write!(out, "the suite `{}`", suite.name),
         }
     }
@@ -264,6 +282,14 @@ mod tests {
         let stores = Selection::Suite(named("stores").unwrap());
         assert!(stores.contains(&test(END_TO_END, "etcd::etcd_conforms")));
         assert!(!stores.contains(&test(END_TO_END, "cells::slow_test")));
+    }
+
+    #[test]
+    fn tests_that_need_go_run_only_in_their_own_suite() {
+        let real = test(END_TO_END, "interop::real_velero");
+        assert!(!Selection::DefaultTier.contains(&real) && !Selection::Everything.contains(&real));
+        assert!(Selection::Suite(named("interop").unwrap()).contains(&real));
+        assert!(Selection::Everything.contains(&test(END_TO_END, "volumes::slow_test")));
     }
 
     #[test]

@@ -131,6 +131,11 @@ impl ControlPlane {
         self.client.clone()
     }
 
+    /// The address of the API server.
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+
     /// A kubeconfig with every permission.
     #[must_use]
     pub fn kubeconfig(&self) -> PathBuf {

@@ -1,5 +1,5 @@
 //! Cases of volume moves that run only as tests. Each has its own deployment, and a client that writes throughout.
-//! None depends on Velero being the fake, and none has a time target.
+//! None has a time target.
 
 mod operations;
 mod retention;
@@ -8,7 +8,7 @@ mod round_trip;
 use super::app::Client;
 use super::objects::BACKUP;
 use super::testbed::VolumeTestbed;
-use super::{ClusterPlan, GERMANY, Gate, NETHERLANDS, Servers, Setup, TIMEOUT, TWO_PROVIDERS, Workload};
+use super::{ClusterPlan, GERMANY, Gate, NETHERLANDS, Programs, Servers, Setup, TIMEOUT, TWO_PROVIDERS, Workload};
 use crate::deployment::DeploymentOptions;
 use crate::timeline::Timeline;
 use crate::wait::until;
@@ -28,14 +28,22 @@ pub enum Case {
     Retention,
     /// The volume moves to the cluster of another cell, and fails over from there.
     Cells,
+    /// Velero does what Tidegate relies on. Tidegate does not run.
+    Contract,
 }
 
 impl Case {
-    fn setup(self) -> Setup {
-        match self {
+    fn setup(self, programs: Programs) -> Setup {
+        let without_gate = [GERMANY, NETHERLANDS].map(|plan| ClusterPlan { gate: Gate::Absent, ..plan });
+        let setup = match self {
+            Self::WithGate if programs == Programs::Real => Setup {
+                workload: Workload::Replicated,
+                schedule: "backupEvery: 3min, failoverAfter: 15s, lossMax: 15min",
+                ..TWO_PROVIDERS
+            },
             Self::WithGate => Setup { workload: Workload::Replicated, ..TWO_PROVIDERS },
             Self::WithoutGate => Setup {
-                clusters: [GERMANY, NETHERLANDS].map(|plan| ClusterPlan { gate: Gate::Absent, ..plan }),
+                clusters: without_gate,
                 workload: Workload::Replicated,
                 schedule: "fencing: unmount, backupEvery: 1h, failoverAfter: 10s, lossMax: 2h",
                 ..TWO_PROVIDERS
@@ -52,15 +60,21 @@ impl Case {
                 ..TWO_PROVIDERS
             },
             Self::Cells => Setup { servers: Servers::Cells, ..TWO_PROVIDERS },
-        }
+            Self::Contract => Setup { clusters: without_gate, ..TWO_PROVIDERS },
+        };
+        Setup { programs, ..setup }
     }
 
     /// Plays the case and prints its steps, with raw files in `runs`. Check [`super::unsupported`] first.
-    pub async fn play(self, runs: &Path) -> Result<()> {
+    pub async fn play(self, programs: Programs, runs: &Path) -> Result<()> {
         let timeline = Timeline::new(false);
         let options = DeploymentOptions { runs: runs.to_owned(), ..DeploymentOptions::default() };
         // The futures are boxed, because a test's thread has a small stack.
-        let mut testbed = Box::pin(VolumeTestbed::start(self.setup(), options, &timeline)).await?;
+        let setup = self.setup(programs);
+        let mut testbed = match self {
+            Self::Contract => Box::pin(VolumeTestbed::prepare(setup, options, &timeline)).await?,
+            _ => Box::pin(VolumeTestbed::start(setup, options, &timeline)).await?,
+        };
         let result = Box::pin(testbed.play(self)).await;
         let mut problems = testbed.take_violations();
         problems.extend(result.err().map(|error| format!("{error:#}")));
@@ -73,18 +87,24 @@ impl Case {
 
 impl VolumeTestbed<'_> {
     async fn play(&mut self, case: Case) -> Result<()> {
-        let client = self.client("case")?;
-        self.await_writes(&client, 0).await?;
         match case {
-            Case::WithGate => self.round_trip_with_gate(&client).await,
-            Case::WithoutGate => self.round_trip_without_gate(&client).await,
-            Case::Operations => self.operations(&client).await,
-            Case::Retention => self.retention(&client).await,
+            Case::WithGate => self.round_trip_with_gate(&self.begin_writing().await?).await,
+            Case::WithoutGate => self.round_trip_without_gate(&self.begin_writing().await?).await,
+            Case::Operations => self.operations(&self.begin_writing().await?).await,
+            Case::Retention => self.retention(&self.begin_writing().await?).await,
             Case::Cells => {
+                let client = self.begin_writing().await?;
                 self.move_to(&client, 1).await?;
                 self.fail_over_automatically(&client, 0).await
             }
+            Case::Contract => self.check_contract().await,
         }
+    }
+
+    async fn begin_writing(&self) -> Result<Client> {
+        let client = self.client("case")?;
+        self.await_writes(&client, 0).await?;
+        Ok(client)
     }
 
     /// Begins a move that waits in `restoring`, with its writers stopped, until the sync in cluster `to` is resumed.
@@ -92,7 +112,7 @@ impl VolumeTestbed<'_> {
     async fn begin_held_move(&self, to: usize) -> Result<()> {
         let target = &self.clusters[to];
         self.await_movable(to, true).await?;
-        until("the target has found the newest backup", TIMEOUT, || async {
+        until("the target has found the newest backup", self.setup.timeout(), || async {
             let newest = self.status().await?.backup.context("there is no backup")?;
             target.objects.get(BACKUP, &newest).await
         })

@@ -3,15 +3,16 @@
 use super::evidence::StepLog;
 use super::fake_csi::{DRIVER, DRIVER_SOCKET, GATE_SOCKET};
 use super::fake_storage::FakeStorage;
+use super::fake_velero::FakeVelero;
 use super::objects::{CLAIM, Objects, POD, SNAPSHOT_CLASS, STORAGE_CLASS, is_ready, text};
 use super::observer::Observer;
 use super::velero::Velero;
-use super::{APP, ClusterPlan, Gate, Setup, TIMEOUT, Workload};
+use super::{APP, ClusterPlan, Gate, Programs, Setup, TIMEOUT, Workload, real_programs};
 use crate::deployment::TestDeployment;
 use crate::kubernetes::{Cluster, ControlPlane, Rates, real_node, volume_crds};
-use crate::programs;
 use crate::topology::DATA_PORT;
 use crate::wait::until;
+use crate::{interop, programs};
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -59,14 +60,19 @@ impl VolumeCluster {
             ControlPlane::start_on(tidegate.cluster_host(name, plan.last)?, &dir, Rates::Default).await?;
         let manifests = manifests(setup.workload, plan, &tidegate.paths.program("tidegate-stage")?);
         let mut cluster = Cluster::new(name, plan.region, control_plane, &manifests).await?;
-        let gate_kubeconfig = install(&cluster.control_plane).await?;
+        let gate_kubeconfig = install(&cluster.control_plane, setup.programs).await?;
         if plan.gate == Gate::Absent {
             install_fence(&cluster.control_plane).await?;
         }
         let provider = plan.region.split('/').next().unwrap_or_default();
         let disks = tidegate.paths.file(&format!("disks-{provider}"));
         std::fs::create_dir_all(dir.join("node"))?;
-        std::fs::write(dir.join("node/services.sh"), node_services(tidegate, plan, &disks, &gate_kubeconfig)?)?;
+        let mut services = node_services(tidegate, plan, setup.programs, &disks, &gate_kubeconfig)?;
+        if setup.programs == Programs::Real {
+            std::os::unix::fs::symlink(interop::image_archive()?, dir.join("node/extra-image.tar"))?;
+            services += real_programs::KEEP_POD_LOGS;
+        }
+        std::fs::write(dir.join("node/services.sh"), services)?;
         if plan.gate == Gate::WithoutWatchdog {
             std::fs::write(dir.join(NO_WATCHDOG), "")?;
         }
@@ -74,13 +80,22 @@ impl VolumeCluster {
         let objects = Objects(cluster.control_plane.client());
         let storage = FakeStorage { objects: objects.clone(), disks, log: log.of(name) };
         let mut tasks = JoinSet::new();
-        tasks.spawn(storage.clone().run());
+        tasks.spawn(storage.clone().run_attacher());
         tasks.spawn(Observer { objects: objects.clone(), log: log.of(name) }.run());
-        let velero = Velero::start(&storage, s3_url).await?;
+        let fake = (setup.programs == Programs::Fake).then(|| FakeVelero::new(storage.clone()));
+        if let Some(fake) = &fake {
+            tasks.spawn(storage.clone().run());
+            tasks.spawn(fake.clone().run());
+        } else {
+            real_programs::start(&cluster.control_plane, &dir, plan.gate.endpoint()).await?;
+        }
+        let velero = Velero { objects: objects.clone(), fake };
+        velero.create_location(s3_url).await?;
         let this = Self { plan, objects, velero, storage, workload: setup.workload, dir, _tasks: tasks, cluster };
         this.create_storage_class().await?;
-        let class =
-            json!({ "metadata": { "name": SNAPSHOT_CLASS_NAME }, "driver": DRIVER, "deletionPolicy": "Delete" });
+        let metadata =
+            json!({ "name": SNAPSHOT_CLASS_NAME, "labels": { "velero.io/csi-volumesnapshot-class": "true" } });
+        let class = json!({ "metadata": metadata, "driver": DRIVER, "deletionPolicy": "Delete" });
         this.objects.create(SNAPSHOT_CLASS, class).await?;
         Ok(this)
     }
@@ -134,9 +149,10 @@ impl VolumeCluster {
 }
 
 /// Creates the CRDs and the shipped permissions. Returns the kubeconfig of `csi-gate`.
-async fn install(control_plane: &ControlPlane) -> Result<PathBuf> {
+async fn install(control_plane: &ControlPlane, programs: Programs) -> Result<PathBuf> {
     let namespace = "apiVersion: v1\nkind: Namespace\nmetadata: { name: velero }\n";
-    let (crds, is_rbac) = (volume_crds()?, |document: &&str| !document.contains("kind: DaemonSet"));
+    let crds = if programs == Programs::Real { interop::crds()? } else { volume_crds()? };
+    let is_rbac = |document: &&str| !document.contains("kind: DaemonSet");
     let documents =
         [namespace, &crds].into_iter().chain(AGENT_MANIFESTS).chain(GATE_MANIFEST.split("---\n").filter(is_rbac));
     control_plane.apply(&documents.collect::<Vec<_>>().join("---\n")).await?;
@@ -155,7 +171,13 @@ async fn install_fence(control_plane: &ControlPlane) -> Result<()> {
 
 /// The shell commands that start the driver and `csi-gate` in the node's namespaces, as a DaemonSet would. They run in
 /// the node's directory, which is in the cluster's.
-fn node_services(tidegate: &TestDeployment, plan: ClusterPlan, disks: &Path, kubeconfig: &Path) -> Result<String> {
+fn node_services(
+    tidegate: &TestDeployment,
+    plan: ClusterPlan,
+    others: Programs,
+    disks: &Path,
+    kubeconfig: &Path,
+) -> Result<String> {
     let paths = &tidegate.paths;
     let cluster = plan.name;
     let (stage, gate) = (paths.program("tidegate-stage")?, paths.program("csi-gate")?);
@@ -163,12 +185,14 @@ fn node_services(tidegate: &TestDeployment, plan: ClusterPlan, disks: &Path, kub
     let servers = programs::servers(paths, &tidegate.topology, cluster).join(" ");
     let [driver_log, watchdog_log, proxy_log] =
         ["fake-csi", "watchdog", "gate"].map(|name| paths.log(&format!("{name} {cluster}")).display().to_string());
+    // The real programs include a registrar.
+    let registered = if others == Programs::Fake { plan.gate.endpoint() } else { "" };
+    let driver = format!("'{stage}' fake-csi {disks} {registered} >{driver_log} 2>&1 &\n");
     if plan.gate == Gate::Absent {
-        return Ok(format!("'{stage}' fake-csi {disks} {DRIVER_SOCKET} >{driver_log} 2>&1 &\n"));
+        return Ok(driver);
     }
     Ok(format!(
-        "export NO_COLOR=1\nmkdir /run/csi-gate\n\
-         '{stage}' fake-csi {disks} {GATE_SOCKET} >{driver_log} 2>&1 &\n\
+        "export NO_COLOR=1\nmkdir /run/csi-gate\n{driver}\
          (while [ -e ../{NO_WATCHDOG} ]; do sleep 0.2; done; \
          exec '{gate}' watchdog --state-dir /run/csi-gate) >{watchdog_log} 2>&1 &\n\
          '{gate}' proxy --listen {GATE_SOCKET} --driver {DRIVER_SOCKET} --state-dir /run/csi-gate --cluster {cluster} \

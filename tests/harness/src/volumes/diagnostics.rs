@@ -6,10 +6,17 @@ use anyhow::Result;
 
 /// The number of lines that are shown of each output.
 const TAIL_LINES: usize = 25;
-const KUBECTL_COMMANDS: [&[&str]; 3] = [
+const KUBECTL_COMMANDS: [&[&str]; 4] = [
     &["get", "pods,pvc,pv,volumeattachments", "-n", Cluster::NAMESPACE],
     &["get", "events", "--field-selector=type=Warning", "-n", Cluster::NAMESPACE],
-    &["get", "restores.velero.io,datadownloads", "-n", "velero", "-o=custom-columns=N:.metadata.name,S:.status"],
+    &["get", "pods,pvc,events", "-n", "velero"],
+    &[
+        "get",
+        "backups.velero.io,datauploads,restores.velero.io,datadownloads",
+        "-n",
+        "velero",
+        "-o=custom-columns=N:.metadata.name,S:.status",
+    ],
 ];
 
 impl VolumeTestbed<'_> {

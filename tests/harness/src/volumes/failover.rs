@@ -74,7 +74,7 @@ impl VolumeTestbed<'_> {
         };
         // Tidegate cannot stop a backup that is between the agent's check of the location and Velero's use of it.
         // Holding one that is past both ensures that there is none.
-        let hold = self.clusters[holder].velero.hold_transfers().await;
+        let hold = self.clusters[holder].velero.hold_transfers().await?;
         let is_held = || async {
             let uploads = self.clusters[holder].objects.list(UPLOAD, "").await?;
             uploads.iter().any(|upload| upload["status"]["phase"] == "Accepted").then_some(()).context("none yet")

@@ -41,6 +41,7 @@ pub(super) struct FakeStorage {
 }
 
 impl FakeStorage {
+    /// Runs the provisioner and the snapshotter.
     pub(super) async fn run(self) {
         // Like real CSI provisioners, this one leaves a claim with a selector alone.
         let is_new = |claim: &Value| claim["spec"]["volumeName"].is_null() && claim["spec"]["selector"].is_null();
@@ -50,9 +51,12 @@ impl FakeStorage {
         tokio::join!(
             self.objects.for_each(CLAIM, is_new, |claim| self.clone().provision(claim)),
             self.objects.for_each(VOLUME, is_garbage, |volume| self.clone().reclaim(volume)),
-            self.objects.for_each(ATTACHMENT, |_| true, |attachment| self.clone().attach(attachment)),
             self.objects.for_each(SNAPSHOT, |_| true, |snapshot| self.clone().snapshot(snapshot)),
         );
+    }
+
+    pub(super) async fn run_attacher(self) {
+        self.objects.for_each(ATTACHMENT, |_| true, |attachment| self.clone().attach(attachment)).await;
     }
 
     /// The directory of a bound claim.

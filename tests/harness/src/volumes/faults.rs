@@ -81,7 +81,7 @@ impl VolumeTestbed<'_> {
 
     async fn corrupt_backup(&self, client: &Client) -> Result<()> {
         let (target, bucket) = (&self.clusters[1], self.s3.bucket(BUCKET)?);
-        let hold = target.velero.hold_transfers().await;
+        let hold = target.velero.hold_transfers().await?;
         let corrupt = async {
             let begun = || async { target.objects.list(DOWNLOAD, "").await?.pop().context("no DataDownload") };
             let download = until("the restore begins", TIMEOUT, begun).await?;

@@ -13,6 +13,9 @@ use std::time::Duration;
 const FLAGS: &str = "server -ip=127.0.0.1 -master.telemetry=false -master.raftHashicorp -master.electionTimeout=500ms \
     -master.volumeSizeLimitMB=256 -volume.max=100 -volume.minFreeSpace=100MiB -s3 -s3.port.iceberg=0 -s3.iam=false";
 
+/// A credentials file for clients that insist on signing their requests.
+pub(super) const AWS_CREDENTIALS: &str = "[default]\naws_access_key_id=test\naws_secret_access_key=test\n";
+
 pub(super) fn program() -> Result<PathBuf> {
     let path = Some(tools().join("seaweedfs/bin/weed")).filter(|path| path.is_file());
     path.context("SeaweedFS is missing: run `cargo xtask setup`")

@@ -38,8 +38,8 @@ pub(super) struct VolumeTestbed<'a> {
 }
 
 impl<'a> VolumeTestbed<'a> {
-    /// Returns once the workload runs in the first cluster, and Tidegate has taken it over and backed it up.
-    pub(super) async fn start(setup: Setup, options: DeploymentOptions, timeline: &'a Timeline) -> Result<Self> {
+    /// Returns once the workload runs in the first cluster. Tidegate does not run yet.
+    pub(super) async fn prepare(setup: Setup, options: DeploymentOptions, timeline: &'a Timeline) -> Result<Self> {
         let servers = if setup.servers == Servers::Single { ControlPlane::Single } else { ControlPlane::EachProvider };
         let options = DeploymentOptions { runs: options.runs, servers, subscribers: 0, ..DeploymentOptions::default() };
         let mut tidegate = TestDeployment::prepare(options, setup.fleet()?, timeline)?;
@@ -66,14 +66,20 @@ impl<'a> VolumeTestbed<'a> {
             samples::create(&volumes[0]).await?;
         }
         timeline.note(&format!("`{APP}` runs in {}, before Tidegate starts", setup.clusters[0].name));
-        for own in &clusters {
+        Ok(Self { setup, timeline, log, violations: RefCell::default(), clusters, s3, tidegate })
+    }
+
+    /// Returns once the workload runs in the first cluster, and Tidegate has taken it over and backed it up.
+    pub(super) async fn start(setup: Setup, options: DeploymentOptions, timeline: &'a Timeline) -> Result<Self> {
+        let mut this = Self::prepare(setup, options, timeline).await?;
+        let tidegate = &mut this.tidegate;
+        for own in &this.clusters {
             tidegate.attach_with_witness(&own.cluster, own.plan.witness(&tidegate.network))?;
         }
         match setup.servers {
             Servers::Single | Servers::OnEtcd => tidegate.start_without_load(timeline).await?,
             Servers::Cells => tidegate.start_cells_without_load().await?,
         }
-        let this = Self { setup, timeline, log, violations: RefCell::default(), clusters, s3, tidegate };
         if let Err(error) = this.await_status("the first backup", |status| status.backup.is_some()).await {
             bail!("{error:#}\n{}", this.diagnostics().await);
         }
@@ -117,8 +123,9 @@ impl<'a> VolumeTestbed<'a> {
         let apis = self.tidegate.topology.servers.iter().map(|server| server.api);
         let mut command = Command::from(self.tidegate.paths.cli(apis, &self.tidegate.secrets.token_file)?);
         command.args(args);
-        let done =
-            tokio::time::timeout(TIMEOUT, command.kill_on_drop(true).output()).await.context("`tidegate` hangs")??;
+        let done = tokio::time::timeout(self.setup.timeout(), command.kill_on_drop(true).output())
+            .await
+            .context("`tidegate` hangs")??;
         let printed = String::from_utf8_lossy(&[done.stderr, done.stdout].concat()).into_owned();
         // A dry run that would change something exits with 3.
         ensure!(done.status.code() == Some(if args.contains(&"--dry-run") { 3 } else { 0 }), "{printed}");
@@ -141,7 +148,7 @@ impl<'a> VolumeTestbed<'a> {
     /// Waits until Tidegate would accept a move to cluster `to`, or with `wanted` false, refuse it.
     pub(super) async fn await_movable(&self, to: usize, wanted: bool) -> Result<()> {
         let args = ["migrate", "payroll/ledger", "--to", self.setup.clusters[to].name, "--reason", "demo", "--dry-run"];
-        until("the agents report the change", TIMEOUT, || async {
+        until("the agents report the change", self.setup.timeout(), || async {
             let result = self.cli(&args).await;
             ensure!(result.is_ok() == wanted, "{result:?}");
             Ok(())
@@ -154,7 +161,7 @@ impl<'a> VolumeTestbed<'a> {
     }
 
     pub(super) async fn await_status(&self, what: &str, holds: impl Fn(&VolumeLine) -> bool) -> Result<VolumeLine> {
-        until(what, TIMEOUT, || async {
+        until(what, self.setup.timeout(), || async {
             let status = self.status().await?;
             ensure!(holds(&status), "{status:?}");
             Ok(status)

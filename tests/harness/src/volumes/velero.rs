@@ -1,41 +1,38 @@
-//! Starts a cluster's Velero. Only this file knows that it is a fake: scenarios use its objects and the bucket.
+//! A cluster's Velero, real or fake. Scenarios use only its objects and the bucket, apart from two faults.
 
-use super::fake_storage::FakeStorage;
 use super::fake_velero::{FakeVelero, data_prefix};
 use super::objects::{LOCATION, Objects, text};
 use super::s3::Bucket;
-use super::{BUCKET, LOCATION_NAME};
-use anyhow::{Context, Result};
+use super::{BUCKET, LOCATION_NAME, TIMEOUT};
+use crate::wait::until;
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tokio::sync::RwLockWriteGuard;
-use tokio::task::JoinSet;
 
 /// The value that the how-to recommends.
 const SYNC_PERIOD: &str = "30s";
 
-/// A running Velero. Dropping it stops it.
 pub(super) struct Velero {
-    objects: Objects,
-    fake: FakeVelero,
-    _task: JoinSet<()>,
+    pub objects: Objects,
+    pub fake: Option<FakeVelero>,
 }
 
 impl Velero {
-    /// Starts Velero with one location, in a cluster that has its node, Velero's namespace and the CRDs.
-    pub(super) async fn start(storage: &FakeStorage, s3_url: &str) -> Result<Self> {
-        let objects = storage.objects.clone();
-        let fake = FakeVelero::new(storage.clone());
-        let mut task = JoinSet::new();
-        task.spawn(fake.clone().run());
+    /// Creates the only BackupStorageLocation, and waits until Velero has reached its bucket.
+    pub(super) async fn create_location(&self, s3_url: &str) -> Result<()> {
         let spec = json!({
             "provider": "aws",
             "objectStorage": { "bucket": BUCKET },
-            "config": { "s3Url": s3_url },
+            "config": { "s3Url": s3_url, "s3ForcePathStyle": "true", "region": "local" },
             "backupSyncPeriod": SYNC_PERIOD,
-            "validationFrequency": "1s",
         });
-        objects.create(LOCATION, json!({ "metadata": { "name": LOCATION_NAME }, "spec": spec })).await?;
-        Ok(Self { objects, fake, _task: task })
+        self.objects.create(LOCATION, json!({ "metadata": { "name": LOCATION_NAME }, "spec": spec })).await?;
+        until("Velero's location is available", TIMEOUT, || async {
+            let location = self.objects.get(LOCATION, LOCATION_NAME).await?;
+            ensure!(location["status"]["phase"] == "Available", "{}", location["status"]);
+            Ok(())
+        })
+        .await
     }
 
     /// Keeps Velero from finding further backups of other clusters. A move to this cluster then waits in `restoring`.
@@ -52,9 +49,10 @@ impl Velero {
         self.objects.patch(LOCATION, LOCATION_NAME, patch).await.map(drop)
     }
 
-    /// Keeps uploads and downloads in the phase `Accepted`, until the result is dropped. Only the fake can do this.
-    pub(super) async fn hold_transfers(&self) -> RwLockWriteGuard<'_, ()> {
-        self.fake.transfers.write().await
+    /// Keeps uploads and downloads in the phase `Accepted`, until the result is dropped.
+    pub(super) async fn hold_transfers(&self) -> Result<RwLockWriteGuard<'_, ()>> {
+        let fake = self.fake.as_ref().context("only the fake Velero can hold its transfers")?;
+        Ok(fake.transfers.write().await)
     }
 }
 

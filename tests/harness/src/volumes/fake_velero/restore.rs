@@ -91,8 +91,8 @@ impl FakeVelero {
     async fn download(&self, job: &Job<'_>, own: &str, index: &Index) -> Result<usize> {
         let (objects, began) = (&self.storage.objects, Instant::now());
         let claim = loop {
+            // Like Velero, this does not look at `cancel` meanwhile.
             let download = objects.get(DOWNLOAD, own).await?;
-            ensure!(download["spec"]["cancel"] != true, "canceled");
             let claim = objects.get(CLAIM, text(&download, "/spec/targetVolume/pvc")).await?;
             if self.storage.has_consumer(&claim).await.context("error to expose snapshot")? {
                 break claim;
