@@ -66,7 +66,7 @@ fn region() -> RegionName {
 }
 
 fn reading(at: i64) -> FeedReading {
-    let fact = FeedFact::Region(region(), FeedValue::Spot(PicoDollars(41_600_000_000 + at.unsigned_abs() % 1_000)));
+    let fact = FeedFact::Region(region(), FeedValue::Spot(PicoDollars(41_600_000_000 + i128::from(at % 1_000))));
     FeedReading { fact, at: Wall(at - 1_500), available_at: Wall(at), fresh_until: Wall(at + HOUR) }
 }
 

@@ -4,7 +4,7 @@ use crate::package;
 use crate::shell::{output, run_with, succeeds, tools};
 use anyhow::{Context, Result, ensure};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The directories in `tests/interop`. Each has a `go.mod` that names its programs as tools.
 const MODULES: [&str; 6] = ["velero", "csi-snapshotter", "csi-provisioner", "csi-registrar", "csi-sanity", "thanos"];
@@ -19,6 +19,7 @@ const IN_IMAGE: [(&str, &str); 6] = [
     ("csi-provisioner", "."),
     ("csi-node-driver-registrar", "."),
 ];
+const VELERO: &str = "github.com/vmware-tanzu/velero";
 const SNAPSHOT_CLIENT: &str = "github.com/kubernetes-csi/external-snapshotter/client/v8";
 
 pub(super) fn install() -> Result<()> {
@@ -31,20 +32,33 @@ pub(super) fn install() -> Result<()> {
         let args = [&["install", "-C", &dir], &BUILD_FLAGS[..], &["tool"]].concat();
         run_with("go", &args, &[("CGO_ENABLED", "0"), ("GOBIN", &bin.to_string_lossy())])?;
     }
-    fs::write(out.join("crds.yaml"), crds(&bin)?)?;
+    fs::write(out.join("crds.yaml"), crds()?)?;
     let files = IN_IMAGE.map(|(name, dir)| (bin.join(name), format!("{dir}/{name}")));
     package::test_image("tidegate-interop", "1", &files, &out)
 }
 
 /// The CRDs of Velero and of the snapshot controller, as YAML documents.
-fn crds(bin: &Path) -> Result<String> {
-    let velero = bin.join("velero");
-    let mut documents = vec![output(&velero.to_string_lossy(), &["install", "--crds-only", "--dry-run", "-o=yaml"])?];
-    let module = output("go", &["list", "-C", "tests/interop/csi-snapshotter", "-m", "-f={{.Dir}}", SNAPSHOT_CLIENT])?;
-    let dir = PathBuf::from(module.trim()).join("config/crd");
-    for resource in ["volumesnapshotclasses", "volumesnapshotcontents", "volumesnapshots"] {
-        let path = dir.join(format!("snapshot.storage.k8s.io_{resource}.yaml"));
-        documents.push(fs::read_to_string(&path).with_context(|| path.display().to_string())?);
+fn crds() -> Result<String> {
+    let velero = source_dir("velero", VELERO)?;
+    let snapshots = source_dir("csi-snapshotter", SNAPSHOT_CLIENT)?;
+    let mut documents = Vec::new();
+    for (dir, group) in [
+        (velero.join("config/crd/v1/bases"), "velero.io"),
+        (velero.join("config/crd/v2alpha1/bases"), "velero.io"),
+        (snapshots.join("config/crd"), "snapshot.storage.k8s.io"),
+    ] {
+        for entry in fs::read_dir(&dir).with_context(|| dir.display().to_string())? {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(group) {
+                documents.push(fs::read_to_string(entry.path())?);
+            }
+        }
     }
     Ok(documents.join("---\n"))
+}
+
+/// Where Go keeps the version of `dependency` that one of [`MODULES`] pins.
+fn source_dir(module: &str, dependency: &str) -> Result<PathBuf> {
+    let printed = output("go", &["list", "-C", &format!("tests/interop/{module}"), "-m", "-f={{.Dir}}", dependency])?;
+    Ok(PathBuf::from(printed.trim()))
 }

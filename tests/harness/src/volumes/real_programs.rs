@@ -27,7 +27,7 @@ const PLUGIN_FLAG: &str = "--plugin-dir=/velero-plugins";
 
 /// Starts the pods in a cluster that has the CRDs. `endpoint` is the socket that the kubelet calls.
 pub(super) async fn start(control_plane: &ControlPlane, dir: &Path, endpoint: &str) -> Result<()> {
-    let mut items = velero_objects(dir).await?;
+    let mut items = velero_objects(control_plane, dir).await?;
     items.push(sidecars(endpoint));
     for item in &mut items {
         let containers = item.pointer_mut("/spec/template/spec/containers").and_then(Value::as_array_mut);
@@ -43,10 +43,11 @@ pub(super) async fn start(control_plane: &ControlPlane, dir: &Path, endpoint: &s
 }
 
 /// What `velero install` would create, without the CRDs.
-async fn velero_objects(dir: &Path) -> Result<Vec<Value>> {
+async fn velero_objects(control_plane: &ControlPlane, dir: &Path) -> Result<Vec<Value>> {
     let credentials = dir.join("s3-credentials");
     std::fs::write(&credentials, super::s3::AWS_CREDENTIALS)?;
     let mut command = Command::new(interop::program("velero")?);
+    command.env("KUBECONFIG", control_plane.kubeconfig());
     command.arg("install").args(INSTALL_FLAGS).arg(format!("--image={IMAGE}")).arg("--secret-file").arg(credentials);
     let list: Value = serde_json::from_str(&output(&mut command).await?)?;
     let mut items = list["items"].as_array().context("`velero install` printed no list")?.clone();
