@@ -135,6 +135,8 @@ pub(crate) struct Candidate {
     /// The keys of its taints.
     pub(crate) taints: Vec<String>,
     pub(crate) fit: Fit,
+    /// Whether it may run one more pod, however small.
+    pub(crate) has_pod_slot: bool,
 }
 
 #[derive(Debug)]
@@ -159,7 +161,8 @@ impl FreeNode {
             Fit::Fits
         };
         let taints = node.taints.iter().map(|taint| taint.key.clone()).collect();
-        Candidate { name: node.name.clone(), zone: node.labels.get(ZONE_LABEL).cloned(), taints, fit }
+        let zone = node.labels.get(ZONE_LABEL).cloned();
+        Candidate { name: node.name.clone(), zone, taints, fit, has_pod_slot: self.pods > 0 }
     }
 }
 

@@ -113,6 +113,7 @@ fn migration(record: &VolumeRecord, facts: &Facts, to: &str, cause: &Cause) -> M
         stopped_ms: None,
         fenced_ms: None,
         source: None,
+        is_retry: false,
         loss_ms: None,
         copy_ms: 0,
     }

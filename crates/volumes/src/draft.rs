@@ -4,7 +4,7 @@ use crate::checks::{self, Request};
 use crate::coordinator::Step;
 use crate::facts::Facts;
 use crate::fence::Fence;
-use crate::prerequisites::{SYNC_TIMEOUT, stop_blocker};
+use crate::prerequisites::{SYNC_TIMEOUT, stop_blocker, target_risks};
 use crate::record::{BACKUPS_MAX, Backup, Cause, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
 use tidegate_domain::{Millis, Wall};
 use tidegate_proto::v1::task_report::State;
@@ -73,6 +73,14 @@ impl<'a> Draft<'a> {
                 Request::Move { to: to.to_owned(), cause: cause.clone() }
             }
         };
+        // A fault in the target does not refuse a failover, but can hold up its restore for hours.
+        if *cause == Cause::Outage {
+            for to in [advised].into_iter().chain(self.facts.clusters.keys().map(String::as_str)) {
+                if target_risks(&self.next, self.facts, to, false).is_empty() && self.request(&request(to)).is_ok() {
+                    return Ok(());
+                }
+            }
+        }
         let Err(why) = self.request(&request(advised)) else { return Ok(()) };
         if *cause != Cause::Cost {
             for to in self.facts.clusters.keys() {
@@ -304,12 +312,21 @@ impl<'a> Draft<'a> {
         self.next.task = None;
     }
 
-    /// Restores the newest recovery point or, after an `error`, the next older one (rule 11). An older one loses more
-    /// writes, so the bound on the loss is checked for each.
+    /// Restores the newest recovery point or, after a second `error`, the next older one (rule 11). An older one loses
+    /// more writes, so the bound on the loss is checked for each.
     pub(crate) fn restore_recovery_point(&mut self, error: Option<String>) -> Result<(), String> {
-        let Some(Migration { source: tried, fenced_ms, loss_max_ms, .. }) = self.next.migration.clone() else {
+        let Some(Migration { source: tried, is_retry, fenced_ms, loss_max_ms, .. }) = self.next.migration.clone()
+        else {
             return Ok(());
         };
+        // Most errors, such as a restart of Velero, say nothing about the backup.
+        if !is_retry && let (Some(backup), Some(error)) = (&tried, &error) {
+            self.migration(|m| m.is_retry = true);
+            self.restore(backup.clone());
+            self.event = Some(format!("{error}. Restoring backup {} once more", backup.name));
+            return Ok(());
+        }
+        self.migration(|m| m.is_retry = false);
         let bucket = &self.facts.settings.backup_location.bucket;
         let next = match &tried {
             None => self.next.backups_in(bucket).next().cloned(),

@@ -33,7 +33,8 @@
 //!     under an epoch above all that they have seen. Its pods restart, and its backups are forgotten.
 //! 13. A claim whose volume was replaced is neither backed up nor moved until an operator decides which data counts.
 //! 14. Backups do not expire. The holder deletes old ones, and only while it takes new ones in a permitted bucket. It
-//!     never deletes a recovery point, or a backup that another record ordered.
+//!     never deletes a recovery point, or a backup that another record ordered. Other permitted clusters delete only
+//!     failed backups.
 //! 15. Every cluster but the running holder is closed. The annotation that closes it has its order's revision, and an
 //!     older order does not change it.
 //! 16. A cluster counts as closed once a dry run has shown that the policy sees this revision, and one `lease` has
@@ -75,7 +76,7 @@ pub use fence::{Fence, LeaseError};
 pub use location::LOCATION_FIX;
 pub use node::NodeLease;
 pub use order::order;
-pub use prerequisites::{closing_blocker, stop_blocker, target_warnings};
+pub use prerequisites::{backup_delay, closing_blocker, stop_blocker, target_warnings};
 pub use record::{Address, Backup, Cause, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
 pub use risks::{NOT_PRESERVED, risks};
 pub use store::{LOCK_PREFIX, RecordStore, Stored};

@@ -28,7 +28,7 @@ pub fn order(record: Option<&VolumeRecord>, settings: &VolumeSettings, cluster: 
         claims: record.claims.iter().map(Into::into).collect(),
         recovery_points: record.backups.iter().map(|backup| backup.name.clone()).collect(),
         backup_series: record.backup_series,
-        delete_older_than_ms: (runs && may_delete_backups(record, settings)).then_some(settings.keep_for.0),
+        delete_older_than_ms: (!forbidden && may_delete_backups(record, settings)).then_some(settings.keep_for.0),
         fence_step: record.fence_step(cluster, runs).into(),
         ..report_only
     }

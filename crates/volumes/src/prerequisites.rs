@@ -13,6 +13,9 @@ use tidegate_proto::v1::VolumeReport;
 /// minutes.
 pub(crate) const SYNC_TIMEOUT: Millis = Millis(180_000);
 
+/// A backup that waits for less than this is not reported as late.
+const DELAY_MAX: Millis = Millis(180_000);
+
 /// How far a cluster's Velero has followed the recovery points.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SyncState<'a> {
@@ -150,8 +153,16 @@ pub fn stop_blocker(record: &VolumeRecord, facts: &Facts, migration: &Migration)
     if let Some(why) = leftover_pods(facts, to).or_else(|| record.proof_problem(facts, migration)) {
         return Some(why);
     }
+    // An older `csi-gate` never reports, so silence counts only where the source's does.
+    let do_gates_report = facts.clusters.get(from).is_some_and(|source| !source.gates.is_empty());
+    if record.fencing == Fencing::Lease
+        && do_gates_report
+        && let Some(why) = silent_gate(facts, to)
+    {
+        return Some(why);
+    }
     if !record.may_take_snapshots(1, facts) {
-        return Some(format!("the provider of {from} allows no further snapshot of the disks within the hour"));
+        return Some(no_further_snapshot(from));
     }
     if migration.snapshots {
         return None;
@@ -163,7 +174,31 @@ pub fn stop_blocker(record: &VolumeRecord, facts: &Facts, migration: &Migration)
     }
     let (_, source) = facts.report(from)?;
     let queued = &source.backups.as_ref()?.queued;
-    (!queued.is_empty()).then(|| format!("the final backup would wait in {from} for Velero's backup {queued}"))
+    let fix = "delete that if it is stuck";
+    (!queued.is_empty()).then(|| format!("the final backup would wait in {from} for Velero's backup {queued}; {fix}"))
+}
+
+fn no_further_snapshot(cluster: &str) -> String {
+    format!("the provider of {cluster} allows no further snapshot of the disks within the hour")
+}
+
+/// Why the scheduled backup has not begun to copy for minutes, if the cause is known. The recovery point ages meanwhile.
+#[must_use]
+pub fn backup_delay(record: &VolumeRecord, facts: &Facts) -> Option<String> {
+    let holder = &record.holder;
+    let (_, volumes) = facts.report(holder).filter(|_| record.migration.is_none())?;
+    let Some(task) = &record.task else {
+        let is_late = facts.wall > Wall(record.next_backup_ms) + DELAY_MAX;
+        let is_limited = is_late && !record.may_take_snapshots(1, facts);
+        return is_limited
+            .then(|| format!("backups are late, because {}; raise `backupEvery`", no_further_snapshot(holder)));
+    };
+    let is_late = facts.wall > Wall(task.since_ms) + DELAY_MAX;
+    let has_begun = volumes.task.as_ref().is_some_and(|report| report.bytes_total > 0);
+    let queued = &volumes.backups.as_ref()?.queued;
+    (is_late && !has_begun && !queued.is_empty()).then(|| {
+        format!("backups are late, and Velero in {holder} is busy with backup {queued}; delete that if it is stuck")
+    })
 }
 
 /// Why a migration that is closing its clusters must not stop the writers yet, if there is a reason besides the wait.

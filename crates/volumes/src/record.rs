@@ -277,6 +277,9 @@ pub struct Migration {
     pub fenced_ms: Option<i64>,
     /// The backup that is being restored.
     pub source: Option<Backup>,
+    /// A failover's restore of `source` has failed once already.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_retry: bool,
     /// For a failover: at most this period of writes is lost.
     pub loss_ms: Option<u64>,
     /// The time spent on the final backup and on restoring.

@@ -3,20 +3,24 @@
 use crate::checks::failover_outlook;
 use crate::estimate::restore_time;
 use crate::facts::Facts;
-use crate::prerequisites::{gate_problem, target_risks};
+use crate::prerequisites::{backup_delay, gate_problem, target_risks};
 use crate::record::{Phase, VolumeRecord};
 use std::collections::BTreeSet;
 
 /// What Velero's uploader, Kopia, leaves out of a copy without any error. No field of a Backup changes that, and
 /// Tidegate cannot see the files.
-pub const NOT_PRESERVED: [&str; 6] = [
+pub const NOT_PRESERVED: [&str; 7] = [
     "the contents of directories with a CACHEDIR.TAG file",
     "files that a .kopiaignore file names",
     "hard links, which become separate files",
     "extended attributes and ACLs",
     "sockets, named pipes and device files",
+    "file names that are not valid UTF-8, which are changed and may overwrite each other",
     "changes that leave a file's size and modification time the same",
 ];
+
+/// A former holder keeps this object, for which its Velero decrypts and rewrites the backups every hour.
+const REPOSITORY: &str = "Velero's BackupRepository for the namespace";
 
 /// All risks of a workload.
 #[must_use]
@@ -46,7 +50,7 @@ pub fn risks(record: &VolumeRecord, facts: &Facts) -> Vec<String> {
 fn holder_risks(record: &VolumeRecord, facts: &Facts) -> Vec<String> {
     let holder = &record.holder;
     let settings = &facts.settings;
-    let mut all = Vec::new();
+    let mut all = Vec::from_iter(backup_delay(record, facts));
     if record.backups.first().is_some_and(|newest| !newest.is_kept) {
         all.push(format!(
             "Velero deletes the newest backup {} after it began, even if it is the last copy; upgrade the agent of \
@@ -76,9 +80,11 @@ fn forbidden_copies(record: &VolumeRecord, facts: &Facts) -> Vec<String> {
         let subject = format!("cluster {name}, which residency forbids, has a copy");
         if !report.persistent_volumes.is_empty() {
             let volumes = report.persistent_volumes.join(", ");
-            all.push(format!("{subject} in {volumes}; delete these volumes with their claims, disks and snapshots"));
+            all.push(format!(
+                "{subject} in {volumes}; delete {REPOSITORY}, and these volumes with their claims, disks and snapshots"
+            ));
         } else if workload.claims.iter().any(|claim| claim.bound) {
-            all.push(format!("{subject}; delete its claims and volumes"));
+            all.push(format!("{subject}; delete {REPOSITORY}, and its claims and volumes"));
         }
     }
     all

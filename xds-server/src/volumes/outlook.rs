@@ -7,7 +7,7 @@ use tidegate_controller::Model;
 use tidegate_domain::{DeploymentName, Fencing, Fleet, Mono, RegionIx};
 use tidegate_readiness::Loss;
 use tidegate_readiness::data::{Outcome, Prediction};
-use tidegate_volumes::{Facts, VolumeRecord, failover_outlook, restore_time, target_warnings};
+use tidegate_volumes::{Facts, VolumeRecord, backup_delay, failover_outlook, restore_time, target_warnings};
 
 pub(super) const ATTESTATION_FIX: &str =
     "see the runbook volume-blocked, or run csi-gate and set `volumes.fencing: lease`";
@@ -22,6 +22,8 @@ struct Failover {
     /// Without the lost clusters.
     facts: Facts,
     is_bucket_lost: bool,
+    /// Why the holder's backups are late now.
+    backup_delay: Option<String>,
 }
 
 impl Failover {
@@ -33,9 +35,10 @@ impl Failover {
         if !is_cluster_lost(&record.holder) {
             return None;
         }
+        let backup_delay = backup_delay(record, &facts);
         facts.clusters.retain(|name, _| !is_cluster_lost(name));
         let is_bucket_lost = facts.settings.backup_location.regions.iter().all(|region| is_lost(*region));
-        Some(Self { facts, is_bucket_lost })
+        Some(Self { facts, is_bucket_lost, backup_delay })
     }
 
     /// The cluster that would take over, or why none could.
@@ -71,6 +74,9 @@ impl Failover {
         if let Some(reason) = record.address_risks(&self.facts).into_iter().next() {
             return Outcome::Unknown { reason };
         }
+        if let Some(reason) = self.backup_delay.clone() {
+            return Outcome::Unknown { reason };
+        }
         // None of these refuses a failover, which may choose any permitted cluster.
         let mut targets = self.facts.clusters.iter().filter(|(_, cluster)| cluster.permitted);
         let first_warning = |to: &str| target_warnings(record, &self.facts, to, false).into_iter().next();
@@ -78,7 +84,9 @@ impl Failover {
             return Outcome::Unknown { reason };
         }
         let loss_max = self.facts.settings.loss_max;
-        let how = format!("cluster {receiver} can use the bucket, and a restore would lose at most {loss_max}");
+        let how = format!(
+            "cluster {receiver} can use the bucket, and a restore would lose at most {loss_max}; only a move tests the repository's password"
+        );
         Outcome::Recovers { how, observed_at: last_report(model, &receiver) }
     }
 }

@@ -89,7 +89,10 @@ pub(super) fn series(order: &VolumeOrder) -> Option<String> {
 ///
 /// Ages are counted from that backup, on Velero's clock. So nothing more is deleted once backups stop, a jump of a
 /// server's clock changes nothing, and a deposed holder's order never reaches the backups of its successor.
-fn outdated(all: &Store<Backup>, workload: &str, order: &VolumeOrder) -> Option<Vec<String>> {
+///
+/// Velero's sync carries the holder's deletions to the other clusters, except those of failed backups. Nor does the
+/// holder see one that failed when its predecessor was lost. So every `cluster` deletes the failed ones that it has.
+fn outdated(all: &Store<Backup>, workload: &str, order: &VolumeOrder, cluster: &str) -> Option<Vec<String>> {
     let age_max = order.delete_older_than_ms?;
     let own_series = series(order)?;
     let backups = all.read(workload, |own| own.items.clone());
@@ -97,6 +100,7 @@ fn outdated(all: &Store<Backup>, workload: &str, order: &VolumeOrder) -> Option<
     let limit = newest.began_ms?.saturating_sub_unsigned(age_max);
     let is_outdated = |backup: &Backup| {
         backup.began_ms.is_some_and(|began| began < limit)
+            && (order.holder == cluster || matches!(backup.phase.as_str(), "Failed" | "FailedValidation"))
             && backup.location == order.backup_location
             && backup.series == own_series
             && !order.recovery_points.contains(&backup.name)
@@ -128,7 +132,7 @@ impl Context {
     }
 
     pub(super) fn outdated_backups(&self, order: &VolumeOrder) -> Option<Vec<String>> {
-        outdated(&self.backups, &self.to_string(), order)
+        outdated(&self.backups, &self.to_string(), order, &self.settings.cluster)
     }
 
     pub(super) async fn delete_backups(&self, names: &[String]) -> Result<()> {
@@ -161,7 +165,8 @@ mod tests {
         let all = Store::default();
         for (name, pointer, value) in [
             ("old", "/status/phase", "Completed"),
-            ("failed", "/status/phase", "PartiallyFailed"),
+            ("failed", "/status/phase", "Failed"),
+            ("partial", "/status/phase", "PartiallyFailed"),
             ("recovery-point", "/status/phase", "Completed"),
             ("deleting", "/status/phase", "Deleting"),
             ("recent", "/status/startTimestamp", "1970-01-01T00:00:06Z"),
@@ -183,6 +188,7 @@ mod tests {
 
     fn order() -> VolumeOrder {
         VolumeOrder {
+            holder: "holder".into(),
             backup_location: "eu".into(),
             bucket: "eu".into(),
             recovery_points: vec!["newest".into(), "unsynced".into(), "recovery-point".into()],
@@ -194,7 +200,8 @@ mod tests {
 
     #[test]
     fn only_old_backups_of_the_ordered_series_are_deleted() {
-        assert_eq!(outdated(&store(), "pay/db", &order()).unwrap(), ["failed", "old", "deleting"]);
+        assert_eq!(outdated(&store(), "pay/db", &order(), "holder").unwrap(), ["failed", "old", "partial", "deleting"]);
+        assert_eq!(outdated(&store(), "pay/db", &order(), "standby").unwrap(), ["failed"]);
     }
 
     #[test]
@@ -205,7 +212,7 @@ mod tests {
             VolumeOrder { recovery_points: vec!["unsynced".into(), "newest".into()], ..order() },
             VolumeOrder { recovery_points: vec!["deleting".into()], ..order() },
         ] {
-            assert_eq!(outdated(&store(), "pay/db", &order), None);
+            assert_eq!(outdated(&store(), "pay/db", &order, "holder"), None);
         }
     }
 

@@ -57,7 +57,65 @@ fn misconfigured_gate_holds_back_a_move_but_not_a_failover() {
 }
 
 #[test]
-fn silent_gate_and_older_agent_only_warn() {
+fn writers_run_until_the_targets_gate_reports() {
+    let mut world = World::backed_up();
+    world.cluster("a").gates.insert("n0".into(), String::new());
+    world.restore_nodes().pod_nodes = vec!["n1".into()];
+    world.copy();
+    assert!(world.stop_blocker().contains("no csi-gate reports from node n1 of b"));
+    world.cluster("b").gates.insert("n1".into(), String::new());
+    world.step();
+    assert_eq!(world.record.phase, Phase::Stopping);
+}
+
+#[test]
+fn automatic_failover_prefers_a_target_without_known_faults() {
+    let target = |faulty: &[&str]| {
+        let mut world = World::backed_up();
+        world.facts.clusters.extend([cluster("c")]);
+        world.step();
+        for name in faulty {
+            world.volumes(name).restore_nodes.get_or_insert_default().velero_problem = "tainted".into();
+        }
+        let mut draft = crate::draft::Draft::new(&world.record, &world.facts);
+        draft.follow("c", &Cause::Outage).unwrap();
+        draft.next.migration.unwrap().to
+    };
+    assert_eq!([target(&[]), target(&["c"]), target(&["b", "c"])], ["c", "b", "c"]);
+}
+
+#[test]
+fn failover_tries_each_recovery_point_twice() {
+    let mut world = World::backed_up();
+    world.wait(MINUTE);
+    world.step();
+    world.finish_backup();
+    let [newest, older] = [0, 1].map(|i| world.record.backups[i].name.clone());
+    world.record = world.request(&failover(None)).unwrap();
+    world.step();
+    let mut tried = Vec::new();
+    while let Some(migration) = &world.record.migration {
+        tried.push(migration.source.as_ref().unwrap().name.clone());
+        let name = world.record.task.clone().unwrap().name;
+        world.volumes("b").task = Some(TaskReport { name, state: State::Failed.into(), ..TaskReport::default() });
+        world.step();
+    }
+    assert_eq!(tried, [newest.clone(), newest, older.clone(), older]);
+}
+
+#[test]
+fn backup_that_is_stuck_in_the_queue_is_a_risk() {
+    let mut world = World::new();
+    world.facts.settings.copy_timeout = Millis::HOUR;
+    world.step();
+    world.volumes("a").backups = Some(BackupInventory { queued: "nightly".into(), ..BackupInventory::default() });
+    assert!(!world.has_risk("backups are late"));
+    world.wait(Millis(4 * MINUTE.0));
+    assert!(world.has_risk("busy with backup nightly"));
+}
+
+#[test]
+fn older_gates_and_an_older_agent_only_warn() {
     let mut world = World::backed_up();
     assert!(world.has_warning("has not checked its nodes") && world.has_warning("Velero finds the backups"));
     world.restore_nodes().pod_nodes = vec!["n1".into()];
@@ -135,10 +193,12 @@ fn backups_and_moves_stay_within_the_providers_snapshot_limit() {
     }
     world.step();
     assert_eq!(world.record.task, None);
+    world.wait(Millis(4 * MINUTE.0));
+    assert!(world.has_risk("backups are late, because the provider of a"));
     world.record = world.request(&planned_move()).unwrap();
     world.step();
     assert!(world.stop_blocker().contains("no further snapshot"));
-    world.wait(Millis(20 * MINUTE.0));
+    world.wait(Millis(16 * MINUTE.0));
     world.step();
     assert_eq!(world.record.phase, Phase::Stopping);
 }

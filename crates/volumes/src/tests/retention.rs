@@ -30,11 +30,11 @@ impl World {
 }
 
 #[test]
-fn only_a_holder_with_three_recovery_points_deletes_backups() {
+fn only_permitted_clusters_delete_backups_and_only_with_three_recovery_points() {
     let mut world = World::with_three_backups();
     assert_eq!(world.order_for("a").delete_older_than_ms, Some(MINUTE.0));
     assert_eq!(world.order_for("a").recovery_points[0], world.record.backups[0].name);
-    assert_eq!(world.order_for("b").delete_older_than_ms, None);
+    assert_eq!(order(Some(&world.record), &world.facts.settings, "b", true).delete_older_than_ms, None);
 
     world.holder().claims[0].volume_handle = "other".into();
     world.step();
