@@ -86,6 +86,7 @@ impl VolumeCluster {
         if let Some(fake) = &fake {
             tasks.spawn(storage.clone().run());
             tasks.spawn(fake.clone().run());
+            cluster.control_plane.apply(&fake_node_agent()).await?;
         } else {
             real_programs::start(&cluster.control_plane, &dir, plan.gate.endpoint()).await?;
         }
@@ -146,6 +147,17 @@ impl VolumeCluster {
         }
         Ok(all)
     }
+}
+
+/// An idle pod that looks like Velero's node agent, for which Tidegate's agent checks.
+fn fake_node_agent() -> String {
+    let labels = json!({ "name": "node-agent" });
+    let container = json!({ "name": "idle", "image": real_node::IMAGE, "imagePullPolicy": "Never" });
+    let pod = json!({ "automountServiceAccountToken": false, "dnsPolicy": "Default", "containers": [container] });
+    let spec =
+        json!({ "selector": { "matchLabels": labels }, "template": { "metadata": { "labels": labels }, "spec": pod } });
+    let metadata = json!({ "name": "fake-node-agent", "namespace": "velero" });
+    json!({ "apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": metadata, "spec": spec }).to_string()
 }
 
 /// Creates the CRDs and the shipped permissions. Returns the kubeconfig of `csi-gate`.

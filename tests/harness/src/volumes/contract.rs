@@ -210,8 +210,8 @@ impl VolumeTestbed<'_> {
         let later = self.target().get(DOWNLOAD, name(&download)).await?;
         self.check("a canceled download keeps waiting for its claim's node", phase(&later) == "Accepted");
         self.target().delete(CLAIM, CLAIM_NAME).await?;
-        let ended = self.await_object(self.target(), RESTORE, "abandoned", is_finished).await?;
-        self.check("it ends once the claim is deleted", phase(&ended) == "PartiallyFailed");
+        let ended = self.await_object(self.target(), DOWNLOAD, name(&download), |one| phase(one) != "Accepted").await?;
+        self.check("it fails once the claim is deleted", phase(&ended) == "Failed");
         self.await_gone(self.target(), CLAIM, CLAIM_NAME).await
     }
 
@@ -224,6 +224,9 @@ impl VolumeTestbed<'_> {
         let download = self.target().get(DOWNLOAD, name(&download)).await?;
         let is_copied = download["spec"]["targetVolume"]["pvc"] == CLAIM_NAME && phase(&download) == "Completed";
         self.check("with a node, the download and the restore complete", is_copied && phase(&ended) == "Completed");
+        // Velero finalizes one Restore at a time, and waits for up to ten minutes until its claims exist.
+        let abandoned = self.await_object(self.target(), RESTORE, "abandoned", is_finished).await?;
+        self.check("the abandoned restore has ended too", phase(&abandoned) == "PartiallyFailed");
 
         self.await_object(self.target(), CLAIM, CLAIM_NAME, |claim| phase(claim) == "Bound").await?;
         let findings = samples::examine(&self.clusters[1].volumes().await?[0]).await?;

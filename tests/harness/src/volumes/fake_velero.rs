@@ -29,6 +29,8 @@ const TIME_SCALE: u32 = 60;
 /// Velero considers a sync only this often, however short a location's `backupSyncPeriod` is.
 const SYNC_TICK: Duration = Duration::from_secs(60);
 const DEFAULT_TTL_SECONDS: u64 = 30 * 24 * 3_600;
+/// The error of a transfer that has seen its `cancel`.
+const CANCELED: &str = "canceled";
 const BACKUP_LABEL: &str = "velero.io/backup-name";
 /// The object that makes a backup visible to other clusters, below `backups/NAME/`.
 const METADATA: &str = "velero-backup.json";
@@ -257,20 +259,19 @@ impl FakeVelero {
         self.set_phase(kind, own, "Prepared").await?;
         let status = json!({ "phase": "InProgress", "startTimestamp": timestamp() });
         let transfer = self.storage.objects.set_status(kind, own, status).await?;
-        ensure!(transfer["spec"]["cancel"] != true, "canceled");
+        ensure!(transfer["spec"]["cancel"] != true, CANCELED);
         Ok(())
     }
 
     /// Records the bytes that were copied, or the error. Returns whether the transfer completed.
     async fn finish_transfer(&self, kind: Kind, own: &str, result: Result<usize>) -> Result<bool> {
-        let objects = &self.storage.objects;
         let mut status = match &result {
             Ok(bytes) => json!({ "phase": "Completed", "progress": { "totalBytes": bytes, "bytesDone": bytes } }),
-            Err(_) if objects.get(kind, own).await?["spec"]["cancel"] == true => json!({ "phase": "Canceled" }),
+            Err(error) if error.to_string() == CANCELED => json!({ "phase": "Canceled" }),
             Err(error) => json!({ "phase": "Failed", "message": format!("{error:#}") }),
         };
         status["completionTimestamp"] = timestamp();
-        objects.set_status(kind, own, status).await?;
+        self.storage.objects.set_status(kind, own, status).await?;
         Ok(result.is_ok())
     }
 }

@@ -13,7 +13,12 @@ use std::time::Duration;
 const FLAGS: &str = "server -ip=127.0.0.1 -master.telemetry=false -master.raftHashicorp -master.electionTimeout=500ms \
     -master.volumeSizeLimitMB=256 -volume.max=100 -volume.minFreeSpace=100MiB -s3 -s3.port.iceberg=0 -s3.iam=false";
 
-/// A credentials file for clients that insist on signing their requests.
+/// Kopia insists on signing its requests, which the server accepts only from an identity that it knows.
+const IDENTITIES: &str = r#"{"identities": [
+    {"name": "anonymous", "actions": ["Admin"]},
+    {"name": "test", "actions": ["Admin"], "credentials": [{"accessKey": "test", "secretKey": "test"}]}
+]}"#;
+/// A credentials file for the identity `test`.
 pub(super) const AWS_CREDENTIALS: &str = "[default]\naws_access_key_id=test\naws_secret_access_key=test\n";
 
 pub(super) fn program() -> Result<PathBuf> {
@@ -34,9 +39,13 @@ impl S3Server {
     pub(super) async fn start(host: Host, paths: &Paths, buckets: &[&str]) -> Result<Self> {
         let dir = paths.file("s3");
         std::fs::create_dir_all(&dir)?;
+        std::fs::write(dir.join("identities.json"), IDENTITIES)?;
         let at = dir.display();
-        let own =
-            format!("-dir={at} -s3.ip.bind={} -s3.localSocket={at}/s3.sock -filer.localSocket={at}/f.sock", host.ip);
+        let own = format!(
+            "-dir={at} -s3.ip.bind={} -s3.config={at}/identities.json \
+             -s3.localSocket={at}/s3.sock -filer.localSocket={at}/f.sock",
+            host.ip
+        );
         let args = FLAGS.split(' ').chain(own.split(' ')).map(str::to_owned).collect();
         let spec: ProcessSpec = paths.process("s3", &host.site, program()?, args);
         let process = spec.start(&host.network, &host.slot)?;

@@ -3,7 +3,9 @@
 use crate::process::output;
 use anyhow::{Result, ensure};
 use nix::sys::stat::Mode;
+use std::ffi::OsStr;
 use std::fs::{self, File};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use tokio::process::Command;
@@ -11,6 +13,7 @@ use tokio::process::Command;
 const CONTENT: &str = "sample";
 /// As long as [`CONTENT`].
 const CHANGED_CONTENT: &str = "SAMPLE";
+const LATIN_1_NAME: &[u8] = b"caf\xe9";
 const HOLE_BYTES: usize = 2 << 20;
 /// Neither the standard library nor `nix` has extended attributes. Unlike `user.`, this namespace works on any tmpfs.
 const SET_ATTRIBUTE: &str = "import os, sys; os.setxattr(sys.argv[1], 'trusted.sample', b'1')";
@@ -30,6 +33,7 @@ pub(super) async fn create(volume: &Path) -> Result<()> {
     for file in ["nested/linked", "cache/entry", "ignored", "labelled", "touched"] {
         fs::write(volume.join(file), CONTENT)?;
     }
+    fs::write(volume.join(OsStr::from_bytes(LATIN_1_NAME)), CONTENT)?;
     fs::hard_link(volume.join("nested/linked"), volume.join("link"))?;
     fs::write(volume.join("cache/CACHEDIR.TAG"), "Signature: 8a477f597d28d172789f06886806bc55\n")?;
     fs::write(volume.join(".kopiaignore"), "ignored\n")?;
@@ -49,7 +53,7 @@ pub(super) fn change_unnoticeably(volume: &Path) -> Result<()> {
 }
 
 /// Examines a copy of the volume. Fails if it lacks data that every copy must have.
-pub(super) async fn examine(volume: &Path) -> Result<[Finding; 7]> {
+pub(super) async fn examine(volume: &Path) -> Result<[Finding; 8]> {
     let has = |file: &str, content: &[u8]| fs::read(volume.join(file)).is_ok_and(|found| found == content);
     for file in ["nested/linked", "link", "labelled"] {
         ensure!(has(file, CONTENT.as_bytes()), "`{file}` is missing or has changed");
@@ -67,6 +71,7 @@ pub(super) async fn examine(volume: &Path) -> Result<[Finding; 7]> {
         Finding { kind: ".kopiaignore", is_preserved: has("ignored", CONTENT.as_bytes()) },
         Finding { kind: "extended attributes", is_preserved: attributes.contains("trusted.sample") },
         Finding { kind: "named pipes", is_preserved: volume.join("pipe").exists() },
+        Finding { kind: "not valid utf-8", is_preserved: volume.join(OsStr::from_bytes(LATIN_1_NAME)).exists() },
         Finding { kind: "modification time", is_preserved: has("touched", CHANGED_CONTENT.as_bytes()) },
     ])
 }

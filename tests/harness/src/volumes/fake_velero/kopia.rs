@@ -1,7 +1,8 @@
 //! Which files Velero's uploader, Kopia, copies with its default policy, and how it writes them back.
 //!
-//! Like Kopia, this keeps no hard links, extended attributes or special files. Unlike Kopia, it keeps no symbolic
-//! links, modes or times either, and takes a line of `.kopiaignore` only as a name in the same directory.
+//! Like Kopia, this keeps no hard links, extended attributes, special files or names that are not UTF-8. Unlike
+//! Kopia, it keeps no symbolic links, modes or times either, and takes a line of `.kopiaignore` only as a name in the
+//! same directory.
 
 use anyhow::Result;
 use bytes::Bytes;
