@@ -48,6 +48,8 @@ use velero::Access;
 /// A running task is polled after a fiftieth of its age, within these limits.
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(1);
+/// Once all data is copied, Velero ends the task within seconds, and the writers may be waiting for that.
+const POLL_MAX_WHEN_COPIED: Duration = Duration::from_millis(250);
 /// Also the time for which the backup location's check is reused.
 const POLL_IDLE: Duration = Duration::from_secs(3);
 /// A restarting API server is unavailable, and then refuses requests until its caches are filled.
@@ -508,13 +510,21 @@ impl Executor {
         Ok(())
     }
 
+    fn poll_interval(&mut self) -> Duration {
+        let age = self.task_started.elapsed();
+        let Some(task) = self.report().task.as_ref().filter(|task| task.state() == State::Running) else {
+            return POLL_IDLE;
+        };
+        let is_copied = task.bytes_total > 0 && task.bytes_done == task.bytes_total;
+        (age / 50).clamp(POLL_MIN, if is_copied { POLL_MAX_WHEN_COPIED } else { POLL_MAX })
+    }
+
     /// Reports a pass's error, and returns the time until the next pass.
     fn conclude(&mut self, result: Result<()>) -> Duration {
         let Err(error) = result else {
             self.failing_since = None;
             self.report().problem.clear();
-            let busy = self.report().task.as_ref().is_some_and(|task| task.state() == State::Running);
-            return if busy { (self.task_started.elapsed() / 50).clamp(POLL_MIN, POLL_MAX) } else { POLL_IDLE };
+            return self.poll_interval();
         };
         let since = *self.failing_since.get_or_insert_with(Instant::now);
         let definite = matches!(error, StepError::Refused(_) | StepError::Failed(_));

@@ -194,7 +194,7 @@ pub fn backup_delay(record: &VolumeRecord, facts: &Facts) -> Option<String> {
             .then(|| format!("backups are late, because {}; raise `backupEvery`", no_further_snapshot(holder)));
     };
     let is_late = facts.wall > Wall(task.since_ms) + DELAY_MAX;
-    let has_begun = volumes.task.as_ref().is_some_and(|report| report.bytes_total > 0);
+    let has_begun = volumes.task.as_ref().is_some_and(|report| report.bytes_done > 0);
     let queued = &volumes.backups.as_ref()?.queued;
     (is_late && !has_begun && !queued.is_empty()).then(|| {
         format!("backups are late, and Velero in {holder} is busy with backup {queued}; delete that if it is stuck")

@@ -408,6 +408,7 @@ async fn restore_replaces_claims_and_retains_their_volumes(cluster: &Cluster) ->
     f.velero.create(&[transfer("DataDownload", "restored", "restore", &phase("Completed"))]).await?;
     f.set_status("restore/restored", &phase("Completed")).await?;
     f.until_task(State::Running, "is bound").await?;
+    f.until_annotation(CLAIM, "tidegate/restored", |restore| restore == "restored").await?;
     f.ns.create(&[volume("restored", "restore")]).await?;
     ensure!(without_handles(&f.until_task(State::Done, "").await?.claims) == without_handles(&claims));
     f.until_annotation(CLAIM, "tidegate/epoch", |epoch| epoch == "0").await

@@ -6,6 +6,7 @@ use super::api::{Api, Result, StepError, fail};
 use super::backups::{BACKUPS, NO_EXPIRY, SERIES, series};
 use super::restore::Restore;
 use super::{Context, done, running};
+use crate::claims::Claim;
 use crate::object::{Kind, items, text};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -20,6 +21,10 @@ const DOWNLOADS: Kind = Kind::new("velero.io", "v2alpha1", "datadownloads");
 /// Velero shortens values beyond 63 characters, but a task's name is a DNS label.
 const BACKUP_LABEL: &str = "velero.io/backup-name";
 const RESTORE_LABEL: &str = "velero.io/restore-name";
+/// An annotation on a claim that was not bound when its Restore ended: the name of that Restore.
+const RESTORED: &str = "tidegate/restored";
+/// The phase of a Backup or Restore while its transfers run.
+const TRANSFERRING: &str = "WaitingForPluginOperations";
 /// Writes are paused while the target waits to see a backup. Velero syncs at most once a minute.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(180);
 /// Velero's default for `csiSnapshotTimeout`. It waits that long for a snapshot that keeps failing, and starts no other
@@ -133,9 +138,20 @@ fn progress(kind: &str, object: &Value, transfers: &[Value], claims: &[VolumeCla
     }
 }
 
-fn with_bytes(report: TaskReport, transfers: &[Value]) -> TaskReport {
-    let sum = |field| transfers.iter().filter_map(|one| one["status"]["progress"][field].as_u64()).sum();
-    TaskReport { bytes_done: sum("bytesDone"), bytes_total: sum("totalBytes"), ..report }
+/// Velero learns a claim's size only when it starts to copy it, by default one claim at a time. So the total stays
+/// unknown until the last transfer has started.
+fn with_bytes(mut report: TaskReport, transfers: &[Value]) -> TaskReport {
+    let bytes = |transfer: &Value, field: &str| transfer["status"]["progress"][field].as_u64();
+    let is_copied = |transfer: &&Value| phase(transfer) == "Completed";
+    let has_size = |transfer: &Value| is_copied(&transfer) || bytes(transfer, "totalBytes").is_some();
+    report.bytes_done = transfers.iter().filter_map(|transfer| bytes(transfer, "bytesDone")).sum();
+    if transfers.iter().all(has_size) {
+        report.bytes_total = transfers.iter().filter_map(|transfer| bytes(transfer, "totalBytes")).sum();
+    } else if report.message.ends_with(TRANSFERRING) {
+        let copied = transfers.iter().filter(is_copied).count();
+        report.message = format!("Velero has copied {copied} of {} claims", transfers.len());
+    }
+    report
 }
 
 impl Context {
@@ -224,9 +240,22 @@ impl Restore<'_> {
             None if created.len() < self.task.claims.len() => {
                 return fail(format!("a claim that Restore {name} created has been deleted: move again"));
             }
-            None => self.finish(&created),
+            None => {
+                self.hasten_binding(&created).await?;
+                self.finish(&created)
+            }
         };
         Ok(with_bytes(report, &downloads))
+    }
+
+    /// Velero names a claim's volume before it frees that volume. Kubernetes then looks at the claim again only after
+    /// up to 15 s, with the writers stopped, or when the claim changes.
+    async fn hasten_binding(&self, claims: &[Claim]) -> Result<()> {
+        let patch = json!({"metadata": {"annotations": {RESTORED: self.task.name}}});
+        for claim in claims.iter().filter(|claim| !claim.bound) {
+            self.context.claims_api().patch(&claim.name, &patch).await?;
+        }
+        Ok(())
     }
 
     async fn start_velero(&self) -> Result<TaskReport> {
@@ -322,6 +351,17 @@ mod tests {
         assert!(judge(&none, &json!({"phase": "Canceled", "message": "node lost"})).ends_with("node lost"));
         let slow_snapshot = json!({"phase": "Failed", "message": "timeout on preparing data upload"});
         assert!(judge(&none, &slow_snapshot).contains("--data-mover-prepare-timeout"));
+    }
+
+    #[test]
+    fn total_size_is_reported_only_once_every_transfer_has_one() {
+        let copied = json!({"status": {"phase": "Completed", "progress": {"bytesDone": 5, "totalBytes": 5}}});
+        let report =
+            |other: Value| with_bytes(running(format!("Backup b is {TRANSFERRING}")), &[copied.clone(), other]);
+        let early = report(json!({"status": {"phase": "Prepared", "progress": {}}}));
+        assert_eq!((early.bytes_total, early.message.as_str()), (0, "Velero has copied 1 of 2 claims"));
+        let late = report(json!({"status": {"phase": "InProgress", "progress": {"bytesDone": 1, "totalBytes": 3}}}));
+        assert_eq!((late.bytes_done, late.bytes_total), (6, 8));
     }
 
     fn order(bucket: &str) -> VolumeOrder {
