@@ -46,6 +46,7 @@ fn moving_record() -> VolumeRecord {
         stopped_ms: Some(0),
         fenced_ms: None,
         source: None,
+        is_retry: false,
         loss_ms: None,
         copy_ms: 0,
     };

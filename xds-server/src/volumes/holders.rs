@@ -55,6 +55,7 @@ mod tests {
             stopped_ms,
             fenced_ms: None,
             source: None,
+            is_retry: false,
             loss_ms: None,
             copy_ms: 0,
         };

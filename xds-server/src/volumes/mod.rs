@@ -234,6 +234,7 @@ mod tests {
             stopped_ms: None,
             fenced_ms: None,
             source: None,
+            is_retry: false,
             loss_ms: None,
             copy_ms: 0,
         };
