@@ -91,6 +91,7 @@ fn failover_tries_each_recovery_point_twice() {
     world.step();
     world.finish_backup();
     let [newest, older] = [0, 1].map(|i| world.record.backups[i].name.clone());
+    world.cluster("a").report = None;
     world.record = world.request(&failover(None)).unwrap();
     world.step();
     let mut tried = Vec::new();
