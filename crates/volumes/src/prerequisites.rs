@@ -185,8 +185,11 @@ fn no_further_snapshot(cluster: &str) -> String {
 /// Why the scheduled backup has not begun to copy for minutes, if the cause is known. The recovery point ages meanwhile.
 #[must_use]
 pub fn backup_delay(record: &VolumeRecord, facts: &Facts) -> Option<String> {
+    if record.migration.is_some() {
+        return None;
+    }
     let holder = &record.holder;
-    let (_, volumes) = facts.report(holder).filter(|_| record.migration.is_none())?;
+    let (_, volumes) = facts.report(holder)?;
     let Some(task) = &record.task else {
         let is_late = facts.wall > Wall(record.next_backup_ms) + DELAY_MAX;
         let is_limited = is_late && !record.may_take_snapshots(1, facts);
