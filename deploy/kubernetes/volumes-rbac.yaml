@@ -49,12 +49,9 @@ rules:
   - apiGroups: [velero.io]
     resources: [backupstoragelocations]
     verbs: [get]
+  # `patch` cancels the uploads of a failed backup, and the downloads of an abandoned restore.
   - apiGroups: [velero.io]
-    resources: [datauploads]
-    verbs: [list]
-  # `patch` cancels the downloads of an abandoned restore.
-  - apiGroups: [velero.io]
-    resources: [datadownloads]
+    resources: [datauploads, datadownloads]
     verbs: [list, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -10,7 +10,7 @@ use crate::scalable::{PAUSE_SCALING, PAUSED_REPLICAS, Scalable, TERM};
 use tidegate_proto::v1::WorkloadProblem;
 use tidegate_proto::v1::workload_problem::Kind;
 
-const MESSAGE_BYTES_MAX: usize = 400;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 400;
 const RBAC: &str = "deploy/kubernetes";
 
 pub(crate) fn shorten(mut message: String) -> String {

@@ -308,8 +308,11 @@ async fn backup_succeeds_only_with_the_data_of_every_claim(cluster: &Cluster) ->
     }
     let failed = transfer("DataUpload", "upload", "backup", &json!({"phase": "Failed", "message": "disk full"}));
     let copied = json!({"phase": "Completed", "progress": {"bytesDone": 5, "totalBytes": 5}});
-    f.velero.create(&[failed, transfer("DataUpload", "good", "backup", &copied)]).await?;
+    let mut sibling = transfer("DataUpload", "upload", "backup", &phase("Prepared"));
+    sibling["metadata"]["name"] = "sibling".into();
+    f.velero.create(&[failed, sibling, transfer("DataUpload", "good", "backup", &copied)]).await?;
     f.run(backup("upload", false), State::Failed, "disk full").await?;
+    ensure!(f.velero.get("dataupload/sibling").await?["spec"]["cancel"] == true);
     ensure!(f.run(backup("good", false), State::Running, "until Velero starts").await?.bytes_done == 5);
 
     f.agent.terminate().await?;

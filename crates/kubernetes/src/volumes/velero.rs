@@ -8,6 +8,7 @@ use super::restore::Restore;
 use super::{Context, done, running};
 use crate::claims::Claim;
 use crate::object::{Kind, items, text};
+use crate::problems::MESSAGE_BYTES_MAX;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tidegate_proto::v1::{BackupTask, TaskReport, VolumeClaim, VolumeOrder};
@@ -98,13 +99,30 @@ fn location_problem(location: Option<&Value>, order: &VolumeOrder, access: Acces
     }
 }
 
+/// Velero puts the root cause last, after more context than a report has space for. So the cause is cut at its start.
+fn with_end_of(start: &str, cause: &str) -> String {
+    const CUT: &str = "...";
+    if start.len() + cause.len() <= MESSAGE_BYTES_MAX {
+        return format!("{start}{cause}");
+    }
+    let space = MESSAGE_BYTES_MAX.saturating_sub(start.len() + CUT.len());
+    format!("{start}{CUT}{}", &cause[cause.ceil_char_boundary(cause.len() - space)..])
+}
+
+/// Whether a DataUpload or DataDownload has ended.
+fn has_ended(transfer: &Value) -> bool {
+    matches!(phase(transfer), "Completed" | "Failed" | "Canceled")
+}
+
 /// Judges a Backup or Restore with its transfers. `None` means that the data of all `claims` has been copied.
 fn progress(kind: &str, object: &Value, transfers: &[Value], claims: &[VolumeClaim]) -> Result<Option<TaskReport>> {
     let name = text(&object["metadata"]["name"]);
     let status = &object["status"];
     let state = phase(object);
     let fix = format!("see `velero {} describe {name} --details`", kind.to_lowercase());
-    if let Some(transfer) = transfers.iter().find(|transfer| matches!(phase(transfer), "Failed" | "Canceled")) {
+    // A failure has the cause. The other transfers may have been canceled because of it.
+    let first_in = |wanted: &str| transfers.iter().find(|transfer| phase(transfer) == wanted);
+    if let Some(transfer) = first_in("Failed").or_else(|| first_in("Canceled")) {
         let claim = claim_of(transfer);
         let state = phase(transfer);
         let cause = text(&transfer["status"]["message"]);
@@ -113,7 +131,7 @@ fn progress(kind: &str, object: &Value, transfers: &[Value], claims: &[VolumeCla
         } else {
             fix
         };
-        return fail(format!("{kind} {name}: the copy of claim {claim} is {state} ({fix}): {cause}"));
+        return fail(with_end_of(&format!("the copy of claim {claim} is {state} ({fix}): "), &cause));
     }
     // This includes the phases between a first error and `PartiallyFailed`, which can last as long as the copy.
     if state.contains("Failed") || state == "Deleting" {
@@ -203,6 +221,17 @@ impl Context {
         self.velero(BACKUPS).create("Backup", backup).await
     }
 
+    /// The other uploads of a failed backup are of no use. Each holds a copy of its disk, and delays the next backup. An
+    /// agent with the permissions of an earlier release cannot cancel them, which is only logged.
+    async fn cancel_uploads(&self, uploads: &[Value]) {
+        for upload in uploads.iter().filter(|upload| !has_ended(upload)) {
+            let name = text(&upload["metadata"]["name"]);
+            if let Err(error) = self.velero(UPLOADS).patch(&name, &json!({"spec": {"cancel": true}})).await {
+                tracing::warn!(workload = %self, %error, "cannot cancel DataUpload {name}");
+            }
+        }
+    }
+
     pub(super) async fn velero_backup(
         &self,
         order: &VolumeOrder,
@@ -215,7 +244,11 @@ impl Context {
         };
         // Read after the Backup, so that they are at least as recent as its phase.
         let uploads = self.velero(UPLOADS).list(&format!("{BACKUP_LABEL}={}", task.name)).await?;
-        let report = progress("Backup", &backup, &uploads, &claims)?.unwrap_or_else(|| done(claims));
+        let progress = progress("Backup", &backup, &uploads, &claims);
+        if progress.is_err() {
+            self.cancel_uploads(&uploads).await;
+        }
+        let report = progress?.unwrap_or_else(|| done(claims));
         let is_kept = backup["metadata"]["annotations"][SERIES].is_string();
         Ok(with_bytes(TaskReport { is_kept, ..report }, &uploads))
     }
@@ -311,7 +344,7 @@ impl Restore<'_> {
             let spec = &download["spec"];
             let ours =
                 spec["targetVolume"]["namespace"] == *self.context.namespace && self.includes(claim_of(&download));
-            if ours && !matches!(phase(&download), "Completed" | "Failed" | "Canceled") {
+            if ours && !has_ended(&download) {
                 if spec["cancel"] != true {
                     downloads.patch(&name, &json!({"spec": {"cancel": true}})).await?;
                 }
@@ -349,6 +382,11 @@ mod tests {
         assert_eq!(judge(&completed, &completed), "done");
         assert!(judge(&completed, &none).contains("without the data of claim data"));
         assert!(judge(&none, &json!({"phase": "Canceled", "message": "node lost"})).ends_with("node lost"));
+        let long = judge(&none, &json!({"phase": "Failed", "message": "érror to wait: ".repeat(40) + "disk full"}));
+        assert!(
+            long.len() <= MESSAGE_BYTES_MAX && long.ends_with("disk full") && long.contains("claim data"),
+            "{long}"
+        );
         let slow_snapshot = json!({"phase": "Failed", "message": "timeout on preparing data upload"});
         assert!(judge(&none, &slow_snapshot).contains("--data-mover-prepare-timeout"));
     }

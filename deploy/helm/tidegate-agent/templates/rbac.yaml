@@ -93,8 +93,7 @@ rules:
   - { apiGroups: [velero.io], resources: [restores], verbs: [get, create] }
   - { apiGroups: [velero.io], resources: [deletebackuprequests], verbs: [create] }
   - { apiGroups: [velero.io], resources: [backupstoragelocations], verbs: [get] }
-  - { apiGroups: [velero.io], resources: [datauploads], verbs: [list] }
-  - { apiGroups: [velero.io], resources: [datadownloads], verbs: [list, patch] }
+  - { apiGroups: [velero.io], resources: [datauploads, datadownloads], verbs: [list, patch] }
 ---
 {{ include "tidegate.binding" (list . "Role" $velero .Values.volumes.veleroNamespace) }}
 {{- range $namespaces.scaled }}

@@ -12,7 +12,7 @@ spec:
     resourceRules:
       - { apiGroups: [""], apiVersions: [v1], operations: ["*"], resources: [persistentvolumes, persistentvolumeclaims] }
       - { apiGroups: [coordination.k8s.io], apiVersions: [v1], operations: ["*"], resources: [leases] }
-      - { apiGroups: [velero.io], apiVersions: ["*"], operations: ["*"], resources: [backups, restores, datadownloads] }
+      - { apiGroups: [velero.io], apiVersions: ["*"], operations: ["*"], resources: [backups, restores, datauploads, datadownloads] }
       - { apiGroups: [velero.io], apiVersions: ["*"], operations: ["*"], resources: [deletebackuprequests] }
   matchConditions:
     - name: agent-only
