@@ -13,6 +13,9 @@ use std::time::Duration;
 const FLAGS: &str = "server -ip=127.0.0.1 -master.telemetry=false -master.raftHashicorp -master.electionTimeout=500ms \
     -master.volumeSizeLimitMB=256 -volume.max=100 -volume.minFreeSpace=100MiB -s3 -s3.port.iceberg=0 -s3.iam=false";
 
+/// The server's parts call each other through sockets with fixed names in /tmp, so two servers on one machine would
+/// write into each other's volumes. The program is run from its directory, which may be below /tmp.
+const WITH_OWN_TMP: &str = r#"cd "${0%/*}" && mount -t tmpfs none /tmp && exec ./weed "$@""#;
 /// Kopia insists on signing its requests, which the server accepts only from an identity that it knows.
 const IDENTITIES: &str = r#"{"identities": [
     {"name": "anonymous", "actions": ["Admin"]},
@@ -46,8 +49,10 @@ impl S3Server {
              -s3.localSocket={at}/s3.sock -filer.localSocket={at}/f.sock",
             host.ip
         );
-        let args = FLAGS.split(' ').chain(own.split(' ')).map(str::to_owned).collect();
-        let spec: ProcessSpec = paths.process("s3", &host.site, program()?, args);
+        let program = program()?.display().to_string();
+        let prefix = ["--mount", "sh", "-c", WITH_OWN_TMP, &program];
+        let args = prefix.into_iter().chain(FLAGS.split(' ')).chain(own.split(' ')).map(str::to_owned).collect();
+        let spec: ProcessSpec = paths.process("s3", &host.site, "unshare".into(), args);
         let process = spec.start(&host.network, &host.slot)?;
         let this = Self { url: format!("http://{}:8333", host.ip), dir, _process: process, host };
         for name in buckets {
