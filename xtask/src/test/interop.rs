@@ -8,8 +8,8 @@ use std::path::PathBuf;
 
 /// The directories in `tests/interop`. Each has a `go.mod` that names its programs as tools.
 const MODULES: [&str; 6] = ["velero", "csi-snapshotter", "csi-provisioner", "csi-registrar", "csi-sanity", "thanos"];
-/// Without debug information, the programs compile and link faster.
-const BUILD_FLAGS: [&str; 3] = ["-trimpath", "-ldflags=-s -w", "-gcflags=all=-dwarf=false"];
+/// Without debug information, the programs compile and link faster. Without its tag, Thanos panics at the first write.
+const BUILD_FLAGS: [&str; 4] = ["-trimpath", "-ldflags=-s -w", "-gcflags=all=-dwarf=false", "-tags=slicelabels"];
 /// The programs that run in pods, each with its directory in the image.
 const IN_IMAGE: [(&str, &str); 6] = [
     ("velero", "."),
