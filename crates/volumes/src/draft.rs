@@ -315,12 +315,15 @@ impl<'a> Draft<'a> {
     /// Restores the newest recovery point or, after a second `error`, the next older one (rule 11). An older one loses
     /// more writes, so the bound on the loss is checked for each.
     pub(crate) fn restore_recovery_point(&mut self, error: Option<String>) -> Result<(), String> {
-        let Some(Migration { source: tried, is_retry, fenced_ms, loss_max_ms, .. }) = self.next.migration.clone()
+        let Some(Migration { to, source: tried, is_retry, fenced_ms, loss_max_ms, .. }) = self.next.migration.clone()
         else {
             return Ok(());
         };
         // Most errors, such as a restart of Velero, say nothing about the backup.
-        if !is_retry && let (Some(backup), Some(error)) = (&tried, &error) {
+        if !is_retry
+            && let (Some(backup), Some(error)) = (&tried, &error)
+            && !self.target_lacks(&to, backup)
+        {
             self.migration(|m| m.is_retry = true);
             self.restore(backup.clone());
             self.event = Some(format!("{error}. Restoring backup {} once more", backup.name));
@@ -344,6 +347,12 @@ impl<'a> Draft<'a> {
         self.restore(backup);
         self.event = Some(event);
         Ok(())
+    }
+
+    /// Whether the Velero of cluster `to` is known not to have `backup`. Another attempt would only wait for it again.
+    fn target_lacks(&self, to: &str, backup: &Backup) -> bool {
+        let inventory = self.facts.report(to).and_then(|(_, report)| report.backups.as_ref());
+        inventory.is_some_and(|inventory| !inventory.visible.contains(&backup.name))
     }
 
     pub(crate) fn restore(&mut self, backup: Backup) {

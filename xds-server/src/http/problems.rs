@@ -135,6 +135,7 @@ fn observe(app: &App, model: &Model) -> Problems {
         readiness: &readiness,
         control_plane: &app.control_plane.evidence(),
         databases: &databases(app, model),
+        volumes: &app.volumes.lines(model),
         alerts: &alerts,
     })
 }

@@ -22,6 +22,7 @@ pub(crate) struct Inputs<'a> {
     pub(crate) control_plane: &'a ControlPlaneEvidence,
     /// Empty on a follower, which does not know their state.
     pub(crate) databases: &'a [DatabaseState],
+    pub(crate) volumes: &'a [tidegate_api::VolumeLine],
     /// The alerts of the server's subsystems.
     pub(crate) alerts: &'a [Alert],
 }

@@ -15,6 +15,7 @@ mod protection;
 mod remainder;
 mod services;
 mod symptom;
+mod volumes;
 
 pub(crate) use current::{Activity, CurrentProblems, SlowChecks};
 pub(crate) use inputs::{DatabaseState, Inputs};
@@ -30,6 +31,7 @@ pub(crate) fn find(inputs: &Inputs<'_>) -> Problems {
     locations::add_lost(&mut board, inputs, &findings);
     control_plane::add(&mut board, inputs);
     databases::add(&mut board, inputs);
+    volumes::add(&mut board, inputs);
     services::add_failing_everywhere(&mut board, inputs, &sites);
     locations::add_degraded(&mut board, inputs, &findings);
     services::add_failing_sites(&mut board, inputs, &sites, &findings);

@@ -81,6 +81,7 @@ struct Scene {
     readiness: Readiness,
     control_plane: ControlPlaneEvidence,
     databases: Vec<DatabaseState>,
+    volumes: Vec<tidegate_api::VolumeLine>,
     alerts: Vec<Alert>,
 }
 
@@ -118,6 +119,7 @@ impl Scene {
             readiness: Readiness::default(),
             control_plane: ControlPlaneEvidence::default(),
             databases: Vec::new(),
+            volumes: Vec::new(),
             alerts: Vec::new(),
         })
     }
@@ -134,6 +136,7 @@ impl Scene {
             readiness: &self.readiness,
             control_plane: &self.control_plane,
             databases: &self.databases,
+            volumes: &self.volumes,
             alerts: &self.alerts,
         });
         for problem in &found.problems {
@@ -374,6 +377,22 @@ async fn errors_in_one_region_are_not_said_to_be_everywhere() -> Result<()> {
     scene.measure(AWS, 90);
     scene.measure(GCP, 0);
     assert!(scene.only_problem().cause.starts_with("Requests to shop fail in aws/eu,"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn write_pause_of_a_move_is_not_a_bad_release() -> Result<()> {
+    let mut scene = Scene::of(three_clouds()?).await?;
+    scene.fail("shop", 30);
+    let migration = Some(tidegate_api::MigrationLine { kind: "move".into(), ..Default::default() });
+    let (name, phase) = ("shop/eu".into(), "copying".into());
+    scene.volumes.push(tidegate_api::VolumeLine { name, phase, migration, ..Default::default() });
+    assert_eq!(scene.only_problem().runbook, "bad-release");
+
+    scene.volumes[0].phase = "restoring".into();
+    let problem = scene.only_problem();
+    assert_eq!(problem.title, "shop/eu is stopped while its volumes move");
+    assert_eq!(problem.impact.services[0].service, "shop");
     Ok(())
 }
 

@@ -18,7 +18,7 @@ impl Volumes {
         }
     }
 
-    pub(super) fn lines(&self, model: &Model) -> Vec<api::VolumeLine> {
+    pub(crate) fn lines(&self, model: &Model) -> Vec<api::VolumeLine> {
         let placements = model.fleet.kubernetes.placements.iter();
         placements.filter_map(|placement| Some(self.line(model, placement, placement.volumes.as_ref()?))).collect()
     }

@@ -136,6 +136,11 @@ impl Destination {
 }
 
 impl Context {
+    /// The nodes on which Velero's node agent runs. `None` while they are not known.
+    pub(super) fn nodes_with_agent(&self) -> Option<Vec<String>> {
+        has_view(&self.node_agents.state()).then(|| self.node_agents.read(NODE_AGENT, active_nodes))
+    }
+
     /// `None` while the nodes or the workload are not known.
     fn destination(&self, order: &VolumeOrder, claims: &[VolumeClaim]) -> Option<Destination> {
         let capacity = self.capacity.load_full()?;
@@ -143,7 +148,7 @@ impl Context {
         let classes: Vec<_> = claims.iter().filter_map(|claim| self.storage.class(&claim.storage_class)).collect();
         let pod = &workload.template.scheduling;
         let candidates = capacity.candidates(pod, |labels| classes.iter().all(|class| class.allows(labels)));
-        let node_agents = has_view(&self.node_agents.state()).then(|| self.node_agents.read(NODE_AGENT, active_nodes));
+        let node_agents = self.nodes_with_agent();
         Some(Destination { candidates, classes, node_agents, node_autoscaling: order.node_autoscaling })
     }
 

@@ -28,6 +28,8 @@ const RESTORED: &str = "tidegate/restored";
 const TRANSFERRING: &str = "WaitingForPluginOperations";
 /// Writes are paused while the target waits to see a backup. Velero syncs at most once a minute.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(180);
+/// Counted from the start of the restore, like [`SYNC_TIMEOUT`].
+const NODE_AGENT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Velero's default for `csiSnapshotTimeout`. It waits that long for a snapshot that keeps failing, and starts no other
 /// backup meanwhile. The time until a snapshot is ready to use has another limit, in the node agent.
 const SNAPSHOT_TIMEOUT_MS: u64 = 600_000;
@@ -156,6 +158,19 @@ fn progress(kind: &str, object: &Value, transfers: &[Value], claims: &[VolumeCla
     }
 }
 
+/// Judges a restore while no node agent runs. Velero would wait for one until `copyTimeout`, with the writers stopped. A
+/// download that has begun is resumed by a restarted agent, so it is not given up.
+fn without_node_agent(downloads: &[Value], age: Duration) -> Result<Option<TaskReport>> {
+    const CAUSE: &str = "Velero's node agent runs on no node: start it";
+    if downloads.iter().all(has_ended) {
+        return Ok(None);
+    }
+    if age > NODE_AGENT_TIMEOUT && downloads.iter().all(|download| phase(download) == "New") {
+        return fail(format!("no download has begun, because {CAUSE}"));
+    }
+    Ok(Some(running(format!("waiting, because {CAUSE}"))))
+}
+
 /// Velero learns a claim's size only when it starts to copy it, by default one claim at a time. So the total stays
 /// unknown until the last transfer has started.
 fn with_bytes(mut report: TaskReport, transfers: &[Value]) -> TaskReport {
@@ -269,7 +284,12 @@ impl Restore<'_> {
             ));
         }
         let report = match progress("Restore", &restore, &downloads, &self.task.claims)? {
-            Some(report) => self.select_nodes(&created).await?.unwrap_or(report),
+            Some(report) => {
+                let waiting = self.select_nodes(&created).await?;
+                let has_no_agent = context.nodes_with_agent().is_some_and(|nodes| nodes.is_empty());
+                let stalled = if has_no_agent { without_node_agent(&downloads, self.age)? } else { None };
+                stalled.or(waiting).unwrap_or(report)
+            }
             None if created.len() < self.task.claims.len() => {
                 return fail(format!("a claim that Restore {name} created has been deleted: move again"));
             }
@@ -389,6 +409,17 @@ mod tests {
         );
         let slow_snapshot = json!({"phase": "Failed", "message": "timeout on preparing data upload"});
         assert!(judge(&none, &slow_snapshot).contains("--data-mover-prepare-timeout"));
+    }
+
+    #[test]
+    fn restore_without_a_node_agent_names_it_and_fails_only_if_nothing_has_begun() {
+        let judge = |phase: &str, seconds| {
+            without_node_agent(&[json!({"status": {"phase": phase}})], Duration::from_secs(seconds))
+        };
+        assert!(judge("New", 60).unwrap().unwrap().message.contains("node agent"));
+        assert!(judge("New", 600).unwrap_err().to_string().contains("node agent"));
+        assert!(judge("InProgress", 600).unwrap().is_some());
+        assert!(judge("Completed", 600).unwrap().is_none());
     }
 
     #[test]

@@ -85,12 +85,16 @@ fn automatic_failover_prefers_a_target_without_known_faults() {
 }
 
 #[test]
-fn failover_tries_each_recovery_point_twice() {
+fn failover_tries_a_recovery_point_twice_if_the_target_has_it() {
     let mut world = World::backed_up();
-    world.wait(MINUTE);
-    world.step();
-    world.finish_backup();
-    let [newest, older] = [0, 1].map(|i| world.record.backups[i].name.clone());
+    for _ in 0..2 {
+        world.wait(MINUTE);
+        world.step();
+        world.finish_backup();
+    }
+    let [newest, deleted, oldest] = [0, 1, 2].map(|i| world.record.backups[i].name.clone());
+    let visible = vec![newest.clone(), oldest.clone()];
+    world.volumes("b").backups = Some(BackupInventory { visible, ..BackupInventory::default() });
     world.cluster("a").report = None;
     world.record = world.request(&failover(None)).unwrap();
     world.step();
@@ -101,7 +105,7 @@ fn failover_tries_each_recovery_point_twice() {
         world.volumes("b").task = Some(TaskReport { name, state: State::Failed.into(), ..TaskReport::default() });
         world.step();
     }
-    assert_eq!(tried, [newest.clone(), newest, older.clone(), older]);
+    assert_eq!(tried, [newest.clone(), newest, deleted, oldest.clone(), oldest]);
 }
 
 #[test]
