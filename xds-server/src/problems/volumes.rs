@@ -14,8 +14,9 @@ pub(super) fn add(board: &mut Board, inputs: &Inputs<'_>) {
         // A failover belongs to the outage that caused it.
         let Some(migration) = line.migration.as_ref().filter(|migration| migration.kind == "move") else { continue };
         let name = &line.name;
-        let (from, to) = (&migration.from, &migration.to);
-        let next = "Wait for the move. Until the target starts, `tidegate migrate --abort` restarts the source.";
+        let from = &migration.from;
+        let to = &migration.to;
+        let next = "Wait for the move. Until the target starts, you can abort it, which restarts the source.";
         let symptom = Symptom::new(format!("volumes:{name}"), ProblemSeverity::Major, "volume-blocked")
             .title(format!("{name} is stopped while its volumes move"))
             .cause(format!("The volumes of {name} are moving from {from} to {to} ({}).", migration.reason))
