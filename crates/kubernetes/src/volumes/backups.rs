@@ -2,7 +2,7 @@
 //!
 //! A Backup's expiry is written into the bucket, and every cluster's Velero enforces it. So a standby would delete the
 //! last copy of a lost holder's data, and nothing could stop that. Backups are therefore created without a real expiry,
-//! and the holder's agent deletes them when it is ordered to.
+//! and the holder's agent deletes them when it is ordered to. The other agents delete only failed ones.
 
 use super::Context;
 use super::api::{Result, StepError};
