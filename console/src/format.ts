@@ -52,6 +52,18 @@ export function duration(ms: number): string {
   return ms < 172_800_000 ? `${number(ms / 3_600_000, 1)} h` : `${number(ms / 86_400_000, 1)} days`;
 }
 
+/** For text that says "at most". `duration` rounds to the nearest value, which could understate the bound. */
+export function upperBound(ms: number): string {
+  const inTwoUnits = (amount: number, large: string, small: string) => {
+    const whole = `${number(Math.floor(amount / 60))} ${large}`;
+    return amount % 60 ? `${whole} ${amount % 60} ${small}` : whole;
+  };
+  if (ms < 1000) return `${number(ms)} ms`;
+  if (ms < 120_000) return `${number(Math.ceil(ms / 100) / 10, 1)} s`;
+  if (ms < 7_200_000) return inTwoUnits(Math.ceil(ms / 1000), "min", "s");
+  return inTwoUnits(Math.ceil(ms / 60_000), "h", "min");
+}
+
 const countries = new Intl.DisplayNames("en", { type: "region" });
 export const country = (code: string) => (/^[A-Z]{2}$/.test(code) && countries.of(code)) || code;
 

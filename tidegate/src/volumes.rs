@@ -80,7 +80,7 @@ fn row(line: &VolumeLine) -> Vec<String> {
         line.epoch.to_string(),
         size(line.bytes),
         line.recovery_point_age_ms.map_or("no backup".to_owned(), age),
-        age(line.loss_max_ms),
+        Millis(line.loss_max_ms).upper_bound().to_string(),
         line.bucket.clone(),
     ]
 }
@@ -96,7 +96,7 @@ fn describe(migration: &MigrationLine, phase: &str) -> String {
     let MigrationLine { kind, from, to, reason, .. } = migration;
     let state = match (&migration.error, migration.ended_ms, migration.loss_ms) {
         (Some(error), ..) => format!("was abandoned: {error}"),
-        (None, Some(_), Some(loss)) => format!("is done; at most {} of writes was lost", Millis(loss)),
+        (None, Some(_), Some(loss)) => format!("is done; at most {} of writes was lost", Millis(loss).upper_bound()),
         (None, Some(_), None) => format!(
             "is done; writes paused for about {}, of which the final backup and the restore took {}",
             Millis(migration.write_pause_ms.unwrap_or_default()),
@@ -181,7 +181,7 @@ fn summary(name: &str, answer: &MigrateAnswer) -> Vec<String> {
     let at_risk = match estimate.loss_ms {
         0 if answer.not_preserved.is_empty() => "none".to_owned(),
         0 => "only what is not copied".to_owned(),
-        loss => format!("up to the last {} of writes", Millis(loss)),
+        loss => format!("up to the last {} of writes", Millis(loss).upper_bound()),
     };
     let basis = if estimate.is_measured { "the last backup and `copyRate`" } else { "full claims and `copyRate`" };
     let mut all = vec![

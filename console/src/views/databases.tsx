@@ -1,6 +1,6 @@
 import type { Api } from "../api";
 import { Remark } from "../facts";
-import { capital, command, duration } from "../format";
+import { capital, command, duration, upperBound } from "../format";
 import { useLive } from "../live";
 import { NotFound, RelatedProblems, useSelectedName } from "../related";
 import { Meter, Region } from "../shares";
@@ -39,7 +39,7 @@ function promotion({ to, from, epoch, planned, bound_ms }: Api["PromotionLine"])
     bound_ms == null
       ? "The amount of data lost is unknown"
       : bound_ms
-        ? `Up to ${duration(bound_ms)} of writes may be lost`
+        ? `Up to ${upperBound(bound_ms)} of writes may be lost`
         : "No acknowledged write was lost";
   return `Last ${planned ? "switchover" : "failover"}: ${to} replaced ${from ?? "an unknown primary"} in epoch ${epoch}. ${loss}.`;
 }

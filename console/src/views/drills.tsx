@@ -1,7 +1,7 @@
 // The drills that have run, each with its measurements beside the prediction.
 import type { Api } from "../api";
 import { Fact, Facts, Messages } from "../facts";
-import { capital, command, dateTime, duration, money, number } from "../format";
+import { capital, command, dateTime, duration, money, number, upperBound } from "../format";
 import { useLive } from "../live";
 import { LinkTo } from "../related";
 import { withQuery } from "../session";
@@ -107,7 +107,7 @@ function Switchover({ result }: { result?: Api["DrillSwitchover"] | null }) {
   }
   return (
     <>
-      <Badge state="done" /> {result.pause_ms != null && `Writes paused for at most ${duration(result.pause_ms)}`}
+      <Badge state="done" /> {result.pause_ms != null && `Writes paused for at most ${upperBound(result.pause_ms)}`}
     </>
   );
 }

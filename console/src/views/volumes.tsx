@@ -1,7 +1,7 @@
 import type { Api } from "../api";
 import { Messages, Remark } from "../facts";
 import { useFleet } from "../fleet";
-import { capital, command, counted, dateTime, duration, label, percent, size } from "../format";
+import { capital, command, counted, dateTime, duration, label, percent, size, upperBound } from "../format";
 import { Meter } from "../shares";
 import { Badge, Card, Empty, List, Loaded, Notice, Page, Prose, Table, Text, usePaged, type Column } from "../ui";
 
@@ -30,7 +30,7 @@ const route = ({ kind, from, to, reason }: Migration) => `${kind} from ${from} t
 
 function outcome({ error, loss_ms, write_pause_ms, copy_ms }: Migration) {
   if (error != null) return `It was abandoned: ${error}`;
-  if (loss_ms != null) return `At most ${duration(loss_ms)} of writes was lost.`;
+  if (loss_ms != null) return `At most ${upperBound(loss_ms)} of writes was lost.`;
   return `Writes paused for about ${duration(write_pause_ms ?? 0)}, of which the final backup and the restore took ${duration(copy_ms)}.`;
 }
 
@@ -53,7 +53,7 @@ function Running({ migration, volume: { phase, fencing } }: { migration: Migrati
       <p class="muted">
         Began {dateTime(began_ms)}, with {method === "velero" ? "Velero" : label(method)}.
         {write_pause_ms != null && ` Writes have been paused for ${duration(write_pause_ms)}.`}
-        {loss_ms != null && ` Up to ${duration(loss_ms)} of writes may be lost.`}
+        {loss_ms != null && ` Up to ${upperBound(loss_ms)} of writes may be lost.`}
         {attestation != null && ` An admin attests that ${migration.from} is fenced: ${attestation}`}
       </p>
     </div>
@@ -109,7 +109,7 @@ function Workload({ volume: v }: { volume: Volume }) {
         </div>
         <div>
           <dt>Loss allowed</dt>
-          <dd>{duration(v.loss_max_ms)}</dd>
+          <dd>{upperBound(v.loss_max_ms)}</dd>
         </div>
         {v.fencing === "unmount" && (
           <div>

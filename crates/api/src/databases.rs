@@ -114,7 +114,8 @@ impl PromotionLine {
         let loss = match self.bound_ms.zip(self.bound_bytes) {
             Some((0, _)) => "no acknowledged write is lost".to_owned(),
             Some((ms, bytes)) => {
-                format!("up to {} of writes may be lost, {bytes} bytes of log at the recent peak rate", Millis(ms))
+                let period = Millis(ms).upper_bound();
+                format!("up to {period} of writes may be lost, {bytes} bytes of log at the recent peak rate")
             }
             None => "the amount of data lost is unknown".to_owned(),
         };

@@ -146,7 +146,8 @@ impl MigrateRequest {
         match &self.action {
             MigrateAction::Move { to } => format!("a move of the volumes of {workload} to {to}"),
             MigrateAction::Failover { to, accept_loss_ms, fenced } => {
-                let loss = accept_loss_ms.map(|ms| format!(" by break-glass, accepting a loss of {}", Millis(ms)));
+                let accepted = accept_loss_ms.map(|ms| Millis(ms).upper_bound());
+                let loss = accepted.map(|period| format!(" by break-glass, accepting a loss of {period}"));
                 let fence = fenced.as_ref().map(|how| format!(", attesting that the holder is fenced: {}", how.trim()));
                 let overrides = [loss.unwrap_or_default(), fence.unwrap_or_default()].concat();
                 format!("a failover of the volumes of {workload} to {to}{overrides}")

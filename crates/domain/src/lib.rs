@@ -102,7 +102,7 @@ pub use state::{
     CycleInput, CycleOutput, DisplacedShare, EdgeState, EndpointHealth, LoweredWeight, NameStep, PidState,
     PlannerState, Ramp, RampPhase, Reversal, SharedSlowdown, WeightSnapshot,
 };
-pub use time::{Millis, Mono, Wall};
+pub use time::{Millis, Mono, UpperBound, Wall};
 pub use token::{JwtProvider, RemoteKeys, TokenLocations};
 pub use units::{Bps, BpsError, MilliRps, PicoDollars, apportion};
 pub use upstream::{Affinity, UpstreamProtocol, UpstreamSettings, UpstreamTls, VerifiedTls};

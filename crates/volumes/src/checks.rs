@@ -96,6 +96,8 @@ pub(crate) fn failover(
 }
 
 pub(crate) fn too_much_loss(loss: Millis, allowed: Millis) -> String {
+    let loss = loss.upper_bound();
+    let allowed = allowed.upper_bound();
     format!(
         "a failover could lose {loss} of writes, and only {allowed} is allowed; an admin can accept more with --failover --accept-loss"
     )

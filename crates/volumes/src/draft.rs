@@ -128,7 +128,10 @@ impl<'a> Draft<'a> {
             None if !self.next.may_take_snapshots(2, self.facts) => self.next.enter(Phase::Copying, self.facts.wall),
             None => self.begin_task(Phase::Copying, String::new()),
         }
-        let kind = loss_max_ms.map_or("move".to_owned(), |ms| format!("failover that may lose {}", Millis(ms)));
+        let kind = match loss_max_ms {
+            Some(ms) => format!("failover that may lose {}", Millis(ms).upper_bound()),
+            None => "move".to_owned(),
+        };
         let attested = self.next.attestation().map(|how| format!("; an admin attests that {from} is fenced: {how}"));
         let attested = attested.unwrap_or_default();
         self.event = Some(format!("beginning a {kind} from {from} to {to} ({}){attested}", cause.describe()));
@@ -342,7 +345,8 @@ impl<'a> Draft<'a> {
         if loss.0 > allowed {
             return Err(format!("{cause}{}", checks::too_much_loss(loss, Millis(allowed))));
         }
-        let event = format!("{cause}at most {loss} of writes is lost; restoring backup {}", backup.name);
+        let event =
+            format!("{cause}at most {} of writes is lost; restoring backup {}", loss.upper_bound(), backup.name);
         self.migration(|m| m.loss_ms = Some(loss.0));
         self.restore(backup);
         self.event = Some(event);

@@ -60,28 +60,18 @@ impl SweepSummary {
     pub(super) fn print(&self) {
         let Self { budget, sampled_endpoints, swept_endpoints, .. } = self;
         let ok = state("ok");
+        let rounded_up = |ms: u64| Millis(ms).upper_bound();
         out!(
             "{ok} with {budget} probes per second each, probers check {sampled_endpoints} endpoints at the full rate \
              (--sample lists them), and the other {swept_endpoints} at least every {}",
             rounded_up(self.sweep_ms)
         );
-        let interval = Millis(self.interval_ms);
+        let interval = rounded_up(self.interval_ms);
         out!("{ok} a failed probe is repeated after the health check's `interval`, which is up to {interval}");
         out!("{ok} probers report a dead region or provider within {}", rounded_up(self.region_ms));
         out!("{ok} probers report a dead endpoint within {} after a proxy does", rounded_up(self.reported_endpoint_ms));
         out!("{ok} probers report a dead endpoint without traffic within {}", rounded_up(self.idle_endpoint_ms));
     }
-}
-
-/// Rounds an upper bound to the precision with which [`Millis`] is printed. Printing alone would round it down.
-fn rounded_up(ms: u64) -> Millis {
-    let precision = match ms {
-        0..1_000 => 1,
-        1_000..120_000 => 100,
-        120_000..7_200_000 => 60_000,
-        _ => 3_600_000,
-    };
-    Millis(ms.next_multiple_of(precision))
 }
 
 /// The part of a fleet that one prober probes.

@@ -3,6 +3,7 @@
 use crate::cost::dollars;
 use crate::ui::{age, when};
 use tidegate_api::{DrillFigures, DrillPhase, DrillReport, DrillSwitchover, DrilledDatabase};
+use tidegate_domain::Millis;
 use tidegate_process::terminal::escape;
 
 pub(super) const LIST_HEADER: [&str; 7] = ["ID", "LOCATION", "STARTED", "BY", "RESULT", "EVACUATED IN", "FAILED"];
@@ -116,7 +117,9 @@ fn switchover_lines(database: &DrilledDatabase) -> Vec<String> {
 
 fn switchover_result(switchover: &DrillSwitchover) -> String {
     match switchover {
-        DrillSwitchover::Done { pause_ms: Some(ms) } => format!("writes paused for at most {}", age(*ms)),
+        DrillSwitchover::Done { pause_ms: Some(ms) } => {
+            format!("writes paused for at most {}", Millis(*ms).upper_bound())
+        }
         DrillSwitchover::Done { pause_ms: None } => "done, but its pause was not measured".to_owned(),
         DrillSwitchover::Failed { why } => format!("not done: {why}"),
     }

@@ -83,7 +83,7 @@ impl Failover {
         if let Some(reason) = targets.find_map(|(name, _)| first_warning(name)) {
             return Outcome::Unknown { reason };
         }
-        let loss_max = self.facts.settings.loss_max;
+        let loss_max = self.facts.settings.loss_max.upper_bound();
         let how = format!(
             "cluster {receiver} can use the bucket, and a restore would lose at most {loss_max}; only a move tests the repository's password"
         );
@@ -154,7 +154,7 @@ fn downtime(workload: &DeploymentName, record: &VolumeRecord, facts: &Facts, to:
     let after = facts.settings.failover_after;
     let fencing = record.fence.wait();
     let copy = restore_time(record, facts);
-    let loss = facts.settings.loss_max;
+    let loss = facts.settings.loss_max.upper_bound();
     format!(
         "{workload} would be down until it is restored in {to}: {after} of waiting, {fencing} of fencing and about \
          {copy} of copying, with a loss of at most {loss}"
