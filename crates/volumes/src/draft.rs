@@ -4,7 +4,7 @@ use crate::checks::{self, Request};
 use crate::coordinator::Step;
 use crate::facts::Facts;
 use crate::fence::Fence;
-use crate::prerequisites::{SYNC_TIMEOUT, stop_blocker, target_risks};
+use crate::prerequisites::{SYNC_TIMEOUT, missing_backup, stop_blocker, target_risks};
 use crate::record::{BACKUPS_MAX, Backup, Cause, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
 use tidegate_domain::{Millis, Wall};
 use tidegate_proto::v1::task_report::State;
@@ -282,7 +282,10 @@ impl<'a> Draft<'a> {
         let is_overdue = facts.wall > Wall(self.next.next_backup_ms.max(self.next.since_ms)) + facts.ready_timeout;
         let unbound = self.next.claims.iter().find(|claim| !claim.bound);
         let is_running = self.next.task.is_some();
-        let is_due = has_data && facts.wall.0 >= self.next.next_backup_ms && facts.report(&holder).is_some();
+        // A deleted backup is replaced at once. After an error, `next_backup_ms` is the time of the retry.
+        let needs_replacement = self.next.backup_error.is_none() && missing_backup(&self.next, facts).is_some();
+        let is_time = needs_replacement || facts.wall.0 >= self.next.next_backup_ms;
+        let is_due = has_data && is_time && facts.report(&holder).is_some();
         let result = if let Some(why) = forbidden {
             let is_recorded = self.next.backup_error.as_ref() == Some(&why);
             if is_recorded && !is_running {

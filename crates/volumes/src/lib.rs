@@ -76,7 +76,7 @@ pub use fence::{Fence, LeaseError};
 pub use location::LOCATION_FIX;
 pub use node::NodeLease;
 pub use order::order;
-pub use prerequisites::{backup_delay, closing_blocker, stop_blocker, target_warnings};
+pub use prerequisites::{backup_delay, closing_blocker, missing_backup, stop_blocker, target_warnings};
 pub use record::{Address, Backup, Cause, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
 pub use risks::{NOT_PRESERVED, risks};
 pub use store::{LOCK_PREFIX, RecordStore, Stored};

@@ -16,6 +16,9 @@ pub(crate) const SYNC_TIMEOUT: Millis = Millis(180_000);
 /// A backup that waits for less than this is not reported as late.
 const DELAY_MAX: Millis = Millis(180_000);
 
+/// The holder reports only on the recovery points in its order, so a new one may be absent from its report for a moment.
+const REPORT_TIMEOUT: Millis = Millis(60_000);
+
 /// How far a cluster's Velero has followed the recovery points.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SyncState<'a> {
@@ -36,8 +39,7 @@ fn sync_state<'a>(record: &'a VolumeRecord, facts: &'a Facts, cluster: &str) -> 
         if inventory.visible.contains(&backup.name) {
             return SyncState::Current;
         }
-        let completed = Wall(backup.point_ms) + Millis(backup.duration_ms);
-        if facts.wall > completed + SYNC_TIMEOUT {
+        if facts.wall > backup.completed() + SYNC_TIMEOUT {
             return SyncState::Overdue(&backup.name);
         }
     }
@@ -46,8 +48,8 @@ fn sync_state<'a>(record: &'a VolumeRecord, facts: &'a Facts, cluster: &str) -> 
 
 fn unsynced(cluster: &str, backup: &str) -> String {
     format!(
-        "Velero in cluster {cluster} has not found backup {backup}; check that its location is the holder's, and that \
-         its `backupSyncPeriod` is at most a minute"
+        "Velero in cluster {cluster} has not found backup {backup}; unless that was deleted, check that its location is \
+         the holder's, and that its `backupSyncPeriod` is at most a minute"
     )
 }
 
@@ -204,6 +206,29 @@ pub fn backup_delay(record: &VolumeRecord, facts: &Facts) -> Option<String> {
     })
 }
 
+/// Describes the newest recovery point, if the holder's Velero no longer has it.
+///
+/// It stays on record. Velero also forgets its backups while it is reinstalled or has a wrong location, and they may
+/// then still be in the bucket.
+#[must_use]
+pub fn missing_backup(record: &VolumeRecord, facts: &Facts) -> Option<String> {
+    if record.migration.is_some() {
+        return None;
+    }
+    let holder = &record.holder;
+    let (_, volumes) = facts.report(holder)?;
+    let inventory = volumes.backups.as_ref()?;
+    let newest = record.backups_in(&facts.settings.backup_location.bucket).next()?;
+    if inventory.visible.contains(&newest.name) || facts.wall <= newest.completed() + REPORT_TIMEOUT {
+        return None;
+    }
+    Some(format!(
+        "Velero in {holder} no longer has the newest backup {}, so a failover could lose more until the next one is \
+         complete; find out what deleted it",
+        newest.name
+    ))
+}
+
 /// Why a migration that is closing its clusters must not stop the writers yet, if there is a reason besides the wait.
 #[must_use]
 pub fn closing_blocker(record: &VolumeRecord, facts: &Facts, migration: &Migration) -> Option<String> {
@@ -212,7 +237,7 @@ pub fn closing_blocker(record: &VolumeRecord, facts: &Facts, migration: &Migrati
         return problem;
     }
     if let Some(cluster) = record.open_cluster(facts, migration) {
-        return Some(format!("cluster {cluster} did not report that it refuses pods"));
+        return Some(format!("cluster {cluster} has not yet confirmed that it is closed to new pods"));
     }
     if migration.is_failover() { None } else { stop_blocker(record, facts, migration) }
 }

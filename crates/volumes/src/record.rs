@@ -220,6 +220,12 @@ pub struct Backup {
     pub is_kept: bool,
 }
 
+impl Backup {
+    pub(crate) fn completed(&self) -> Wall {
+        Wall(self.point_ms) + Millis(self.duration_ms)
+    }
+}
+
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

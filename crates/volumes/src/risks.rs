@@ -3,7 +3,7 @@
 use crate::checks::failover_outlook;
 use crate::estimate::restore_time;
 use crate::facts::Facts;
-use crate::prerequisites::{backup_delay, gate_problem, target_risks};
+use crate::prerequisites::{backup_delay, gate_problem, missing_backup, target_risks};
 use crate::record::{Phase, VolumeRecord};
 use std::collections::BTreeSet;
 
@@ -51,6 +51,7 @@ fn holder_risks(record: &VolumeRecord, facts: &Facts) -> Vec<String> {
     let holder = &record.holder;
     let settings = &facts.settings;
     let mut all = Vec::from_iter(backup_delay(record, facts));
+    all.extend(missing_backup(record, facts));
     if record.backups.first().is_some_and(|newest| !newest.is_kept) {
         all.push(format!(
             "Velero deletes the newest backup {} after it began, even if it is the last copy; upgrade the agent of \

@@ -7,10 +7,14 @@ use tidegate_controller::Model;
 use tidegate_domain::{DeploymentName, Fencing, Fleet, Mono, RegionIx};
 use tidegate_readiness::Loss;
 use tidegate_readiness::data::{Outcome, Prediction};
-use tidegate_volumes::{Facts, VolumeRecord, backup_delay, failover_outlook, restore_time, target_warnings};
+use tidegate_volumes::{
+    Facts, VolumeRecord, backup_delay, failover_outlook, missing_backup, restore_time, target_warnings,
+};
 
 pub(super) const ATTESTATION_FIX: &str =
     "see the runbook volume-blocked, or run csi-gate and set `volumes.fencing: lease`";
+const BUCKET_FIX: &str = "set `volumes.backupLocation` to a bucket at a provider that does not run the workload";
+const STATUS_FIX: &str = "`tidegate volumes` shows the backups and what blocks a failover";
 
 /// Describes the limit of [`Fencing::Unmount`].
 pub(super) fn needs_attestation(workload: &DeploymentName, record: &VolumeRecord) -> String {
@@ -22,8 +26,8 @@ struct Failover {
     /// Without the lost clusters.
     facts: Facts,
     is_bucket_lost: bool,
-    /// Why the holder's backups are late now.
-    backup_delay: Option<String>,
+    /// Why the newest usable backup may be older than the schedule promises.
+    backup_doubt: Option<String>,
 }
 
 impl Failover {
@@ -35,10 +39,10 @@ impl Failover {
         if !is_cluster_lost(&record.holder) {
             return None;
         }
-        let backup_delay = backup_delay(record, &facts);
+        let backup_doubt = missing_backup(record, &facts).or_else(|| backup_delay(record, &facts));
         facts.clusters.retain(|name, _| !is_cluster_lost(name));
         let is_bucket_lost = facts.settings.backup_location.regions.iter().all(|region| is_lost(*region));
-        Some(Self { facts, is_bucket_lost, backup_delay })
+        Some(Self { facts, is_bucket_lost, backup_doubt })
     }
 
     /// The cluster that would take over, or why none could.
@@ -68,13 +72,14 @@ impl Failover {
         }
         let receiver = match self.receiver(record) {
             Ok(receiver) => receiver,
-            Err(why) => return stops(workload, &why),
+            Err(why) if self.is_bucket_lost => return stops(workload, &why, BUCKET_FIX),
+            Err(why) => return stops(workload, &why, STATUS_FIX),
         };
         // The receiver may reach the same store at another address, which only a restore would show.
         if let Some(reason) = record.address_risks(&self.facts).into_iter().next() {
             return Outcome::Unknown { reason };
         }
-        if let Some(reason) = self.backup_delay.clone() {
+        if let Some(reason) = self.backup_doubt.clone() {
             return Outcome::Unknown { reason };
         }
         // None of these refuses a failover, which may choose any permitted cluster.
@@ -98,9 +103,9 @@ fn last_report(model: &Model, name: &str) -> Mono {
     found.map_or(Mono(0), |(_, observed)| clock::earlier(model.cycled, observed.age))
 }
 
-fn stops(workload: &DeploymentName, why: &str) -> Outcome {
+fn stops(workload: &DeploymentName, why: &str, fix: &str) -> Outcome {
     let problem = format!("the volumes of {workload} could not fail over: {why}");
-    Outcome::Stops { problem, fix: "`tidegate volumes` shows the backups and what blocks a failover".to_owned() }
+    Outcome::Stops { problem, fix: fix.to_owned() }
 }
 
 impl Volumes {
@@ -137,7 +142,7 @@ impl Volumes {
             let is_manual = failover.is_some() && record.fencing == Fencing::Unmount;
             let mut outcome = match (failover, status.store_error) {
                 (None, _) => Outcome::Unaffected,
-                (Some(_), Some(error)) => stops(&workload, &error),
+                (Some(_), Some(error)) => stops(&workload, &error, STATUS_FIX),
                 (Some(failover), None) => failover.outcome(&record, &workload, model),
             };
             if is_manual {

@@ -109,6 +109,38 @@ fn failover_tries_a_recovery_point_twice_if_the_target_has_it() {
 }
 
 #[test]
+fn deleted_newest_backup_is_a_risk_until_it_is_replaced() {
+    let mut world = World::new();
+    world.facts.settings.backup_every = Millis::HOUR;
+    world.step();
+    world.finish_backup();
+    let deleted = world.record.backups[0].name.clone();
+    let risk = format!("no longer has the newest backup {deleted}");
+
+    world.volumes("a").backups = Some(BackupInventory::default());
+    assert!(!world.has_risk(&risk), "the agent may not have its next order yet");
+    world.volumes("a").backups.as_mut().unwrap().visible = vec![deleted.clone()];
+    world.wait(Millis(2 * MINUTE.0));
+    world.step();
+    assert!(!world.has_risk(&risk) && world.record.task.is_none());
+
+    world.volumes("a").backups = Some(BackupInventory::default());
+    world.step();
+    assert!(world.has_risk(&risk));
+    let name = world.record.task.clone().expect("no replacement was ordered").name;
+    world.volumes("a").task = Some(TaskReport { name, state: State::Failed.into(), ..TaskReport::default() });
+    world.step();
+    world.step();
+    assert_eq!(world.record.task, None, "a failed replacement waits like any other backup");
+
+    world.wait(MINUTE);
+    world.step();
+    world.finish_backup();
+    assert!(!world.has_risk("no longer has"));
+    assert_eq!(world.record.backups[1].name, deleted, "it may still be in the bucket");
+}
+
+#[test]
 fn backup_that_is_stuck_in_the_queue_is_a_risk() {
     let mut world = World::new();
     world.facts.settings.copy_timeout = Millis::HOUR;
