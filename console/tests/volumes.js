@@ -41,7 +41,10 @@ export const volumes = [
     migration: migration({ bytes_done: 5 * GIB, bytes_total: 20 * GIB, write_pause_ms: 12_000, progress: MARKUP }),
     last: migration({ kind: "failover", ended_ms: 1_800_000_300_000, loss_ms: 260_100 }),
   }),
-  volume("failing-over", { phase: "restoring", migration: migration({ kind: "failover", loss_ms: 900_000 }) }),
+  volume("failing-over", {
+    phase: "restoring",
+    migration: migration({ kind: "failover", loss_ms: 900_000, failed_backups: ["db-2"] }),
+  }),
   volume("stuck", {
     blocked: `the newest backup is older than lossMax ${MARKUP}`,
     recovery_point_age_ms: 10_800_000,
@@ -72,7 +75,7 @@ export async function volumesShowTheirStateWithTheBlockedFirst(page) {
   const expected = {
     stuck: [`BLOCKED: the newest backup is older than lossMax ${MARKUP}`, "3 h, too old", "backup failed", "abandoned"],
     moving: ["Move from gcp-nl-1 to aws-de-1", "25% of 20 GiB", "paused for 12 s", "At most 4 min 21 s", MARKUP],
-    "failing-over": ["Up to 15 min of writes may be lost"],
+    "failing-over": ["Up to 15 min of writes may be lost", "because db-2 could not be restored"],
     serving: ["Epoch 3", "15 min", "60 min", "payroll-eu in gcp/europe-west4 (NL)", "paused for about 42 s"],
     new: ["Unknown until all clusters have reported", "no backup"],
   };

@@ -94,18 +94,33 @@ fn size(bytes: u64) -> String {
 
 fn describe(migration: &MigrationLine, phase: &str) -> String {
     let MigrationLine { kind, from, to, reason, .. } = migration;
-    let state = match (&migration.error, migration.ended_ms, migration.loss_ms) {
-        (Some(error), ..) => format!("was abandoned: {error}"),
-        (None, Some(_), Some(loss)) => format!("is done; at most {} of writes was lost", Millis(loss).upper_bound()),
-        (None, Some(_), None) => format!(
-            "is done; writes paused for about {}, of which the final backup and the restore took {}",
-            Millis(migration.write_pause_ms.unwrap_or_default()),
-            Millis(migration.copy_ms)
-        ),
-        (None, None, _) => format!("is in progress: {}", progress(migration, phase)),
+    let state = match (&migration.error, migration.ended_ms) {
+        (Some(error), _) => format!("was abandoned: {error}"),
+        (None, Some(_)) => format!("is done; {}", consequence(migration)),
+        (None, None) => format!("is in progress: {}", progress(migration, phase)),
     };
     let attested = migration.attestation.as_ref().map(|how| format!("; attested: {how}")).unwrap_or_default();
     format!("the {kind} from {from} to {to} ({reason}{attested}) {state}")
+}
+
+/// What a finished migration did to the workload's writes.
+fn consequence(migration: &MigrationLine) -> String {
+    if let Some(loss) = migration.loss_ms {
+        return format!("at most {} of writes was lost{}", Millis(loss).upper_bound(), older_backup(migration));
+    }
+    let Some(pause) = migration.write_pause_ms else {
+        return "the length of the write pause is unknown, because the servers' clock was set back".to_owned();
+    };
+    let copy = Millis(migration.copy_ms);
+    format!("writes paused for about {}, of which the final backup and the restore took {copy}", Millis(pause))
+}
+
+/// A clause that says why a failover does not use the newest backup. Empty if it does.
+fn older_backup(migration: &MigrationLine) -> String {
+    if migration.failed_backups.is_empty() {
+        return String::new();
+    }
+    format!(", with an older backup because {} could not be restored", migration.failed_backups.join(" and "))
 }
 
 fn progress(migration: &MigrationLine, phase: &str) -> String {
@@ -120,11 +135,12 @@ fn progress(migration: &MigrationLine, phase: &str) -> String {
         "routing" => "routing the traffic",
         other => other,
     };
+    let step = format!("{step}{}", older_backup(migration));
     let percent = migration.bytes_done.saturating_mul(100).checked_div(migration.bytes_total);
     let copied = percent.map(|percent| format!("{percent} % of {}", size(migration.bytes_total)));
     match copied.or(migration.progress.clone()) {
         Some(detail) => format!("{step} ({detail})"),
-        None => step.to_owned(),
+        None => step,
     }
 }
 
@@ -238,4 +254,24 @@ pub(crate) async fn pinned_claims(client: Result<Client, Failure>) -> Vec<String
     }
     messages.extend(found.pinned);
     messages
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failover_names_its_bound_and_the_backups_that_it_could_not_restore() {
+        let mut failover = MigrationLine { loss_ms: Some(272_635), ..MigrationLine::default() };
+        assert_eq!(consequence(&failover), "at most 4 min 33 s of writes was lost");
+        failover.failed_backups = vec!["db-2".to_owned()];
+        for text in [consequence(&failover), progress(&failover, "restoring")] {
+            assert!(text.ends_with(", with an older backup because db-2 could not be restored"), "{text}");
+        }
+    }
+
+    #[test]
+    fn unmeasured_write_pause_is_not_printed_as_zero() {
+        assert!(consequence(&MigrationLine::default()).contains("is unknown"));
+    }
 }

@@ -28,10 +28,15 @@ const CLAIM_COLUMNS: Column<Api["ClaimLine"]>[] = [
 
 const route = ({ kind, from, to, reason }: Migration) => `${kind} from ${from} to ${to} (${reason})`;
 
-function outcome({ error, loss_ms, write_pause_ms, copy_ms }: Migration) {
+const olderBackup = (failed: string[] = []) =>
+  failed.length ? ` It uses an older backup, because ${failed.join(" and ")} could not be restored.` : "";
+
+function outcome({ error, loss_ms, failed_backups, write_pause_ms, copy_ms }: Migration) {
   if (error != null) return `It was abandoned: ${error}`;
-  if (loss_ms != null) return `At most ${upperBound(loss_ms)} of writes was lost.`;
-  return `Writes paused for about ${duration(write_pause_ms ?? 0)}, of which the final backup and the restore took ${duration(copy_ms)}.`;
+  if (loss_ms != null) return `At most ${upperBound(loss_ms)} of writes was lost.${olderBackup(failed_backups)}`;
+  if (write_pause_ms == null)
+    return "The length of the write pause is unknown, because the servers' clock was set back.";
+  return `Writes paused for about ${duration(write_pause_ms)}, of which the final backup and the restore took ${duration(copy_ms)}.`;
 }
 
 function Running({ migration, volume: { phase, fencing } }: { migration: Migration; volume: Volume }) {
@@ -54,6 +59,7 @@ function Running({ migration, volume: { phase, fencing } }: { migration: Migrati
         Began {dateTime(began_ms)}, with {method === "velero" ? "Velero" : label(method)}.
         {write_pause_ms != null && ` Writes have been paused for ${duration(write_pause_ms)}.`}
         {loss_ms != null && ` Up to ${upperBound(loss_ms)} of writes may be lost.`}
+        {olderBackup(migration.failed_backups)}
         {attestation != null && ` An admin attests that ${migration.from} is fenced: ${attestation}`}
       </p>
     </div>

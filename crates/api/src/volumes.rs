@@ -87,7 +87,10 @@ pub struct MigrationLine {
     pub bytes_total: u64,
     /// The backup that is restored.
     pub backup: Option<String>,
-    /// The time from stopping the source until the end, or until now.
+    /// For a failover: the newer backups that could not be restored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_backups: Vec<String>,
+    /// The time from stopping the source until the end, or until now. Null if the servers' clock was set back past the stop.
     pub write_pause_ms: Option<u64>,
     /// The part of the pause that the final backup and the restore took.
     pub copy_ms: u64,

@@ -116,6 +116,7 @@ fn migration(record: &VolumeRecord, facts: &Facts, to: &str, cause: &Cause) -> M
         fenced_ms: None,
         source: None,
         is_retry: false,
+        failed_backups: Vec::new(),
         loss_ms: None,
         copy_ms: 0,
     }

@@ -336,6 +336,7 @@ impl<'a> Draft<'a> {
             return Ok(());
         }
         self.migration(|m| m.is_retry = false);
+        self.migration(|m| m.failed_backups.extend(tried.iter().map(|backup| backup.name.clone())));
         let bucket = &self.facts.settings.backup_location.bucket;
         let next = match &tried {
             None => self.next.backups_in(bucket).next().cloned(),

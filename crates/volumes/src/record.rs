@@ -286,6 +286,9 @@ pub struct Migration {
     /// A failover's restore of `source` has failed once already.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_retry: bool,
+    /// The names of the recovery points that a failover could not restore, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_backups: Vec<String>,
     /// For a failover: at most this period of writes is lost.
     pub loss_ms: Option<u64>,
     /// The time spent on the final backup and on restoring.

@@ -47,6 +47,7 @@ fn moving_record() -> VolumeRecord {
         fenced_ms: None,
         source: None,
         is_retry: false,
+        failed_backups: Vec::new(),
         loss_ms: None,
         copy_ms: 0,
     };

@@ -56,11 +56,21 @@ mod tests {
             fenced_ms: None,
             source: None,
             is_retry: false,
+            failed_backups: Vec::new(),
             loss_ms: None,
             copy_ms: 0,
         };
         let last = Outcome { migration, ended_ms: 1_000, error: error.map(str::to_owned) };
         VolumeRecord { last: Some(last), ..VolumeRecord::default() }
+    }
+
+    #[test]
+    fn write_pause_is_unknown_after_the_clock_was_set_back() {
+        let pause = |stopped_ms| {
+            let outcome = after_move(Some(stopped_ms), None).last.unwrap();
+            crate::volumes::render::ended(&outcome).write_pause_ms
+        };
+        assert_eq!([pause(400), pause(7_200_000)], [Some(600), None]);
     }
 
     #[test]

@@ -235,6 +235,7 @@ mod tests {
             fenced_ms: None,
             source: None,
             is_retry: false,
+            failed_backups: Vec::new(),
             loss_ms: None,
             copy_ms: 0,
         };

@@ -175,6 +175,8 @@ pub(crate) fn ended(Outcome { migration, ended_ms, error }: &Outcome) -> api::Mi
 }
 
 fn migration_line(migration: &Migration, until: Wall) -> api::MigrationLine {
+    // If the clock was set back during the pause, the length of that is unknown, and not zero.
+    let stopped = migration.stopped_ms.map(Wall).filter(|stopped| *stopped <= until);
     api::MigrationLine {
         kind: if migration.loss_max_ms.is_some() { "failover" } else { "move" }.to_owned(),
         method: if migration.snapshots { "snapshots" } else { "velero" }.to_owned(),
@@ -184,7 +186,8 @@ fn migration_line(migration: &Migration, until: Wall) -> api::MigrationLine {
         attestation: migration.attestation.clone(),
         began_ms: migration.began_ms,
         backup: migration.source.as_ref().map(|backup| backup.name.clone()),
-        write_pause_ms: migration.stopped_ms.map(|at| (until - Wall(at)).0),
+        failed_backups: migration.failed_backups.clone(),
+        write_pause_ms: stopped.map(|stopped| (until - stopped).0),
         copy_ms: migration.copy_ms,
         loss_ms: migration.loss_ms,
         ..api::MigrationLine::default()

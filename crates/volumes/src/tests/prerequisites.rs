@@ -105,7 +105,8 @@ fn failover_tries_a_recovery_point_twice_if_the_target_has_it() {
         world.volumes("b").task = Some(TaskReport { name, state: State::Failed.into(), ..TaskReport::default() });
         world.step();
     }
-    assert_eq!(tried, [newest.clone(), newest, deleted, oldest.clone(), oldest]);
+    assert_eq!(tried, [newest.clone(), newest.clone(), deleted.clone(), oldest.clone(), oldest.clone()]);
+    assert_eq!(world.record.last.unwrap().migration.failed_backups, [newest, deleted, oldest]);
 }
 
 #[test]
