@@ -37,7 +37,7 @@ pub enum Reason {
     Recovering { left: Millis },
     /// Drained by an operator.
     Drained { id: u64 },
-    /// The service has no endpoint there.
+    /// The service has no endpoint there, or only those of a workload whose volumes are elsewhere.
     NoEndpoint,
     /// Filled to its safe utilisation, which allows a load of `limit`.
     Full { limit: MilliRps },

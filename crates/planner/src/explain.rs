@@ -385,7 +385,12 @@ fn move_cause(
     if cx.mode[split] == SplitMode::AllDown {
         return Reason::AllDownHeld;
     }
-    if let Some(reason) = excluded_reason(cx, &cx.split_view(split), loser) {
+    let view = cx.split_view(split);
+    let may_serve = cx.mode[split] != SplitMode::WrongJurisdiction && view.may(loser, MoveKind::Safety);
+    if may_serve && !view.has_endpoints(loser) {
+        return Reason::NoEndpoint;
+    }
+    if let Some(reason) = excluded_reason(cx, &view, loser) {
         return reason;
     }
     if kind == MoveKind::Economic

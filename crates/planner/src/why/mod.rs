@@ -56,7 +56,7 @@ pub fn reason_message(reason: &Reason, fleet: &Fleet) -> String {
             format!("the failures in {} followed the traffic to {}", name(from), name(to))
         }
         Reason::Drained { id } => format!("drained by drain {id}"),
-        Reason::NoEndpoint => "the service has no endpoint there".to_owned(),
+        Reason::NoEndpoint => "its region no longer has the service's endpoints or volumes".to_owned(),
         Reason::Full { limit } => format!("full up to its safe utilisation ({limit})"),
         Reason::FartherRing { ring } => format!("farther away (ring {ring}); nearer regions have headroom"),
         Reason::MoreExpensive => "other regions in the same ring have headroom".to_owned(),

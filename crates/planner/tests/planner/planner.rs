@@ -391,6 +391,21 @@ fn what_if_predicts_the_actual_plan() {
 }
 
 #[test]
+fn move_out_of_a_region_without_endpoints_is_not_blamed_on_policy() {
+    let w = World::settled(payroll());
+    let mut new = payroll();
+    new.revision = Revision([2; 32]);
+    let emptied = region(&new, "aws/eu-central-1");
+    new.endpoints.retain(|e| e.region != emptied);
+    let state = remap_state(&w.fleet, &w.state, &new);
+    let mut next = World::new(new);
+    (next.state, next.clock) = (state, w.clock);
+    next.tick(500);
+    let eu = next.report().moves.iter().find(|m| next.fleet.class_name(m.class) == "payroll/eu").unwrap();
+    assert_eq!(eu.cause, Reason::NoEndpoint);
+}
+
+#[test]
 fn new_revision_remaps_weights_by_name() {
     let w = World::settled(payroll());
     let mut new = payroll();

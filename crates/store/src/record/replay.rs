@@ -5,7 +5,7 @@ use crate::record::codec::RecordError;
 use crate::record::input::{InputError, read_input};
 use crate::record::journal::Decision;
 use crate::record::planned::encode_cycle_output;
-use tidegate_domain::{CycleInput, CycleOutput, PlannerState, SharedSlowdown};
+use tidegate_domain::{CycleInput, CycleOutput, MoveKind, PlannerState, Reason, SharedSlowdown};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplayOutcome {
@@ -64,6 +64,16 @@ fn skip_onsets(input: &mut CycleInput) {
     input.state.slowdowns = (0..input.fleet.services.len()).map(|s| SharedSlowdown::after_onset(s.into())).collect();
 }
 
+/// Gives each move out of a region without endpoints the cause that 0.1.0 and 0.2.0 recorded: a denial by policy that
+/// has no reason. The move itself is the same.
+fn use_released_causes(output: &mut CycleOutput) {
+    for made in &mut output.report.moves {
+        if made.cause == Reason::NoEndpoint {
+            made.cause = Reason::DeniedByPolicy { kind: MoveKind::Safety, reason: String::new() };
+        }
+    }
+}
+
 /// The commit of the release that contains this version of the planner, if it is an earlier one.
 #[must_use]
 pub fn release_of(planner_version: &str) -> Option<&'static str> {
@@ -96,6 +106,9 @@ pub fn replay(
         skip_onsets(&mut input);
     }
     let mut output = run(&input);
+    if matches!(decision.planner_version.as_str(), PLANNER_0_1 | PLANNER_0_2) {
+        use_released_causes(&mut output);
+    }
     let expected_hash = decision.output_hash;
     let other_planner = (decision.planner_version != version).then(|| decision.planner_version.clone());
     // The planner of 0.2.0 recorded its histories, so clearing them could only hide a real difference.

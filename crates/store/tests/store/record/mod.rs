@@ -314,6 +314,25 @@ fn replay_detects_a_different_output() {
 }
 
 #[test]
+fn released_move_out_of_a_region_without_endpoints_replays_identically() {
+    let seed = replay_seed();
+    let input = draw(&seed).input();
+    let with_cause = |cause| {
+        let made = Move { class: ClassIx(0), group: GroupIx(0), kind: MoveKind::Safety, share: Bps::FULL, cause };
+        let mut output = draw(&seed[300..]).output();
+        output.report.moves = vec![made];
+        output
+    };
+    let recorded = with_cause(Reason::DeniedByPolicy { kind: MoveKind::Safety, reason: String::new() });
+    let (mut decision, blobs) = recorded_decision(&input, &recorded);
+    let get = |hash| blobs.get(&hash).cloned();
+    let run = |_: &CycleInput| with_cause(Reason::NoEndpoint);
+    assert!(!replay(&decision, get, "another", run).unwrap().same);
+    decision.planner_version = "kernel-0.1.0+d61aa6d515f157c0".to_owned();
+    assert!(replay(&decision, get, "another", run).unwrap().same);
+}
+
+#[test]
 fn replay_adapts_to_the_planner_of_0_1_but_not_to_that_of_0_2() {
     let seed = replay_seed();
     let slowdown = SharedSlowdown { since: Mono(1), ..SharedSlowdown::after_onset(0_usize.into()) };
