@@ -28,7 +28,7 @@ const FIGURES: Figure[] = [
   { name: "Evacuation", format: (figures) => optionalDuration(figures.evacuation_ms) },
   { name: "Pods started", format: (figures) => number(figures.pods_started) },
   { name: "Failed requests", format: (figures) => number(figures.failed_requests) },
-  { name: "Write pause", format: (figures) => optionalDuration(figures.write_pause_ms) },
+  { name: "Write pause", format: ({ write_pause_ms: ms }) => (ms == null ? "–" : upperBound(ms)) },
   { name: "Cost", format: (figures) => money(figures.cost_micros) },
 ];
 

@@ -194,7 +194,9 @@ impl DatabaseRequest {
             DatabaseOrder::Promote { to, break_glass } => {
                 let glass = match break_glass {
                     None => String::new(),
-                    Some(AcceptedLoss::UpToMs(ms)) => format!(" by break-glass, accepting a lag of {}", Millis(*ms)),
+                    Some(AcceptedLoss::UpToMs(ms)) => {
+                        format!(" by break-glass, accepting a lag of {}", Millis(*ms).upper_bound())
+                    }
                     Some(AcceptedLoss::Unknown) => " by break-glass, accepting any loss".to_owned(),
                 };
                 format!("a promotion of {} in {database}{glass}", to.as_deref().unwrap_or("the best member"))

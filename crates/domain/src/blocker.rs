@@ -131,12 +131,15 @@ impl fmt::Display for CandidateRejection {
             Self::NothingRecorded => f.write_str("cannot be evaluated: the primary never recorded its WAL position"),
             Self::RecordTooOld { age, limit } => write!(
                 f,
-                "cannot be evaluated: the primary ran for {age} after it last recorded its WAL position (limit {limit})"
+                "cannot be evaluated: the primary ran for {} after it last recorded its WAL position (limit {})",
+                age.upper_bound(),
+                limit.upper_bound()
             ),
             Self::LagUnknown => f.write_str("has no heartbeat from the primary, so its lag is unknown"),
-            Self::Lagging { lag, limit, bytes: 0 } => write!(f, "is missing the last {lag} (limit {limit})"),
             Self::Lagging { lag, limit, bytes } => {
-                write!(f, "is missing the last {lag} (limit {limit}), {bytes} bytes of the recorded WAL")
+                // An admin who accepts the printed lag must not be refused again.
+                write!(f, "is missing the last {} (limit {})", lag.upper_bound(), limit.upper_bound())?;
+                if *bytes == 0 { Ok(()) } else { write!(f, ", {bytes} bytes of the recorded WAL") }
             }
             Self::Behind { of, bytes: 0 } => write!(f, "is a timeline behind {of}, which may hold acknowledged writes"),
             Self::Behind { of, bytes } => write!(f, "is {bytes} bytes behind {of}, which may hold acknowledged writes"),

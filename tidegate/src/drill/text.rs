@@ -39,7 +39,7 @@ fn values(figures: &DrillFigures, no_evacuation: &str, no_pause: &str) -> [Strin
         figures.evacuation_ms.map_or_else(|| no_evacuation.to_owned(), age),
         figures.pods_started.to_string(),
         figures.failed_requests.to_string(),
-        figures.write_pause_ms.map_or_else(|| no_pause.to_owned(), age),
+        figures.write_pause_ms.map_or_else(|| no_pause.to_owned(), |ms| Millis(ms).upper_bound().to_string()),
         dollars(figures.cost_micros),
     ]
 }

@@ -58,7 +58,11 @@ pub(crate) enum PromotionCheckError {
     )]
     NoCommit,
     /// The age of the newest commit, and the bound that was accepted.
-    #[error("the standby's newest commit is {0} old, but the accepted loss is {1}: raise --loss-bound")]
+    #[error(
+        "the standby's newest commit is {} old, but the accepted loss is {}: raise --loss-bound",
+        .0.upper_bound(),
+        .1.upper_bound()
+    )]
     OverBound(Millis, Millis),
 }
 

@@ -141,8 +141,8 @@ fn check_counts_a_long_interval_in_the_time_of_the_sweep() {
     let edits =
         [("service.yaml", "  endpoints:\n", endpoints.as_str()), ("service.yaml", "interval: 500ms", "interval: 10m")];
     let out = run(&["config", "check", shown(&fleet(home.path(), "slow", &edits))]);
-    // One round takes about 2 s and the timeout is 400 ms. Both count as a further minute.
-    for figure in ["at least every 11 min", "within 11 min after a proxy does", "without traffic within 21 min"] {
+    // One round takes about 2 s and the timeout is 400 ms. Both add to the interval.
+    for figure in ["at least every 10 min ", "within 10 min 1 s after a proxy does", "without traffic within 20 min "] {
         assert!(stdout(&out).contains(figure), "{figure}: {out:?}");
     }
 }
