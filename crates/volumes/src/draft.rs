@@ -269,6 +269,19 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Whether to replace a deleted backup ahead of the schedule.
+    fn needs_early_backup(&self) -> bool {
+        // If something deletes every backup, replacing each would use up the provider's snapshots.
+        let was_early = match self.next.backups.as_slice() {
+            [newest, previous, ..] => {
+                Wall(newest.point_ms) - Wall(previous.point_ms) < self.facts.settings.backup_every
+            }
+            _ => false,
+        };
+        // After an error, the schedule has the time of the retry.
+        !was_early && self.next.backup_error.is_none() && missing_backup(&self.next, self.facts).is_some()
+    }
+
     /// Runs the scheduled backups.
     pub(crate) fn back_up(&mut self) {
         let facts = self.facts;
@@ -282,9 +295,7 @@ impl<'a> Draft<'a> {
         let is_overdue = facts.wall > Wall(self.next.next_backup_ms.max(self.next.since_ms)) + facts.ready_timeout;
         let unbound = self.next.claims.iter().find(|claim| !claim.bound);
         let is_running = self.next.task.is_some();
-        // A deleted backup is replaced at once. After an error, `next_backup_ms` is the time of the retry.
-        let needs_replacement = self.next.backup_error.is_none() && missing_backup(&self.next, facts).is_some();
-        let is_time = needs_replacement || facts.wall.0 >= self.next.next_backup_ms;
+        let is_time = self.needs_early_backup() || facts.wall.0 >= self.next.next_backup_ms;
         let is_due = has_data && is_time && facts.report(&holder).is_some();
         let result = if let Some(why) = forbidden {
             let is_recorded = self.next.backup_error.as_ref() == Some(&why);

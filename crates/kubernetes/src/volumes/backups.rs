@@ -118,7 +118,9 @@ fn deletion(backup: &str) -> Value {
 
 impl Context {
     pub(super) fn backup_inventory(&self, order: &VolumeOrder, task: &str) -> Option<BackupInventory> {
-        has_view(&self.backups.state()).then(|| inventory(&self.backups, &self.to_string(), order, task))
+        // A server that has not read the record yet names no recovery points. Reporting none would say that they are gone.
+        let is_known = order.revision > 0 && has_view(&self.backups.state());
+        is_known.then(|| inventory(&self.backups, &self.to_string(), order, task))
     }
 
     /// Whether this agent could delete a backup of this name later. With the permissions of an earlier release it

@@ -139,6 +139,11 @@ fn deleted_newest_backup_is_a_risk_until_it_is_replaced() {
     world.finish_backup();
     assert!(!world.has_risk("no longer has"));
     assert_eq!(world.record.backups[1].name, deleted, "it may still be in the bucket");
+
+    world.wait(Millis(2 * MINUTE.0));
+    world.step();
+    assert!(world.has_risk("no longer has"));
+    assert_eq!(world.record.task, None, "a deleted replacement waits for the schedule");
 }
 
 #[test]
