@@ -105,8 +105,12 @@ fn describe(migration: &MigrationLine, phase: &str) -> String {
 
 /// What a finished migration did to the workload's writes.
 fn consequence(migration: &MigrationLine) -> String {
-    if let Some(loss) = migration.loss_ms {
-        return format!("at most {} of writes was lost{}", Millis(loss).upper_bound(), older_backup(migration));
+    if migration.kind == "failover" {
+        let lost = match migration.loss_ms {
+            Some(loss) => format!("at most {} of writes was lost", Millis(loss).upper_bound()),
+            None => "the loss is unknown, because the servers' clock was set back".to_owned(),
+        };
+        return format!("{lost}{}", older_backup(migration));
     }
     let Some(pause) = migration.write_pause_ms else {
         return "the length of the write pause is unknown, because the servers' clock was set back".to_owned();
@@ -262,7 +266,9 @@ mod tests {
 
     #[test]
     fn failover_names_its_bound_and_the_backups_that_it_could_not_restore() {
-        let mut failover = MigrationLine { loss_ms: Some(272_635), ..MigrationLine::default() };
+        let mut failover = MigrationLine { kind: "failover".to_owned(), ..MigrationLine::default() };
+        assert!(consequence(&failover).starts_with("the loss is unknown"));
+        failover.loss_ms = Some(272_635);
         assert_eq!(consequence(&failover), "at most 4 min 33 s of writes was lost");
         failover.failed_backups = vec!["db-2".to_owned()];
         for text in [consequence(&failover), progress(&failover, "restoring")] {

@@ -31,9 +31,10 @@ const route = ({ kind, from, to, reason }: Migration) => `${kind} from ${from} t
 const olderBackup = (failed: string[] = []) =>
   failed.length ? ` It uses an older backup, because ${failed.join(" and ")} could not be restored.` : "";
 
-function outcome({ error, loss_ms, failed_backups, write_pause_ms, copy_ms }: Migration) {
+function outcome({ kind, error, loss_ms, failed_backups, write_pause_ms, copy_ms }: Migration) {
   if (error != null) return `It was abandoned: ${error}`;
   if (loss_ms != null) return `At most ${upperBound(loss_ms)} of writes was lost.${olderBackup(failed_backups)}`;
+  if (kind === "failover") return "The loss is unknown, because the servers' clock was set back.";
   if (write_pause_ms == null)
     return "The length of the write pause is unknown, because the servers' clock was set back.";
   return `Writes paused for about ${duration(write_pause_ms)}, of which the final backup and the restore took ${duration(copy_ms)}.`;

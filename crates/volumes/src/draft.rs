@@ -332,10 +332,8 @@ impl<'a> Draft<'a> {
     /// Restores the newest recovery point or, after a second `error`, the next older one (rule 11). An older one loses
     /// more writes, so the bound on the loss is checked for each.
     pub(crate) fn restore_recovery_point(&mut self, error: Option<String>) -> Result<(), String> {
-        let Some(Migration { to, source: tried, is_retry, fenced_ms, loss_max_ms, .. }) = self.next.migration.clone()
-        else {
-            return Ok(());
-        };
+        let Some(migration) = self.next.migration.clone() else { return Ok(()) };
+        let Migration { to, source: tried, is_retry, began_ms, fenced_ms, loss_max_ms, .. } = migration;
         // Most errors, such as a restart of Velero, say nothing about the backup.
         if !is_retry
             && let (Some(backup), Some(error)) = (&tried, &error)
@@ -354,15 +352,22 @@ impl<'a> Draft<'a> {
             Some(tried) => self.next.backups_in(bucket).skip_while(|backup| *backup != tried).nth(1).cloned(),
         };
         let Some(backup) = next else { return Err(error.unwrap_or_else(|| "there is no backup".to_owned())) };
-        let loss = Wall(fenced_ms.unwrap_or(i64::MAX)) - Wall(backup.point_ms);
+        // If the clock was set back during the failover, the time of the fence is unknown. The limit is then checked
+        // against the time that was expected, and no bound is reported.
+        let fenced = Some(Wall(fenced_ms.unwrap_or(i64::MAX))).filter(|fenced| *fenced >= Wall(began_ms));
+        let expected = Wall(began_ms) + self.next.fence.wait();
+        let loss = fenced.unwrap_or(expected) - Wall(backup.point_ms);
         let allowed = loss_max_ms.unwrap_or(0);
         let cause = error.map(|error| format!("{error}. With an older backup, ")).unwrap_or_default();
         if loss.0 > allowed {
             return Err(format!("{cause}{}", checks::too_much_loss(loss, Millis(allowed))));
         }
-        let event =
-            format!("{cause}at most {} of writes is lost; restoring backup {}", loss.upper_bound(), backup.name);
-        self.migration(|m| m.loss_ms = Some(loss.0));
+        let lost = match fenced {
+            Some(_) => format!("at most {} of writes is lost", loss.upper_bound()),
+            None => "the loss is unknown, because the clock was set back".to_owned(),
+        };
+        let event = format!("{cause}{lost}; restoring backup {}", backup.name);
+        self.migration(|m| m.loss_ms = fenced.is_some().then_some(loss.0));
         self.restore(backup);
         self.event = Some(event);
         Ok(())

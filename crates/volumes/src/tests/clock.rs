@@ -33,6 +33,21 @@ fn loss_is_counted_from_the_last_backup_with_a_possible_time() {
 }
 
 #[test]
+fn failover_states_no_bound_if_the_clock_is_set_back_before_the_fence() {
+    let bound = |fenced: Wall| {
+        let mut world = World::backed_up();
+        world.wait(MINUTE);
+        world.cluster("a").report = None;
+        world.record = world.request(&failover(None)).unwrap();
+        world.facts.wall = fenced;
+        world.step();
+        assert_eq!(world.record.phase, Phase::Restoring);
+        world.record.migration.unwrap().loss_ms
+    };
+    assert_eq!([bound(Wall(61_000)), bound(Wall(-1_000))], [Some(61_000), None]);
+}
+
+#[test]
 fn ordinary_skew_changes_nothing() {
     let mut world = World::backed_up();
     let before = world.record.clone();
