@@ -76,6 +76,8 @@ struct Input {
     mounts: Option<Mounts>,
     /// Only compared, so that a change of a claim or its volume causes the claims to be marked again.
     claims: Vec<WatchedClaim>,
+    /// Only compared, so that a restore begins as soon as Velero has synced its backup. Writes are paused until then.
+    has_backup_to_restore: bool,
     /// The workload has no pods and wants none.
     stopped: bool,
     /// Everything above is from complete lists.
@@ -141,6 +143,7 @@ impl Volumes {
         let input = Input {
             order: order.clone(),
             claims: claims.map(|claim| WatchedClaim { needs_retain: storage.needs_retain(&claim), claim }).collect(),
+            has_backup_to_restore: self.context.has_backup_to_restore(order),
             stopped: pods == Some(0) && workload.as_ref().is_some_and(|workload| workload.scalable.value == 0),
             listed,
             mounts,

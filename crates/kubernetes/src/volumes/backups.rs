@@ -12,6 +12,7 @@ use crate::store::{ListState, Store};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use tidegate_proto::v1::volume_order::Task;
 use tidegate_proto::v1::{BackupInventory, VolumeOrder};
 use tidegate_volumes::marks::WORKLOAD_LABEL;
 
@@ -121,6 +122,11 @@ impl Context {
         // A server that has not read the record yet names no recovery points. Reporting none would say that they are gone.
         let is_known = order.revision > 0 && has_view(&self.backups.state());
         is_known.then(|| inventory(&self.backups, &self.to_string(), order, task))
+    }
+
+    pub(super) fn has_backup_to_restore(&self, order: &VolumeOrder) -> bool {
+        let Some(Task::Restore(task)) = &order.task else { return false };
+        self.backups.read(&self.to_string(), |own| own.items.contains_key(&task.backup))
     }
 
     /// Whether this agent could delete a backup of this name later. With the permissions of an earlier release it

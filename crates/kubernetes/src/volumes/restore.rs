@@ -98,19 +98,27 @@ impl Restore<'_> {
     pub(super) async fn select_nodes(&self, claims: &[Claim]) -> Result<Option<TaskReport>> {
         let context = self.context;
         let waits = |claim: &Claim| context.storage.class(&claim.class).is_some_and(|class| class.waits_for_consumer);
-        // One claim for each pass, so that the next one sees its choice.
-        let Some(claim) = claims.iter().find(|claim| !claim.bound && claim.selected_node.is_empty() && waits(claim))
-        else {
+        let needs_node = |claim: &Claim| !claim.bound && claim.selected_node.is_empty() && waits(claim);
+        if !claims.iter().any(needs_node) {
             return Ok(None);
-        };
+        }
         let mut nodes = context.nodes_to_select(self.order, &self.task.claims, !self.task.snapshots);
         rotate_for(&context.to_string(), &mut nodes);
-        let Some(node) = choose_node(claim, claims, self.mounts, &nodes) else {
-            let fix = "add a node, and check that the agent may list nodes and pods";
-            return Ok(Some(running(format!("waiting for a ready node that fits the pods of {context}: {fix}"))));
-        };
-        let metadata = json!({"resourceVersion": claim.version, "annotations": {SELECTED_NODE: node}});
-        context.claims_api().patch(&claim.name, &json!({"metadata": metadata})).await?;
+        // Each choice is noted in this copy, so that the other claims of the same pod follow it.
+        let mut claims = claims.to_vec();
+        for index in 0..claims.len() {
+            let claim = &claims[index];
+            if !needs_node(claim) {
+                continue;
+            }
+            let Some(node) = choose_node(claim, &claims, self.mounts, &nodes).cloned() else {
+                let fix = "add a node, and check that the agent may list nodes and pods";
+                return Ok(Some(running(format!("waiting for a ready node that fits the pods of {context}: {fix}"))));
+            };
+            let metadata = json!({"resourceVersion": claim.version, "annotations": {SELECTED_NODE: node}});
+            context.claims_api().patch(&claim.name, &json!({"metadata": metadata})).await?;
+            claims[index].selected_node = node;
+        }
         Ok(None)
     }
 
