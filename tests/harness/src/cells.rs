@@ -19,8 +19,11 @@ pub(crate) const MAIN: &str = "main";
 pub(crate) const CELLS: Range<usize> = 0..3;
 /// The indexes of the stretched etcd's servers.
 pub(crate) const STRETCHED: Range<usize> = 3..6;
-/// The subdirectories of a run: for the scenarios that start with cells, and for the one that starts without.
-pub(crate) const FOLDERS: [&str; 2] = ["cells", "stretched"];
+pub(crate) const CELLS_FOLDER: &str = "cells";
+pub(crate) const STRETCHED_FOLDER: &str = "stretched";
+const RESTORED_FOLDER: &str = "cells-restored";
+/// The subdirectories of a run, in running order. Each has one deployment.
+pub(crate) const FOLDERS: [&str; 3] = [CELLS_FOLDER, RESTORED_FOLDER, STRETCHED_FOLDER];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CellScenario {
@@ -32,7 +35,7 @@ pub(crate) enum CellScenario {
 }
 
 impl CellScenario {
-    /// In running order. `Restored` leaves a narrower configuration, so it is the last on its deployment.
+    /// In running order.
     pub(crate) const ALL: [Self; 5] =
         [Self::DrainConflict, Self::Isolated, Self::GlobalStoreDown, Self::Restored, Self::Migration];
 
@@ -43,6 +46,16 @@ impl CellScenario {
             Self::DrainConflict => "drain-conflict",
             Self::Restored => "cell-restored",
             Self::Migration => "cell-migration",
+        }
+    }
+
+    fn folder(self) -> &'static str {
+        match self {
+            Self::DrainConflict | Self::Isolated | Self::GlobalStoreDown => CELLS_FOLDER,
+            // It needs traffic in the Netherlands. `GlobalStoreDown` forbids them for a while, and traffic has no reason
+            // to return afterwards.
+            Self::Restored => RESTORED_FOLDER,
+            Self::Migration => STRETCHED_FOLDER,
         }
     }
 
@@ -57,16 +70,16 @@ impl CellScenario {
     }
 }
 
-/// Runs `wanted`. Those that start with cells share a deployment.
+/// Runs `wanted`. Those with the same folder share a deployment.
 pub(crate) async fn run(wanted: &[CellScenario], options: &DeploymentOptions, timeline: &Timeline) -> Result<()> {
-    for (folder, is_stretched) in FOLDERS.into_iter().zip([false, true]) {
-        let own = wanted.iter().filter(|scenario| (**scenario == CellScenario::Migration) == is_stretched);
+    for folder in FOLDERS {
+        let own = wanted.iter().filter(|scenario| scenario.folder() == folder);
         let own: Vec<_> = own.map(|s| DemoScenario::new(s.name(), s.headline(), vec![Step::Cells(*s)])).collect();
         if own.is_empty() {
             continue;
         }
         timeline.title("Tidegate", "Three simulated clouds, each with its own server, probers, proxies and users.");
-        let servers = ControlPlane::Cells { is_stretched, round_trip_ms: 0 };
+        let servers = ControlPlane::Cells { is_stretched: folder == STRETCHED_FOLDER, round_trip_ms: 0 };
         let options = DeploymentOptions { runs: options.runs.join(folder), servers, links: None, ..options.clone() };
         let deployment = TestDeployment::open_cells(options, timeline).await?;
         let mut runner = ScenarioRunner::run_all(deployment, &own, timeline).await?;

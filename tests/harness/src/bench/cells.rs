@@ -68,7 +68,8 @@ fn rows(Samples(mut all): Samples) -> Vec<BenchRow> {
 }
 
 async fn open(runner: &BenchRunner, run: u32, is_stretched: bool) -> Result<TestDeployment> {
-    let runs = runner.base.join(format!("run-{run:02}")).join(crate::cells::FOLDERS[usize::from(is_stretched)]);
+    let folder = if is_stretched { crate::cells::STRETCHED_FOLDER } else { crate::cells::CELLS_FOLDER };
+    let runs = runner.base.join(format!("run-{run:02}")).join(folder);
     let servers = ControlPlane::Cells { is_stretched, round_trip_ms: ROUND_TRIP_MS };
     let options = DeploymentOptions { runs, servers, ..DeploymentOptions::default() };
     let deployment = TestDeployment::open_cells(options, &runner.timeline).await?;
