@@ -291,7 +291,8 @@ fn degraded(name: &'static str, headline: &'static str, fault: FailureMode) -> D
 }
 
 fn capacity_cascade() -> DemoScenario {
-    let mut steps = vec![Step::DemandOver("aws"), Step::Watch(secs(4))];
+    // Shedding follows the measured load, which takes up to 12 s to show the higher demand.
+    let mut steps = vec![Step::DemandOver("aws"), Step::Watch(secs(13))];
     steps.extend(outage_steps(FailureMode::Refused, &["aws"], secs(12)));
     steps.extend([Step::Demand(100), Step::Repair, Step::SharesBack(RAMP_TIMEOUT)]);
     let headline = "The largest provider fails at peak demand: the remaining regions cannot carry it all";
