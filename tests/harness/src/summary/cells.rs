@@ -14,7 +14,8 @@ impl RunRecords {
     /// Counts the failed and shed requests that overlap no outage. `None` in scenarios that mark no outages.
     pub(super) fn lost_outside_outages(&self, scenario: &ScenarioSpan) -> Option<u64> {
         let has_cells = CellScenario::ALL.iter().any(|known| known.name() == scenario.name);
-        if !has_cells && scenario.name != APPLICATION_MOVE {
+        let has_marks = self.marks_of(scenario).any(|mark| matches!(mark.what, MarkKind::Outage { .. }));
+        if !has_cells && !has_marks && scenario.name != APPLICATION_MOVE {
             return None;
         }
         let mut outages: Vec<(u64, u64)> = Vec::new();
