@@ -30,7 +30,7 @@ use splits::{covers, describe_step};
 use std::time::{Duration, Instant};
 
 /// Peak demand, as a percentage of normal.
-const PEAK_PERCENT: u64 = 150;
+const PEAK_PERCENT: u64 = 110;
 /// Time for a move that is due to be committed and seen.
 const SETTLE_MARGIN: Duration = Duration::from_secs(2);
 
