@@ -8,7 +8,7 @@ use tidegate_api::DatabaseLine;
 use tidegate_e2e::{skip, until};
 use tidegate_harness::databases::{
     ALL_PROCESSES, DATABASE, DatabaseTestbed, Member, Server, TIMEOUT, TestDatabase, TestDatabaseSpec, WriteEvidence,
-    WriteLoad, now_ns, output,
+    WriteLoad, is_refused_for_promise, now_ns, output,
 };
 use tokio::process::Command;
 use tokio::sync::Semaphore;
@@ -21,18 +21,11 @@ pub(crate) const MISSING: &str = "PostgreSQL and etcd are required: run `cargo x
 pub(crate) static DATABASE_PERMITS: Semaphore = Semaphore::const_new(2);
 
 /// Runs `tidegate switchover` once the member `to` has no promise to the primary.
-///
-/// A primary whose lease is renewed late, as on a busy host, asks its standbys for promises. That can happen just after
-/// the database was seen steady. The server then refuses a switchover and changes nothing, until the promise expires.
 pub(crate) async fn switch_over(db: &TestDatabase, to: &str, reason: &str) -> Result<String> {
     let command = ["switchover", DATABASE, "--to", to, "--reason", reason];
-    let is_promised = |error: &anyhow::Error| {
-        let printed = error.to_string();
-        printed.contains("nothing was changed") && printed.contains("for the primary's lease to end")
-    };
     until("the promise to the primary expires", TIMEOUT, || async {
         match db.tidegate(&command).await {
-            Err(refusal) if is_promised(&refusal) => Err(refusal),
+            Err(refusal) if is_refused_for_promise(&refusal) => Err(refusal),
             outcome => Ok(outcome),
         }
     })

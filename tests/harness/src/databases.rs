@@ -43,6 +43,16 @@ pub const DATABASE: &str = "payroll";
 /// Timeout for operations that take seconds on an idle host.
 pub const TIMEOUT: Duration = Duration::from_secs(90);
 
+/// Whether `tidegate switchover` failed because its target has promised the primary to wait.
+///
+/// A primary whose lease is renewed late, as on a busy host, asks its standbys for promises. That can happen just after
+/// the database was seen steady. The server then refuses a switchover and changes nothing, until the promise expires.
+#[must_use]
+pub fn is_refused_for_promise(error: &anyhow::Error) -> bool {
+    let printed = error.to_string();
+    printed.contains("nothing was changed") && printed.contains("for the primary's lease to end")
+}
+
 /// Issues a certificate and key from the testbed's CA into `file`.
 async fn certificate(testbed: &DatabaseTestbed, role: &str, name: &str, host: Host, file: &Path) -> Result<()> {
     let mut command = Command::new(testbed.program("tidegate")?);

@@ -5,14 +5,14 @@ mod mysql;
 pub(crate) mod outcome;
 
 use super::{
-    ALL_PROCESSES, DATABASE, DatabaseTestbed, EUROPE, FORBIDDEN, MemberProcess, TestDatabase, TestDatabaseSpec,
-    WriteEvidence, WriteLoad, now_ns,
+    ALL_PROCESSES, DATABASE, DatabaseTestbed, EUROPE, FORBIDDEN, MemberProcess, TIMEOUT, TestDatabase,
+    TestDatabaseSpec, WriteEvidence, WriteLoad, is_refused_for_promise, now_ns,
 };
 use crate::timeline::{Icon, Timeline};
 use anyhow::{Context, Result, ensure};
 use outcome::DatabaseOutcome;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tidegate_api::DatabaseLine;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -111,10 +111,7 @@ impl ScenarioRun<'_> {
         self.timeline.block(&self.db.tidegate(&["replicas"]).await?);
         match scenario {
             DatabaseScenario::Failover | DatabaseScenario::MysqlFailover => self.kill_primary().await,
-            DatabaseScenario::Switchover => {
-                self.begin();
-                self.run_cli(&["switchover", DATABASE, "--to", EUROPE[1].name, "--reason", "maintenance"]).await?;
-            }
+            DatabaseScenario::Switchover => self.switch_over().await?,
             DatabaseScenario::LagRefused => self.lag_refused().await?,
             DatabaseScenario::ForbiddenCandidate => self.forbidden_candidate().await?,
         }
@@ -132,6 +129,22 @@ impl ScenarioRun<'_> {
         self.outcome.diverged_bytes = self.db.members[0].diverged("bytes of log");
         self.outcome.evidence = WriteEvidence::gather(&self.db, &self.load).await?;
         Ok(())
+    }
+
+    /// Switches over to the second region. Times count from the command that is accepted.
+    async fn switch_over(&mut self) -> Result<()> {
+        let command = ["switchover", DATABASE, "--to", EUROPE[1].name, "--reason", "maintenance"];
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            self.begin();
+            match self.run_cli(&command).await {
+                Err(refusal) if is_refused_for_promise(&refusal) && Instant::now() < deadline => {
+                    self.timeline.note("the command is refused until the target's promise to the primary expires");
+                    self.db.steady().await?;
+                }
+                outcome => return outcome,
+            }
+        }
     }
 
     async fn lag_refused(&mut self) -> Result<()> {
