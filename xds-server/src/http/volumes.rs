@@ -6,6 +6,7 @@ use super::permission::Scope;
 use super::writes::AuditedWrite;
 use super::{JsonResult, Shared};
 use crate::volumes::render;
+use crate::volumes::unlisted::failover_warning;
 use axum::Json;
 use tidegate_api::{self as api, MigrateAction};
 use tidegate_controller::{Model, OperatorCommand};
@@ -57,6 +58,9 @@ pub(super) async fn migrate(
     let mut not_preserved = Vec::new();
     if let Some(begun) = &record.migration {
         warnings = target_warnings(&record, &facts, &begun.to, begun.snapshots);
+        if begun.loss_max_ms.is_some() {
+            warnings.extend(failover_warning(&record, &facts, &begun.to));
+        }
         if !begun.snapshots {
             not_preserved = Vec::from(NOT_PRESERVED.map(String::from));
         }

@@ -397,6 +397,29 @@ async fn write_pause_of_a_move_is_not_a_bad_release() -> Result<()> {
 }
 
 #[tokio::test]
+async fn errors_just_after_a_write_pause_are_not_a_bad_release() -> Result<()> {
+    const RESUMING: &str = "shop/eu is resuming after a write pause";
+    let mut scene = Scene::of(three_clouds()?).await?;
+    scene.fail("shop", 30);
+    let migration = Some(tidegate_api::MigrationLine::default());
+    let (name, phase) = ("shop/eu".into(), "routing".into());
+    scene.volumes.push(tidegate_api::VolumeLine { name, phase, migration, ..Default::default() });
+    assert_eq!(scene.only_problem().title, RESUMING);
+
+    scene.volumes[0].phase = "serving".into();
+    scene.volumes[0].migration = None;
+    for (ago_ms, pause_ms, title) in
+        [(5_000, 90_000, RESUMING), (5_000, 0, "Requests to shop fail"), (21_000, 90_000, "Requests to shop fail")]
+    {
+        let ended_ms = Some(scene.now.wall.0 - ago_ms);
+        let write_pause_ms = Some(pause_ms);
+        scene.volumes[0].last = Some(tidegate_api::MigrationLine { ended_ms, write_pause_ms, ..Default::default() });
+        assert_eq!(scene.only_problem().title, title);
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn errors_that_retries_hide_are_a_warning() -> Result<()> {
     let mut scene = Scene::of(three_clouds()?).await?;
     scene.failing_tries.push(tidegate_api::render::requests::service("shop", 100, 30));

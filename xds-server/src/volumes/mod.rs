@@ -11,6 +11,7 @@ mod leases;
 mod metrics;
 mod outlook;
 pub(crate) mod render;
+pub(crate) mod unlisted;
 mod worker;
 
 use crate::runtime::lock_task::{Contender, LockTask};
