@@ -47,7 +47,7 @@ fn add_ended_pauses(board: &mut Board, inputs: &Inputs<'_>) {
         let next = format!("Wait {AFTERMATH}. If requests still fail then, check the workload's pods.");
         let symptom = Symptom::new(format!("volumes:{name}"), ProblemSeverity::Major, "volume-blocked")
             .title(format!("{name} is resuming after a write pause"))
-            .cause(format!("A move or failover had stopped {name}. The figures still count those failed requests."))
+            .cause(format!("A move or failover had stopped {name}. The failed requests may be from that pause."))
             .about(ReferenceKind::Workload, name)
             .response("Tidegate routes the traffic to the cluster that holds the volumes.")
             .next_step(next, "tidegate volumes")

@@ -18,10 +18,10 @@ fn describe(backups: &[&Backup], listed: &[String], to: &str) -> Option<String> 
     let newest = backups.first().filter(|backup| !listed.contains(&backup.name))?;
     let consequence = match backups.iter().find(|backup| listed.contains(&backup.name)) {
         Some(older) => {
-            let gap = (Wall(newest.point_ms) - Wall(older.point_ms)).upper_bound();
-            format!("the newest one that it lists lacks {gap} more of writes")
+            let gap = Wall(newest.point_ms) - Wall(older.point_ms);
+            format!("the next one that Velero lists is {gap} older")
         }
-        None => "it lists no older one either".to_owned(),
+        None => "Velero lists no older one either".to_owned(),
     };
     let name = &newest.name;
     Some(format!(
@@ -42,7 +42,7 @@ mod tests {
 
         let warning = describe(&backups, &["a".into()], "west").unwrap();
         assert!(warning.contains("backup c, which Velero in west does not list"), "{warning}");
-        assert!(warning.contains("lists lacks 40"), "{warning}");
-        assert!(describe(&backups, &[], "west").unwrap().ends_with("it lists no older one either"));
+        assert!(warning.contains("the next one that Velero lists is 40"), "{warning}");
+        assert!(describe(&backups, &[], "west").unwrap().ends_with("Velero lists no older one either"));
     }
 }
