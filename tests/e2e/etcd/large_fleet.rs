@@ -4,6 +4,7 @@ use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tidegate_api::DecisionDetail;
 use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{Backend, TestEtcd, Testbed, until, until_value};
@@ -13,6 +14,8 @@ use tidegate_store::record::{BlobHash, base_of};
 /// Each service lists every backend. With those of the small fleet, that makes 4,004 endpoints.
 const SERVICES: usize = 40;
 const BACKENDS_PER_REGION: usize = 50;
+/// An unoptimised server needs much CPU to load this fleet, and has taken over 30 s on a busy host.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Adds the services to the small fleet, with a budget that keeps the probers' load low.
 fn enlarge(dir: &Path, listener: SocketAddr, backends: &[(&str, Backend)]) -> Result<()> {
@@ -30,6 +33,16 @@ fn enlarge(dir: &Path, listener: SocketAddr, backends: &[(&str, Backend)]) -> Re
     let small = fs::read_to_string(dir.join("places.yaml"))?;
     fs::write(dir.join("places.yaml"), small.replace("  settle:", "  probeBudget: 200\n  settle:"))?;
     Ok(())
+}
+
+/// Waits until the server at `api` has run its first cycle. It exports its generation only from then on.
+async fn await_start(testbed: &Testbed, api: SocketAddr) -> Result<()> {
+    until("the server has loaded the fleet", START_TIMEOUT, || async {
+        let metrics = testbed.get_at(api, "/metrics").await?;
+        ensure!(metrics.contains("\ntidegate_generation "), "it has not run a cycle");
+        Ok(())
+    })
+    .await
 }
 
 /// Drains the provider `one`. The command is retried, because a leader may refuse it until it has enough reports.
@@ -60,6 +73,7 @@ async fn deltas_survive_a_change_of_leader_and_a_restart() -> Result<()> {
     let url = PathBuf::from(cluster.etcd.store_url("/large"));
     let mut testbed = Testbed::edited(false, Some(url), |dir, at| enlarge(dir, at.listener, &backends)).await?;
     let store = cluster.open("/large")?;
+    await_start(&testbed, testbed.api).await?;
     testbed.await_status("every prober votes", |status| status.vantages_eligible == 4).await?;
     testbed.await_share("one/a", |share| share > 0).await?;
     let sweeps = || testbed.check("the probers' sweeps arrive");
@@ -68,6 +82,7 @@ async fn deltas_survive_a_change_of_leader_and_a_restart() -> Result<()> {
     // The probers were started with the first server only.
     testbed.add_server(2)?;
     let second = testbed.others[0].api;
+    await_start(&testbed, second).await?;
     let is_missing = |page: String| page.contains("tidegate_vantage_sweep_missing{vantage=\"one-1\"} 1");
     until_value("the second server misses a sweep", || testbed.get_at(second, "/metrics"), is_missing).await?;
 
@@ -78,6 +93,7 @@ async fn deltas_survive_a_change_of_leader_and_a_restart() -> Result<()> {
     until_value("the second server leads", || testbed.leader_at(second), |leader| leader.here).await?;
     ensure!(testbed.status_at(second).await?.generation >= generation, "the committed plan was lost");
     testbed.restart_server()?;
+    await_start(&testbed, testbed.api).await?;
     testbed.await_status("the restarted server has the plan", |status| status.generation >= generation).await?;
     ensure!(testbed.share("one/a").await? == 0, "the drained region has weight again");
 
