@@ -3,14 +3,25 @@
 use crate::args::{DatabaseArgs, Output, Promote};
 use crate::client::Client;
 use crate::failure::{Failure, RetryAdvice, TIMED_OUT};
-use crate::replicas::print;
+use crate::replicas::{describe_blocker, print};
 use crate::ui::{age, lines, out, show};
 use std::time::Duration;
 use tidegate_api::{Code, DatabaseAnswer, DatabaseLine, DatabaseOrder, DatabaseRequest, Databases};
 use tidegate_domain::Name;
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Interval between progress polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What a command does when it finds the database BLOCKED.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WhenBlocked {
+    /// For `promote`, whose user then decides whether to accept a loss.
+    Fail,
+    /// For `switchover`. It is BLOCKED if the old primary needs more than a few seconds to stop and report its position,
+    /// and the server then completes it without help.
+    KeepWaiting,
+}
 
 pub(crate) async fn switchover(client: &Client, out: Output, args: &DatabaseArgs, to: &str) -> Result<u8, Failure> {
     send(client, out, args, DatabaseOrder::Switchover { to: to.to_owned() }).await
@@ -30,6 +41,8 @@ async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: Databa
         .map_err(|e| Failure::usage(format!("invalid database name: {e}"), "`tidegate replicas` lists them"))?;
     let reason = args.reason.clone().unwrap_or_else(|| "a dry run".to_owned());
     let accepts_loss = matches!(command, DatabaseOrder::Promote { break_glass: Some(_), .. });
+    let is_switchover = matches!(command, DatabaseOrder::Switchover { .. });
+    let when_blocked = if is_switchover { WhenBlocked::KeepWaiting } else { WhenBlocked::Fail };
     let request = DatabaseRequest { command, reason, dry_run: args.dry_run };
     let answer: DatabaseAnswer = client.post(&format!("/v1/databases/{name}/orders"), &request).await?;
     let epoch = match answer.epoch {
@@ -38,12 +51,12 @@ async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: Databa
         _ => return show(out, &answer, print_unchanged),
     };
     eprintln!("{}", lines(&answer.steps));
-    let outcome = wait_for_outcome(client, name.as_str(), epoch);
-    let ended = tokio::time::timeout(Duration::from_millis(args.timeout), outcome).await;
-    let database = ended.map_err(|_| {
+    let deadline = Instant::now() + Duration::from_millis(args.timeout);
+    let Some(database) = wait_for_outcome(client, name.as_str(), epoch, when_blocked, deadline).await? else {
         let why = format!("{name} is still not accepting writes after {}", age(args.timeout));
-        Failure::new(why, "the server is still working on it; watch with `tidegate replicas -w`").with_code(TIMED_OUT)
-    })??;
+        let next = "the server is still working on it; watch with `tidegate replicas -w`";
+        return Err(Failure::new(why, next).with_code(TIMED_OUT));
+    };
     let found = Databases { api_version: answer.api_version, databases: vec![database.clone()], elsewhere: [].into() };
     show(out, &found, |_| print(&database))?;
     let why = match answer.to {
@@ -69,17 +82,47 @@ fn print_unchanged(answer: &DatabaseAnswer) {
     out!("{}\nnothing was changed", lines(&answer.steps));
 }
 
-/// Waits until the database is serving or blocked in `epoch` or later. Retries across a change of leader.
-async fn wait_for_outcome(client: &Client, name: &str, epoch: u64) -> Result<DatabaseLine, Failure> {
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let all = match client.get::<Databases>("/v1/databases").await {
-            Err(failure) if failure.after == RetryAdvice::Retry => continue,
-            all => all?.databases,
-        };
-        let is_over = |line: &DatabaseLine| line.epoch >= epoch && (line.serves || line.phase == "blocked");
-        if let Some(line) = all.into_iter().find(|line| line.name == name && is_over(line)) {
-            return Ok(line);
+/// Waits until the database serves in `epoch` or later, and returns its state. If `when_blocked` or the deadline ends the
+/// wait first, it returns the state only if that is BLOCKED.
+async fn wait_for_outcome(
+    client: &Client,
+    name: &str,
+    epoch: u64,
+    when_blocked: WhenBlocked,
+    deadline: Instant,
+) -> Result<Option<DatabaseLine>, Failure> {
+    let mut blocked: Option<DatabaseLine> = None;
+    while let Ok(polled) = timeout_at(deadline, next_state(client, name, epoch)).await {
+        match polled? {
+            Some(database) if database.serves => return Ok(Some(database)),
+            Some(database) if database.phase == "blocked" => {
+                if when_blocked == WhenBlocked::Fail {
+                    return Ok(Some(database));
+                }
+                if blocked.is_none() {
+                    announce_block(&database);
+                }
+                blocked = Some(database);
+            }
+            Some(_) | None => blocked = None,
         }
     }
+    Ok(blocked)
+}
+
+/// Reads the database's state after one poll interval. Returns `None` during a change of leader, and before `epoch`.
+async fn next_state(client: &Client, name: &str, epoch: u64) -> Result<Option<DatabaseLine>, Failure> {
+    sleep(POLL_INTERVAL).await;
+    let all = match client.get::<Databases>("/v1/databases").await {
+        Err(failure) if failure.after == RetryAdvice::Retry => return Ok(None),
+        all => all?.databases,
+    };
+    Ok(all.into_iter().find(|database| database.name == name && database.epoch >= epoch))
+}
+
+/// Tells the user at once why writes stay paused, because the command may wait for a long time.
+fn announce_block(database: &DatabaseLine) {
+    let mut text = vec![format!("{} is BLOCKED; waiting for this to clear:", database.name)];
+    text.extend(database.blockers.iter().map(describe_blocker));
+    eprintln!("{}", lines(&text));
 }

@@ -79,8 +79,13 @@ fn print_why(database: &DatabaseLine) {
 }
 
 fn print_blocker(blocker: &BlockerLine) {
+    out!("{}", describe_blocker(blocker));
+}
+
+/// One indented line with the blocker, its remedy and its runbook.
+pub(crate) fn describe_blocker(blocker: &BlockerLine) -> String {
     let who = blocker.member.as_ref().map_or_else(String::new, |member| format!("{member} "));
-    out!("  {who}{}; clears when: {} (runbook {})", blocker.why, blocker.remedy, blocker.runbook);
+    format!("  {who}{}; clears when: {} (runbook {})", blocker.why, blocker.remedy, blocker.runbook)
 }
 
 /// An external database has no leases, positions or blockers that Tidegate could know.

@@ -115,6 +115,25 @@ async fn coordinator_queries_reuse_the_standby_connection() -> Result<()> {
     .await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switchover_outlasts_an_old_primary_that_is_slow_to_report() -> Result<()> {
+    FaultTest::run(TestDatabaseSpec::asynchronous(), async |test| {
+        // The agent cannot write `standby.signal`, so PostgreSQL does not start again and has no position to report.
+        let in_the_way = test.old().data().join("standby.new");
+        std::fs::create_dir(&in_the_way)?;
+        let target = test.standbys()[0];
+        let switchover = switch_over(&test.db, &test.db.members[target].name, "a slow disk");
+        let repair = async {
+            test.db.wait_for("the switchover is blocked", |line| line.phase == "blocked").await?;
+            anyhow::Ok(std::fs::remove_dir(&in_the_way)?)
+        };
+        tokio::try_join!(switchover, repair)?;
+        ensure!(test.fails_over().await? == target, "another member became primary");
+        Ok(())
+    })
+    .await
+}
+
 #[tokio::test]
 async fn demo_scenarios_pass_and_raw_files_reproduce_summary() -> Result<()> {
     if !TestDatabase::is_available() {

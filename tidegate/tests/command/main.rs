@@ -22,6 +22,7 @@ mod report;
 mod rollouts;
 mod samples;
 mod server;
+mod switchover;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
