@@ -14,7 +14,7 @@ use tidegate_store::record::{BlobHash, base_of};
 /// Each service lists every backend. With those of the small fleet, that makes 4,004 endpoints.
 const SERVICES: usize = 40;
 const BACKENDS_PER_REGION: usize = 50;
-/// An unoptimised server needs much CPU to load this fleet, and has taken over 30 s on a busy host.
+/// On a busy host, an unoptimised server can need more than the usual timeout to load this fleet.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Adds the services to the small fleet, with a budget that keeps the probers' load low.
