@@ -6,7 +6,7 @@ use crate::failure::{Failure, RetryAdvice, TIMED_OUT};
 use crate::replicas::{describe_blocker, print};
 use crate::ui::{age, lines, out, show};
 use std::time::Duration;
-use tidegate_api::{Code, DatabaseAnswer, DatabaseLine, DatabaseOrder, DatabaseRequest, Databases};
+use tidegate_api::{Code, DatabaseAnswer, DatabaseLine, DatabaseOrder, DatabaseRequest, Databases, PromotionLine};
 use tidegate_domain::Name;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -19,7 +19,7 @@ enum WhenBlocked {
     /// For `promote`, whose user then decides whether to accept a loss.
     Fail,
     /// For `switchover`. It is BLOCKED if the old primary needs more than a few seconds to stop and report its position,
-    /// and the server then completes it without help.
+    /// and the server then goes on without help.
     KeepWaiting,
 }
 
@@ -64,7 +64,10 @@ async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: Databa
         Some(to) if database.primary.as_ref() != Some(&to) => {
             format!("{to} did not become primary; another member is serving")
         }
-        Some(_) | None => return Ok(0),
+        Some(_) | None => match unplanned_loss(&database, epoch) {
+            Some(promotion) if is_switchover => format!("the switchover became a failover: {}", promotion.message()),
+            Some(_) | None => return Ok(0),
+        },
     };
     let next = if accepts_loss && !database.serves {
         "--loss-bound applies only to a database that is already BLOCKED: to accept the loss, run this command again"
@@ -73,6 +76,14 @@ async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: Databa
         format!("run `tidegate explain database {name}` for the cause")
     };
     Err(Failure::new(why, next).with_code(Code::PromotionRefused.exit()))
+}
+
+/// The promotion in `epoch` or later, if it was unplanned and may have lost writes. A switchover ends that way when its old
+/// primary dies before it has reported its position: the target still takes over, but by the rules of a failover.
+fn unplanned_loss(database: &DatabaseLine, epoch: u64) -> Option<&PromotionLine> {
+    let promotion = database.last_promotion.as_ref().filter(|promotion| promotion.epoch >= epoch)?;
+    let is_lossless = promotion.bound_ms == Some(0);
+    (!promotion.planned && !is_lossless).then_some(promotion)
 }
 
 fn print_unchanged(answer: &DatabaseAnswer) {
@@ -92,6 +103,7 @@ async fn wait_for_outcome(
     deadline: Instant,
 ) -> Result<Option<DatabaseLine>, Failure> {
     let mut blocked: Option<DatabaseLine> = None;
+    let mut announced_runbooks: Vec<String> = Vec::new();
     while let Ok(polled) = timeout_at(deadline, next_state(client, name, epoch)).await {
         match polled? {
             Some(database) if database.serves => return Ok(Some(database)),
@@ -99,8 +111,11 @@ async fn wait_for_outcome(
                 if when_blocked == WhenBlocked::Fail {
                     return Ok(Some(database));
                 }
-                if blocked.is_none() {
+                // The runbooks identify the causes. A blocker's text can hold a figure that changes with every poll.
+                let runbooks: Vec<String> = database.blockers.iter().map(|blocker| blocker.runbook.clone()).collect();
+                if runbooks != announced_runbooks {
                     announce_block(&database);
+                    announced_runbooks = runbooks;
                 }
                 blocked = Some(database);
             }

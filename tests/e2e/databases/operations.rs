@@ -2,6 +2,7 @@
 
 use crate::databases::fault_test::{DATABASE_PERMITS, FaultTest, MISSING, SECOND, switch_over};
 use anyhow::{Context, Result, ensure};
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use tidegate_e2e::{skip, until};
 use tidegate_harness::databases::postgres::chown_to_postgres;
@@ -130,6 +131,32 @@ async fn switchover_outlasts_an_old_primary_that_is_slow_to_report() -> Result<(
         tokio::try_join!(switchover, repair)?;
         ensure!(test.fails_over().await? == target, "another member became primary");
         Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switchover_fails_if_the_old_primary_dies_before_it_reports() -> Result<()> {
+    FaultTest::run(TestDatabaseSpec::asynchronous(), async |test| {
+        // The agent cannot write `standby.signal`, so PostgreSQL does not start again and has no position to report.
+        let in_the_way = test.old().data().join("standby.new");
+        std::fs::create_dir(&in_the_way)?;
+        let target = test.standbys()[0];
+        let switchover = switch_over(&test.db, &test.db.members[target].name, "a dying disk");
+        let death = async {
+            test.db.wait_for("the switchover is blocked", |line| line.phase == "blocked").await?;
+            test.db.members[test.primary].signal(ALL_PROCESSES, Signal::SIGKILL);
+            anyhow::Ok(())
+        };
+        let (outcome, died) = tokio::join!(switchover, death);
+        died?;
+        let failure = outcome.err().context("the switchover was reported as a success")?.to_string();
+        ensure!(failure.contains("the switchover became a failover"), "{failure}");
+        ensure!(test.fails_over().await? == target, "another member became primary");
+
+        // Reap the killed processes, so that the member can start again.
+        test.old().kill(ALL_PROCESSES).await;
+        Ok(std::fs::remove_dir(&in_the_way)?)
     })
     .await
 }
