@@ -232,7 +232,9 @@ impl CoordinatorTask {
         let moment = Moment { record: &stored.record, store: stored.store, input: &input, now: (self.clock)() };
         match self.protocol.grant(moment, request.command).map_err(FailoverRequestError::Declined)? {
             Some(next) if !request.dry_run => {
-                Ok(self.persist(stored, next).await.map_err(FailoverRequestError::Store)?.record)
+                let record = self.persist(stored, next).await.map_err(FailoverRequestError::Store)?.record;
+                self.protocol.granted(request.command, &record);
+                Ok(record)
             }
             preview => Ok(preview.map_or(stored.record, |(record, _)| record)),
         }

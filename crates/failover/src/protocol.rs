@@ -40,6 +40,8 @@ pub trait FailoverProtocol: std::fmt::Debug + Send + Sync {
     fn responded(&mut self, member: MemberId, sent_at: Mono, now: Mono, response: Option<AgentResponse>);
     fn step(&self, moment: Moment) -> Step;
     fn grant(&self, moment: Moment, request: OperatorRequest) -> Result<Option<Transition>, RequestDeclinedError>;
+    /// Notes that an operator's request was stored as `record`.
+    fn granted(&mut self, _request: OperatorRequest, _record: &DatabaseRecord) {}
     /// The parts of a snapshot that describe the members.
     fn describe(&self, moment: Moment) -> DatabaseSnapshot;
     /// The pause before a member's command is repeated. It is shortest while writers are waiting for that answer.
@@ -86,6 +88,10 @@ impl FailoverProtocol for Coordinator {
     fn grant(&self, moment: Moment, request: OperatorRequest) -> Result<Option<Transition>, RequestDeclinedError> {
         let Moment { record, store, input, now } = moment;
         self.with_query(record, store, input, now, |query| query.grant(request)).map(|step| transition(&step))
+    }
+
+    fn granted(&mut self, request: OperatorRequest, record: &DatabaseRecord) {
+        Self::granted(self, request, record);
     }
 
     fn describe(&self, Moment { record, store, input, now }: Moment) -> DatabaseSnapshot {

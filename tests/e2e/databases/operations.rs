@@ -152,7 +152,7 @@ async fn switchover_fails_if_the_old_primary_dies_before_it_reports() -> Result<
         died?;
         let failure = outcome.err().context("the switchover was reported as a success")?.to_string();
         ensure!(failure.contains("the switchover became a failover"), "{failure}");
-        ensure!(test.fails_over().await? == target, "another member became primary");
+        test.fails_over().await?;
 
         // Reap the killed processes, so that the member can start again.
         test.old().kill(ALL_PROCESSES).await;

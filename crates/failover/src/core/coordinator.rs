@@ -9,7 +9,8 @@ use crate::core::{
 };
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    DatabaseRecord, Health, Incarnation, Jurisdiction, MemberId, MemberSet, MilliRps, Millis, Mono, PrimarySample, Wall,
+    DatabaseRecord, EpochStamp, Health, Incarnation, Jurisdiction, MemberId, MemberSet, MilliRps, Millis, Mono,
+    PrimarySample, Wall,
 };
 
 /// After this long without reading the record, the coordinator may have missed renewals and restarts its wait.
@@ -98,6 +99,8 @@ pub struct Coordinator {
     read: Mono,
     /// When the current series of reads without a gap of [`READ_GAP_MAX`] began.
     reading_since: Mono,
+    /// The epoch of the last failover that an operator started with `promote`.
+    manual_failover: Option<EpochStamp>,
 }
 
 impl Coordinator {
@@ -113,6 +116,7 @@ impl Coordinator {
             renewal: None,
             read: now,
             reading_since: now,
+            manual_failover: None,
         }
     }
 
@@ -134,6 +138,13 @@ impl Coordinator {
         if self.renewal.is_none_or(|last| (last.primary, last.sample) != (primary, sample)) {
             let unreachable = primary.is_some_and(|primary| self.unanswered.contains_key(&primary));
             self.renewal = Some(Renewal { primary, sample, read: now, unreachable });
+        }
+    }
+
+    /// Notes that an operator's request was stored as `record`.
+    pub fn granted(&mut self, request: OperatorRequest, record: &DatabaseRecord) {
+        if matches!(request, OperatorRequest::Promote { .. }) {
+            self.manual_failover = Some(record.stamp);
         }
     }
 
@@ -232,8 +243,16 @@ impl Coordinator {
         // Without configured proxies, there is nothing to wait for.
         let proxies = if proxies.all == 0 { ProxyConfirmations { stamp: record.stamp, ..*proxies } } else { *proxies };
         // Break-glass and destroyed members come with an operator request, and apply only to that request.
-        let facts =
-            FailoverFacts { store, members: &members, load: *load, alive, proxies, break_glass: None, paused: *paused };
+        let facts = FailoverFacts {
+            store,
+            members: &members,
+            load: *load,
+            alive,
+            proxies,
+            break_glass: None,
+            paused: *paused,
+            is_manual_failover: self.manual_failover == Some(record.stamp),
+        };
         let timer = self.timer.unwrap_or_else(|| StageTimer::begin(record, store, now));
         run(FailoverQuery::new(record, timer, &facts, &self.times, &self.limits, now))
     }
@@ -256,9 +275,7 @@ impl Coordinator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_domain::{
-        DatabaseMembership, Epoch, EpochStamp, FailoverPhase, FencedBy, PrimarySample, SyncMode, WalPosition,
-    };
+    use tidegate_domain::{DatabaseMembership, Epoch, FailoverPhase, FencedBy, PrimarySample, SyncMode, WalPosition};
 
     const B: MemberId = MemberId(1);
     const STORE: Incarnation = Incarnation(1);
@@ -356,6 +373,21 @@ mod tests {
         assert!(!is_rejected(&fencing(), &input.for_request(OperatorRequest::Switchover(only_b))));
         assert!(!is_rejected(&DatabaseRecord { switchover_target: Some(B), ..fencing() }, &input));
         assert!(input.permits_as_primary(&DatabaseRecord { primary: Some(B), ..fencing() }, &info));
+    }
+
+    #[test]
+    fn manual_failover_is_remembered_for_its_epoch_only() {
+        let is_manual = |coordinator: &Coordinator, record: &DatabaseRecord| {
+            let input = CoordinatorInput::default();
+            coordinator.with_query(record, STORE, &input, Mono(0), |query| query.facts.is_manual_failover)
+        };
+        let mut coordinator = new_coordinator();
+        coordinator.granted(OperatorRequest::Switchover(MemberSet::only(B)), &fencing());
+        assert!(!is_manual(&coordinator, &fencing()));
+        coordinator.granted(OperatorRequest::Promote { candidates: Some(MemberSet::only(B)), loss: None }, &fencing());
+        assert!(is_manual(&coordinator, &fencing()));
+        let later = DatabaseRecord { stamp: EpochStamp { incarnation: STORE, epoch: Epoch(3) }, ..fencing() };
+        assert!(!is_manual(&coordinator, &later));
     }
 
     #[test]

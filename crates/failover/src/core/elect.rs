@@ -18,25 +18,30 @@ pub(crate) enum Election {
 /// The ranking criteria, most significant first. Every ranked candidate already has the data that must not be lost.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct CandidateRank {
+    /// An operator chose it when the primary was already down, and so accepted what it lacks.
+    is_manual_choice: bool,
+    /// Set if writes may be lost. Keeping more writes then outranks health, and also the target of a switchover, which
+    /// was requested on the promise that nothing is lost.
+    retained: Option<WalPosition>,
     /// An operator requested it as the switchover target.
     is_target: bool,
     /// It is the old primary, which stays if the switchover target cannot take over.
     is_old_primary: bool,
-    /// Set if writes may be lost: keeping more writes then outranks health.
-    retained: Option<WalPosition>,
     /// Neither slow nor returning errors.
     healthy: bool,
     position: Option<WalPosition>,
 }
 impl CandidateRank {
-    fn of(query: &FailoverQuery, member: &MemberFacts) -> Self {
+    /// `lossless` means that every candidate has all acknowledged writes.
+    fn of(query: &FailoverQuery, member: &MemberFacts, lossless: bool) -> Self {
         let position = replica(query, member).ok().and_then(|r| r.position());
         let is_old_primary = query.record.switchover_target.is_some() && query.record.primary == Some(member.id);
-        let retained = if may_lose(query) { position } else { None };
+        let is_target = switchover_target(query) == Some(member.id);
         Self {
-            is_target: switchover_target(query) == Some(member.id),
+            is_manual_choice: is_target && query.facts.is_manual_failover,
+            retained: if lossless { None } else { position },
+            is_target,
             is_old_primary,
-            retained,
             healthy: member.health == Health::Healthy,
             position,
         }
@@ -63,8 +68,10 @@ pub(crate) fn elect(query: &FailoverQuery, candidates: Option<MemberSet>) -> Ele
         query.facts.members.iter().map(|member| (member.id, rejections(query, member, furthest))).collect();
     let wanted = || evaluated.iter().filter(|(id, _)| candidates.is_none_or(|candidates| candidates.contains(*id)));
     let unrejected = wanted().filter(|(_, reasons)| reasons.is_empty()).filter_map(|(id, _)| query.facts.member(*id));
+    // An unbounded accepted loss also admits the members that are behind the furthest one.
+    let lossless = furthest.is_some() && query.facts.loss_accepted(query.record.stamp) != Some(LossBound::Unbounded);
     // Among equals the first is preferred, but `max_by_key` returns the last.
-    let best = unrejected.rev().max_by_key(|member| CandidateRank::of(query, member));
+    let best = unrejected.rev().max_by_key(|member| CandidateRank::of(query, member, lossless));
     // Unless the best position is known, a member that has not responded yet may be better.
     let may_still_respond = |reasons: &[CandidateRejection]| {
         !reasons.is_empty()
@@ -75,7 +82,7 @@ pub(crate) fn elect(query: &FailoverQuery, candidates: Option<MemberSet>) -> Ele
         query.now < deadline && wanted().any(|(id, reasons)| awaited(*id) && may_still_respond(reasons));
     if !awaits_response
         && let Some(member) = best
-        && let Some(choice) = decision(query, member, furthest.is_some(), &evaluated)
+        && let Some(choice) = decision(query, member, lossless, &evaluated)
     {
         return Election::Chosen(choice);
     }
@@ -92,15 +99,13 @@ fn switchover_target(query: &FailoverQuery) -> Option<MemberId> {
     query.record.switchover_target.filter(|target| !query.record.tried.contains(*target))
 }
 
-/// Builds the decision for `member`. `compared` means that it was compared with a member that has every acknowledged
-/// write.
+/// Builds the decision for `member`. `lossless` means that it has all acknowledged writes.
 fn decision(
     query: &FailoverQuery,
     member: &MemberFacts,
-    compared: bool,
+    lossless: bool,
     evaluated: &[(MemberId, Vec<CandidateRejection>)],
 ) -> Option<PromotionDecision> {
-    let lossless = compared && query.facts.loss_accepted(query.record.stamp) != Some(LossBound::Unbounded);
     let position = replica(query, member).ok()?.position()?;
     let branched = query.record.sample.is_some_and(|sample| position.timeline > sample.position.timeline);
     // A timeline started by an earlier candidate looks ahead of all others, but lacks whatever that candidate lacked.

@@ -159,6 +159,9 @@ pub struct FailoverFacts<'a> {
     pub break_glass: Option<BreakGlass>,
     /// An operator has paused safety moves, so no failover starts automatically. A running one continues.
     pub paused: bool,
+    /// An operator started the current failover with `promote`. The record names a target in the same way as for a
+    /// switchover, so a coordinator that takes over does not know this, and prefers the member with the most WAL.
+    pub is_manual_failover: bool,
 }
 impl FailoverFacts<'_> {
     #[must_use]

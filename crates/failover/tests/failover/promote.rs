@@ -42,6 +42,7 @@ struct Case {
     proxies: ProxyConfirmations,
     break_glass: Option<BreakGlass>,
     paused: bool,
+    is_manual_failover: bool,
     since: Mono,
     now: Mono,
 }
@@ -109,6 +110,7 @@ impl Case {
             proxies: ProxyConfirmations::default(),
             break_glass: None,
             paused: false,
+            is_manual_failover: false,
             since: BEGUN,
             now: LATER,
         }
@@ -149,6 +151,7 @@ impl Case {
             proxies: self.proxies,
             break_glass: self.break_glass,
             paused: self.paused,
+            is_manual_failover: self.is_manual_failover,
         };
         let timer = StageTimer::begin(&self.record, self.store, self.since);
         run(FailoverQuery::new(&self.record, timer, &facts, &LeaseTimes::DEFAULT, &FailoverLimits::DEFAULT, self.now))
@@ -272,6 +275,7 @@ fn timer_from_another_epoch_stage_or_store_is_ignored() {
         proxies: case.proxies,
         break_glass: None,
         paused: false,
+        is_manual_failover: false,
     };
     let old = DatabaseRecord { stamp: stamp(4), ..case.record.clone() };
     let steady = DatabaseRecord { phase: FailoverPhase::Steady, ..case.record.clone() };

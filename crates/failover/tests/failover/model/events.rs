@@ -441,6 +441,7 @@ impl Bounds {
             proxies,
             break_glass: None,
             paused: false,
+            is_manual_failover: false,
         };
         let query = FailoverQuery::new(
             &world.record,
@@ -481,6 +482,7 @@ impl Bounds {
             proxies,
             break_glass: None,
             paused: false,
+            is_manual_failover: false,
         };
         let times = self.times();
         let timer = coordinator.timer.unwrap_or_else(|| StageTimer::begin(record, world.store, coordinator.now()));

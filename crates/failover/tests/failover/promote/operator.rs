@@ -61,6 +61,34 @@ fn switchover_target_is_promoted_only_with_all_wal() {
 }
 
 #[test]
+fn switchover_that_loses_its_old_primary_keeps_the_most_writes() {
+    let mut case = Case::fencing();
+    case.record.switchover_target = Some(C);
+    assert_eq!(case.choice().to, B, "B has more WAL than the target");
+    *case.facts(C) = member(C, 1000);
+    assert_eq!(case.choice().to, C, "the target wins among equals");
+}
+
+#[test]
+fn unbounded_loss_in_a_switchover_keeps_the_most_writes() {
+    let mut case = Case::fencing();
+    case.record.switchover_target = Some(C);
+    *case.facts(A) = MemberFacts { stopped: Some(BEGUN), permitted: false, ..member(A, 1100) };
+    case.facts(B).health = Health::Degraded;
+    case.record.phase = case.phase();
+    let record = case.grant(OperatorRequest::Promote { candidates: None, loss: Some(LossBound::Unbounded) }).unwrap();
+    assert_eq!(record.phase, FailoverPhase::Promoting(B), "B has more WAL than the healthy target");
+}
+
+#[test]
+fn manual_failover_promotes_its_target_although_another_member_has_more_wal() {
+    let mut case = Case { is_manual_failover: true, ..Case::fencing() };
+    assert_eq!(case.choice().to, B, "no target was named");
+    case.record.switchover_target = Some(C);
+    assert_eq!(case.choice().to, C);
+}
+
+#[test]
 fn operator_can_start_a_failover_while_automation_is_paused() {
     let case = Case { paused: true, ..Case::new(FailoverPhase::Steady) };
     assert_eq!(case.step().record, None);
