@@ -59,15 +59,14 @@ async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: Databa
     };
     let found = Databases { api_version: answer.api_version, databases: vec![database.clone()], elsewhere: [].into() };
     show(out, &found, |_| print(&database))?;
-    let why = match answer.to {
+    let loss = if is_switchover { unplanned_loss(&database, epoch) } else { None };
+    let why = match (loss, answer.to) {
         _ if !database.serves => format!("{name} is BLOCKED"),
-        Some(to) if database.primary.as_ref() != Some(&to) => {
+        (Some(promotion), _) => format!("the switchover became a failover: {}", promotion.message()),
+        (None, Some(to)) if database.primary.as_ref() != Some(&to) => {
             format!("{to} did not become primary; another member is serving")
         }
-        Some(_) | None => match unplanned_loss(&database, epoch) {
-            Some(promotion) if is_switchover => format!("the switchover became a failover: {}", promotion.message()),
-            Some(_) | None => return Ok(0),
-        },
+        (None, Some(_) | None) => return Ok(0),
     };
     let next = if accepts_loss && !database.serves {
         "--loss-bound applies only to a database that is already BLOCKED: to accept the loss, run this command again"
@@ -79,7 +78,7 @@ async fn send(client: &Client, out: Output, args: &DatabaseArgs, command: Databa
 }
 
 /// The promotion in `epoch` or later, if it was unplanned and may have lost writes. A switchover ends that way when its old
-/// primary dies before it has reported its position: the target still takes over, but by the rules of a failover.
+/// primary dies before it has reported its position.
 fn unplanned_loss(database: &DatabaseLine, epoch: u64) -> Option<&PromotionLine> {
     let promotion = database.last_promotion.as_ref().filter(|promotion| promotion.epoch >= epoch)?;
     let is_lossless = promotion.bound_ms == Some(0);
@@ -94,7 +93,7 @@ fn print_unchanged(answer: &DatabaseAnswer) {
 }
 
 /// Waits until the database serves in `epoch` or later, and returns its state. If `when_blocked` or the deadline ends the
-/// wait first, it returns the state only if that is BLOCKED.
+/// wait first, it returns the state only if that is BLOCKED. It fails if the last poll got no answer.
 async fn wait_for_outcome(
     client: &Client,
     name: &str,
@@ -104,8 +103,18 @@ async fn wait_for_outcome(
 ) -> Result<Option<DatabaseLine>, Failure> {
     let mut blocked: Option<DatabaseLine> = None;
     let mut announced_runbooks: Vec<String> = Vec::new();
+    let mut unanswered: Option<Failure> = None;
     while let Ok(polled) = timeout_at(deadline, next_state(client, name, epoch)).await {
-        match polled? {
+        let state = match polled {
+            // The leader may be changing.
+            Err(failure) if failure.after == RetryAdvice::Retry => {
+                unanswered = Some(failure);
+                continue;
+            }
+            polled => polled?,
+        };
+        unanswered = None;
+        match state {
             Some(database) if database.serves => return Ok(Some(database)),
             Some(database) if database.phase == "blocked" => {
                 if when_blocked == WhenBlocked::Fail {
@@ -122,16 +131,17 @@ async fn wait_for_outcome(
             Some(_) | None => blocked = None,
         }
     }
+    if let Some(failure) = unanswered {
+        let why = format!("the outcome for {name} is unknown: {}", failure.message);
+        return Err(Failure::new(why, "run `tidegate replicas` once a server answers").with_code(TIMED_OUT));
+    }
     Ok(blocked)
 }
 
-/// Reads the database's state after one poll interval. Returns `None` during a change of leader, and before `epoch`.
+/// Reads the database's state after one poll interval. Returns `None` before `epoch`.
 async fn next_state(client: &Client, name: &str, epoch: u64) -> Result<Option<DatabaseLine>, Failure> {
     sleep(POLL_INTERVAL).await;
-    let all = match client.get::<Databases>("/v1/databases").await {
-        Err(failure) if failure.after == RetryAdvice::Retry => return Ok(None),
-        all => all?.databases,
-    };
+    let all = client.get::<Databases>("/v1/databases").await?.databases;
     Ok(all.into_iter().find(|database| database.name == name && database.epoch >= epoch))
 }
 

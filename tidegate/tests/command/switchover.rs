@@ -1,6 +1,6 @@
 //! How `switchover` waits for its outcome.
 
-use crate::server::{json, start};
+use crate::server::{Reply, json, start};
 use crate::{assert_exit, code, run_at, stderr, stdout};
 use tidegate_api::{BlockerLine, DatabaseAnswer, DatabaseLine, Databases, PromotionLine, VERSION};
 
@@ -40,13 +40,16 @@ fn promoted(epoch: u64, planned: bool, bound_ms: Option<u64>) -> DatabaseLine {
     DatabaseLine { last_promotion: Some(promotion), ..served_by("pg-b") }
 }
 
+fn accepted() -> Reply {
+    let to = Some("pg-b".to_owned());
+    json(&DatabaseAnswer { api_version: VERSION.to_owned(), epoch: Some(2), to, steps: Vec::new() })
+}
+
 /// Starts a server that accepts the switchover, and then shows `states` in turn. The last one stays.
 fn server(states: Vec<DatabaseLine>) -> String {
-    let to = Some("pg-b".to_owned());
-    let answer = DatabaseAnswer { api_version: VERSION.to_owned(), epoch: Some(2), to, steps: Vec::new() };
     let (address, _) = start(move |number, request| {
         if request.starts_with("POST") {
-            return json(&answer);
+            return accepted();
         }
         let state = states[number.min(states.len()) - 1].clone();
         json(&Databases { api_version: VERSION.to_owned(), databases: vec![state], elsewhere: [].into() })
@@ -121,4 +124,11 @@ fn promote_accepts_a_loss_and_does_not_wait_while_blocked() {
     assert_eq!(code(&out), 0, "{out:?}");
     let out = run_at(&server(vec![blocked(), served_by("pg-b")]), command);
     assert_exit(&out, 6, "payroll is BLOCKED");
+}
+
+#[test]
+fn server_that_stops_answering_leaves_the_outcome_unknown() {
+    let (address, _) = start(|number, _| if number == 0 { accepted() } else { Reply::Nothing });
+    let out = run_at(&address, &format!("{COMMAND} --timeout 5s"));
+    assert_exit(&out, 5, "the outcome for payroll is unknown");
 }

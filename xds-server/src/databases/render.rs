@@ -66,7 +66,10 @@ pub(crate) fn line(database: &Database, snapshot: &DatabaseSnapshot) -> api::Dat
         epoch: record.map_or(0, |record| record.stamp.epoch.0),
         primary: record.and_then(|record| record.primary).map(|id| name(database, id)),
         error: snapshot.read_error.clone(),
-        blockers: blocker.map(|why| blockers(database, why)).unwrap_or_default(),
+        blockers: match record.and_then(|record| awaited_old_primary(database, record)) {
+            Some(awaited) => vec![awaited],
+            None => blocker.map(|why| blockers(database, why)).unwrap_or_default(),
+        },
         remedies: blocker.map(|why| remedies(database, why)).unwrap_or_default(),
         members: database.members.iter().map(member).collect(),
         serves,
@@ -117,6 +120,19 @@ pub(crate) fn remedies(database: &Database, why: &FailoverBlocker) -> Vec<String
     let Some(nearest) = nearest else { return why.remedies() };
     let remedy = |line: api::BlockerLine| format!("{}: {}", line.member.unwrap_or_default(), line.remedy);
     refusals(database, std::slice::from_ref(nearest)).into_iter().map(remedy).collect()
+}
+
+/// The blocker of a switchover that waits for its old primary's position. The record has the same blocker as for silent
+/// standbys, whose text would send the operator to the wrong members.
+pub(crate) fn awaited_old_primary(database: &Database, record: &DatabaseRecord) -> Option<api::BlockerLine> {
+    let FailoverPhase::Blocked(FailoverBlocker::TooFewPositions { silent, .. }) = &record.phase else { return None };
+    let old = name(database, record.primary.filter(|old| silent.contains(*old))?);
+    Some(api::BlockerLine {
+        member: None,
+        why: format!("the old primary {old} has not reported where its WAL ends"),
+        remedy: format!("{old} restarts as a standby; `tidegate replicas` shows what keeps it from that"),
+        runbook: "blocked-too-few".to_owned(),
+    })
 }
 
 /// One line per blocker, each with its remedy.

@@ -60,7 +60,9 @@ pub(crate) fn outage(database: &Database, snapshot: &DatabaseSnapshot) -> Option
     let name = &database.name;
     let message = match (&record.phase, &snapshot.held, primary(snapshot)) {
         (FailoverPhase::Blocked(why), ..) => {
-            format!("database {name} is BLOCKED and not accepting writes: {}", blocker_message(database, why))
+            let awaited = super::render::awaited_old_primary(database, record);
+            let why = awaited.map_or_else(|| blocker_message(database, why), |blocker| blocker.why);
+            format!("database {name} is BLOCKED and not accepting writes: {why}")
         }
         (_, Some(why), _) => format!("the primary of database {name} is down, and no standby can be promoted: {why}"),
         (other, None, None) => format!("database {name} is changing primary: {}", phase(other)),

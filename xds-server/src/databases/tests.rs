@@ -58,6 +58,19 @@ fn blocked_snapshot(why: FailoverBlocker) -> DatabaseSnapshot {
 }
 
 #[test]
+fn switchover_that_waits_for_its_old_primary_names_it() -> Result<()> {
+    let waiting_for = |member| {
+        let silent = MemberSet::only(MemberId(member));
+        blocked_snapshot(FailoverBlocker::TooFewPositions { read: 0, needed: 1, silent })
+    };
+    let why = "the old primary pg-0 has not reported where its WAL ends";
+    assert_eq!(line(&database(), &waiting_for(0)).blockers[0].why, why);
+    assert!(outage(&database(), &waiting_for(0)).context("an alarm")?.ends_with(why));
+    assert!(line(&database(), &waiting_for(1)).blockers[0].why.starts_with("0 standbys have reported"));
+    Ok(())
+}
+
+#[test]
 fn blocked_database_lists_every_blocker_and_remedy() -> Result<()> {
     let [a, b] = [0, 1].map(MemberId);
     let unhealthy = CandidateRejection::Unhealthy(Health::Down);
