@@ -1,10 +1,11 @@
 //! The last report of each cluster agent, by name, so that it outlives configuration changes.
 
+use super::planned_count::PlannedCount;
 use crate::protocol::input::{ClusterUpdate, VolumeHolder};
 use std::collections::BTreeMap;
 use tidegate_domain::{
-    ClusterObservation, DeploymentName, Fleet, Millis, Mono, Name, PodPool, PodView, PoolObservation, SpotUse,
-    VolumeSite,
+    ClusterObservation, DeploymentName, Fleet, Millis, Mono, Name, Plan, PodPool, PodView, PoolObservation, Scaler,
+    SpotUse, VolumeSite,
 };
 
 const FRESH: Millis = ClusterObservation::FRESH;
@@ -18,6 +19,8 @@ struct ClusterState {
     answered: Option<Mono>,
     api_error: String,
     pools: BTreeMap<DeploymentName, PoolObservation>,
+    /// Only for the pools whose replicas Tidegate sets itself.
+    planned: BTreeMap<DeploymentName, PlannedCount>,
 }
 
 #[derive(Debug, Default)]
@@ -47,9 +50,24 @@ impl Clusters {
         for (name, observed) in update.pools {
             let has_risen = state.pools.get(&name).is_some_and(|before| before.ready < observed.ready);
             has_finished |= has_risen && observed.ready == observed.replicas;
+            if let Some(planned) = state.planned.get_mut(&name) {
+                planned.on_report(&observed);
+            }
             state.pools.insert(name, observed);
         }
         has_finished
+    }
+
+    /// Notes the replicas of a committed plan.
+    pub(crate) fn set_plan(&mut self, fleet: &Fleet, plan: &Plan, now: Mono) {
+        for wanted in
+            plan.replicas.iter().filter(|wanted| fleet.placement_of(wanted.pool).scaled_by == Scaler::Tidegate)
+        {
+            let (cluster, deployment) = fleet.pool_key(wanted.pool);
+            if let Some(state) = self.by_name.get_mut(&cluster) {
+                state.planned.entry(deployment).or_default().set(wanted.count, now);
+            }
+        }
     }
 
     /// Returns whether anything changed.
@@ -78,11 +96,14 @@ impl Clusters {
         };
         let pool = |(pool, _)| {
             let Some(state) = self.by_name.get(&fleet.cluster_of(pool).name) else { return PoolObservation::default() };
-            let observed = state.pools.get(&fleet.placement_of(pool).deployment).cloned().unwrap_or_default();
+            let deployment = &fleet.placement_of(pool).deployment;
+            let observed = state.pools.get(deployment).cloned().unwrap_or_default();
+            let planned = state.planned.get(deployment);
+            let ready = planned.map_or(observed.ready, |planned| planned.ready(observed.ready, now));
             let fresh = observed.fresh && state.answered.is_some_and(|at| now.since(at) < FRESH);
             // Only prices depend on spot nodes, so the records of a fleet without prices leave them out.
             let spot = if fleet.economics.is_some() { observed.spot } else { SpotUse::default() };
-            PoolObservation { fresh, spot, ..observed }
+            PoolObservation { fresh, ready, spot, ..observed }
         };
         let clusters = fleet.kubernetes.clusters.iter().map(|cluster| observe(&cluster.name)).collect();
         let volumes = fleet.pools().filter_map(|(holder, pool)| {

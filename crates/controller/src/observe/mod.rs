@@ -20,6 +20,7 @@ pub(crate) mod members;
 pub(crate) mod names;
 pub(crate) mod observations;
 pub(crate) mod outliers;
+mod planned_count;
 pub(crate) mod report_parts;
 pub(crate) mod reports;
 pub(crate) mod resolver_caches;

@@ -82,6 +82,8 @@ pub(super) struct FakeCluster {
     pub(super) down: bool,
     /// Its pods serve, but its agent neither reports nor writes.
     pub(super) agent_down: bool,
+    /// Its agent writes, but repeats its last report, as if Kubernetes were slow to show the result.
+    pub(super) repeats_report: bool,
     /// The time and content of its last report.
     pub(super) reported: (u64, BTreeMap<DeploymentName, PoolObservation>),
     /// Thousandths of a pod that it may still create.

@@ -4,6 +4,7 @@ mod application_sweep;
 mod applications;
 mod costs;
 mod drills;
+mod late_reports;
 mod measured;
 mod ownership;
 

@@ -217,8 +217,10 @@ impl World {
                 cluster.create_pods(now, STEP_MS, declared.start_rate, start_time);
             }
             if !cluster.down && !cluster.agent_down {
-                cluster.reported =
-                    (now, cluster.deployments.iter_mut().map(|(name, d)| (name.clone(), d.observe(now))).collect());
+                if !cluster.repeats_report {
+                    let observed = cluster.deployments.iter_mut().map(|(name, d)| (name.clone(), d.observe(now)));
+                    cluster.reported = (now, observed.collect());
+                }
                 let (pools, api_error) = (cluster.reported.1.clone().into_iter().collect(), String::new());
                 let (cluster, api_age) = (declared.name.clone(), Some(Millis(0)));
                 reports.push(Input::Cluster(ClusterUpdate { cluster, first: false, api_age, api_error, pools }));
