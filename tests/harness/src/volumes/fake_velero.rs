@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{Mutex, OwnedMutexGuard, RwLock};
+use tokio::sync::{RwLock, oneshot};
 
 /// A minute of Velero's takes a second.
 const TIME_SCALE: u32 = 60;
@@ -60,13 +60,20 @@ fn claims_key(backup: &str) -> String {
     format!("claims/{backup}.json")
 }
 
+/// A backup's place in the queue, which it keeps until it has its snapshots. Uploads of several backups may overlap.
+struct Turn {
+    /// Closes when the backup before it has ended its turn.
+    ahead: Option<oneshot::Receiver<()>>,
+    _own: oneshot::Sender<()>,
+}
+
 #[derive(Clone)]
 pub(super) struct FakeVelero {
     storage: FakeStorage,
     /// No upload or download gets past `Accepted` while this is held for writing.
     pub transfers: Arc<RwLock<()>>,
-    /// A backup holds this from `ReadyToStart` until it has its snapshots. Uploads of several backups may overlap.
-    queue: Arc<Mutex<()>>,
+    /// Closes when the newest backup has ended its [`Turn`].
+    queue: Arc<std::sync::Mutex<Option<oneshot::Receiver<()>>>>,
     /// By claim: the files of its last backup.
     previous: Arc<std::sync::Mutex<BTreeMap<String, Tree>>>,
 }
@@ -80,7 +87,7 @@ impl FakeVelero {
         let (objects, is_new) = (&self.storage.objects, |object: &Value| object["status"]["phase"].is_null());
         tokio::join!(
             objects.for_each(LOCATION, |_| true, |location| self.clone().follow_location(location)),
-            objects.for_each(BACKUP, is_new, |backup| self.clone().backup(backup)),
+            objects.for_each(BACKUP, is_new, |backup| self.clone().backup(backup, self.enqueue())),
             objects.for_each(RESTORE, is_new, |restore| self.clone().restore(restore)),
             objects.for_each(DELETION, is_new, |request| self.clone().process_deletion(request)),
             self.collect_garbage(),
@@ -154,10 +161,20 @@ impl FakeVelero {
         bucket(&location)
     }
 
-    async fn backup(self, backup: Value) -> Result<()> {
+    /// Takes the next place in the queue. This happens before a backup's task starts, because tasks overtake each other.
+    fn enqueue(&self) -> Turn {
+        let (own, ended) = oneshot::channel();
+        Turn { ahead: crate::lock(&self.queue).replace(ended), _own: own }
+    }
+
+    async fn backup(self, backup: Value, mut turn: Turn) -> Result<()> {
         let own = name(&backup);
-        self.set_phase(BACKUP, own, "Queued").await?;
-        let turn = Arc::clone(&self.queue).lock_owned().await;
+        let queued = self.set_phase(BACKUP, own, "Queued").await;
+        // Even a backup that is gone waits, or the next one would start beside the one ahead.
+        if let Some(ahead) = turn.ahead.take() {
+            let _closed = ahead.await;
+        }
+        queued?;
         self.set_phase(BACKUP, own, "ReadyToStart").await?;
         let status = match self.writable_bucket(&backup).await {
             Ok(bucket) => self.run_backup(&backup, &bucket, turn).await.unwrap_or_else(|error| failed(&error)),
@@ -167,7 +184,7 @@ impl FakeVelero {
     }
 
     /// Returns the final status, unless the backup fails as a whole. `turn` is its place at the head of the queue.
-    async fn run_backup(&self, backup: &Value, bucket: &Bucket, turn: OwnedMutexGuard<()>) -> Result<Value> {
+    async fn run_backup(&self, backup: &Value, bucket: &Bucket, turn: Turn) -> Result<Value> {
         let (objects, own, spec) = (&self.storage.objects, name(backup), &backup["spec"]);
         let key = format!("backups/{own}/{METADATA}");
         let expiration = Timestamp::now().checked_add(duration(backup, "ttl", DEFAULT_TTL_SECONDS))?;
