@@ -5,7 +5,8 @@
 
 use tidegate_domain::{Millis, Mono, PoolObservation};
 
-/// An agent that sees only the later, higher count never reports the scale-down. Its reports are trusted after this time.
+/// An agent never reports a scale-down that was refused, or that it skipped because it saw only the later, higher count.
+/// Its reports are trusted after this time.
 const REPORT_DELAY_MAX: Millis = Millis(3_000);
 
 /// The replicas that the committed plan wants for one pool.
@@ -19,15 +20,18 @@ pub(super) struct PlannedCount {
 #[derive(Debug, Clone, Copy)]
 struct ScaleDown {
     lowest: u32,
+    /// When the plan last lowered the count.
+    lowered: Mono,
     /// When the plan first raised the count again.
     raised: Option<Mono>,
 }
 
 impl PlannedCount {
     pub(super) fn set(&mut self, count: u32, now: Mono) {
-        self.unreported.take_if(|down| down.raised.is_some_and(|at| now.since(at) >= REPORT_DELAY_MAX));
+        self.unreported.take_if(|down| now.since(down.raised.unwrap_or(down.lowered)) >= REPORT_DELAY_MAX);
         if count < self.count {
-            let down = self.unreported.get_or_insert(ScaleDown { lowest: count, raised: None });
+            let down = self.unreported.get_or_insert(ScaleDown { lowest: count, lowered: now, raised: None });
+            down.lowered = now;
             down.lowest = down.lowest.min(count);
         }
         if count > self.count
@@ -47,7 +51,9 @@ impl PlannedCount {
     /// Those of the `reported` ready pods that no scale-down can have removed since.
     pub(super) fn ready(&self, reported: u32, now: Mono) -> u32 {
         match self.unreported {
-            Some(ScaleDown { lowest, raised: Some(at) }) if now.since(at) < REPORT_DELAY_MAX => reported.min(lowest),
+            Some(ScaleDown { lowest, raised: Some(at), .. }) if now.since(at) < REPORT_DELAY_MAX => {
+                reported.min(lowest)
+            }
             Some(_) | None => reported,
         }
     }
@@ -83,6 +89,13 @@ mod tests {
         assert_eq!(planned.ready(8, at(0)), 4);
         planned.on_report(&report(4, 4));
         assert_eq!(planned.ready(8, at(0)), 8);
+    }
+
+    #[test]
+    fn scale_down_that_was_refused_long_ago_caps_nothing() {
+        let mut planned = after(&[4, 0]);
+        planned.set(4, at(3_000));
+        assert_eq!(planned.ready(4, at(3_000)), 4);
     }
 
     #[test]
