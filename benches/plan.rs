@@ -5,7 +5,7 @@
 //! it measures only the steps whose ID contains that text. Under `cargo test` each step runs once, so the benchmark
 //! keeps working.
 
-#[path = "../crates/planner/tests/planner/support/mod.rs"]
+#[path = "../tests/decisions/planner/support/mod.rs"]
 mod support;
 
 use anyhow::{Context, Result};

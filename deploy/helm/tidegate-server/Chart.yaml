@@ -1,9 +1,9 @@
 apiVersion: v2
 name: tidegate-server
 description: Tidegate's server, which decides where traffic and pods go
-version: 0.3.0
-appVersion: 0.3.0
+version: 0.4.0
+appVersion: 0.4.0
 kubeVersion: ">=1.30.0-0"
 dependencies:
   - name: tidegate-common
-    version: 0.3.0
+    version: 0.4.0

@@ -5,5 +5,5 @@
 mod crashes;
 mod scenarios;
 mod wire;
-#[path = "../../../crates/controller/tests/controller/world/mod.rs"]
+#[path = "../../../tests/decisions/controller/world/mod.rs"]
 mod world;

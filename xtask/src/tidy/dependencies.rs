@@ -61,7 +61,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 /// These may use any library.
 const PROGRAMS: &[&str] = &["xds-server", "tidegate", "simulator"];
 /// These may use anything, the harness and programs included.
-const TESTS: &[&str] = &["e2e", "benches"];
+const TESTS: &[&str] = &["decisions", "e2e", "benches"];
 /// These exist for tests, and so are not among the libraries that programs may use.
 const TEST_SUPPORT: &[&str] = &["harness", "wait"];
 /// Additional crates that a crate's tests may use.

@@ -10,7 +10,7 @@ pub(super) fn fleet() -> Fleet {
 
 /// A fleet whose one DNS name leads to `edge-de` and `edge-nl`, with a TTL of five seconds.
 pub(super) fn fleet_with_name() -> Fleet {
-    let text = include_str!("../../tests/controller/edges/fleet.yaml");
+    let text = include_str!("../../../../tests/decisions/controller/edges/fleet.yaml");
     tidegate_config::load_documents(vec![("fleet.yaml".to_owned(), text.to_owned())]).unwrap().fleet
 }
 

@@ -1,6 +1,6 @@
 //! Writes a simulated journal to an archive. The real planner makes its decisions, for the example fleet.
 
-#[path = "../../../planner/tests/planner/support/mod.rs"]
+#[path = "../../../../tests/decisions/planner/support/mod.rs"]
 pub(crate) mod support;
 
 use std::path::Path;

@@ -48,6 +48,8 @@ pub fn output_hash(output: &CycleOutput) -> [u8; 32] {
 const PLANNER_0_1: &str = "kernel-0.1.0+e3f27e164d136e16";
 /// The planner version of release 0.2.0. Its programs call themselves 0.1.0, so only the hash tells the two apart.
 const PLANNER_0_2: &str = "kernel-0.1.0+d61aa6d515f157c0";
+/// The planner version of release 0.3.0.
+const PLANNER_0_3: &str = "kernel-0.3.0+4bf23126574de281";
 
 /// Removes the histories of flapping and slowdowns, which planners before 0.2.0 did not keep. They matter only to later
 /// cycles.
@@ -80,6 +82,7 @@ pub fn release_of(planner_version: &str) -> Option<&'static str> {
     match planner_version {
         PLANNER_0_1 => Some("3ed9be9"),
         PLANNER_0_2 => Some("bef1a716"),
+        PLANNER_0_3 => Some("42b15ad7"),
         _ => None,
     }
 }
@@ -111,8 +114,9 @@ pub fn replay(
     }
     let expected_hash = decision.output_hash;
     let other_planner = (decision.planner_version != version).then(|| decision.planner_version.clone());
-    // The planner of 0.2.0 recorded its histories, so clearing them could only hide a real difference.
-    let may_lack_histories = other_planner.is_some() && decision.planner_version != PLANNER_0_2;
+    // The planners of these releases recorded their histories, so clearing them could only hide a real difference.
+    let has_histories = matches!(decision.planner_version.as_str(), PLANNER_0_2 | PLANNER_0_3);
+    let may_lack_histories = other_planner.is_some() && !has_histories;
     if may_lack_histories && output_hash(&output) != expected_hash {
         clear_histories(&mut output.state);
     }

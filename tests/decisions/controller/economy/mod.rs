@@ -6,7 +6,7 @@ mod fixture;
 mod invariants;
 mod limits;
 mod savings;
-#[path = "../../../../planner/tests/planner/support/mod.rs"]
+#[path = "../../planner/support/mod.rs"]
 mod support;
 
 use crate::world::{drain, restore};

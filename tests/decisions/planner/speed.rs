@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use tidegate_domain::*;
 use tidegate_planner::{cycle, lint};
 
-#[allow(clippy::disallowed_methods)] // the clock is only used for measuring
 fn measure(fleet: Fleet, limit: Duration) {
     let (view, mask) = (all_healthy(&fleet, at(0)), Arc::new(allow_all(&fleet)));
     let mut input = CycleInput { view, mask, fleet: Arc::new(fleet), state: PlannerState::default(), now: at(0) };
