@@ -1,26 +1,67 @@
-//! Opens the files that the programs of release 0.2.0 wrote, and checks their contents. `released/0.2.0/README.md` says
-//! how each was made. A failure here means that an upgrade would lose data: fix the code, and never rewrite a file.
+//! Opens the files that the programs of earlier releases wrote, and checks their contents. Each release's `README.md`
+//! in `released/` says how they were made. A failure here means that an upgrade would lose data: fix the code, and never
+//! rewrite a file.
 
 mod backup;
 mod cells;
+mod console;
 mod cost;
 mod databases;
+mod deltas;
+mod dns;
 mod proxy_and_prober;
+mod reports;
 mod server;
+mod tokens;
 mod volumes;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use nix::sched::{CloneFlags, unshare};
+use serde::de::DeserializeOwned;
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use tempfile::TempDir;
 use tidegate_e2e::testbed::{LISTEN_IP, free};
 use tidegate_e2e::{Process, program};
+use tidegate_harness::paths::on_path;
 
-/// The path of a file or directory that 0.2.0 wrote.
-fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("released/0.2.0").join(name)
+/// A release that has a directory of fixtures.
+#[derive(Debug, Clone, Copy)]
+struct Release {
+    version: &'static str,
+    commit: &'static str,
+}
+
+const V0_2: Release = Release { version: "0.2.0", commit: "bef1a716" };
+const V0_3: Release = Release { version: "0.3.0", commit: "42b15ad7" };
+
+impl Release {
+    /// The path of a file or directory that this release wrote.
+    fn fixture(self, name: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(self.version).join(name)
+    }
+}
+
+/// Moves the calling thread, and the programs that it starts later, into a new network namespace. Other threads stay
+/// outside, so the test must use a single-threaded runtime. Does nothing without `ip` or the privilege to do so.
+fn enter_own_network() -> Result<()> {
+    let Some(ip) = on_path("ip") else { return Ok(()) };
+    if let Err(error) = unshare(CloneFlags::CLONE_NEWNET) {
+        eprintln!("using the host's network, because no namespace can be created: {error}");
+        return Ok(());
+    }
+    let output = Command::new(ip).args(["link", "set", "lo", "up"]).output()?;
+    ensure!(output.status.success(), "the namespace has no loopback interface: {output:?}");
+    Ok(())
+}
+
+fn json_output<T: DeserializeOwned>(tidegate: &mut Command) -> Result<T> {
+    let output = tidegate.args(["--output", "json"]).output()?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(serde_json::from_slice(&output.stdout)?)
 }
 
 fn free_address() -> Result<SocketAddr> {
@@ -28,15 +69,19 @@ fn free_address() -> Result<SocketAddr> {
 }
 
 /// A temporary directory in which programs run on copies of the fixtures, because they change their state files.
-struct Workspace(TempDir);
+struct Workspace {
+    dir: TempDir,
+    /// The release whose fixtures are copied.
+    release: Release,
+}
 
 impl Workspace {
-    fn new() -> Result<Self> {
-        Ok(Self(tempfile::tempdir()?))
+    fn new(release: Release) -> Result<Self> {
+        Ok(Self { dir: tempfile::tempdir()?, release })
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.0.path().join(name)
+        self.dir.path().join(name)
     }
 
     /// Writes a file that only its owner can read, as the programs require of secrets.
@@ -49,7 +94,7 @@ impl Workspace {
 
     /// Copies the fixture `from`, a file or a directory, to the path `to` in the workspace.
     fn copy(&self, from: &str, to: &str) -> Result<()> {
-        let source = fixture(from);
+        let source = self.release.fixture(from);
         if !source.is_dir() {
             return self.write(to, fs::read(source).with_context(|| from.to_owned())?);
         }

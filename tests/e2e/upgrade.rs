@@ -21,6 +21,8 @@ use tidegate_store::{Op, Store, Txn};
 
 /// Environment variable with the directory of the previous version's programs.
 const BEFORE: &str = "TIDEGATE_BEFORE";
+/// Environment variable that is `true` if that version's probers sign their reports, as they do since 0.3.0.
+const BEFORE_SIGNS: &str = "TIDEGATE_BEFORE_SIGNS";
 
 /// Passive health check failures are honoured for a minute, even if probes recover immediately.
 const PASSIVE_HOLD_TIMEOUT: Duration = Duration::from_secs(90);
@@ -69,9 +71,10 @@ struct Replayed {
 }
 
 /// Whether this version's planner may decide differently from the one that made the decision. It has corrections that
-/// 0.1.0 lacks, and an unreleased planner can be anything, but it must reproduce every decision of 0.2.0.
+/// 0.1.0 lacks, and an unreleased planner can be anything, but it must reproduce every decision of 0.2.0 and 0.3.0.
 fn may_differ(replay: &Replay) -> bool {
-    replay.other_planner.as_deref().is_some_and(|planner| release_of(planner) != Some("bef1a716"))
+    let Some(planner) = &replay.other_planner else { return false };
+    !matches!(release_of(planner), Some("bef1a716" | "42b15ad7"))
 }
 
 struct UpgradeFixture {
@@ -196,7 +199,8 @@ async fn mixed_versions_run_without_failed_requests() -> Result<()> {
     upgrade(false).await
 }
 
-/// With mutual TLS, the newer probers sign their reports, and the older programs know no signatures.
+/// With mutual TLS, the newer probers sign their reports. Programs before 0.3.0 know no signatures. From 0.3.0 on,
+/// the server of each version must accept the signatures of the other's probers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mixed_versions_run_with_signed_and_unsigned_reports() -> Result<()> {
     upgrade(true).await
@@ -206,11 +210,15 @@ async fn upgrade(tls: bool) -> Result<()> {
     let before = std::env::var_os(BEFORE).map(PathBuf::from);
     let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
     let has_older_programs = before.is_some();
+    let older_probers_sign = std::env::var(BEFORE_SIGNS).is_ok_and(|value| value == "true");
     let mut fixture = begin(&cluster, tls, before.clone()).await?;
     let Some((_envoy, _)) = fixture.testbed.envoy().await? else { return Ok(()) };
     let at = [fixture.testbed.at.listener, fixture.edges[0].listener, fixture.edges[1].listener];
     let loads = at.map(Load::start).into_iter().collect::<Result<Vec<_>>>()?;
     fixture.run_phase(1, "server-1").await?;
+    if tls && older_probers_sign {
+        fixture.await_signatures("every prober signs").await?;
+    }
     // The older server restarts gracefully as a follower, and reads what the newer one writes.
     fixture.testbed.stop_server().await?;
     fixture.testbed.programs = before;
@@ -222,7 +230,8 @@ async fn upgrade(tls: bool) -> Result<()> {
     fixture.testbed.restart_server()?;
     if tls && has_older_programs {
         fixture.testbed.await_status("every prober votes", |status| status.vantages_eligible == 4).await?;
-        fixture.await_signatures("before you require them").await?;
+        let expected = if older_probers_sign { "every prober signs" } else { "before you require them" };
+        fixture.await_signatures(expected).await?;
     }
     fixture.upgrade_probers([0, 2])?;
     if tls {

@@ -13,17 +13,20 @@ use std::process::Stdio;
 struct Release {
     version: &'static str,
     commit: &'static str,
+    /// Whether its probers sign their reports when they have certificates.
+    signs_reports: bool,
 }
 
 /// A release is identified by its commit. A clone may have no tags, and the programs of 0.2.0 print `0.1.0`.
-const RELEASES: [Release; 2] = [
-    Release { version: "0.1.0", commit: "3ed9be9f818d31b0e032eebdeb02c2acebe928bb" },
-    Release { version: "0.2.0", commit: "bef1a7164be25126d90afdfe5c414bfa77d859bf" },
+const RELEASES: [Release; 3] = [
+    Release { version: "0.1.0", commit: "3ed9be9f818d31b0e032eebdeb02c2acebe928bb", signs_reports: false },
+    Release { version: "0.2.0", commit: "bef1a7164be25126d90afdfe5c414bfa77d859bf", signs_reports: false },
+    Release { version: "0.3.0", commit: "42b15ad7600060d627f86f0fed7092992be07e4f", signs_reports: true },
 ];
 /// The programs that the tests run in both versions. They use only this version's CLI.
 const PROGRAMS: [&str; 3] = ["xds-server", "health-prober", "edge-proxy"];
 const PLAIN_TEST: &str = "upgrade::mixed_versions_run_without_failed_requests";
-/// This test needs older probers that do not sign their reports. No release signs, but another commit may.
+/// This test must be told whether the older probers sign their reports, which is known only for a release.
 const SIGNING_TEST: &str = "upgrade::mixed_versions_run_with_signed_and_unsigned_reports";
 /// Each test prints this after its last check.
 const COMPLETED: &str = "the upgrade completed";
@@ -35,9 +38,11 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
         println!("upgrading from {}", summary.trim());
         let programs = older(commit, "debug", &PROGRAMS)?;
         run("cargo", &[&["build"], ALL, &["--bins"]].concat())?;
-        run_test(PLAIN_TEST, &programs).with_context(|| format!("the upgrade from {commit} failed"))?;
-        if RELEASES.iter().any(|release| release.commit == commit) {
-            run_test(SIGNING_TEST, &programs).with_context(|| format!("the upgrade from {commit} failed with mTLS"))?;
+        let release = RELEASES.iter().find(|release| release.commit == commit);
+        run_test(PLAIN_TEST, &programs, release).with_context(|| format!("the upgrade from {commit} failed"))?;
+        if release.is_some() {
+            run_test(SIGNING_TEST, &programs, release)
+                .with_context(|| format!("the upgrade from {commit} failed with mTLS"))?;
         }
     }
     Ok(())
@@ -67,14 +72,16 @@ fn resolve(revision: &str) -> Result<String> {
     Ok(commit.trim().to_owned())
 }
 
-/// Runs `test` against the older programs in the directory `before`.
-fn run_test(test: &str, before: &Path) -> Result<()> {
+/// Runs `test` against the older programs in the directory `before`, which may be those of a `release`.
+fn run_test(test: &str, before: &Path, release: Option<&Release>) -> Result<()> {
+    let signs_reports = release.is_some_and(|release| release.signs_reports);
     let selection = ["--test", "e2e", "--", test, "--exact", "--include-ignored", "--nocapture"];
     let args = [&["test"], ALL, &selection].concat();
     eprintln!("$ cargo {}", args.join(" "));
     let mut cargo = command("cargo", &args)
         .env("TIDEGATE_REAL_PARTS", "required")
         .env("TIDEGATE_BEFORE", before)
+        .env("TIDEGATE_BEFORE_SIGNS", signs_reports.to_string())
         .stdout(Stdio::piped())
         .spawn()
         .context("`cargo` could not be started")?;
@@ -155,9 +162,10 @@ mod tests {
 
     #[test]
     fn every_release_is_selected_unless_from_names_a_version_or_revision() {
-        assert_eq!(revisions(&[]).unwrap(), [RELEASES[0].commit, RELEASES[1].commit]);
+        assert_eq!(revisions(&[]).unwrap(), [RELEASES[0].commit, RELEASES[1].commit, RELEASES[2].commit]);
         assert!(revisions(&from("0.1.0")).unwrap()[0].starts_with("3ed9be9"));
         assert!(revisions(&from("0.2.0")).unwrap()[0].starts_with("bef1a716"));
+        assert!(revisions(&from("0.3.0")).unwrap()[0].starts_with("42b15ad7"));
         assert_eq!(revisions(&from("HEAD^")).unwrap(), ["HEAD^"]);
         assert!(revisions(&["0.2.0".to_owned()]).is_err());
     }

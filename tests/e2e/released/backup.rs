@@ -1,6 +1,6 @@
 //! Reads a backup into memory, where the product's decoders can use it as a global store.
 
-use super::fixture;
+use super::Release;
 use anyhow::{Context, Result, ensure};
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,18 +11,22 @@ use tidegate_store::record::{
 use tidegate_store::{Row, StoreError, Txn, TxnOutcome};
 
 /// The contents of a file from `tidegate store backup` or `xds-server --backup-global`.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Backup {
+    release: Release,
     keys: BTreeMap<String, Vec<u8>>,
     blobs: BTreeMap<BlobHash, Vec<u8>>,
 }
 
 impl Backup {
     /// Fails unless the fixture is whole and matches its checksum.
-    pub(super) fn read(name: &str) -> Result<Self> {
-        let bytes = fs::read(fixture(name)).with_context(|| name.to_owned())?;
+    pub(super) fn read(release: Release, name: &str) -> Result<Self> {
+        let mut bytes = fs::read(release.fixture(name)).with_context(|| name.to_owned())?;
+        if name.ends_with(".zst") {
+            bytes = zstd::decode_all(&bytes[..])?;
+        }
         let mut reader = BackupReader::begin(&bytes[..])?;
-        let mut backup = Self::default();
+        let mut backup = Self { release, keys: BTreeMap::new(), blobs: BTreeMap::new() };
         while let Some(part) = reader.part()? {
             match part {
                 BackupPart::Keys(keys) => backup.keys.extend(keys),
@@ -39,6 +43,10 @@ impl Backup {
         self.keys.iter().filter(move |(key, _)| key.starts_with(prefix)).map(|(_, value)| value.as_slice())
     }
 
+    pub(super) fn blob(&self, hash: BlobHash) -> Option<Vec<u8>> {
+        self.blobs.get(&hash).cloned()
+    }
+
     /// Checks that the journal is an unbroken chain of `length` entries, and that this version's planner reproduces
     /// every decision in it. Returns those decisions.
     pub(super) fn replay_journal(&self, length: usize) -> Result<Vec<Decision>> {
@@ -48,8 +56,8 @@ impl Backup {
         let mut decisions = Vec::new();
         for entry in entries {
             let EntryBody::Decision(decision) = entry.body else { continue };
-            assert_eq!(release_of(&decision.planner_version), Some("bef1a716"));
-            let blob = |hash| self.blobs.get(&hash).cloned();
+            assert_eq!(release_of(&decision.planner_version), Some(self.release.commit));
+            let blob = |hash| self.blob(hash);
             let outcome = replay(&decision, blob, tidegate_planner::VERSION, tidegate_planner::cycle)?;
             ensure!(outcome.same, "decision {} replays differently: {}", decision.id, decision.summary);
             decisions.push(decision);

@@ -1,5 +1,6 @@
 //! The state of a cell in its own store, and the head, documents, layout and lock in the global store.
 
+use super::V0_2;
 use super::backup::Backup;
 use anyhow::Result;
 use tidegate_cells::{CellState, Phase, codec, global};
@@ -8,7 +9,7 @@ use tidegate_global::lock;
 const LIFTED_DENY: &str = "one-1a2c13368e0";
 
 fn cell_state() -> Result<CellState> {
-    let backup = Backup::read("cells/cell.backup")?;
+    let backup = Backup::read(V0_2, "cells/cell.backup")?;
     let pieces: Vec<&[u8]> = backup.values("tidegate/v1/cell/").collect();
     Ok(codec::decode(&pieces.concat())?)
 }
@@ -40,7 +41,7 @@ fn cell_keeps_its_deny_drain_and_quotas() -> Result<()> {
 
 #[test]
 fn decisions_under_denies_and_quotas_replay_identically() -> Result<()> {
-    let decisions = Backup::read("cells/cell.backup")?.replay_journal(29)?;
+    let decisions = Backup::read(V0_2, "cells/cell.backup")?.replay_journal(29)?;
     assert_eq!(decisions.len(), 6);
     assert!(decisions.iter().any(|decision| decision.summary.contains("NL is outside the class's permitted set")));
     Ok(())
@@ -48,7 +49,7 @@ fn decisions_under_denies_and_quotas_replay_identically() -> Result<()> {
 
 #[test]
 fn global_store_keeps_its_head_documents_layout_and_lock() -> Result<()> {
-    let store = Backup::read("cells/global.backup")?;
+    let store = Backup::read(V0_2, "cells/global.backup")?;
     let head = global::head(&store)?;
     assert_eq!((head.sequence, head.configuration.revision.as_str()), (4, "57897b4f681b"));
     assert_eq!(Vec::from_iter(head.members.keys()), ["one", "two"]);

@@ -1,7 +1,7 @@
 //! The cost state, the history of readings and costs, and the economic decisions of a price spike.
 
+use super::V0_2;
 use super::backup::Backup;
-use super::fixture;
 use anyhow::{Context, Result};
 use tidegate_domain::{CostTerm, FeedFact, FeedValue, Millis, PicoDollars, Wall};
 use tidegate_feeds::RingReader;
@@ -17,7 +17,7 @@ fn cents(amount: i128) -> PicoDollars {
 
 #[test]
 fn cost_state_keeps_the_move_and_the_spending() -> Result<()> {
-    let file = std::fs::read(fixture("cost/books"))?;
+    let file = std::fs::read(V0_2.fixture("cost/books"))?;
     let (checksum, record) = file.split_first_chunk::<32>().context("no checksum")?;
     assert_eq!(*checksum, sha256(record));
     let saved = decode_cost_state(record)?;
@@ -33,7 +33,7 @@ fn cost_state_keeps_the_move_and_the_spending() -> Result<()> {
 
 #[test]
 fn history_keeps_every_reading_and_cost_record() -> Result<()> {
-    let history = RingReader::new(&fixture("cost/history"));
+    let history = RingReader::new(&V0_2.fixture("cost/history"));
     let readings = history.readings(FROM, TO)?;
     assert_eq!(readings.len(), 1_202);
     let mut spot_prices = Vec::new();
@@ -56,7 +56,7 @@ fn history_keeps_every_reading_and_cost_record() -> Result<()> {
 
 #[test]
 fn economic_decisions_replay_identically() -> Result<()> {
-    let decisions = Backup::read("cost/store.backup")?.replay_journal(38)?;
+    let decisions = Backup::read(V0_2, "cost/store.backup")?.replay_journal(38)?;
     assert_eq!(decisions.len(), 3);
     assert!(decisions[1..].iter().all(|decision| decision.summary.starts_with("economic (moving to aws/eu-central-1")));
     Ok(())

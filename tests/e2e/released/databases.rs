@@ -1,19 +1,23 @@
-//! The records of a PostgreSQL database and a MySQL group, and the state directory of an agent.
+//! The records of a PostgreSQL database, a MySQL group and an external database, and the state directory of an agent.
 
 use super::backup::Backup;
-use super::{Workspace, free_address};
-use anyhow::{Context, Result};
+use super::server::Server;
+use super::{V0_2, V0_3, Workspace, enter_own_network, free_address};
+use anyhow::{Context, Result, ensure};
+use prost::Message;
+use tidegate_api::Databases;
 use tidegate_domain::{DataLoss, DatabaseRecord, Epoch, FailoverPhase, FenceProof, MemberId, MemberSet};
 use tidegate_e2e::testbed::{TIMEOUT, admin_page};
 use tidegate_e2e::until;
 use tidegate_global::GlobalStore;
+use tidegate_proto::v1::PeerRoute;
 use tidegate_store::record::{database_key, decode_database};
 
 const FIRST: MemberId = MemberId(0);
 const SECOND: MemberId = MemberId(1);
 
 fn record(backup: &str) -> Result<DatabaseRecord> {
-    let row = Backup::read(backup)?.get(&database_key("payroll"))?.context("no record")?;
+    let row = Backup::read(V0_2, backup)?.get(&database_key("payroll"))?.context("no record")?;
     let record = decode_database(&row.value)?;
     assert_eq!(record.membership.members, (0..3).map(MemberId).collect::<MemberSet>());
     Ok(record)
@@ -52,7 +56,7 @@ fn mysql_record_keeps_its_primary_and_last_promotion() -> Result<()> {
 /// Both engines keep their epoch in the same file. A MySQL agent shows it without a database server or a store.
 #[tokio::test]
 async fn agent_remembers_the_newest_epoch() -> Result<()> {
-    let workspace = Workspace::new()?;
+    let workspace = Workspace::new(V0_2)?;
     workspace.copy("databases/seen", "state/seen")?;
     let mut database = "apiVersion: tidegate/v1\nkind: Database\nname: payroll\n".to_owned();
     database += "spec:\n  engine: mysql\n  class: payroll/eu\n  members:\n";
@@ -72,4 +76,31 @@ async fn agent_remembers_the_newest_epoch() -> Result<()> {
     let page = page.await.with_context(|| agent.printed())?;
     assert!(page.lines().any(|line| line == "tidegate_database_epoch 3"), "{page}");
     Ok(())
+}
+
+#[test]
+fn external_route_keeps_its_deposed_writer() -> Result<()> {
+    let store = Backup::read(V0_3, "server/store.backup")?;
+    let row = store.get("databases/routes/orders")?.context("no route")?;
+    let route = PeerRoute::decode(row.value.as_slice())?;
+    assert_eq!(route.encode_to_vec(), row.value, "a field is lost");
+    assert_eq!((route.epoch, route.primary), (1, Some(1)));
+    assert_eq!((route.deposed, route.standbys), (0b01, 0));
+    Ok(())
+}
+
+/// No member answers a poll, so the writer can only come from the store.
+#[tokio::test]
+async fn external_route_still_leads_to_the_promoted_member() -> Result<()> {
+    enter_own_network()?;
+    let workspace = Workspace::new(V0_3)?;
+    workspace.copy("server/databases", "databases")?;
+    let server = Server::on_embedded_store(workspace, "--databases ./databases").await?;
+    until("the server has the saved route", TIMEOUT, || async {
+        let Databases { databases, .. } = server.json("/v1/databases").await?;
+        let orders = databases.first().context("no database is listed")?;
+        ensure!((orders.epoch, orders.primary.as_deref()) == (1, Some("c")), "{orders:?}");
+        Ok(())
+    })
+    .await
 }

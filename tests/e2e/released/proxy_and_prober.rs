@@ -1,32 +1,16 @@
-//! `edge-proxy` and `health-prober` start from the state directories of 0.2.0, while no server answers.
+//! `edge-proxy` and `health-prober` start from the state directories of each release, while no server answers.
 
-use super::{Workspace, free_address};
+use super::{Release, V0_2, V0_3, Workspace, enter_own_network, free_address};
 use anyhow::{Context, Result, ensure};
-use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
-use std::process::Command;
 use tidegate_e2e::testbed::{TIMEOUT, admin_page, shop_request};
 use tidegate_e2e::{Backend, until};
-use tidegate_harness::paths::on_path;
 use tokio::net::TcpListener;
 
 /// The fleet's endpoints and reference hosts, by the last octet of their address.
 const HOSTS: [(&str, u8); 6] =
     [("one/a", 1), ("two/b", 2), ("two/c", 3), ("reference", 11), ("reference", 12), ("reference", 13)];
-
-/// Moves the calling thread, and the programs that it starts later, into a new network namespace. Other threads stay
-/// outside, so the test must use a single-threaded runtime. Does nothing without `ip` or the privilege to do so.
-fn enter_own_network() -> Result<()> {
-    let Some(ip) = on_path("ip") else { return Ok(()) };
-    if let Err(error) = unshare(CloneFlags::CLONE_NEWNET) {
-        eprintln!("using the host's network, because no namespace can be created: {error}");
-        return Ok(());
-    }
-    let output = Command::new(ip).args(["link", "set", "lo", "up"]).output()?;
-    ensure!(output.status.success(), "the namespace has no loopback interface: {output:?}");
-    Ok(())
-}
 
 /// Starts the backends at the addresses in the state files, which cannot be changed. The test gets a network of its own
 /// for them, so call this before opening any socket.
@@ -44,9 +28,18 @@ async fn start_backends() -> Result<Vec<Backend>> {
 }
 
 #[tokio::test]
-async fn proxy_serves_its_last_known_good_routes() -> Result<()> {
+async fn proxy_serves_the_last_known_good_routes_of_0_2() -> Result<()> {
+    check_proxy(V0_2, 11).await
+}
+
+#[tokio::test]
+async fn proxy_serves_the_last_known_good_routes_of_0_3() -> Result<()> {
+    check_proxy(V0_3, 15).await
+}
+
+async fn check_proxy(release: Release, generation: u64) -> Result<()> {
     let _backends = start_backends().await?;
-    let workspace = Workspace::new()?;
+    let workspace = Workspace::new(release)?;
     workspace.copy("proxy", "state")?;
     let silent_server = TcpListener::bind(free_address()?).await?;
     let listener = free_address()?;
@@ -65,7 +58,7 @@ async fn proxy_serves_its_last_known_good_routes() -> Result<()> {
 
     let dump: Value = serde_json::from_str(&admin_page(admin, "/config_dump").await?)?;
     assert_eq!(dump["booted_from_disk"], true);
-    assert_eq!(dump["generation"], 11);
+    assert_eq!(dump["generation"], generation);
     let mut clusters = dump["clusters"].as_object().context("no clusters")?.values();
     let cluster = clusters.find(|cluster| cluster["class"] == "shop/eu").with_context(|| dump.to_string())?;
     assert_eq!(cluster["permitted"], json!(["DE", "FR", "NL"]));
@@ -77,9 +70,18 @@ async fn proxy_serves_its_last_known_good_routes() -> Result<()> {
 }
 
 #[tokio::test]
-async fn prober_probes_its_cached_targets() -> Result<()> {
+async fn prober_probes_the_cached_targets_of_0_2() -> Result<()> {
+    check_prober(V0_2, 1_798_537_716_134).await
+}
+
+#[tokio::test]
+async fn prober_probes_the_cached_targets_of_0_3() -> Result<()> {
+    check_prober(V0_3, 1_798_835_747_062).await
+}
+
+async fn check_prober(release: Release, saved_incarnation: u64) -> Result<()> {
     let _backends = start_backends().await?;
-    let workspace = Workspace::new()?;
+    let workspace = Workspace::new(release)?;
     workspace.copy("prober", "state")?;
     workspace.copy("server/keyring", "keyring")?;
     let metrics = free_address()?;
@@ -97,6 +99,6 @@ async fn prober_probes_its_cached_targets() -> Result<()> {
     });
     probing.await.with_context(|| prober.printed())?;
     let incarnation: u64 = std::fs::read_to_string(workspace.path("state/incarnation"))?.parse()?;
-    assert!(incarnation > 1_798_537_716_134, "peers would ignore a prober whose incarnation does not rise");
+    assert!(incarnation > saved_incarnation, "peers would ignore a prober whose incarnation does not rise");
     Ok(())
 }

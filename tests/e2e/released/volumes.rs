@@ -1,10 +1,11 @@
 //! The record and lock of a workload's volumes during and after a move, and the state of `csi-gate` on its new node.
 
 use super::backup::Backup;
-use super::{Workspace, fixture};
+use super::{V0_2, V0_3, Workspace};
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use tidegate_domain::Fencing;
 use tidegate_e2e::testbed::{LISTEN_IP, TIMEOUT};
 use tidegate_global::lock::{self, LockRecord};
 use tidegate_proto::v1::volume_leases_server::{VolumeLeases, VolumeLeasesServer};
@@ -37,7 +38,7 @@ fn only(name: &str) -> BTreeSet<String> {
 
 #[test]
 fn record_keeps_a_move_in_progress() -> Result<()> {
-    let store = Backup::read("volumes/restoring.backup")?;
+    let store = Backup::read(V0_2, "volumes/restoring.backup")?;
     let record = record(&store)?;
     assert_eq!((record.phase, record.epoch), (Phase::Restoring, 2));
     assert_eq!((record.holder.as_str(), record.holder_epoch), (SOURCE, 1));
@@ -57,7 +58,7 @@ fn record_keeps_a_move_in_progress() -> Result<()> {
 
 #[test]
 fn record_keeps_the_holder_and_its_lease_after_a_move() -> Result<()> {
-    let store = Backup::read("volumes/moved.backup")?;
+    let store = Backup::read(V0_2, "volumes/moved.backup")?;
     let record = record(&store)?;
     assert_eq!((record.phase, record.holder.as_str(), record.holder_epoch), (Phase::Serving, TARGET, 2));
     assert_eq!((&record.fence.sessions, record.fence.longest_ms), (&only(SESSION), 5_000));
@@ -76,9 +77,45 @@ fn record_keeps_the_holder_and_its_lease_after_a_move() -> Result<()> {
 
 #[test]
 fn decisions_of_a_move_replay_identically() -> Result<()> {
-    let decisions = Backup::read("volumes/moved.backup")?.replay_journal(23)?;
+    let decisions = Backup::read(V0_2, "volumes/moved.backup")?.replay_journal(23)?;
     assert_eq!(decisions.len(), 2);
     assert!(decisions[1].summary.contains("moves 100 % of payroll/ledger"));
+    Ok(())
+}
+
+#[test]
+fn unmount_record_keeps_a_move_that_is_closing_its_clusters() -> Result<()> {
+    let record = record(&Backup::read(V0_3, "volumes/closing.backup")?)?;
+    assert_eq!((record.fencing, record.phase, record.epoch), (Fencing::Unmount, Phase::Closing, 1));
+    assert_eq!((record.claims.len(), record.volumes.len()), (4, 4));
+    assert_eq!(record.volumes["journal-ledger-1"], "vol-654d60bf1a0b");
+    assert_eq!(record.backup_series, Some(1_798_836_040_989));
+    let backups: Vec<_> = record.backups.iter().map(|backup| (backup.bytes, backup.is_kept)).collect();
+    assert_eq!(backups, [(10_490_374, true), (10_485_804, true)]);
+    let migration = record.migration.context("no move")?;
+    assert_eq!((migration.from.as_str(), migration.to.as_str(), migration.fenced_ms), (SOURCE, TARGET, None));
+    Ok(())
+}
+
+#[test]
+fn unmount_record_keeps_the_attestation_of_a_failover() -> Result<()> {
+    let record = record(&Backup::read(V0_3, "volumes/attested.backup")?)?;
+    assert_eq!((record.fencing, record.phase, record.epoch), (Fencing::Unmount, Phase::Restoring, 4));
+    assert_eq!((record.holder.as_str(), record.holder_epoch), (SOURCE, 3));
+    let failover = record.migration.context("no failover")?;
+    assert_eq!(failover.attestation.as_deref(), Some("its node is off"));
+    assert_eq!((failover.loss_ms, failover.loss_max_ms), (Some(34_104), Some(7_200_000)));
+    assert_eq!(failover.source.context("no backup to restore")?.name, "payroll-ledger-7a77f7c6-1798836100-18");
+    let outcome = record.last.context("no finished move")?;
+    assert_eq!((outcome.error, outcome.migration.copy_ms), (None, 16_657));
+    Ok(())
+}
+
+#[test]
+fn decisions_of_moves_without_the_gate_replay_identically() -> Result<()> {
+    let decisions = Backup::read(V0_3, "volumes/attested.backup")?.replay_journal(97)?;
+    assert_eq!(decisions.len(), 3);
+    assert!(decisions[1..].iter().all(|decision| decision.summary.contains("moves 100 % of payroll/ledger")));
     Ok(())
 }
 
@@ -109,9 +146,9 @@ async fn csi_gate_releases_its_saved_session_after_a_reboot() -> Result<()> {
 
     // Within the same boot, `csi-gate` would fence the saved mount, whose path is outside the workspace. After a reboot
     // it parses the mount and then forgets it.
-    let mut state: Value = serde_json::from_slice(&std::fs::read(fixture("volumes/state.json"))?)?;
+    let mut state: Value = serde_json::from_slice(&std::fs::read(V0_2.fixture("volumes/state.json"))?)?;
     state["boot_id"] = json!("an earlier boot");
-    let workspace = Workspace::new()?;
+    let workspace = Workspace::new(V0_2)?;
     workspace.write("state/state.json", state.to_string())?;
     let kubeconfig = json!({
         "current-context": "fake",
