@@ -44,6 +44,9 @@ impl fmt::Display for Diagnostic {
         if !self.key.is_empty() {
             write!(f, "{}: ", escape(&self.key))?;
         }
+        if self.hint.is_empty() {
+            return f.write_str(&escape(&self.what));
+        }
         f.write_str(&escape(&format!("{}; {}", self.what, self.hint)))
     }
 }
@@ -164,6 +167,10 @@ impl Sink {
     /// Adds a warning about a file that is not part of the configuration.
     pub(crate) fn skipped(&mut self, file: &str, why: &str, hint: &str) {
         self.warn(&Src::new(file, 0), NO_LINE, "", format!("not read, because {why}"), hint);
+    }
+    /// Drops the diagnostics about `file`.
+    pub(crate) fn forget_file(&mut self, file: &str) {
+        self.diagnostics.retain(|diagnostic| diagnostic.file != file);
     }
     fn push(&mut self, severity: Severity, src: &Src, line: usize, key: &str, what: String, hint: &str) {
         let line = (line != NO_LINE).then_some(src.offset + line);

@@ -24,6 +24,7 @@ mod raw;
 mod read;
 mod redirects;
 mod schema;
+mod signals;
 mod structure;
 #[cfg(test)]
 mod tests;
@@ -44,9 +45,11 @@ pub use lower::{TARIFF_EDITION, TariffRow, check_country, shipped_tariffs};
 pub use narrowing::Narrowing;
 pub use read::load_dir;
 pub use schema::json_schema;
+pub use signals::is_signals_file;
 
 use diagnostic::Sink;
 use raw::Raw;
+use std::path::PathBuf;
 use tidegate_domain::Fleet;
 
 /// The `apiVersion` of every document.
@@ -73,6 +76,8 @@ pub struct Loaded {
     /// Those of `warnings` that are about files that were not read. A server cannot repeat them, because it never gets
     /// the files.
     pub skipped: Vec<Diagnostic>,
+    /// The files of kind Signals in the directory. They are not part of the fleet, and have not been validated.
+    pub signals_files: Vec<PathBuf>,
     /// Warnings about plain text, unprotected class headers and hops that are not priced. The operator may have
     /// covered or accepted them, so only `config check` shows them.
     pub exposures: Vec<Diagnostic>,
@@ -118,6 +123,7 @@ pub fn load_documents(mut documents: Vec<(String, String)>) -> Result<Loaded, Di
         faults,
         warnings,
         skipped: Vec::new(),
+        signals_files: Vec::new(),
         exposures,
         tls_files,
         policy: policy.files,

@@ -37,6 +37,9 @@ const KINDS: [&str; 24] = [
     "Fleet",
 ];
 
+/// The kind of a server's feed settings, which are not part of a fleet.
+pub(crate) const SIGNALS_KIND: &str = "Signals";
+
 /// Keys that have an older spelling, which stays valid: the type that holds the key, its name and its older name.
 pub(crate) const KEY_ALIASES: [(&str, &str, &str); 3] = [
     ("RulesSpec", "massFailureWindow", "doubtWindow"),
@@ -104,6 +107,11 @@ fn document(src: &Src, text: &str, raw: &mut Raw, sink: &mut Sink) {
             false
         }
         (_, Some((_, kind))) if KINDS.contains(&kind.as_str()) => parse_kind(kind, src, text, raw, sink),
+        (_, Some((line, kind))) if kind == SIGNALS_KIND => {
+            let hint = "keep it in a file of its own, and pass that to `xds-server --signals`";
+            sink.error(src, *line, "kind", "a Signals document is not part of a fleet", hint);
+            false
+        }
         (_, Some((line, kind))) => {
             sink.error(src, *line, "kind", format!("unknown kind `{kind}`"), &suggestion(kind, &KINDS));
             false

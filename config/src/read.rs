@@ -1,9 +1,9 @@
 //! Reads a configuration directory, with limits on file count, depth and size. Every file is read or reported.
 
 use crate::diagnostic::{Diagnostics, Sink};
-use crate::{FILE_MAX_BYTES, Loaded, load_documents};
+use crate::{FILE_MAX_BYTES, Loaded, load_documents, signals};
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tidegate_process::text;
 
 /// Maximum number of files in a configuration.
@@ -16,12 +16,16 @@ const DEPTH_MAX: usize = 8;
 pub fn load_dir(path: &Path) -> Result<Loaded, Diagnostics> {
     let mut sink = Sink::default();
     let mut documents = Vec::new();
+    let mut signals_files = Vec::new();
     match path.file_name() {
         Some(name) if path.is_file() => {
             let name = name.to_string_lossy().into_owned();
             documents.extend(read(path, &name, &mut sink).map(|text| (name, text)));
         }
-        _ => walk(path, "", 0, &mut documents, &mut sink),
+        _ => {
+            walk(path, "", 0, &mut documents, &mut sink);
+            signals_files = set_signals_aside(path, &mut documents, &mut sink);
+        }
     }
     // A file that is too large or unreadable has its own error, and may well be the configuration.
     let has_refused_file = path.exists() && sink.has_errors();
@@ -33,7 +37,7 @@ pub fn load_dir(path: &Path) -> Result<Loaded, Diagnostics> {
     let loaded = (!documents.is_empty()).then(|| load_documents(documents));
     match (sink.finish(), loaded) {
         (Ok(skipped), Some(Ok(loaded))) => {
-            Ok(Loaded { warnings: [skipped.clone(), loaded.warnings].concat(), skipped, ..loaded })
+            Ok(Loaded { warnings: [skipped.clone(), loaded.warnings].concat(), skipped, signals_files, ..loaded })
         }
         // Reading or validation failed. The diagnostics about files come first, and then those about their content.
         (Ok(mut diagnostics) | Err(Diagnostics { mut diagnostics }), loaded) => {
@@ -43,6 +47,19 @@ pub fn load_dir(path: &Path) -> Result<Loaded, Diagnostics> {
             Err(Diagnostics { diagnostics })
         }
     }
+}
+
+/// Takes the Signals files out of `documents`, and returns their paths. The files that they name belong to the feeds, so
+/// a missing or half-written one must not keep the fleet from loading.
+fn set_signals_aside(dir: &Path, documents: &mut Vec<(String, String)>, sink: &mut Sink) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    for (name, text) in documents.extract_if(.., |(_, text)| signals::is_signals(text)) {
+        for file in signals::named_files(Path::new(&name), &text) {
+            sink.forget_file(&file.to_string_lossy());
+        }
+        paths.push(dir.join(name));
+    }
+    paths
 }
 
 /// Whether `name` has this extension, in any case.

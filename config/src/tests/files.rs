@@ -68,6 +68,20 @@ fn files_that_are_not_read_are_reported() {
 }
 
 #[test]
+fn signals_and_their_files_are_not_part_of_the_fleet() {
+    let signals = "apiVersion: tidegate/v1\nkind: Signals\nname: s\nspec: { feeds: [{ path: ./prices.json }] }\n";
+    let dir = directory(&[("signals.yaml", signals.as_bytes()), ("prices.json", b"[{ \"region\": \xc3")]);
+    let loaded = load_dir(dir.path()).unwrap();
+    assert_eq!(loaded.signals_files, [dir.path().join("signals.yaml")]);
+    assert_eq!(loaded.sources, load_dir(directory(&[]).path()).unwrap().sources);
+    assert_eq!(loaded.warnings, []);
+
+    let with_freeze = format!("{signals}---\n{FREEZE}");
+    let errors = load_dir(directory(&[("signals.yaml", with_freeze.as_bytes())]).path()).unwrap_err().to_string();
+    assert!(errors.contains("keep it in a file of its own"), "{errors}");
+}
+
+#[test]
 fn broken_json_documents_are_errors() {
     for (text, expected) in [
         (FREEZE_JSON.replace("}]}", "}}"), "freeze.json:3: cannot parse"),

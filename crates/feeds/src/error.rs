@@ -1,5 +1,8 @@
 //! Errors from feeds and history, each with a hint for fixing it.
 
+use std::fmt;
+use std::path::PathBuf;
+
 /// The category of a [`FeedError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FeedErrorKind {
@@ -27,7 +30,7 @@ pub enum FeedErrorKind {
     Implausible,
     /// A value that is already stale on arrival.
     Frozen,
-    /// An error with the history directory.
+    /// An error with the history directory, or a price file that cannot be read.
     Disk,
 }
 
@@ -67,6 +70,37 @@ pub struct FeedError {
     pub what: String,
     /// How to fix it.
     pub fix: String,
+}
+
+/// All errors found in a feed's settings.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
+pub struct SettingsError(pub Vec<InvalidSetting>);
+
+/// One error in the settings, shown as `FILE:LINE: KEY: MESSAGE`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct InvalidSetting {
+    /// Empty for a setting from the command line.
+    pub file: PathBuf,
+    pub line: Option<u64>,
+    /// Empty for an error about the whole file.
+    pub key: String,
+    /// The cause and the fix.
+    pub message: String,
+}
+
+impl fmt::Display for InvalidSetting {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line {
+            Some(line) => write!(out, "{}:{line}: ", self.file.display())?,
+            None if self.file.as_os_str().is_empty() => {}
+            None => write!(out, "{}: ", self.file.display())?,
+        }
+        if !self.key.is_empty() {
+            write!(out, "{}: ", self.key)?;
+        }
+        out.write_str(&self.message)
+    }
 }
 
 pub(crate) fn malformed(what: impl Into<String>) -> FeedError {

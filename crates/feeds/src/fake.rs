@@ -162,7 +162,7 @@ impl FakeFeeds {
     pub fn write_keys(&self, directory: &Path) -> io::Result<()> {
         const AWS_PROFILE: &str = "[default]\naws_access_key_id = FAKE";
         let key = lock(&self.state).key();
-        for kind in FeedKind::ALL.into_iter().filter(|kind| kind.takes_key()) {
+        for kind in FeedKind::REMOTE.into_iter().filter(|kind| kind.takes_key()) {
             let text = match kind {
                 FeedKind::AwsSpot | FeedKind::AwsOnDemand => {
                     format!("{AWS_PROFILE}\naws_secret_access_key = {key}\naws_session_token = {key}=")
@@ -207,6 +207,7 @@ impl FakeFeeds {
     fn subject(&self, kind: FeedKind, name: &str) -> String {
         match kind {
             FeedKind::AwsSpot | FeedKind::AwsOnDemand => format!("region: {name}, machine: m5.large"),
+            FeedKind::File => format!("region: {name}"),
             FeedKind::AzurePrices => format!("region: {name}, machine: Standard_D2s_v5"),
             FeedKind::GcpPrices => format!("region: {name}, sku: N2 Instance, cores: 2, gib: 8"),
             FeedKind::ElectricityMaps | FeedKind::WattTime => format!("region: {name}, grid: {}", provider_name(name)),

@@ -83,8 +83,7 @@ impl Feeds {
                 skew_ms: 0,
             }));
             let mut shared = None;
-            // Google's catalog has no filter: it is read once for all regions.
-            let subjects_per_poller = if feed.kind == FeedKind::GcpPrices { usize::MAX } else { 1 };
+            let subjects_per_poller = if feed.kind.polls_subjects_together() { usize::MAX } else { 1 };
             for subjects in feed.subjects.chunks(subjects_per_poller) {
                 // A feed's pollers share one provider and its rate limit. Notices are the exception, because each
                 // instance has its own metadata service.
@@ -137,8 +136,8 @@ impl Poller {
                 continue;
             }
             let every = self.feed.every;
-            // A notice lasts 30 s: backing off would miss it.
-            let wait = if failures == 0 || self.feed.kind.is_notices() {
+            // A notice lasts 30 s: backing off would miss it. A file has no server to spare.
+            let wait = if failures == 0 || self.feed.kind.is_notices() || self.feed.kind == FeedKind::File {
                 // Up to 10% of jitter.
                 every * fastrand::u32(900..=1000) / 1000
             } else {

@@ -90,6 +90,10 @@ impl RateLimitedClient {
         self.access.timeout
     }
 
+    pub(crate) fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
     /// Reads the key. Empty if no key file is configured.
     pub(crate) async fn key(&self) -> Result<String, FeedError> {
         let Some(path) = self.access.key_file.clone() else { return Ok(String::new()) };

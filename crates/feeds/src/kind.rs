@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-/// The provider API that a feed polls.
+const ON_DEMAND_PRICE: &str = "the on-demand price";
+const SPOT_PRICE: &str = "the spot price";
+const CARBON: &str = "the carbon";
+
+/// The provider API or file that a feed polls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FeedKind {
     /// EC2 `DescribeSpotPriceHistory`: spot prices.
@@ -27,6 +31,8 @@ pub enum FeedKind {
     PrometheusDemand,
     /// A Prometheus query: above zero while spot instances are available.
     PrometheusAvailability,
+    /// A JSON file on the server's machine: prices and carbon.
+    File,
 }
 
 /// Default settings of a feed kind.
@@ -39,7 +45,8 @@ pub(crate) struct FeedDefaults {
 }
 
 impl FeedKind {
-    pub const ALL: [Self; 11] = [
+    /// The kinds that poll a service over HTTP.
+    pub const REMOTE: [Self; 11] = [
         Self::AwsSpot,
         Self::AwsOnDemand,
         Self::AzurePrices,
@@ -52,6 +59,10 @@ impl FeedKind {
         Self::PrometheusDemand,
         Self::PrometheusAvailability,
     ];
+
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        Self::REMOTE.into_iter().chain([Self::File])
+    }
 
     /// The kind's name in the settings file.
     #[must_use]
@@ -68,13 +79,14 @@ impl FeedKind {
             Self::GcpNotices => "gcp-notices",
             Self::PrometheusDemand => "prometheus-demand",
             Self::PrometheusAvailability => "prometheus-availability",
+            Self::File => "file",
         }
     }
 
     /// Looks up a kind by its name in the settings file.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.as_str() == name)
+        Self::all().find(|kind| kind.as_str() == name)
     }
 
     /// Whether the feed reports eviction notices.
@@ -87,8 +99,13 @@ impl FeedKind {
         matches!(self, Self::PrometheusDemand | Self::PrometheusAvailability)
     }
 
+    /// Whether one poll covers all subjects. Google's catalog has no filter, and a file is read whole.
+    pub(crate) fn polls_subjects_together(self) -> bool {
+        matches!(self, Self::GcpPrices | Self::File)
+    }
+
     pub(crate) fn takes_key(self) -> bool {
-        !self.is_notices() && self != Self::AzurePrices
+        !self.is_notices() && !matches!(self, Self::AzurePrices | Self::File)
     }
 
     /// Whether the provider's standard credentials are used when there is no key file.
@@ -109,6 +126,7 @@ impl FeedKind {
                 (Some("http://169.254.169.254"), [1, 300, 2], 300)
             }
             Self::PrometheusDemand | Self::PrometheusAvailability => (None, [60, 300, 10], 1200),
+            Self::File => (None, [5, 1800, 10], 1200),
         };
         let [every, fresh_for, timeout] = seconds.map(Duration::from_secs);
         FeedDefaults { url, every, fresh_for, timeout, per_minute }
@@ -124,19 +142,52 @@ impl FeedKind {
             Self::AwsNotices | Self::AzureNotices | Self::GcpNotices => (&["endpoint"], &["url"]),
             Self::PrometheusDemand => (&["class", "group", "query"], &[]),
             Self::PrometheusAvailability => (&["region", "query"], &[]),
+            Self::File => (&["region"], &[]),
         }
     }
 
     /// What the kind reports about a subject. Two feeds reporting the same thing would overwrite each other.
     pub(crate) fn provides(self) -> &'static [&'static str] {
         match self {
-            Self::AwsSpot => &["the spot price"],
-            Self::AwsOnDemand => &["the on-demand price"],
-            Self::AzurePrices | Self::GcpPrices => &["the spot price", "the on-demand price"],
-            Self::ElectricityMaps | Self::WattTime => &["the carbon"],
+            Self::AwsSpot => &[SPOT_PRICE],
+            Self::AwsOnDemand => &[ON_DEMAND_PRICE],
+            Self::AzurePrices | Self::GcpPrices => &[SPOT_PRICE, ON_DEMAND_PRICE],
+            Self::ElectricityMaps | Self::WattTime => &[CARBON],
             Self::AwsNotices | Self::AzureNotices | Self::GcpNotices => &["the eviction"],
             Self::PrometheusDemand => &["the demand"],
             Self::PrometheusAvailability => &["the availability"],
+            // Each file feed lists its own `values`.
+            Self::File => &[],
+        }
+    }
+}
+
+/// A figure that a file feed reads for each of its regions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FileValue {
+    OnDemand,
+    Spot,
+    Carbon,
+}
+
+impl FileValue {
+    pub(crate) const ALL: [Self; 3] = [Self::OnDemand, Self::Spot, Self::Carbon];
+
+    /// Its name in the feed's `values`, and its key in the file.
+    pub(crate) fn key(self) -> &'static str {
+        match self {
+            Self::OnDemand => "onDemand",
+            Self::Spot => "spot",
+            Self::Carbon => "carbon",
+        }
+    }
+
+    /// Its counterpart in [`FeedKind::provides`].
+    pub(crate) fn provides(self) -> &'static str {
+        match self {
+            Self::OnDemand => ON_DEMAND_PRICE,
+            Self::Spot => SPOT_PRICE,
+            Self::Carbon => CARBON,
         }
     }
 }

@@ -23,11 +23,12 @@ mod trace;
 mod transport;
 mod validate;
 
-pub use error::{FeedError, FeedErrorKind};
+pub use error::{FeedError, FeedErrorKind, InvalidSetting, SettingsError};
 pub use feeds::{FeedStatus, Feeds, ReadingBatch};
 pub use focus::{CostRecord, write_focus};
 pub use health_query::{FailingSeries, HealthQuery};
 pub use history::{History, HistoryStatus, RingReader};
 pub use kind::FeedKind;
-pub use settings::{Feed, HistorySettings, Settings, SettingsError};
+pub use providers::file::check_price_file;
+pub use settings::{Feed, HistorySettings, Settings};
 pub use trace::write_trace;

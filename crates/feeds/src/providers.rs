@@ -3,6 +3,7 @@
 mod aws;
 mod azure;
 mod carbon;
+pub(crate) mod file;
 mod gcp;
 pub(crate) mod notices;
 pub(crate) mod prometheus;
@@ -21,7 +22,7 @@ use reqwest::{Method, RequestBuilder, Url};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_domain::{Millis, Wall};
+use tidegate_domain::{CarbonMethod, Millis, Wall};
 use tokio::time::Instant;
 
 /// Maximum pages per poll. A longer list is discarded rather than used in part.
@@ -96,10 +97,13 @@ impl ProviderClient {
             FeedKind::GcpPrices => {
                 return gcp::prices(self, subjects).await.unwrap_or_else(|e| vec![Err(e); subjects.len()]);
             }
+            FeedKind::File => return file::poll(self, feed).await.unwrap_or_else(|e| vec![Err(e); subjects.len()]),
             FeedKind::AwsSpot => aws::spot(self, subject).await,
             FeedKind::AwsOnDemand => aws::on_demand(self, subject).await,
             FeedKind::AzurePrices => azure::prices(self, subject).await,
-            FeedKind::ElectricityMaps => carbon::electricity_maps(self, subject, feed.direct).await,
+            FeedKind::ElectricityMaps => {
+                carbon::electricity_maps(self, subject, feed.method == CarbonMethod::AverageDirect).await
+            }
             FeedKind::WattTime => carbon::watttime(self, subject).await,
             FeedKind::AwsNotices | FeedKind::AzureNotices | FeedKind::GcpNotices => {
                 notices::poll(self, feed, &subject.url).await

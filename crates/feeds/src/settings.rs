@@ -1,8 +1,9 @@
 //! The file that declares a server's feeds and history.
 
 use crate::decimal;
+use crate::error::{InvalidSetting, SettingsError};
 use crate::http::{ProviderAccess, is_loopback};
-use crate::kind::{FeedDefaults, FeedKind};
+use crate::kind::{FeedDefaults, FeedKind, FileValue};
 use reqwest::Url;
 use serde::Deserialize;
 use serde_saphyr::Spanned;
@@ -28,8 +29,10 @@ pub struct Feed {
     pub(crate) access: ProviderAccess,
     pub(crate) every: Duration,
     pub(crate) fresh_for: Duration,
-    /// For Electricity Maps: count direct emissions only, and not those of the whole lifecycle.
-    pub(crate) direct: bool,
+    /// How carbon is counted, for the kinds that have a choice.
+    pub(crate) method: CarbonMethod,
+    /// For a file feed: the figures that it reads for each subject.
+    pub(crate) values: BTreeSet<FileValue>,
     pub(crate) subjects: Vec<FeedSubject>,
 }
 
@@ -38,6 +41,7 @@ pub struct Feed {
 pub(crate) struct FeedSubject {
     /// As a trace writes it: a region, an endpoint, or `service/class@group`.
     pub(crate) name: String,
+    /// For a file feed, the `file:` URL of its path.
     pub(crate) url: Url,
     /// The provider's identifier for it: a region, a grid or a query.
     pub(crate) provider_key: String,
@@ -79,33 +83,11 @@ impl Default for HistorySettings {
 #[error("{0}")]
 struct ValueError(String);
 
-/// All errors found, each as `FILE:LINE: FIELD: what: fix`.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", .0.join("\n"))]
-pub struct SettingsError(pub Vec<String>);
-
 impl Settings {
     /// Reads and validates a settings file. Paths in it are relative to its directory. Key files are not read,
     /// because a missing API key must not stop the server.
     pub fn load(file: &Path) -> Result<Self, SettingsError> {
-        let refuse = |what: String| SettingsError(vec![format!("{}:{what}", file.display())]);
-        let text =
-            tidegate_process::text::read(file).map_err(|e| refuse(format!(" {e}: name a file of the kind Signals")))?;
-        // Omit the snippet, because the offending line may contain a secret API key.
-        let raw: RawFile = serde_saphyr::from_str(&text).map_err(|error| {
-            let error = error.without_snippet();
-            let line = error.location().map_or(1, |at| at.line());
-            let no_break_space =
-                text.lines().position(|line| line.split('#').next().is_some_and(|l| l.contains('\u{a0}')));
-            refuse(match (error, no_break_space) {
-                (_, Some(at)) => format!("{}: the line has a no-break space: replace it with a plain space", at + 1),
-                (serde_saphyr::Error::Eof { .. }, _) => {
-                    format!("{line}: the file has no settings: see docs/reference/feeds.md")
-                }
-                (serde_saphyr::Error::NullIntoString { .. }, _) => format!("{line}: a key has no value: give it one"),
-                _ => format!("{line}: {error}: docs/reference/feeds.md lists every key"),
-            })
-        })?;
+        let raw = read_raw(file).map_err(|error| SettingsError(vec![error]))?;
         let mut check =
             SettingsValidator { file, key_path: String::new(), errors: Vec::new(), declared: BTreeMap::new() };
         let settings = check.all(&raw);
@@ -113,11 +95,33 @@ impl Settings {
     }
 }
 
+fn read_raw(file: &Path) -> Result<RawFile, InvalidSetting> {
+    let refuse = |line, message| InvalidSetting { file: file.to_owned(), line, key: String::new(), message };
+    let text = tidegate_process::text::read(file)
+        .map_err(|error| refuse(None, format!("{error}: name a file of the kind Signals")))?;
+    serde_saphyr::from_str(&text).map_err(|error| {
+        let no_break_space = text.lines().position(|line| line.split('#').next().is_some_and(|l| l.contains('\u{a0}')));
+        if let Some(at) = no_break_space {
+            return refuse(Some(at as u64 + 1), "the line has a no-break space: replace it with a plain space".into());
+        }
+        // Omit the snippet, because the offending line may contain a secret API key.
+        let error = error.without_snippet();
+        let message = match error {
+            serde_saphyr::Error::Eof { .. } => "the file has no settings: see docs/reference/feeds.md".into(),
+            serde_saphyr::Error::NullIntoString { .. } => "a key has no value: give it one".into(),
+            _ => format!("{error}: docs/reference/feeds.md lists every key"),
+        };
+        refuse(Some(error.location().map_or(1, |at| at.line())), message)
+    })
+}
+
 impl Feed {
     /// A feed of one instance's eviction notices, for a watcher on that instance; needs no settings file. Without `url`
     /// it uses the link-local metadata service.
     pub fn notices(kind: FeedKind, endpoint: &str, url: Option<&str>) -> Result<Self, SettingsError> {
-        let refuse = |field: &str, what: String| SettingsError(vec![format!("{field}: {what}")]);
+        let refuse = |key: &str, message: String| {
+            SettingsError(vec![InvalidSetting { key: key.to_owned(), message, ..InvalidSetting::default() }])
+        };
         if !kind.is_notices() {
             let what = "this kind reports no evictions: use aws-notices, azure-notices or gcp-notices";
             return Err(refuse(kind.as_str(), what.into()));
@@ -132,18 +136,32 @@ impl Feed {
             size: [0; 2],
         };
         let access = ProviderAccess { key_file: None, tenant: None, timeout, per_minute };
-        Ok(Self { name: kind.as_str().into(), kind, access, every, fresh_for, direct: false, subjects: vec![subject] })
+        Ok(Self {
+            name: kind.as_str().into(),
+            kind,
+            access,
+            every,
+            fresh_for,
+            method: CarbonMethod::default(),
+            values: BTreeSet::new(),
+            subjects: vec![subject],
+        })
     }
 
     /// The feed's carbon accounting method, if any. A fleet that uses another method rejects all its readings.
     #[must_use]
     pub fn carbon_method(&self) -> Option<CarbonMethod> {
         match self.kind {
-            FeedKind::ElectricityMaps if self.direct => Some(CarbonMethod::AverageDirect),
-            FeedKind::ElectricityMaps => Some(CarbonMethod::AverageLifecycle),
+            FeedKind::ElectricityMaps => Some(self.method),
+            FeedKind::File if self.values.contains(&FileValue::Carbon) => Some(self.method),
             FeedKind::WattTime => Some(CarbonMethod::Marginal),
             _ => None,
         }
+    }
+
+    /// The figures that the feed reports about each subject.
+    fn provides(&self) -> impl Iterator<Item = &'static str> {
+        self.kind.provides().iter().copied().chain(self.values.iter().map(|value| value.provides()))
     }
 }
 
@@ -179,6 +197,8 @@ struct RawFeed {
     timeout: Option<Text>,
     requests_per_minute: Option<Text>,
     method: Option<Text>,
+    path: Option<Text>,
+    values: Option<Spanned<Vec<Text>>>,
     subjects: Vec<Spanned<RawSubject>>,
 }
 
@@ -249,14 +269,19 @@ struct SettingsValidator<'a> {
     file: &'a Path,
     /// Key path of the item being checked.
     key_path: String,
-    errors: Vec<String>,
+    errors: Vec<InvalidSetting>,
     /// The line that declares each (subject, measure), for detecting duplicates.
     declared: BTreeMap<(String, &'static str), u64>,
 }
 
 impl SettingsValidator<'_> {
     fn report<T>(&mut self, at: &Spanned<T>, field: &str, what: &str) {
-        self.errors.push(format!("{}:{}: {}{field}: {what}", self.file.display(), at.referenced.line(), self.key_path));
+        self.errors.push(InvalidSetting {
+            file: self.file.to_owned(),
+            line: Some(at.referenced.line()),
+            key: format!("{}{field}", self.key_path),
+            message: what.to_owned(),
+        });
     }
 
     /// Parses a value if it is given. An invalid one is reported, and gives `None` too.
@@ -272,6 +297,29 @@ impl SettingsValidator<'_> {
 
     fn key_file(&self, text: Option<&Text>) -> Option<PathBuf> {
         Some(self.file.with_file_name(&text?.value))
+    }
+
+    fn file_url(&mut self, path: Option<&Text>) -> Option<Url> {
+        let settings_file = self.file;
+        self.take(path, "path", |text| {
+            let absolute = std::path::absolute(settings_file.with_file_name(text)).ok();
+            let url = absolute.and_then(|path| Url::from_file_path(path).ok());
+            url.ok_or_else(|| ValueError(format!("{text:?} is not a path: name a JSON file")))
+        })
+    }
+
+    fn file_values(&mut self, kind: FeedKind, raw: &RawFeed) -> BTreeSet<FileValue> {
+        let Some(listed) = &raw.values else {
+            return if kind == FeedKind::File { BTreeSet::from([FileValue::OnDemand]) } else { BTreeSet::new() };
+        };
+        if kind != FeedKind::File {
+            self.report(listed, "values", &format!("{} does not use this key: remove it", kind.as_str()));
+            return BTreeSet::new();
+        }
+        if listed.value.is_empty() {
+            self.report(listed, "values", "the list is empty: add onDemand, spot or carbon");
+        }
+        listed.value.iter().filter_map(|text| self.take(text, "values", file_value)).collect()
     }
 
     fn all(&mut self, raw: &RawFile) -> Settings {
@@ -302,9 +350,10 @@ impl SettingsValidator<'_> {
             let has_credentials = raw.key_file.is_some() || feed.kind.has_default_credentials();
             let api_key = if has_credentials { ApiKey::Sent } else { ApiKey::NotSent };
             let url = self.take(&raw.url, "url", |text| url_template(text, api_key));
+            let file = self.file_url(raw.path.as_ref());
             for (nth, subject) in raw.subjects.iter().enumerate() {
                 self.key_path = format!("spec.feeds[{at}].subjects[{nth}].");
-                let Some(parsed) = self.subject(feed.kind, url.as_deref(), subject) else { continue };
+                let Some(parsed) = self.subject(&feed, url.as_deref(), file.as_ref(), subject) else { continue };
                 if feed.kind.is_notices() && feed.subjects.iter().any(|other| other.url == parsed.url) {
                     let what =
                         "one instance's notice would evict two endpoints: give each its own URL, or name the host";
@@ -312,9 +361,9 @@ impl SettingsValidator<'_> {
                 }
                 feed.subjects.push(parsed);
             }
-            // Each instance has its own rate limit, and Google's catalog is a single list.
+            // Each instance has its own rate limit.
             let requests =
-                if feed.kind.is_notices() || feed.kind == FeedKind::GcpPrices { 1 } else { feed.subjects.len() };
+                if feed.kind.is_notices() || feed.kind.polls_subjects_together() { 1 } else { feed.subjects.len() };
             let round = Duration::from_secs(60 * requests as u64) / feed.access.per_minute;
             if round > feed.fresh_for {
                 self.key_path = format!("spec.feeds[{at}].");
@@ -330,13 +379,15 @@ impl SettingsValidator<'_> {
     }
 
     fn feed(&mut self, raw: &RawFeed) -> Option<Feed> {
-        let kinds = FeedKind::ALL.map(FeedKind::as_str).join(", ");
+        let kinds = FeedKind::all().map(FeedKind::as_str).collect::<Vec<_>>().join(", ");
         let kind = self.take(&raw.kind, "kind", |t| {
             FeedKind::named(t).ok_or_else(|| ValueError(format!("`{t}` is not a feed kind: use one of {kinds}")))
         })?;
         let defaults = kind.defaults();
         let needs_key_file = matches!(kind, FeedKind::ElectricityMaps | FeedKind::WattTime);
-        let has_method = kind == FeedKind::ElectricityMaps;
+        let is_file = kind == FeedKind::File;
+        let has_method = is_file || kind == FeedKind::ElectricityMaps;
+        let needs_url = !is_file && defaults.url.is_none();
         let rules = [
             FieldRule {
                 text: &raw.key_file,
@@ -344,7 +395,8 @@ impl SettingsValidator<'_> {
                 is_allowed: kind.takes_key(),
                 is_required: needs_key_file,
             },
-            FieldRule { text: &raw.url, field: "url", is_allowed: true, is_required: defaults.url.is_none() },
+            FieldRule { text: &raw.url, field: "url", is_allowed: !is_file, is_required: needs_url },
+            FieldRule { text: &raw.path, field: "path", is_allowed: is_file, is_required: is_file },
             FieldRule { text: &raw.tenant, field: "tenant", is_allowed: kind.is_prometheus(), is_required: false },
             FieldRule { text: &raw.method, field: "method", is_allowed: has_method, is_required: false },
         ];
@@ -378,19 +430,21 @@ impl SettingsValidator<'_> {
             timeout: self.take(&raw.timeout, "timeout", parse_duration).unwrap_or(defaults.timeout),
             per_minute: self.take(&raw.requests_per_minute, "requestsPerMinute", count).unwrap_or(defaults.per_minute),
         };
-        let direct = self.take(&raw.method, "method", |text| match text {
-            "average-lifecycle" => Ok(false),
-            "average-direct" => Ok(true),
-            _ => Err(ValueError(format!(
-                "`{text}` is not a supported method: write average-lifecycle or average-direct"
-            ))),
-        });
+        let method = self.take(&raw.method, "method", |text| carbon_method(kind, text)).unwrap_or_default();
+        let values = self.file_values(kind, raw);
         let name = self.take(&raw.name, "name", name).unwrap_or_else(|| kind.as_str().into());
-        Some(Feed { name, kind, access, every, fresh_for, direct: direct == Some(true), subjects: Vec::new() })
+        Some(Feed { name, kind, access, every, fresh_for, method, values, subjects: Vec::new() })
     }
 
     /// Validates one subject of a feed. Each kind allows its own keys, so most of the values read here are absent.
-    fn subject(&mut self, kind: FeedKind, feed_url: Option<&str>, at: &Spanned<RawSubject>) -> Option<FeedSubject> {
+    fn subject(
+        &mut self,
+        feed: &Feed,
+        feed_url: Option<&str>,
+        file: Option<&Url>,
+        at: &Spanned<RawSubject>,
+    ) -> Option<FeedSubject> {
+        let kind = feed.kind;
         let raw = &at.value;
         let (required, optional) = kind.keys();
         for (key, given) in raw.keys() {
@@ -424,12 +478,12 @@ impl SettingsValidator<'_> {
         let endpoint = self.take(&raw.endpoint, "endpoint", plain_token);
         // Likewise, each kind names its subjects in one way: by endpoint, by class and group, or by region.
         let name = endpoint.or(demand).or(region.map(|name| name.to_string()))?;
-        for what in kind.provides() {
+        for what in feed.provides() {
             if let Some(line) = self.declared.insert((name.clone(), what), at.referenced.line()) {
                 self.report(at, required[0], &format!("line {line} already provides {what} of {name}: keep one"));
             }
         }
-        let url = match subject_url {
+        let url = match subject_url.or(file.cloned()) {
             Some(url) => url,
             None => {
                 let template = feed_url.or(kind.defaults().url)?;
@@ -468,6 +522,21 @@ impl SettingsValidator<'_> {
 
 fn name(text: &str) -> Result<String, ValueError> {
     Name::new(text).map(|_| text.to_owned()).map_err(|e| ValueError(e.to_string()))
+}
+
+fn file_value(text: &str) -> Result<FileValue, ValueError> {
+    let value = FileValue::ALL.into_iter().find(|value| value.key() == text);
+    value.ok_or_else(|| ValueError(format!("`{text}` is not a figure of a price file: write onDemand, spot or carbon")))
+}
+
+fn carbon_method(kind: FeedKind, text: &str) -> Result<CarbonMethod, ValueError> {
+    let mut supported = vec![CarbonMethod::AverageLifecycle, CarbonMethod::AverageDirect];
+    if kind == FeedKind::File {
+        supported.push(CarbonMethod::Marginal);
+    }
+    let names: Vec<&str> = supported.iter().map(|method| method.as_str()).collect();
+    let method = supported.into_iter().find(|method| method.as_str() == text);
+    method.ok_or_else(|| ValueError(format!("`{text}` is not a supported method: write {}", names.join(" or "))))
 }
 
 /// Accepts text that needs no escaping in a filter, a header or a CSV line.

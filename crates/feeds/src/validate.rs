@@ -57,7 +57,7 @@ impl PollTimes {
 }
 
 /// Plausible range of a value. The rate of change is not limited, since that would reject the very spikes that matter.
-fn plausible(measure: Measure) -> (RangeInclusive<i128>, &'static str) {
+pub(crate) fn plausible(measure: Measure) -> (RangeInclusive<i128>, &'static str) {
     match measure {
         Measure::OnDemand | Measure::Spot => (ONE / 10_000..=1000 * ONE, " $/h"),
         // Lifecycle intensity is never zero, because building a plant emits. Direct and marginal intensity can be, as

@@ -38,13 +38,13 @@ async fn broken_response_is_reported_and_feed_recovers() {
         (Failure::Truncated, FeedErrorKind::Malformed),
         (Failure::Html, FeedErrorKind::Malformed),
     ];
-    let all = FeedKind::ALL.into_iter().flat_map(|kind| failures.clone().map(|failure| (kind, failure)));
+    let all = FeedKind::REMOTE.into_iter().flat_map(|kind| failures.clone().map(|failure| (kind, failure)));
     each(all, |(kind, (failure, cause))| assert_fails_and_recovers(kind, failure, cause)).await;
 }
 
 #[tokio::test]
 async fn retry_after_is_waited_for() {
-    each(FeedKind::ALL, async |kind| {
+    each(FeedKind::REMOTE, async |kind| {
         let (mut fixture, start) = (FeedFixture::new(kind, &[]).await, Instant::now());
         fixture.fake.fail(kind, Failure::Throttled(2));
         fixture.fails(FeedErrorKind::Throttled).await;
@@ -57,7 +57,7 @@ async fn retry_after_is_waited_for() {
 
 #[tokio::test]
 async fn implausible_zero_is_rejected() {
-    each(FeedKind::ALL, async |kind| {
+    each(FeedKind::REMOTE, async |kind| {
         if PRICES.contains(&kind) || kind == FeedKind::ElectricityMaps {
             return assert_fails_and_recovers(kind, Failure::Zero, FeedErrorKind::Implausible).await;
         }
@@ -69,21 +69,24 @@ async fn implausible_zero_is_rejected() {
 
 #[tokio::test]
 async fn clock_skew_is_measured_and_corrected() {
-    each(FeedKind::ALL.into_iter().flat_map(|kind| [(kind, 7_200_000), (kind, -7_200_000)]), async |(kind, skew)| {
-        let mut fixture = FeedFixture::failing(kind, Failure::Skew(skew)).await;
-        let readings = fixture.next().await;
-        assert_eq!(facts(&readings), expected_facts(kind));
-        let first = &readings[0];
-        assert!(first.at <= first.available_at && now() - first.at < Millis(30_000), "{kind:?} {first:?}");
-        assert!((FRESH.0..FRESH.0 + 122_000).contains(&(first.fresh_until - first.at).0), "{kind:?} {first:?}");
-        until("the skew is shown", async || ((fixture.status().skew_ms - skew).abs() < 3000).then_some(())).await;
-    })
+    each(
+        FeedKind::REMOTE.into_iter().flat_map(|kind| [(kind, 7_200_000), (kind, -7_200_000)]),
+        async |(kind, skew)| {
+            let mut fixture = FeedFixture::failing(kind, Failure::Skew(skew)).await;
+            let readings = fixture.next().await;
+            assert_eq!(facts(&readings), expected_facts(kind));
+            let first = &readings[0];
+            assert!(first.at <= first.available_at && now() - first.at < Millis(30_000), "{kind:?} {first:?}");
+            assert!((FRESH.0..FRESH.0 + 122_000).contains(&(first.fresh_until - first.at).0), "{kind:?} {first:?}");
+            until("the skew is shown", async || ((fixture.status().skew_ms - skew).abs() < 3000).then_some(())).await;
+        },
+    )
     .await;
 }
 
 #[tokio::test]
 async fn revised_value_keeps_its_timestamp() {
-    each(FeedKind::ALL, async |kind| {
+    each(FeedKind::REMOTE, async |kind| {
         let mut fixture = FeedFixture::new(kind, &[]).await;
         let mut timestamps = vec![fixture.next().await[0].at];
         fixture.fake.fail(kind, Failure::Revised);
@@ -103,7 +106,7 @@ async fn revised_value_keeps_its_timestamp() {
 
 #[tokio::test]
 async fn frozen_cache_yields_no_values_but_still_delivers_notices() {
-    each(FeedKind::ALL, async |kind| {
+    each(FeedKind::REMOTE, async |kind| {
         if !kind.is_notices() {
             return assert_fails_and_recovers(kind, Failure::Frozen(THREE_HOURS), FeedErrorKind::Frozen).await;
         }
@@ -116,7 +119,7 @@ async fn frozen_cache_yields_no_values_but_still_delivers_notices() {
 
 #[tokio::test]
 async fn an_old_measurement_is_frozen_and_an_old_price_is_confirmed() {
-    each(FeedKind::ALL, async |kind| {
+    each(FeedKind::REMOTE, async |kind| {
         if DATED.contains(&kind) {
             return assert_fails_and_recovers(kind, Failure::Stuck(THREE_HOURS), FeedErrorKind::Frozen).await;
         }
@@ -128,7 +131,7 @@ async fn an_old_measurement_is_frozen_and_an_old_price_is_confirmed() {
 
 #[tokio::test]
 async fn feed_that_freezes_goes_stale() {
-    each(FeedKind::ALL, async |kind| {
+    each(FeedKind::REMOTE, async |kind| {
         let mut fixture = FeedFixture::new(kind, &[("600000ms", "500ms")]).await;
         fixture.next().await;
         fixture.fake.fail(kind, Failure::Frozen(Millis(0)));
@@ -151,7 +154,7 @@ async fn pages_and_bodies_are_bounded() {
 
 #[tokio::test]
 async fn no_redirect_and_no_link_leads_to_another_host() {
-    each(FeedKind::ALL, async |kind| {
+    each(FeedKind::REMOTE, async |kind| {
         let other = FakeFeeds::start().await.unwrap();
         assert_fails_and_recovers(kind, Failure::Redirect(other.url(kind)), FeedErrorKind::Refused).await;
         if kind == FeedKind::AzurePrices {

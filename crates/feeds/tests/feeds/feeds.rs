@@ -9,7 +9,7 @@ use tidegate_feeds::{Feed, FeedErrorKind, FeedKind, Feeds};
 
 #[tokio::test]
 async fn values_are_exact_and_a_spike_is_accepted_immediately() {
-    each(FeedKind::ALL, async |kind| {
+    each(FeedKind::REMOTE, async |kind| {
         let mut fixture = FeedFixture::new(kind, &[("timeout: 5s", "timeout: 30s")]).await;
         assert_eq!(facts(&fixture.next().await), expected_facts(kind));
         for fact in scaled(kind, 30) {
@@ -47,7 +47,7 @@ async fn zones_sizes_names_and_methods_follow_the_settings() {
 
 #[tokio::test]
 async fn region_without_a_value_is_reported_and_blocks_no_other() {
-    let regional = FeedKind::ALL.into_iter().filter(|kind| matches!(expected_facts(*kind)[0], FeedFact::Region(..)));
+    let regional = FeedKind::REMOTE.into_iter().filter(|kind| matches!(expected_facts(*kind)[0], FeedFact::Region(..)));
     each(regional, async |kind| {
         let mut fixture = FeedFixture::of(kind, &["cloud/nowhere", REGION], &[]).await;
         fixture.fails(FeedErrorKind::Missing).await;
@@ -67,32 +67,38 @@ async fn zero_ram_price_rejects_spot_but_not_on_demand() {
 
 #[tokio::test]
 async fn rotated_key_is_used_unless_readable_by_others() {
-    each(FeedKind::ALL.into_iter().filter(|kind| !kind.is_notices() && *kind != FeedKind::AzurePrices), async |kind| {
-        let mut fixture = FeedFixture::new(kind, &[]).await;
-        let file = fixture.directory.path().join(format!("{}.key", kind.as_str()));
-        fixture.next().await;
-        fixture.fake.rotate_keys();
-        fixture.fails(FeedErrorKind::Key).await;
-        fixture.fake.write_keys(fixture.directory.path()).unwrap();
-        std::fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).unwrap();
-        until("chmod", async || fixture.fails(FeedErrorKind::Key).await.fix.starts_with("chmod 600").then_some(()))
-            .await;
-        std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).unwrap();
-        assert_eq!(facts(&fixture.next_fresh().await), expected_facts(kind));
-    })
+    each(
+        FeedKind::REMOTE.into_iter().filter(|kind| !kind.is_notices() && *kind != FeedKind::AzurePrices),
+        async |kind| {
+            let mut fixture = FeedFixture::new(kind, &[]).await;
+            let file = fixture.directory.path().join(format!("{}.key", kind.as_str()));
+            fixture.next().await;
+            fixture.fake.rotate_keys();
+            fixture.fails(FeedErrorKind::Key).await;
+            fixture.fake.write_keys(fixture.directory.path()).unwrap();
+            std::fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).unwrap();
+            until("chmod", async || fixture.fails(FeedErrorKind::Key).await.fix.starts_with("chmod 600").then_some(()))
+                .await;
+            std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).unwrap();
+            assert_eq!(facts(&fixture.next_fresh().await), expected_facts(kind));
+        },
+    )
     .await;
 }
 
 #[tokio::test]
 async fn feed_recovers_when_its_key_file_appears() {
-    each(FeedKind::ALL.into_iter().filter(|kind| !kind.is_notices() && *kind != FeedKind::AzurePrices), async |kind| {
-        let mut fixture = FeedFixture::new(kind, &[(".key", ".later"), ("every: 200ms", "every: 5m")]).await;
-        assert!(fixture.fails(FeedErrorKind::Key).await.what.contains(".later cannot be read"));
-        let file = fixture.directory.path().join(format!("{}.key", kind.as_str()));
-        std::fs::set_permissions(&file, PermissionsExt::from_mode(0o440)).unwrap();
-        std::fs::rename(&file, file.with_extension("later")).unwrap();
-        assert_eq!(facts(&fixture.next().await), expected_facts(kind));
-    })
+    each(
+        FeedKind::REMOTE.into_iter().filter(|kind| !kind.is_notices() && *kind != FeedKind::AzurePrices),
+        async |kind| {
+            let mut fixture = FeedFixture::new(kind, &[(".key", ".later"), ("every: 200ms", "every: 5m")]).await;
+            assert!(fixture.fails(FeedErrorKind::Key).await.what.contains(".later cannot be read"));
+            let file = fixture.directory.path().join(format!("{}.key", kind.as_str()));
+            std::fs::set_permissions(&file, PermissionsExt::from_mode(0o440)).unwrap();
+            std::fs::rename(&file, file.with_extension("later")).unwrap();
+            assert_eq!(facts(&fixture.next().await), expected_facts(kind));
+        },
+    )
     .await;
 }
 

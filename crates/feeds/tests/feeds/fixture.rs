@@ -40,7 +40,7 @@ pub(crate) fn of_region(signal: FeedValue) -> FeedFact {
 pub(crate) fn expected_facts(kind: FeedKind) -> Vec<FeedFact> {
     match kind {
         FeedKind::AwsSpot => vec![of_region(SPOT)],
-        FeedKind::AwsOnDemand => vec![of_region(ON_DEMAND)],
+        FeedKind::AwsOnDemand | FeedKind::File => vec![of_region(ON_DEMAND)],
         FeedKind::AzurePrices | FeedKind::GcpPrices => vec![of_region(ON_DEMAND), of_region(SPOT)],
         FeedKind::ElectricityMaps => vec![of_region(AVERAGE)],
         FeedKind::WattTime => vec![of_region(MARGINAL)],

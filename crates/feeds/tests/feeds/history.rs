@@ -27,7 +27,7 @@ impl Drop for Process {
 
 /// Readings that cycle through every kind of fact.
 pub(crate) fn readings(from: i64, step: i64, count: i64) -> Vec<FeedReading> {
-    let facts: Vec<_> = FeedKind::ALL.into_iter().flat_map(expected_facts).collect();
+    let facts: Vec<_> = FeedKind::REMOTE.into_iter().flat_map(expected_facts).collect();
     let reading =
         |(at, fact)| FeedReading { fact, at: Wall(at - 1500), available_at: Wall(at), fresh_until: Wall(at + HOUR) };
     (0..count).map(|n| from + n * step).zip(facts.into_iter().cycle()).map(reading).collect()

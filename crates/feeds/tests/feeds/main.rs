@@ -3,6 +3,7 @@
 mod credentials;
 mod failures;
 mod feeds;
+mod file;
 mod fixture;
 mod history;
 mod mock;

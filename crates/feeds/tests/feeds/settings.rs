@@ -54,7 +54,7 @@ async fn every_error_has_file_line_field_and_fix() {
         ("19: spec.history.maxSize", "512MiB"),
     ];
     assert_eq!(errors.len(), wanted.len(), "{errors:#?}");
-    for (error, (position, fix)) in errors.iter().zip(wanted) {
+    for (error, (position, fix)) in errors.iter().map(ToString::to_string).zip(wanted) {
         assert!(error.contains(&format!("signals.yaml:{position}: ")) && error.contains(fix), "{error}");
         assert!(!error.contains("hunter2"));
     }
@@ -89,7 +89,9 @@ fn rate_limit_too_low_for_freshness_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let spec = "feeds: [{ kind: azure-prices, every: 200ms, freshFor: 2s, subjects: [{ region: a/b, machine: D2 }] }]";
     assert!(
-        load(directory.path(), spec).unwrap_err().0[0].contains("spec.feeds[0].requestsPerMinute: a round takes 6s")
+        load(directory.path(), spec).unwrap_err().0[0]
+            .to_string()
+            .contains("spec.feeds[0].requestsPerMinute: a round takes 6s")
     );
     load(directory.path(), &spec.replace("every", "requestsPerMinute: 300, every")).unwrap();
 }
