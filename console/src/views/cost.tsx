@@ -5,8 +5,10 @@ import { capital, command, dateTime, duration, mass, money, percent } from "../f
 import { useLive } from "../live";
 import { Meter, Region, Share } from "../shares";
 import { Badge, Card, Empty, Loaded, Page, Search, Select, Table, Tile, type Column } from "../ui";
+import { InstancePrices } from "./instance-prices";
 
 const NOT_CONFIGURED = "TG-1004";
+const HOUR_MS = 3_600_000;
 const sum = <T,>(rows: T[], value: (row: T) => number) => rows.reduce((total, row) => total + value(row), 0);
 const clients = (line: { class: string; group?: string | null }) =>
   line.class + (line.group ? ` at ${line.group}` : "");
@@ -133,7 +135,7 @@ function Savings({ savings }: { savings: Api["SavingsLine"] }) {
           against never having moved
         </Tile>
         <Tile name="Cost of staying" value={money(savings.never_moved_micros)}>
-          over {duration(savings.compared_ms)}
+          over {duration(savings.compared_ms)}, ignoring carbon and latency
         </Tile>
       </div>
       <p class="muted">
@@ -171,13 +173,19 @@ function Report({ report: { savings, accounts, month, accounting } }: { report: 
   ];
   return (
     <>
+      {accounting.hour_ms !== HOUR_MS && (
+        <p>
+          <Badge state="rehearsal" tone="warn" /> {duration(accounting.hour_ms)} counts as one hour, so costs add up
+          faster than they would in real time.
+        </p>
+      )}
       {savings && <Savings savings={savings} />}
       <div class="tiles">
         <Tile name="Paid" value={money(paid)}>
           estimated, with carbon and latency
         </Tile>
         <Tile name="Best possible" value={money(best)}>
-          in hindsight, within residency rules
+          in hindsight, within residency and carbon limits
         </Tile>
         <Tile name="Difference" value={excess(paid, best)}>
           {money(sum(accounts, (a) => a.moving_micros))} was spent on moves
@@ -186,6 +194,7 @@ function Report({ report: { savings, accounts, month, accounting } }: { report: 
           priced at {money(accounting.carbon_price_micros)} per tonne
         </Tile>
       </div>
+      <InstancePrices />
       <Card
         title="Cost against the best possible"
         tools={<Search name="Search classes" value={search} onChange={setSearch} />}
