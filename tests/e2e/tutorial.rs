@@ -1,7 +1,9 @@
-//! Tests of a first run: the commands of `docs/tutorial.md`, `dev`, and `init` from clusters.
+//! Tests of a first run: the commands of `docs/tutorial.md`, `demo`, `dev`, and `init` from clusters.
 
 mod clusters;
+mod demo;
 mod dev;
+mod prices;
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
@@ -14,6 +16,8 @@ use tempfile::TempDir;
 use tidegate_e2e::{Process, program, skip, until};
 
 const TUTORIAL: &str = include_str!("../../docs/tutorial.md");
+/// Ends each of the tutorial's commands that must fail.
+const REFUSED_MARK: &str = "# is refused";
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Shortens the waits between the steps of a drain.
 const FAST_RULES: &str = "apiVersion: tidegate/v1\nkind: Rules\nname: fast\nspec: { settle: 1s }\n";
@@ -21,7 +25,7 @@ const FAST_RULES: &str = "apiVersion: tidegate/v1\nkind: Rules\nname: fast\nspec
 /// An empty home directory, and a shell with the programs on its PATH and no other variables.
 struct User {
     home: TempDir,
-    /// The first of the seven ports that `init` hands out.
+    /// The first of the nine ports that `init` or `demo` hands out.
     port: u16,
     environment: Vec<String>,
 }
@@ -34,7 +38,7 @@ impl User {
         let mut ports = Vec::new();
         loop {
             ports.push(tidegate_harness::ports::reserve(Ipv4Addr::LOCALHOST.into())?.port());
-            if let Some(run) = ports.last_chunk::<7>().filter(|run| run.windows(2).all(|pair| pair[0] + 1 == pair[1])) {
+            if let Some(run) = ports.last_chunk::<9>().filter(|run| run.windows(2).all(|pair| pair[0] + 1 == pair[1])) {
                 return Ok(Self { home, port: run[0], environment });
             }
         }
@@ -70,11 +74,15 @@ impl User {
         .await
     }
 
-    /// Starts a `dev` command and waits until it is ready.
-    async fn start(&self, line: &str) -> Result<Process> {
+    fn spawn(&self, line: &str) -> Result<Process> {
         let log = self.home.path().join("dev.log");
         fs::write(&log, "")?;
-        let dev = Process::start(Path::new("env"), &self.shell_args(&format!("exec {line}")), &log)?;
+        Process::start(Path::new("env"), &self.shell_args(&format!("exec {line}")), &log)
+    }
+
+    /// Starts a `dev` command and waits until it is ready.
+    async fn start(&self, line: &str) -> Result<Process> {
+        let dev = self.spawn(line)?;
         let has_ended = |printed: String| printed.contains("Ctrl-C") || printed.contains("tidegate: ");
         until(line, TIMEOUT, || async { has_ended(dev.printed()).then_some(()).context(dev.printed()) }).await?;
         ensure!(dev.printed().contains("Ready."), "{}", dev.printed());
@@ -104,6 +112,10 @@ async fn tutorial_commands_print_what_it_shows() -> Result<()> {
     let text = TUTORIAL.replace("10000", &user.port.to_string());
     let (mut dev, mut last) = (None::<Process>, "");
     for (language, body) in text.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n')) {
+        if language == "text" && last.ends_with(REFUSED_MARK) {
+            user.expect_error(last, body).await?;
+            continue;
+        }
         if language == "text" {
             user.until_prints(last, body).await?;
             continue;
@@ -112,13 +124,14 @@ async fn tutorial_commands_print_what_it_shows() -> Result<()> {
             last = line;
             if line.starts_with("tidegate init") {
                 user.run(&format!("{line} --port {}", user.port)).await?;
-                user.write("fleet/rules.yaml", FAST_RULES)?;
             } else if line.starts_with("tidegate dev") {
                 dev = Some(user.start(&format!("{line} --api-port 0")).await?);
             } else if line == "kill PID" {
                 let printed = dev.as_ref().context("dev is not running")?.printed();
                 user.run(printed.lines().find(|hint| hint.starts_with("  kill ")).context("no kill command")?).await?;
                 user.until_prints("tidegate verdicts", "x down").await?;
+            } else if line.ends_with(REFUSED_MARK) {
+                ensure!(!user.output(line).await?.status.success(), "{line} was not refused");
             } else {
                 user.run(line).await?;
             }

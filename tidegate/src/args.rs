@@ -1,6 +1,7 @@
 //! The command tree: every command and flag with its help text.
 
 pub(crate) mod approval;
+pub(crate) mod demo;
 pub(crate) mod dns;
 pub(crate) mod drill;
 pub(crate) mod generate;
@@ -69,6 +70,8 @@ pub(crate) enum Output {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
+    /// Watch a failover, a price move, a drain and data residency on this machine, in about a minute.
+    Demo(demo::Demo),
     /// Ask a few questions and write a first fleet.
     Init(crate::init::Init),
     /// Write the credentials and settings that install a fleet on Kubernetes or on machines.
@@ -509,6 +512,7 @@ pub(crate) enum AutomationKind {
 pub(crate) enum ConfigVerb {
     /// Validate a configuration directory and report which failures the fleet can detect.
     Check {
+        /// A fleet's directory or file, or a file of kind Signals.
         dir: PathBuf,
         /// Also validate the servers' `--databases` directory, and that every member is in a permitted country.
         #[arg(long, value_name = "DIR")]

@@ -2,6 +2,7 @@
 //! `rollout`.
 
 mod active_files;
+mod signals;
 mod sweep;
 
 use crate::actions::print_done;
@@ -15,7 +16,9 @@ use std::path::Path;
 use sweep::{SampledEndpoint, SweepSummary};
 use tidegate_api::render::counted;
 use tidegate_api::{Document, Done, PodStartLine, ReloadRequest};
-use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, check_databases, json_schema, load_dir};
+use tidegate_config::{
+    Diagnostic, Diagnostics, Loaded, Severity, check_databases, is_signals_file, json_schema, load_dir,
+};
 use tidegate_controller::policy::Bundle;
 use tidegate_domain::{Fleet, PolicyMask};
 use tidegate_planner::health::{detectability, undetectable_edges};
@@ -57,6 +60,7 @@ pub(crate) async fn config(
     verb: &ConfigVerb,
 ) -> Result<u8, Failure> {
     match verb {
+        ConfigVerb::Check { dir, databases: None, .. } if is_signals_file(dir) => check_signals_file(out, dir),
         ConfigVerb::Check { dir, databases, sample } => check(client, out, dir, databases.as_deref(), *sample).await,
         &ConfigVerb::Reload { ref dir, yes_remove, accept_gap, skip_probes, undo_narrowing, dry_run, ref reason } => {
             let documents = match dir {
@@ -183,21 +187,16 @@ async fn check(
     list_sample: bool,
 ) -> Result<u8, Failure> {
     let mut dir_with_errors = dir;
-    let mut loaded = load_for_proxies(dir).and_then(refuse_faults);
+    let mut loaded = load_for_proxies(dir).and_then(refuse_faults).and_then(check_signals);
     if let (Ok(Loaded { fleet, .. }), Some(databases)) = (&loaded, databases)
         && let Err(diagnostics) = check_databases(databases, fleet)
     {
         dir_with_errors = databases;
         loaded = Err(diagnostics);
     }
-    let loaded = match (loaded, out) {
-        (Ok(loaded), _) => loaded,
-        (Err(diagnostics), Output::Json) => {
-            let diagnostics = diagnostics.diagnostics.iter().map(DiagnosticLine::from).collect();
-            let checked = CheckOutput { api_version: tidegate_api::VERSION, diagnostics, ..CheckOutput::default() };
-            return print_json(&checked).and(Ok(1));
-        }
-        (Err(diagnostics), Output::Table) => return Err(invalid_config(dir_with_errors, &diagnostics)),
+    let loaded = match loaded {
+        Ok(loaded) => loaded,
+        Err(diagnostics) => return report_errors(out, dir_with_errors, &diagnostics),
     };
     let fleet = &loaded.fleet;
     let outcome = bundle(&loaded)?.mask(fleet, None);
@@ -230,6 +229,36 @@ async fn check(
     };
     show(out, &checked, |checked| print_checked(checked, &warnings))?;
     Ok(if checked.ok { 0 } else { DENIED })
+}
+
+fn report_errors(out: Output, path: &Path, diagnostics: &Diagnostics) -> Result<u8, Failure> {
+    if out == Output::Table {
+        return Err(invalid_config(path, diagnostics));
+    }
+    let diagnostics = diagnostics.diagnostics.iter().map(DiagnosticLine::from).collect();
+    let checked = CheckOutput { api_version: tidegate_api::VERSION, diagnostics, ..CheckOutput::default() };
+    print_json(&checked).and(Ok(1))
+}
+
+/// Checks the feed settings that lie beside a fleet.
+fn check_signals(mut loaded: Loaded) -> Result<Loaded, Diagnostics> {
+    for file in &loaded.signals_files {
+        loaded.warnings.extend(signals::check(file)?);
+    }
+    Ok(loaded)
+}
+
+fn check_signals_file(out: Output, file: &Path) -> Result<u8, Failure> {
+    let warnings = match signals::check(file) {
+        Ok(warnings) => warnings,
+        Err(diagnostics) => return report_errors(out, file, &diagnostics),
+    };
+    let diagnostics = warnings.iter().map(DiagnosticLine::from).collect();
+    let checked = CheckOutput { api_version: tidegate_api::VERSION, ok: true, diagnostics, ..CheckOutput::default() };
+    show(out, &checked, |_| {
+        print_marked("warning", &warnings);
+        out!("{} {} is valid; no key was read and no provider was contacted", state("ok"), file.display());
+    })
 }
 
 /// A stored revision keeps serving despite its faults, so the errors must not hide which edges its policy closes.

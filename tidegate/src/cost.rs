@@ -178,7 +178,7 @@ fn feeds(all: &CostFeeds) {
         vec![f.name.clone(), f.kind.clone(), state(grade), last, format!("{} of {}", f.failures, f.polls)]
     });
     if all.feeds.is_empty() {
-        out!("this server has no feeds: start it with --signals FILE");
+        out!("this server has no feeds: start `xds-server` or `dev` with --signals FILE");
     } else {
         out!("{}", table(&["FEED", "KIND", "STATE", "LAST SUCCESS", "POLLS FAILED"], rows));
     }

@@ -17,18 +17,19 @@ use children::{Children, Role};
 use clap::Args;
 use layout::Layout;
 use report::Report;
-use state::State;
+use state::{DevContext, State};
 use std::path::PathBuf;
 use std::time::Duration;
 use tidegate_api::{Dns, Done, Edges, Members, ReloadRequest, Splits, Status};
 use tidegate_config::Loaded;
 use tidegate_domain::Fleet;
+use tidegate_feeds::Settings;
 use tokio::time::{Instant, sleep};
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct Dev {
     /// Configuration directory.
     dir: PathBuf,
@@ -44,44 +45,102 @@ pub(crate) struct Dev {
     /// Start no sample backends.
     #[arg(long)]
     no_backends: bool,
+    /// File of kind Signals, with the price and carbon feeds that the server polls. Defaults to the one in DIR, if any.
+    #[arg(long, value_name = "FILE")]
+    signals: Option<PathBuf>,
+}
+
+impl Dev {
+    pub(crate) fn new(dir: PathBuf, api_port: u16) -> Self {
+        Self { dir, api_port: Some(api_port), ..Self::default() }
+    }
 }
 
 /// A fleet that is starting or running.
-struct Session<'a> {
+pub(crate) struct Session<'a> {
     args: &'a Dev,
     global: &'a Global,
     loaded: Loaded,
+    signals: Option<PathBuf>,
     state: State,
     layout: Layout,
 }
 
 pub(crate) async fn dev(global: &Global, args: &Dev) -> Result<u8, Failure> {
-    let interrupted = tidegate_process::shutdown_signal();
-    let interrupted = interrupted.map_err(|error| Failure::new(format!("cannot handle signals: {error}"), ""))?;
-    if !args.dir.is_dir() {
-        let what = format!("{} is not a directory", args.dir.display());
-        return Err(Failure::usage(what, "name a fleet's directory, or create one with `tidegate init DIR`"));
+    let interrupted = interruption()?;
+    let session = Session::open(global, args)?;
+    let mut children = session.children();
+    eprintln!("Starting the fleet in {} ...", args.dir.display());
+    if let Some(file) = &session.signals {
+        eprintln!("The server polls the feeds in {}.", file.display());
     }
-    let loaded = config::load(&args.dir)?;
-    config::bundle(&loaded)?;
-    children::check_installed(&loaded.fleet)?;
-    let state = State::open(&args.dir, args.state_dir.as_deref())?;
-    let layout = Layout::choose(&loaded.fleet, args)?;
-    let mut children = Children::new(state.path("logs"));
-    let session = Session { args, global, loaded, state, layout };
     let outcome = tokio::select! {
         outcome = session.run(&mut children) => outcome,
         () = interrupted => Ok(0),
     };
-    children.stop().await;
-    session.state.close();
+    session.stop(&mut children).await;
     outcome.inspect(|_| eprintln!("Stopped. The state stays in {}.", session.state.dir.display()))
 }
 
-impl Session<'_> {
+/// Completes on Ctrl-C or SIGTERM.
+pub(crate) fn interruption() -> Result<impl Future<Output = ()>, Failure> {
+    tidegate_process::shutdown_signal().map_err(|error| Failure::new(format!("cannot handle signals: {error}"), ""))
+}
+
+/// The server's feed settings. They are validated here, so that all their errors are shown and nothing has started yet.
+fn signals_file(args: &Dev, loaded: &Loaded) -> Result<Option<PathBuf>, Failure> {
+    let file = match (&args.signals, &loaded.signals_files[..]) {
+        (None, []) => return Ok(None),
+        (Some(file), _) | (None, [file]) => file,
+        (None, [first, second, ..]) => {
+            let what = format!("both {} and {} declare feeds", first.display(), second.display());
+            return Err(Failure::usage(what, "choose one with --signals FILE"));
+        }
+    };
+    Settings::load(file)
+        .map_err(|errors| Failure::usage(errors.to_string(), "correct the feeds; nothing was started"))?;
+    Ok(Some(file.clone()))
+}
+
+impl<'a> Session<'a> {
+    /// Loads the fleet, locks its state and chooses addresses. Starts no process.
+    pub(crate) fn open(global: &'a Global, args: &'a Dev) -> Result<Self, Failure> {
+        if !args.dir.is_dir() {
+            let what = format!("{} is not a directory", args.dir.display());
+            return Err(Failure::usage(what, "name a fleet's directory, or create one with `tidegate init DIR`"));
+        }
+        let loaded = config::load(&args.dir)?;
+        config::bundle(&loaded)?;
+        let signals = signals_file(args, &loaded)?;
+        children::check_installed(&loaded.fleet)?;
+        let state = State::open(&args.dir, args.state_dir.as_deref())?;
+        let layout = Layout::choose(&loaded.fleet, args)?;
+        Ok(Self { args, global, loaded, signals, state, layout })
+    }
+
+    pub(crate) fn children(&self) -> Children {
+        Children::new(self.state.path("logs"))
+    }
+
+    pub(crate) async fn stop(&self, children: &mut Children) {
+        children.stop().await;
+        self.state.close();
+    }
+
     /// Starts everything and supervises it. Returns only on a failure.
     async fn run(&self, children: &mut Children) -> Result<u8, Failure> {
-        eprintln!("Starting the fleet in {} ...", self.args.dir.display());
+        let client = self.start(children).await?;
+        let splits: Splits = client.get("/v1/splits").await?;
+        self.supervise(children, |report, context| report.print(self, &splits, context)).await
+    }
+
+    /// Offers the console and a context for a fleet that has started, and supervises it. Returns only on a failure.
+    pub(crate) async fn stay(&self, children: &mut Children) -> Result<u8, Failure> {
+        self.supervise(children, |report, context| report.print_access(self, context)).await
+    }
+
+    /// Starts everything, and returns a client of the server once the fleet serves.
+    pub(crate) async fn start(&self, children: &mut Children) -> Result<Client, Failure> {
         let client = self.state.client(self.layout.api)?;
         self.start_server(children, &client).await?;
         self.start_edges(children)?;
@@ -95,7 +154,14 @@ impl Session<'_> {
         self.start_probers(children)?;
         self.start_dns_servers(children)?;
         wait_until(children, async || self.is_ready(&client).await).await?;
-        let splits: Splits = client.get("/v1/splits").await?;
+        Ok(client)
+    }
+
+    async fn supervise(
+        &self,
+        children: &mut Children,
+        print: impl FnOnce(&Report, Option<&DevContext>),
+    ) -> Result<u8, Failure> {
         let context = self.state.register(self.layout.api);
         let context = context.inspect_err(|failure| eprintln!("warning: {}", failure.message)).ok();
         let save = |children: &Children| {
@@ -106,7 +172,7 @@ impl Session<'_> {
         let report = save(children)?;
         match self.global.output {
             Output::Json => drop(print_json(&report)?),
-            Output::Table => report.print(self, &splits, context.as_ref()),
+            Output::Table => print(&report, context.as_ref()),
         }
         loop {
             children.supervise().await?;
@@ -121,7 +187,7 @@ impl Session<'_> {
             children.start(Role::Backend, region, Some(*address), &flags)?;
         }
         let is_restart = self.state.path("store").exists();
-        let flags = [
+        let mut flags = vec![
             ("--config", self.args.dir.display().to_string()),
             ("--store", self.file("store")),
             ("--tokens", self.file(state::TOKENS)),
@@ -132,6 +198,7 @@ impl Session<'_> {
             ("--shutdown-spread-ms", "0".to_owned()),
             ("--outside-fleet", "true".to_owned()),
         ];
+        flags.extend(self.signals.iter().map(|file| ("--signals", file.display().to_string())));
         children.start(Role::Server, "server-1", Some(*api), &flags)?;
         let answers = async || client.get::<Status>("/v1/status").await.map(drop).map_err(|failure| failure.message);
         wait_until(children, answers).await?;
@@ -252,7 +319,7 @@ impl Session<'_> {
         self.fleet().references.iter().all(|host| layout::local_reference(host).is_some())
     }
 
-    fn fleet(&self) -> &Fleet {
+    pub(crate) fn fleet(&self) -> &Fleet {
         &self.loaded.fleet
     }
 
@@ -262,7 +329,10 @@ impl Session<'_> {
 }
 
 async fn is_serving(admin: &str) -> bool {
-    let Ok(http) = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(3)).build() else { return false };
+    let Ok(http) = reqwest::Client::builder().tls_certs_only([]).no_proxy().timeout(Duration::from_secs(3)).build()
+    else {
+        return false;
+    };
     http.get(format!("http://{admin}/ready")).send().await.is_ok_and(|response| response.status().is_success())
 }
 

@@ -14,6 +14,8 @@ pub(crate) const TIMED_OUT: u8 = 5;
 pub(crate) const UNSAFE: u8 = 6;
 /// Invalid arguments, or a problem with a file that they name.
 pub(crate) const USAGE: u8 = 2;
+/// Stopped by a signal before it was done. Shells use the same code for Ctrl-C.
+pub(crate) const INTERRUPTED: u8 = 130;
 
 /// A failed command.
 #[derive(Debug, thiserror::Error)]

@@ -3,9 +3,12 @@
 mod followers;
 mod ingress;
 mod kubernetes;
+pub(crate) mod prices;
 mod prompt;
 mod survey;
 mod template;
+
+pub(crate) use template::{Cents, ORDER_PATH, PUBLIC_PATH};
 
 use crate::args::Output;
 use crate::args::generate::host;
@@ -13,6 +16,7 @@ use crate::failure::Failure;
 use crate::output::shell_word;
 use crate::ui::{out, show};
 use clap::Args;
+use prices::{ECONOMICS_FILE, PRICE_FILE, SIGNALS_FILE};
 use prompt::Prompt;
 use serde_json::json;
 use std::fs::{self, File};
@@ -25,6 +29,8 @@ use tidegate_config::EXAMPLES;
 use tidegate_domain::{Name, RegionName};
 
 const FILE: &str = "fleet.yaml";
+const SAMPLE_SERVICE: &str = "shop";
+const SAMPLE_HEALTH_PATH: &str = "/healthz";
 const SAMPLE_REGIONS: [(&str, &str); 3] =
     [("aws/eu-central-1", "DE"), ("gcp/europe-west4", "NL"), ("azure/northeurope", "IE")];
 /// Failover needs two regions, and more than four would not fit in 30 lines.
@@ -74,9 +80,13 @@ pub(crate) struct Init {
     /// routes.
     #[arg(long, requires = "from_kube_context")]
     scale: bool,
+    /// Also write example prices, and a feed that reads them from a file. On loopback, an hour of prices then passes in
+    /// 30 seconds.
+    #[arg(long)]
+    prices: bool,
     /// Write one of the built-in examples instead.
     #[arg(long, value_name = "NAME", value_parser = EXAMPLES.map(|(name, _)| name))]
-    #[arg(conflicts_with_all = ["service", "region", "country", "address", "port", "from_kube_context"])]
+    #[arg(conflicts_with_all = ["service", "region", "country", "address", "port", "from_kube_context", "prices"])]
     example: Option<String>,
 }
 
@@ -104,17 +114,20 @@ pub(crate) async fn init(output: Output, args: &Init) -> Result<u8, Failure> {
         }
         None => HTTP_PORT,
     };
-    // On loopback, each region needs one port for its backend and one for its prober.
-    let region_ports = if is_local { free_ports(port + 1, 2 * draft.regions.len())? } else { Vec::new() };
-    let text = draft.render(port, &region_ports);
-    let loaded = tidegate_config::load_documents(vec![(FILE.to_owned(), text.clone())]);
-    loaded.map_err(|errors| Failure::usage(format!("the fleet would be invalid:\n{errors}"), "nothing was written"))?;
+    write_fleet(&args.dir, &draft, port)?;
     let path = args.dir.join(FILE);
-    create(&args.dir, &[(FILE, &text)])?;
     show(output, &json!({ "api_version": tidegate_api::VERSION, "file": path.to_string_lossy() }), |_| {
         let regions: Vec<String> = draft.regions.iter().map(|r| format!("{} ({})", r.name, r.country)).collect();
         let dir = shell_word(&args.dir.display().to_string());
         out!("Wrote {}: service {} in {}.", path.display(), draft.service, regions.join(", "));
+        if draft.has_prices {
+            out!(
+                "Its example prices are in {PRICE_FILE}, their feed in {SIGNALS_FILE}, and the cost model in {ECONOMICS_FILE}."
+            );
+        }
+        if draft.has_prices && !is_local {
+            out!("Copy the first two to each server, and start it with --signals FILE. Until then, list prices apply.");
+        }
         match draft.backends {
             Backends::Local => {
                 out!("\nCheck it, and run it on this machine:\n\n  tidegate config check {dir}\n  tidegate dev {dir}");
@@ -129,8 +142,47 @@ pub(crate) async fn init(output: Output, args: &Init) -> Result<u8, Failure> {
     })
 }
 
+/// Validates the fleet, and writes all of its files or none. `port` is that of the edge.
+fn write_fleet(dir: &Path, draft: &Draft, port: u16) -> Result<(), Failure> {
+    // On loopback, each region needs one port for its backend and one for its prober.
+    let is_local = matches!(draft.backends, Backends::Local);
+    let region_ports = if is_local { free_ports(port + 1, 2 * draft.regions.len())? } else { Vec::new() };
+    let mut files = vec![(FILE.to_owned(), draft.render(port, &region_ports))];
+    if draft.has_prices {
+        files.push((ECONOMICS_FILE.to_owned(), prices::economics(draft)));
+    }
+    let loaded = tidegate_config::load_documents(files.clone());
+    loaded.map_err(|errors| Failure::usage(format!("the fleet would be invalid:\n{errors}"), "nothing was written"))?;
+    if draft.has_prices {
+        files.push((SIGNALS_FILE.to_owned(), prices::signals(draft)));
+        files.push((PRICE_FILE.to_owned(), prices::example_prices(draft)));
+    }
+    let files: Vec<(&str, &str)> = files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
+    create(dir, &files)
+}
+
+/// Writes the fleet of `init --prices` for these regions and their countries. The first region is the cheapest, but only
+/// public requests may be served there.
+pub(crate) fn write_demo_fleet(dir: &Path, sample_regions: &[(&str, &str)], port: u16) -> Result<(), Failure> {
+    let mut regions = Vec::new();
+    for (name, country) in sample_regions {
+        let name = region_name(name).map_err(|why| Failure::new(why, ""))?;
+        regions.push(Region { name, country: (*country).to_owned() });
+    }
+    let draft = Draft {
+        service: Name::new(SAMPLE_SERVICE).map_err(|error| Failure::new(error.to_string(), ""))?,
+        public_only: regions.first().map(|region| region.name.clone()),
+        regions,
+        check: HealthCheck::Http { path: SAMPLE_HEALTH_PATH.to_owned(), tls: false },
+        routing: Routing::default(),
+        backends: Backends::Local,
+        has_prices: true,
+    };
+    write_fleet(dir, &draft, port)
+}
+
 fn from_answers(args: &Init, prompt: &mut Prompt) -> Result<Draft, Failure> {
-    let service = service(args, "shop", prompt)?;
+    let service = service(args, SAMPLE_SERVICE, prompt)?;
     let names = if args.region.is_empty() {
         let samples = SAMPLE_REGIONS.map(|(name, _)| name).join(", ");
         prompt.ask("Regions, the preferred one first", Some(&samples), "--region", region_list)?
@@ -138,9 +190,17 @@ fn from_answers(args: &Init, prompt: &mut Prompt) -> Result<Draft, Failure> {
         check_regions(args.region.clone()).map_err(|why| Failure::usage(why, "correct --region"))?
     };
     let regions = countries(names, &SAMPLE_REGIONS, args, prompt)?;
-    let path = prompt.ask("Path of the health check", Some("/healthz"), "", http_path)?;
+    let path = prompt.ask("Path of the health check", Some(SAMPLE_HEALTH_PATH), "", http_path)?;
     let backends = if args.address.is_empty() { Backends::Local } else { machines(&args.address, regions.len())? };
-    Ok(Draft { service, regions, check: HealthCheck::Http { path, tls: false }, routing: Routing::default(), backends })
+    Ok(Draft {
+        service,
+        regions,
+        check: HealthCheck::Http { path, tls: false },
+        routing: Routing::default(),
+        backends,
+        has_prices: args.prices,
+        public_only: None,
+    })
 }
 
 fn machines(hosts: &[String], regions: usize) -> Result<Backends, Failure> {
@@ -218,7 +278,7 @@ fn region_country(text: &str) -> Result<(RegionName, String), String> {
     Ok((region_name(region)?, country(code)?))
 }
 
-fn port(text: &str) -> Result<u16, String> {
+pub(crate) fn port(text: &str) -> Result<u16, String> {
     let port = text.parse().ok().filter(|port| (1024..=65_000).contains(port));
     port.ok_or_else(|| format!("`{text}` is not a port from 1024 to 65000"))
 }
@@ -231,7 +291,7 @@ fn http_path(text: &str) -> Result<String, String> {
 }
 
 /// Skipping taken ports keeps the fleet from pointing at another program.
-fn free_ports(first: u16, count: usize) -> Result<Vec<u16>, Failure> {
+pub(crate) fn free_ports(first: u16, count: usize) -> Result<Vec<u16>, Failure> {
     let is_free = |at| TcpListener::bind(at).is_ok() && UdpSocket::bind(at).is_ok();
     let ports: Vec<u16> = (first..=u16::MAX).filter(|port| is_free((Ipv4Addr::LOCALHOST, *port))).take(count).collect();
     if ports.len() < count {

@@ -17,6 +17,7 @@ mod client;
 mod config;
 mod context;
 mod cost;
+mod demo;
 mod dev;
 mod diff;
 mod dns;
@@ -184,9 +185,12 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         Verb::Generate(_) => Some("omit -w: the files are written once"),
         Verb::Login(_) | Verb::Logout => Some("omit -w"),
         Verb::Pki(_) => Some("omit -w: certificates are issued once"),
-        Verb::Init(_) | Verb::Dev(_) | Verb::Context(_) | Verb::SampleBackend(_) | Verb::DevExec { .. } => {
-            Some("omit -w")
-        }
+        Verb::Demo(_)
+        | Verb::Init(_)
+        | Verb::Dev(_)
+        | Verb::Context(_)
+        | Verb::SampleBackend(_)
+        | Verb::DevExec { .. } => Some("omit -w"),
         Verb::Replay { .. } | Verb::Config(ConfigVerb::Schema) | Verb::Bootstrap(_) | Verb::Completions { .. } => {
             Some("omit -w")
         }
@@ -197,6 +201,7 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
     let out = cli.global.output;
     let client = || Client::new(&context::resolve(&cli.global)?);
     match &cli.verb {
+        Verb::Demo(args) => demo::demo(&cli.global, args).await,
         Verb::Init(args) => init::init(out, args).await,
         Verb::Generate(verb) => generate::generate(&cli.global, verb),
         Verb::Dev(args) => dev::dev(&cli.global, args).await,

@@ -26,7 +26,7 @@ const LOG_TAIL_LINES: usize = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Role {
+pub(crate) enum Role {
     Server,
     Prober,
     Edge,
@@ -48,13 +48,13 @@ impl Role {
 
 /// A child as `dev.json` describes it.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct ProcessLine {
-    pub(super) role: Role,
+pub(crate) struct ProcessLine {
+    pub(crate) role: Role,
     /// For a backend, its region.
-    pub(super) name: String,
+    pub(crate) name: String,
     pub(super) address: Option<SocketAddr>,
     pub(super) pid: u32,
-    log: PathBuf,
+    pub(crate) log: PathBuf,
 }
 
 struct Child {
@@ -65,7 +65,7 @@ struct Child {
     restarts: u32,
 }
 
-pub(super) struct Children {
+pub(crate) struct Children {
     pub(super) logs: PathBuf,
     running: Vec<Child>,
 }
@@ -75,7 +75,7 @@ impl Children {
         Self { logs, running: Vec::new() }
     }
 
-    pub(super) fn lines(&self) -> Vec<ProcessLine> {
+    pub(crate) fn lines(&self) -> Vec<ProcessLine> {
         self.running.iter().map(|child| child.line.clone()).collect()
     }
 
@@ -116,11 +116,20 @@ impl Children {
         Ok(())
     }
 
-    pub(super) fn check_running(&mut self) -> Result<(), Failure> {
+    pub(crate) fn check_running(&mut self) -> Result<(), Failure> {
         self.running.iter_mut().try_for_each(|child| match child.process.try_wait() {
             Ok(Some(status)) => Err(child.failure(status)),
             Ok(None) | Err(_) => Ok(()),
         })
+    }
+
+    /// Kills the children of this role and name at once, as a power cut would. They are not restarted.
+    pub(crate) async fn kill(&mut self, role: Role, name: &str) -> Result<(), Failure> {
+        for mut child in self.running.extract_if(.., |child| child.line.role == role && child.line.name == name) {
+            let killed = child.process.kill().await;
+            killed.map_err(|error| Failure::new(format!("cannot kill {} {name}: {error}", role.program()), ""))?;
+        }
+        Ok(())
     }
 
     /// Waits until a child exits. A backend stays down, because killing one is how a user causes an outage.
@@ -186,8 +195,7 @@ fn find(program: &str) -> Result<PathBuf, Failure> {
     let path = env::var_os("PATH").unwrap_or_default();
     let mut candidates = beside.into_iter().chain(env::split_paths(&path).map(|dir| dir.join(program)));
     candidates.find(|file| file.is_file() && access(file, AccessFlags::X_OK).is_ok()).ok_or_else(|| {
-        let install = "install the Tidegate package, or run `cargo install --locked --git URL \
-                       xds-server health-prober edge-proxy dns-server`";
+        let install = "keep the programs of the Tidegate package together, or run `cargo xtask install` in a checkout";
         Failure::new(format!("{program} is neither beside this program nor on PATH"), install)
     })
 }

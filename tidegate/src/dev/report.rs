@@ -79,6 +79,9 @@ impl Report {
             out!("  {curl}");
         }
         out!("  {command} status");
+        if session.signals.is_some() {
+            out!("  {command} cost feeds");
+        }
         if let Some(busiest) = split.and_then(|split| split.weights.iter().max_by_key(|weight| weight.share_bps)) {
             let region = &busiest.region;
             let only = match service {
@@ -104,6 +107,14 @@ impl Report {
             out!("");
         }
         out!("{note}\nTokens and logs are in {}. Press Ctrl-C to stop.", self.state_dir.display());
+    }
+
+    /// Prints only how to reach the fleet.
+    pub(super) fn print_access(&self, session: &Session<'_>, context: Option<&DevContext>) {
+        let (command, _) = self.command(session, context);
+        out!("\nConsole: {}", self.console);
+        out!("In another terminal, try: {command} status");
+        out!("The fleet's files are in {}. Press Ctrl-C to stop.", session.args.dir.display());
     }
 
     /// The service's sample backend in `region`, if there is one elsewhere that its traffic could fail over to.

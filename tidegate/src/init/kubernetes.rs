@@ -95,6 +95,8 @@ pub(super) async fn from_clusters(args: &Init, prompt: &mut Prompt) -> Result<Dr
         check: health_check(&chosen, first, &entries),
         routing,
         backends: Backends::Pods { clusters, application: application(args, &surveys, target) },
+        has_prices: args.prices,
+        public_only: None,
     })
 }
 

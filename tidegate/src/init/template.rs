@@ -1,11 +1,15 @@
 //! Writes the text of a first fleet.
 
+use std::fmt;
 use tidegate_config::TARIFF_EDITION;
 use tidegate_domain::{Name, RegionName, Scaler};
 
 const LINE_MAX: usize = 120;
 /// The gossip port of a prober that has an address of its own.
 const GOSSIP_PORT: u16 = 7946;
+/// The paths of the default and the public class, in a fleet with a region for public requests only.
+pub(crate) const ORDER_PATH: &str = "/orders";
+pub(crate) const PUBLIC_PATH: &str = "/catalog";
 
 pub(super) struct Draft {
     pub(super) service: Name,
@@ -14,11 +18,31 @@ pub(super) struct Draft {
     pub(super) check: HealthCheck,
     pub(super) routing: Routing,
     pub(super) backends: Backends,
+    pub(super) has_prices: bool,
+    /// A region whose country the default class forbids. A second class, for [`PUBLIC_PATH`], may be served there.
+    pub(super) public_only: Option<RegionName>,
 }
 
 pub(super) struct Region {
     pub(super) name: RegionName,
     pub(super) country: String,
+}
+
+/// An example price. It is shown in dollars, without the sign.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cents(pub(crate) usize);
+
+impl Cents {
+    /// $0.20, $0.30 and so on, so that the regions fill in order of preference.
+    pub(crate) fn example(rank: usize) -> Self {
+        Self(20 + 10 * rank)
+    }
+}
+
+impl fmt::Display for Cents {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}.{:02}", self.0 / 100, self.0 % 100)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,7 +134,6 @@ impl Draft {
         let is_local = matches!(self.backends, Backends::Local);
         let name = scalar(self.service.as_str());
         let providers = list(self.regions.iter().map(|region| region.name.provider.as_str()));
-        let countries = list(self.regions.iter().map(|region| region.country.as_str()));
         let heading = if is_local {
             "# Check this fleet with `tidegate config check .` and run it on this machine with `tidegate dev .`"
         } else {
@@ -126,27 +149,28 @@ impl Draft {
             "  areas: { main: { rings: [[main]] } } # regions in one area count as equally near".into(),
             "  regions: # the cheapest healthy region is filled first; capacities and costs are examples".into(),
         ];
-        // The example costs are $0.20, $0.30 and so on, so that the regions fill in order of preference.
-        lines.extend(self.regions.iter().zip(2..).map(|(Region { name, country }, tenths)| {
+        lines.extend(self.regions.iter().enumerate().map(|(rank, Region { name, country })| {
             let country = scalar(country);
-            let cost = format!("${}.{}0", tenths / 10, tenths % 10);
+            let cost = format!("${}", Cents::example(rank));
             format!("    {name}: {{ jurisdiction: {country}, area: main, capacity: 1000 rps, costPerMillion: {cost} }}")
         }));
         lines.push("  vantages: # one health-prober each; they vote on which regions are down".into());
         lines.extend(self.vantages(ports));
         lines.extend(self.client_groups());
         let address = if is_local { "127.0.0.1" } else { "0.0.0.0" };
+        if !self.has_prices {
+            lines.push(format!(
+                "  economics: {{ tariffs: {TARIFF_EDITION}, paybackWindow: 24h }} # applies once you add prices"
+            ));
+        }
         lines.extend([
-            format!("  economics: {{ tariffs: {TARIFF_EDITION}, paybackWindow: 24h }} # applies once you add prices"),
             "  services:".into(),
             format!("    {name}:"),
             format!("      listener: {{ name: public, address: {address}, port: {listener} }}"),
         ]);
         lines.extend(self.routing.render());
-        lines.extend([
-            format!("      healthCheck: {{ {} }}", self.check.render()),
-            format!("      classes: [{{ name: default, permitted: {countries} }}] # no other country may serve it"),
-        ]);
+        lines.push(format!("      healthCheck: {{ {} }}", self.check.render()));
+        lines.extend(self.classes());
         match &self.backends {
             Backends::Local => {
                 lines.push("      endpoints: # `dev` starts a sample backend wherever nothing listens".into());
@@ -167,6 +191,31 @@ impl Draft {
             }
         }
         lines.join("\n") + "\n"
+    }
+
+    /// Whether the fleet is for trying prices on this machine, with a fast clock.
+    pub(super) fn is_rehearsal(&self) -> bool {
+        self.has_prices && matches!(self.backends, Backends::Local)
+    }
+
+    fn permitted_regions(&self) -> impl Iterator<Item = &Region> {
+        self.regions.iter().filter(|region| Some(&region.name) != self.public_only.as_ref())
+    }
+
+    fn classes(&self) -> Vec<String> {
+        let countries = list(self.permitted_regions().map(|region| region.country.as_str()));
+        // A class without load costs nothing anywhere, so no price would move it.
+        let demand = if self.is_rehearsal() { ", demand: { edge: 100 rps }" } else { "" };
+        let default = format!("name: default, permitted: {countries}{demand}");
+        if self.public_only.is_none() {
+            return vec![format!("      classes: [{{ {default} }}] # no other country may serve it")];
+        }
+        vec![
+            "      unmatched: default".to_owned(),
+            "      classes:".to_owned(),
+            format!("        - {{ {default}, match: {{ pathPrefix: {ORDER_PATH} }} }}"),
+            format!("        - {{ name: public, permitted: [anywhere], match: {{ pathPrefix: {PUBLIC_PATH} }} }}"),
+        ]
     }
 
     /// A cluster's vantage has the cluster's name, by which `generate helm` knows where to install it.
@@ -197,7 +246,8 @@ impl Draft {
         };
         let Backends::Pods { clusters, .. } = &self.backends else {
             let heading = "  clientGroups: # proxies by location; this one is placed in the first region's country";
-            return vec![heading.into(), line("edge", &self.regions[0])];
+            let home = self.permitted_regions().next().unwrap_or(&self.regions[0]);
+            return vec![heading.into(), line("edge", home)];
         };
         let mut lines = vec!["  clientGroups: # the proxies in each cluster".to_owned()];
         for cluster in clusters {
@@ -436,6 +486,8 @@ mod tests {
             check: HealthCheck::Tcp,
             routing: Routing { domains, paths: vec![PathMatch::Exact("/up".into()), PathMatch::Prefix("/app".into())] },
             backends: Backends::Pods { clusters, application },
+            has_prices: false,
+            public_only: None,
         };
         let text = draft.render(80, &[]);
         assert!(text.lines().count() <= 40 && !text.contains("127.0.0.1"), "{text}");

@@ -77,5 +77,5 @@ fn dev_names_a_missing_program_and_how_to_install_it() {
     fs::hard_link(tidegate(&[]).get_program(), &alone).expect("a link");
     let out = std::process::Command::new(alone).arg("dev").arg(&dir).env_clear().output().expect("it starts");
     assert_exit(&out, 1, "xds-server is neither beside this program nor on PATH");
-    assert_exit(&out, 1, "cargo install --locked");
+    assert_exit(&out, 1, "cargo xtask install");
 }

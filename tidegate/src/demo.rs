@@ -1,0 +1,67 @@
+//! `tidegate demo`: writes a fleet as `init` does, runs it as `dev` does, and disturbs it under load.
+//!
+//! Every figure comes from the demo's clients and backends. None comes from the server, which is what is being judged.
+
+mod checks;
+mod load;
+mod scenario;
+
+use crate::args::demo::Demo;
+use crate::args::{Global, Output};
+use crate::dev::{self, Dev, Session};
+use crate::failure::{Failure, INTERRUPTED};
+use crate::init;
+use load::Load;
+use std::net::{Ipv4Addr, TcpListener};
+use std::ops::Range;
+use std::pin::pin;
+
+/// The proxy's port is drawn from this range, so that two demos can start together. It lies above the ports that `init`
+/// suggests, and below those that Linux gives to outgoing connections.
+const PORTS: Range<u16> = 20_000..32_000;
+
+pub(crate) async fn demo(global: &Global, args: &Demo) -> Result<u8, Failure> {
+    if global.output == Output::Json {
+        return Err(Failure::usage(
+            "the demo has no JSON output",
+            "omit -o json; the exit code tells whether it passed",
+        ));
+    }
+    let mut interrupted = pin!(dev::interruption()?);
+    let port = proxy_port(args.port)?;
+    let dir = tempfile::Builder::new().prefix("tidegate-demo-").tempdir().map_err(|error| {
+        Failure::new(format!("cannot create a temporary directory: {error}"), "set TMPDIR to a writable directory")
+    })?;
+    init::write_demo_fleet(dir.path(), &scenario::REGIONS, port)?;
+    let dev_args = Dev::new(dir.path().to_owned(), args.api_port.unwrap_or(0));
+    let session = Session::open(global, &dev_args)?;
+    let mut children = session.children();
+    let mut load = Load::new(port)?;
+
+    let mut outcome = tokio::select! {
+        outcome = scenario::run(&session, &mut children, &mut load, dir.path()) => outcome.map(|()| 0),
+        () = &mut interrupted => Err(Failure::new("the demo was interrupted", "").with_code(INTERRUPTED)),
+    };
+    if outcome.is_ok() && args.stay {
+        outcome = tokio::select! {
+            outcome = session.stay(&mut children) => outcome,
+            () = interrupted => Ok(0),
+        };
+    }
+    drop(load);
+    session.stop(&mut children).await;
+    if outcome.as_ref().is_err_and(|failure| failure.code != INTERRUPTED) {
+        eprintln!("The fleet stays in {}, with its logs in .tidegate/logs.", dir.keep().display());
+    }
+    outcome
+}
+
+fn proxy_port(requested: Option<u16>) -> Result<u16, Failure> {
+    let Some(port) = requested else { return Ok(init::free_ports(rand::random_range(PORTS), 1)?[0]) };
+    match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
+        Ok(_) => Ok(port),
+        Err(error) => {
+            Err(Failure::new(format!("cannot listen on port {port}: {error}"), "omit --port, or pass another one"))
+        }
+    }
+}
