@@ -134,9 +134,31 @@ fn type_name(schema: &Value) -> String {
         Some("object") if schema["additionalProperties"].is_object() => {
             format!("map of {}", type_name(&schema["additionalProperties"]))
         }
-        Some("string") if schema["pattern"].is_string() => format!("string matching `{}`", cell(&schema["pattern"])),
+        Some("string") if schema["pattern"].is_string() => unit_name(&cell(&schema["pattern"])),
         Some("null") | None => String::new(),
         Some(other) => other.to_owned(),
+    }
+}
+
+/// The values that have a unit: a fragment that tells each one's pattern from those below it, and its name.
+const UNITS: [(&str, &str); 11] = [
+    ("^(none", "duration (`30s`) or `none`"),
+    ("millisecond", "duration (`30s`)"),
+    ("?%$", "share (`25 %`)"),
+    ("rps", "load (`200 rps`)"),
+    (r"^\$", "dollars (`$0.35`)"),
+    ("[KMGT]", "size (`4 KB`)"),
+    ("?/s$", "rate (`20/s`)"),
+    ("?W$", "power (`120 W`)"),
+    ("g/kWh", "carbon (`350 g/kWh`)"),
+    ("UTC", "time (`2026-12-24T00:00:00Z`)"),
+    ("^[0-9]{4}-", "date (`2026-09-20`)"),
+];
+
+fn unit_name(pattern: &str) -> String {
+    match UNITS.iter().find(|(fragment, _)| pattern.contains(fragment)) {
+        Some((_, name)) => (*name).to_owned(),
+        None => format!("string matching `{pattern}`"),
     }
 }
 

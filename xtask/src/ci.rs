@@ -1,53 +1,52 @@
 //! `cargo xtask ci`: everything that must pass before a change lands. The quickest checks come first, so that a
 //! mistake is reported after minutes and not after the tests.
 
-use crate::run::ALL;
+mod cache;
+
+use crate::build::Compiler;
+use crate::run::target_dir;
 use crate::setup::{self, Purpose};
-use crate::shell::{run, run_with};
+use crate::shell::{root, run};
+use crate::steps::{timed, together};
 use crate::{test, tidy};
 use anyhow::Result;
-use std::time::Instant;
+use cache::Cache;
+use std::path::PathBuf;
 
-/// The features that expose entry points to fuzz targets. Only the lints compile them.
-const FUZZING: &str = "edge-proxy/fuzzing,health-prober/fuzzing,replica-agent/fuzzing,\
-    tidegate-detector/fuzzing,tidegate-dns/fuzzing,xds-server/fuzzing,tidegate-xds/fuzzing";
-
-pub(crate) fn ci() -> Result<()> {
-    timed("formatting", || run("cargo", &["fmt", "--all", "--", "--check"]))?;
-    timed("system packages", || setup::system_packages(Purpose::Tests, false))?;
-    timed("tidy", tidy::tidy)?;
-    timed("clippy and setup", clippy_during_setup)?;
-    timed("rustdoc", rustdoc)?;
-    timed("tsc and eslint", || run("npm", &["run", "--silent", "--prefix", "console", "check"]))?;
-    timed("the build", test::build)?;
-    test::test(&test::Options::default())
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// Keep compiled third-party crates in this directory, for the next run in a fresh checkout.
+    #[arg(long, value_name = "DIR")]
+    cache: Option<PathBuf>,
 }
 
-/// Runs one step and prints its duration, so that a log shows where the time goes.
-fn timed(name: &str, step: impl FnOnce() -> Result<()>) -> Result<()> {
-    let began = Instant::now();
-    step()?;
-    eprintln!("ci: {name} passed in {} s", began.elapsed().as_secs());
-    Ok(())
+pub(crate) fn ci(options: &Options) -> Result<()> {
+    timed("all of CI", || run_steps(options))
 }
 
-/// The rest of the setup mostly waits for downloads, so it runs beside the longest lint.
-fn clippy_during_setup() -> Result<()> {
-    std::thread::scope(|scope| {
-        let installing = scope.spawn(|| setup::setup(Purpose::Tests, false));
-        let linted = clippy();
-        let installed = installing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        linted.and(installed)
-    })
+fn run_steps(options: &Options) -> Result<()> {
+    let cache_dir = options.cache.as_ref().map(std::path::absolute).transpose()?;
+    let cache = cache_dir.map(|dir| Cache::new(dir, root().join(target_dir()).join("debug")));
+    setup::compilers()?;
+    together(
+        || timed("formatting", || run("cargo", &["fmt", "--all", "--", "--check"])),
+        || timed("tidy", tidy::tidy),
+    )?;
+    if let Some(cache) = &cache {
+        timed("restoring the cache", || cache.restore())?;
+    }
+    // The setup mostly waits for downloads.
+    let (build, ()) =
+        together(|| timed("the build with Clippy", || Compiler::Clippy.build()), set_up_and_check_console)?;
+    if let Some(cache) = &cache
+        && let Err(error) = timed("saving the cache", || cache.save(&build.third_party_files))
+    {
+        eprintln!("cache: not saved, so the next run will be slower: {error:#}");
+    }
+    test::run_built(&test::Options::default(), Compiler::Clippy)
 }
 
-/// Lints all targets, which include the slow suites and the benchmarks.
-fn clippy() -> Result<()> {
-    let flags = ["--quiet", "--features", FUZZING, "--all-targets", "--", "-D", "warnings"];
-    run("cargo", &[&["clippy"], ALL, &flags].concat())
-}
-
-fn rustdoc() -> Result<()> {
-    let flags = ["--quiet", "--features", FUZZING, "--no-deps"];
-    run_with("cargo", &[&["doc"], ALL, &flags].concat(), &[("RUSTDOCFLAGS", "-D warnings")])
+fn set_up_and_check_console() -> Result<()> {
+    timed("setup, beside the build,", || setup::setup(Purpose::Tests, false))?;
+    timed("tsc and eslint, beside the build,", || run("npm", &["run", "--silent", "--prefix", "console", "check"]))
 }

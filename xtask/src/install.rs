@@ -14,7 +14,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-const TUTORIAL_PROGRAMS: [&str; 4] = ["tidegate", "xds-server", "health-prober", "edge-proxy"];
+pub(crate) const TUTORIAL_PROGRAMS: [&str; 4] = ["tidegate", "xds-server", "health-prober", "edge-proxy"];
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
@@ -35,8 +35,8 @@ pub(crate) fn install(options: &Options) -> Result<()> {
     let bin = prefix.join("bin");
     check_writable(&bin).with_context(|| format!("cannot write to {}: choose another --root", bin.display()))?;
 
-    setup::debian_packages(&["build-essential", "cmake"], false)?;
-    let programs = build(&options.programs)?;
+    setup::compilers()?;
+    let programs = build("release", &options.programs)?;
     copy_programs(&programs, &bin)?;
     println!("installed in {}: {}", bin.display(), Vec::from_iter(programs.into_keys()).join(", "));
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -47,10 +47,11 @@ pub(crate) fn install(options: &Options) -> Result<()> {
 }
 
 /// Builds the programs, and returns the file of each. Cargo reports the files, because its configuration can move them.
-fn build(programs: &[String]) -> Result<BTreeMap<String, PathBuf>> {
-    let mut cargo = command("cargo", &["build", "--release", "--locked", "--message-format=json-render-diagnostics"]);
+pub(crate) fn build(profile: &str, programs: &[impl AsRef<str>]) -> Result<BTreeMap<String, PathBuf>> {
+    let mut cargo =
+        command("cargo", &["build", "--profile", profile, "--locked", "--message-format=json-render-diagnostics"]);
     for program in programs {
-        cargo.args(["--package", program]);
+        cargo.args(["--package", program.as_ref()]);
     }
     let built = cargo.stderr(Stdio::inherit()).output().context("`cargo` could not be started")?;
     ensure!(built.status.success(), "the programs do not build");
@@ -63,7 +64,7 @@ fn build(programs: &[String]) -> Result<BTreeMap<String, PathBuf>> {
             files.insert(name.to_owned(), PathBuf::from(file));
         }
     }
-    for program in programs {
+    for program in programs.iter().map(AsRef::as_ref) {
         ensure!(files.contains_key(program), "cargo did not build {program}");
     }
     Ok(files)

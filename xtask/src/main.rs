@@ -3,13 +3,16 @@
 //! Depends on no workspace crate, so it builds on a bare machine and can install what the others need.
 
 mod bench;
+mod build;
 mod ci;
 mod install;
 mod package;
 mod prober;
+mod quick_demo;
 mod run;
 mod setup;
 mod shell;
+mod steps;
 mod test;
 mod tidy;
 mod timings;
@@ -33,8 +36,10 @@ enum Verb {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Runs demo scenarios. By default a cloud dies with its edge; then a region fails, prices jump, and pods and
-    /// traffic move. Arguments are passed to `tidegate-stage demo`.
+    /// Runs a demo. With --quick it builds four programs and runs `tidegate demo`, which needs no root.
+    ///
+    /// Otherwise it runs scenarios with Envoy, Kubernetes and PostgreSQL. By default a cloud dies with its edge; then a
+    /// region fails, prices jump, and pods and traffic move. Arguments such as --verbose go to `tidegate-stage demo`.
     Demo {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
@@ -43,7 +48,7 @@ enum Verb {
     Test(test::Options),
     /// Runs everything that must pass before a change lands: first formatting, repository checks and lints, then the
     /// default tier of tests.
-    Ci,
+    Ci(ci::Options),
     /// Runs the repository checks: crate dependencies, import cycles, size limits, leftover macros, error pages and licences.
     Tidy,
     /// Runs a benchmark: `failover`, `stories`, `latency`, `outlive`, `cells`, `dns`, `readiness`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`, `xds`, `scale`, `economics`, `plan`, `prober`, `timings`, `upgrade`. Arguments after the name go to it.
@@ -82,9 +87,10 @@ fn main() -> ExitCode {
 fn run(verb: Verb) -> anyhow::Result<()> {
     match verb {
         Verb::Setup { dry_run } => setup::setup(setup::Purpose::SlowSuites, dry_run),
+        Verb::Demo { args } if args.iter().any(|arg| arg == quick_demo::FLAG) => quick_demo::run(&args),
         Verb::Demo { args } => run::demo(&args),
         Verb::Test(options) => test::test(&options),
-        Verb::Ci => ci::ci(),
+        Verb::Ci(options) => ci::ci(&options),
         Verb::Tidy => tidy::tidy(),
         Verb::Bench { name, args } => bench::bench(&name, &args),
         Verb::Simulate { args } => run::simulate(&args),

@@ -21,7 +21,7 @@ fn build_programs() -> Result<()> {
 
 /// Builds the shipped programs with optimizations, and returns their directory.
 pub(crate) fn release_programs() -> Result<PathBuf> {
-    setup::debian_packages(&["build-essential", "cmake"], false)?;
+    setup::compilers()?;
     build_with(&["--release", "--locked"])?;
     Ok(root().join(target_dir()).join("release"))
 }

@@ -45,15 +45,26 @@ pub(crate) fn run(program: &str, args: &[&str]) -> Result<()> {
 
 /// Like `run`, with extra environment variables.
 pub(crate) fn run_with(program: &str, args: &[&str], env: &[(&str, &str)]) -> Result<()> {
-    eprintln!("$ {program} {}", args.join(" "));
-    let status = command(program, args)
-        .envs(env.iter().copied())
-        .status()
-        .with_context(|| format!("`{program}` could not be started"))?;
+    run_command(command(program, args).envs(env.iter().copied()))
+}
+
+/// Like `run`, for a prepared command.
+pub(crate) fn run_command(command: &mut Command) -> Result<()> {
+    eprintln!("$ {}", line_of(command));
+    let status = command.status().with_context(|| not_started(command))?;
     if !status.success() {
-        bail!("`{program} {}` failed: {status}", args.join(" "));
+        bail!("`{}` failed: {status}", line_of(command));
     }
     Ok(())
+}
+
+fn line_of(command: &Command) -> String {
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+}
+
+fn not_started(command: &Command) -> String {
+    format!("`{}` could not be started", command.get_program().display())
 }
 
 /// Whether the program runs and exits successfully. Prints nothing.
@@ -68,9 +79,14 @@ pub(crate) fn succeeds(program: &str, args: &[&str]) -> bool {
 
 /// Runs a program and returns its standard output.
 pub(crate) fn output(program: &str, args: &[&str]) -> Result<String> {
-    let out = command(program, args).output().with_context(|| format!("`{program}` could not be started"))?;
+    output_of(&mut command(program, args))
+}
+
+/// Like `output`, for a prepared command.
+pub(crate) fn output_of(command: &mut Command) -> Result<String> {
+    let out = command.output().with_context(|| not_started(command))?;
     if !out.status.success() {
-        bail!("`{program} {}` failed: {}", args.join(" "), String::from_utf8_lossy(&out.stderr));
+        bail!("`{}` failed: {}", line_of(command), String::from_utf8_lossy(&out.stderr));
     }
     Ok(String::from_utf8_lossy(&out.stdout).into_owned())
 }

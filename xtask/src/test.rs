@@ -1,16 +1,21 @@
 //! `cargo xtask test`: builds every tier of tests, and runs the selected ones under cargo-nextest.
 
 mod interop;
+mod lanes;
 mod nextest;
 mod report;
 mod suites;
 
-use crate::run::cargo;
+use crate::build::Compiler;
 use crate::setup::{self, Purpose};
-use anyhow::{Context, Result, ensure};
-use nextest::Nextest;
+use crate::shell::{run_command, run_with};
+use crate::steps::{timed, together};
+use anyhow::{Result, ensure};
+use lanes::Lane;
+use nextest::{Nextest, Progress};
 use report::Report;
 use std::io::Write;
+use std::sync::Mutex;
 use suites::Selection;
 
 #[derive(Debug, Default, clap::Args)]
@@ -18,12 +23,15 @@ use suites::Selection;
 pub(crate) struct Options {
     /// Run only the tests whose name contains this. Without `--suite`, all that `--all` runs are searched.
     filter: Option<String>,
-    /// Also run the slow suites, apart from `interop`.
+    /// Also run the slow suites, apart from `interop`, and check the doc comments.
     #[arg(long, conflicts_with = "suite")]
     all: bool,
     /// Run one slow suite.
     #[arg(long, value_name = "NAME")]
     suite: Option<String>,
+    /// Compile with Clippy and fail on its warnings. This shares its build with `cargo xtask ci`.
+    #[arg(long)]
+    lint: bool,
 }
 
 impl Options {
@@ -35,20 +43,38 @@ impl Options {
     }
 }
 
-/// Builds all programs and the tests of every tier.
-pub(crate) fn build() -> Result<()> {
-    cargo("build", &["--bins", "--tests"]).context("the workspace does not build")
-}
-
 pub(crate) fn test(options: &Options) -> Result<()> {
     let selection = options.selection()?;
+    let compiler = if options.lint { Compiler::Clippy } else { Compiler::Rustc };
+    setup::compilers()?;
+    // The setup mostly waits for downloads.
+    together(|| timed("the build", || compiler.build()), || timed("setup, beside the build,", || set_up(selection)))?;
+    run_built(options, compiler)?;
+    if options.all {
+        timed("rustdoc", rustdoc)?;
+    }
+    Ok(())
+}
+
+fn set_up(selection: Selection) -> Result<()> {
     let purpose = if matches!(selection, Selection::DefaultTier) { Purpose::Tests } else { Purpose::SlowSuites };
     setup::setup(purpose, false)?;
     if matches!(selection, Selection::Suite(suite) if suite.needs_go()) {
         interop::install()?;
     }
-    build()?;
-    let nextest = Nextest::find_binaries()?;
+    Ok(())
+}
+
+/// Cargo checks every dependency again for this, so it is not part of the default tier.
+fn rustdoc() -> Result<()> {
+    let args = ["doc", "--workspace", "--all-features", "--no-deps", "--quiet"];
+    run_with("cargo", &args, &[("RUSTDOCFLAGS", "-D warnings")])
+}
+
+/// Runs the selected tests, which `compiler` has built.
+pub(crate) fn run_built(options: &Options, compiler: Compiler) -> Result<()> {
+    let selection = options.selection()?;
+    let nextest = Nextest::find_binaries(compiler)?;
     let all_tests = nextest.list()?;
     suites::check_names(&all_tests)?;
 
@@ -63,13 +89,22 @@ pub(crate) fn test(options: &Options) -> Result<()> {
 
     // nextest does not run the examples in documentation.
     if options.filter.is_none() && options.suite.is_none() {
-        cargo("test", &["--doc", "--quiet"])?;
+        timed("the examples in doc comments", || run_command(&mut compiler.command("cargo", &["test", "--doc"])))?;
     }
-    let run = nextest.run(&selection.filterset(), filter, runnable.len())?;
-    let report = Report::new(&run.junit, &ignored)?;
+    let filterset = selection.filterset();
+    let progress = Mutex::new(Progress::new(runnable.len()));
+    let (foreground, background) = together(
+        || timed("the tests that wait", || nextest.run(Lane::Foreground, &filterset, filter, &progress)),
+        || {
+            timed("the tests that compute, beside them,", || {
+                nextest.run(Lane::Background, &filterset, filter, &progress)
+            })
+        },
+    )?;
+    let report = Report::new(&[&foreground.junit, &background.junit], &ignored)?;
     // A reader that has gone away, such as `head`, must not change the result of the tests.
     let _ = writeln!(std::io::stdout(), "{report}");
-    ensure!(run.status.success(), "the tests failed");
+    ensure!(foreground.status.success() && background.status.success(), "the tests failed");
     let finished = report.finished();
     ensure!(finished == runnable.len(), "{} tests were selected, but {finished} ran", runnable.len());
     ensure!(!report.all_were_skipped(), "every selected test was skipped, so nothing was checked");

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tidegate_e2e::{Backend, NO_KUBERNETES, Process, program, skip, until};
 use tidegate_harness::kubernetes::{ControlPlane, Rates, is_installed};
-use tidegate_harness::paths::{on_path, tools};
+use tidegate_harness::paths::{tool, tools};
 use tidegate_harness::ports::reserve;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -224,7 +224,7 @@ fn start_unit(machine: &Path, ip: Ipv4Addr, unit: &str) -> Result<Process> {
         command.push_str(&format!(" --admin {ip}:9901"));
     }
     let words: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
-    let executable = if words[0] == "etcd" { on_path("etcd").context("no etcd")? } else { program(&words[0])? };
+    let executable = if words[0] == "etcd" { tool("etcd").context("no etcd")? } else { program(&words[0])? };
     let env: Vec<(String, String)> =
         variables.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
     Process::start_with(&executable, &words[1..], &env, &machine.join(format!("{unit}.log")))
@@ -246,8 +246,8 @@ async fn until_served_by(edge: SocketAddr, backend: &str) -> Result<()> {
 async fn three_servers_take_ten_commands_and_survive_a_machine() -> Result<()> {
     let commands = commands(INSTALL_PAGE, "Three servers")?;
     ensure!(commands.len() <= 10, "{commands:?}");
-    if on_path("etcd").is_none() {
-        return skip("no `etcd` on PATH: run `cargo xtask setup`");
+    if tool("etcd").is_none() {
+        return skip("no `etcd`: run `cargo xtask setup`");
     }
     let user = User::new()?;
     user.stand_in("ssh", SSH)?;

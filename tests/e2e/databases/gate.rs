@@ -26,7 +26,7 @@ impl GateFixture {
     /// Starts a primary with a ten-minute lease. Returns `None` if PostgreSQL is not installed.
     async fn new() -> Result<Option<Self>> {
         if bin().is_none() {
-            skip("no PostgreSQL in /usr/lib/postgresql: run `cargo xtask setup`")?;
+            skip("no PostgreSQL: run `cargo xtask setup`")?;
             return Ok(None);
         }
         let postgres = Postgres::start().await?;

@@ -32,7 +32,7 @@ impl WatchdogFixture {
     /// Starts a watchdog with an empty database. Returns `None` if PostgreSQL is not installed.
     async fn new() -> Result<Option<Self>> {
         let Some(bin) = bin() else {
-            skip("no PostgreSQL in /usr/lib/postgresql: run `cargo xtask setup`")?;
+            skip("no PostgreSQL: run `cargo xtask setup`")?;
             return Ok(None);
         };
         let testbed = DatabaseTestbed::on_loopback()?;

@@ -4,13 +4,13 @@ use anyhow::Result;
 use std::path::PathBuf;
 pub use tidegate_harness::Process;
 pub use tidegate_harness::paths::program;
-use tidegate_harness::paths::{on_path, tool};
+use tidegate_harness::paths::tool;
 
-/// Finds a program on PATH. If it is missing, [skips](crate::skip) the test and returns `None`.
+/// Finds a program on PATH or in `target/tools`. If it is missing, [skips](crate::skip) the test and returns `None`.
 pub(crate) fn installed(name: &str) -> Result<Option<PathBuf>> {
-    let found = on_path(name);
+    let found = tool(name);
     if found.is_none() {
-        crate::skip(&format!("{name} is not on PATH: run `cargo xtask setup`"))?;
+        crate::skip(&format!("{name} is not on PATH or in target/tools: run `cargo xtask setup`"))?;
     }
     Ok(found)
 }

@@ -93,6 +93,9 @@ struct DemoArgs {
     /// Print only the results, without the timeline.
     #[arg(long)]
     headless: bool,
+    /// Also print the tables of traffic, costs and pods, and the output of each command.
+    #[arg(long, conflicts_with = "headless")]
+    verbose: bool,
     /// Write the results to this file as JSON.
     #[arg(long)]
     json: Option<PathBuf>,
@@ -237,6 +240,7 @@ fn demo_options(mut demo: DemoArgs) -> DemoOptions {
         stay: demo.stay,
         untimed: demo.untimed,
         headless: demo.headless,
+        verbose: demo.verbose,
         json: demo.json,
         keep_runs,
     }

@@ -39,6 +39,7 @@ pub(crate) struct DemoOptions {
     pub stay: bool,
     pub untimed: bool,
     pub headless: bool,
+    pub verbose: bool,
     pub json: Option<PathBuf>,
     pub keep_runs: bool,
 }
@@ -101,8 +102,12 @@ pub(crate) async fn demo(options: DemoOptions) -> Result<bool> {
         "--stay does not apply to database, cell, volume, DNS and drill scenarios: add another scenario"
     );
     ensure_unused(&options.deployment.runs)?;
-    let timeline = Timeline::new(options.headless);
+    let mut timeline = Timeline::new(options.headless);
     timeline.legend();
+    if !options.verbose {
+        timeline.hide_tables();
+        timeline.note("--verbose adds the tables of traffic, costs and pods");
+    }
     for scenario in &databases {
         scenario.run(&options.deployment.runs, &timeline).await?;
     }

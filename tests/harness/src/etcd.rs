@@ -7,7 +7,7 @@ pub use namespaced::{NamespacedEtcd, PartitionScope};
 
 use crate::ledger::{Slot, home};
 use crate::network::Network;
-use crate::paths::on_path;
+use crate::paths::tool;
 use crate::process::{Process, ProcessSpec, log_tails};
 use crate::wait::until_some;
 use anyhow::{Context, Result, bail, ensure};
@@ -97,7 +97,7 @@ impl Etcd {
         dir: &Path,
         tls: Option<&EtcdTls>,
     ) -> Result<Self> {
-        let program = on_path("etcd").context("no `etcd` on PATH: run `cargo xtask setup`")?;
+        let program = tool("etcd").context("no `etcd`: run `cargo xtask setup`")?;
         let scheme = if tls.is_some() { "https" } else { "http" };
         let mut addresses = Vec::new();
         for (_, ip) in sites {
@@ -193,7 +193,7 @@ impl Etcd {
             return Ok(());
         }
         let (id, _) = self.status(self.members[i].client).await.context("the intended leader does not respond")?;
-        let program = on_path("etcdctl").context("no `etcdctl` on PATH: run `cargo xtask setup`")?;
+        let program = tool("etcdctl").context("no `etcdctl`: run `cargo xtask setup`")?;
         let mut etcdctl = tokio::process::Command::new(program);
         etcdctl.env("ETCDCTL_API", "3").arg(format!("--endpoints={}", self.members[leader].client));
         crate::process::output(etcdctl.args(["move-leader", &format!("{:x}", id.parse::<u64>()?)])).await?;

@@ -42,13 +42,18 @@ pub(crate) struct Timeline {
     zero_ns: AtomicU64,
     colour: bool,
     quiet: bool,
+    hides_tables: bool,
 }
 
 impl Timeline {
     /// With `quiet`, only titles and failures are printed.
     pub(crate) fn new(quiet: bool) -> Self {
         let colour = std::env::var_os("NO_COLOR").is_none() && std::io::stdout().is_terminal();
-        Self { zero_ns: AtomicU64::new(now_ns()), colour, quiet }
+        Self { zero_ns: AtomicU64::new(now_ns()), colour, quiet, hides_tables: false }
+    }
+    /// Leaves out the tables and command output between the lines.
+    pub(crate) fn hide_tables(&mut self) {
+        self.hides_tables = true;
     }
     /// Sets the time origin, normally to the time of the fault.
     pub(crate) fn zero(&self, at_ns: u64) {
@@ -88,7 +93,7 @@ impl Timeline {
     }
     /// Prints text without a timestamp, such as a table.
     pub(crate) fn block(&self, text: &str) {
-        if self.quiet {
+        if self.quiet || self.hides_tables {
             return;
         }
         let lines: Vec<String> = text.lines().map(|l| format!("             {l}")).collect();

@@ -1,8 +1,8 @@
 //! Debian's DNS programs. They are only unpacked, each with the dependencies that this machine lacks, so that no
 //! service is started or enabled. The harness overlays `/usr` with these files for the processes that need them.
 
-use super::unpack_debian;
-use crate::shell::{output, succeeds, tools};
+use super::debian;
+use crate::shell::{output, tools};
 use anyhow::Result;
 use std::fs;
 
@@ -26,7 +26,7 @@ pub(crate) const FOR_SLOW_SUITE: &[DnsPackage] = &[UNBOUND, BIND, KNOT, GDNSD, Z
 /// Unpacks the missing ones among `packages`. They run in network namespaces, so only root needs them. A failure is
 /// only printed, because whatever needs the program then says that it is missing.
 pub(crate) fn unpack(packages: &[DnsPackage], dry_run: bool) {
-    if !succeeds("sh", &["-c", "[ $(id -u) = 0 ] && command -v apt-get"]) {
+    if !debian::is_root() || !debian::has_apt() {
         return;
     }
     for DnsPackage { name, why } in packages {
@@ -48,7 +48,7 @@ fn unpack_with_dependencies(name: &str) -> Result<()> {
     if dir.exists() {
         fs::remove_dir_all(&dir)?;
     }
-    unpack_debian(&packages, &dir)?.iter().try_for_each(fs::remove_file)?;
+    debian::unpack(&packages, &dir)?.iter().try_for_each(fs::remove_file)?;
     Ok(fs::write(dir.join("installed.txt"), packages.join("\n"))?)
 }
 

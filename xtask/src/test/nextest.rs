@@ -1,16 +1,17 @@
 //! Calls cargo-nextest on test executables that are already built.
 
-use crate::run::{ALL, target_dir};
-use crate::shell::{command, output, root};
+use super::lanes::Lane;
+use crate::build::Compiler;
+use crate::run::target_dir;
+use crate::shell::{command, output, output_of, root};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{ExitStatus, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The report that `.config/nextest.toml` asks for. nextest writes it here even if the target directory is elsewhere.
-const JUNIT_FILE: &str = "target/nextest/default/junit.xml";
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -36,9 +37,9 @@ pub(super) struct Nextest {
 }
 
 impl Nextest {
-    pub(super) fn find_binaries() -> Result<Self> {
+    pub(super) fn find_binaries(compiler: Compiler) -> Result<Self> {
         let list = ["nextest", "list", "--list-type", "binaries-only", "--message-format", "json"];
-        let binaries = output("cargo-nextest", &[&list, ALL].concat())?;
+        let binaries = output_of(&mut compiler.command("cargo-nextest", &list))?;
         let packages = output("cargo", &["metadata", "--format-version", "1", "--all-features"])?;
         let build_flags = vec![file_flag("binaries-metadata", &binaries)?, file_flag("cargo-metadata", &packages)?];
         Ok(Self { build_flags })
@@ -60,14 +61,23 @@ impl Nextest {
         Ok(tests)
     }
 
-    /// Runs the tests that match `filterset` and whose name contains `filter`. There are `count` of them.
-    pub(super) fn run(&self, filterset: &str, filter: &str, count: usize) -> Result<FinishedRun> {
-        let junit_file = root().join(JUNIT_FILE);
+    /// Runs the lane's share of the tests that match `filterset` and whose name contains `filter`.
+    pub(super) fn run(
+        &self,
+        lane: Lane,
+        filterset: &str,
+        filter: &str,
+        progress: &Mutex<Progress>,
+    ) -> Result<FinishedRun> {
+        // nextest writes its report here even if the target directory is elsewhere.
+        let junit_file = root().join("target/nextest").join(lane.profile()).join("junit.xml");
         if junit_file.exists() {
-            fs::remove_file(&junit_file).context(JUNIT_FILE)?;
+            fs::remove_file(&junit_file).with_context(|| junit_file.display().to_string())?;
         }
-        let mut nextest = command("cargo-nextest", &["nextest", "run", "--profile", "default", "--color", "never"]);
-        nextest.args(&self.build_flags).args(["--filterset", filterset]);
+        let mut nextest = command("nice", &["-n", lane.niceness(), "cargo-nextest", "nextest", "run"]);
+        // One lane may be empty. The caller checks that the two together ran every selected test.
+        nextest.args(["--profile", lane.profile(), "--color", "never", "--no-tests", "pass"]);
+        nextest.args(&self.build_flags).args(["--filterset", &lane.filterset(filterset)]);
         if !filter.is_empty() {
             nextest.arg(filter);
         }
@@ -79,7 +89,7 @@ impl Nextest {
         nextest.env("TIDEGATE_REAL_PARTS", "required");
         let mut child = nextest.stderr(Stdio::piped()).spawn().context("`cargo-nextest` could not be started")?;
         let log = child.stderr.take().context("nextest has no error output")?;
-        show_progress(BufReader::new(log), count)?;
+        show_progress(BufReader::new(log), progress)?;
         let status = child.wait()?;
         let junit = fs::read_to_string(junit_file).with_context(|| format!("nextest wrote no report ({status})"))?;
         Ok(FinishedRun { status, junit })
@@ -97,25 +107,42 @@ fn file_flag(name: &str, json: &str) -> Result<String> {
 ///
 /// Rust's test harness has no way to skip a test that has started, so such a test exits successfully and nextest counts
 /// it as passed. Only the [report](super::report) can tell the two apart.
-fn show_progress(log: impl BufRead, count: usize) -> Result<()> {
-    let began = Instant::now();
-    let mut last_shown = began;
-    let mut finished = 0;
+fn show_progress(log: impl BufRead, progress: &Mutex<Progress>) -> Result<()> {
     for line in log.split(b'\n') {
         let line = line?;
         let line = String::from_utf8_lossy(&line);
         let status = line.trim_start();
         if status.starts_with("PASS [") {
-            finished += 1;
+            progress.lock().unwrap_or_else(PoisonError::into_inner).count_one();
         } else if !status.starts_with("Summary [") {
             print_log(&line);
         }
-        if last_shown.elapsed() >= PROGRESS_INTERVAL {
-            print_log(&format!("{finished} of {count} tests are done after {} s", began.elapsed().as_secs()));
-            last_shown = Instant::now();
-        }
     }
     Ok(())
+}
+
+/// Counts the finished tests of both lanes.
+#[derive(Debug)]
+pub(super) struct Progress {
+    selected: usize,
+    finished: usize,
+    began: Instant,
+    last_shown: Instant,
+}
+
+impl Progress {
+    pub(super) fn new(selected: usize) -> Self {
+        Self { selected, finished: 0, began: Instant::now(), last_shown: Instant::now() }
+    }
+
+    fn count_one(&mut self) {
+        self.finished += 1;
+        if self.last_shown.elapsed() >= PROGRESS_INTERVAL {
+            let seconds = self.began.elapsed().as_secs();
+            print_log(&format!("{} of {} tests are done after {seconds} s", self.finished, self.selected));
+            self.last_shown = Instant::now();
+        }
+    }
 }
 
 /// Prints to standard error. `eprintln!` would panic if the reader has gone away, and leave nextest running.

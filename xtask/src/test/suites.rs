@@ -77,14 +77,14 @@ const SUITES: &[Suite] = &[
         about: "followers, external databases, GitOps and generated installations",
         package: END_TO_END,
         modules: &["applications"],
-        also_by_default: &[],
+        also_by_default: &["applications::agent::agent_scales_selectors_and_declared_kinds_and_obeys_a_pause"],
     },
     Suite {
         name: "cells",
         about: "cells are cut off, restored, evicted and merged",
         package: END_TO_END,
         modules: &["cells"],
-        also_by_default: &[],
+        also_by_default: &["cells::global_store::newcomer_with_another_global_store_is_refused"],
     },
     Suite {
         name: "cell-workloads",
@@ -140,7 +140,7 @@ const SUITES: &[Suite] = &[
         about: "broken prerequisites, drills and signed reports",
         package: END_TO_END,
         modules: &["readiness"],
-        also_by_default: &[],
+        also_by_default: &["readiness::cli::commands_share_one_model_and_show_failing_requests_first"],
     },
     Suite {
         name: "scale",

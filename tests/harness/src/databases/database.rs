@@ -7,7 +7,7 @@ use super::proxy::Routes;
 use super::{DATABASE, DatabaseTestbed, Member, Server, TIMEOUT, output};
 use crate::consul::Consul;
 use crate::etcd::Etcd;
-use crate::paths::on_path;
+use crate::paths::tool;
 use crate::programs::{self, Secrets};
 use crate::server_api;
 use crate::timeline::{Icon, Timeline};
@@ -150,7 +150,7 @@ impl TestDatabase {
     /// Whether PostgreSQL and etcd are installed.
     #[must_use]
     pub fn is_available() -> bool {
-        bin().is_some() && on_path("etcd").is_some()
+        bin().is_some() && tool("etcd").is_some()
     }
 
     /// Creates the database, starts everything, and waits until it is [steady](Self::steady).

@@ -18,13 +18,17 @@ const USER: &str = "postgres";
 /// Debian's installation root, with one directory per version.
 const INSTALLED: &str = "/usr/lib/postgresql";
 
-/// Binary directory of the PostgreSQL that most tests use: `TIDEGATE_POSTGRES_BIN`, or else the newest of Debian's.
+/// Binary directory of the PostgreSQL that most tests use: `TIDEGATE_POSTGRES_BIN`, or else Debian's, as
+/// `cargo xtask setup` unpacked it or as it is installed.
 #[must_use]
 pub fn bin() -> Option<PathBuf> {
     if let Some(named) = std::env::var_os("TIDEGATE_POSTGRES_BIN") {
         return Some(named.into());
     }
-    let found = std::fs::read_dir(INSTALLED).ok()?.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
+    // The unpacked directory is a link if the PostgreSQL user cannot enter the checkout.
+    let unpacked = crate::paths::tools().join("postgresql-debian/usr/lib/postgresql").canonicalize();
+    let versions = unpacked.unwrap_or_else(|_| INSTALLED.into());
+    let found = std::fs::read_dir(versions).ok()?.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
     found.filter(|bin| bin.join("postgres").is_file()).max()
 }
 

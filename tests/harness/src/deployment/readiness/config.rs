@@ -4,7 +4,7 @@ use crate::backend::CLASS_HEADER;
 use crate::databases::{EUROPE, Region, TestDatabase};
 use crate::deployment::dns::DnsDeployment;
 use crate::fleet_dir::{self, FleetConfig, document, file};
-use crate::paths::on_path;
+use crate::paths::tool;
 use crate::pod_scenarios::{cluster_document, placement_document};
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ pub enum FleetKind {
 impl FleetKind {
     /// Why this machine cannot run the fleet, if it cannot.
     pub fn unsupported(self) -> Result<Option<String>> {
-        let missing = if self != Self::Dns && on_path("etcd").is_none() {
+        let missing = if self != Self::Dns && tool("etcd").is_none() {
             "etcd"
         } else if !self.clusters().is_empty() && !crate::kubernetes::is_installed() {
             "Kubernetes"
