@@ -243,13 +243,13 @@ fn report_errors(out: Output, path: &Path, diagnostics: &Diagnostics) -> Result<
 /// Checks the feed settings that lie beside a fleet.
 fn check_signals(mut loaded: Loaded) -> Result<Loaded, Diagnostics> {
     for file in &loaded.signals_files {
-        loaded.warnings.extend(signals::check(file)?);
+        loaded.warnings.extend(signals::check(file, Some(&loaded.fleet))?);
     }
     Ok(loaded)
 }
 
 fn check_signals_file(out: Output, file: &Path) -> Result<u8, Failure> {
-    let warnings = match signals::check(file) {
+    let warnings = match signals::check(file, None) {
         Ok(warnings) => warnings,
         Err(diagnostics) => return report_errors(out, file, &diagnostics),
     };

@@ -23,7 +23,7 @@ use std::time::Duration;
 use tidegate_api::{Dns, Done, Edges, Members, ReloadRequest, Splits, Status};
 use tidegate_config::Loaded;
 use tidegate_domain::Fleet;
-use tidegate_feeds::Settings;
+use tidegate_feeds::{Settings, check_price_file};
 use tokio::time::{Instant, sleep};
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -97,8 +97,11 @@ fn signals_file(args: &Dev, loaded: &Loaded) -> Result<Option<PathBuf>, Failure>
             return Err(Failure::usage(what, "choose one with --signals FILE"));
         }
     };
-    Settings::load(file)
+    let settings = Settings::load(file)
         .map_err(|errors| Failure::usage(errors.to_string(), "correct the feeds; nothing was started"))?;
+    for error in settings.feeds.iter().filter_map(|feed| check_price_file(feed).err()) {
+        eprintln!("warning: {error}");
+    }
     Ok(Some(file.clone()))
 }
 

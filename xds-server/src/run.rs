@@ -133,7 +133,10 @@ pub(crate) async fn serve(mut flags: Serve) -> Result<()> {
     let (timeouts, update_timeouts) = connect_timeouts::start(Arc::clone(&store), app.model.clone())?;
     tasks.spawn(update_timeouts);
     let mut main_loop = Loop::new(Arc::clone(&app), timeouts, groups, fleet_out);
-    main_loop.process([Input::Loaded(Box::new(loaded))].into_iter().chain(cost_state).chain(pools).collect());
+    let unread_figures = app.market.unread_figures(&loaded.candidate.fleet, &[]);
+    main_loop.process(
+        [Input::Loaded(Box::new(loaded)), unread_figures].into_iter().chain(cost_state).chain(pools).collect(),
+    );
     let ended = tokio::select! {
         ended = main_loop.run(input_in, load_in) => ended,
         never = tidegate_detector::gossip::follow_seeds(&gossip, &seeds) => match never {},

@@ -164,7 +164,7 @@ impl FeedKind {
 
 /// A figure that a file feed reads for each of its regions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum FileValue {
+pub enum FileValue {
     OnDemand,
     Spot,
     Carbon,

@@ -159,6 +159,13 @@ impl Feed {
         }
     }
 
+    /// Whether the feed reads this figure of `region` from a file.
+    #[must_use]
+    pub fn reads_from_file(&self, region: &RegionName, value: FileValue) -> bool {
+        let region = region.to_string();
+        self.values.contains(&value) && self.subjects.iter().any(|subject| subject.name == region)
+    }
+
     /// The figures that the feed reports about each subject.
     fn provides(&self) -> impl Iterator<Item = &'static str> {
         self.kind.provides().iter().copied().chain(self.values.iter().map(|value| value.provides()))

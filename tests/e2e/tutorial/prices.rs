@@ -44,11 +44,28 @@ async fn half_written_file_keeps_the_last_prices_until_they_are_stale() -> Resul
 }
 
 #[tokio::test]
+async fn server_that_starts_with_a_bad_file_does_not_trust_list_prices() -> Result<()> {
+    let user = User::new()?;
+    user.run(&format!("tidegate init fleet --yes --prices --port {}", user.port)).await?;
+    let prices = user.read(PRICES)?;
+    user.write(PRICES, "[")?;
+    let dev = user.start("tidegate dev fleet --free-ports").await?;
+    ensure!(dev.printed().contains("prices.json is cut off"), "{}", dev.printed());
+    let feeds = await_feeds(&user, "the pools are listed", |feeds| feeds.pools.len() == 3).await?;
+    ensure!(feeds.pools.iter().all(|pool| pool.stale), "{feeds:?}");
+    user.write(PRICES, &prices)?;
+    await_feeds(&user, "fresh prices", |feeds| feeds.pools.iter().all(|pool| !pool.stale)).await.map(drop)
+}
+
+#[tokio::test]
 async fn config_check_and_dev_report_errors_in_the_feeds() -> Result<()> {
     let user = User::new()?;
     user.run(&format!("tidegate init fleet --yes --prices --port {}", user.port)).await?;
     ensure!(!user.run("tidegate config check fleet").await?.contains("not read"));
     user.run(&format!("tidegate config check {SIGNALS}")).await?;
+    user.run(&format!("sed -i 's/0.30/30/; s/northeurope/north/' {PRICES} {SIGNALS}")).await?;
+    let warnings = user.run("tidegate config check fleet").await?;
+    ensure!(warnings.contains("too far from its `listPrice`") && warnings.contains("no Pool"), "{warnings}");
     user.write(PRICES, "[")?;
     user.expect_error("tidegate config check fleet", "prices.json is cut off").await?;
     user.write(SIGNALS, &user.read(SIGNALS)?.replace("every: 1s", "every: soon"))?;

@@ -11,6 +11,7 @@ mod meter;
 mod metrics;
 mod notices;
 mod render;
+mod unread;
 mod watchers;
 mod what_if;
 
@@ -27,8 +28,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tidegate_controller::{Input, Model, Now};
-use tidegate_domain::{FeedFact, FeedReading, FeedValue};
-use tidegate_feeds::{Feeds, History, HistorySettings, ReadingBatch, Settings};
+use tidegate_domain::{FeedFact, FeedReading, FeedValue, Fleet, Quote};
+use tidegate_feeds::{Feed, Feeds, History, HistorySettings, ReadingBatch, Settings};
 use tidegate_store::record::SavedCostState;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinError;
@@ -69,6 +70,7 @@ enum Persist {
 struct Opened {
     server: String,
     dir: Option<PathBuf>,
+    declared: Vec<Feed>,
     feeds: Feeds,
     history: HistorySettings,
 }
@@ -146,13 +148,28 @@ impl Market {
         let (feeds, batches) = Feeds::start(&settings.feeds);
         let saved = dir.as_deref().and_then(cost_state::read);
         *lock(&self.meter) = saved.as_ref().map(Meter::after).unwrap_or_default();
-        self.opened.get_or_init(|| Opened { server: server.to_owned(), dir, feeds, history: settings.history });
+        self.opened.get_or_init(|| Opened {
+            server: server.to_owned(),
+            dir,
+            declared: settings.feeds,
+            feeds,
+            history: settings.history,
+        });
         if flags.signals.is_some() {
             // Readings are recorded only once the history is open, which would otherwise wait for the first evaluation.
             // Opening it does no I/O, so an unusable history store cannot delay the start.
             self.history()?;
         }
         Ok((saved.map(Input::CostState), batches))
+    }
+
+    /// The input that marks the figures of unread price files as stale. At startup, the controller must receive it before
+    /// its first cost evaluation.
+    pub(crate) fn unread_figures(&self, fleet: &Fleet, quotes: &[Quote]) -> Input {
+        let now = (self.now)().wall;
+        let feeds = self.opened.get().map_or(&[][..], |opened| &opened.declared);
+        let readings = unread::expired_defaults(feeds, fleet, quotes, now);
+        Input::Readings(readings.into_iter().filter_map(|reading| reading.arrive(now).ok()).collect())
     }
 
     /// Forwards readings and persists cost state and cost records. Never returns.
@@ -201,6 +218,7 @@ impl Market {
             // have no price until its feed's next poll, up to an hour later, so the latest readings are sent again.
             let previous = revision.replace(model.fleet.revision);
             if previous.is_some_and(|previous| previous != model.fleet.revision) {
+                let _ = self.inputs.send(self.unread_figures(&model.fleet, &model.economy.quotes)).await;
                 let again = lock(&self.newest).values().cloned().collect();
                 self.forward(again).await;
             }

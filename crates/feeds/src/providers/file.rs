@@ -15,6 +15,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::io;
 use std::path::Path;
+use tidegate_domain::FeedFact;
 
 const FORMAT_HINT: &str = r#"write a JSON list such as [{ "region": "aws/eu-central-1", "onDemand": 0.20 }]"#;
 
@@ -54,13 +55,25 @@ pub(super) async fn poll(client: &mut ProviderClient, feed: &Feed) -> Result<Vec
     Ok(file.by_subject.into_iter().map(Ok).collect())
 }
 
-/// Reads a file feed's file as a server would, and returns the warning that the server would show. Other kinds of feed
-/// have nothing to check.
-pub fn check_price_file(feed: &Feed) -> Result<Option<String>, FeedError> {
+/// The contents of a valid price file.
+#[derive(Debug, Default)]
+pub struct CheckedPriceFile {
+    pub facts: Vec<FeedFact>,
+    /// The warning that a server would show.
+    pub warning: Option<String>,
+}
+
+/// Reads a file feed's file as a server would. Other kinds of feed have nothing to check.
+pub fn check_price_file(feed: &Feed) -> Result<CheckedPriceFile, FeedError> {
     if feed.kind != FeedKind::File {
-        return Ok(None);
+        return Ok(CheckedPriceFile::default());
     }
-    Ok(read(feed)?.warning)
+    let file = read(feed)?;
+    let mut facts = Vec::new();
+    for (subject, values) in feed.subjects.iter().zip(file.by_subject) {
+        facts.extend(values.iter().filter_map(|value| value.measure.fact(&subject.name, value.value)));
+    }
+    Ok(CheckedPriceFile { facts, warning: file.warning })
 }
 
 fn read(feed: &Feed) -> Result<PriceFile, FeedError> {

@@ -32,7 +32,7 @@ impl FileFixture {
 
     fn check(&self, text: &str) -> Result<Option<String>, FeedError> {
         self.write(text);
-        check_price_file(&self.feeds[0])
+        check_price_file(&self.feeds[0]).map(|file| file.warning)
     }
 }
 
