@@ -60,12 +60,19 @@ impl Client {
         let read = |file| read_secret(file, "token file", "--token-file or TIDEGATE_TOKEN_FILE");
         let token = global.token_file.as_deref().map(read).transpose()?;
         // Following a redirect would forward the token.
-        let http = reqwest::Client::builder().redirect(Policy::none());
-        let mut http = http.connect_timeout(Duration::from_secs(3)).no_proxy();
-        if let Some(identity) = Identity::open_any_role(&global.tls)? {
-            http = http.tls_backend_preconfigured(identity.http_client()?);
-        }
-        let http = http.build().map_err(|e| Failure::new(format!("cannot create the HTTP client: {e}"), ""))?;
+        let builder =
+            || reqwest::Client::builder().redirect(Policy::none()).connect_timeout(Duration::from_secs(3)).no_proxy();
+        let is_plain = global.server.iter().all(|server| server.starts_with("http://"));
+        let http = match Identity::open_any_role(&global.tls)? {
+            Some(identity) => builder().tls_backend_preconfigured(identity.http_client()?).build(),
+            // Building fails on a machine without CA certificates, which plain HTTP does not need.
+            None if is_plain => builder().build().or_else(|_| builder().tls_certs_only([]).build()),
+            None => builder().build(),
+        };
+        let http = http.map_err(|error| {
+            let what = format!("cannot create the HTTP client: {}", tidegate_identity::error_chain(&error));
+            Failure::new(what, "install the system's CA certificates, or pass --tls-ca")
+        })?;
         let servers = global.server.iter().map(|s| s.trim_end_matches('/').to_owned()).collect();
         Ok(Self { http, servers, token, insecure_plaintext: global.insecure_plaintext })
     }

@@ -11,10 +11,12 @@ use crate::args::{Global, Output};
 use crate::dev::{self, Dev, Session};
 use crate::failure::{Failure, INTERRUPTED};
 use crate::init;
+use crate::ui::out;
 use load::Load;
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
 use std::pin::pin;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// The proxy's port is drawn from this range, so that two demos can start together. It lies above the ports that `init`
 /// suggests, and below those that Linux gives to outgoing connections.
@@ -27,12 +29,15 @@ pub(crate) async fn demo(global: &Global, args: &Demo) -> Result<u8, Failure> {
             "omit -o json; the exit code tells whether it passed",
         ));
     }
-    let mut interrupted = pin!(dev::interruption()?);
+    let mut interrupted = pin!(interruption_or_hangup()?);
+    // Holding the API's port while the fleet's ports are chosen keeps it from becoming one of them.
+    let api_reservation = args.api_port.and_then(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok());
     let port = proxy_port(args.port)?;
     let dir = tempfile::Builder::new().prefix("tidegate-demo-").tempdir().map_err(|error| {
         Failure::new(format!("cannot create a temporary directory: {error}"), "set TMPDIR to a writable directory")
     })?;
     init::write_demo_fleet(dir.path(), &scenario::REGIONS, port)?;
+    drop(api_reservation);
     let dev_args = Dev::new(dir.path().to_owned(), args.api_port.unwrap_or(0));
     let session = Session::open(global, &dev_args)?;
     let mut children = session.children();
@@ -43,6 +48,7 @@ pub(crate) async fn demo(global: &Global, args: &Demo) -> Result<u8, Failure> {
         () = &mut interrupted => Err(Failure::new("the demo was interrupted", "").with_code(INTERRUPTED)),
     };
     if outcome.is_ok() && args.stay {
+        out!("\nProxy:   http://127.0.0.1:{port}{}", init::ORDER_PATH);
         outcome = tokio::select! {
             outcome = session.stay(&mut children) => outcome,
             () = interrupted => Ok(0),
@@ -51,9 +57,22 @@ pub(crate) async fn demo(global: &Global, args: &Demo) -> Result<u8, Failure> {
     drop(load);
     session.stop(&mut children).await;
     if outcome.as_ref().is_err_and(|failure| failure.code != INTERRUPTED) {
-        eprintln!("The fleet stays in {}, with its logs in .tidegate/logs.", dir.keep().display());
+        eprintln!("The fleet stays in {}, with any logs in .tidegate/logs.", dir.keep().display());
     }
     outcome
+}
+
+/// Closing the terminal must remove the temporary directory too.
+fn interruption_or_hangup() -> Result<impl Future<Output = ()>, Failure> {
+    let interrupted = dev::interruption()?;
+    let mut hangup =
+        signal(SignalKind::hangup()).map_err(|error| Failure::new(format!("cannot handle signals: {error}"), ""))?;
+    Ok(async move {
+        tokio::select! {
+            () = interrupted => {}
+            _ = hangup.recv() => {}
+        }
+    })
 }
 
 fn proxy_port(requested: Option<u16>) -> Result<u16, Failure> {

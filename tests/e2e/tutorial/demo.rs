@@ -14,7 +14,9 @@ const LINES_MAX: usize = 40;
 /// Starts the demo, and waits until it has printed `text`. Its temporary files go to the user's `tmp`.
 async fn run_until(user: &User, flags: &str, text: &str) -> Result<Process> {
     user.run("mkdir tmp").await?;
-    let demo = user.spawn(&format!("env TMPDIR=$HOME/tmp tidegate demo --port {} {flags}", user.port))?;
+    // A minimal container has no CA certificates, and the demo needs none.
+    let variables = "TMPDIR=$HOME/tmp SSL_CERT_FILE=/dev/null SSL_CERT_DIR=$HOME/missing";
+    let demo = user.spawn(&format!("env {variables} tidegate demo --port {} {flags}", user.port))?;
     let has_ended = |printed: String| printed.contains(text) || printed.contains("tidegate: ");
     until(text, DEMO_TIMEOUT, || async { has_ended(demo.printed()).then_some(()).context(demo.printed()) }).await?;
     ensure!(demo.printed().contains(text), "{}", demo.printed());

@@ -88,7 +88,7 @@ fn print_introduction() {
 impl Scenario<'_> {
     async fn steady_state(&mut self) -> Result<(), Failure> {
         out!(
-            "\nClients send {REQUESTS_PER_SECOND} GET requests a second. {ORDER_PATH} must stay in the EU, and {PUBLIC_PATH} is public."
+            "\nClients send {REQUESTS_PER_SECOND} GET requests a second. {ORDER_PATH} must stay in DE, NL or IE, and {PUBLIC_PATH} is public."
         );
         report(&checks::all_orders_served_by(AWS, &self.watch(WATCH).await?))
     }

@@ -112,7 +112,7 @@ impl Report {
     /// Prints only how to reach the fleet.
     pub(super) fn print_access(&self, session: &Session<'_>, context: Option<&DevContext>) {
         let (command, _) = self.command(session, context);
-        out!("\nConsole: {}", self.console);
+        out!("Console: {}", self.console);
         out!("In another terminal, try: {command} status");
         out!("The fleet's files are in {}. Press Ctrl-C to stop.", session.args.dir.display());
     }
