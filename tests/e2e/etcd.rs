@@ -196,7 +196,7 @@ async fn secured_etcd_requires_certificate_and_password() -> Result<()> {
     let Some(cluster) = TestEtcd::start_unlocked(Some(&tls)).await? else { return Ok(()) };
     let mut location: EtcdLocation = cluster.etcd.store_url("/prod/tidegate").parse()?;
     let etcdctl = |args: &[&str]| -> Result<()> {
-        let mut command = Command::new("etcdctl");
+        let mut command = Command::new(tidegate_e2e::process::etcdctl());
         let members: Vec<String> = location.members.iter().map(|m| format!("https://{m}")).collect();
         command.env("ETCDCTL_API", "3").arg(format!("--endpoints={}", members.join(",")));
         command.arg(format!("--cacert={}", tls.ca.display()));

@@ -23,7 +23,7 @@ impl Compiler {
         let mut cargo = command(program, args);
         cargo.args(ALL);
         if self == Self::Clippy {
-            // The further features expose entry points to fuzz targets, and only the lints compile them.
+            // The further features only add entry points for fuzz targets, which must be linted too.
             cargo.arg("--all-features").env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
         }
         cargo

@@ -27,13 +27,15 @@ pub(crate) fn ci(options: &Options) -> Result<()> {
 fn run_steps(options: &Options) -> Result<()> {
     let cache_dir = options.cache.as_ref().map(std::path::absolute).transpose()?;
     let cache = cache_dir.map(|dir| Cache::new(dir, root().join(target_dir()).join("debug")));
-    setup::compilers()?;
+    setup::before_build()?;
     together(
         || timed("formatting", || run("cargo", &["fmt", "--all", "--", "--check"])),
         || timed("tidy", tidy::tidy),
     )?;
-    if let Some(cache) = &cache {
-        timed("restoring the cache", || cache.restore())?;
+    if let Some(cache) = &cache
+        && let Err(error) = timed("restoring the cache", || cache.restore())
+    {
+        eprintln!("cache: not restored, so this run will be slower: {error:#}");
     }
     // The setup mostly waits for downloads.
     let (build, ()) =

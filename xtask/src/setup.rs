@@ -173,6 +173,11 @@ fn system_packages(purpose: Purpose, dry_run: bool) -> Result<()> {
     debian_packages(&packages, dry_run)
 }
 
+/// Installs what cannot wait until the build has begun: the compilers, and anything for which `sudo` may ask for a password.
+pub(crate) fn before_build() -> Result<()> {
+    if debian::is_root() { compilers() } else { setup(Purpose::Tests, false) }
+}
+
 /// Installs what the build needs beyond Rust.
 pub(crate) fn compilers() -> Result<()> {
     debian_packages(&["build-essential", "cmake"], false)

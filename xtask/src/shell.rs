@@ -10,7 +10,7 @@ pub(crate) fn root() -> PathBuf {
     here.parent().map_or(here.clone(), PathBuf::from)
 }
 
-/// The directory where `setup` puts tools that are not Debian packages.
+/// The directory where `setup` puts the tools that it does not install system-wide.
 pub(crate) fn tools() -> PathBuf {
     root().join("target/tools")
 }

@@ -46,7 +46,7 @@ impl Options {
 pub(crate) fn test(options: &Options) -> Result<()> {
     let selection = options.selection()?;
     let compiler = if options.lint { Compiler::Clippy } else { Compiler::Rustc };
-    setup::compilers()?;
+    setup::before_build()?;
     // The setup mostly waits for downloads.
     together(|| timed("the build", || compiler.build()), || timed("setup, beside the build,", || set_up(selection)))?;
     run_built(options, compiler)?;

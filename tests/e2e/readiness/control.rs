@@ -50,7 +50,8 @@ async fn await_warning(testbed: &Testbed, api: SocketAddr, name: &str, text: &st
 /// Runs `etcdctl` against the second member.
 fn etcdctl(cluster: &TestEtcd, args: &[&str]) -> Result<String> {
     let endpoints = format!("--endpoints={}", cluster.etcd.clients()[1]);
-    let output = Command::new("etcdctl").env("ETCDCTL_API", "3").arg(endpoints).args(args).output()?;
+    let output =
+        Command::new(tidegate_e2e::process::etcdctl()).env("ETCDCTL_API", "3").arg(endpoints).args(args).output()?;
     ensure!(output.status.success(), "etcdctl {args:?}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }

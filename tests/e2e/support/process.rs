@@ -20,3 +20,9 @@ pub(crate) fn installed(name: &str) -> Result<Option<PathBuf>> {
 pub fn envoy() -> Option<PathBuf> {
     tool("envoy")
 }
+
+/// `etcdctl`, from PATH or `target/tools`. If it is missing, starting it fails.
+#[must_use]
+pub fn etcdctl() -> PathBuf {
+    tool("etcdctl").unwrap_or_else(|| "etcdctl".into())
+}

@@ -25,7 +25,7 @@ pub use fake_gateway::FakeGateway;
 pub(crate) use fake_gateway::{ServiceRef, open_backend_spec};
 pub use fake_nodes::{FakeNodes, NodeOptions};
 
-use crate::paths::{on_path, tools};
+use crate::paths::{tool, tools};
 use anyhow::{Context, Result};
 use std::path::PathBuf;
 
@@ -38,10 +38,10 @@ pub fn volume_crds() -> Result<String> {
     std::fs::read_to_string(&path).with_context(|| format!("TIDEGATE_VOLUME_CRDS: {path}"))
 }
 
-/// Finds a Kubernetes program: the pinned one, or else one on PATH.
+/// Finds a Kubernetes program: the pinned one, or else one on PATH or in `target/tools`.
 pub(crate) fn program(name: &str) -> Result<PathBuf> {
     let pinned = Some(tools().join("kubernetes/bin").join(name)).filter(|path| path.is_file());
-    pinned.or_else(|| on_path(name)).with_context(|| format!("no `{name}`: run `cargo xtask setup`"))
+    pinned.or_else(|| tool(name)).with_context(|| format!("no `{name}`: run `cargo xtask setup`"))
 }
 
 /// Whether the programs of a control plane are installed.

@@ -93,7 +93,19 @@ impl Timeline {
     }
     /// Prints text without a timestamp, such as a table.
     pub(crate) fn block(&self, text: &str) {
-        if self.quiet || self.hides_tables {
+        if !self.hides_tables {
+            self.quote(text);
+        }
+    }
+    /// Announces a command that is run only for the table that it prints.
+    pub(crate) fn table_command(&self, command: &str) {
+        if !self.hides_tables {
+            self.log(Icon::Act, command);
+        }
+    }
+    /// Like [`Self::block`], for a short message that is shown even without the tables.
+    pub(crate) fn quote(&self, text: &str) {
+        if self.quiet {
             return;
         }
         let lines: Vec<String> = text.lines().map(|l| format!("             {l}")).collect();

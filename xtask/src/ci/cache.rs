@@ -1,6 +1,6 @@
 //! Keeps compiled third-party crates outside the checkout, as one archive that is named after its checksum.
 //!
-//! The cache needs no key of its own. Cargo names each file after a hash of the compiler, the crate's version, its features
+//! The name has no key for Rust. Cargo names each file after a hash of the Rust compiler, the crate's version, its features
 //! and its profile, so it ignores an outdated one. The workspace's crates are never cached, because Cargo judges them by
 //! file times, which say nothing in another checkout.
 
@@ -36,11 +36,13 @@ impl Cache {
         let _lock = self.lock();
         let is_intact = |archive: &PathBuf| self.name_for(archive).is_ok_and(|name| name == *archive);
         let Some(archive) = self.archives().into_iter().find(is_intact) else {
-            eprintln!("cache: {} is empty or damaged, so every crate is compiled", self.dir.display());
+            eprintln!("cache: {} is empty, outdated or damaged, so every crate is compiled", self.dir.display());
             return Ok(());
         };
         fs::create_dir_all(&self.build_dir)?;
-        self.tar(&archive, &["--extract"])?;
+        // Cargo trusts a file only if it has a fingerprint. Those come last, in case the disk fills or the run is killed.
+        self.tar(&archive, &["--extract", "build", "deps"])?;
+        self.tar(&archive, &["--extract", ".fingerprint", CONTENTS])?;
         eprintln!("cache: restored {}", archive.display());
         Ok(())
     }
@@ -82,11 +84,15 @@ impl Cache {
         entries.filter(|entry| is_archive(&entry.file_name().to_string_lossy())).map(|entry| entry.path()).collect()
     }
 
-    /// The path that an archive with this content must have.
+    /// The path that an archive with this content must have. Cargo's hashes omit the C compiler and library, so this
+    /// covers their versions too.
     fn name_for(&self, archive: &Path) -> Result<PathBuf> {
-        let printed = output("cksum", &[&archive.to_string_lossy()])?;
-        let checksum_and_size: Vec<&str> = printed.split(' ').take(2).collect();
-        Ok(self.dir.join(format!("{ARCHIVE_PREFIX}{}.tar", checksum_and_size.join("-"))))
+        let printed = output(
+            "sh",
+            &["-c", r#"(cksum < "$0"; cc --version; ldd --version) | cksum"#, &archive.to_string_lossy()],
+        )?;
+        let checksum = printed.split(' ').next().unwrap_or_default();
+        Ok(self.dir.join(format!("{ARCHIVE_PREFIX}{checksum}.tar")))
     }
 
     fn tar(&self, archive: &Path, args: &[&str]) -> Result<()> {

@@ -54,11 +54,17 @@ pub(super) fn install_libraries_of(packages: &[&str]) -> Result<()> {
         missing.extend(dependencies(package)?);
     }
     // Installing a library that is already there would upgrade it.
-    missing.retain(|name| (name.starts_with("lib") || name == "tzdata") && !succeeds("dpkg", &["-s", name]));
+    missing.retain(|name| (name.starts_with("lib") || name == "tzdata") && !is_installed(name));
     if missing.is_empty() {
         return Ok(());
     }
     install(&missing.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+/// dpkg also lists a package that was removed but not purged.
+fn is_installed(package: &str) -> bool {
+    let states = output("dpkg-query", &["--show", "--showformat=${db:Status-Status}\n", package]);
+    states.is_ok_and(|states| states.lines().any(|state| state == "installed"))
 }
 
 /// Unpacks packages into `dir` without installing them, so that no service starts. Returns the package files.

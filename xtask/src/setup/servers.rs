@@ -57,7 +57,9 @@ impl Server {
         for file in self.system_files {
             let fixed_path = format!("/{file}");
             if dir.join(file).exists() && !Path::new(&fixed_path).exists() {
-                debian::run_as_root("install", &["-D", "--mode=644", &dir.join(file).to_string_lossy(), &fixed_path])?;
+                let source = dir.join(file).display().to_string();
+                let copied = debian::run_as_root("install", &["-D", "--mode=644", &source, &fixed_path]);
+                copied.with_context(|| format!("have root copy {source} to {fixed_path}, and try again"))?;
             }
         }
         for program in self.programs {
@@ -77,6 +79,10 @@ pub(super) fn postgresql(dry_run: bool) -> Result<()> {
     }
     let in_tools = tools().join("postgresql-debian");
     if in_tools.join(MARKER).exists() || std::env::var_os("TIDEGATE_POSTGRES_BIN").is_some() {
+        return Ok(());
+    }
+    // Downloading may need root to update the package lists, so another user makes do with an installed version.
+    if !debian::is_root() && succeeds("sh", &["-c", "ls /usr/lib/postgresql/*/bin/postgres"]) {
         return Ok(());
     }
     eprintln!("missing: PostgreSQL (Debian, unpacked only): tests and the demo kill the primaries of real databases");

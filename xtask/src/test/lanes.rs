@@ -22,8 +22,9 @@ const COMPUTING_PACKAGES: &[&str] = &[
 ];
 /// Such tests in other packages.
 const OTHER_COMPUTING_TESTS: &str = "binary_id(=tidegate-failover::failover)";
-/// The tests in those packages that do read a real clock.
-const TIMED_TESTS: &str = "test(/^speed::/)";
+/// The tests in those packages that do read a real clock. The economics policy has a time limit, and so has any policy of
+/// more than 256 steps. To find such tests, run a package's tests under `faketime -f '+0 x10000'`.
+const TIMED_TESTS: &str = "test(/^(speed|policy|economy::limits)::/)";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lane {

@@ -210,7 +210,7 @@ impl ScenarioRun<'_> {
         ensure!(self.load.acks().iter().all(|ack| ack.member == 0), "a standby accepted writes despite the refusal");
         self.timeline.log(Icon::Passed, "the command is refused, as it should be");
         // The first line repeats the command.
-        self.timeline.block(message.split_once('\n').map_or("", |(_, printed)| printed));
+        self.timeline.quote(message.split_once('\n').map_or("", |(_, printed)| printed));
         Ok(())
     }
 }

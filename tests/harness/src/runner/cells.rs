@@ -297,7 +297,7 @@ impl ScenarioRunner<'_> {
         ensure!(message.contains(why), "refused for another reason: {message}");
         self.check("the command is refused, as it should be", true);
         // The error follows the command and its preview.
-        self.timeline.block(message.rfind("\ntidegate: ").map_or("", |at| &message[at + 1..]));
+        self.timeline.quote(message.rfind("\ntidegate: ").map_or("", |at| &message[at + 1..]));
         Ok(())
     }
 }

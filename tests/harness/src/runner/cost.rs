@@ -82,7 +82,7 @@ impl ScenarioRunner<'_> {
         let mut command =
             tokio::process::Command::from(self.deployment.paths.cli([api], &self.deployment.secrets.token_file)?);
         let printed = output(command.args(command_line.split(' '))).await;
-        self.log(Icon::Act, &format!("tidegate {command_line}"));
+        self.timeline.table_command(&format!("tidegate {command_line}"));
         printed
     }
 

@@ -42,7 +42,7 @@ impl ScenarioRunner<'_> {
                 for cluster in &self.clusters {
                     let argv: Vec<&str> = ["-n", Cluster::NAMESPACE].into_iter().chain(args.split(' ')).collect();
                     let output = cluster.control_plane.kubectl(&argv).await?;
-                    self.log(Icon::Act, &cluster.kubectl_command(args));
+                    self.timeline.table_command(&cluster.kubectl_command(args));
                     self.timeline.block(if output.is_empty() { "No resources found." } else { &output });
                 }
             }
