@@ -147,6 +147,16 @@ function Savings({ savings }: { savings: Api["SavingsLine"] }) {
   );
 }
 
+function RehearsalNotice({ hourMs }: { hourMs: number }) {
+  if (hourMs === HOUR_MS) return null;
+  return (
+    <p>
+      <Badge state="rehearsal" tone="warn" /> {duration(hourMs)} counts as one hour, so costs add up faster than they
+      would in real time.
+    </p>
+  );
+}
+
 function Report({ report: { savings, accounts, month, accounting } }: { report: Api["CostReport"] }) {
   const [search, setSearch] = useState("");
   const [paid, best] = [sum(accounts, (a) => a.paid_micros), sum(accounts, (a) => a.best_micros)];
@@ -173,12 +183,7 @@ function Report({ report: { savings, accounts, month, accounting } }: { report: 
   ];
   return (
     <>
-      {accounting.hour_ms !== HOUR_MS && (
-        <p>
-          <Badge state="rehearsal" tone="warn" /> {duration(accounting.hour_ms)} counts as one hour, so costs add up
-          faster than they would in real time.
-        </p>
-      )}
+      <RehearsalNotice hourMs={accounting.hour_ms} />
       {savings && <Savings savings={savings} />}
       <div class="tiles">
         <Tile name="Paid" value={money(paid)}>

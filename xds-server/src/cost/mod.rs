@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tidegate_controller::{Input, Model, Now};
-use tidegate_domain::{FeedFact, FeedReading, FeedValue, Fleet, Quote};
+use tidegate_domain::{FeedFact, FeedReading, FeedValue, Fleet, Quote, Wall};
 use tidegate_feeds::{Feed, Feeds, History, HistorySettings, ReadingBatch, Settings};
 use tidegate_store::record::SavedCostState;
 use tokio::sync::{Semaphore, mpsc};
@@ -71,6 +71,8 @@ struct Opened {
     server: String,
     dir: Option<PathBuf>,
     declared: Vec<Feed>,
+    /// When the feeds started, and so before any of their readings.
+    started: Wall,
     feeds: Feeds,
     history: HistorySettings,
 }
@@ -145,6 +147,7 @@ impl Market {
             dir.is_some() || flags.signals.is_none(),
             "--signals requires --cost-dir DIR with this store, for cost state and history"
         );
+        let started = (self.now)().wall;
         let (feeds, batches) = Feeds::start(&settings.feeds);
         let saved = dir.as_deref().and_then(cost_state::read);
         *lock(&self.meter) = saved.as_ref().map(Meter::after).unwrap_or_default();
@@ -152,6 +155,7 @@ impl Market {
             server: server.to_owned(),
             dir,
             declared: settings.feeds,
+            started,
             feeds,
             history: settings.history,
         });
@@ -167,8 +171,8 @@ impl Market {
     /// its first cost evaluation.
     pub(crate) fn unread_figures(&self, fleet: &Fleet, quotes: &[Quote]) -> Input {
         let now = (self.now)().wall;
-        let feeds = self.opened.get().map_or(&[][..], |opened| &opened.declared);
-        let readings = unread::expired_defaults(feeds, fleet, quotes, now);
+        let Some(opened) = self.opened.get() else { return Input::Readings(Vec::new()) };
+        let readings = unread::expired_defaults(&opened.declared, fleet, quotes, opened.started.min(now));
         Input::Readings(readings.into_iter().filter_map(|reading| reading.arrive(now).ok()).collect())
     }
 

@@ -7,9 +7,9 @@
 use tidegate_domain::{FeedFact, FeedReading, FeedValue, Fleet, Quote, Wall};
 use tidegate_feeds::{Feed, FileValue};
 
-/// The configured value of each figure that a file should give but `quotes` lacks, as a reading that has already expired.
+/// The configured value of each figure that a file should give but `quotes` lacks, as a reading that expired at `since`.
 /// Any reading from the file replaces it. A missing spot price counts as stale without this.
-pub(super) fn expired_defaults(feeds: &[Feed], fleet: &Fleet, quotes: &[Quote], now: Wall) -> Vec<FeedReading> {
+pub(super) fn expired_defaults(feeds: &[Feed], fleet: &Fleet, quotes: &[Quote], since: Wall) -> Vec<FeedReading> {
     let Some(economics) = &fleet.economics else { return Vec::new() };
     let mut facts = Vec::new();
     for pool in &economics.pools {
@@ -26,5 +26,5 @@ pub(super) fn expired_defaults(feeds: &[Feed], fleet: &Fleet, quotes: &[Quote], 
             facts.push(FeedFact::Region(region.clone(), FeedValue::Carbon(carbon, economics.carbon_method)));
         }
     }
-    facts.into_iter().map(|fact| FeedReading { fact, at: now, available_at: now, fresh_until: Wall(0) }).collect()
+    facts.into_iter().map(|fact| FeedReading { fact, at: since, available_at: since, fresh_until: since }).collect()
 }
