@@ -26,7 +26,7 @@ const RELEASES: [Release; 3] = [
 /// The programs that the tests run in both versions. They use only this version's CLI.
 const PROGRAMS: [&str; 3] = ["xds-server", "health-prober", "edge-proxy"];
 const PLAIN_TEST: &str = "upgrade::mixed_versions_run_without_failed_requests";
-/// This test must be told whether the older probers sign their reports, which is known only for a release.
+/// This test needs to know whether the older probers sign their reports, which is known only for a release.
 const SIGNING_TEST: &str = "upgrade::mixed_versions_run_with_signed_and_unsigned_reports";
 /// Each test prints this after its last check.
 const COMPLETED: &str = "the upgrade completed";
