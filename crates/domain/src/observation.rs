@@ -269,6 +269,8 @@ pub struct SiteSignal {
     pub group: Option<GroupIx>,
     /// The latest requests failed or hang, or the health query reports a failure. Otherwise requests succeed now.
     pub failing: bool,
+    /// Most requests succeed, but a clear share has just failed, as when only writes do. False if `failing`.
+    pub partly_failing: bool,
 }
 
 /// A vantage that dropped out of this server's gossip membership.

@@ -31,6 +31,7 @@ fn fleet(regions: &[&str], probers_each: usize, references: bool) -> Fleet {
 /// A signal about `web` in the region, from the edges or from the health query.
 fn signal(fleet: &Fleet, location: &str, from_edges: bool, failing: bool) -> SiteSignal {
     SiteSignal {
+        partly_failing: false,
         region: region(fleet, location),
         service: ServiceIx(0),
         group: from_edges.then_some(GroupIx(0)),

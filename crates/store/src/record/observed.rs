@@ -21,7 +21,7 @@ mirror! {
     TrafficStats => w::Traffic { service, region, group, edges, degraded, failing, succeeding, issued, errors, slow,
         slow_requests, slow_duration as slow_ms, slow_baseline as baseline_ms }
     EndpointTraffic => w::EndpointTraffic { endpoint; traffic }
-    SiteSignal => w::SiteSignal { region, service, group, failing }
+    SiteSignal => w::SiteSignal { region, service, group, failing, partly_failing }
     CellView => w::CellView { quotas as quotas_mrps, places_workers }
     ApiOverride => w::ApiOverride { provider, impaired, reason, by, until }
     Drain => w::Drain { id, service, until, grace as grace_ms, break_glass, drill, reason, by, at; scope }
