@@ -283,8 +283,7 @@ fn region(region: &Region, fleet: &Fleet) -> Object {
         capacity,
         safe_utilisation,
         cost_per_million,
-        vantage_only,
-        address_ranges,
+vantage_only, is_estimated, address_ranges,
     } = region;
     let binary_keys = keys([
         ("jurisdiction", jurisdiction.to_string()),
@@ -296,7 +295,7 @@ fn region(region: &Region, fleet: &Fleet) -> Object {
         ("vantageOnly", vantage_only.to_string()),
     ]);
     let mut set = PresentKeys::default();
-    set.list("addressRanges", address_ranges);
+    set.list("addressRanges", address_ranges).flag("estimated", *is_estimated);
     Object { name: format!("Region {name}"), binary_keys, text_keys: set.keys }
 }
 

@@ -43,6 +43,8 @@ const STREAMS_MIN: u64 = 10_000;
 const SECONDS_PER_REQUEST: u64 = 2;
 /// Lower bound on a limit that is derived from capacity. It is Envoy's default.
 const IN_FLIGHT_MIN: u64 = 1_024;
+/// An estimated capacity counts this many times, so that a low guess trips no circuit breaker.
+const ESTIMATE_MARGIN: u64 = 100;
 /// Lower bound on the limit of connections to one host.
 const HOST_CONNECTIONS_MIN: u64 = 256;
 
@@ -205,7 +207,9 @@ fn breakers(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> CircuitBreaker
     let mut cluster_rps = 0_u64;
     let mut host_rps = 0_u64;
     for (region, count) in index.regions(spec.service).filter(|(region, _)| fleet.permits(class, *region)) {
-        let rps = fleet.regions[region.at()].capacity.0 / 1000;
+let region = &fleet.regions[region.at()];
+let margin = if region.is_estimated { ESTIMATE_MARGIN } else { 1 };
+        let rps = region.capacity.0 / 1000 * margin;
         cluster_rps = cluster_rps.saturating_add(rps);
         host_rps = host_rps.max(rps.div_ceil(count.max(1)));
     }

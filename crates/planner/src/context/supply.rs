@@ -157,7 +157,7 @@ impl PlanningContext<'_> {
             (down, PoolStatus::Down),
             (!observed.fresh, PoolStatus::Unreachable),
             (volumes.is_some(), volumes.unwrap_or(PoolStatus::Pinned)),
-            (fleet.pools_of(pool.placement).any(has_claims), PoolStatus::Pinned),
+            (!fleet.placement_of(index).is_fixed() && fleet.pools_of(pool.placement).any(has_claims), PoolStatus::Pinned),
             (fleet.placement_of(index).scaled_by == Scaler::Nobody, PoolStatus::Observed),
             (is_unusable || self.is_blocked(index, &observed, wanted), PoolStatus::Blocked),
         ];

@@ -356,6 +356,25 @@ pub fn change_message(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
+/// Names the local data that applications leave behind when `after` replaces `before`.
+#[must_use]
+pub fn data_left_message(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<String> {
+    let mut messages = Vec::new();
+    for store in fleet.kubernetes.placements.iter().filter(|placement| placement.has_local_data) {
+        let home = |plan: &Plan| {
+            let mut splits = plan.splits.iter().filter(|split| store.classes.contains(&split.class));
+            splits.find_map(|split| fleet.regions.get(split.weights.first()?.region.at()))
+        };
+        if let Some(old) = home(before) && home(after).is_some_and(|new| new.name != old.name) {
+            messages.push(format!("the data of {} stays behind in {}", store.deployment, old.name));
+        }
+    }
+    if messages.is_empty() {
+        return None;
+    }
+    Some(format!("{}, and traffic returns only if you drain its new region", messages.join(", ")))
+}
+
 /// Describes the splits whose shed share changes with their measured load.
 fn measured_shed_message(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<String> {
     let name = |class, group: GroupIx| format!("{} for {}", fleet.class_name(class), fleet.groups[group.at()].name);

@@ -188,6 +188,7 @@ impl Draw {
                 safe_utilisation: d.bps(),
                 cost_per_million: d.money(),
                 vantage_only: d.bit(),
+is_estimated: false,
                 address_ranges: Vec::new(),
             }),
             services: self.list(Draw::service),
