@@ -182,7 +182,7 @@ pub(crate) fn connect_ms(service: &Service) -> u64 {
     service.upstream.connect_timeout.map_or(default, |time| time.0)
 }
 
-/// Locality-weighted balancing. Panic mode is off, since it would send traffic back to dead hosts. Updates apply at
+/// Locality-weighted balancing. Panic mode is off unless [`crate::subsets`] hides the drained hosts from it. Updates apply at
 /// once: the default merges those within a second, delaying the second of two verdicts.
 fn balancing() -> CommonLbConfig {
     CommonLbConfig {

@@ -12,7 +12,7 @@ use crate::health::PublicEdge;
 use crate::index::FleetIndex;
 use crate::tokens::TokenKeys;
 use crate::values::millis;
-use crate::{FleetResources, ResolvedHosts, RouteOutcome, TranslateError, routes, serving, tls, token_discovery};
+use crate::{FleetResources, ResolvedHosts, RouteOutcome, TranslateError, routes, serving, subsets, tls, token_discovery};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
@@ -28,6 +28,8 @@ pub struct EncodedGroup {
     pub suffix: String,
     /// Resources of all types. Their order stays the same while their names do.
     pub resources: Vec<Arc<Resource>>,
+    /// By name: the clusters that replace those in `resources` for subscribers that support [`subsets`].
+    pub subset_clusters: Arc<BTreeMap<Arc<str>, Arc<Resource>>>,
 }
 
 /// Encoding error. The cache stays valid for the next call.
@@ -75,6 +77,7 @@ struct ResourceCache {
 #[derive(Debug)]
 struct ProfileCache {
     clusters: BTreeMap<ClassIx, Arc<Resource>>,
+    subset_clusters: Arc<BTreeMap<Arc<str>, Arc<Resource>>>,
     /// Listeners, secrets and the application's cluster, which every group gets.
     common: Vec<Arc<Resource>>,
     /// The configuration of the token filter, if a listener takes it by ECDS.
@@ -161,6 +164,7 @@ impl Encoder {
             self.encoded += clusters.len() + common.len();
 
             let mut encoded_clusters = BTreeMap::new();
+let mut subset_clusters = BTreeMap::new();
             for (class, mut cluster) in clusters {
                 // The clusters of gRPC clients have no connect timeout.
                 if let Some(ms) = connect_ms[class.at()]
@@ -169,9 +173,11 @@ impl Encoder {
                     cluster.connect_timeout = millis(ms);
                 }
                 encoded_clusters.insert(class, encode(&cluster.name, &cluster)?);
+if let Some(cluster) = subsets::cluster(cluster) { let resource = encode(&cluster.name, &cluster)?; subset_clusters.insert(Arc::clone(resource.name()), resource); }
             }
             profiles.push(ProfileCache {
                 clusters: encoded_clusters,
+subset_clusters: Arc::new(subset_clusters),
                 common,
                 token_filter: None,
                 routes: vec![CachedRoutes::default(); fleet.groups.len()],
@@ -234,7 +240,8 @@ impl Encoder {
                         resources.push(Arc::clone(&assignment.resource));
                     }
                 }
-                all.push(EncodedGroup { group, suffix: profile.suffix(), resources });
+                let subset_clusters = Arc::clone(&cached.subset_clusters);
+all.push(EncodedGroup { group, suffix: profile.suffix(), resources, subset_clusters });
             }
         }
         Ok(all)

@@ -42,6 +42,7 @@ mod selection;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+pub mod subsets;
 mod tls;
 mod token_discovery;
 mod tokens;

@@ -3,6 +3,7 @@
 //! All connections to peers go through [`ServerDialer`]. Reports are only pulled, and only from addresses in the
 //! store. With certificates, only servers may read updates.
 
+use tidegate_translate::subsets::base_variant;
 use crate::cluster::duplicate_name::DuplicateNameDetector;
 use crate::cluster::edges;
 use crate::cluster::fitness;
@@ -307,7 +308,7 @@ impl Peers {
         let is_synced = |n: &NodeStatus| !n.types.is_empty() && n.types.iter().all(|t| t.synced_tag == tag);
         let connected = |(server, n): (String, NodeStatus)| {
             let remote = server != self.me.name;
-            let profile = n.variant.as_str().split_once('/').map_or("", |(_, profile)| profile).to_owned();
+            let profile = base_variant(n.variant.as_str()).split_once('/').map_or("", |(_, profile)| profile).to_owned();
             ConnectedEdge { name: n.node.id.clone(), group: n.node.region.clone(), profile, remote }
         };
         self.nodes().into_iter().filter(|(_, n)| is_synced(n)).map(connected).collect()

@@ -1,6 +1,7 @@
 //! Encodes and decodes edge updates between servers. Names are sent once per response and counts in flat rows.
 //! Inconsistent responses are rejected.
 
+use tidegate_translate::subsets::base_variant;
 use anyhow::{anyhow, bail};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +30,8 @@ pub(crate) fn edge(source: &NodeStatus) -> PeerEdge {
             answered_ms: answered.map_or(0, |m| m.age_ms),
         }
     };
-    let variant = source.variant.as_str();
+    // A server of an earlier release would take the suffix for a profile.
+let variant = base_variant(source.variant.as_str());
     PeerEdge {
         stream: source.stream,
         node: source.node.id.clone(),
