@@ -123,6 +123,12 @@ pub(crate) struct RouteSpec {
     pub(crate) per_try_timeout: Option<At<TimeoutText>>,
     /// Retries after the first attempt, for requests that are safe to repeat. Defaults to 2.
     pub(crate) retries: Option<At<u8>>,
+    /// The statuses after which a GET, HEAD or OPTIONS is retried, such as `[502, 503]`. Defaults to every 5xx. Failed
+    /// connections are retried even if the list is empty.
+    pub(crate) retry_statuses: Option<Vec<At<u32>>>,
+    /// The largest request body, up to 100 MB, that Envoy holds in memory so that it can try another endpoint after a
+    /// failed connection. Defaults to 1 MiB. `edge-proxy` connects before it reads the body, and has no such limit.
+    pub(crate) retry_buffer_size: Option<At<SizeText>>,
     /// Largest request body, up to 100 MB. A larger one gets 413. Proxies may hold the whole body in memory.
     pub(crate) max_body_size: Option<At<SizeText>>,
     /// Sends these requests to another service, with its class of the same name.
@@ -322,8 +328,12 @@ pub(crate) struct CircuitBreakerSpec {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct EjectionSpec {
-    /// Consecutive failures or 5xx responses that eject an endpoint; 0 for never. Defaults to 3.
+    /// Consecutive failures that eject an endpoint; 0 for never. Defaults to 3.
     pub(crate) consecutive_failures: Option<u32>,
+    /// Count every 5xx response as a failure. By default only failed connections, timeouts, and the statuses 502 to 504
+    /// count, and with `sessionAffinity` no status does.
+    #[serde(default)]
+    pub(crate) any5xx: bool,
     /// How long a first ejection lasts. Repeated ones last twice as long. Defaults to 5s.
     pub(crate) duration: Option<At<DurationText>>,
 }

@@ -198,7 +198,8 @@ fn balancing() -> CommonLbConfig {
 ///
 /// Concurrency assumes two seconds per request (Little's law with a slow backend), and is never below Envoy's default
 /// of 1,024. The retry budget is half of the requests in flight, and at least half a second of the class's demand. That
-/// is enough to retry everything a dead provider fails, but too little to double a load that fails everywhere.
+/// is enough to retry everything a dead provider fails. It counts concurrent retries, so it hardly limits those of quick
+/// errors. Envoy has no budget for them alone, and a lower one would also refuse the retries that hide a cloud's death.
 ///
 /// Routes without a timeout use the high priority, which has its own limits, so open streams cannot crowd out requests.
 fn breakers(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> CircuitBreakers {
@@ -248,8 +249,12 @@ let margin = if region.is_estimated { ESTIMATE_MARGIN } else { 1 };
     CircuitBreakers { thresholds: all, per_host_thresholds: vec![per_host] }
 }
 
-/// Ejects a host after consecutive failures of any kind, by default three. Envoy can count connection errors
-/// separately, but then a host that accepts connections and never responds would reset its count on every connect.
+/// Ejects a host after consecutive failures, by default three.
+///
+/// A 500 usually comes from one broken page, so it does not count. With session affinity no response does, because one
+/// user's errors would move other users' sessions. Envoy must then count connection errors separately, which is otherwise
+/// avoided: a host that accepts connections and never responds resets that count on every connect.
+///
 /// Success rate and failure percentage are off: the servers detect gray failures, and a ratio over few requests ejects
 /// healthy hosts when the edge itself stalls.
 fn ejection(settings: &UpstreamSettings) -> Option<OutlierDetection> {
@@ -258,11 +263,12 @@ fn ejection(settings: &UpstreamSettings) -> Option<OutlierDetection> {
         return None;
     }
     let ejection_ms = settings.ejection_time.map_or(5_000, |time| time.0);
+let counts_responses = settings.ejects_for_any_5xx || settings.affinity.is_none();
     Some(OutlierDetection {
         consecutive_5xx: uint(failures),
-        enforcing_consecutive_5xx: uint(100),
+        enforcing_consecutive_5xx: uint(if settings.ejects_for_any_5xx { 100 } else { 0 }),
         consecutive_gateway_failure: uint(failures),
-        enforcing_consecutive_gateway_failure: uint(100),
+        enforcing_consecutive_gateway_failure: uint(if counts_responses { 100 } else { 0 }),
         interval: millis(500),
         base_ejection_time: millis(ejection_ms),
         max_ejection_time: millis(ejection_ms.saturating_mul(2)),
@@ -271,7 +277,9 @@ fn ejection(settings: &UpstreamSettings) -> Option<OutlierDetection> {
         max_ejection_percent: uint(99),
         enforcing_success_rate: uint(0),
         enforcing_failure_percentage: uint(0),
-        split_external_local_origin_errors: false,
+        split_external_local_origin_errors: !counts_responses,
+consecutive_local_origin_failure: uint(failures),
+enforcing_local_origin_success_rate: uint(0),
         successful_active_health_check_uneject_host: Some(BoolValue { value: false }),
         ..OutlierDetection::default()
     })
