@@ -80,6 +80,8 @@ pub struct Plan {
     /// Sorted by class, then group. The splits keep the share that their demand needs, so that pods are still started
     /// for that demand, and so that it applies again when load reports stop.
     pub measured_shed: Vec<MeasuredShed>,
+    /// The classes of weighted backends that are down everywhere, sorted. Their shares go to the other backends.
+    pub down_backends: Vec<ClassIx>,
     pub dns: DnsPlan,
 }
 impl Plan {

@@ -93,11 +93,12 @@ struct CachedAssignment {
     resource: Arc<Resource>,
 }
 
-/// A group's encoded route configurations, which are valid while `outcomes` and `edge` are the same.
+/// A group's encoded route configurations, which are valid while the other fields are the same.
 #[derive(Debug, Clone, Default)]
 struct CachedRoutes {
     outcomes: Vec<RouteOutcome>,
     edge: Option<PublicEdge>,
+    down_backends: Vec<ClassIx>,
     resources: Vec<Arc<Resource>>,
 }
 
@@ -220,13 +221,14 @@ subset_clusters: Arc::new(subset_clusters),
                     cached.clusters.keys().map(|class| outcomes[class.at()]).collect();
                 let edge = PublicEdge::of(fleet, plan, group, profile);
                 let cached_routes = &cached.routes[group.at()];
-                if cached_routes.outcomes != profile_outcomes || cached_routes.edge != edge {
+                if cached_routes.outcomes != profile_outcomes || cached_routes.edge != edge || cached_routes.down_backends != plan.down_backends {
                     let routes = routes::all(fleet, plan, group, profile, &profile.frontends(fleet));
                     self.encoded += routes.len();
                     let encoded = routes.iter().map(|r| encode(&r.name, r)).collect::<Result<Vec<_>, _>>()?;
                     let equal = cached.routes.iter().find(|other| other.resources == encoded);
                     let resources = equal.map(|other| other.resources.clone()).unwrap_or(encoded);
-                    cached.routes[group.at()] = CachedRoutes { outcomes: profile_outcomes, edge, resources };
+                    let down_backends = plan.down_backends.clone();
+cached.routes[group.at()] = CachedRoutes { outcomes: profile_outcomes, edge, down_backends, resources };
                 }
                 let mut resources: Vec<Arc<Resource>> =
                     cached.routes[group.at()].resources.iter().chain(&cached.common).map(Arc::clone).collect();

@@ -4,7 +4,7 @@ use super::ledger::{Ledger, was_listed, weights};
 use crate::context::{Action, Location, LocationStatus, PlanningContext, SplitMode};
 use crate::health::PRESUMED_HEALTHY;
 use std::collections::BTreeSet;
-use tidegate_domain::{Bps, ClassSplit, EndpointIx, Health, MoveKind, Plan, PoolIx, RegionIx, Serving, Weight};
+use tidegate_domain::{Alarm, Bps, ClassIx, ClassSplit, EndpointIx, Fleet, Health, MoveKind, Plan, PoolIx, RegionIx, Serving, Weight};
 
 /// Builds the complete plan from a ledger. A split whose row did not change keeps exactly its current weights.
 pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewrite: &[bool]) -> Plan {
@@ -33,6 +33,23 @@ pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewri
     let mut excluded_endpoints = excluded_endpoints(cx, &splits);
     exclude_incomplete(cx, &mut excluded_endpoints);
     Plan { fleet: cx.q.fleet.revision, splits, excluded_endpoints, ..Plan::default() }
+}
+
+/// The classes with an all-down alarm whose service is a weighted backend of some route.
+pub(crate) fn down_backends(fleet: &Fleet, alarms: &[Alarm]) -> Vec<ClassIx> {
+    let mut down = BTreeSet::new();
+    for alarm in alarms {
+        if let Alarm::AllDown { class } = alarm {
+            down.insert(*class);
+        }
+    }
+    if down.is_empty() {
+        return Vec::new();
+    }
+    let routes = fleet.services.iter().flat_map(|service| &service.routes);
+    let weighted: BTreeSet<_> = routes.flat_map(|route| &route.options.weighted_backends).map(|backend| &backend.service).collect();
+    down.retain(|class| weighted.contains(&fleet.services[fleet.classes[class.at()].service.at()].name));
+    down.into_iter().collect()
 }
 
 /// Converts one split to the form used in the plan.

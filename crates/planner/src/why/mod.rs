@@ -351,9 +351,16 @@ pub fn change_message(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
         dns_change_message(before, after, fleet),
         scaling_message(before, after, fleet),
         measured_shed_message(before, after, fleet),
+list_names("gives other backends the share of:", &newly_down_backends(before, after, fleet)),
+list_names("returns the share of:", &newly_down_backends(after, before, fleet)),
         order_only.then(|| "reorders the spill order".to_owned()),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
+fn newly_down_backends(before: &Plan, after: &Plan, fleet: &Fleet) -> Vec<String> {
+    let added = after.down_backends.iter().filter(|class| !before.down_backends.contains(class));
+    added.map(|class| fleet.class_name(*class)).collect()
 }
 
 /// Names the local data that applications leave behind when `after` replaces `before`.

@@ -19,7 +19,7 @@ record! {
 }
 
 mirror! {
-    Plan => w::Plan { fleet, splits, excluded_endpoints, replicas, measured_shed, dns }
+    Plan => w::Plan { fleet, splits, excluded_endpoints, replicas, measured_shed, down_backends, dns }
     MeasuredShed => w::MeasuredShed { class, group, shed as shed_bps, weights }
     ClassSplit => w::ClassSplit { class, group, weights, spill; serving }
     PlannerState => w::State { endpoints, regions, providers, recent_downs, plan, before_downs, ramps, moved, forced,

@@ -350,6 +350,7 @@ is_estimated: false,
             }),
             excluded_endpoints: self.list(Draw::endpoint),
             measured_shed: Vec::new(),
+down_backends: Vec::new(),
             replicas: Vec::new(),
             dns: DnsPlan::default(),
         }
