@@ -30,7 +30,7 @@ pub use protocol::effect::{
 pub use protocol::input::{
     CampaignResult, CanaryEdgeState, Candidate, CellInput, ClassLoad, ClusterUpdate, ConnectedEdge, DrainCommand,
     DrainOwner, DrillCommand, EndpointLoad, EndpointLoads, GivenApproval, HeadRead, IncomingReport, IncomingSweep,
-    Input, LoadEvent, LoadedState, Now, OperatorCommand, QueriedFailure, RampCommand, RegionLoad, ReloadCommand,
+    Input, LoadEvent, LoadedState, Now, OperatorCommand, ProxyStatuses, QueriedFailure, RampCommand, RegionLoad, ReloadCommand,
     RestoreCommand, RolloutMode, StoreState, Ticket, VolumeHolder, WriteResult,
 };
 pub use reconcile::approval::changes_needing_approval;

@@ -309,7 +309,8 @@ impl Peers {
         let connected = |(server, n): (String, NodeStatus)| {
             let remote = server != self.me.name;
             let profile = base_variant(n.variant.as_str()).split_once('/').map_or("", |(_, profile)| profile).to_owned();
-            ConnectedEdge { name: n.node.id.clone(), group: n.node.region.clone(), profile, remote }
+            let has_own_routes = n.types.iter().all(|subscribed| subscribed.type_url != tidegate_xds::TypeUrl::Lds);
+ConnectedEdge { name: n.node.id.clone(), group: n.node.region.clone(), profile, has_own_routes, remote }
         };
         self.nodes().into_iter().filter(|(_, n)| is_synced(n)).map(connected).collect()
     }

@@ -27,6 +27,7 @@ struct Preference<'a> {
     /// False only if nothing but `Sidecar` documents changed and this candidate's is one of them, because no other
     /// proxy would exercise the change. If services changed too, it is true for all, so a full edge wins.
     unchanged_sidecar: bool,
+    has_own_routes: bool,
     /// Sidecars and gRPC clients get only a part of the configuration.
     partial: bool,
     /// An idle edge proves only that it accepts the configuration.
@@ -77,7 +78,8 @@ pub(crate) fn choose<'a>(
         let partial = !edge.profile.is_empty();
         Preference {
             unchanged_sidecar: !exercises_sidecar_change,
-            partial,
+has_own_routes: edge.has_own_routes,
+partial,
             idle,
             unexercised: count_unexercised(name),
             remote: edge.remote,
@@ -114,6 +116,7 @@ mod tests {
             name: name.into(),
             group: group.into(),
             profile: String::new(),
+has_own_routes: false,
             remote: name == "far",
         };
         let edges = [edge("busy", "de"), edge("calm", "de"), edge("idle", "de"), edge("least", "gone")];
