@@ -10,7 +10,7 @@ use ownership::Ownership;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use steps::{Change, Step};
-use tidegate_kubernetes::{Fence, Scalable, ScalableKind, Targets, Write, WriteError, problems};
+use tidegate_kubernetes::{Fence, Pause, Scalable, ScalableKind, Targets, Write, WriteError, problems};
 use tidegate_proto::v1::{Scaler, ScalingRules, WorkloadProblem};
 
 /// Undone writes within this time add up to a conflict. Argo CD syncs every 3 minutes by default, Flux often every 10.
@@ -246,7 +246,9 @@ impl Scaling {
         // Raise the Deployment once for each floor, and then leave it to the HPA. An HPA ignores a Deployment at 0,
         // so that one is always raised.
         let may_raise = deployment.controller.is_none() && (self.raised_to.is_none() || deployment.value == 0);
-        let raises = is_hpa && may_raise && wanted > 0 && deployment.value < target;
+        // So does KEDA while a trigger fails, as one does whose queue or Prometheus was in the lost cloud.
+let wakes_keda = goal.scaler == Scaler::Keda && deployment.value == 0 && object.pause == Pause::None;
+let raises = (is_hpa || wakes_keda) && may_raise && wanted > 0 && deployment.value < target;
         if is_hpa && settled {
             // Any count but 0 is the HPA's choice, or one that it will correct.
             let expected = if raises && deployment.value == 0 { target } else { deployment.value };

@@ -587,6 +587,14 @@ impl Tracker {
         } else if self.services.is_some() && !workload.template.has_pre_stop {
             problems_found.push(problems::no_pre_stop(object));
         }
+// After a blue-green switch, the Service lists another Deployment's pods.
+if object.kind == ScalableKind::Deployment
+    && self.spec.scaler() != Scaler::Nobody
+    && let Some(service) = self.services.as_ref().and_then(|services| services.first(&self.spec.service))
+    && !service.may_select(&workload.template.labels)
+{
+    problems_found.push(problems::not_selected(object, &self.spec.service));
+}
         let expected = match self.spec.scaler() {
             Scaler::Hpa => ScalableKind::HorizontalPodAutoscaler,
             Scaler::Keda => ScalableKind::ScaledObject,

@@ -141,7 +141,7 @@ fn grpc_errors_that_only_envoys_tries_show_make_a_service_fail() -> Result<()> {
 
 #[test]
 fn one_failure_is_never_rounded_away() {
-    let counts = Counts { requests: 1_000_000, failed: 1, tries: 0, timed: 4, took_ms: 50 };
+    let counts = Counts { requests: 1_000_000, failed: 1, tries: 0, timed: 4, took_ms: 50, ..Counts::default() };
     let figures = counts.figures(Millis(10_000));
     assert_eq!(figures.success_bps, Some(9_999));
     assert_eq!(figures.mean_latency_ms, Some(13));
