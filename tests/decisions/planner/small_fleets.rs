@@ -109,6 +109,22 @@ fn finding_needs_two_sources_and_no_successful_requests() {
 }
 
 #[test]
+fn some_failed_requests_move_traffic_only_if_every_prober_agrees() {
+    for (failing_probers, partly_failing, leaves) in [(2, true, true), (2, false, false), (1, true, false)] {
+        let mut w = World::settled(fleet(TWO_CLOUDS, 1, false));
+        let signal = SiteSignal { partly_failing, ..signal(&w.fleet, "aws/a", true, false) };
+        w.tick_with(500, |input| {
+            input.view.signals = vec![signal];
+            for report in input.view.reports.iter_mut().flatten().rev().take(failing_probers) {
+                let in_region = input.fleet.endpoints.iter().map(|endpoint| endpoint.region == signal.region);
+                report.targets = in_region.map(|fails| if fails { TargetState::Failing } else { TargetState::Ok }).collect::<Vec<_>>().into();
+            }
+        });
+        assert_eq!(w.share("web/all", "edge", "aws/a") == 0, leaves, "{failing_probers} {partly_failing}");
+    }
+}
+
+#[test]
 fn one_prober_alone_moves_only_a_small_share() {
     // The capacity of aws/a leaves 5% or 40% of one class to gcp/a.
     for (capacity, leaves) in [(24_375, true), (20_000, false)] {

@@ -38,7 +38,7 @@ pub fn is_installed() -> bool {
     tool("haproxy").is_some() && crate::envoy::find().is_some()
 }
 
-/// Plays an episode. The logs and each second's counts are written to `dir`, which must not exist yet.
+/// Plays an episode. The logs and each second's counts are written to `dir`, which must be new or empty.
 pub async fn play(episode: &Episode, dir: &Path) -> Result<Outcome> {
     let testbed = Testbed::open_in(Paths::create(dir.to_owned())?, &[], Interconnect::Loopback)?;
     let clusters = if episode.fleet.has_pods() { Some(Clusters::start(dir).await?) } else { None };

@@ -136,6 +136,8 @@ has_own_routes: false,
         assert_eq!(choose(None, &edges).unwrap(), "calm");
         assert_eq!(choose(None, &edges[2..]).unwrap(), "idle", "an idle edge is better than none");
         assert_eq!(choose(Some("busy"), &edges).unwrap(), "busy");
+let with_own_routes = [ConnectedEdge { has_own_routes: true, ..edge("calm", "de") }, edge("busy", "de")];
+assert_eq!(choose(None, &with_own_routes).unwrap(), "busy");
         let remote_and_local = [edge("far", "de"), edge("busy", "de")];
         assert_eq!(choose(None, &remote_and_local).unwrap(), "busy", "a local edge is preferred");
         let (kind, eligible) = choose(Some("least"), &edges).unwrap_err();

@@ -75,7 +75,8 @@ impl Cloud {
 }
 
 impl FleetKind {
-    pub(crate) fn has_pods(self) -> bool {
+    #[must_use]
+    pub fn has_pods(self) -> bool {
         matches!(self, Self::Kubernetes | Self::KubernetesScaled)
     }
 

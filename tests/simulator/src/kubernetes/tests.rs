@@ -4,6 +4,8 @@ mod application_sweep;
 mod applications;
 mod costs;
 mod drills;
+mod guesses;
+mod local_data;
 mod late_reports;
 mod measured;
 mod ownership;
