@@ -58,6 +58,20 @@ async fn server_that_starts_with_a_bad_file_does_not_trust_list_prices() -> Resu
 }
 
 #[tokio::test]
+async fn last_good_prices_survive_a_restart() -> Result<()> {
+    let user = User::new()?;
+    user.run(&format!("tidegate init fleet --yes --prices --port {}", user.port)).await?;
+    user.write(SIGNALS, &user.read(SIGNALS)?.replace("every: 1s", "every: 1s\n      freshFor: 10m"))?;
+    user.write(PRICES, &user.read(PRICES)?.replace("0.20", "0.21"))?;
+    let mut dev = user.start("tidegate dev fleet --free-ports").await?;
+    await_feeds(&user, "the file's price", |feeds| has_fresh_price(feeds, 210_000)).await?;
+    dev.terminate().await?;
+    user.write(PRICES, "[")?;
+    let _dev = user.start("tidegate dev fleet --free-ports").await?;
+    await_feeds(&user, "the earlier price", |feeds| has_fresh_price(feeds, 210_000)).await.map(drop)
+}
+
+#[tokio::test]
 async fn config_check_and_dev_report_errors_in_the_feeds() -> Result<()> {
     let user = User::new()?;
     user.run(&format!("tidegate init fleet --yes --prices --port {}", user.port)).await?;

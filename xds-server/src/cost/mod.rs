@@ -178,7 +178,18 @@ impl Market {
 
     /// Forwards readings and persists cost state and cost records. Never returns.
     pub(crate) async fn run(self: Arc<Self>, batches: mpsc::Receiver<ReadingBatch>, models: ModelWatch) {
-        tokio::join!(self.receive_batches(batches, &models), self.follow_model(&models));
+        tokio::join!(self.receive_batches(batches, &models), self.follow_model(&models), self.restore_file_figures());
+    }
+
+    /// Takes from the history the figures that price files gave before a restart, in case a file is bad now.
+    async fn restore_file_figures(&self) {
+        let (Some(opened), Some(history)) = (self.opened.get(), self.history.get()) else { return };
+        let mut readings = unread::last_good(&opened.declared, history, opened.started).await;
+        readings.retain(|reading| {
+            let Some(key) = figure(&reading.fact) else { return false };
+            *lock(&self.newest).entry(key).or_insert_with(|| reading.clone()) == *reading
+        });
+        self.forward(readings).await;
     }
 
     /// Passes the feeds' readings to the controller, and ends the notices that they withdraw.

@@ -5,7 +5,7 @@
 //! made expensive.
 
 use tidegate_domain::{FeedFact, FeedReading, FeedValue, Fleet, Quote, Wall};
-use tidegate_feeds::{Feed, FileValue};
+use tidegate_feeds::{Feed, FileValue, History};
 
 /// The configured value of each figure that a file should give but `quotes` lacks, as a reading that expired at `since`.
 /// Any reading from the file replaces it. A missing spot price counts as stale without this.
@@ -27,4 +27,28 @@ pub(super) fn expired_defaults(feeds: &[Feed], fleet: &Fleet, quotes: &[Quote], 
         }
     }
     facts.into_iter().map(|fact| FeedReading { fact, at: since, available_at: since, fresh_until: since }).collect()
+}
+
+/// The recorded readings of price files that were still fresh when the server `started`, newest first.
+pub(super) async fn last_good(feeds: &[Feed], history: &History, started: Wall) -> Vec<FeedReading> {
+    let Some(fresh_for) = feeds.iter().filter_map(Feed::file_fresh_for).max() else { return Vec::new() };
+    let from = Wall(started.0.saturating_sub(fresh_for.0));
+    let mut readings = history.readings(from, started).await.unwrap_or_else(|error| {
+        tracing::warn!("the prices from before the restart cannot be read from the history: {error}");
+        Vec::new()
+    });
+    readings.retain(|reading| reading.fresh_until > started && is_from_file(feeds, &reading.fact));
+    // With their own times they would be older than the expired defaults, and be rejected as late.
+    readings.into_iter().rev().map(|reading| FeedReading { at: started, available_at: started, ..reading }).collect()
+}
+
+fn is_from_file(feeds: &[Feed], fact: &FeedFact) -> bool {
+    let FeedFact::Region(region, value) = fact else { return false };
+    let value = match value {
+        FeedValue::OnDemand(_) => FileValue::OnDemand,
+        FeedValue::Spot(_) => FileValue::Spot,
+        FeedValue::Carbon(..) => FileValue::Carbon,
+        FeedValue::Available(_) => return false,
+    };
+    feeds.iter().any(|feed| feed.reads_from_file(region, value))
 }
