@@ -2,7 +2,7 @@
 
 use super::locations::{LocationHealth, StillDown};
 use super::own::OwnEvidence;
-use tidegate_domain::{Health, Mono};
+use tidegate_domain::{Health, Mono, ProbeFailure};
 
 /// What the evidence would do to one endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +78,16 @@ impl<'a> Proposal<'a> {
         self.proposed_at(endpoint) + fleet.services[fleet.endpoints[endpoint].service.at()].check.interval
     }
 
-    /// INVARIANT: in a large fleet, a quorum's Down takes effect only after half of all outside vantages have reported
+    /// Whether the endpoint's Down waits for the other regions' next probes. A 4xx from a region where no request fails
+/// suggests a wrong health check, and that shows in one region after another.
+pub(super) fn awaits_other_regions(&self, endpoint: usize) -> bool {
+let inputs = self.evidence.inputs;
+let mut causes = inputs.view.reports.iter().flatten().filter_map(|report| report.cause(endpoint));
+inputs.now < self.wait_ends(endpoint) && !self.evidence.signals[endpoint].has_errors
+&& causes.any(|cause| matches!(cause, ProbeFailure::Status(400..500)))
+}
+
+/// INVARIANT: in a large fleet, a quorum's Down takes effect only after half of all outside vantages have reported
     /// since it was first proposed. Otherwise, until they go stale, reports from before a partition would count as the
     /// fleet's current view (test `down_waits_for_newer_reports_from_half_the_fleet`). Passive health checks need no
     /// such confirmation.
