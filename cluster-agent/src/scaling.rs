@@ -147,7 +147,8 @@ impl Scaling {
             Scaler::Nobody => steps::to_release(targets),
             Scaler::Tidegate | Scaler::Hpa | Scaler::Keda => self.scale(now, goal, targets, settled, &mut decision),
         };
-        let Some(change) = next else {
+        let is_retargeted = next.is_none();
+let Some(change) = next.or_else(|| steps::to_release_autoscaler(targets.retargeted.as_ref())) else {
             self.failed = None;
             return decision;
         };
@@ -159,7 +160,7 @@ impl Scaling {
             return decision;
         }
         let Change { object, step } = change;
-        let is_optional = goal.can_spare(step);
+        let is_optional = is_retargeted || goal.can_spare(step);
         if object.fence > goal.fence {
             decision.problems.extend((!is_optional).then(|| problems::stale_term(object)));
             return decision;
@@ -168,7 +169,7 @@ impl Scaling {
         let waiting = self.failed.as_ref().is_some_and(|failed| failed.delays(now, object, step));
         let is_safe = goal.leader_connected || !(is_optional || step.lowers(object));
         if settled && may_start && !waiting && is_safe {
-            let original = self.ownership_of(object).original;
+            let original = if is_retargeted { object.original() } else { self.ownership_of(object).original };
             let write = Write { object: object.clone(), setting: step.setting(), original, fence: goal.fence };
             self.in_flight = Some(Attempt { step, write: write.clone(), is_optional });
             decision.write = Some(write);

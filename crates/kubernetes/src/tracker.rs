@@ -3,6 +3,7 @@
 //! A watch *has a view* if it holds a complete list, even one that has gone stale since. That is enough for reporting.
 //! Writing needs a watch that is *current*: listed, and unbroken since.
 
+use crate::retargeted::AutoscalerHistory;
 use crate::access::PatchAccess;
 use crate::addresses::AddressSet;
 use crate::capacity::{Capacity, Node, Scheduling};
@@ -43,6 +44,8 @@ pub struct Targets {
     pub deployment: Option<Scalable>,
     /// The ScaledObject that targets it for `scaledBy: keda`, and otherwise the HorizontalPodAutoscaler.
     pub autoscaler: Option<Scalable>,
+/// An autoscaler that has the agent's minimum for this workload, but now targets another.
+pub retargeted: Option<Scalable>,
     /// Both have been listed completely and are being watched.
     pub current: bool,
 }
@@ -123,6 +126,7 @@ pub struct Tracker {
     had_gateway_address: bool,
     counts: PodCounts,
     headroom: Option<CachedHeadroom>,
+autoscaler_history: AutoscalerHistory,
     spot: SpotWatch,
 }
 
@@ -199,6 +203,7 @@ impl Tracker {
             had_gateway_address: false,
             counts: PodCounts::default(),
             headroom: None,
+autoscaler_history: AutoscalerHistory::default(),
             spot: SpotWatch::default(),
         }
     }
@@ -510,7 +515,7 @@ impl Tracker {
         self.hpas.as_ref().map(|watch| watch.state()).or(self.scaled_objects.as_ref().map(|watch| watch.state()))
     }
 
-    fn targets(&self, workload: Option<&Workload>) -> Targets {
+    fn targets(&mut self, workload: Option<&Workload>) -> Targets {
         let name = &format!("{}/{}", self.kind, object_name(&self.spec));
         let hpa = self.hpas.as_ref().and_then(|watch| watch.first(name));
         let scaled_object = self.scaled_objects.as_ref().and_then(|watch| watch.first(name));
@@ -523,8 +528,10 @@ impl Tracker {
             Some(ListState::Denied(_)) => self.spec.scaler() == Scaler::Tidegate,
             state => matches!(state, None | Some(ListState::Current | ListState::NotServed)),
         };
-        Targets {
-            deployment: workload.map(|workload| workload.scalable.clone()),
+        let retargeted = self.autoscaler_history.retargeted(autoscaler.as_ref(), self.hpas.as_deref(), self.scaled_objects.as_deref());
+Targets {
+retargeted,
+deployment: workload.map(|workload| workload.scalable.clone()),
             autoscaler,
             current: autoscaler_known && self.workloads.state() == ListState::Current,
         }
