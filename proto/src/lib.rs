@@ -110,6 +110,8 @@ pub mod request {
 
 /// The Envoy extensions that the edge implements too.
 pub mod extensions {
+/// Finds the client behind several trusted hops.
+pub const CHAINED_HOPS: &str = "envoy.http.original_ip_detection.xff";
     pub const ROUTER: &str = "envoy.filters.http.router";
     pub const BUFFER: &str = "envoy.filters.http.buffer";
     pub const JWT: &str = "envoy.filters.http.jwt_authn";

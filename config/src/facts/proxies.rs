@@ -80,9 +80,10 @@ pub(super) fn listener(settings: &ListenerSettings, keys: &mut PresentKeys) {
     keys.value("protocol", tcp.then_some("TCP")).value("accessLog", access_log.as_ref());
     keys.value(
         "trustedHops",
-        trusted_hops.as_ref().map(|TrustedHops { ranges }| format!("[{}]", listed(ranges.iter()))),
+        trusted_hops.as_ref().map(|TrustedHops { ranges, .. }| format!("[{}]", listed(ranges.iter()))),
     );
-    keys.list("proxyProtocol.from", proxy_protocol_from)
+    keys.value("chainedHops", trusted_hops.as_ref().and_then(|hops| hops.is_chained.then_some("true")));
+keys.list("proxyProtocol.from", proxy_protocol_from)
         .value("maxHeaderSize", max_header_kib.map(|kib| format!("{kib} KB")));
     keys.time("headersTimeout", *headers_timeout).time("idleTimeout", *idle_timeout);
     if let Some(ListenerTls { certificates, client_ca_file, client_certificate_optional, redirect_port }) = tls {

@@ -1,5 +1,7 @@
 //! Constructors for small protobuf values used by all resource types.
 
+use tidegate_domain::IpNet;
+use envoy_types::pb::envoy::config::core::v3::CidrRange;
 use envoy_types::pb::envoy::config::core::v3::{
     Address, AggregatedConfigSource, ApiVersion, ConfigSource, DataSource, HeaderValue, HeaderValueOption, Metadata,
     SocketAddress, address, config_source, data_source, header_value_option::HeaderAppendAction, socket_address,
@@ -19,6 +21,10 @@ pub(crate) fn millis(ms: u64) -> Option<Duration> {
 
 pub(crate) fn uint(value: u32) -> Option<UInt32Value> {
     Some(UInt32Value { value })
+}
+
+pub(crate) fn cidr_range(net: &IpNet) -> CidrRange {
+CidrRange { address_prefix: net.addr().to_string(), prefix_len: uint(net.prefix_len().into()) }
 }
 
 pub(crate) fn any<M: Message + Name>(message: &M) -> Any {

@@ -3,6 +3,7 @@
 //! The fleet has one region in Germany and a cheaper one in Belgium, so any request that loses its class goes to Belgium.
 
 mod application_errors;
+mod gateways;
 mod browser;
 mod certificates;
 mod echo;

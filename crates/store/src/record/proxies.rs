@@ -17,7 +17,7 @@ mirror! {
     RateLimit => w::RateLimit { per_second, burst }
     AddressLists => w::AddressLists { allow, deny }
     ListenerTls => w::ListenerTls { certificates, client_ca_file, client_certificate_optional, redirect_port }
-    TrustedHops => w::TrustedHops { ranges }
+    TrustedHops => w::TrustedHops { ranges, is_chained }
     KeyPairFiles => w::KeyPairFiles { certificate_file, key_file }
     Route => w::Route { prefix, timeout as timeout_ms, per_try_timeout as per_try_timeout_ms, retries, options }
     RouteOptions => w::RouteOptions { exact, methods, headers, rewrite, redirect, max_body_bytes, backend,
