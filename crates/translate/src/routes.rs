@@ -5,6 +5,9 @@
 
 mod tokens;
 
+use tidegate_proto::request::LOOP_HEADER;
+use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
+use envoy_types::pb::envoy::config::core::v3::header_value_option::HeaderAppendAction;
 use crate::backends::Backends;
 use crate::frontends::{Frontend, Profile};
 use crate::health::PublicEdge;
@@ -47,6 +50,8 @@ pub enum Refusal {
     Token,
     /// 403: a WebSocket with the token's cookie comes from a page that is not allowed.
     Origin,
+/// 508: the request has passed Tidegate's proxies too often.
+Loop,
 }
 impl Refusal {
     /// The header's value.
@@ -62,6 +67,7 @@ impl Refusal {
             Self::Shed => "shed",
             Self::Token => "token",
             Self::Origin => "origin",
+Self::Loop => "loop",
         }
     }
     /// Response headers for this refusal.
@@ -97,7 +103,8 @@ pub(crate) fn all(
             config
         };
         if !frontend.settings.tcp {
-            for config in service_routes(fleet, plan, group, frontend) {
+            for mut config in service_routes(fleet, plan, group, frontend) {
+if !matches!(profile, Profile::Grpc) { config.virtual_hosts.iter_mut().for_each(end_loops); }
                 let mut config = with_health(config);
                 if recycles {
                     mark_for_recycling(&mut config);
@@ -172,6 +179,24 @@ fn service_routes(fleet: &Fleet, plan: &Plan, group: GroupIx, frontend: &Fronten
         configs.push(build(names::untrusted_routes(&frontend.name), false));
     }
     configs
+}
+
+/// Marks each forwarded request, and refuses one that has too many marks. An endpoint that is a gateway may route
+/// requests back to the proxy. Applications that pass their headers on to other services also collect some marks.
+fn end_loops(host: &mut VirtualHost) {
+const MARK: &str = "tidegate";
+const PASSES_MAX: usize = 8;
+let mark = HeaderValueOption { append_action: HeaderAppendAction::AppendIfExistsOrAdd as i32, ..header(LOOP_HEADER, MARK) };
+for route in host.routes.iter_mut().filter(|route| matches!(route.action, Some(Action::Route(_)))) {
+route.request_headers_to_add.push(mark.clone());
+}
+// Gateways join header lines in either way. Released versions of `edge-proxy` reject a regular expression here.
+for separator in [",", ", "] {
+let marks = matchers::value(LOOP_HEADER, MatchPattern::Contains([MARK; PASSES_MAX].join(separator)), false);
+let message = "an endpoint sends this request back to Tidegate. Point its route at the application".to_owned();
+let reply = Reply { status: 508, reason: Refusal::Loop, message };
+host.routes.insert(0, reply.into_route(any_path(&vec![marks].into()), "passes"));
+}
 }
 
 /// Serves `health_routes` at every host, also at hosts that no service has.

@@ -35,3 +35,22 @@ async fn client_is_found_behind_chained_hops() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forwarding_loop_ends() -> Result<()> {
+    let Some(proxies) = Proxies::with(SERVICE, &[("front", "front")]).await? else { return Ok(()) };
+    for (proxy, address) in proxies.at("front") {
+        let mut marks = "another-cdn".to_owned();
+        for _ in 0..8 {
+            let reply = send(address, &get("/", &format!("host: app\ncdn-loop: {marks}"))).await?;
+            ensure!(reply.status == 200, "{proxy}: {reply:?}");
+            marks = reply.field("seen-cdn-loop");
+        }
+        let separate_lines = "\ncdn-loop: tidegate".repeat(8);
+        for headers in [format!("host: app\ncdn-loop: {marks}"), format!("host: app{separate_lines}")] {
+            let reply = send(address, &get("/", &headers)).await?;
+            ensure!(reply.status == 508 && reply.field("x-tidegate-refusal") == "loop", "{proxy}: {reply:?}");
+        }
+    }
+    Ok(())
+}
