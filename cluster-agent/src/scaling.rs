@@ -148,7 +148,7 @@ impl Scaling {
             Scaler::Tidegate | Scaler::Hpa | Scaler::Keda => self.scale(now, goal, targets, settled, &mut decision),
         };
         let is_retargeted = next.is_none();
-let Some(change) = next.or_else(|| steps::to_release_autoscaler(targets.retargeted.as_ref())) else {
+        let Some(change) = next.or_else(|| steps::to_release_autoscaler(targets.retargeted.as_ref())) else {
             self.failed = None;
             return decision;
         };
@@ -248,8 +248,8 @@ let Some(change) = next.or_else(|| steps::to_release_autoscaler(targets.retarget
         // so that one is always raised.
         let may_raise = deployment.controller.is_none() && (self.raised_to.is_none() || deployment.value == 0);
         // So does KEDA while a trigger fails, as one does whose queue or Prometheus was in the lost cloud.
-let wakes_keda = goal.scaler == Scaler::Keda && deployment.value == 0 && object.pause == Pause::None;
-let raises = (is_hpa || wakes_keda) && may_raise && wanted > 0 && deployment.value < target;
+        let wakes_keda = goal.scaler == Scaler::Keda && deployment.value == 0 && object.pause == Pause::None;
+        let raises = (is_hpa || wakes_keda) && may_raise && wanted > 0 && deployment.value < target;
         if is_hpa && settled {
             // Any count but 0 is the HPA's choice, or one that it will correct.
             let expected = if raises && deployment.value == 0 { target } else { deployment.value };

@@ -283,7 +283,9 @@ fn region(region: &Region, fleet: &Fleet) -> Object {
         capacity,
         safe_utilisation,
         cost_per_million,
-vantage_only, is_estimated, address_ranges,
+        vantage_only,
+        is_estimated,
+        address_ranges,
     } = region;
     let binary_keys = keys([
         ("jurisdiction", jurisdiction.to_string()),

@@ -15,8 +15,8 @@ pub(crate) use dns::{DnsNameSpec, DnsServerSpec, DnsZoneSpec, EdgeProbeSpec, Geo
 pub(crate) use economics::{BudgetSpec, EconomicsSpec, PoolSpec, RowSpec, TariffSpec, WorkloadSpec};
 pub(crate) use fleet::FleetSpec;
 pub(crate) use kubernetes::{
-    ClusterSpec, FencingSpec, FollowerDataSpec, FollowerSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec, VolumesSpec,
-    WorkloadKindSpec,
+    ClusterSpec, FencingSpec, FollowerDataSpec, FollowerSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec,
+    VolumesSpec, WorkloadKindSpec,
 };
 pub(crate) use limits::{AddressListsSpec, ClientLimitsSpec, RateLimitSpec};
 pub(crate) use proxies::{

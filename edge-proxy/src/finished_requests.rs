@@ -23,14 +23,18 @@ impl StatusCounts {
 
     /// Takes the counts, as a row that has nothing else.
     pub(crate) fn take(&self) -> RequestRow {
-        RequestRow { redirects: self.redirects.swap(0, Ordering::Relaxed), client_errors: self.client_errors.swap(0, Ordering::Relaxed), ..RequestRow::default() }
+        RequestRow {
+            redirects: self.redirects.swap(0, Ordering::Relaxed),
+            client_errors: self.client_errors.swap(0, Ordering::Relaxed),
+            ..RequestRow::default()
+        }
     }
 }
 
 /// The requests of one cluster whose last try went to one locality.
 #[derive(Debug, Default)]
 pub(crate) struct FinishedRequests {
-pub(crate) statuses: StatusCounts,
+    pub(crate) statuses: StatusCounts,
     succeeded: AtomicU64,
     failed: AtomicU64,
     timed: AtomicU64,
@@ -63,8 +67,8 @@ impl FinishedRequests {
             failed,
             tries: 0,
             timed: self.timed.swap(0, Ordering::Relaxed),
-took_ms,
-..self.statuses.take()
+            took_ms,
+            ..self.statuses.take()
         })
     }
 }

@@ -18,8 +18,8 @@ const CLASSES_MAX: usize = 100_000;
 /// The requests of all classes since the last report.
 #[derive(Debug)]
 pub(crate) struct ClientRequests {
-/// The redirects and refusals that no endpoint saw.
-pub(crate) own_statuses: StatusCounts,
+    /// The redirects and refusals that no endpoint saw.
+    pub(crate) own_statuses: StatusCounts,
     /// By class, the failed requests that no endpoint took.
     untried: Mutex<BTreeMap<String, u64>>,
     taken_at: Mutex<Instant>,
@@ -64,8 +64,10 @@ impl ClientRequests {
         for (class, failed) in untried {
             rows.push(RequestRow { class, requests: failed, failed, ..RequestRow::default() });
         }
-let own = self.own_statuses.take();
-if own != RequestRow::default() { rows.push(own); }
+        let own = self.own_statuses.take();
+        if own != RequestRow::default() {
+            rows.push(own);
+        }
         let previous = std::mem::replace(&mut *self.taken_at.lock().unwrap_or_else(PoisonError::into_inner), now);
         if now.saturating_duration_since(previous) > REPORT_GAP_MAX {
             rows.clear();

@@ -19,9 +19,12 @@ pub const METADATA_KEY: &str = "tidegate.requests";
 #[must_use]
 pub fn encode(rows: &[RequestRow]) -> String {
     let mut text = String::new();
-    for RequestRow { class, region, requests, failed, timed, took_ms, redirects, client_errors, tries: _, proxy: _ } in rows {
+    for RequestRow { class, region, requests, failed, timed, took_ms, redirects, client_errors, tries: _, proxy: _ } in
+        rows
+    {
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "{class}\t{region}\t{requests}\t{failed}\t{timed}\t{took_ms}\t{redirects}\t{client_errors}");
+        let _ =
+            writeln!(text, "{class}\t{region}\t{requests}\t{failed}\t{timed}\t{took_ms}\t{redirects}\t{client_errors}");
     }
     text
 }
@@ -40,9 +43,9 @@ fn decode_line(line: &str) -> Option<RequestRow> {
         failed: columns.next()?.parse().ok()?,
         timed: columns.next()?.parse().ok()?,
         took_ms: columns.next()?.parse().ok()?,
-// Earlier releases lack these columns.
-redirects: columns.next().and_then(|text| text.parse().ok()).unwrap_or(0),
-client_errors: columns.next().and_then(|text| text.parse().ok()).unwrap_or(0),
-..RequestRow::default()
+        // Earlier releases lack these columns.
+        redirects: columns.next().and_then(|text| text.parse().ok()).unwrap_or(0),
+        client_errors: columns.next().and_then(|text| text.parse().ok()).unwrap_or(0),
+        ..RequestRow::default()
     })
 }

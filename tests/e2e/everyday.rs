@@ -19,7 +19,11 @@ async fn play(fleet: FleetKind, events: &[Event], check: impl Fn(&Outcome) -> bo
     let episode = Episode { seed: 1, fleet, backends: 2, rate: 15, events: events.to_vec() };
     let dir = tempfile::tempdir()?.keep();
     let outcome = everyday::play(&episode, &dir).await?;
-    ensure!(outcome.faults().is_empty() && check(&outcome), "{outcome}\n{outcome:?}\nthe logs are in {}", dir.display());
+    ensure!(
+        outcome.faults().is_empty() && check(&outcome),
+        "{outcome}\n{outcome:?}\nthe logs are in {}",
+        dir.display()
+    );
     Ok(std::fs::remove_dir_all(dir)?)
 }
 
@@ -30,13 +34,19 @@ async fn two_clouds_leave_a_region_that_fails_its_writes() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broken_page_and_blip_during_a_drain_refuse_nobody_else() -> Result<()> {
-    let events = [event(EventKind::Drain, 2, 25), event(EventKind::BrokenPage, 24, 6), event(EventKind::BlipEverywhere, 30, 1)];
+    let events =
+        [event(EventKind::Drain, 2, 25), event(EventKind::BrokenPage, 24, 6), event(EventKind::BlipEverywhere, 30, 1)];
     play(FleetKind::TwoClouds, &events, |_| true).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broken_side_service_does_not_stop_a_failover() -> Result<()> {
-    play(FleetKind::KubernetesScaled, &[event(EventKind::BrokenSideService, 2, 8), event(EventKind::LostCloud, 8, 10)], |_| true).await
+    play(
+        FleetKind::KubernetesScaled,
+        &[event(EventKind::BrokenSideService, 2, 8), event(EventKind::LostCloud, 8, 10)],
+        |_| true,
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

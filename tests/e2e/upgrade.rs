@@ -220,7 +220,7 @@ async fn mixed_versions_take_turns_serving_an_envoy_under_load() -> Result<()> {
         println!("{failed} of {sent} requests failed");
         ensure!(sent > 0 && failed == 0, "{failed} of {sent} requests failed");
     }
-println!("the upgrade completed");
+    println!("the upgrade completed");
     Ok(())
 }
 

@@ -8,8 +8,10 @@ pub(crate) fn fleet(impact: &ImpactSummary) -> String {
     let seconds = impact.window_ms.div_ceil(1_000);
     let figures = &impact.fleet;
     let statuses = statuses(figures);
-let Some(success_bps) = figures.success_bps else {
-if figures.refused.is_some() { return format!("no request reached a backend in the last {seconds} s{statuses}"); }
+    let Some(success_bps) = figures.success_bps else {
+        if figures.refused.is_some() {
+            return format!("no request reached a backend in the last {seconds} s{statuses}");
+        }
         return format!("no proxy has reported a request in the last {seconds} s");
     };
     let success = percent(success_bps);
@@ -35,8 +37,13 @@ fn entry(line: &ImpactLine) -> String {
 
 /// The responses that the success rate does not show, in brackets. Empty if there are none.
 fn statuses(figures: &RequestFigures) -> String {
-    let counts = [(figures.redirects, "got 3xx"), (figures.client_errors, "got 4xx"), (figures.refused, "more refused by proxies")];
-    let parts: Vec<String> = counts.into_iter().filter_map(|(count, what)| Some(format!("{} {what}", count?))).collect();
+    let counts = [
+        (figures.redirects, "got 3xx"),
+        (figures.client_errors, "got 4xx"),
+        (figures.refused, "more refused by proxies"),
+    ];
+    let parts: Vec<String> =
+        counts.into_iter().filter_map(|(count, what)| Some(format!("{} {what}", count?))).collect();
     if parts.is_empty() { String::new() } else { format!(" ({})", parts.join(", ")) }
 }
 
@@ -65,7 +72,7 @@ mod tests {
             milli_rps: 333,
             success_bps: Some(9_500),
             mean_latency_ms: Some(12),
-..RequestFigures::default()
+            ..RequestFigures::default()
         };
         let impact = ImpactSummary { window_ms: 60_000, fleet: figures, ..ImpactSummary::default() };
         assert_eq!(fleet(&impact), "95 % of 20 requests succeeded in the last 60 s · 0.3 rps · mean latency 12 ms");

@@ -1,13 +1,13 @@
 //! Admits xDS clients. A node's `locality.region` names its client group, and a sidecar's `cluster` its
 //! configuration.
 
-use tidegate_translate::subsets;
 use arc_swap::ArcSwap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_domain::Fleet;
 use tidegate_identity::{ComponentRole, expect};
 use tidegate_translate::names;
+use tidegate_translate::subsets;
 use tidegate_xds::server::{Admission, AdmissionError, NodeInfo, PeerInfo, Variant};
 
 const NO_GRPC_SERVICE: &str = "no service supports gRPC clients without a proxy; one needs `upstream.protocol: http2`, \
@@ -33,7 +33,7 @@ impl Admission for Groups {
             .map_err(|error| AdmissionError::Permission(error.to_string()))?;
         let known: Vec<&str> = groups.iter().map(String::as_str).filter(|name| !name.contains('/')).collect();
         if known.contains(&node.region.as_str()) {
-let suffix = if subsets::is_supported_by(&node.user_agent) { subsets::VARIANT_SUFFIX } else { "" };
+            let suffix = if subsets::is_supported_by(&node.user_agent) { subsets::VARIANT_SUFFIX } else { "" };
             // Sidecars and gRPC clients get the variant `GROUP/PROFILE`, and edges get the group's own.
             let sidecar_prefix = names::sidecar("");
             let (profile, if_missing) = match node.cluster.strip_prefix(&sidecar_prefix) {

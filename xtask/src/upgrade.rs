@@ -42,9 +42,10 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
         run("cargo", &[&["build"], ALL, &["--bins"]].concat())?;
         let release = RELEASES.iter().find(|release| release.commit == commit);
         run_test(PLAIN_TEST, &programs, release).with_context(|| format!("the upgrade from {commit} failed"))?;
-if RELEASES.last().is_some_and(|latest| latest.commit == commit) {
-    run_test(ENVOY_TEST, &programs, release).with_context(|| format!("Envoy failed between this version and {commit}"))?;
-}
+        if RELEASES.last().is_some_and(|latest| latest.commit == commit) {
+            run_test(ENVOY_TEST, &programs, release)
+                .with_context(|| format!("Envoy failed between this version and {commit}"))?;
+        }
         if release.is_some() {
             run_test(SIGNING_TEST, &programs, release)
                 .with_context(|| format!("the upgrade from {commit} failed with mTLS"))?;

@@ -131,7 +131,7 @@ pub(super) fn to_release(targets: &Targets) -> Option<Change<'_>> {
 
 /// The next step that gives an autoscaler its original minimum, and then gives it back to its owner.
 pub(super) fn to_release_autoscaler(autoscaler: Option<&Scalable>) -> Option<Change<'_>> {
-let autoscaler = autoscaler.filter(|autoscaler| autoscaler.controller.is_none());
+    let autoscaler = autoscaler.filter(|autoscaler| autoscaler.controller.is_none());
     let changed = autoscaler.filter(|autoscaler| autoscaler.is_claimed() || autoscaler.pause == Pause::Agent);
     let restore = changed.and_then(|autoscaler| {
         let original = autoscaler.original().unwrap_or(autoscaler.value);

@@ -45,7 +45,12 @@ impl Fixture {
                 fence,
                 leader_connected: true,
             },
-            targets: Targets { deployment: Some(object(Deployment, None)), autoscaler, retargeted: None, current: true },
+            targets: Targets {
+                deployment: Some(object(Deployment, None)),
+                autoscaler,
+                retargeted: None,
+                current: true,
+            },
         }
     }
 

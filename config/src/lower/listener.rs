@@ -88,10 +88,12 @@ fn settings(spec: &ListenerSpec, src: &Src, sink: &mut Sink) -> ListenerSettings
     });
     let hops = spec.trusted_hops.as_ref().map(|hops| upstream::address_ranges(hops, src, &key("trustedHops"), sink));
     let chained = spec.chained_hops.as_ref().filter(|chained| chained.value);
-if let Some(chained) = chained && hops.as_ref().is_none_or(Vec::is_empty) {
-sink.error(src, chained.line, &key("chainedHops"), "no hop is trusted", "list the gateways in `trustedHops`");
-}
-let balancers = balancers.map_or(&[][..], |from| &from.value);
+    if let Some(chained) = chained
+        && hops.as_ref().is_none_or(Vec::is_empty)
+    {
+        sink.error(src, chained.line, &key("chainedHops"), "no hop is trusted", "list the gateways in `trustedHops`");
+    }
+    let balancers = balancers.map_or(&[][..], |from| &from.value);
     ListenerSettings {
         tcp: spec.protocol.as_ref().is_some_and(|protocol| protocol.value == ListenerProtocolSpec::Tcp),
         tls: spec.tls.as_ref().map(|spec| tls(spec, src, sink)),

@@ -22,9 +22,9 @@ pub(crate) struct ListenerSpec {
     /// Addresses of the gateways in front of the proxies, in CIDR notation; `[]` if there are none. Only they may set a
     /// class header and `X-Forwarded-Proto`. If this is omitted, any client may set a class header.
     pub(crate) trusted_hops: Option<Vec<At<String>>>,
-/// Requests pass several `trustedHops` in a row, such as a CDN and a load balancer. The client is then the last entry of
-/// `X-Forwarded-For` that is no trusted hop. Defaults to `false`: the client is the last entry.
-pub(crate) chained_hops: Option<At<bool>>,
+    /// Requests pass several `trustedHops` in a row, such as a CDN and a load balancer. The client is then the last entry of
+    /// `X-Forwarded-For` that is no trusted hop. Defaults to `false`: the client is the last entry.
+    pub(crate) chained_hops: Option<At<bool>>,
     /// Requires a PROXY protocol header (version 1 or 2) on every connection.
     pub(crate) proxy_protocol: Option<ProxyProtocolSpec>,
     /// Absolute path of a file on each proxy, such as `/dev/stdout`, that gets one line of JSON per request.

@@ -141,7 +141,7 @@ impl Controller {
                 self.nacked(node, resource_type, generation, message, now);
             }
             Input::Members(reachable) => self.on_members(reachable, now),
-Input::Statuses(statuses) => self.rollouts.record_statuses(statuses, now.mono),
+            Input::Statuses(statuses) => self.rollouts.record_statuses(statuses, now.mono),
             Input::CertificateExpired(expired) => self.election.certificate_expired = expired,
             Input::OlderServer => self.observed.demand.note_older_server(now.mono),
             Input::Progress { generation, acked, outstanding } => {

@@ -95,7 +95,9 @@ impl Plan {
         for MeasuredShed { class, group, shed, weights } in std::mem::take(&mut plan.measured_shed) {
             if let Ok(at) = plan.splits.binary_search_by_key(&(class, group), |split| (split.class, split.group)) {
                 plan.splits[at].serving = Serving::Routed { shed };
-if !weights.is_empty() { plan.splits[at].weights = weights; }
+                if !weights.is_empty() {
+                    plan.splits[at].weights = weights;
+                }
             }
         }
         self

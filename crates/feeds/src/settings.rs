@@ -166,6 +166,12 @@ impl Feed {
         self.values.contains(&value) && self.subjects.iter().any(|subject| subject.name == region)
     }
 
+    /// How long the figures of a price file stay fresh. `None` for other kinds of feed.
+    #[must_use]
+    pub fn file_fresh_for(&self) -> Option<Duration> {
+        (self.kind == FeedKind::File).then_some(self.fresh_for)
+    }
+
     /// The figures that the feed reports about each subject.
     fn provides(&self) -> impl Iterator<Item = &'static str> {
         self.kind.provides().iter().copied().chain(self.values.iter().map(|value| value.provides()))

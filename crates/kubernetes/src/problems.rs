@@ -47,7 +47,8 @@ pub(crate) fn missing_selector(workload: &Scalable, path: &str) -> WorkloadProbl
 }
 
 pub(crate) fn not_selected(workload: &Scalable, service: &str) -> WorkloadProblem {
-    let cause = format!("Service {service} does not select the pods of {workload}, so scaling it would add no capacity");
+    let cause =
+        format!("Service {service} does not select the pods of {workload}, so scaling it would add no capacity");
     problem(Kind::Missing, format!("{cause}: name the Deployment that serves in the Placement's `target`"))
 }
 

@@ -14,7 +14,12 @@ pub(crate) struct AutoscalerHistory {
 
 impl AutoscalerHistory {
     /// Notes the `current` autoscaler. Returns the former one until the agent has released it.
-    pub(crate) fn retargeted(&mut self, current: Option<&Scalable>, hpas: Option<&Watch<Hpa>>, scaled_objects: Option<&Watch<ScaledObject>>) -> Option<Scalable> {
+    pub(crate) fn retargeted(
+        &mut self,
+        current: Option<&Scalable>,
+        hpas: Option<&Watch<Hpa>>,
+        scaled_objects: Option<&Watch<ScaledObject>>,
+    ) -> Option<Scalable> {
         let current = current.map(|autoscaler| autoscaler.uid.clone());
         if self.current != current {
             let previous = std::mem::replace(&mut self.current, current);

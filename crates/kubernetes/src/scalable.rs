@@ -177,11 +177,11 @@ impl Scalable {
         };
         let controller = object.owner_references().iter().find(|owner| owner.controller == Some(true));
         let last_applied = annotation(LAST_APPLIED).and_then(|text| serde_json::from_str::<Value>(text).ok());
-let defeats_minimum = if annotation(PAUSED_SCALE_OUT) == Some("true") {
-    Some(PAUSED_SCALE_OUT)
-} else {
-    spec("idleReplicaCount").map(|_| "idleReplicaCount")
-};
+        let defeats_minimum = if annotation(PAUSED_SCALE_OUT) == Some("true") {
+            Some(PAUSED_SCALE_OUT)
+        } else {
+            spec("idleReplicaCount").map(|_| "idleReplicaCount")
+        };
         let ready = items(&object.data["status"]["conditions"]).find(|condition| condition["type"] == "Ready");
         Self {
             kind: kind.clone(),
@@ -202,7 +202,7 @@ let defeats_minimum = if annotation(PAUSED_SCALE_OUT) == Some("true") {
             recorded_original: annotation(ORIGINAL).and_then(|text| text.parse().ok()),
             last_write,
             controller: controller.map(|owner| format!("{} {}", owner.kind, owner.name)),
-defeats_minimum,
+            defeats_minimum,
             is_ready: ready.map(|condition| condition["status"] == "True"),
             ready_reason: ready.map(|condition| parse(&condition["reason"])).unwrap_or_default(),
         }

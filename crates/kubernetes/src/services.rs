@@ -1,8 +1,8 @@
 //! Services: their ports and their addresses outside the cluster.
 
-use std::collections::BTreeMap;
 use crate::object::{Entry, Kind, Object, Projection};
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 #[derive(Clone, Default, Deserialize)]
@@ -47,7 +47,7 @@ pub(crate) struct Service {
     /// The load balancer's addresses; without a load balancer, `externalIPs`.
     pub(crate) ips: Vec<IpAddr>,
     pub(crate) hostnames: Vec<String>,
-selector: BTreeMap<String, String>,
+    selector: BTreeMap<String, String>,
 }
 
 impl Projection for Service {

@@ -3,7 +3,6 @@
 //! A watch *has a view* if it holds a complete list, even one that has gone stale since. That is enough for reporting.
 //! Writing needs a watch that is *current*: listed, and unbroken since.
 
-use crate::retargeted::AutoscalerHistory;
 use crate::access::PatchAccess;
 use crate::addresses::AddressSet;
 use crate::capacity::{Capacity, Node, Scheduling};
@@ -18,6 +17,7 @@ use crate::pods::{self, Pod, PodCounts};
 use crate::prerequisites;
 use crate::problems;
 use crate::resolver::Resolver;
+use crate::retargeted::AutoscalerHistory;
 use crate::scalable::{Deployment, Hpa, Scalable, ScaledObject, StatefulSet, Workload};
 use crate::screening::{self, Objects, Screening};
 use crate::services::{Port, Service};
@@ -44,8 +44,8 @@ pub struct Targets {
     pub deployment: Option<Scalable>,
     /// The ScaledObject that targets it for `scaledBy: keda`, and otherwise the HorizontalPodAutoscaler.
     pub autoscaler: Option<Scalable>,
-/// An autoscaler that has the agent's minimum for this workload, but now targets another.
-pub retargeted: Option<Scalable>,
+    /// An autoscaler that has the agent's minimum for this workload, but now targets another.
+    pub retargeted: Option<Scalable>,
     /// Both have been listed completely and are being watched.
     pub current: bool,
 }
@@ -126,7 +126,7 @@ pub struct Tracker {
     had_gateway_address: bool,
     counts: PodCounts,
     headroom: Option<CachedHeadroom>,
-autoscaler_history: AutoscalerHistory,
+    autoscaler_history: AutoscalerHistory,
     spot: SpotWatch,
 }
 
@@ -203,7 +203,7 @@ impl Tracker {
             had_gateway_address: false,
             counts: PodCounts::default(),
             headroom: None,
-autoscaler_history: AutoscalerHistory::default(),
+            autoscaler_history: AutoscalerHistory::default(),
             spot: SpotWatch::default(),
         }
     }
@@ -528,10 +528,14 @@ autoscaler_history: AutoscalerHistory::default(),
             Some(ListState::Denied(_)) => self.spec.scaler() == Scaler::Tidegate,
             state => matches!(state, None | Some(ListState::Current | ListState::NotServed)),
         };
-        let retargeted = self.autoscaler_history.retargeted(autoscaler.as_ref(), self.hpas.as_deref(), self.scaled_objects.as_deref());
-Targets {
-retargeted,
-deployment: workload.map(|workload| workload.scalable.clone()),
+        let retargeted = self.autoscaler_history.retargeted(
+            autoscaler.as_ref(),
+            self.hpas.as_deref(),
+            self.scaled_objects.as_deref(),
+        );
+        Targets {
+            retargeted,
+            deployment: workload.map(|workload| workload.scalable.clone()),
             autoscaler,
             current: autoscaler_known && self.workloads.state() == ListState::Current,
         }
@@ -594,14 +598,14 @@ deployment: workload.map(|workload| workload.scalable.clone()),
         } else if self.services.is_some() && !workload.template.has_pre_stop {
             problems_found.push(problems::no_pre_stop(object));
         }
-// After a blue-green switch, the Service lists another Deployment's pods.
-if object.kind == ScalableKind::Deployment
-    && self.spec.scaler() != Scaler::Nobody
-    && let Some(service) = self.services.as_ref().and_then(|services| services.first(&self.spec.service))
-    && !service.may_select(&workload.template.labels)
-{
-    problems_found.push(problems::not_selected(object, &self.spec.service));
-}
+        // After a blue-green switch, the Service lists another Deployment's pods.
+        if object.kind == ScalableKind::Deployment
+            && self.spec.scaler() != Scaler::Nobody
+            && let Some(service) = self.services.as_ref().and_then(|services| services.first(&self.spec.service))
+            && !service.may_select(&workload.template.labels)
+        {
+            problems_found.push(problems::not_selected(object, &self.spec.service));
+        }
         let expected = match self.spec.scaler() {
             Scaler::Hpa => ScalableKind::HorizontalPodAutoscaler,
             Scaler::Keda => ScalableKind::ScaledObject,

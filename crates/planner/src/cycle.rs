@@ -99,7 +99,7 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
     draft.round_down(&context);
     let mut plan = plan::write(&context, &draft.before, &draft.now, &draft.vacated);
     let report = explain::report(&context, &draft, &plan);
-plan.down_backends = plan::down_backends(q.fleet, &report.alarms);
+    plan.down_backends = plan::down_backends(q.fleet, &report.alarms);
     schedule_next_cycle(&context, &mut draft);
     let LastMoves { moved, forced } = last_moves(&q, &report.moves);
     let returning = failback::returning(&context, &draft);

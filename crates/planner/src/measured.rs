@@ -5,14 +5,15 @@
 //! measured load fits. Nor is a request refused for the sake of a guess, so limits that are marked as estimates do not
 //! count here. The step adds no region to a split, and later cycles do not read its result.
 
-use crate::draft::ledger::weights;
 use crate::context::pods::{Counted, Load};
 use crate::context::supply::is_overload;
 use crate::context::{Action, PlanQuery, PlanningContext};
+use crate::draft::ledger::weights;
 use crate::edges::Clients;
 use tidegate_domain::plan::MeasuredShed;
 use tidegate_domain::{
-    Alarm, Bps, ClassSplit, CycleOutput, MoveKind, Plan, PoolProblem, PoolStatus, ProblemKind, RegionIx, Serving, Weight,
+    Alarm, Bps, ClassSplit, CycleOutput, MoveKind, Plan, PoolProblem, PoolStatus, ProblemKind, RegionIx, Serving,
+    Weight,
 };
 
 /// The least gain, in basis points, that is worth a new plan unless it ends the shedding.
@@ -140,7 +141,8 @@ impl ActualLoads<'_> {
             return Load::MAX;
         }
         let backend = cx.backend_of(index);
-        let own_free = cx.living_limit(backend, region).saturating_sub(self.by_backend[backend * cx.regions + region.at()]);
+        let own_free =
+            cx.living_limit(backend, region).saturating_sub(self.by_backend[backend * cx.regions + region.at()]);
         let unused = cx.limit[region.at()].saturating_sub(self.usage[region.at()]);
         own_free.min(cx.load_for(backend, region, unused))
     }
@@ -189,14 +191,16 @@ fn measured_shed(cx: &PlanningContext, clients: &Clients, plan: &Plan, capacitie
         let split = &plan.splits[index];
         let shed = shed_of(split);
         // A split without requests loses none, and stays protected against their sudden return.
-let is_guess = split.weights.iter().any(|weight| is_estimated(cx, index, weight.region));
+        let is_guess = split.weights.iter().any(|weight| is_estimated(cx, index, weight.region));
         if shed == 0 || (demand[index] == 0 && !is_guess) {
             continue;
         }
         let gain = loads.admissible(index, split);
-if gain < shed && let Some(weights) = loads.admit_unevenly(index, split) {
-    lowered.push(MeasuredShed { class: split.class, group: split.group, shed: Bps::ZERO, weights });
-} else if gain == shed || gain >= GAIN_MIN {
+        if gain < shed
+            && let Some(weights) = loads.admit_unevenly(index, split)
+        {
+            lowered.push(MeasuredShed { class: split.class, group: split.group, shed: Bps::ZERO, weights });
+        } else if gain == shed || gain >= GAIN_MIN {
             loads.admit(index, split, gain);
             let shed = Bps::clamped(u64::from(shed - gain));
             lowered.push(MeasuredShed { class: split.class, group: split.group, shed, weights: Vec::new() });
@@ -224,7 +228,7 @@ fn overloads(cx: &PlanningContext, plan: &Plan, capacities: &[Load]) -> Vec<Alar
         let measured = |index: usize| {
             let split = &plan.splits[index];
             let shed = if placement.is_estimated { 0 } else { shed_of(split) };
-let part = Load::from(10_000 - shed) * Load::from(split.share(region).get());
+            let part = Load::from(10_000 - shed) * Load::from(split.share(region).get());
             cx.measured_quantum(index) * part / 10_000
         };
         let load = placement.classes.iter().flat_map(|class| cx.splits_of(*class)).map(measured).sum();

@@ -52,10 +52,10 @@ impl Backends {
                 RouteOutcome::WrongJurisdiction => unavailable = unavailable.or(Some(class)),
             }
         }
-// If all are down, the health check may be wrong, so all keep their shares.
-if available.iter().any(|share| !plan.down_backends.contains(&share.class)) {
-    available.retain(|share| !plan.down_backends.contains(&share.class));
-}
+        // If all are down, the health check may be wrong, so all keep their shares.
+        if available.iter().any(|share| !plan.down_backends.contains(&share.class)) {
+            available.retain(|share| !plan.down_backends.contains(&share.class));
+        }
         let class = if available.is_empty() { unavailable.unwrap_or(selected) } else { selected };
         Self { class, shares: available }
     }

@@ -208,8 +208,8 @@ fn breakers(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> CircuitBreaker
     let mut cluster_rps = 0_u64;
     let mut host_rps = 0_u64;
     for (region, count) in index.regions(spec.service).filter(|(region, _)| fleet.permits(class, *region)) {
-let region = &fleet.regions[region.at()];
-let margin = if region.is_estimated { ESTIMATE_MARGIN } else { 1 };
+        let region = &fleet.regions[region.at()];
+        let margin = if region.is_estimated { ESTIMATE_MARGIN } else { 1 };
         let rps = region.capacity.0 / 1000 * margin;
         cluster_rps = cluster_rps.saturating_add(rps);
         host_rps = host_rps.max(rps.div_ceil(count.max(1)));
@@ -263,7 +263,7 @@ fn ejection(settings: &UpstreamSettings) -> Option<OutlierDetection> {
         return None;
     }
     let ejection_ms = settings.ejection_time.map_or(5_000, |time| time.0);
-let counts_responses = settings.ejects_for_any_5xx || settings.affinity.is_none();
+    let counts_responses = settings.ejects_for_any_5xx || settings.affinity.is_none();
     Some(OutlierDetection {
         consecutive_5xx: uint(failures),
         enforcing_consecutive_5xx: uint(if settings.ejects_for_any_5xx { 100 } else { 0 }),
@@ -278,8 +278,8 @@ let counts_responses = settings.ejects_for_any_5xx || settings.affinity.is_none(
         enforcing_success_rate: uint(0),
         enforcing_failure_percentage: uint(0),
         split_external_local_origin_errors: !counts_responses,
-consecutive_local_origin_failure: uint(failures),
-enforcing_local_origin_success_rate: uint(0),
+        consecutive_local_origin_failure: uint(failures),
+        enforcing_local_origin_success_rate: uint(0),
         successful_active_health_check_uneject_host: Some(BoolValue { value: false }),
         ..OutlierDetection::default()
     })

@@ -12,7 +12,9 @@ use crate::health::PublicEdge;
 use crate::index::FleetIndex;
 use crate::tokens::TokenKeys;
 use crate::values::millis;
-use crate::{FleetResources, ResolvedHosts, RouteOutcome, TranslateError, routes, serving, subsets, tls, token_discovery};
+use crate::{
+    FleetResources, ResolvedHosts, RouteOutcome, TranslateError, routes, serving, subsets, tls, token_discovery,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
@@ -165,7 +167,7 @@ impl Encoder {
             self.encoded += clusters.len() + common.len();
 
             let mut encoded_clusters = BTreeMap::new();
-let mut subset_clusters = BTreeMap::new();
+            let mut subset_clusters = BTreeMap::new();
             for (class, mut cluster) in clusters {
                 // The clusters of gRPC clients have no connect timeout.
                 if let Some(ms) = connect_ms[class.at()]
@@ -174,11 +176,14 @@ let mut subset_clusters = BTreeMap::new();
                     cluster.connect_timeout = millis(ms);
                 }
                 encoded_clusters.insert(class, encode(&cluster.name, &cluster)?);
-if let Some(cluster) = subsets::cluster(cluster) { let resource = encode(&cluster.name, &cluster)?; subset_clusters.insert(Arc::clone(resource.name()), resource); }
+                if let Some(cluster) = subsets::cluster(cluster) {
+                    let resource = encode(&cluster.name, &cluster)?;
+                    subset_clusters.insert(Arc::clone(resource.name()), resource);
+                }
             }
             profiles.push(ProfileCache {
                 clusters: encoded_clusters,
-subset_clusters: Arc::new(subset_clusters),
+                subset_clusters: Arc::new(subset_clusters),
                 common,
                 token_filter: None,
                 routes: vec![CachedRoutes::default(); fleet.groups.len()],
@@ -221,14 +226,18 @@ subset_clusters: Arc::new(subset_clusters),
                     cached.clusters.keys().map(|class| outcomes[class.at()]).collect();
                 let edge = PublicEdge::of(fleet, plan, group, profile);
                 let cached_routes = &cached.routes[group.at()];
-                if cached_routes.outcomes != profile_outcomes || cached_routes.edge != edge || cached_routes.down_backends != plan.down_backends {
+                if cached_routes.outcomes != profile_outcomes
+                    || cached_routes.edge != edge
+                    || cached_routes.down_backends != plan.down_backends
+                {
                     let routes = routes::all(fleet, plan, group, profile, &profile.frontends(fleet));
                     self.encoded += routes.len();
                     let encoded = routes.iter().map(|r| encode(&r.name, r)).collect::<Result<Vec<_>, _>>()?;
                     let equal = cached.routes.iter().find(|other| other.resources == encoded);
                     let resources = equal.map(|other| other.resources.clone()).unwrap_or(encoded);
                     let down_backends = plan.down_backends.clone();
-cached.routes[group.at()] = CachedRoutes { outcomes: profile_outcomes, edge, down_backends, resources };
+                    cached.routes[group.at()] =
+                        CachedRoutes { outcomes: profile_outcomes, edge, down_backends, resources };
                 }
                 let mut resources: Vec<Arc<Resource>> =
                     cached.routes[group.at()].resources.iter().chain(&cached.common).map(Arc::clone).collect();
@@ -243,7 +252,7 @@ cached.routes[group.at()] = CachedRoutes { outcomes: profile_outcomes, edge, dow
                     }
                 }
                 let subset_clusters = Arc::clone(&cached.subset_clusters);
-all.push(EncodedGroup { group, suffix: profile.suffix(), resources, subset_clusters });
+                all.push(EncodedGroup { group, suffix: profile.suffix(), resources, subset_clusters });
             }
         }
         Ok(all)

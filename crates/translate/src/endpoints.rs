@@ -87,7 +87,7 @@ impl EndpointsByRegion {
             ])
         };
         let locations: Vec<Metadata> = fleet.regions.iter().map(location).map(subsets::labelled).collect();
-let label_only = subsets::labelled(None);
+        let label_only = subsets::labelled(None);
         let excluded: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
         let localities = fleet.regions.iter().map(|region| tidegate([country(region)])).collect();
         let mut pools: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -104,7 +104,15 @@ let label_only = subsets::labelled(None);
         }
         let listener_logs = fleet.services.iter().map(|service| &service.listener.settings.access_log);
         let has_access_log = listener_logs.chain(fleet.sidecars.iter().map(|s| &s.access_log)).any(Option::is_some);
-        Self { by_region: BTreeMap::new(), pools, metadata: locations, label_only, localities, has_access_log, excluded }
+        Self {
+            by_region: BTreeMap::new(),
+            pools,
+            metadata: locations,
+            label_only,
+            localities,
+            has_access_log,
+            excluded,
+        }
     }
 
     /// Replaces the listed endpoints with those of `endpoints` that the plan does not exclude.
@@ -225,7 +233,10 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, locations: &Endpoint
         }
     }
     for (region, mut hosts) in hosts {
-        for host in &mut hosts { host.health_status = HealthStatus::Draining as i32; subsets::remove_label(host); }
+        for host in &mut hosts {
+            host.health_status = HealthStatus::Draining as i32;
+            subsets::remove_label(host);
+        }
         endpoints.push(locality_endpoints(fleet, locations, region, draining_priority, hosts));
     }
     let policy =

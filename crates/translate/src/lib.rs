@@ -40,9 +40,9 @@ mod routes;
 mod secure_cookies;
 mod selection;
 mod snapshot;
+pub mod subsets;
 #[cfg(test)]
 mod tests;
-pub mod subsets;
 mod tls;
 mod token_discovery;
 mod tokens;

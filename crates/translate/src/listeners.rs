@@ -4,7 +4,6 @@
 //! it drains their listener. So each filter chain carries its classes' residency rules as metadata, and changes with
 //! them.
 
-use crate::values::cidr_range;
 use crate::cors;
 use crate::frontends::Frontend;
 use crate::index::FleetIndex;
@@ -12,6 +11,7 @@ use crate::limits;
 use crate::redirect_ports;
 use crate::routes::Refusal;
 use crate::tls::{self, SecretNames};
+use crate::values::cidr_range;
 use crate::values::{address, ads, any, ip, list, millis, tidegate, uint};
 use crate::{TranslateError, access_log, client_headers, clusters, filters, names};
 use envoy_types::pb::envoy::config::accesslog::v3::{
@@ -80,13 +80,13 @@ pub(crate) fn all(
             manager.early_header_mutation_extensions.push(client_headers::port_removal());
             limits::refuse_unnamed_clients(&mut manager.http_filters);
             if hops.is_chained {
-// Envoy accepts the extension only in place of its built-in rule.
-manager.use_remote_address = None;
-manager.original_ip_detection_extensions.push(client_headers::last_untrusted_entry(&hops.ranges));
-} else {
-manager.xff_num_trusted_hops = 1;
-}
-chains.push(chain(http_filter(&manager), &hops.ranges));
+                // Envoy accepts the extension only in place of its built-in rule.
+                manager.use_remote_address = None;
+                manager.original_ip_detection_extensions.push(client_headers::last_untrusted_entry(&hops.ranges));
+            } else {
+                manager.xff_num_trusted_hops = 1;
+            }
+            chains.push(chain(http_filter(&manager), &hops.ranges));
         }
         chains.extend(refused_chain(settings));
         let metadata = limits::listener_metadata(fleet, frontend);

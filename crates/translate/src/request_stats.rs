@@ -45,9 +45,9 @@ pub(crate) fn sink(node_id: &str) -> Value {
     // The clusters of classes have a slash. Their names may have dots, so this also matches statistics such as
     // `cluster.payroll/eu.retry.upstream_rq_5xx`. Servers ignore those, because there is no class `payroll/eu.retry`.
     let of_clusters = format!(r"cluster\..+/.+\.({COMPLETED}|{REDIRECTS}|{CLIENT_ERRORS}|{FAILED}|{DURATION})");
-let of_listeners = format!(r"http\..+\.({LISTENER_REDIRECTS}|{LISTENER_CLIENT_ERRORS})");
-// Envoy limits the size of each regular expression.
-let is_wanted = json!({ "or_matcher": { "predicate": [name_matches(&of_clusters), name_matches(&of_listeners)] } });
+    let of_listeners = format!(r"http\..+\.({LISTENER_REDIRECTS}|{LISTENER_CLIENT_ERRORS})");
+    // Envoy limits the size of each regular expression.
+    let is_wanted = json!({ "or_matcher": { "predicate": [name_matches(&of_clusters), name_matches(&of_listeners)] } });
     let drop_others = json!({
         "predicate": { "not_matcher": is_wanted },
         "on_match": { "action": { "name": "drop", "typed_config": { "@type": format!("{SINK}.DropAction") } } },

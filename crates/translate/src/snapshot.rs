@@ -2,15 +2,15 @@
 //! one edge. The other edges may be waiting for a failover, so a canary that cannot be published is left out instead of
 //! blocking them.
 
-use tidegate_xds::TypeUrl;
-use crate::subsets::VARIANT_SUFFIX;
 use crate::addresses::without_misplaced;
 use crate::connect_timeouts::ConnectTimeouts;
 use crate::databases::{self, DatabaseRoute};
+use crate::subsets::VARIANT_SUFFIX;
 use crate::{EncodeError, EncodedGroup, Encoder, ResolvedHosts, TokenKeys};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{Discovered, Fleet, Plan};
+use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{Engine, PublishError, ResourceError, ResourceSet, Snapshot, Variant};
 
 /// A canary plan for one edge.
@@ -151,7 +151,7 @@ impl Publisher {
         }
         for name in &self.partial {
             let variant = Variant::new(name);
-builder.variant(&variant).variant(&with_subsets(&variant));
+            builder.variant(&variant).variant(&with_subsets(&variant));
         }
         if let Some(CanaryPlan { edge, group, variant, fleet, plan }) = canary {
             let (usable, _) = without_misplaced(fleet, resolved);
@@ -159,13 +159,13 @@ builder.variant(&variant).variant(&with_subsets(&variant));
             for own in groups.into_iter().filter(|g| fleet.groups[g.group.at()].name.as_str() == group) {
                 let with_suffix = |name: &str| Variant::new(&format!("{name}{}", own.suffix));
                 builder.override_node(edge, &with_suffix(group), &with_suffix(variant));
-builder.override_node(edge, &with_subsets(&with_suffix(group)), &with_subsets(&with_suffix(variant)));
+                builder.override_node(edge, &with_subsets(&with_suffix(group)), &with_subsets(&with_suffix(variant)));
                 self.add_variant(&mut earlier, variant, fleet, own)?;
             }
         }
         for (variant, set) in &self.sets {
             builder.set(variant, &set.resources);
-builder.set_with_clusters(&with_subsets(variant), &set.resources, &set.subset_clusters);
+            builder.set_with_clusters(&with_subsets(variant), &set.resources, &set.subset_clusters);
         }
         engine.publish(builder.build(), generation)?;
         Ok(())
@@ -185,9 +185,9 @@ builder.set_with_clusters(&with_subsets(variant), &set.resources, &set.subset_cl
         resources.extend(databases::resources(database_routes, fleet, group.group)?.into_iter().map(Arc::new));
         let mut set = earlier.remove(&variant).unwrap_or_default();
         let clusters = resources.iter().filter(|resource| resource.type_url() == TypeUrl::Cds);
-let replaced = clusters.map(|cluster| group.subset_clusters.get(cluster.name()).unwrap_or(cluster));
-set.subset_clusters.update(replaced.cloned().collect());
-set.resources.update(resources);
+        let replaced = clusters.map(|cluster| group.subset_clusters.get(cluster.name()).unwrap_or(cluster));
+        set.subset_clusters.update(replaced.cloned().collect());
+        set.resources.update(resources);
         self.sets.insert(variant, set);
         Ok(())
     }

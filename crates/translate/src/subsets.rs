@@ -9,7 +9,9 @@
 use crate::values::{in_key_order, uint};
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
 use envoy_types::pb::envoy::config::cluster::v3::cluster::LbSubsetConfig;
-use envoy_types::pb::envoy::config::cluster::v3::cluster::lb_subset_config::{LbSubsetFallbackPolicy, LbSubsetSelector};
+use envoy_types::pb::envoy::config::cluster::v3::cluster::lb_subset_config::{
+    LbSubsetFallbackPolicy, LbSubsetSelector,
+};
 use envoy_types::pb::envoy::config::core::v3::Metadata;
 use envoy_types::pb::envoy::config::endpoint::v3::LbEndpoint;
 use envoy_types::pb::envoy::r#type::v3::Percent;

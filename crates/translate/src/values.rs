@@ -1,6 +1,5 @@
 //! Constructors for small protobuf values used by all resource types.
 
-use tidegate_domain::IpNet;
 use envoy_types::pb::envoy::config::core::v3::CidrRange;
 use envoy_types::pb::envoy::config::core::v3::{
     Address, AggregatedConfigSource, ApiVersion, ConfigSource, DataSource, HeaderValue, HeaderValueOption, Metadata,
@@ -12,6 +11,7 @@ use envoy_types::pb::google::protobuf::{Any, Duration, ListValue, Struct, UInt32
 use prost::{Message, Name};
 use std::collections::HashMap;
 use std::net::IpAddr;
+use tidegate_domain::IpNet;
 use tidegate_proto::metadata;
 
 pub(crate) fn millis(ms: u64) -> Option<Duration> {
@@ -24,7 +24,7 @@ pub(crate) fn uint(value: u32) -> Option<UInt32Value> {
 }
 
 pub(crate) fn cidr_range(net: &IpNet) -> CidrRange {
-CidrRange { address_prefix: net.addr().to_string(), prefix_len: uint(net.prefix_len().into()) }
+    CidrRange { address_prefix: net.addr().to_string(), prefix_len: uint(net.prefix_len().into()) }
 }
 
 pub(crate) fn any<M: Message + Name>(message: &M) -> Any {

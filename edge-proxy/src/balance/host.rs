@@ -84,7 +84,7 @@ impl Host {
 
     /// Records a result at `now_ms`. Returns true if it caused an ejection.
     pub(crate) fn record(&self, outcome: Outcome, rules: &Ejection, now_ms: u64) -> bool {
-let outcome = if rules.counts_responses || outcome == Outcome::NoResponse { outcome } else { Outcome::Good };
+        let outcome = if rules.counts_responses || outcome == Outcome::NoResponse { outcome } else { Outcome::Good };
         let was_ejected = self.is_ejected();
         let own = self.own.record(outcome, rules, now_ms);
         let common = self.common.record(outcome, rules, now_ms);
@@ -126,7 +126,9 @@ impl Health {
             }
         }
         self.has_failures.store(true, Ordering::Relaxed);
-        let trips = |count: u32, limit: Option<u32>| limit.is_some_and(|limit| count >= limit || (count > 0 && failures.probation));
+        let trips = |count: u32, limit: Option<u32>| {
+            limit.is_some_and(|limit| count >= limit || (count > 0 && failures.probation))
+        };
         let should_eject =
             trips(failures.server, rules.consecutive_5xx) || trips(failures.gateway, rules.consecutive_gateway);
         if self.is_ejected() || !should_eject {
@@ -166,7 +168,7 @@ mod tests {
         Ejection {
             consecutive_5xx: Some(3),
             consecutive_gateway: Some(3),
-counts_responses: true,
+            counts_responses: true,
             interval: Duration::from_millis(500),
             base: Duration::from_secs(5),
             max_duration: Duration::from_secs(10),

@@ -38,7 +38,7 @@ const KNOWN_EXTENSIONS: &[&str] = &[
     CLIENT_RATE_FILTER,
     CLASS_RATE_FILTER,
     extensions::CLIENT_NAMES,
-extensions::CHAINED_HOPS,
+    extensions::CHAINED_HOPS,
 ];
 
 #[derive(Debug, Clone, PartialEq)]
@@ -110,14 +110,17 @@ pub(crate) struct TrustedHops {
     ranges: Vec<IpNet>,
     /// The name of their route configuration.
     routes: String,
-is_chained: bool,
+    is_chained: bool,
 }
 
 impl HttpSettings {
-/// The entries of `X-Forwarded-For` that are passed over in the search for the client.
-pub(crate) fn chained_hops(&self) -> &[IpNet] {
-match &self.trusted { Some(hops) if hops.is_chained => &hops.ranges, Some(_) | None => &[] }
-}
+    /// The entries of `X-Forwarded-For` that are passed over in the search for the client.
+    pub(crate) fn chained_hops(&self) -> &[IpNet] {
+        match &self.trusted {
+            Some(hops) if hops.is_chained => &hops.ranges,
+            Some(_) | None => &[],
+        }
+    }
 
     /// The route configuration for a trusted hop at `address`, if it is one.
     pub(crate) fn trusted_routes(&self, address: IpAddr) -> Option<&String> {
@@ -214,8 +217,8 @@ fn kind(listener: &Listener) -> Result<ListenerKind, InvalidResourceError> {
             Some(chain) => {
                 let ranges = sources(chain)?.clients;
                 let (manager, routes) = connection_manager(chain)?;
-let is_chained = !manager.original_ip_detection_extensions.is_empty();
-Some(TrustedHops { ranges, routes, is_chained })
+                let is_chained = !manager.original_ip_detection_extensions.is_empty();
+                Some(TrustedHops { ranges, routes, is_chained })
             }
             None => None,
         };
@@ -294,7 +297,7 @@ fn connection_manager(chain: &FilterChain) -> Result<(HttpConnectionManager, Str
     };
     let filters = manager.http_filters.iter().map(|filter| &filter.name);
     let others = manager.early_header_mutation_extensions.iter().chain(&manager.original_ip_detection_extensions);
-let mut added = filters.chain(others.map(|extension| &extension.name));
+    let mut added = filters.chain(others.map(|extension| &extension.name));
     if let Some(other) = added.find(|name| !KNOWN_EXTENSIONS.contains(&name.as_str())) {
         return refused(format!("HTTP filter `{other}` is not supported"));
     }

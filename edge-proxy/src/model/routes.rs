@@ -461,12 +461,14 @@ fn retry_on(policy: &RetryPolicy) -> Result<RetryOn, InvalidResourceError> {
             "reset" => on.reset = true,
             "gateway-error" => on.gateway_error = true,
             "5xx" => on.any_5xx = true,
-"retriable-status-codes" => {
-    for status in &policy.retriable_status_codes {
-        if !(500..600).contains(status) { return refused(format!("retries on the status {status} are not supported")); }
-        on.statuses |= 1 << (status - 500);
-    }
-}
+            "retriable-status-codes" => {
+                for status in &policy.retriable_status_codes {
+                    if !(500..600).contains(status) {
+                        return refused(format!("retries on the status {status} are not supported"));
+                    }
+                    on.statuses |= 1 << (status - 500);
+                }
+            }
             other => return refused(format!("retries on `{other}` are not supported")),
         }
     }

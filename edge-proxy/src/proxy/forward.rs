@@ -60,7 +60,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
             whole_body: None,
             tried: TriedUpstreams::default(),
             retries: 0,
-error_retries: 0,
+            error_retries: 0,
             permit: None,
             stale_retry_used: false,
             deadline: None,
@@ -161,11 +161,13 @@ error_retries: 0,
         exchange.attempt.meters().answered(status);
         if status < 500 {
             exchange.attempt.ended(shared, Outcome::Good);
-exchange.attempt.cluster.runtime.error_retries.request_succeeded();
+            exchange.attempt.cluster.runtime.error_retries.request_succeeded();
         } else if self.record_failure_and_may_retry(exchange.session, exchange.attempt, Failure::Status(status)) {
-self.error_retries += 1;
+            self.error_retries += 1;
             return Ok(Step::Retry);
-        } else { exchange.attempt.cluster.runtime.error_retries.request_failed(self.error_retries); }
+        } else {
+            exchange.attempt.cluster.runtime.error_retries.request_failed(self.error_retries);
+        }
         self.client.close_if_draining(exchange.session);
         if let Some(cookie) = self.session_key.as_ref().and_then(|key| key.new_cookie.as_ref()) {
             // The name was validated with the configuration, and the value is a number.
@@ -280,7 +282,9 @@ self.error_retries += 1;
         if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return denied("deadline");
         }
-if matches!(failure, Failure::Status(_)) && !cluster.runtime.error_retries.allows_retry() { return denied("budget"); }
+        if matches!(failure, Failure::Status(_)) && !cluster.runtime.error_retries.allows_retry() {
+            return denied("budget");
+        }
         let Some(permit) = RetryPermit::take(cluster) else { return denied("budget") };
         self.permit = Some(permit);
         self.retries += 1;

@@ -1,12 +1,12 @@
 //! Rewrites the headers of a routed request and of its response for the next hop.
 
-use ipnet::IpNet;
 use super::LocalReply;
 use crate::accept::Peer;
 use crate::balance::random;
 use crate::model::{Affinity, Forward, Redirect};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Version};
+use ipnet::IpNet;
 use pingora::http::{RequestHeader, ResponseHeader};
 use pingora::protocols::http::ServerSession;
 use std::net::IpAddr;
@@ -166,15 +166,19 @@ pub(super) enum ForwardedClient {
 /// The client of a trusted hop, before this edge adds its own entry to `X-Forwarded-For`. That is the last entry outside
 /// `chained_hops`, or else the first.
 pub(super) fn forwarded_client(head: &RequestHeader, chained_hops: &[IpNet]) -> ForwardedClient {
-let mut client = ForwardedClient::Absent;
-let lines = head.headers.get_all(&FORWARDED_FOR).iter().rev();
-// The earliest entries are the client's own, and need not be text.
-for entry in lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')) {
-let Some(address) = std::str::from_utf8(entry.trim_ascii()).ok().and_then(entry_address) else { return ForwardedClient::Unnamed };
-client = ForwardedClient::Address(address);
-if !chained_hops.iter().any(|range| range.contains(&address)) { break; }
-}
-client
+    let mut client = ForwardedClient::Absent;
+    let lines = head.headers.get_all(&FORWARDED_FOR).iter().rev();
+    // The earliest entries are the client's own, and need not be text.
+    for entry in lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')) {
+        let Some(address) = std::str::from_utf8(entry.trim_ascii()).ok().and_then(entry_address) else {
+            return ForwardedClient::Unnamed;
+        };
+        client = ForwardedClient::Address(address);
+        if !chained_hops.iter().any(|range| range.contains(&address)) {
+            break;
+        }
+    }
+    client
 }
 
 /// Reads an address that may have a port, such as `192.0.2.1:4711` or `[2001:db8::1]:4711`.

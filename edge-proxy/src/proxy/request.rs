@@ -1,6 +1,5 @@
 //! Validates a request and normalises its host and path as Envoy does, so that routes see what a backend will.
 
-use tidegate_proto::request::LOOP_HEADER;
 use super::LocalReply;
 use crate::accept::Peer;
 use crate::jwt::{TokenVerifier, Tokens};
@@ -11,6 +10,7 @@ use pingora::http::RequestHeader;
 use pingora::http::authority::{RawTargetAuthority, raw_target_authority};
 use pingora::protocols::http::ServerSession;
 use tidegate_proto::request::CLIENT_NAMES_HEADER;
+use tidegate_proto::request::LOOP_HEADER;
 use tidegate_proto::tokens::FILTERS_HEADER;
 
 /// Rejects an ambiguous request. Any other gets an origin-form target, a normalised path and one `Host` header.

@@ -30,7 +30,10 @@ async fn only_listed_statuses_are_retried_and_none_moves_a_session() -> Result<(
             }
             let hits = proxies.germany.hits(&target) + proxies.belgium.hits(&target);
             ensure!(hits == 3 * tries, "{proxy}: {hits} tries for {status}");
-            ensure!(send(address, &bystander).await?.field("country") == home, "{proxy} moved a session after {status}");
+            ensure!(
+                send(address, &bystander).await?.field("country") == home,
+                "{proxy} moved a session after {status}"
+            );
         }
     }
     Ok(())
@@ -42,7 +45,11 @@ async fn large_upload_fails_over_within_its_retry_buffer() -> Result<()> {
     let Some(proxies) = Proxies::with(&service, &[("front", "front")]).await? else { return Ok(()) };
     let addresses = proxies.at("front");
     let serving = send(addresses[0].1, &get("/", "host: app")).await?.field("country");
-    if serving == "DE" { drop(proxies.germany) } else { drop(proxies.belgium) }
+    if serving == "DE" {
+        drop(proxies.germany)
+    } else {
+        drop(proxies.belgium)
+    }
     let body = "x".repeat(4_000_000);
     let upload = format!("POST /upload HTTP/1.1\nhost: app\ncontent-length: {}\n\n{body}", body.len());
     for (proxy, address) in addresses {

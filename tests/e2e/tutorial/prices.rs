@@ -65,7 +65,8 @@ async fn last_good_prices_survive_a_restart() -> Result<()> {
     user.write(PRICES, &user.read(PRICES)?.replace("0.20", "0.21"))?;
     let mut dev = user.start("tidegate dev fleet --free-ports").await?;
     await_feeds(&user, "the file's price", |feeds| has_fresh_price(feeds, 210_000)).await?;
-    dev.terminate().await?;
+    dev.signal(super::Signal::SIGINT)?;
+    dev.wait_for_exit(TIMEOUT).await?;
     user.write(PRICES, "[")?;
     let _dev = user.start("tidegate dev fleet --free-ports").await?;
     await_feeds(&user, "the earlier price", |feeds| has_fresh_price(feeds, 210_000)).await.map(drop)

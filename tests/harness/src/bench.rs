@@ -147,7 +147,10 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
     ensure!(!options.chaos.are_set() || is_chaos, "`--duration` and `--engine` only apply to `bench chaos`");
     let is_readiness = options.name == "readiness";
     let is_seeded = is_chaos || is_readiness || options.name == "everyday";
-    ensure!(options.chaos.seed.is_none() || is_seeded, "`--seed` only applies to `bench chaos`, `readiness` and `everyday`");
+    ensure!(
+        options.chaos.seed.is_none() || is_seeded,
+        "`--seed` only applies to `bench chaos`, `readiness` and `everyday`"
+    );
     ensure!(options.report_times.is_none() || is_readiness, "`--report-times` only applies to `bench readiness`");
     ensure!(options.runs.is_none() || !is_readiness, "`--runs` does not apply to `bench readiness`: use `--seed`");
     let readiness_parts = readiness::parts();

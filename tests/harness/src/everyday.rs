@@ -46,7 +46,8 @@ pub async fn play(episode: &Episode, dir: &Path) -> Result<Outcome> {
     let mut sides = try_join_all(starts).await.with_context(|| format!("the logs are in {}", dir.display()))?;
 
     let began = Instant::now();
-    let clients: Vec<Clients> = sides.iter().map(|side| Clients::start(episode, side.address, began)).collect::<Result<_>>()?;
+    let clients: Vec<Clients> =
+        sides.iter().map(|side| Clients::start(episode, side.address, began)).collect::<Result<_>>()?;
     let events_ended = try_join_all(sides.iter().map(|side| events::play(side, episode, began))).await?;
     sleep(outcome::RECOVERY_TIME + FINAL_CHECK).await;
     let requests = try_join_all(clients.into_iter().map(Clients::finish)).await?;

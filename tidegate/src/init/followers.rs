@@ -14,8 +14,31 @@ use tidegate_domain::Scaler;
 const DATA_PORTS: [i32; 12] = [2181, 3306, 4222, 5432, 5672, 6379, 9042, 9092, 9200, 11211, 27017, 1433];
 /// Images of databases and brokers, which are recognised even if the pod declares no port.
 const DATA_IMAGES: &[&str] = &[
-    "activemq", "cassandra", "clickhouse-server", "couchdb", "cp-kafka", "eclipse-mosquitto", "elasticsearch", "etcd", "kafka", "mariadb", "memcached", "minio", "mongo", "mongodb",
-    "mysql", "nats", "opensearch", "postgres", "postgresql", "pulsar", "rabbitmq", "redis", "redpanda", "valkey", "zookeeper",
+    "activemq",
+    "cassandra",
+    "clickhouse-server",
+    "couchdb",
+    "cp-kafka",
+    "eclipse-mosquitto",
+    "elasticsearch",
+    "etcd",
+    "kafka",
+    "mariadb",
+    "memcached",
+    "minio",
+    "mongo",
+    "mongodb",
+    "mysql",
+    "nats",
+    "opensearch",
+    "postgres",
+    "postgresql",
+    "pulsar",
+    "rabbitmq",
+    "redis",
+    "redpanda",
+    "valkey",
+    "zookeeper",
 ];
 
 fn find<'a>(survey: &'a Survey, namespace: &str, name: &str) -> Option<&'a Deployment> {
@@ -70,7 +93,10 @@ pub(super) fn warn_of_assumptions(followers: &[Follower], target: &Target, is_sc
         );
     }
     if is_scaled && !fixed.is_empty() {
-        eprintln!("warning: more pods may be unsafe for {}; remove `fixed` from each that may be scaled", fixed.join(", "));
+        eprintln!(
+            "warning: more pods may be unsafe for {}; remove `fixed` from each that may be scaled",
+            fixed.join(", ")
+        );
     }
     if followers.len() > with_data.len() {
         eprintln!("warning: review `followers`, and write `data: local` for any other that keeps data in its pods");
@@ -212,14 +238,18 @@ mod tests {
             }
         };
         let target = Target { namespace: "shop".into(), deployment: "web".into(), service: "web".into(), port: None };
-let data = FollowerSize::LocalData { is_stateful_set: false };
-let expected = [
- ("ads", FollowerSize::Scaled { ratio: 2_000, scaler: Scaler::Tidegate }),
- ("cache", data),
- ("cart", FollowerSize::Scaled { ratio: 666, scaler: Scaler::Hpa }),
- ("lone", FollowerSize::Fixed), ("owned", FollowerSize::Fixed), ("redis", data), ("single", FollowerSize::Fixed), ("stored", data),
-];
-let expected = expected.map(|(name, size)| Follower { name: name.to_owned(), size });
+        let data = FollowerSize::LocalData { is_stateful_set: false };
+        let expected = [
+            ("ads", FollowerSize::Scaled { ratio: 2_000, scaler: Scaler::Tidegate }),
+            ("cache", data),
+            ("cart", FollowerSize::Scaled { ratio: 666, scaler: Scaler::Hpa }),
+            ("lone", FollowerSize::Fixed),
+            ("owned", FollowerSize::Fixed),
+            ("redis", data),
+            ("single", FollowerSize::Fixed),
+            ("stored", data),
+        ];
+        let expected = expected.map(|(name, size)| Follower { name: name.to_owned(), size });
         assert_eq!(followers(&[cluster(1, "left"), cluster(3, "right")], &target), expected);
     }
 }

@@ -350,7 +350,8 @@ impl Target {
 impl Application {
     fn render(&self, owner: &Name, clusters: &[Cluster]) -> Vec<String> {
         let hint = if self.scaler.is_some() { "" } else { "; add `scaledBy` to move pods" };
-        let heading = format!("  placements: # set perPod to what one pod serves; it sheds nothing while it is estimated{hint}");
+        let heading =
+            format!("  placements: # set perPod to what one pod serves; it sheds nothing while it is estimated{hint}");
         let target = self.target.render();
         let mut more = Vec::new();
         more.extend(self.scaler.map(|scaler| format!("      scaledBy: {}", scaler.as_str())));
@@ -367,7 +368,7 @@ impl Application {
         }
         let mut lines =
             vec![heading, format!("    {owner}/default:"), format!("      {target}"), "      perPod: 50 rps".into()];
-lines.push("      estimated: true".into());
+        lines.push("      estimated: true".into());
         lines.extend(more);
         lines
     }
@@ -379,21 +380,25 @@ impl Follower {
 
     /// Leaves out what is the default, which for the scaler is the target's.
     fn render(&self, target_scaler: Option<Scaler>) -> String {
-let name = scalar(&self.name);
-let (ratio, scaler) = match self.size {
-    FollowerSize::Scaled { ratio, scaler } => (ratio, scaler),
-    FollowerSize::Fixed => return format!("{{ deployment: {name}, fixed: true }}"),
-    FollowerSize::LocalData { is_stateful_set: false } => return format!("{{ deployment: {name}, data: local }}"),
-    FollowerSize::LocalData { is_stateful_set: true } => return format!("{{ statefulSet: {name}, data: local }}"),
-};
-let mut keys = vec![format!("deployment: {name}")];
-if ratio != Self::ONE {
-    let decimal = format!("{}.{:03}", ratio / Self::ONE, ratio % Self::ONE);
-    keys.push(format!("ratio: {}", decimal.trim_end_matches('0').trim_end_matches('.')));
-}
-if target_scaler.is_some_and(|of_target| of_target != scaler) {
-    keys.push(format!("scaledBy: {}", scaler.as_str()));
-}
+        let name = scalar(&self.name);
+        let (ratio, scaler) = match self.size {
+            FollowerSize::Scaled { ratio, scaler } => (ratio, scaler),
+            FollowerSize::Fixed => return format!("{{ deployment: {name}, fixed: true }}"),
+            FollowerSize::LocalData { is_stateful_set: false } => {
+                return format!("{{ deployment: {name}, data: local }}");
+            }
+            FollowerSize::LocalData { is_stateful_set: true } => {
+                return format!("{{ statefulSet: {name}, data: local }}");
+            }
+        };
+        let mut keys = vec![format!("deployment: {name}")];
+        if ratio != Self::ONE {
+            let decimal = format!("{}.{:03}", ratio / Self::ONE, ratio % Self::ONE);
+            keys.push(format!("ratio: {}", decimal.trim_end_matches('0').trim_end_matches('.')));
+        }
+        if target_scaler.is_some_and(|of_target| of_target != scaler) {
+            keys.push(format!("scaledBy: {}", scaler.as_str()));
+        }
         format!("{{ {} }}", keys.join(", "))
     }
 }
@@ -488,8 +493,10 @@ mod tests {
             replicas: 3,
         };
         let clusters: Vec<Cluster> = regions.iter().map(cluster).collect();
-        let follower =
-            |i: u64| Follower { name: format!("recommendation-{i}"), size: FollowerSize::Scaled { ratio: i * 250, scaler: Scaler::Tidegate } };
+        let follower = |i: u64| Follower {
+            name: format!("recommendation-{i}"),
+            size: FollowerSize::Scaled { ratio: i * 250, scaler: Scaler::Tidegate },
+        };
         let application = Application {
             target: Target { namespace: "shop".into(), deployment: "web".into(), service: "web".into(), port: None },
             scaler: Some(Scaler::Tidegate),

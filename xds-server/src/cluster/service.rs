@@ -3,7 +3,6 @@
 //! All connections to peers go through [`ServerDialer`]. Reports are only pulled, and only from addresses in the
 //! store. With certificates, only servers may read updates.
 
-use tidegate_translate::subsets::base_variant;
 use crate::cluster::duplicate_name::DuplicateNameDetector;
 use crate::cluster::edges;
 use crate::cluster::fitness;
@@ -38,6 +37,7 @@ use tidegate_proto::v1::{
 };
 use tidegate_readiness::control_plane::Server;
 use tidegate_store::{Condition, Op, Store, StoreError, Txn};
+use tidegate_translate::subsets::base_variant;
 use tidegate_xds::server::{Engine, FreshnessBound, LagDetector, NodeStatus, PeerInfo, Progress, StreamSummary};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -308,9 +308,10 @@ impl Peers {
         let is_synced = |n: &NodeStatus| !n.types.is_empty() && n.types.iter().all(|t| t.synced_tag == tag);
         let connected = |(server, n): (String, NodeStatus)| {
             let remote = server != self.me.name;
-            let profile = base_variant(n.variant.as_str()).split_once('/').map_or("", |(_, profile)| profile).to_owned();
+            let profile =
+                base_variant(n.variant.as_str()).split_once('/').map_or("", |(_, profile)| profile).to_owned();
             let has_own_routes = n.types.iter().all(|subscribed| subscribed.type_url != tidegate_xds::TypeUrl::Lds);
-ConnectedEdge { name: n.node.id.clone(), group: n.node.region.clone(), profile, has_own_routes, remote }
+            ConnectedEdge { name: n.node.id.clone(), group: n.node.region.clone(), profile, has_own_routes, remote }
         };
         self.nodes().into_iter().filter(|(_, n)| is_synced(n)).map(connected).collect()
     }

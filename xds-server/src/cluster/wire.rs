@@ -1,13 +1,13 @@
 //! Encodes and decodes edge updates between servers. Names are sent once per response and counts in flat rows.
 //! Inconsistent responses are rejected.
 
-use tidegate_translate::subsets::base_variant;
 use anyhow::{anyhow, bail};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadEvent, RegionLoad};
 use tidegate_domain::{EndpointIx, Millis, Revision};
 use tidegate_proto::v1::{LoadEventKind, PeerClassLoad, PeerEdge, PeerLoad, PeerResourceType, UpdatesReply};
+use tidegate_translate::subsets::base_variant;
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{
     GenerationAge, NackStatus, NodeInfo, NodeStatus, PeerInfo, StreamSummary, TypeStatus, Variant,
@@ -31,7 +31,7 @@ pub(crate) fn edge(source: &NodeStatus) -> PeerEdge {
         }
     };
     // A server of an earlier release would take the suffix for a profile.
-let variant = base_variant(source.variant.as_str());
+    let variant = base_variant(source.variant.as_str());
     PeerEdge {
         stream: source.stream,
         node: source.node.id.clone(),

@@ -32,7 +32,7 @@ pub(super) fn expired_defaults(feeds: &[Feed], fleet: &Fleet, quotes: &[Quote], 
 /// The recorded readings of price files that were still fresh when the server `started`, newest first.
 pub(super) async fn last_good(feeds: &[Feed], history: &History, started: Wall) -> Vec<FeedReading> {
     let Some(fresh_for) = feeds.iter().filter_map(Feed::file_fresh_for).max() else { return Vec::new() };
-    let from = Wall(started.0.saturating_sub(fresh_for.0));
+    let from = Wall(started.0.saturating_sub(i64::try_from(fresh_for.as_millis()).unwrap_or(i64::MAX)).max(0));
     let mut readings = history.readings(from, started).await.unwrap_or_else(|error| {
         tracing::warn!("the prices from before the restart cannot be read from the history: {error}");
         Vec::new()

@@ -123,7 +123,9 @@ pub(super) async fn begin(
         edge,
         at_once,
         yes_remove,
-accept_gap, accept_refusals, skip_probes,
+        accept_gap,
+        accept_refusals,
+        skip_probes,
         drop_bundle,
         dry_run,
         reason,
@@ -279,7 +281,7 @@ pub(super) async fn apply_prepared(
             if matches!(&command.mode, RolloutMode::Canary { edges, .. } if !edges.is_empty()) {
                 // The canary's baseline must include the requests that the narrowing refuses, or they count as harm.
                 // The second window is for Envoy's next export of its statuses.
-tokio::time::sleep(Duration::from_millis(2 * TrafficStats::WINDOW.0)).await;
+                tokio::time::sleep(Duration::from_millis(2 * TrafficStats::WINDOW.0)).await;
             }
             let submitted = probe_and_submit(app, write, command, &changed, needs_keys).await;
             let answer = submitted.map_err(|HttpError(error)| {

@@ -1,19 +1,19 @@
 //! The task that advances the tracker, exchanges counts with other servers, and saves the charts.
 
-use tidegate_proto::v1::RequestRow;
-use tidegate_controller::{Input, ProxyStatuses};
-use crate::token_keys::IssuerKeys;
 use super::archive::ChartArchive;
 use super::tracker::ImpactTracker;
 use crate::cluster::Peers;
 use crate::runtime::{InputSender, ModelWatch, clock};
 use crate::service_history::ServiceHistory;
+use crate::token_keys::IssuerKeys;
 use anyhow::Result;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::{ImpactPoint, UnhealthySubject};
 use tidegate_controller::Model;
+use tidegate_controller::{Input, ProxyStatuses};
+use tidegate_proto::v1::RequestRow;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
@@ -32,8 +32,8 @@ pub(crate) struct ImpactTask {
     pub(crate) shares: Arc<ServiceHistory>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) model: ModelWatch,
-pub(crate) inputs: InputSender,
-pub(crate) issuer_keys: Arc<IssuerKeys>,
+    pub(crate) inputs: InputSender,
+    pub(crate) issuer_keys: Arc<IssuerKeys>,
     pub(crate) charts_dir: PathBuf,
     pub(crate) server_name: String,
 }
@@ -64,7 +64,7 @@ impl ImpactTask {
             let Some(model) = self.model.latest() else { continue };
             let advanced = self.tracker.advance(&model.fleet, self.peers.take_remote_requests(), clock::now());
             self.peers.record_requests(advanced.own_rows);
-self.pass_on_statuses(advanced.by_proxy);
+            self.pass_on_statuses(advanced.by_proxy);
             if !advanced.points.is_empty() {
                 let _ = unsaved.try_send(advanced.points);
             }

@@ -44,7 +44,8 @@ impl Catalog {
 
     /// Whether the fleet has the row's class and region. The proxies' own responses have neither.
     fn has(&self, row: &RequestRow) -> bool {
-        (row.class.is_empty() || self.has_streams.contains_key(&row.class)) && (row.region.is_empty() || self.regions.contains(&row.region))
+        (row.class.is_empty() || self.has_streams.contains_key(&row.class))
+            && (row.region.is_empty() || self.regions.contains(&row.region))
     }
 }
 
@@ -64,8 +65,8 @@ struct Recent {
 pub(crate) struct Advanced {
     /// The counts of this server's proxies, for the other servers.
     pub(crate) own_rows: Vec<RequestRow>,
-/// The redirects and client errors of each proxy, of all servers.
-pub(crate) by_proxy: Vec<RequestRow>,
+    /// The redirects and client errors of each proxy, of all servers.
+    pub(crate) by_proxy: Vec<RequestRow>,
     /// The new points of the history, each with its service.
     pub(crate) points: Vec<(String, ImpactPoint)>,
 }
@@ -77,8 +78,8 @@ pub(crate) struct ImpactTracker {
     started: Mono,
     /// The counts of this server's proxies since the last [`Self::advance`], by class and region.
     pending: Mutex<BTreeMap<(String, String), Counts>>,
-/// Their redirects and client errors again, each with its proxy.
-pending_by_proxy: Mutex<Vec<RequestRow>>,
+    /// Their redirects and client errors again, each with its proxy.
+    pending_by_proxy: Mutex<Vec<RequestRow>>,
     /// Locked before `history`, if both are.
     recent: Mutex<Recent>,
     pub(super) history: Mutex<RequestHistory>,
@@ -92,7 +93,7 @@ impl ImpactTracker {
         Self {
             started: started.mono,
             pending: Mutex::default(),
-pending_by_proxy: Mutex::default(),
+            pending_by_proxy: Mutex::default(),
             recent: Mutex::new(Recent { catalog: Catalog::default(), window: Window::new(started.mono) }),
             history: Mutex::new(RequestHistory::new(started.mono)),
             earlier_outages: Mutex::new(EarlierOutages::new(started.wall)),
@@ -133,9 +134,10 @@ pending_by_proxy: Mutex::default(),
             if !row.region.is_empty() {
                 rows.push(RequestRow { region: String::new(), ..row.clone() });
             }
-rows.push(row); }
-self.record_by_proxy(proxy, &rows);
-self.record(rows);
+            rows.push(row);
+        }
+        self.record_by_proxy(proxy, &rows);
+        self.record(rows);
     }
 
     /// Counts rows from Envoy's statistics. Those time streams too, and how long a client stayed is not latency. So the
@@ -167,7 +169,13 @@ self.record(rows);
             let is_plausible = !proxy.is_empty() && row.class.len().max(proxy.len()) <= NAME_BYTES_MAX;
             if is_plausible && pending.len() < PENDING_MAX {
                 let RequestRow { redirects, client_errors, .. } = *row;
-                pending.push(RequestRow { proxy: proxy.to_owned(), class: row.class.clone(), redirects, client_errors, ..RequestRow::default() });
+                pending.push(RequestRow {
+                    proxy: proxy.to_owned(),
+                    class: row.class.clone(),
+                    redirects,
+                    client_errors,
+                    ..RequestRow::default()
+                });
             }
         }
     }
@@ -188,8 +196,8 @@ self.record(rows);
         let pending = std::mem::take(&mut *lock(&self.pending));
         let mut own_rows: Vec<RequestRow> =
             pending.into_iter().map(|((class, region), counts)| counts.into_row(class, region)).collect();
-own_rows.append(&mut lock(&self.pending_by_proxy));
-let mut by_proxy = Vec::new();
+        own_rows.append(&mut lock(&self.pending_by_proxy));
+        let mut by_proxy = Vec::new();
 
         let mut recent = lock(&self.recent);
         let Recent { catalog, window } = &mut *recent;
@@ -204,7 +212,10 @@ let mut by_proxy = Vec::new();
         // A server that has just started gets some seconds of the others' past, which would inflate its rates.
         for RemoteRequests { at, rows } in remote.into_iter().filter(|batch| batch.at >= self.started).chain([own]) {
             for row in rows.into_iter().filter(|row| catalog.has(row)) {
-if !row.proxy.is_empty() { by_proxy.push(row); continue; }
+                if !row.proxy.is_empty() {
+                    by_proxy.push(row);
+                    continue;
+                }
                 let counts = Counts::of(&row);
                 if row.region.is_empty()
                     && let Some((service, _)) = row.class.split_once('/')

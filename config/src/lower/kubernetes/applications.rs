@@ -30,7 +30,7 @@ pub(super) fn add_followers(workloads: &mut Vec<DeclaredPlacement>, fleet: &Flee
     for group in &groups {
         check_entries(group, workloads, fleet, sink);
         narrow_leaders(group, workloads, fleet, sink);
-check_local_data(group, workloads, fleet, has_cells, sink);
+        check_local_data(group, workloads, fleet, has_cells, sink);
     }
     // A follower runs where its leaders do, which is known only after all groups have narrowed them.
     let mut followers = Vec::new();
@@ -109,7 +109,8 @@ fn check_local_data(group: &[Entry], leaders: &[DeclaredPlacement], fleet: &Flee
     } else {
         return;
     };
-    let what = format!("{} has local data, so one cluster must serve alone, but {cause}", entry.follower.value.deployment);
+    let what =
+        format!("{} has local data, so one cluster must serve alone, but {cause}", entry.follower.value.deployment);
     sink.error(&leader.doc.src, entry.follower.line, KEY, what, hint);
 }
 
@@ -162,9 +163,9 @@ fn join<'a>(group: &[Entry], leaders: &[DeclaredPlacement<'a>]) -> DeclaredPlace
         scale_down_after: followed().map(|leader| leader.placement.scale_down_after).max().unwrap_or_default(),
         stateful_set: first.stateful_set,
         volumes: None,
-is_estimated: false,
-is_optional: stated().all(|follower| follower.is_optional),
-has_local_data: stated().any(|follower| follower.has_local_data),
+        is_estimated: false,
+        is_optional: stated().all(|follower| follower.is_optional),
+        has_local_data: stated().any(|follower| follower.has_local_data),
     };
     let clusters = followed().flat_map(|leader| &leader.clusters).copied().collect();
     DeclaredPlacement { doc: first_leader.doc, placement, clusters, followers: Vec::new() }

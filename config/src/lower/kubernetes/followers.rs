@@ -22,8 +22,8 @@ pub(super) struct Follower {
     pub(super) floor: Floor,
     pub(super) start_time: Millis,
     pub(super) ready_timeout: Millis,
-pub(super) is_optional: bool,
-pub(super) has_local_data: bool,
+    pub(super) is_optional: bool,
+    pub(super) has_local_data: bool,
 }
 
 /// The followers of `leader`, sorted by workload.
@@ -63,17 +63,18 @@ fn follower(
     let prefix = format!("{key}.");
     let deployment = workload(entry, key, leader, kinds, spec);
     let is_fixed = raw.fixed || raw.data.is_some();
-let has_local_data = raw.data == Some(FollowerDataSpec::Local);
-let has_size = raw.ratio.is_some() || raw.per_pod.is_some() || raw.min_replicas.is_some() || raw.scaled_by.is_some();
-if is_fixed && has_size {
-    let what = "is never scaled, because it has `fixed` or `data`";
-    spec.error(entry, key, what, "remove that key, or else `ratio`, `perPod`, `minReplicas` and `scaledBy`");
-}
-if has_local_data && raw.optional {
-    spec.error(entry, key, "`data: local` cannot be optional", "remove `optional`, or write `data: cache`");
-}
-let size = if is_fixed { FollowerSize::FIXED } else { size(raw, key, spec) };
-let default_scaler = if is_fixed { Scaler::Nobody } else { leader.scaled_by };
+    let has_local_data = raw.data == Some(FollowerDataSpec::Local);
+    let has_size =
+        raw.ratio.is_some() || raw.per_pod.is_some() || raw.min_replicas.is_some() || raw.scaled_by.is_some();
+    if is_fixed && has_size {
+        let what = "is never scaled, because it has `fixed` or `data`";
+        spec.error(entry, key, what, "remove that key, or else `ratio`, `perPod`, `minReplicas` and `scaledBy`");
+    }
+    if has_local_data && raw.optional {
+        spec.error(entry, key, "`data: local` cannot be optional", "remove `optional`, or write `data: cache`");
+    }
+    let size = if is_fixed { FollowerSize::FIXED } else { size(raw, key, spec) };
+    let default_scaler = if is_fixed { Scaler::Nobody } else { leader.scaled_by };
     let floor = if raw.min_replicas.is_some() || raw.keep_original.is_some() {
         Floor::read(raw.min_replicas.as_ref(), raw.keep_original.as_ref(), &prefix, spec)
     } else {
@@ -86,8 +87,8 @@ let default_scaler = if is_fixed { Scaler::Nobody } else { leader.scaled_by };
         stateful_set: raw.stateful_set.is_some(),
         size,
         scaled_by: raw.scaled_by.as_ref().map_or(default_scaler, scaler),
-is_optional: raw.optional,
-has_local_data,
+        is_optional: raw.optional,
+        has_local_data,
         floor,
         start_time: start_time.unwrap_or(leader.start_time),
         ready_timeout: ready_timeout.unwrap_or(leader.ready_timeout),

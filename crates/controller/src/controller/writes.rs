@@ -104,7 +104,7 @@ impl Controller {
             if let (Some(decision), Some(plan), Some(live)) = (pending.decision, plan, &self.current.live) {
                 Arc::make_mut(&mut self.observed.loads).set_plan(&live.fleet, &plan);
                 self.observed.clusters.set_plan(&live.fleet, &plan, now.mono);
-let fleet = Arc::clone(&live.fleet);
+                let fleet = Arc::clone(&live.fleet);
                 let times = DecisionTimes { sequence: pending.end.sequence, cycled: pending.cycled };
                 self.decisions.on_committed(&decision, fleet, Arc::new(plan), times, &mut self.out, now);
             }

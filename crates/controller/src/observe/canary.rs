@@ -78,8 +78,8 @@ pub(crate) fn choose<'a>(
         let partial = !edge.profile.is_empty();
         Preference {
             unchanged_sidecar: !exercises_sidecar_change,
-has_own_routes: edge.has_own_routes,
-partial,
+            has_own_routes: edge.has_own_routes,
+            partial,
             idle,
             unexercised: count_unexercised(name),
             remote: edge.remote,
@@ -116,7 +116,7 @@ mod tests {
             name: name.into(),
             group: group.into(),
             profile: String::new(),
-has_own_routes: false,
+            has_own_routes: false,
             remote: name == "far",
         };
         let edges = [edge("busy", "de"), edge("calm", "de"), edge("idle", "de"), edge("least", "gone")];
@@ -136,8 +136,8 @@ has_own_routes: false,
         assert_eq!(choose(None, &edges).unwrap(), "calm");
         assert_eq!(choose(None, &edges[2..]).unwrap(), "idle", "an idle edge is better than none");
         assert_eq!(choose(Some("busy"), &edges).unwrap(), "busy");
-let with_own_routes = [ConnectedEdge { has_own_routes: true, ..edge("calm", "de") }, edge("busy", "de")];
-assert_eq!(choose(None, &with_own_routes).unwrap(), "busy");
+        let with_own_routes = [ConnectedEdge { has_own_routes: true, ..edge("calm", "de") }, edge("busy", "de")];
+        assert_eq!(choose(None, &with_own_routes).unwrap(), "busy");
         let remote_and_local = [edge("far", "de"), edge("busy", "de")];
         assert_eq!(choose(None, &remote_and_local).unwrap(), "busy", "a local edge is preferred");
         let (kind, eligible) = choose(Some("least"), &edges).unwrap_err();

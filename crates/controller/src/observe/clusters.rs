@@ -65,22 +65,22 @@ impl Clusters {
         {
             let (cluster, deployment) = fleet.pool_key(wanted.pool);
             let state = self.by_name.entry(cluster).or_default();
-state.planned.entry(deployment).or_default().set(wanted.count, now);
-}
-}
+            state.planned.entry(deployment).or_default().set(wanted.count, now);
+        }
+    }
 
-/// Stops counting the pods that a scale-down may have removed since their report. A cell plans only its share of each
-/// pool, so `pods` must be reduced to that share first.
-pub(crate) fn hide_removed_pods(&self, fleet: &Fleet, pods: &mut PodView, now: Mono) {
-for ((pool, _), observed) in fleet.pools().zip(&mut pods.pools) {
-let Some(state) = self.by_name.get(&fleet.cluster_of(pool).name) else { continue };
-if let Some(planned) = state.planned.get(&fleet.placement_of(pool).deployment) {
-observed.ready = planned.ready(observed.ready, now);
-}
-}
-}
+    /// Stops counting the pods that a scale-down may have removed since their report. A cell plans only its share of each
+    /// pool, so `pods` must be reduced to that share first.
+    pub(crate) fn hide_removed_pods(&self, fleet: &Fleet, pods: &mut PodView, now: Mono) {
+        for ((pool, _), observed) in fleet.pools().zip(&mut pods.pools) {
+            let Some(state) = self.by_name.get(&fleet.cluster_of(pool).name) else { continue };
+            if let Some(planned) = state.planned.get(&fleet.placement_of(pool).deployment) {
+                observed.ready = planned.ready(observed.ready, now);
+            }
+        }
+    }
 
-/// Returns whether anything changed.
+    /// Returns whether anything changed.
     pub(crate) fn set_holders(&mut self, holders: BTreeMap<DeploymentName, VolumeHolder>) -> bool {
         let changed = self.holders != holders;
         self.holders = holders;

@@ -169,8 +169,8 @@ impl Signals {
                     tallies.entry(key).or_default().failing += 1;
                 } else if outcome.succeeding {
                     let tally = tallies.entry(key).or_default();
-tally.succeeding += 1;
-tally.with_errors += u32::from(outcome.errors_at.is_some());
+                    tally.succeeding += 1;
+                    tally.with_errors += u32::from(outcome.errors_at.is_some());
                 }
             }
         }

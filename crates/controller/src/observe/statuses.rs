@@ -53,7 +53,10 @@ impl StatusHistory {
 
     /// Begins to watch a canary. Its baseline is the higher of the average and the latest rate.
     pub(crate) fn watch(&self, proxy: &str, now: Mono) -> StatusWatch {
-        if let Some((until, earlier)) = &self.rolled_back && now < *until && earlier.proxy == proxy {
+        if let Some((until, earlier)) = &self.rolled_back
+            && now < *until
+            && earlier.proxy == proxy
+        {
             return StatusWatch { since: Counts::new(), ..earlier.clone() };
         }
         let mut baseline = self.sum(proxy, HISTORY, now);
@@ -97,11 +100,15 @@ impl StatusWatch {
         // The first export also covers some seconds before the canary.
         let covered = Millis(watched.0 + EXPORT_INTERVAL.0);
         for (kind, count) in &self.since {
-            let expected = self.baseline.get(kind).map_or(0, |usual| usual.saturating_mul(covered.0).div_ceil(HISTORY.0));
+            let expected =
+                self.baseline.get(kind).map_or(0, |usual| usual.saturating_mul(covered.0).div_ceil(HISTORY.0));
             if is_status_regression(*count, expected, requests_of(&kind.class, covered)) {
                 let source = if kind.class.is_empty() { "the proxy itself" } else { &kind.class };
                 let remedy = "if that is intended, apply it with --accept-refusals";
-                return Some(format!("{source} answered {count} requests with {}, where about {expected} were expected; {remedy}", kind.status));
+                return Some(format!(
+                    "{source} answered {count} requests with {}, where about {expected} were expected; {remedy}",
+                    kind.status
+                ));
             }
         }
         None
@@ -129,7 +136,13 @@ mod tests {
 
     #[test]
     fn only_a_clear_rise_on_the_canary_counts() {
-        for (usual, proxy, later, is_worse) in [(0, "canary", 100, true), (0, "other", 100, false), (0, "canary", 2, false), (20, "canary", 30, false), (20, "canary", 100, true)] {
+        for (usual, proxy, later, is_worse) in [
+            (0, "canary", 100, true),
+            (0, "other", 100, false),
+            (0, "canary", 2, false),
+            (20, "canary", 30, false),
+            (20, "canary", 100, true),
+        ] {
             let mut history = StatusHistory::default();
             is_rolled_back(&mut history, 0, "canary", usual);
             assert_eq!(is_rolled_back(&mut history, 10, proxy, later), is_worse, "{usual} to {later} on {proxy}");

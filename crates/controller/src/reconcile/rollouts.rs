@@ -3,11 +3,11 @@
 //! Tracks the running canary and the rollout history. A canary never delays other work: any other change to what edges
 //! are served ends it. Rolling back needs no store access.
 
-use crate::observe::statuses::{StatusHistory, StatusWatch};
 use crate::observe::canary::{self, CanaryCooldown};
+use crate::observe::statuses::{StatusHistory, StatusWatch};
 use crate::observe::window::TrafficWindow;
 use crate::protocol::effect::{CanaryPlan, CommandReply, Denial, DenialKind, Effect};
-use crate::protocol::input::{CanaryEdgeState, LoadEvent, ProxyStatuses, Now};
+use crate::protocol::input::{CanaryEdgeState, LoadEvent, Now, ProxyStatuses};
 use crate::state::change::{CommandAction, Requester, ValidatedConfig};
 use crate::state::context::Context;
 use crate::state::stages::{self, CanaryEvent};
@@ -44,7 +44,7 @@ pub(crate) struct Rollouts {
     /// Canaries rolled back since startup.
     pub(crate) rolled_back: u64,
     cooldown: Option<CanaryCooldown>,
-statuses: StatusHistory,
+    statuses: StatusHistory,
     /// Expiry of a canary run by another server, whose edge may be connected here.
     remote_canary_until: Option<Mono>,
 }
@@ -67,7 +67,7 @@ pub(crate) struct RunningCanary {
     since: RequestStats,
     /// The same pair for each class that the edge served before.
     classes: BTreeMap<String, (RequestStats, RequestStats)>,
-statuses: StatusWatch,
+    statuses: StatusWatch,
     /// Whether the canary has been healthy for long enough.
     pub(crate) passes: bool,
 }
@@ -79,11 +79,14 @@ impl RunningCanary {
             return None;
         }
         let overall = if self.config.accept_refusals {
-    error_regression(&self.before, &self.since)
-} else {
-    regression(&self.before, &self.since, after).or_else(|| self.statuses.regression(after, |class, period| self.expected_requests(class, period)))
-};
-if overall.is_some() { return overall; }
+            error_regression(&self.before, &self.since)
+        } else {
+            regression(&self.before, &self.since, after)
+                .or_else(|| self.statuses.regression(after, |class, period| self.expected_requests(class, period)))
+        };
+        if overall.is_some() {
+            return overall;
+        }
         self.classes.iter().find_map(|(class, (before, since))| {
             let detail = class_regression(before, since)?;
             Some(format!("{class}: {detail}"))
@@ -105,7 +108,7 @@ if overall.is_some() { return overall; }
             before: RequestStats::default(),
             since: RequestStats::default(),
             classes: BTreeMap::new(),
-statuses: StatusWatch::default(),
+            statuses: StatusWatch::default(),
             passes: false,
         }
     }
@@ -177,7 +180,7 @@ impl Rollouts {
         if step.to == RolledBack {
             row.ended = Some(now.wall);
             self.rolled_back += 1;
-self.statuses.on_rolled_back(canary.statuses.clone(), now.mono);
+            self.statuses.on_rolled_back(canary.statuses.clone(), now.mono);
             self.end_canary(out, now);
         }
         self.record_rollout(row, out, now);
@@ -197,7 +200,7 @@ self.statuses.on_rolled_back(canary.statuses.clone(), now.mono);
         let served = canary_plan(row, Arc::clone(&config_change.live.fleet), Arc::clone(&canary.plan));
         let sequence = row.sequence;
         canary.sent = now.mono;
-canary.statuses = self.statuses.watch(&served.edge, now.mono);
+        canary.statuses = self.statuses.watch(&served.edge, now.mono);
         canary.before = window.request_stats(&served.edge, now.mono);
         let before = fleet.into_iter().flat_map(|fleet| window.request_stats_by_class(fleet, &served.edge, now.mono));
         canary.classes = before.map(|(class, stats)| (class, (stats, RequestStats::default()))).collect();

@@ -25,7 +25,9 @@ impl Context<'_> {
         if let (Some(fleet), Some(cell)) = (self.current.fleet(), &self.current.cell) {
             self.observed.cells.restrict(&mut view, fleet, cell, self.current.state.plan.as_ref());
         }
-if let Some(fleet) = self.current.fleet() { self.observed.clusters.hide_removed_pods(fleet, &mut view.pods, now.mono); }
+        if let Some(fleet) = self.current.fleet() {
+            self.observed.clusters.hide_removed_pods(fleet, &mut view.pods, now.mono);
+        }
         view
     }
 
@@ -59,6 +61,6 @@ if let Some(fleet) = self.current.fleet() { self.observed.clusters.hide_removed_
             self.observed.cells.restrict(&mut view, &live.fleet, cell, state.plan.as_ref());
         }
         self.observed.clusters.hide_removed_pods(&live.fleet, &mut view.pods, now.mono);
-(CycleInput { fleet: Arc::clone(&live.fleet), mask: Arc::clone(&live.mask), state, view, now: now.mono }, live)
+        (CycleInput { fleet: Arc::clone(&live.fleet), mask: Arc::clone(&live.mask), state, view, now: now.mono }, live)
     }
 }

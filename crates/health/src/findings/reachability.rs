@@ -208,7 +208,7 @@ impl RegionSignals {
         let region = self.0[site.0.at()];
         match here.clone().find(|s| s.group == Some(group)) {
             Some(own) if own.failing => Evidence::Confirms,
-Some(own) if own.partly_failing => Evidence::PartlyConfirms,
+            Some(own) if own.partly_failing => Evidence::PartlyConfirms,
             Some(_) => Evidence::Contradicts,
             None if here.any(|s| s.failing) || (region.fails && !region.reaches) => Evidence::Confirms,
             None => Evidence::None,
@@ -284,8 +284,8 @@ impl Witnesses {
     fn start_a_finding(&self, evidence: Evidence, low_visibility: bool) -> bool {
         match evidence {
             Evidence::Contradicts => false,
-// With a quorum, the same probes lead to a verdict.
-Evidence::PartlyConfirms => !self.has_quorum && self.everyone.failing >= self.everyone.probed.max(NEAR_MIN),
+            // With a quorum, the same probes lead to a verdict.
+            Evidence::PartlyConfirms => !self.has_quorum && self.everyone.failing >= self.everyone.probed.max(NEAR_MIN),
             _ if self.own.is_some_and(Tally::fails) => true,
             Evidence::Confirms => self.near.fails() || self.foreign.fails(),
             _ if self.own.is_some_and(Tally::responds) || self.has_quorum => false,

@@ -160,7 +160,8 @@ impl<'a> Hold<'a> {
         for &endpoint in proposal.new_downs.iter().filter(|e| evidence.health[**e] == Health::Down) {
             let is_accepted = !mass.includes(evidence.inputs, endpoint)
                 || hold.is_beyond_doubt(endpoint, false, evidence.votes[endpoint].outside_region);
-            hold.is_down[endpoint] = is_accepted && !proposal.awaits_fleet_reports(endpoint) && !proposal.awaits_other_regions(endpoint);
+            hold.is_down[endpoint] =
+                is_accepted && !proposal.awaits_fleet_reports(endpoint) && !proposal.awaits_other_regions(endpoint);
         }
         hold
     }

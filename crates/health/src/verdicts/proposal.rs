@@ -79,15 +79,16 @@ impl<'a> Proposal<'a> {
     }
 
     /// Whether the endpoint's Down waits for the other regions' next probes. A 4xx from a region where no request fails
-/// suggests a wrong health check, and that shows in one region after another.
-pub(super) fn awaits_other_regions(&self, endpoint: usize) -> bool {
-let inputs = self.evidence.inputs;
-let mut causes = inputs.view.reports.iter().flatten().filter_map(|report| report.cause(endpoint));
-inputs.now < self.wait_ends(endpoint) && !self.evidence.signals[endpoint].has_errors
-&& causes.any(|cause| matches!(cause, ProbeFailure::Status(400..500)))
-}
+    /// suggests a wrong health check, and that shows in one region after another.
+    pub(super) fn awaits_other_regions(&self, endpoint: usize) -> bool {
+        let inputs = self.evidence.inputs;
+        let mut causes = inputs.view.reports.iter().flatten().filter_map(|report| report.cause(endpoint));
+        inputs.now < self.wait_ends(endpoint)
+            && !self.evidence.signals[endpoint].has_errors
+            && causes.any(|cause| matches!(cause, ProbeFailure::Status(400..500)))
+    }
 
-/// INVARIANT: in a large fleet, a quorum's Down takes effect only after half of all outside vantages have reported
+    /// INVARIANT: in a large fleet, a quorum's Down takes effect only after half of all outside vantages have reported
     /// since it was first proposed. Otherwise, until they go stale, reports from before a partition would count as the
     /// fleet's current view (test `down_waits_for_newer_reports_from_half_the_fleet`). Passive health checks need no
     /// such confirmation.

@@ -113,7 +113,7 @@ fn site(cx: &PlanningContext, pool: PoolIx, safe_to_run_twice: bool) -> Site {
     let (retained, limit) = match supply.fixed {
         Some(PoolStatus::Forbidden) => (0, None),
         Some(PoolStatus::Down) if safe_to_run_twice && cx.safety_on => (0, None),
-Some(PoolStatus::Unreachable) if safe_to_run_twice && cx.safety_on && is_cut_off(cx, region) => (0, None),
+        Some(PoolStatus::Unreachable) if safe_to_run_twice && cx.safety_on && is_cut_off(cx, region) => (0, None),
         Some(_) => (current_replicas, None),
         None if drained && (steps_paused(cx).is_none() || has_break_glass(cx, class, region)) => (0, Some(0)),
         None if supply.stalled => (current_replicas.min(supply.ready), Some(supply.ready)),

@@ -203,7 +203,9 @@ impl PlanningContext<'_> {
     /// A lost cluster soon has no traffic, and its last report grows old. What it had then still counts if a cluster
     /// that reports has it too, and could take the load. Otherwise a part of the application is better than none.
     fn lacks_serving_member(&self, pool: PoolIx) -> bool {
-if self.q.fleet.placement_of(pool).is_optional { return false; }
+        if self.q.fleet.placement_of(pool).is_optional {
+            return false;
+        }
         let missing = self.missing_members(pool);
         missing.iter().any(|member| {
             let replaces = |other: &MissingMember| other.name == member.name && !self.is_lost(other.found_in);
@@ -258,8 +260,8 @@ if self.q.fleet.placement_of(pool).is_optional { return false; }
         let region = fleet.cluster_of(pool).region;
         let own = Proportion::of_leader(fleet, leader);
         // The parts that limit the load now, and those that limit it once every obtainable pod is ready.
-let mut parts = vec![Part { supply: &self.pods.supply[pool.at()], proportion: own, taken: 0 }];
-let mut goal_parts = parts.clone();
+        let mut parts = vec![Part { supply: &self.pods.supply[pool.at()], proportion: own, taken: 0 }];
+        let mut goal_parts = parts.clone();
         let mut load_max = Load::MAX;
         for link in links {
             if self.lacks_serving_member(link.pool) {
@@ -269,8 +271,12 @@ let mut goal_parts = parts.clone();
             let supply = &self.pods.supply[link.pool.at()];
             let taken = self.taken_by_others(follower, leader, region, |_| 0).min(supply.claimed);
             let part = Part { supply, proportion: link.proportion, taken };
-if self.follower_limits(link.pool, leader, Counted::Ready) { parts.push(part); }
-if self.follower_limits(link.pool, leader, Counted::Obtainable) { goal_parts.push(part); }
+            if self.follower_limits(link.pool, leader, Counted::Ready) {
+                parts.push(part);
+            }
+            if self.follower_limits(link.pool, leader, Counted::Obtainable) {
+                goal_parts.push(part);
+            }
         }
         let supported = parts.iter().map(|part| part.proportion.load_for(part.supply.ready)).min()?;
         let ready = supported.min(load_max);
@@ -330,7 +336,9 @@ if self.follower_limits(link.pool, leader, Counted::Obtainable) { goal_parts.pus
             let leaders = fleet.kubernetes.placements[follower.at()].leaders();
             let Some(leader) = leaders.iter().find(|leader| leader.placement == placement) else { continue };
             let pools = fleet.pools_of(follower).filter(|pool| fleet.cluster_of(*pool).region == region);
-if !pools.clone().any(|pool| self.follower_limits(pool, placement, counted)) { continue; }
+            if !pools.clone().any(|pool| self.follower_limits(pool, placement, counted)) {
+                continue;
+            }
             let pods = pools.map(|pool| self.pods.supply[pool.at()].count(counted)).fold(0, u32::saturating_add);
             let left = pods.saturating_sub(self.taken_by_others(follower, placement, region, &load_of));
             limit = limit.min(Proportion::of(fleet, *leader).load_for(left));

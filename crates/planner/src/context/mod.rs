@@ -9,10 +9,10 @@
 mod conflicts;
 pub(crate) mod followers;
 mod missing_followers;
-mod single_cluster;
 pub(crate) mod pauses;
 pub(crate) mod pods;
 pub(crate) mod previous;
+mod single_cluster;
 mod split_view;
 pub(crate) mod supply;
 mod tables;
@@ -258,7 +258,7 @@ impl<'a> PlanningContext<'a> {
             permissions: permission_bits(fleet, q.mask),
             cut: Vec::new(),
             cut_locations: Vec::new(),
-hidden_locations: BTreeMap::new(),
+            hidden_locations: BTreeMap::new(),
             demand: demand_table(fleet, q.view, q.demand),
             order: Vec::new(),
             priced: Vec::new(),

@@ -21,7 +21,8 @@ impl PlanningContext<'_> {
         for (index, spec) in fleet.kubernetes.placements.iter().enumerate() {
             let placement = PlacementIx::from(index);
             let splits = spec.classes.iter().flat_map(|class| self.splits_of(*class));
-            let splits: Vec<usize> = splits.filter(|split| fleet.permits_group(self.class_of(*split), self.group_of(*split))).collect();
+            let splits: Vec<usize> =
+                splits.filter(|split| fleet.permits_group(self.class_of(*split), self.group_of(*split))).collect();
             if splits.is_empty() || !fleet.is_single_cluster(placement) {
                 continue;
             }
@@ -62,7 +63,11 @@ impl Application<'_> {
     fn home(&self) -> Option<RegionIx> {
         let ranked = self.cx.ranked(self.splits[0]).iter().copied();
         let candidates = ranked.filter(|region| self.splits.iter().all(|split| self.cx.is_candidate(*split, *region)));
-        let Some(current) = candidates.clone().filter(|region| self.weight_in(*region) > 0).min_by_key(|region| Reverse(self.weight_in(*region))) else {
+        let Some(current) = candidates
+            .clone()
+            .filter(|region| self.weight_in(*region) > 0)
+            .min_by_key(|region| Reverse(self.weight_in(*region)))
+        else {
             // The first home must not depend on which cluster happens to report first.
             return candidates.min_by_key(|region| self.location(*region).drain.is_some());
         };
@@ -115,7 +120,10 @@ impl Application<'_> {
     fn can_replace(&self, from: RegionIx, to: RegionIx) -> bool {
         let cx = self.cx;
         let location = self.location(to);
-        let is_open = self.splits.iter().all(|split| cx.may(*split, to, MoveKind::Safety) && cx.failed_path(*split, to).is_none());
+        let is_open = self
+            .splits
+            .iter()
+            .all(|split| cx.may(*split, to, MoveKind::Safety) && cx.failed_path(*split, to).is_none());
         let counted = if cx.q.assume == Assume::ReadyPods { Counted::Ready } else { Counted::Obtainable };
         let is_complete = cx.serving_pools(self.placement, to).all(|pool| {
             let followers = follower_pools(cx.q.fleet, pool).into_iter().map(|link| link.pool);
@@ -130,7 +138,8 @@ impl Application<'_> {
         let fleet = self.cx.q.fleet;
         let spec = fleet.placement_of(follower);
         let mut pools = fleet.pools_of(fleet.kubernetes.pools[follower.at()].placement);
-        let runs_at_home = pools.any(|pool| fleet.cluster_of(pool).region == home && self.cx.pods.supply[pool.at()].observed.ready > 0);
+        let runs_at_home = pools
+            .any(|pool| fleet.cluster_of(pool).region == home && self.cx.pods.supply[pool.at()].observed.ready > 0);
         spec.has_local_data || (runs_at_home && !spec.is_optional)
     }
 
@@ -144,7 +153,8 @@ impl Application<'_> {
         let fleet = cx.q.fleet;
         let backend = cx.backend_of(self.splits[0]);
         let fits_region = fleet.regions[region.at()].is_estimated || cx.living_limit(backend, region) >= self.demand();
-        let fits_pods = fleet.kubernetes.placements[self.placement.at()].is_estimated || cx.pod_limit(backend, region, true) >= self.demand();
+        let fits_pods = fleet.kubernetes.placements[self.placement.at()].is_estimated
+            || cx.pod_limit(backend, region, true) >= self.demand();
         fits_region && fits_pods
     }
 
@@ -152,7 +162,8 @@ impl Application<'_> {
     fn is_ready_for_drain(&self, region: RegionIx) -> bool {
         let cx = self.cx;
         let backend = cx.backend_of(self.splits[0]);
-        let has_started = cx.pod_limit(backend, region, false) >= cx.pod_limit(backend, region, true).min(self.demand());
+        let has_started =
+            cx.pod_limit(backend, region, false) >= cx.pod_limit(backend, region, true).min(self.demand());
         let is_allowed = self.splits.iter().all(|split| cx.may(*split, region, MoveKind::Voluntary));
         let location = self.location(region);
         is_allowed && has_started && self.has_room(region) && !location.frozen && !location.pods_held

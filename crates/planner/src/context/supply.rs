@@ -1,7 +1,7 @@
 //! The pods that each pool has and could get, and the load limits that follow from them.
 
-use super::pauses::drains_of_pool;
 use super::PlanningContext;
+use super::pauses::drains_of_pool;
 use super::pods::{Assume, Ceiling, Counted, LOAD_PER_MILLI_RPS, Load, Supply};
 use tidegate_domain::{
     Bps, Fleet, Health, Millis, MoveKind, Placement, PlacementIx, Plan, PolicyMask, PoolIx, PoolObservation,
@@ -123,7 +123,7 @@ impl PlanningContext<'_> {
         self.share_clusters();
         self.override_conflicts();
         self.find_reclaimable(&loads);
-self.disregard_full_nodes();
+        self.disregard_full_nodes();
         self.find_backing();
         self.pods.goal_limit = self.load_limits(&loads, Counted::Obtainable);
         self.pods.limit = match self.q.assume {
@@ -159,7 +159,10 @@ self.disregard_full_nodes();
             (down, PoolStatus::Down),
             (!observed.fresh, PoolStatus::Unreachable),
             (volumes.is_some(), volumes.unwrap_or(PoolStatus::Pinned)),
-            (!fleet.placement_of(index).is_fixed() && fleet.pools_of(pool.placement).any(has_claims), PoolStatus::Pinned),
+            (
+                !fleet.placement_of(index).is_fixed() && fleet.pools_of(pool.placement).any(has_claims),
+                PoolStatus::Pinned,
+            ),
             (fleet.placement_of(index).scaled_by == Scaler::Nobody, PoolStatus::Observed),
             (is_unusable || self.is_blocked(index, &observed, wanted), PoolStatus::Blocked),
         ];
@@ -186,7 +189,7 @@ self.disregard_full_nodes();
             ready: self.volume_pods(index, fixed).unwrap_or(ready),
             reclaimable: 0,
             cluster_max: 0,
-declared_max: 0,
+            declared_max: 0,
             own_max: observed.replicas_max.into_iter().chain(quota_max).min().unwrap_or(u32::MAX),
             ceiling: Ceiling::PodsMax,
             stalled: stalled.is_some_and(|(until, wanted)| self.q.now < until && observed.ready < wanted),
@@ -231,7 +234,7 @@ declared_max: 0,
                 supply.observed.running.saturating_add(headroom.saturating_sub(reserved))
             });
             supply.cluster_max = declared.min(on_nodes);
-supply.declared_max = declared;
+            supply.declared_max = declared;
             supply.ceiling = if supply.own_max <= supply.cluster_max {
                 Ceiling::Quota
             } else if on_nodes < declared {

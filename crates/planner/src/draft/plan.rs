@@ -4,7 +4,9 @@ use super::ledger::{Ledger, was_listed, weights};
 use crate::context::{Action, Location, LocationStatus, PlanningContext, SplitMode};
 use crate::health::PRESUMED_HEALTHY;
 use std::collections::BTreeSet;
-use tidegate_domain::{Alarm, Bps, ClassIx, ClassSplit, EndpointIx, Fleet, Health, MoveKind, Plan, PoolIx, RegionIx, Serving, Weight};
+use tidegate_domain::{
+    Alarm, Bps, ClassIx, ClassSplit, EndpointIx, Fleet, Health, MoveKind, Plan, PoolIx, RegionIx, Serving, Weight,
+};
 
 /// Builds the complete plan from a ledger. A split whose row did not change keeps exactly its current weights.
 pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewrite: &[bool]) -> Plan {
@@ -47,7 +49,8 @@ pub(crate) fn down_backends(fleet: &Fleet, alarms: &[Alarm]) -> Vec<ClassIx> {
         return Vec::new();
     }
     let routes = fleet.services.iter().flat_map(|service| &service.routes);
-    let weighted: BTreeSet<_> = routes.flat_map(|route| &route.options.weighted_backends).map(|backend| &backend.service).collect();
+    let weighted: BTreeSet<_> =
+        routes.flat_map(|route| &route.options.weighted_backends).map(|backend| &backend.service).collect();
     down.retain(|class| weighted.contains(&fleet.services[fleet.classes[class.at()].service.at()].name));
     down.into_iter().collect()
 }

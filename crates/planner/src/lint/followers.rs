@@ -86,19 +86,22 @@ fn is_excused(lint: &Lint, pool: PoolIx, leader: PlacementIx) -> bool {
 fn is_open(lint: &Lint, pool: PoolIx) -> bool {
     let region = lint.fleet.cluster_of(pool).region;
     let is_cut = lint.cut.iter().any(|(_, to, _)| *to == region);
-    !is_cut && lint.fleet.placement_of(pool).classes.iter().all(|class| {
-        let site = lint.site(*class, region);
-        site.total > 0 && site.healthy == site.total && !lint.is_drained(*class, region)
-    })
+    !is_cut
+        && lint.fleet.placement_of(pool).classes.iter().all(|class| {
+            let site = lint.site(*class, region);
+            site.total > 0 && site.healthy == site.total && !lint.is_drained(*class, region)
+        })
 }
 
 /// The load that the scarcest follower supports in the cluster of a leader's `pool`. Unlimited without followers.
 pub(super) fn capacity(lint: &Lint, pool: PoolIx, proven: bool) -> u128 {
     let own = lint.fleet.kubernetes.pools[pool.at()];
     let limits = lint.fleet.followers_of(own.placement).filter_map(|(follower, size)| {
-let pool = lint.fleet.pool_in(follower, own.cluster)?;
-if !proven && is_excused(lint, pool, own.placement) { return None; }
-let pods = ready(lint, pool, proven);
+        let pool = lint.fleet.pool_in(follower, own.cluster)?;
+        if !proven && is_excused(lint, pool, own.placement) {
+            return None;
+        }
+        let pods = ready(lint, pool, proven);
         Some(supported(lint, Leader { placement: own.placement, size }, pods))
     });
     limits.min().unwrap_or(u128::MAX)
@@ -152,7 +155,9 @@ pub(super) fn shared_capacity(
             continue;
         }
         let pools = fleet.pools_of(follower).filter(|pool| fleet.cluster_of(*pool).region == region);
-if !proven && pools.clone().all(|pool| is_excused(lint, pool, placement)) { continue; }
+        if !proven && pools.clone().all(|pool| is_excused(lint, pool, placement)) {
+            continue;
+        }
         let mut left: u128 = pools.map(|pool| ready(lint, pool, proven)).sum();
         for other in leaders.iter().filter(|other| other.placement != placement) {
             let may_be_elsewhere = !proven && has_listed(lint, other.placement, region);

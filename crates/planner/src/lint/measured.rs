@@ -1,9 +1,9 @@
 //! Checks that shedding less than the demand needs keeps regions and pods within their limits at the measured load (I8).
 
-use tidegate_domain::{Bps, Plan};
 use super::{Lint, LintRule, demand_share, limits, pods, shed};
 use std::sync::Arc;
 use tidegate_domain::plan::MeasuredShed;
+use tidegate_domain::{Bps, Plan};
 
 pub(super) fn check(lint: &mut Lint) {
     let plan = lint.plan;
@@ -12,7 +12,12 @@ pub(super) fn check(lint: &mut Lint) {
     }
     let is_sorted = plan.measured_shed.is_sorted_by(|a, b| (a.class, a.group) < (b.class, b.group));
     if !is_sorted || !plan.measured_shed.iter().all(|entry| is_well_formed(plan, entry)) {
-        return lint.report(LintRule::Shape, None, None, "the measured shed shares are unsorted, lower nothing or add a region");
+        return lint.report(
+            LintRule::Shape,
+            None,
+            None,
+            "the measured shed shares are unsorted, lower nothing or add a region",
+        );
     }
     let regions = lint.fleet.regions.len();
     let enforced = Arc::new(plan.clone()).enforced();

@@ -386,7 +386,7 @@ impl<'a> Lint<'a> {
         };
         let usable = |r: RegionIx| self.is_candidate(s.class, r) && !self.is_drained(s.class, r);
         let is_cut = |r| [None, Some(self.service(s.class))].iter().any(|only| self.cut.contains(&(s.group, r, *only)));
-let reached = |r: RegionIx| usable(r) && alive(r) && !is_cut(r) && is_alternative(r);
+        let reached = |r: RegionIx| usable(r) && alive(r) && !is_cut(r) && is_alternative(r);
         let site = self.site(s.class, region);
         is_cut(region)
             && site.down < site.total

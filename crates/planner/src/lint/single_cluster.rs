@@ -13,7 +13,8 @@ pub(super) fn check(lint: &mut Lint) {
     let placements = fleet.kubernetes.placements.iter().enumerate();
     for (index, placement) in placements.filter(|(index, _)| fleet.is_single_cluster((*index).into())) {
         let used = used_regions(lint.plan, &placement.classes);
-        let before = lint.input.state.plan.as_ref().map(|plan| used_regions(plan, &placement.classes)).unwrap_or_default();
+        let before =
+            lint.input.state.plan.as_ref().map(|plan| used_regions(plan, &placement.classes)).unwrap_or_default();
         let stays_usable = |region: &RegionIx| placement.classes.iter().all(|class| is_usable(lint, *class, *region));
         let has_left_needlessly = !before.is_empty() && !used.is_subset(&before) && before.iter().all(stays_usable);
         if used.len() > 1 || has_left_needlessly {

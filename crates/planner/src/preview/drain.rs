@@ -183,7 +183,8 @@ fn simulate(cx: &PlanningContext, drain: &Drain) -> Result<DrainPreview, DrainEr
         view.wall = view.wall + passed;
     }
     preview.dns_notes = dns::notes(fleet, drain, &preview.plan)?;
-preview.data_note = cx.q.state.plan.as_ref().and_then(|active| crate::why::data_left_message(active, &preview.plan, fleet));
+    preview.data_note =
+        cx.q.state.plan.as_ref().and_then(|active| crate::why::data_left_message(active, &preview.plan, fleet));
     Ok(preview)
 }
 
@@ -287,9 +288,9 @@ fn check_remaining_regions(cx: &PlanningContext, drain: &Drain) -> Result<(), Dr
         if !cx.all_regions().any(is_lost) {
             continue;
         }
-if cx.backends.placement(cx.backend_of(split)).is_some_and(|placement| fleet.is_single_cluster(placement)) {
-    return Err(DrainError::NoWholeCluster { class: fleet.class_name(cx.class_of(split)) });
-}
+        if cx.backends.placement(cx.backend_of(split)).is_some_and(|placement| fleet.is_single_cluster(placement)) {
+            return Err(DrainError::NoWholeCluster { class: fleet.class_name(cx.class_of(split)) });
+        }
         let count = |status: LocationStatus| {
             let permitted = cx.all_regions().filter(|r| cx.may(split, *r, MoveKind::Voluntary));
             let permitted = permitted.filter(|r| cx.failed_path(split, *r).is_none());

@@ -351,8 +351,8 @@ pub fn change_message(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
         dns_change_message(before, after, fleet),
         scaling_message(before, after, fleet),
         measured_shed_message(before, after, fleet),
-list_names("gives other backends the share of:", &newly_down_backends(before, after, fleet)),
-list_names("returns the share of:", &newly_down_backends(after, before, fleet)),
+        list_names("gives other backends the share of:", &newly_down_backends(before, after, fleet)),
+        list_names("returns the share of:", &newly_down_backends(after, before, fleet)),
         order_only.then(|| "reorders the spill order".to_owned()),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
@@ -372,7 +372,9 @@ pub fn data_left_message(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<S
             let mut splits = plan.splits.iter().filter(|split| store.classes.contains(&split.class));
             splits.find_map(|split| fleet.regions.get(split.weights.first()?.region.at()))
         };
-        if let Some(old) = home(before) && home(after).is_some_and(|new| new.name != old.name) {
+        if let Some(old) = home(before)
+            && home(after).is_some_and(|new| new.name != old.name)
+        {
             messages.push(format!("the data of {} stays behind in {}", store.deployment, old.name));
         }
     }

@@ -84,7 +84,8 @@ fn regions_awaiting_a_verdict(loss: &Loss<'_>) -> BTreeSet<RegionIx> {
         let is_replaced_worker = matches!(placement.role, WorkloadRole::Worker { safe_to_run_twice: true, .. });
         let has_replicas = loss.before.replicas_of(pool).is_some_and(|replicas| replicas > 0);
         let region = fleet.cluster_of(pool).region;
-let is_worker_alone = is_replaced_worker && !loss.before.splits.iter().any(|split| split.receivers().any(|to| to == region));
+        let is_worker_alone =
+            is_replaced_worker && !loss.before.splits.iter().any(|split| split.receivers().any(|to| to == region));
         if (placement.volumes.is_some() || is_worker_alone) && has_replicas && loss.includes(region) {
             regions.insert(region);
         }

@@ -3,8 +3,8 @@
 use crate::record::codec::{mirror, unset_if_default};
 use tidegate_domain::{
     AddressLists, Affinity, ClientLimits, Cors, EnvoyFilter, Header, HeaderEdits, JwtProvider, KeyPairFiles, Listener,
-    ListenerSettings, ListenerTls, QueryParam, RateLimit, Redirect, RemoteKeys, Route, RetryStatuses, RouteOptions, Sidecar,
-    SidecarInbound, SidecarOutbound, TokenLocations, TrustedHops, UpstreamSettings, UpstreamTls, UrlChange,
+    ListenerSettings, ListenerTls, QueryParam, RateLimit, Redirect, RemoteKeys, RetryStatuses, Route, RouteOptions,
+    Sidecar, SidecarInbound, SidecarOutbound, TokenLocations, TrustedHops, UpstreamSettings, UpstreamTls, UrlChange,
     WeightedBackend,
 };
 use tidegate_proto::record as w;

@@ -33,7 +33,9 @@ impl PlayedEpisode {
     fn has_fault(&self, fault: Fault) -> bool {
         Proxy::OF_TIDEGATE.into_iter().any(|proxy| match fault {
             Fault::WorseThanBaseline => self.plays().all(|outcome| outcome.has_fault(proxy, fault)),
-            Fault::NotRecovered | Fault::NeedlessMove | Fault::Forbidden => self.plays().any(|outcome| outcome.has_fault(proxy, fault)),
+            Fault::NotRecovered | Fault::NeedlessMove | Fault::Forbidden => {
+                self.plays().any(|outcome| outcome.has_fault(proxy, fault))
+            }
         })
     }
 }
@@ -42,7 +44,10 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Res
     let first_seed = options.chaos.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let episodes = select(first_seed, options)?;
     let has_pods = episodes.iter().any(|episode| episode.fleet.has_pods());
-    ensure!(!has_pods || nix::unistd::geteuid().is_root(), "pods' addresses need root: run as root, or add `--only two-clouds`");
+    ensure!(
+        !has_pods || nix::unistd::geteuid().is_root(),
+        "pods' addresses need root: run as root, or add `--only two-clouds`"
+    );
     let fresh_dir = std::env::temp_dir().join(format!("tidegate-everyday-{}", crate::random_hex(4)));
     let dir = options.runs_dir.clone().unwrap_or(fresh_dir);
     runner.machine = Some(host_info(load_average(), "loopback"));
@@ -76,7 +81,11 @@ fn select(first_seed: u64, options: &BenchOptions) -> Result<Vec<Episode>> {
     let drawn = (0..SEARCHED_SEEDS).map(|offset| Episode::draw(first_seed.wrapping_add(offset)));
     let wanted = drawn.filter(|episode| options.parts.iter().all(|part| has_part(episode, part)));
     let episodes: Vec<Episode> = wanted.take(options.runs() as usize).collect();
-    ensure!(!episodes.is_empty(), "no episode has all of {}: name at most one fleet and two events that can overlap", options.parts.join(", "));
+    ensure!(
+        !episodes.is_empty(),
+        "no episode has all of {}: name at most one fleet and two events that can overlap",
+        options.parts.join(", ")
+    );
     Ok(episodes)
 }
 
@@ -110,7 +119,9 @@ fn fault_rows(round: &[PlayedEpisode]) -> Vec<BenchRow> {
     let sides: Vec<_> = outcomes.flat_map(|outcome| Proxy::OF_TIDEGATE.map(|proxy| outcome.side(proxy))).collect();
     let forbidden: usize = sides.iter().map(|side| side.forbidden).sum();
     let requests = sides.iter().map(|side| side.requests).sum();
-    rows.push(row(Fault::Forbidden.row_id().to_owned(), vec![forbidden as f64], "requests", None).with_samples(requests));
+    rows.push(
+        row(Fault::Forbidden.row_id().to_owned(), vec![forbidden as f64], "requests", None).with_samples(requests),
+    );
     rows.retain(|row| row.samples > 0);
     rows
 }
@@ -122,7 +133,8 @@ fn failed_ratio_rows(round: &[PlayedEpisode]) -> Vec<BenchRow> {
     for proxy in Proxy::OF_TIDEGATE {
         rows.push(failed_row(format!("failed-ratio.{proxy}"), proxy, &all));
         for kind in EventKind::value_variants() {
-            let of_kind: Vec<&Outcome> = all.iter().copied().filter(|outcome| outcome.episode.event(*kind).is_some()).collect();
+            let of_kind: Vec<&Outcome> =
+                all.iter().copied().filter(|outcome| outcome.episode.event(*kind).is_some()).collect();
             rows.push(failed_row(format!("failed-ratio.{proxy}.{kind}"), proxy, &of_kind));
         }
     }
@@ -139,7 +151,12 @@ fn failed_row(id: String, proxy: Proxy, outcomes: &[&Outcome]) -> BenchRow {
 fn amplification_rows(outcome: &Outcome) -> [BenchRow; 2] {
     Proxy::OF_TIDEGATE.map(|proxy| {
         let samples = Vec::from_iter(outcome.side(proxy).amplification);
-        against_haproxy(row(format!("{AMPLIFICATION}.{proxy}"), samples, "x", outcome.side(Proxy::Haproxy).amplification))
+        against_haproxy(row(
+            format!("{AMPLIFICATION}.{proxy}"),
+            samples,
+            "x",
+            outcome.side(Proxy::Haproxy).amplification,
+        ))
     })
 }
 

@@ -99,8 +99,10 @@ impl Application {
         let mut running = lock(&self.running);
         let task = running.entry(backend).or_default();
         if task.is_empty() {
-            let workers = WorkerPool::new(&BackendSpec { workers: WORKERS, service_ms: SERVICE_MS, ..BackendSpec::default() });
-            let server = Server { backend, workers, symptoms: self.symptoms.subscribe(), arrivals: Arc::clone(&self.arrivals) };
+            let workers =
+                WorkerPool::new(&BackendSpec { workers: WORKERS, service_ms: SERVICE_MS, ..BackendSpec::default() });
+            let server =
+                Server { backend, workers, symptoms: self.symptoms.subscribe(), arrivals: Arc::clone(&self.arrivals) };
             task.spawn(Arc::new(server).run());
         }
     }
@@ -142,7 +144,9 @@ impl Server {
             let socket = TcpSocket::new_v4()?;
             socket.set_reuseaddr(true)?;
             socket.set_nodelay(true)?;
-            socket.bind(self.backend.address).with_context(|| format!("a backend cannot listen on {}", self.backend.address))?;
+            socket
+                .bind(self.backend.address)
+                .with_context(|| format!("a backend cannot listen on {}", self.backend.address))?;
             tokio::select! {
                 result = self.accept(socket.listen(4096)?) => result?,
                 result = self.wait_until(|symptoms| symptoms.contains(&Symptom::Refuses)) => result?,
@@ -163,7 +167,8 @@ impl Server {
             while connections.try_join_next().is_some() {}
             let server = Arc::clone(self);
             let service = hyper::service::service_fn(move |request| Arc::clone(&server).respond(request));
-            connections.spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(socket), service));
+            connections
+                .spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(socket), service));
         }
     }
 

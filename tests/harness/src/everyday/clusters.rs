@@ -71,7 +71,8 @@ impl Clusters {
             users.push(json!({ "name": name, "user": own["users"][0]["user"] }));
             contexts.push(json!({ "name": name, "context": { "cluster": name, "user": name } }));
         }
-        let merged = json!({ "apiVersion": "v1", "kind": "Config", "clusters": clusters, "users": users, "contexts": contexts });
+        let merged =
+            json!({ "apiVersion": "v1", "kind": "Config", "clusters": clusters, "users": users, "contexts": contexts });
         let kubeconfig = dir.join("kubeconfig");
         crate::paths::write_private(&kubeconfig, &merged.to_string())?;
         Ok(Self { both, kubeconfig })
@@ -88,9 +89,15 @@ pub(super) struct Namespace<'a> {
 
 impl<'a> Namespace<'a> {
     /// Deploys the application to both clusters, and waits for its pods.
-    pub(super) async fn create(clusters: &'a Clusters, name: String, web_replicas: u32, application: &Arc<Application>) -> Result<Self> {
+    pub(super) async fn create(
+        clusters: &'a Clusters,
+        name: String,
+        web_replicas: u32,
+        application: &Arc<Application>,
+    ) -> Result<Self> {
         let mut namespace = Self { clusters, name, web_replicas, watchers: JoinSet::new() };
-        let mut objects = vec![json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": namespace.name } })];
+        let mut objects =
+            vec![json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": namespace.name } })];
         objects.extend([namespace.web_deployment("web"), service("web", WEB_PORT)]);
         for SideService { name, image, port, replicas, start_s } in SIDE_SERVICES {
             objects.extend([deployment(name, replicas, start_s, &container(image, port)), service(name, port)]);
@@ -148,7 +155,8 @@ impl<'a> Namespace<'a> {
     pub(super) async fn break_ads(&self) -> Result<()> {
         let annotation = FakeNodes::UNREADY_ANNOTATION;
         let template = json!({ "metadata": { "annotations": { annotation: "true" } } });
-        let patch = json!({ "spec": { "template": template, "strategy": { "type": "Recreate", "rollingUpdate": null } } });
+        let patch =
+            json!({ "spec": { "template": template, "strategy": { "type": "Recreate", "rollingUpdate": null } } });
         for cloud in Cloud::PERMITTED {
             self.kubectl(cloud, &format!("patch deployment ads --type merge --patch {patch}")).await?;
         }
@@ -192,7 +200,8 @@ fn container(image: &str, port: u16) -> Value {
 }
 
 fn deployment(name: &str, replicas: u32, start_s: u32, container: &Value) -> Value {
-    let metadata = json!({ "labels": { "app": name }, "annotations": { FakeNodes::START_ANNOTATION: start_s.to_string() } });
+    let metadata =
+        json!({ "labels": { "app": name }, "annotations": { FakeNodes::START_ANNOTATION: start_s.to_string() } });
     let template = json!({ "metadata": metadata, "spec": { "containers": [container] } });
     let spec = json!({ "replicas": replicas, "selector": { "matchLabels": { "app": name } }, "template": template });
     json!({ "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": name }, "spec": spec })
@@ -233,16 +242,24 @@ fn ready_pods(slices: Api<EndpointSlice>, service: &str) -> futures::stream::Box
     let (store, writer) = reflector::store();
     let changes = watcher(slices, selector).default_backoff().reflect(writer);
     // The store is empty until its first listing is complete.
-    let changes = changes.filter(|event| std::future::ready(!matches!(event, Ok(watcher::Event::Init | watcher::Event::InitApply(_)))));
+    let changes = changes
+        .filter(|event| std::future::ready(!matches!(event, Ok(watcher::Event::Init | watcher::Event::InitApply(_)))));
     changes.map(move |_| store.state().iter().flat_map(|slice| ready_addresses(slice)).collect()).boxed()
 }
 
 fn ready_addresses(slice: &EndpointSlice) -> Vec<String> {
-    let ready = slice.endpoints.iter().filter(|endpoint| endpoint.conditions.as_ref().is_some_and(|conditions| conditions.ready == Some(true)));
+    let ready = slice
+        .endpoints
+        .iter()
+        .filter(|endpoint| endpoint.conditions.as_ref().is_some_and(|conditions| conditions.ready == Some(true)));
     ready.flat_map(|endpoint| endpoint.addresses.clone()).collect()
 }
 
-async fn fail_writes_without_cart(slices: Api<EndpointSlice>, cloud: Cloud, application: Arc<Application>) -> Result<()> {
+async fn fail_writes_without_cart(
+    slices: Api<EndpointSlice>,
+    cloud: Cloud,
+    application: Arc<Application>,
+) -> Result<()> {
     let mut changes = ready_pods(slices, "cart");
     let mut injections = Vec::new();
     while let Some(ready) = changes.next().await {

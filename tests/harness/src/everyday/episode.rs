@@ -82,7 +82,11 @@ impl FleetKind {
 
     /// The cheapest comes first.
     pub(super) fn clouds(self) -> &'static [Cloud] {
-        if self == Self::ThreeClouds { &[Cloud::Preferred, Cloud::Forbidden, Cloud::Standby] } else { &Cloud::PERMITTED }
+        if self == Self::ThreeClouds {
+            &[Cloud::Preferred, Cloud::Forbidden, Cloud::Standby]
+        } else {
+            &Cloud::PERMITTED
+        }
     }
 }
 
@@ -277,7 +281,10 @@ mod tests {
         let episodes: Vec<Episode> = (0..2_000).map(Episode::draw).collect();
         for kind in EventKind::value_variants() {
             for count in [1, 2] {
-                assert!(episodes.iter().any(|episode| episode.events.len() == count && episode.event(*kind).is_some()), "{kind}");
+                assert!(
+                    episodes.iter().any(|episode| episode.events.len() == count && episode.event(*kind).is_some()),
+                    "{kind}"
+                );
             }
         }
         for episode in &episodes {

@@ -46,7 +46,9 @@ async fn play_event(side: &Side<'_>, event: &Event) -> Result<()> {
             Some(namespace) => namespace.evict_pods().await?,
             None => replace(side, first_backend(side)?, duration.saturating_sub(LAME_DUCK)).await,
         },
-        EventKind::BrokenSideService => side.namespace.as_ref().context("only pods have side services")?.break_ads().await?,
+        EventKind::BrokenSideService => {
+            side.namespace.as_ref().context("only pods have side services")?.break_ads().await?
+        }
         EventKind::FailingWrites => inject(PREFERRED, &[UNHEALTHY, Symptom::FailsWrites]),
         EventKind::Blip => inject(PREFERRED, &[UNHEALTHY, Symptom::FailsRequests]),
         EventKind::BlipEverywhere => inject(Scope::Everywhere, &[UNHEALTHY, Symptom::FailsRequests]),
@@ -121,7 +123,9 @@ async fn blue_green(side: &Side<'_>) -> Result<()> {
     let mut wanted = side.backends();
     wanted.retain(|backend| !blue.contains(backend));
     match &side.balancer {
-        Balancer::Haproxy(haproxy) => haproxy.update(|settings| settings.backends = wanted.into_iter().collect()).await?,
+        Balancer::Haproxy(haproxy) => {
+            haproxy.update(|settings| settings.backends = wanted.into_iter().collect()).await?
+        }
         Balancer::Tidegate(tidegate) => tidegate.switch_to(&wanted).await?,
     }
     sleep(LAME_DUCK).await;

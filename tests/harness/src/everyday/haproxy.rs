@@ -35,7 +35,11 @@ pub(super) struct Haproxy {
 
 impl Haproxy {
     pub(super) fn new(is_one_cluster: bool) -> Result<Self> {
-        Ok(Self { admin: crate::ports::reserve(Ipv4Addr::LOCALHOST.into())?, is_one_cluster, settings: Mutex::default() })
+        Ok(Self {
+            admin: crate::ports::reserve(Ipv4Addr::LOCALHOST.into())?,
+            is_one_cluster,
+            settings: Mutex::default(),
+        })
     }
 
     pub(super) fn process(&self, paths: &Paths, listener: SocketAddr) -> Result<ProcessSpec> {
@@ -61,9 +65,13 @@ impl Haproxy {
         }
         let commands = self.commands(&settings).join("; ") + "\n";
         let pause = Duration::from_millis(5);
-        let answer = crate::until_every(pause, "HAProxy's runtime API answers", ADMIN_TIMEOUT, || self.send(&commands)).await?;
+        let answer =
+            crate::until_every(pause, "HAProxy's runtime API answers", ADMIN_TIMEOUT, || self.send(&commands)).await?;
         // Success is silent, except that `addr` reports what it did or did not change.
-        ensure!(answer.lines().all(|line| line.is_empty() || line.contains("change")), "HAProxy refused a command: {answer}");
+        ensure!(
+            answer.lines().all(|line| line.is_empty() || line.contains("change")),
+            "HAProxy refused a command: {answer}"
+        );
         Ok(())
     }
 

@@ -28,7 +28,8 @@ pub enum Fault {
 }
 
 impl Fault {
-    pub(crate) const ALL: [Self; 4] = [Self::WorseThanBaseline, Self::NotRecovered, Self::NeedlessMove, Self::Forbidden];
+    pub(crate) const ALL: [Self; 4] =
+        [Self::WorseThanBaseline, Self::NotRecovered, Self::NeedlessMove, Self::Forbidden];
 
     pub(crate) fn row_id(self) -> &'static str {
         match self {
@@ -160,7 +161,8 @@ impl Records<'_> {
         let event = self.episode.event(EventKind::FailedDependency)?;
         let seconds = event.start_s + AMPLIFICATION_AFTER_S..event.start_s + event.seconds;
         let sent = self.requests_in(&seconds).filter(|request| request.kind == RequestKind::Read).count();
-        let arrived = self.arrivals_in(&seconds).filter(|arrival| self.requests[arrival.request].kind == RequestKind::Read);
+        let arrived =
+            self.arrivals_in(&seconds).filter(|arrival| self.requests[arrival.request].kind == RequestKind::Read);
         if sent == 0 { None } else { Some(arrived.count() as f64 / sent as f64) }
     }
 
@@ -195,20 +197,23 @@ mod tests {
         let events = vec![Event { kind: EventKind::RollingDeploy, start_s: 10, seconds: 10 }];
         let episode = Episode { rate: 1, events, ..Episode::draw(0) };
         let sides = Proxy::ALL.map(|proxy| {
-            let request = |second| ClientRequest { kind: RequestKind::Write, at: Duration::from_secs(second), status: Some(200) };
+            let request =
+                |second| ClientRequest { kind: RequestKind::Write, at: Duration::from_secs(second), status: Some(200) };
             let mut requests: Vec<_> = (0..40).map(request).collect();
             let mut arrivals = (0..40).map(|request| Arrival { request, cloud: Cloud::Preferred }).collect();
             if proxy == Proxy::Envoy {
                 damage(&mut requests, &mut arrivals);
             }
-            Records { episode: &episode, requests: &requests, arrivals: &arrivals }.summarise(proxy, Duration::from_secs(20))
+            Records { episode: &episode, requests: &requests, arrivals: &arrivals }
+                .summarise(proxy, Duration::from_secs(20))
         });
         Outcome { episode, sides: sides.into() }.faults().into_iter().map(|(_, fault)| fault).collect()
     }
 
     #[test]
     fn failures_count_beyond_the_tolerance_or_the_recovery_time() {
-        let failing = |seconds: Range<usize>| faults(|requests, _| seconds.clone().for_each(|i| requests[i].status = Some(404)));
+        let failing =
+            |seconds: Range<usize>| faults(|requests, _| seconds.clone().for_each(|i| requests[i].status = Some(404)));
         assert_eq!(failing(30..35), []);
         assert_eq!(failing(29..35), [Fault::WorseThanBaseline]);
         assert_eq!(failing(35..36), [Fault::NotRecovered]);
@@ -217,7 +222,10 @@ mod tests {
     #[test]
     fn backends_reveal_moves_repeated_posts_and_the_forbidden_country() {
         assert_eq!(faults(|_, arrivals| arrivals[12].cloud = Cloud::Standby), []);
-        assert_eq!(faults(|_, arrivals| (12..15).for_each(|i| arrivals[i].cloud = Cloud::Standby)), [Fault::NeedlessMove]);
+        assert_eq!(
+            faults(|_, arrivals| (12..15).for_each(|i| arrivals[i].cloud = Cloud::Standby)),
+            [Fault::NeedlessMove]
+        );
         assert_eq!(faults(|_, arrivals| arrivals[12].cloud = Cloud::Forbidden), [Fault::Forbidden]);
         assert_eq!(faults(|_, arrivals| arrivals.push(arrivals[12])), [Fault::Forbidden]);
     }

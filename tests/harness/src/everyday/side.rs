@@ -37,15 +37,31 @@ pub(super) struct Side<'a> {
 
 impl<'a> Side<'a> {
     /// Returns once the proxy serves.
-    pub(super) async fn start(testbed: &'a Testbed, episode: &Episode, proxy: Proxy, clusters: Option<&'a Clusters>) -> Result<Self> {
+    pub(super) async fn start(
+        testbed: &'a Testbed,
+        episode: &Episode,
+        proxy: Proxy,
+        clusters: Option<&'a Clusters>,
+    ) -> Result<Self> {
         let dir = testbed.paths.file(&proxy.to_string());
         let balancer = match proxy {
             Proxy::Haproxy => Balancer::Haproxy(Arc::new(Haproxy::new(episode.fleet.has_pods())?)),
-            Proxy::EdgeProxy | Proxy::Envoy => Balancer::Tidegate(Box::new(Tidegate::new(Paths::create(dir)?, episode.fleet)?)),
+            Proxy::EdgeProxy | Proxy::Envoy => {
+                Balancer::Tidegate(Box::new(Tidegate::new(Paths::create(dir)?, episode.fleet)?))
+            }
         };
-        let mut side = Self { proxy, address: free_address()?, application: Arc::default(), namespace: None, balancer, processes: Mutex::default(), testbed };
+        let mut side = Self {
+            proxy,
+            address: free_address()?,
+            application: Arc::default(),
+            namespace: None,
+            balancer,
+            processes: Mutex::default(),
+            testbed,
+        };
         if let Some(clusters) = clusters {
-            side.namespace = Some(Namespace::create(clusters, proxy.to_string(), episode.backends, &side.application).await?);
+            side.namespace =
+                Some(Namespace::create(clusters, proxy.to_string(), episode.backends, &side.application).await?);
         } else {
             for cloud in episode.fleet.clouds() {
                 side.add_backends(*cloud, episode.backends as usize)?;

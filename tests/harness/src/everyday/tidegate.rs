@@ -49,12 +49,23 @@ pub(super) fn free_address() -> Result<SocketAddr> {
 
 impl Tidegate {
     pub(super) fn new(paths: Paths, fleet: FleetKind) -> Result<Self> {
-        let server = ServerAddresses { name: "server".to_owned(), site: String::new(), api: free_address()?, ads: free_address()?, gossip: free_address()? };
+        let server = ServerAddresses {
+            name: "server".to_owned(),
+            site: String::new(),
+            api: free_address()?,
+            ads: free_address()?,
+            gossip: free_address()?,
+        };
         let gossip = fleet.clouds().iter().map(|cloud| Ok((*cloud, free_address()?))).collect::<Result<_>>()?;
         Ok(Self { secrets: programs::secrets(&paths)?, paths, fleet, server, gossip, text: Mutex::default() })
     }
 
-    pub(super) async fn init(&self, listener: SocketAddr, backends: &[Backend], namespace: Option<&Namespace<'_>>) -> Result<()> {
+    pub(super) async fn init(
+        &self,
+        listener: SocketAddr,
+        backends: &[Backend],
+        namespace: Option<&Namespace<'_>>,
+    ) -> Result<()> {
         let mut command = self.cli(&format!("init fleet --yes --service shop --port {}", listener.port()))?;
         for cloud in self.fleet.clouds() {
             let country = format!("{}={}", cloud.region(), cloud.country());
@@ -93,7 +104,12 @@ impl Tidegate {
         let first = text.find("        - { region: ").context("the fleet lists no endpoints")?;
         text.truncate(first);
         for Backend { cloud, address } in backends {
-            *text += &format!("        - {{ region: {}, host: {}, port: {} }}\n", cloud.region(), address.ip(), address.port());
+            *text += &format!(
+                "        - {{ region: {}, host: {}, port: {} }}\n",
+                cloud.region(),
+                address.ip(),
+                address.port()
+            );
         }
         Ok(())
     }
@@ -114,11 +130,17 @@ impl Tidegate {
                 format!("--keyring={}", self.secrets.keyring.display()),
                 format!("--state-dir={}", self.paths.file(&name).display()),
             ];
-            specs.push((Component::Prober(*cloud), self.component(&format!("prober-{provider}"), "health-prober", flags)?));
+            specs.push((
+                Component::Prober(*cloud),
+                self.component(&format!("prober-{provider}"), "health-prober", flags)?,
+            ));
             if let Some(namespace) = namespace {
                 let kubeconfig = format!("--kubeconfig={}", namespace.clusters.kubeconfig.display());
                 let flags = vec![format!("--cluster={provider}"), format!("--context={provider}"), kubeconfig];
-                specs.push((Component::ClusterAgent(*cloud), self.component(&format!("agent-{provider}"), "cluster-agent", flags)?));
+                specs.push((
+                    Component::ClusterAgent(*cloud),
+                    self.component(&format!("agent-{provider}"), "cluster-agent", flags)?,
+                ));
             }
         }
         Ok(specs)
@@ -126,7 +148,8 @@ impl Tidegate {
 
     pub(super) async fn proxy_process(&self, proxy: Proxy) -> Result<ProcessSpec> {
         let group = if self.fleet.has_pods() { Cloud::Preferred.provider() } else { "edge" };
-        let mut flags = vec!["--node=proxy".to_owned(), format!("--group={group}"), format!("--admin={}", free_address()?)];
+        let mut flags =
+            vec!["--node=proxy".to_owned(), format!("--group={group}"), format!("--admin={}", free_address()?)];
         if proxy == Proxy::EdgeProxy {
             flags.push(format!("--state-dir={}", self.paths.file("proxy").display()));
             return self.component("proxy", "edge-proxy", flags);

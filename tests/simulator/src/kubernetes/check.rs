@@ -4,7 +4,7 @@ use super::world::World;
 use crate::check::paced::move_kinds;
 use crate::check::undo::UndoChecker;
 use tidegate_controller::history;
-use tidegate_domain::{Bps, Serving, ClassIx, Fleet, FollowerSize, Health, Plan, PoolIx, RegionIx, WorkloadRole};
+use tidegate_domain::{Bps, ClassIx, Fleet, FollowerSize, Health, Plan, PoolIx, RegionIx, Serving, WorkloadRole};
 use tidegate_store::Store;
 use tidegate_store::record::{output_hash, read_input};
 
@@ -57,8 +57,12 @@ impl World {
             let (cluster, deployment) = fleet.pool_key(pool);
             let ready = self.clusters[&cluster].reported.1.get(&deployment).map_or(0, |report| report.ready);
             let needed = self.follower_need(fleet, plan, pool, 99);
-let is_excused = if ready == 0 { !self.has_alternative(fleet, before, pool) } else { fleet.placement_of(leader).is_estimated };
-if u64::from(ready) < needed && !is_excused && !fleet.placement_of(pool).is_optional {
+            let is_excused = if ready == 0 {
+                !self.has_alternative(fleet, before, pool)
+            } else {
+                fleet.placement_of(leader).is_estimated
+            };
+            if u64::from(ready) < needed && !is_excused && !fleet.placement_of(pool).is_optional {
                 self.violate(&format!("{} is given load for {needed} pods with {ready} ready", fleet.pool_name(pool)));
             }
         }
@@ -69,13 +73,17 @@ if u64::from(ready) < needed && !is_excused && !fleet.placement_of(pool).is_opti
         let placement = fleet.placement_of(follower);
         let mut splits = before.splits.iter().filter(|split| placement.classes.contains(&split.class));
         let was_served = splits.all(|split| split.serving == Serving::Routed { shed: Bps::ZERO });
-        was_served && fleet.pools_of(fleet.kubernetes.pools[follower.at()].placement).any(|other| {
-            let cluster = &self.clusters[&fleet.cluster_of(other).name];
-            let has_pod = cluster.reported.1.get(&placement.deployment).is_some_and(|report| report.ready > 0);
-            let region = fleet.cluster_of(other).region;
-            let is_listed = before.splits.iter().filter(|split| placement.classes.contains(&split.class)).any(|split| split.share(region) > Bps::ZERO || split.spill.iter().flatten().any(|spill| *spill == region));
-            has_pod && is_listed && !cluster.down
-        })
+        was_served
+            && fleet.pools_of(fleet.kubernetes.pools[follower.at()].placement).any(|other| {
+                let cluster = &self.clusters[&fleet.cluster_of(other).name];
+                let has_pod = cluster.reported.1.get(&placement.deployment).is_some_and(|report| report.ready > 0);
+                let region = fleet.cluster_of(other).region;
+                let is_listed =
+                    before.splits.iter().filter(|split| placement.classes.contains(&split.class)).any(|split| {
+                        split.share(region) > Bps::ZERO || split.spill.iter().flatten().any(|spill| *spill == region)
+                    });
+                has_pod && is_listed && !cluster.down
+            })
     }
 
     /// Checks a replica count before an agent writes it.
@@ -148,7 +156,10 @@ if u64::from(ready) < needed && !is_excused && !fleet.placement_of(pool).is_opti
             let exempt = verdict.is_some_and(|v| v.health == Health::Down) || self.demand_percent > 100;
             // The holder of managed volumes gets the traffic at once, since no other cluster can serve it.
             let exempt = exempt || placement.volumes.is_some();
-            let capacity = placement.per_pod().filter(|_| alone && !exempt && !(placement.is_estimated && ready > 0)).map(|each| u64::from(ready) * each.0);
+            let capacity = placement
+                .per_pod()
+                .filter(|_| alone && !exempt && !(placement.is_estimated && ready > 0))
+                .map(|each| u64::from(ready) * each.0);
             if capacity.is_some_and(|capacity| new > old.max(capacity) * 101 / 100) {
                 self.violate(&format!("{name} is given {} rps with {ready} ready pods", new / 1_000));
             }

@@ -67,7 +67,7 @@ impl FakeDeployment {
             running: self.pods.len() as u32,
             has_address: self.has_address && !self.withdrawn,
             replicas_max: self.quota,
-node_headroom: self.node_headroom,
+            node_headroom: self.node_headroom,
             disruptions_allowed: self.min_available.map(|min| ready.saturating_sub(min)),
             has_volume_claims: self.has_volume_claims,
             spot: self.spot,

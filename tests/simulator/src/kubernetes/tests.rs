@@ -5,8 +5,8 @@ mod applications;
 mod costs;
 mod drills;
 mod guesses;
-mod local_data;
 mod late_reports;
+mod local_data;
 mod measured;
 mod ownership;
 

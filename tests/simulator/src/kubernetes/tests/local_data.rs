@@ -8,7 +8,10 @@ use tidegate_planner::lint::{self, LintRule};
 
 fn application(data: &str, edits: &[(&str, &str)]) -> Checked {
     let follower = format!("service: eu }}\n  followers: [{{ deployment: redis, data: {data} }}]");
-    let own = [(FOLLOWERS.0, &*follower), (EU, "scaledBy: tidegate\n  estimated: true\n  minReplicas: 1\n  clusters: [aws-de, gcp-nl]")];
+    let own = [
+        (FOLLOWERS.0, &*follower),
+        (EU, "scaledBy: tidegate\n  estimated: true\n  minReplicas: 1\n  clusters: [aws-de, gcp-nl]"),
+    ];
     let mut checked = fresh(&[&own, edits].concat());
     for cluster in ["aws-de", "gcp-nl"] {
         checked.0.deployment("redis", cluster).scale(1);
