@@ -23,6 +23,7 @@ mod rate_limit;
 mod relay;
 mod report;
 mod report_cache;
+mod report_state;
 mod rle;
 mod seal;
 mod signature;
