@@ -97,9 +97,8 @@ fn plan_once(q: PlanQuery) -> CycleOutput {
     safety::run(&context, &mut draft, fallback_plan);
     pace_all(&mut context, &mut draft);
     draft.round_down(&context);
-    let mut plan = plan::write(&context, &draft.before, &draft.now, &draft.vacated);
+    let plan = plan::write(&context, &draft.before, &draft.now, &draft.vacated);
     let report = explain::report(&context, &draft, &plan);
-    plan.down_backends = plan::down_backends(q.fleet, &report.alarms);
     schedule_next_cycle(&context, &mut draft);
     let LastMoves { moved, forced } = last_moves(&q, &report.moves);
     let returning = failback::returning(&context, &draft);

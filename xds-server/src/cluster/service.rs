@@ -558,6 +558,10 @@ impl Peers {
             if has_older_server && inputs.send(Input::OlderServer).await.is_err() {
                 return Ok(());
             }
+            let has_server_before_0_4 = lock(&self.others).has_server_before_0_4();
+            if has_server_before_0_4 && inputs.send(Input::ServerBefore04).await.is_err() {
+                return Ok(());
+            }
             let live: BTreeSet<(String, String)> = lock(&self.others).live((self.clock)().mono);
             pollers.extract_if(.., |server, _| !live.contains(server)).for_each(|(_, task)| task.abort());
             for server in live {

@@ -328,6 +328,7 @@ impl Draw {
             signals: Vec::new(),
             cell: None,
             held_receivers: self.list(Draw::region),
+            lists_down_backends: false,
             intents: self.intents(),
             wall: self.wall(),
             lost_members: self.list(|d| LostMember { vantage: VantageIx(d.u16()), since: d.mono() }),
