@@ -268,7 +268,8 @@ fn ejection(settings: &UpstreamSettings) -> Option<OutlierDetection> {
         consecutive_5xx: uint(failures),
         enforcing_consecutive_5xx: uint(if settings.ejects_for_any_5xx { 100 } else { 0 }),
         consecutive_gateway_failure: uint(failures),
-        enforcing_consecutive_gateway_failure: uint(if counts_responses { 100 } else { 0 }),
+        // Without this, released versions of `edge-proxy` would eject nothing. See `subsets::cluster` for Envoy.
+        enforcing_consecutive_gateway_failure: uint(100),
         interval: millis(500),
         base_ejection_time: millis(ejection_ms),
         max_ejection_time: millis(ejection_ms.saturating_mul(2)),

@@ -184,20 +184,22 @@ fn service_routes(fleet: &Fleet, plan: &Plan, group: GroupIx, frontend: &Fronten
 }
 
 /// Marks each forwarded request, and refuses one that has too many marks. An endpoint that is a gateway may route
-/// requests back to the proxy. Applications that pass their headers on to other services also collect some marks.
+/// requests back to the proxy. Each service has its own mark, because applications may pass their headers on to others.
 fn end_loops(host: &mut VirtualHost) {
-    const MARK: &str = "tidegate";
     const PASSES_MAX: usize = 8;
+    let service = host.name.split('@').next().unwrap_or_default();
+    let text = format!("tidegate-{service}");
     let mark = HeaderValueOption {
         append_action: HeaderAppendAction::AppendIfExistsOrAdd as i32,
-        ..header(LOOP_HEADER, MARK)
+        ..header(LOOP_HEADER, &text)
     };
     for route in host.routes.iter_mut().filter(|route| matches!(route.action, Some(Action::Route(_)))) {
         route.request_headers_to_add.push(mark.clone());
     }
     // Gateways join header lines in either way. Released versions of `edge-proxy` reject a regular expression here.
     for separator in [",", ", "] {
-        let marks = matchers::value(LOOP_HEADER, MatchPattern::Contains([MARK; PASSES_MAX].join(separator)), false);
+        let marks =
+            matchers::value(LOOP_HEADER, MatchPattern::Contains([text.as_str(); PASSES_MAX].join(separator)), false);
         let message = "an endpoint sends this request back to Tidegate. Point its route at the application".to_owned();
         let reply = Reply { status: 508, reason: Refusal::Loop, message };
         host.routes.insert(0, reply.into_route(any_path(&vec![marks].into()), "passes"));

@@ -58,7 +58,12 @@ pub(crate) fn remove_label(host: &mut LbEndpoint) {
 
 /// The cluster with the subset and with panic mode. `None` if it ejects no hosts, and so needs neither.
 pub(crate) fn cluster(mut cluster: Cluster) -> Option<Cluster> {
-    cluster.outlier_detection.as_mut()?.max_ejection_percent = uint(100);
+    let ejection = cluster.outlier_detection.as_mut()?;
+    ejection.max_ejection_percent = uint(100);
+    if ejection.split_external_local_origin_errors {
+        // The service has session affinity, so only failed connections count.
+        ejection.enforcing_consecutive_gateway_failure = uint(0);
+    }
     cluster.common_lb_config.as_mut()?.healthy_panic_threshold = Some(Percent { value: PANIC_PERCENT });
     cluster.lb_subset_config = Some(LbSubsetConfig {
         fallback_policy: LbSubsetFallbackPolicy::DefaultSubset as i32,

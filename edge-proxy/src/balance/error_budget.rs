@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 const RETRY_COST: u32 = 10;
 /// No error response is retried while the debt is this high.
 const DEBT_LIMIT: u32 = 10 * RETRY_COST;
-/// Requests that are already retrying can take the debt beyond the limit, up to this.
-const DEBT_MAX: u32 = 1_000 * RETRY_COST;
+/// Requests that are already retrying can take the debt beyond the limit, up to this. More would hide for too long that
+/// another region has recovered.
+const DEBT_MAX: u32 = DEBT_LIMIT + 2 * RETRY_COST;
 
 /// The budget of one cluster.
 #[derive(Debug, Default)]

@@ -41,14 +41,14 @@ async fn forwarding_loop_ends() -> Result<()> {
     let Some(proxies) = Proxies::with(SERVICE, &[("front", "front")]).await? else { return Ok(()) };
     for (proxy, address) in proxies.at("front") {
         let mut marks = send(address, &get("/", "host: app")).await?.field("seen-cdn-loop");
-        ensure!(marks == "tidegate", "{proxy}: {marks}");
+        ensure!(marks == "tidegate-app", "{proxy}: {marks}");
         for _ in 1..8 {
             let reply = send(address, &get("/", &format!("host: app\ncdn-loop: {marks}"))).await?;
             ensure!(reply.status == 200, "{proxy}: {reply:?}");
-            ensure!(reply.field("seen-cdn-loop").contains("tidegate"), "{proxy}: {reply:?}");
-            marks.push_str(", tidegate");
+            ensure!(reply.field("seen-cdn-loop").contains("tidegate-app"), "{proxy}: {reply:?}");
+            marks.push_str(", tidegate-app");
         }
-        let separate_lines = "\ncdn-loop: tidegate".repeat(8);
+        let separate_lines = "\ncdn-loop: tidegate-app".repeat(8);
         for headers in [format!("host: app\ncdn-loop: {marks}"), format!("host: app{separate_lines}")] {
             let reply = send(address, &get("/", &headers)).await?;
             ensure!(reply.status == 508 && reply.field("tidegate-refusal") == "loop", "{proxy}: {reply:?}");
