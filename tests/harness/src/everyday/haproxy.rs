@@ -76,7 +76,10 @@ impl Haproxy {
     }
 
     fn commands(&self, settings: &Settings) -> Vec<String> {
-        let mut commands = vec![format!("set var proc.rewrite int({})", u8::from(settings.has_bad_rewrite))];
+        let mut commands = vec![
+            "experimental-mode on".to_owned(),
+            format!("set var proc.rewrite int({})", u8::from(settings.has_bad_rewrite)),
+        ];
         if settings.is_drained {
             commands.push("set var proc.moved int(1)".to_owned());
         }
