@@ -248,7 +248,10 @@ impl Scaling {
         // so that one is always raised.
         let may_raise = deployment.controller.is_none() && (self.raised_to.is_none() || deployment.value == 0);
         // So does KEDA while a trigger fails, as one does whose queue or Prometheus was in the lost cloud.
-        let wakes_keda = goal.scaler == Scaler::Keda && deployment.value == 0 && object.pause == Pause::None;
+        let wakes_keda = goal.scaler == Scaler::Keda
+            && deployment.value == 0
+            && object.pause == Pause::None
+            && object.defeats_minimum.is_none();
         let raises = (is_hpa || wakes_keda) && may_raise && wanted > 0 && deployment.value < target;
         if is_hpa && settled {
             // Any count but 0 is the HPA's choice, or one that it will correct.

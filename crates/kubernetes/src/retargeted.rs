@@ -10,6 +10,8 @@ use crate::watch::Watch;
 pub(crate) struct AutoscalerHistory {
     current: Option<String>,
     former: Option<String>,
+    /// The former autoscaler's minimum is back at its original.
+    is_restored: bool,
 }
 
 impl AutoscalerHistory {
@@ -24,6 +26,7 @@ impl AutoscalerHistory {
         if self.current != current {
             let previous = std::mem::replace(&mut self.current, current);
             self.former = previous.or(self.former.take());
+            self.is_restored = false;
         }
         if self.former == self.current {
             self.former = None;
@@ -43,7 +46,10 @@ impl AutoscalerHistory {
         }
         // An object is briefly missing while the watch regroups it, so only a release ends the search.
         let autoscaler = found?;
-        if !autoscaler.is_claimed() {
+        // If the agent also scales the new target, a later minimum is meant for that.
+        let was_restored = self.is_restored;
+        self.is_restored = autoscaler.original() == Some(autoscaler.value);
+        if !autoscaler.is_claimed() || (was_restored && !self.is_restored) {
             self.former = None;
             return None;
         }

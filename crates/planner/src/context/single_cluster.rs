@@ -9,7 +9,7 @@ use super::pauses::{has_break_glass, steps_paused};
 use super::pods::{Assume, Counted, LOAD_PER_MILLI_RPS, Load};
 use super::{Action, Location, LocationStatus, PlanningContext};
 use std::cmp::Reverse;
-use tidegate_domain::{MoveKind, PlacementIx, PoolIx, RegionIx};
+use tidegate_domain::{Health, Millis, MoveKind, PlacementIx, PoolIx, RegionIx};
 
 impl PlanningContext<'_> {
     /// Must run once the locations are complete, and before the splits' modes are set.
@@ -105,7 +105,22 @@ impl Application<'_> {
             let supply = &cx.pods.supply[pool.at()];
             supply.observed.fresh && supply.observed.replicas == 0 && supply.obtainable() == 0 && location.starting
         });
-        !cx.is_held(service) && (is_down || fails_requests || is_unreachable || is_absent)
+        !cx.is_held(service)
+            && !self.is_replacing_pods(region)
+            && (is_down || fails_requests || is_unreachable || is_absent)
+    }
+
+    /// Whether Kubernetes has only just lost the last ready pod, as when it replaces a workload's only one.
+    fn is_replacing_pods(&self, region: RegionIx) -> bool {
+        const REPLACEMENT_WAIT: Millis = Millis(60_000);
+        let query = self.cx.q;
+        self.cx.serving_pools(self.placement, region).any(|pool| {
+            let observed = &self.cx.pods.supply[pool.at()].observed;
+            let Some(endpoint) = query.fleet.kubernetes.pools[pool.at()].endpoint else { return false };
+            let verdict = &query.health.endpoints[endpoint.at()];
+            let is_recent = verdict.health == Health::Healthy || query.now < verdict.since + REPLACEMENT_WAIT;
+            observed.fresh && observed.replicas > 0 && observed.ready == 0 && is_recent
+        })
     }
 
     fn must_drain(&self, region: RegionIx) -> bool {
