@@ -95,6 +95,13 @@ impl StatusWatch {
         }
     }
 
+    /// How many fewer 4xx than usual the class has had in `period`.
+    fn repaired(&self, class: &str, period: Millis) -> u64 {
+        let kind = Kind { class: class.to_owned(), status: "4xx" };
+        let usual = self.baseline.get(&kind).map_or(0, |usual| usual.saturating_mul(period.0) / HISTORY.0);
+        usual.saturating_sub(self.since.get(&kind).copied().unwrap_or(0))
+    }
+
     /// Describes a clear rise within `watched`. `requests_of` gives the requests that are expected for a class over a period.
     pub(crate) fn regression(&self, watched: Millis, requests_of: impl Fn(&str, Millis) -> u64) -> Option<String> {
         // The first export also covers some seconds before the canary.
@@ -102,6 +109,12 @@ impl StatusWatch {
         for (kind, count) in &self.since {
             let expected =
                 self.baseline.get(kind).map_or(0, |usual| usual.saturating_mul(covered.0).div_ceil(HISTORY.0));
+            // A change that repairs 404s also brings the usual redirects back.
+            let expected = if kind.status == "3xx" {
+                expected.saturating_add(self.repaired(&kind.class, covered))
+            } else {
+                expected
+            };
             if is_status_regression(*count, expected, requests_of(&kind.class, covered)) {
                 let source = if kind.class.is_empty() { "the proxy itself" } else { &kind.class };
                 let remedy = "if that is intended, apply it with --accept-refusals";

@@ -80,6 +80,9 @@ impl RunningCanary {
         }
         let overall = if self.config.accept_refusals {
             error_regression(&self.before, &self.since)
+        } else if self.before.failed > self.before.issued / 2 {
+            // An outage hides the usual redirects and client errors, and its repair brings them back.
+            regression(&self.before, &self.since, after)
         } else {
             regression(&self.before, &self.since, after)
                 .or_else(|| self.statuses.regression(after, |class, period| self.expected_requests(class, period)))
