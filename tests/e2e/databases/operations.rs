@@ -215,7 +215,14 @@ async fn primary_follows_cost_moves_and_respects_manual_placement() -> Result<()
             .await?;
         test.db.wait_for("the primary follows", |line| line.primary.as_deref() == Some("pg-c")).await?;
         test.recover("an economic move").await?;
-        switch_over(&test.db, "pg-b", "maintenance").await?;
+        // Until pg-b reports a heartbeat of the new primary, the pause of that move counts as its backlog.
+        until("pg-b has caught up", TIMEOUT, || async {
+            match switch_over(&test.db, "pg-b", "maintenance").await {
+                Err(refusal) if refusal.to_string().contains("has not replayed") => Err(refusal),
+                outcome => Ok(outcome),
+            }
+        })
+        .await??;
         test.recover("a switchover").await?;
         test.undisturbed(2 * SECOND).await?;
         let status = test.db.tidegate(&["status"]).await.unwrap_or_else(|alarmed| format!("{alarmed:#}"));
