@@ -23,7 +23,6 @@ mod rate_limit;
 mod relay;
 mod report;
 mod report_cache;
-mod report_state;
 mod rle;
 mod seal;
 mod signature;

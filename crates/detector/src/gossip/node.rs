@@ -15,7 +15,6 @@ use crate::gossip::report::{
     DecodeReportError, OwnReport, ReceivedReport, encode_digest, encode_full, pack_states, pack_user_paths, states_hash,
 };
 use crate::gossip::report_cache::{ReportCache, ReportEvent};
-use crate::gossip::report_state::{FullReport, ReportState};
 use crate::gossip::seal::DropReason;
 use crate::gossip::signature::Signing;
 use crate::gossip::signer::{Freshness, ReportSigner};
@@ -30,15 +29,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
-use tidegate_domain::{Millis, Mono, Name};
+use tidegate_domain::{Millis, Mono, Name, ProbeFailure};
 
 const SEEDS_MAX: usize = 256;
 /// Interval between announcements to seeds that are not members. It is shorter while there are no members.
 const SEEDS_EVERY: Millis = Millis(5_000);
 const SEEDS_EVERY_ALONE: Millis = Millis(1_000);
-/// When a server that was declared down is called back. A member that returns from a partition spreads that claim about
-/// live servers, and they get no report until they have rejoined.
-const RECALL_AFTER: [Millis; 3] = [Millis(250), Millis(750), Millis(1_500)];
 /// Interval at which an unchanged report is repeated, usually as a digest: a short message that refers to the last full
 /// report by its hash.
 const STEADY_EVERY: Millis = Millis(1_000);
@@ -95,12 +91,45 @@ enum NodeTimer {
     SuspicionEnds(SuspectId),
     /// Announce to seeds that are not members.
     Seeds,
-    /// Announce to a server that was declared down, unless it is back.
-    Recall(SocketAddr),
     /// Repeat the current report, in full or as a digest.
     Steady,
     /// Send a changed report that was delayed by pacing.
     Flush,
+}
+
+/// A report that was sent in full. Later digests refer to it.
+#[derive(Debug, Clone, Copy)]
+struct FullReport {
+    sequence: u64,
+    hash: u64,
+    sent_at: Mono,
+}
+
+/// The node's own report and how much of it has been sent.
+#[derive(Debug, Default)]
+struct ReportState {
+    current: Option<OwnReport>,
+    /// When the prober last published `current`, changed or not.
+    confirmed: Mono,
+    sequence: u64,
+    last_full: Option<FullReport>,
+    /// The causes in the last full report.
+    sent_causes: Vec<(u32, ProbeFailure)>,
+    /// The vantage's own health in the last report that was sent.
+    sent_own: Option<tidegate_domain::VantageHealth>,
+    sent_at: Option<Mono>,
+    flush_pending: bool,
+    full_wanted: bool,
+    /// Remaining full retransmissions of the last change.
+    retransmissions: u8,
+}
+
+impl ReportState {
+    /// Sends the next report in full, and `times` more after it.
+    fn resend_full(&mut self, times: u8) {
+        self.full_wanted = true;
+        self.retransmissions = self.retransmissions.max(times);
+    }
 }
 
 /// A gossip member.
@@ -359,11 +388,6 @@ impl Node {
                 let alone = self.foca.num_members() == 0;
                 self.set_timer_after(if alone { SEEDS_EVERY_ALONE } else { SEEDS_EVERY }, NodeTimer::Seeds, now);
             }
-            NodeTimer::Recall(server) => {
-                if self.foca.iter_members().all(|member| member.id().addr != server) {
-                    self.announce_to(server, now, effects);
-                }
-            }
             NodeTimer::Steady => self.repeat_report(now, effects),
             NodeTimer::Flush => {
                 self.own.flush_pending = false;
@@ -538,11 +562,6 @@ impl Node {
                 OwnedNotification::MemberDown(id) => {
                     self.counters.downs += 1;
                     self.probing.forget(id.addr);
-                    if id.role == Role::Observer {
-                        for delay in RECALL_AFTER {
-                            self.set_timer_after(delay, NodeTimer::Recall(id.addr), now);
-                        }
-                    }
                     effects.extend(Name::new(&id.name).ok().map(|n| Effect::Output(GossipOutput::MemberDown(n))));
                 }
                 OwnedNotification::Rejoin(_) => {
@@ -648,14 +667,10 @@ impl Node {
         }
         to.remove(&self.advertise);
         for seed in to {
-            self.announce_to(seed, now, effects);
+            self.flood.trust(seed.ip(), now);
+            let output = FocaOutput::of("announce", |output| self.foca.announce(Id::at(seed), output));
+            self.process_output(output, now, effects);
         }
-    }
-
-    fn announce_to(&mut self, address: SocketAddr, now: Mono, effects: &mut Vec<Effect>) {
-        self.flood.trust(address.ip(), now);
-        let output = FocaOutput::of("announce", |output| self.foca.announce(Id::at(address), output));
-        self.process_output(output, now, effects);
     }
 
     /// Takes a new identity before the send counter wraps, after about four billion datagrams.
