@@ -10,7 +10,7 @@ use ownership::Ownership;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use steps::{Change, Step};
-use tidegate_kubernetes::{Fence, Scalable, ScalableKind, Targets, Write, WriteError, problems};
+use tidegate_kubernetes::{Fence, Pause, Scalable, ScalableKind, Targets, Write, WriteError, problems};
 use tidegate_proto::v1::{Scaler, ScalingRules, WorkloadProblem};
 
 /// Undone writes within this time add up to a conflict. Argo CD syncs every 3 minutes by default, Flux often every 10.
@@ -147,7 +147,8 @@ impl Scaling {
             Scaler::Nobody => steps::to_release(targets),
             Scaler::Tidegate | Scaler::Hpa | Scaler::Keda => self.scale(now, goal, targets, settled, &mut decision),
         };
-        let Some(change) = next else {
+        let is_retargeted = next.is_none();
+        let Some(change) = next.or_else(|| steps::to_release_autoscaler(targets.retargeted.as_ref())) else {
             self.failed = None;
             return decision;
         };
@@ -159,7 +160,7 @@ impl Scaling {
             return decision;
         }
         let Change { object, step } = change;
-        let is_optional = goal.can_spare(step);
+        let is_optional = is_retargeted || goal.can_spare(step);
         if object.fence > goal.fence {
             decision.problems.extend((!is_optional).then(|| problems::stale_term(object)));
             return decision;
@@ -168,7 +169,7 @@ impl Scaling {
         let waiting = self.failed.as_ref().is_some_and(|failed| failed.delays(now, object, step));
         let is_safe = goal.leader_connected || !(is_optional || step.lowers(object));
         if settled && may_start && !waiting && is_safe {
-            let original = self.ownership_of(object).original;
+            let original = if is_retargeted { object.original() } else { self.ownership_of(object).original };
             let write = Write { object: object.clone(), setting: step.setting(), original, fence: goal.fence };
             self.in_flight = Some(Attempt { step, write: write.clone(), is_optional });
             decision.write = Some(write);
@@ -246,7 +247,12 @@ impl Scaling {
         // Raise the Deployment once for each floor, and then leave it to the HPA. An HPA ignores a Deployment at 0,
         // so that one is always raised.
         let may_raise = deployment.controller.is_none() && (self.raised_to.is_none() || deployment.value == 0);
-        let raises = is_hpa && may_raise && wanted > 0 && deployment.value < target;
+        // So does KEDA while a trigger fails, as one does whose queue or Prometheus was in the lost cloud.
+        let wakes_keda = goal.scaler == Scaler::Keda
+            && deployment.value == 0
+            && object.pause == Pause::None
+            && object.defeats_minimum.is_none();
+        let raises = (is_hpa || wakes_keda) && may_raise && wanted > 0 && deployment.value < target;
         if is_hpa && settled {
             // Any count but 0 is the HPA's choice, or one that it will correct.
             let expected = if raises && deployment.value == 0 { target } else { deployment.value };

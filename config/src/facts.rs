@@ -284,6 +284,7 @@ fn region(region: &Region, fleet: &Fleet) -> Object {
         safe_utilisation,
         cost_per_million,
         vantage_only,
+        is_estimated,
         address_ranges,
     } = region;
     let binary_keys = keys([
@@ -296,7 +297,7 @@ fn region(region: &Region, fleet: &Fleet) -> Object {
         ("vantageOnly", vantage_only.to_string()),
     ]);
     let mut set = PresentKeys::default();
-    set.list("addressRanges", address_ranges);
+    set.list("addressRanges", address_ranges).flag("estimated", *is_estimated);
     Object { name: format!("Region {name}"), binary_keys, text_keys: set.keys }
 }
 

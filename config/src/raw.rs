@@ -15,8 +15,8 @@ pub(crate) use dns::{DnsNameSpec, DnsServerSpec, DnsZoneSpec, EdgeProbeSpec, Geo
 pub(crate) use economics::{BudgetSpec, EconomicsSpec, PoolSpec, RowSpec, TariffSpec, WorkloadSpec};
 pub(crate) use fleet::FleetSpec;
 pub(crate) use kubernetes::{
-    ClusterSpec, FencingSpec, FollowerSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec, VolumesSpec,
-    WorkloadKindSpec,
+    ClusterSpec, FencingSpec, FollowerDataSpec, FollowerSpec, PlacementSpec, PortText, ReachSpec, ScalerSpec,
+    VolumesSpec, WorkloadKindSpec,
 };
 pub(crate) use limits::{AddressListsSpec, ClientLimitsSpec, RateLimitSpec};
 pub(crate) use proxies::{
@@ -251,6 +251,9 @@ pub(crate) struct RegionSpec {
     pub(crate) capacity: Option<At<LoadText>>,
     /// Share of the capacity that Tidegate may use. Defaults to 80 %.
     pub(crate) safe_utilisation: Option<At<ShareText>>,
+    /// `capacity` is a guess: it steers weights, but no request is shed for it.
+    #[serde(default)]
+    pub(crate) estimated: bool,
     /// Total cost per million requests. Required unless `vantageOnly`.
     pub(crate) cost_per_million: Option<At<MoneyText>>,
     /// The region only hosts vantages and may have no endpoints.

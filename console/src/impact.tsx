@@ -12,6 +12,15 @@ const NO_FIGURE = "–";
 
 const successText = (figures: Figures) => (figures.success_bps == null ? NO_FIGURE : successRate(figures.success_bps));
 
+/** The responses that the success rate does not show. */
+function statusesText(figures: Figures): string {
+  let text = "";
+  if (figures.redirects) text += ` · ${figures.redirects} got 3xx`;
+  if (figures.client_errors) text += ` · ${figures.client_errors} got 4xx`;
+  if (figures.refused) text += ` · ${figures.refused} more refused by proxies`;
+  return text;
+}
+
 function latencyText(figures: Figures): string {
   if (figures.mean_latency_ms == null) return NO_FIGURE;
   return figures.mean_latency_ms < 1 ? "<1 ms" : duration(figures.mean_latency_ms);
@@ -59,6 +68,7 @@ export function ImpactFigures({ figures, windowMs, state, href, children }: Impa
     <div class="tiles">
       <Tile name="Success rate" value={successText(figures)} tone={failureTone(state)} href={href}>
         {hasRequests ? failures : "no requests reported"}
+        {statusesText(figures)}
       </Tile>
       <Tile name={figures.tries > 0 ? "Tries" : "Requests"} value={rate(figures.milli_rps)} href={href}>
         {figures.tries > 0 ? `${period} with retries` : period || counted(figures.requests, "request")}
@@ -91,6 +101,9 @@ export function ImpactTable({ heading, lines, addressOf }: ImpactTableProps) {
     ["Success", (line) => <Success line={line} />, "number"],
     [hasTries ? "Tries" : "Requests", (line) => rate(line.figures.milli_rps), "number"],
   ];
+  if (lines.some((line) => line.figures.client_errors)) {
+    columns.push(["4xx", (line) => line.figures.client_errors ?? NO_FIGURE, "number"]);
+  }
   if (lines.some((line) => line.figures.mean_latency_ms != null)) {
     columns.push(["Latency", (line) => latencyText(line.figures), "number"]);
   }

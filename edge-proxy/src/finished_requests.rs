@@ -4,9 +4,37 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tidegate_proto::v1::RequestRow;
 
+/// The responses that are no failures, but that a wrong configuration can cause all the same.
+#[derive(Debug, Default)]
+pub(crate) struct StatusCounts {
+    redirects: AtomicU64,
+    client_errors: AtomicU64,
+}
+
+impl StatusCounts {
+    pub(crate) fn add(&self, status: u16) {
+        let counter = match status {
+            300..400 => &self.redirects,
+            400..500 => &self.client_errors,
+            _ => return,
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Takes the counts, as a row that has nothing else.
+    pub(crate) fn take(&self) -> RequestRow {
+        RequestRow {
+            redirects: self.redirects.swap(0, Ordering::Relaxed),
+            client_errors: self.client_errors.swap(0, Ordering::Relaxed),
+            ..RequestRow::default()
+        }
+    }
+}
+
 /// The requests of one cluster whose last try went to one locality.
 #[derive(Debug, Default)]
 pub(crate) struct FinishedRequests {
+    pub(crate) statuses: StatusCounts,
     succeeded: AtomicU64,
     failed: AtomicU64,
     timed: AtomicU64,
@@ -40,6 +68,7 @@ impl FinishedRequests {
             tries: 0,
             timed: self.timed.swap(0, Ordering::Relaxed),
             took_ms,
+            ..self.statuses.take()
         })
     }
 }

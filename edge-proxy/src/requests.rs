@@ -3,7 +3,7 @@
 //! The counts match Envoy's `upstream_rq_completed`, `upstream_rq_5xx` and `upstream_rq_time`, except that gRPC errors
 //! are failures too. Each load report takes them, and they start again from zero.
 
-use crate::finished_requests::FinishedRequests;
+use crate::finished_requests::{FinishedRequests, StatusCounts};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -18,6 +18,8 @@ const CLASSES_MAX: usize = 100_000;
 /// The requests of all classes since the last report.
 #[derive(Debug)]
 pub(crate) struct ClientRequests {
+    /// The redirects and refusals that no endpoint saw.
+    pub(crate) own_statuses: StatusCounts,
     /// By class, the failed requests that no endpoint took.
     untried: Mutex<BTreeMap<String, u64>>,
     taken_at: Mutex<Instant>,
@@ -25,7 +27,7 @@ pub(crate) struct ClientRequests {
 
 impl Default for ClientRequests {
     fn default() -> Self {
-        Self { untried: Mutex::default(), taken_at: Mutex::new(Instant::now()) }
+        Self { own_statuses: StatusCounts::default(), untried: Mutex::default(), taken_at: Mutex::new(Instant::now()) }
     }
 }
 
@@ -61,6 +63,10 @@ impl ClientRequests {
         let untried = std::mem::take(&mut *self.untried.lock().unwrap_or_else(PoisonError::into_inner));
         for (class, failed) in untried {
             rows.push(RequestRow { class, requests: failed, failed, ..RequestRow::default() });
+        }
+        let own = self.own_statuses.take();
+        if own != RequestRow::default() {
+            rows.push(own);
         }
         let previous = std::mem::replace(&mut *self.taken_at.lock().unwrap_or_else(PoisonError::into_inner), now);
         if now.saturating_duration_since(previous) > REPORT_GAP_MAX {

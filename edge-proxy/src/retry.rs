@@ -29,6 +29,7 @@ pub(crate) fn may_retry(method: &Method, on: RetryOn, failure: Failure) -> bool 
         _ if !is_safe(method) => false,
         // Envoy answers these 503 and 504 itself, which `gateway-error` covers.
         Failure::Reset | Failure::PerTryTimeout => on.reset || on.gateway_error || on.any_5xx,
+        Failure::Status(status @ 500..600) if on.statuses & (1 << (status - 500)) != 0 => true,
         Failure::Status(502..=504) => on.gateway_error || on.any_5xx,
         Failure::Status(status) => on.any_5xx && status >= 500,
     }
@@ -38,7 +39,8 @@ pub(crate) fn may_retry(method: &Method, on: RetryOn, failure: Failure) -> bool 
 mod tests {
     use super::*;
 
-    const ALL: RetryOn = RetryOn { connect_failure: true, reset: true, gateway_error: true, any_5xx: true };
+    const ALL: RetryOn =
+        RetryOn { connect_failure: true, reset: true, gateway_error: true, any_5xx: true, statuses: 0 };
     const FAILURES: [Failure; 6] = [
         Failure::Connect,
         Failure::Reset,

@@ -90,6 +90,8 @@ pub mod metadata {
 
 /// Limits and rules for requests, the same for Envoy and the edge.
 pub mod request {
+    /// Lists the proxies that a request has passed (RFC 8586). Unlike `Via`, it does not turn off compression in nginx.
+    pub const LOOP_HEADER: &str = "cdn-loop";
     /// Headers with these prefixes never reach a backend, so a backend cannot mistake a client's for a proxy's.
     pub const RESERVED_HEADER_PREFIXES: [&str; 2] = ["x-tidegate-", "x-envoy-"];
     /// Holds the URIs and DNS names of the client's certificate for routing, with a comma before and after each.
@@ -110,6 +112,8 @@ pub mod request {
 
 /// The Envoy extensions that the edge implements too.
 pub mod extensions {
+    /// Finds the client behind several trusted hops.
+    pub const CHAINED_HOPS: &str = "envoy.http.original_ip_detection.xff";
     pub const ROUTER: &str = "envoy.filters.http.router";
     pub const BUFFER: &str = "envoy.filters.http.buffer";
     pub const JWT: &str = "envoy.filters.http.jwt_authn";

@@ -14,14 +14,17 @@ pub const FEATURE_STATISTICS: &str = "tidegate.requests_in_statistics";
 /// The key in a load report's node metadata for the requests since the previous report. See [`encode`].
 pub const METADATA_KEY: &str = "tidegate.requests";
 
-/// Writes one line for each row: class, region, requests, failed, timed and milliseconds, with tabs between them. The
-/// region is empty for requests that no endpoint took.
+/// Writes one line for each row: class, region, requests, failed, timed, milliseconds, redirects and client errors,
+/// with tabs between them. The region is empty for requests that no endpoint took.
 #[must_use]
 pub fn encode(rows: &[RequestRow]) -> String {
     let mut text = String::new();
-    for RequestRow { class, region, requests, failed, timed, took_ms, tries: _ } in rows {
+    for RequestRow { class, region, requests, failed, timed, took_ms, redirects, client_errors, tries: _, proxy: _ } in
+        rows
+    {
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "{class}\t{region}\t{requests}\t{failed}\t{timed}\t{took_ms}");
+        let _ =
+            writeln!(text, "{class}\t{region}\t{requests}\t{failed}\t{timed}\t{took_ms}\t{redirects}\t{client_errors}");
     }
     text
 }
@@ -40,6 +43,9 @@ fn decode_line(line: &str) -> Option<RequestRow> {
         failed: columns.next()?.parse().ok()?,
         timed: columns.next()?.parse().ok()?,
         took_ms: columns.next()?.parse().ok()?,
-        tries: 0,
+        // Earlier releases lack these columns.
+        redirects: columns.next().and_then(|text| text.parse().ok()).unwrap_or(0),
+        client_errors: columns.next().and_then(|text| text.parse().ok()).unwrap_or(0),
+        ..RequestRow::default()
     })
 }

@@ -16,6 +16,7 @@ mod dns;
 mod edge;
 mod etcd;
 mod etcd_faults;
+mod everyday;
 mod global;
 mod grafana;
 mod interop;

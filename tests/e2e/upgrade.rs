@@ -199,6 +199,31 @@ async fn mixed_versions_run_without_failed_requests() -> Result<()> {
     upgrade(false).await
 }
 
+/// A cluster with a subset serves nothing from the unlabelled hosts of an earlier server, so the two must never meet.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mixed_versions_take_turns_serving_an_envoy_under_load() -> Result<()> {
+    let before = std::env::var_os(BEFORE).map(PathBuf::from);
+    let dir = tempfile::tempdir()?;
+    let mut testbed = Testbed::on_store_with_programs(&dir.path().join("store"), false, before.clone()).await?;
+    testbed.programs = None;
+    let Some(_envoy) = testbed.envoy().await? else { return Ok(()) };
+    let loads: Vec<Load> = (0..8).map(|_| Load::start(testbed.at.listener)).collect::<Result<_>>()?;
+    for programs in [None, before].iter().cycle().take(7) {
+        testbed.stop_server().await?;
+        testbed.programs.clone_from(programs);
+        testbed.restart_server()?;
+        testbed.await_healthy().await?;
+        testbed.await_acks(1).await?;
+    }
+    for load in loads {
+        let (sent, failed) = load.end().await?;
+        println!("{failed} of {sent} requests failed");
+        ensure!(sent > 0 && failed == 0, "{failed} of {sent} requests failed");
+    }
+    println!("the upgrade completed");
+    Ok(())
+}
+
 /// With mutual TLS, the newer probers sign their reports. Programs before 0.3.0 know no signatures. From 0.3.0 on,
 /// the server of each version must accept the signatures of the other's probers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -606,6 +606,9 @@ pub(crate) struct RolloutArgs {
     /// Commit without first probing new and changed endpoints, or needing keys from a new key source.
     #[arg(long)]
     pub(crate) skip_probes: bool,
+    /// Let the canary answer more requests with 3xx or 4xx, because the change is meant to refuse or redirect them.
+    #[arg(long)]
+    pub(crate) accept_refusals: bool,
     /// Use the configuration's own policy instead of the active OPA bundle.
     #[arg(long)]
     pub(crate) drop_bundle: bool,

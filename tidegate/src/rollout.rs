@@ -153,6 +153,7 @@ async fn send(
         yes_remove: options.yes_remove,
         accept_gap: options.accept_gap,
         skip_probes: options.skip_probes,
+        accept_refusals: options.accept_refusals,
         drop_bundle,
         dry_run,
         reason: options.reason.clone(),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tidegate_domain::Fleet;
 use tidegate_identity::{ComponentRole, expect};
 use tidegate_translate::names;
+use tidegate_translate::subsets;
 use tidegate_xds::server::{Admission, AdmissionError, NodeInfo, PeerInfo, Variant};
 
 const NO_GRPC_SERVICE: &str = "no service supports gRPC clients without a proxy; one needs `upstream.protocol: http2`, \
@@ -32,6 +33,7 @@ impl Admission for Groups {
             .map_err(|error| AdmissionError::Permission(error.to_string()))?;
         let known: Vec<&str> = groups.iter().map(String::as_str).filter(|name| !name.contains('/')).collect();
         if known.contains(&node.region.as_str()) {
+            let suffix = if subsets::is_supported_by(&node.user_agent) { subsets::VARIANT_SUFFIX } else { "" };
             // Sidecars and gRPC clients get the variant `GROUP/PROFILE`, and edges get the group's own.
             let sidecar_prefix = names::sidecar("");
             let (profile, if_missing) = match node.cluster.strip_prefix(&sidecar_prefix) {
@@ -40,13 +42,13 @@ impl Admission for Groups {
                     format!("the fleet has no Sidecar `{name}`; declare it, or correct --sidecar"),
                 ),
                 None if node.user_agent.starts_with("gRPC") => (names::GRPC, NO_GRPC_SERVICE.to_owned()),
-                None => return Ok(Variant::new(&node.region)),
+                None => return Ok(Variant::new(&format!("{}{suffix}", node.region))),
             };
             let variant = format!("{}/{profile}", node.region);
             if !groups.contains(&variant) {
                 return Err(AdmissionError::Permission(if_missing));
             }
-            return Ok(Variant::new(&variant));
+            return Ok(Variant::new(&format!("{variant}{suffix}")));
         }
         Err(AdmissionError::Permission(format!(
             "node `{}` has the locality region `{}`, which is not a client group of the fleet, or belongs to another cell, whose servers it must use; otherwise set node.locality.region to one of: {}",

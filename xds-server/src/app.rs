@@ -254,6 +254,8 @@ impl App {
         crate::impact::ImpactTask {
             tracker: Arc::clone(&self.impact),
             shares: Arc::clone(&self.service_history),
+            inputs: self.inputs.clone(),
+            issuer_keys: Arc::clone(&self.issuer_keys),
             peers: Arc::clone(&self.peers),
             model: self.model.clone(),
             charts_dir: self.flags.charts_dir(),

@@ -183,7 +183,7 @@ impl LoadObserver for LoadForwarder {
     }
 
     fn described(&self, node: &Arc<NodeInfo>, stream: u64, metadata: &BTreeMap<String, String>) {
-        self.impact.record_metadata(metadata);
+        self.impact.record_metadata(&node.id, metadata);
         // Whatever fits in 32 bits is a date that can be shown.
         let ends = metadata.get(CERTIFICATE_ENDS).and_then(|text| text.parse::<u32>().ok());
         let certificate = ends.map(|ends| PeerCertificate { node: node.id.clone(), ends: ends.into() });

@@ -25,7 +25,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
             setup::serf()?;
             release_bench(name, &rest)
         }
-        "failover" | "latency" | "outlive" | "promotion" | "mysql" | "chaos" | "kubernetes" | "cells" => {
+        "failover" | "everyday" | "latency" | "outlive" | "promotion" | "mysql" | "chaos" | "kubernetes" | "cells" => {
             release_bench(name, &rest)
         }
         "dns" => {
@@ -52,7 +52,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
         "timings" => timings::bench(&args),
         "upgrade" => upgrade::bench(&args),
         other => {
-            let known = "`failover`, `stories`, `latency`, `outlive`, `cells`, `dns`, `readiness`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`, `xds`, `scale`, `economics`, `plan`, `prober`, `timings` and `upgrade`";
+            let known = "`failover`, `everyday`, `stories`, `latency`, `outlive`, `cells`, `dns`, `readiness`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`, `xds`, `scale`, `economics`, `plan`, `prober`, `timings` and `upgrade`";
             bail!("unknown benchmark `{other}`; choose one of {known}")
         }
     }

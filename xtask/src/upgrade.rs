@@ -28,6 +28,8 @@ const PROGRAMS: [&str; 3] = ["xds-server", "health-prober", "edge-proxy"];
 const PLAIN_TEST: &str = "upgrade::mixed_versions_run_without_failed_requests";
 /// This test needs to know whether the older probers sign their reports, which is known only for a release.
 const SIGNING_TEST: &str = "upgrade::mixed_versions_run_with_signed_and_unsigned_reports";
+/// Only the latest release is sure to open a store that this version has written to.
+const ENVOY_TEST: &str = "upgrade::mixed_versions_take_turns_serving_an_envoy_under_load";
 /// Each test prints this after its last check.
 const COMPLETED: &str = "the upgrade completed";
 
@@ -40,6 +42,10 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
         run("cargo", &[&["build"], ALL, &["--bins"]].concat())?;
         let release = RELEASES.iter().find(|release| release.commit == commit);
         run_test(PLAIN_TEST, &programs, release).with_context(|| format!("the upgrade from {commit} failed"))?;
+        if RELEASES.last().is_some_and(|latest| latest.commit == commit) {
+            run_test(ENVOY_TEST, &programs, release)
+                .with_context(|| format!("Envoy failed between this version and {commit}"))?;
+        }
         if release.is_some() {
             run_test(SIGNING_TEST, &programs, release)
                 .with_context(|| format!("the upgrade from {commit} failed with mTLS"))?;

@@ -126,13 +126,18 @@ pub(super) fn to_scale<'a>(object: &'a Scalable, target: u32, raise: Option<&'a 
 /// An autoscaler gets its original minimum, and then sizes the workload by its own metrics. A Deployment keeps its
 /// replicas: fewer might not carry its traffic, and more might run a worker twice.
 pub(super) fn to_release(targets: &Targets) -> Option<Change<'_>> {
-    let autoscaler = targets.autoscaler.as_ref().filter(|autoscaler| autoscaler.controller.is_none());
+    to_release_autoscaler(targets.autoscaler.as_ref()).or_else(|| Step::Release.on(targets.deployment.as_ref()?))
+}
+
+/// The next step that gives an autoscaler its original minimum, and then gives it back to its owner.
+pub(super) fn to_release_autoscaler(autoscaler: Option<&Scalable>) -> Option<Change<'_>> {
+    let autoscaler = autoscaler.filter(|autoscaler| autoscaler.controller.is_none());
     let changed = autoscaler.filter(|autoscaler| autoscaler.is_claimed() || autoscaler.pause == Pause::Agent);
     let restore = changed.and_then(|autoscaler| {
         let original = autoscaler.original().unwrap_or(autoscaler.value);
         Step::Set(original.min(autoscaler.max.unwrap_or(u32::MAX))).on(autoscaler)
     });
-    restore.or_else(|| autoscaler.into_iter().chain(&targets.deployment).find_map(|object| Step::Release.on(object)))
+    restore.or_else(|| Step::Release.on(autoscaler?))
 }
 
 /// Whether an object that the agent has stopped scaling still has the agent's count instead of its owner's.

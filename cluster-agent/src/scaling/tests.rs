@@ -45,7 +45,12 @@ impl Fixture {
                 fence,
                 leader_connected: true,
             },
-            targets: Targets { deployment: Some(object(Deployment, None)), autoscaler, current: true },
+            targets: Targets {
+                deployment: Some(object(Deployment, None)),
+                autoscaler,
+                retargeted: None,
+                current: true,
+            },
         }
     }
 
@@ -285,4 +290,13 @@ fn residency_and_fencing_override_the_pause_annotation() {
     assert_eq!(writes(|goal| goal.forbidden = true), emptied);
     assert_eq!(writes(|goal| goal.has_volumes = true), emptied);
     assert_eq!(writes(|goal| goal.rules.must_be_empty = true), emptied);
+}
+
+#[test]
+fn retargeted_autoscaler_gets_its_own_minimum_back() {
+    let mut fixture = Fixture::new(Scaler::Hpa, 9);
+    fixture.settle();
+    fixture.targets.retargeted = fixture.targets.autoscaler.take();
+    let write = fixture.decide().write.unwrap();
+    assert_eq!((write.object.kind, write.object.value, write.setting), (HorizontalPodAutoscaler, 9, Number(2)));
 }

@@ -116,6 +116,9 @@ fn placement(index: usize, placement: &Placement, fleet: &Fleet) -> Keys {
         scale_down_after,
         stateful_set,
         volumes,
+        is_estimated,
+        is_optional,
+        has_local_data,
     } = placement;
     let clusters = fleet.pools_of(index.into()).map(|pool| fleet.cluster_of(pool));
     let clusters = clusters.filter(|cluster| classes.iter().all(|class| fleet.permits(*class, cluster.region)));
@@ -141,6 +144,13 @@ fn placement(index: usize, placement: &Placement, fleet: &Fleet) -> Keys {
             keys([("follows", listed(leaders.iter().map(|leader| followed(leader, fleet))))])
         }
     });
+    for (key, value, is_set) in
+        [("estimated", "true", is_estimated), ("optional", "true", is_optional), ("data", "local", has_local_data)]
+    {
+        if *is_set {
+            all.extend(keys([(key, value.to_owned())]));
+        }
+    }
     if *zero_minimum {
         all.extend(keys([("keepOriginal", false.to_string())]));
     }
@@ -151,6 +161,7 @@ fn placement(index: usize, placement: &Placement, fleet: &Fleet) -> Keys {
 fn followed(leader: &Leader, fleet: &Fleet) -> String {
     let name = &fleet.kubernetes.placements[leader.placement.at()].name;
     match leader.size {
+        FollowerSize::FIXED => format!("{name} (fixed)"),
         FollowerSize::PerPod(per_pod) => format!("{name} (perPod {})", load(per_pod)),
         FollowerSize::Ratio(ratio) => format!("{name} (ratio {}.{:03})", ratio / 1_000, ratio % 1_000),
     }

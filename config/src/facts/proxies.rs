@@ -80,8 +80,9 @@ pub(super) fn listener(settings: &ListenerSettings, keys: &mut PresentKeys) {
     keys.value("protocol", tcp.then_some("TCP")).value("accessLog", access_log.as_ref());
     keys.value(
         "trustedHops",
-        trusted_hops.as_ref().map(|TrustedHops { ranges }| format!("[{}]", listed(ranges.iter()))),
+        trusted_hops.as_ref().map(|TrustedHops { ranges, .. }| format!("[{}]", listed(ranges.iter()))),
     );
+    keys.value("chainedHops", trusted_hops.as_ref().and_then(|hops| hops.is_chained.then_some("true")));
     keys.list("proxyProtocol.from", proxy_protocol_from)
         .value("maxHeaderSize", max_header_kib.map(|kib| format!("{kib} KB")));
     keys.time("headersTimeout", *headers_timeout).time("idleTimeout", *idle_timeout);
@@ -102,6 +103,7 @@ pub(super) fn upstream(settings: &UpstreamSettings, keys: &mut PresentKeys) {
         max_requests,
         max_streams,
         eject_after,
+        ejects_for_any_5xx,
         ejection_time,
     } = settings;
     let protocol = protocol.map(|protocol| match protocol {
@@ -111,6 +113,7 @@ pub(super) fn upstream(settings: &UpstreamSettings, keys: &mut PresentKeys) {
     keys.value("protocol", protocol).time("idleTimeout", *idle_timeout).time("connectTimeout", *connect_timeout);
     keys.value("circuitBreaker.maxRequests", *max_requests).value("circuitBreaker.maxStreams", *max_streams);
     keys.value("ejection.consecutiveFailures", *eject_after).time("ejection.duration", *ejection_time);
+    keys.flag("ejection.any5xx", *ejects_for_any_5xx);
     if let Some(Affinity { name, cookie_lifetime }) = affinity {
         keys.value(
             if cookie_lifetime.is_some() { "sessionAffinity.cookie" } else { "sessionAffinity.header" },
@@ -135,6 +138,8 @@ pub(super) fn route(options: &RouteOptions, key: &str, keys: &mut PresentKeys) {
         rewrite,
         redirect,
         max_body_bytes,
+        retry_statuses,
+        retry_buffer_bytes,
         backend,
         weighted_backends,
         query_params,
@@ -144,6 +149,8 @@ pub(super) fn route(options: &RouteOptions, key: &str, keys: &mut PresentKeys) {
     keys.under(key).value("path", exact.then_some("exact")).list("methods", methods).headers("headers", headers);
     keys.edits("requestHeaderModifier", request_headers).edits("responseHeaderModifier", response_headers);
     keys.value("maxBodySize", max_body_bytes.map(|bytes| format!("{bytes} B"))).value("backendRef", backend.as_ref());
+    keys.value("retryStatuses", retry_statuses.as_ref().map(|statuses| format!("[{}]", listed(statuses.codes.iter()))));
+    keys.value("retryBufferSize", retry_buffer_bytes.map(|bytes| format!("{bytes} B")));
     let weighted = |WeightedBackend { service, weight }: &WeightedBackend| format!("{service} (weight {weight})");
     keys.numbered("backendRefs", weighted_backends.iter().map(weighted));
     keys.numbered("queryParams", query_params.iter().map(|QueryParam { name, value }| format!("{name}={value}")));

@@ -41,7 +41,7 @@ pub(super) fn lower(raw: &Raw, tables: &Tables, built: &mut PartialFleet, sink: 
         return;
     }
     let mut workloads = placement::merge(declared, &built.fleet, sink);
-    applications::add_followers(&mut workloads, &built.fleet, sink);
+    applications::add_followers(&mut workloads, &built.fleet, !raw.cells.is_empty(), sink);
     for (i, workload) in workloads.iter().enumerate() {
         add_pools(i.into(), workload, &workloads, built, sink);
         built.fleet.kubernetes.placements.push(workload.placement.clone());

@@ -87,11 +87,17 @@ fn settings(spec: &ListenerSpec, src: &Src, sink: &mut Sink) -> ListenerSettings
         (unit(text, units::size, src, &key("maxHeaderSize"), sink) / 1024) as u32
     });
     let hops = spec.trusted_hops.as_ref().map(|hops| upstream::address_ranges(hops, src, &key("trustedHops"), sink));
+    let chained = spec.chained_hops.as_ref().filter(|chained| chained.value);
+    if let Some(chained) = chained
+        && hops.as_ref().is_none_or(Vec::is_empty)
+    {
+        sink.error(src, chained.line, &key("chainedHops"), "no hop is trusted", "list the gateways in `trustedHops`");
+    }
     let balancers = balancers.map_or(&[][..], |from| &from.value);
     ListenerSettings {
         tcp: spec.protocol.as_ref().is_some_and(|protocol| protocol.value == ListenerProtocolSpec::Tcp),
         tls: spec.tls.as_ref().map(|spec| tls(spec, src, sink)),
-        trusted_hops: hops.map(|ranges| TrustedHops { ranges }),
+        trusted_hops: hops.map(|ranges| TrustedHops { ranges, is_chained: chained.is_some() }),
         proxy_protocol_from: upstream::address_ranges(balancers, src, &key("proxyProtocol.from"), sink),
         access_log: spec.access_log.as_ref().map(|path| file(path, src, &key("accessLog"), sink)),
         max_header_kib,

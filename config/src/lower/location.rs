@@ -116,6 +116,7 @@ fn region(doc: &Doc<RegionSpec>, tables: &Tables, built: &mut PartialFleet, sink
         safe_utilisation,
         cost_per_million: cost,
         vantage_only: spec.vantage_only,
+        is_estimated: spec.estimated,
         address_ranges: super::upstream::address_ranges(&spec.address_ranges, src, "spec.addressRanges", sink),
     }
 }

@@ -8,8 +8,8 @@ use crate::raw::{At, HeaderModifierSpec, HeaderSpec, PathModifierSpec, QueryPara
 use crate::{redirects, units};
 use tidegate_domain::redirect::is_below;
 use tidegate_domain::{
-    ClassMatch, Fleet, Header, HeaderEdits, HealthCheck, Millis, Name, Permitted, QueryParam, Redirect, Route,
-    RouteOptions, Service, UrlChange,
+    ClassMatch, Fleet, Header, HeaderEdits, HealthCheck, Millis, Name, Permitted, QueryParam, Redirect, RetryStatuses,
+    Route, RouteOptions, Service, UrlChange,
 };
 
 /// Retries of a route that states none.
@@ -88,6 +88,12 @@ fn options(spec: &RouteSpec, timeout: Millis, src: &Src, route_key: &str, sink: 
         }
         unit(text, units::size, src, &key("maxBodySize"), sink) as u32
     });
+    let retry_buffer_bytes = spec.retry_buffer_size.as_ref().map(|text| {
+        if units::size(&text.value.0).is_ok_and(|bytes| !(1..=BODY_MAX).contains(&bytes)) {
+            sink.error(src, text.line, &key("retryBufferSize"), "the size is out of range", "write from 1 B to 100 MB");
+        }
+        unit(text, units::size, src, &key("retryBufferSize"), sink) as u32
+    });
     let has_backend = spec.backend_ref.is_some() || spec.backend_refs.is_some();
     let forwards = spec.url_rewrite.is_some() || has_backend || spec.request_header_modifier.is_some();
     if let Some(redirect) = &spec.request_redirect
@@ -110,12 +116,33 @@ fn options(spec: &RouteSpec, timeout: Millis, src: &Src, route_key: &str, sink: 
         rewrite: rewrite.map(|to| url(to.hostname.as_ref(), to.path.as_ref(), src, &key("urlRewrite"), sink)),
         redirect: spec.request_redirect.as_ref().map(|to| redirect(to, src, &key("requestRedirect"), sink)),
         max_body_bytes,
+        retry_statuses: spec
+            .retry_statuses
+            .as_ref()
+            .map(|codes| retry_statuses(codes, src, &key("retryStatuses"), sink)),
+        retry_buffer_bytes,
         backend: spec.backend_ref.as_ref().map(|to| name(&to.name, src, &key("backendRef.name"), sink)),
         weighted_backends: backends::lower(spec, src, &key("backendRefs"), sink),
         query_params: query_params(&spec.query_params, src, &key("queryParams"), sink),
         idle_timeout: positive_duration(spec.idle_timeout.as_ref(), src, &key("idleTimeout"), sink),
         cors: spec.cors.as_ref().map(|policy| cors::lower(policy, src, &key("cors"), sink)),
     }
+}
+
+fn retry_statuses(listed: &[At<u32>], src: &Src, key: &str, sink: &mut Sink) -> RetryStatuses {
+    for code in listed.iter().filter(|code| !(500..600).contains(&code.value)) {
+        sink.error(
+            src,
+            code.line,
+            key,
+            format!("{} is not a server error", code.value),
+            "list statuses from 500 to 599",
+        );
+    }
+    let mut codes: Vec<u32> = listed.iter().map(|code| code.value).collect();
+    codes.sort_unstable();
+    codes.dedup();
+    RetryStatuses { codes }
 }
 
 fn query_params(specs: &[QueryParamSpec], src: &Src, key: &str, sink: &mut Sink) -> Vec<QueryParam> {

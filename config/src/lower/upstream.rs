@@ -40,6 +40,7 @@ pub(super) fn settings(spec: &UpstreamSpec, src: &Src, sink: &mut Sink) -> Upstr
         affinity: spec.session_affinity.as_ref().map(|spec| affinity(spec, src, sink)),
         connect_timeout: positive_duration(spec.connect_timeout.as_ref(), src, &key("connectTimeout"), sink),
         eject_after: ejection.and_then(|ejection| ejection.consecutive_failures),
+        ejects_for_any_5xx: ejection.is_some_and(|ejection| ejection.any5xx),
         ejection_time: positive_duration(
             ejection.and_then(|e| e.duration.as_ref()),
             src,

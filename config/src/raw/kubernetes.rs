@@ -148,6 +148,9 @@ pub(crate) struct PlacementSpec {
     pub(crate) clusters: Option<At<Vec<At<String>>>>,
     /// Load that one pod can serve. Required except for workers.
     pub(crate) per_pod: Option<At<LoadText>>,
+    /// `perPod` and the followers' sizes are guesses: they size pods and steer weights, but no request is shed for them.
+    #[serde(default)]
+    pub(crate) estimated: bool,
     /// The owner of the replica count. Defaults to `nobody`, in which case Tidegate only observes.
     pub(crate) scaled_by: Option<At<ScalerSpec>>,
     /// Minimum replicas in each permitted cluster. A value above 0 replaces the floor of `keepOriginal`.
@@ -202,6 +205,14 @@ pub(crate) struct FollowerSpec {
     pub(crate) per_pod: Option<At<LoadText>>,
     /// Pods of the follower for each pod of the target, such as 0.5. Defaults to 1.
     pub(crate) ratio: Option<At<RatioText>>,
+    /// It is never scaled, and one ready pod supports any load.
+    #[serde(default)]
+    pub(crate) fixed: bool,
+    /// It keeps data in its cluster. Implies `fixed`.
+    pub(crate) data: Option<FollowerDataSpec>,
+    /// The target serves without it, so its pods never limit or move traffic.
+    #[serde(default)]
+    pub(crate) optional: bool,
     /// The owner of its replica count. Defaults to the target's.
     pub(crate) scaled_by: Option<At<ScalerSpec>>,
     /// Minimum replicas in each permitted cluster. Defaults to what the target's `minReplicas` need.
@@ -212,6 +223,16 @@ pub(crate) struct FollowerSpec {
     pub(crate) start_time: Option<At<DurationText>>,
     /// A scale-up is abandoned when no further pod becomes ready for this long. Defaults to the target's.
     pub(crate) ready_timeout: Option<At<DurationText>>,
+}
+
+/// The data that a follower keeps in its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum FollowerDataSpec {
+    /// Each cluster has different data, so only one cluster at a time serves the application.
+    Local,
+    /// The data is disposable, so several clusters may serve the application at once.
+    Cache,
 }
 
 /// A number of pods for each pod of another workload, kept as text so that it is never rounded.

@@ -22,6 +22,9 @@ pub(crate) struct ListenerSpec {
     /// Addresses of the gateways in front of the proxies, in CIDR notation; `[]` if there are none. Only they may set a
     /// class header and `X-Forwarded-Proto`. If this is omitted, any client may set a class header.
     pub(crate) trusted_hops: Option<Vec<At<String>>>,
+    /// Requests pass several `trustedHops` in a row, such as a CDN and a load balancer. The client is then the last entry of
+    /// `X-Forwarded-For` that is no trusted hop. Defaults to `false`: the client is the last entry.
+    pub(crate) chained_hops: Option<At<bool>>,
     /// Requires a PROXY protocol header (version 1 or 2) on every connection.
     pub(crate) proxy_protocol: Option<ProxyProtocolSpec>,
     /// Absolute path of a file on each proxy, such as `/dev/stdout`, that gets one line of JSON per request.
@@ -123,6 +126,12 @@ pub(crate) struct RouteSpec {
     pub(crate) per_try_timeout: Option<At<TimeoutText>>,
     /// Retries after the first attempt, for requests that are safe to repeat. Defaults to 2.
     pub(crate) retries: Option<At<u8>>,
+    /// The statuses after which a GET, HEAD or OPTIONS is retried, such as `[502, 503]`. Defaults to every 5xx. Failed
+    /// connections are retried even if the list is empty.
+    pub(crate) retry_statuses: Option<Vec<At<u32>>>,
+    /// The largest request body, up to 100 MB, that Envoy holds in memory so that it can try another endpoint after a
+    /// failed connection. Defaults to 1 MiB. `edge-proxy` connects before it reads the body, and has no such limit.
+    pub(crate) retry_buffer_size: Option<At<SizeText>>,
     /// Largest request body, up to 100 MB. A larger one gets 413. Proxies may hold the whole body in memory.
     pub(crate) max_body_size: Option<At<SizeText>>,
     /// Sends these requests to another service, with its class of the same name.
@@ -322,8 +331,12 @@ pub(crate) struct CircuitBreakerSpec {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct EjectionSpec {
-    /// Consecutive failures or 5xx responses that eject an endpoint; 0 for never. Defaults to 3.
+    /// Consecutive failures that eject an endpoint; 0 for never. Defaults to 3.
     pub(crate) consecutive_failures: Option<u32>,
+    /// Count every 5xx response as a failure. By default only failed connections, timeouts, and the statuses 502 to 504
+    /// count, and with `sessionAffinity` no status does.
+    #[serde(default)]
+    pub(crate) any5xx: bool,
     /// How long a first ejection lasts. Repeated ones last twice as long. Defaults to 5s.
     pub(crate) duration: Option<At<DurationText>>,
 }

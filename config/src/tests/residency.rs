@@ -353,7 +353,7 @@ fn class_header_that_is_no_longer_trusted_is_a_widening_beside_a_wider_host() {
     let mut after = before.clone();
     let service = after.classes[class(&after, "shop/eu").at()].service;
     after.services[service.at()].listener.settings.trusted_hops =
-        Some(tidegate_domain::TrustedHops { ranges: Vec::new() });
+        Some(tidegate_domain::TrustedHops { is_chained: false, ranges: Vec::new() });
     let line =
         "shop: the class header of any client may now be ignored, and its requests served as shop/open (anywhere)";
     assert_eq!(compare(&before, &after).widenings, [line]);

@@ -13,6 +13,15 @@ pub struct RequestFigures {
     /// The part of `requests` that comes from proxies that report only tries. There, each retry counts as a request,
     /// and a request that no endpoint took may be missing. If this is 0, all figures are what clients saw.
     pub tries: u64,
+    /// The part of `requests` that backends answered with 3xx, which counts as a success; absent if none is reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redirects: Option<u64>,
+    /// The same for 4xx.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_errors: Option<u64>,
+    /// Further requests that proxies answered with 4xx themselves. Only the fleet's figures have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<u64>,
     /// `requests` as a rate, in thousandths of a request per second.
     pub milli_rps: u64,
     /// Share of `requests` that succeeded, in basis points, rounded down; absent without requests.

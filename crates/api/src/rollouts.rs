@@ -39,6 +39,9 @@ pub struct RolloutRequest {
     /// Commit without first probing new and changed endpoints.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_probes: bool,
+    /// The change is meant to refuse or redirect requests, so more 3xx and 4xx responses do not roll the canary back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_refusals: bool,
     /// Use the documents' own policy. By default, an active OPA bundle stays unless the documents contain one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drop_bundle: bool,

@@ -117,6 +117,7 @@ pub fn synthetic(sites: &[(RegionName, Jurisdiction)], home: usize, migrations: 
             });
         }
         fleet.regions.push(Region {
+            is_estimated: false,
             name: region_name,
             provider,
             jurisdiction,

@@ -246,6 +246,8 @@ pub struct Region {
     pub cost_per_million: PicoDollars,
     /// The region hosts only vantages and may not have endpoints.
     pub vantage_only: bool,
+    /// `capacity` is a guess. It steers weights, but no request is shed for it.
+    pub is_estimated: bool,
     /// If not empty, the only addresses that its endpoints may have. Sorted.
     pub address_ranges: Vec<IpNet>,
 }

@@ -111,8 +111,8 @@ impl Drain {
         self.scope.covers(fleet, region) && self.service.is_none_or(|only| only == service)
     }
 
-    /// Whether the drain leaves a workload where it is. Only a drill does, for a workload that has volumes or is unsafe
-    /// to run twice: moving it would interrupt it.
+    /// Whether the drain leaves a workload where it is. Only a drill does, for a workload that has volumes or local
+    /// data, or is unsafe to run twice: moving it would interrupt it.
     #[must_use]
     pub fn skips(&self, fleet: &Fleet, pods: &PodView, placement: PlacementIx) -> bool {
         if !self.drill {
@@ -123,8 +123,12 @@ impl Drain {
         if workload.is_follower() {
             return workload.leaders().iter().all(|leader| self.skips(fleet, pods, leader.placement));
         }
+        if fleet.is_single_cluster(placement) {
+            return true;
+        }
         // An application cannot move without a follower that its volumes hold in place.
         let parts = fleet.followers_of(placement).map(|(follower, _)| follower).chain([placement]);
+        let parts = parts.filter(|part| !fleet.kubernetes.placements[part.at()].is_fixed());
         let mut observed = parts.flat_map(|part| fleet.pools_of(part)).filter_map(|pool| pods.pools.get(pool.at()));
         stops_first || workload.volumes.is_some() || observed.any(|pool| pool.has_volume_claims)
     }

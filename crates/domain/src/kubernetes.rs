@@ -169,6 +169,13 @@ pub struct Placement {
     pub stateful_set: bool,
     /// Set if its volumes move with it.
     pub volumes: Option<VolumeSettings>,
+    /// The load of one pod, and the sizes of its followers, are guesses. They size pods and steer weights, but no
+    /// request is shed for them.
+    pub is_estimated: bool,
+    /// It is a follower without which its leaders still serve.
+    pub is_optional: bool,
+    /// It is a follower whose data exists only in its own cluster.
+    pub has_local_data: bool,
 }
 
 /// Determines how a workload is sized.
@@ -218,6 +225,8 @@ pub enum FollowerSize {
 impl FollowerSize {
     /// The ratio of one pod for each pod of the leader.
     pub const RATIO_UNIT: u32 = 1_000;
+    /// The size of a follower whose replicas do not depend on load: one pod supports a billion requests a second.
+    pub const FIXED: Self = Self::PerPod(MilliRps(1_000_000_000_000));
 
     /// The pods that support `load` on a leader whose own pods serve `leader_per_pod` each, rounded up.
     #[must_use]
@@ -263,6 +272,12 @@ impl Placement {
             WorkloadRole::Follower { leaders } => leaders,
             WorkloadRole::Server { .. } | WorkloadRole::Worker { .. } => &[],
         }
+    }
+
+    /// Whether it is a follower that is never scaled. It has no pods to move, so its volume claims pin nothing.
+    #[must_use]
+    pub fn is_fixed(&self) -> bool {
+        self.is_follower() && self.leaders().iter().all(|leader| leader.size == FollowerSize::FIXED)
     }
 
     /// Whether each cluster keeps the replicas that it had before Tidegate scaled it, because no other floor is stated.
@@ -363,6 +378,16 @@ impl Fleet {
             let followed = placement.leaders().iter().find(|followed| followed.placement == leader)?;
             Some((PlacementIx::from(index), followed.size))
         })
+    }
+    /// The followers of `leader` whose data exists only in their own cluster.
+    pub fn local_data_of(&self, leader: PlacementIx) -> impl Iterator<Item = &Placement> {
+        let followers = self.followers_of(leader).map(|(follower, _)| &self.kubernetes.placements[follower.at()]);
+        followers.filter(|follower| follower.has_local_data)
+    }
+    /// Whether only one cluster at a time may serve `leader`, because each has its own copy of the data.
+    #[must_use]
+    pub fn is_single_cluster(&self, leader: PlacementIx) -> bool {
+        self.local_data_of(leader).next().is_some()
     }
     /// The declared kind of a workload. None for a Deployment or StatefulSet.
     #[must_use]

@@ -96,7 +96,9 @@ pub use promotion::{DataLoss, FenceProof, PromotionDecision};
 pub use redirect::RedirectOutcome;
 pub use report::{Alarm, CycleReport, Disposition, Move, NameWait, Reason, Reasons, RegionReport, SplitReport};
 pub use rollout::RolloutStage;
-pub use route::{Cors, Header, HeaderEdits, QueryParam, Redirect, Route, RouteOptions, UrlChange, WeightedBackend};
+pub use route::{
+    Cors, Header, HeaderEdits, QueryParam, Redirect, RetryStatuses, Route, RouteOptions, UrlChange, WeightedBackend,
+};
 pub use sidecar::{EnvoyFilter, Sidecar, SidecarInbound, SidecarOutbound};
 pub use state::{
     CycleInput, CycleOutput, DisplacedShare, EdgeState, EndpointHealth, LoweredWeight, NameStep, PidState,

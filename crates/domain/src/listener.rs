@@ -42,6 +42,8 @@ pub struct ListenerSettings {
 pub struct TrustedHops {
     /// Sorted, and possibly empty.
     pub ranges: Vec<IpNet>,
+    /// The client is the last entry of `X-Forwarded-For` that is no trusted hop, and not just the last.
+    pub is_chained: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

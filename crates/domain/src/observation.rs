@@ -269,6 +269,8 @@ pub struct SiteSignal {
     pub group: Option<GroupIx>,
     /// The latest requests failed or hang, or the health query reports a failure. Otherwise requests succeed now.
     pub failing: bool,
+    /// Most requests succeed, but a clear share has just failed, as when only writes do. False if `failing`.
+    pub partly_failing: bool,
 }
 
 /// A vantage that dropped out of this server's gossip membership.
@@ -299,6 +301,8 @@ pub struct Observations {
     pub lost_members: Vec<LostMember>,
     /// Regions that an operator or the data plane has marked as unfit for more load.
     pub held_receivers: Vec<RegionIx>,
+    /// The plan may list weighted backends that are down. Not set without such backends, or beside a server of 0.3.0.
+    pub lists_down_backends: bool,
     /// The result of the last cost evaluation, including evicted endpoints.
     pub cost: crate::cost::CostEvaluation,
     pub pods: crate::pods::PodView,

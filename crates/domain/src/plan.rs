@@ -55,13 +55,16 @@ impl ClassSplit {
     }
 }
 
-/// The share of a split that proxies shed, where its measured load needs less shedding than its demand.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The share of a split that proxies shed, where that is less than its demand needs: because the measured load is
+/// lower, or because the limit that it exceeds is only an estimate.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeasuredShed {
     pub class: ClassIx,
     pub group: GroupIx,
     /// Below the share in the split's [`Serving::Routed`].
     pub shed: Bps,
+    /// Other shares for the split's regions, if only some of them can take more. Otherwise empty.
+    pub weights: Vec<Weight>,
 }
 
 /// All splits, ordered by class, then group; one per pair.
@@ -77,6 +80,8 @@ pub struct Plan {
     /// Sorted by class, then group. The splits keep the share that their demand needs, so that pods are still started
     /// for that demand, and so that it applies again when load reports stop.
     pub measured_shed: Vec<MeasuredShed>,
+    /// The classes of weighted backends that are down everywhere, sorted. Their shares go to the other backends.
+    pub down_backends: Vec<ClassIx>,
     pub dns: DnsPlan,
 }
 impl Plan {
@@ -87,9 +92,12 @@ impl Plan {
             return self;
         }
         let plan = Arc::make_mut(&mut self);
-        for MeasuredShed { class, group, shed } in std::mem::take(&mut plan.measured_shed) {
+        for MeasuredShed { class, group, shed, weights } in std::mem::take(&mut plan.measured_shed) {
             if let Ok(at) = plan.splits.binary_search_by_key(&(class, group), |split| (split.class, split.group)) {
                 plan.splits[at].serving = Serving::Routed { shed };
+                if !weights.is_empty() {
+                    plan.splits[at].weights = weights;
+                }
             }
         }
         self

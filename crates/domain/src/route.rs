@@ -51,6 +51,10 @@ pub struct RouteOptions {
     /// Responds with a redirect instead of forwarding.
     pub redirect: Option<Redirect>,
     pub max_body_bytes: Option<u32>,
+    /// If `None`, every 5xx response is retried.
+    pub retry_statuses: Option<RetryStatuses>,
+    /// The largest request body that Envoy holds for another attempt.
+    pub retry_buffer_bytes: Option<u32>,
     /// Another service that serves these requests, with its class of the same name.
     pub backend: Option<Name>,
     /// Services that share these requests, each with its class of the same name. One may be the route's own service.
@@ -61,6 +65,13 @@ pub struct RouteOptions {
     /// The longest time without data in either direction. Not 0.
     pub idle_timeout: Option<Millis>,
     pub cors: Option<Cors>,
+}
+
+/// The responses after which a request that is safe to repeat is retried.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RetryStatuses {
+    /// Sorted, from 500 to 599, and possibly empty.
+    pub codes: Vec<u32>,
 }
 
 impl RouteOptions {

@@ -26,6 +26,8 @@ pub struct UpstreamSettings {
     pub max_streams: Option<u32>,
     /// Consecutive failures that eject an endpoint. 0 turns ejection off.
     pub eject_after: Option<u32>,
+    /// Every 5xx response counts as such a failure.
+    pub ejects_for_any_5xx: bool,
     pub ejection_time: Option<Millis>,
 }
 

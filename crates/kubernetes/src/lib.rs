@@ -26,6 +26,7 @@ pub mod problems;
 mod rehearsal;
 mod resolver;
 mod resources;
+mod retargeted;
 mod scalable;
 mod screening;
 mod services;

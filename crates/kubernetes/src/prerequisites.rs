@@ -44,6 +44,12 @@ fn check_scaled_object(object: &Scalable) -> PrerequisiteCheck {
         let fix = format!("remove the annotations {PAUSED_REPLICAS} and autoscaling.keda.sh/paused");
         return failed(format!("{object} is paused, so its minimum has no effect"), &fix);
     }
+    if let Some(setting) = object.defeats_minimum {
+        return failed(
+            format!("{object} has {setting}, so KEDA may keep a standby below its minimum"),
+            &format!("remove {setting}"),
+        );
+    }
     match object.is_ready {
         Some(true) => passed(),
         Some(false) if reason == KEDA_CHECK_FAILED => {

@@ -46,6 +46,12 @@ pub(crate) fn missing_selector(workload: &Scalable, path: &str) -> WorkloadProbl
     problem(Kind::Missing, format!("{cause}: correct `selectorPath` of its WorkloadKind"))
 }
 
+pub(crate) fn not_selected(workload: &Scalable, service: &str) -> WorkloadProblem {
+    let cause =
+        format!("Service {service} does not select the pods of {workload}, so scaling it would add no capacity");
+    problem(Kind::Missing, format!("{cause}: name the Deployment that serves in the Placement's `target`"))
+}
+
 pub(crate) fn missing_template(workload: &Scalable) -> WorkloadProblem {
     let cause = format!("{workload} has no pod template at `{}`", workload.kind.template_path());
     let effect = "so its volumes, quotas, budgets and headroom are not checked";

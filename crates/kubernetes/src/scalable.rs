@@ -28,6 +28,7 @@ pub(crate) const PAUSED_REPLICAS: &str = "autoscaling.keda.sh/paused-replicas";
 /// Set to `true` on a workload by its owner, to keep the agent from changing its count.
 pub(crate) const PAUSE_SCALING: &str = "tidegate/pause-scaling";
 const PAUSED: &str = "autoscaling.keda.sh/paused";
+const PAUSED_SCALE_OUT: &str = "autoscaling.keda.sh/paused-scale-out";
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// KEDA's default for `maxReplicaCount`.
 const KEDA_MAX_DEFAULT: u32 = 100;
@@ -133,6 +134,8 @@ pub struct Scalable {
     pub is_ready: Option<bool>,
     /// The reason of that condition.
     pub ready_reason: String,
+    /// A setting of a ScaledObject with which KEDA may keep the workload below its minimum.
+    pub defeats_minimum: Option<&'static str>,
 }
 
 impl fmt::Display for Scalable {
@@ -174,6 +177,11 @@ impl Scalable {
         };
         let controller = object.owner_references().iter().find(|owner| owner.controller == Some(true));
         let last_applied = annotation(LAST_APPLIED).and_then(|text| serde_json::from_str::<Value>(text).ok());
+        let defeats_minimum = if annotation(PAUSED_SCALE_OUT) == Some("true") {
+            Some(PAUSED_SCALE_OUT)
+        } else {
+            spec("idleReplicaCount").map(|_| "idleReplicaCount")
+        };
         let ready = items(&object.data["status"]["conditions"]).find(|condition| condition["type"] == "Ready");
         Self {
             kind: kind.clone(),
@@ -194,6 +202,7 @@ impl Scalable {
             recorded_original: annotation(ORIGINAL).and_then(|text| text.parse().ok()),
             last_write,
             controller: controller.map(|owner| format!("{} {}", owner.kind, owner.name)),
+            defeats_minimum,
             is_ready: ready.map(|condition| condition["status"] == "True"),
             ready_reason: ready.map(|condition| parse(&condition["reason"])).unwrap_or_default(),
         }

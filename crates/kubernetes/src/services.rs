@@ -2,12 +2,14 @@
 
 use crate::object::{Entry, Kind, Object, Projection};
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct RawSpec {
     ports: Vec<Port>,
+    selector: BTreeMap<String, String>,
     #[serde(rename = "externalIPs")]
     external_ips: Vec<String>,
 }
@@ -45,6 +47,7 @@ pub(crate) struct Service {
     /// The load balancer's addresses; without a load balancer, `externalIPs`.
     pub(crate) ips: Vec<IpAddr>,
     pub(crate) hostnames: Vec<String>,
+    selector: BTreeMap<String, String>,
 }
 
 impl Projection for Service {
@@ -60,11 +63,18 @@ impl Projection for Service {
         }
         spec.ports.retain(|port| port.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
         let name = metadata.name.clone();
-        metadata.entry(name, Self { ports: spec.ports, ips, hostnames })
+        metadata.entry(name, Self { ports: spec.ports, ips, hostnames, selector: spec.selector })
     }
 }
 
 impl Service {
+    /// Whether pods with a Deployment's template `labels` can be among its endpoints. A Service without a selector has
+    /// its endpoints from elsewhere.
+    pub(crate) fn may_select(&self, labels: &BTreeMap<String, String>) -> bool {
+        // Controllers add such a hash to the pods themselves.
+        self.selector.iter().all(|(key, value)| key.ends_with("pod-template-hash") || labels.get(key) == Some(value))
+    }
+
     /// Finds a port by name or number; an empty `wanted` means the only port.
     pub(crate) fn port(&self, wanted: &str) -> Option<&Port> {
         match (wanted, self.ports.as_slice()) {

@@ -17,6 +17,7 @@ use crate::pods::{self, Pod, PodCounts};
 use crate::prerequisites;
 use crate::problems;
 use crate::resolver::Resolver;
+use crate::retargeted::AutoscalerHistory;
 use crate::scalable::{Deployment, Hpa, Scalable, ScaledObject, StatefulSet, Workload};
 use crate::screening::{self, Objects, Screening};
 use crate::services::{Port, Service};
@@ -43,6 +44,8 @@ pub struct Targets {
     pub deployment: Option<Scalable>,
     /// The ScaledObject that targets it for `scaledBy: keda`, and otherwise the HorizontalPodAutoscaler.
     pub autoscaler: Option<Scalable>,
+    /// An autoscaler that has the agent's minimum for this workload, but now targets another.
+    pub retargeted: Option<Scalable>,
     /// Both have been listed completely and are being watched.
     pub current: bool,
 }
@@ -123,6 +126,7 @@ pub struct Tracker {
     had_gateway_address: bool,
     counts: PodCounts,
     headroom: Option<CachedHeadroom>,
+    autoscaler_history: AutoscalerHistory,
     spot: SpotWatch,
 }
 
@@ -199,6 +203,7 @@ impl Tracker {
             had_gateway_address: false,
             counts: PodCounts::default(),
             headroom: None,
+            autoscaler_history: AutoscalerHistory::default(),
             spot: SpotWatch::default(),
         }
     }
@@ -510,7 +515,7 @@ impl Tracker {
         self.hpas.as_ref().map(|watch| watch.state()).or(self.scaled_objects.as_ref().map(|watch| watch.state()))
     }
 
-    fn targets(&self, workload: Option<&Workload>) -> Targets {
+    fn targets(&mut self, workload: Option<&Workload>) -> Targets {
         let name = &format!("{}/{}", self.kind, object_name(&self.spec));
         let hpa = self.hpas.as_ref().and_then(|watch| watch.first(name));
         let scaled_object = self.scaled_objects.as_ref().and_then(|watch| watch.first(name));
@@ -523,7 +528,13 @@ impl Tracker {
             Some(ListState::Denied(_)) => self.spec.scaler() == Scaler::Tidegate,
             state => matches!(state, None | Some(ListState::Current | ListState::NotServed)),
         };
+        let retargeted = self.autoscaler_history.retargeted(
+            autoscaler.as_ref(),
+            self.hpas.as_deref(),
+            self.scaled_objects.as_deref(),
+        );
         Targets {
+            retargeted,
             deployment: workload.map(|workload| workload.scalable.clone()),
             autoscaler,
             current: autoscaler_known && self.workloads.state() == ListState::Current,
@@ -586,6 +597,14 @@ impl Tracker {
             problems_found.push(problems::missing_template(object));
         } else if self.services.is_some() && !workload.template.has_pre_stop {
             problems_found.push(problems::no_pre_stop(object));
+        }
+        // After a blue-green switch, the Service lists another Deployment's pods.
+        if object.kind == ScalableKind::Deployment
+            && self.spec.scaler() != Scaler::Nobody
+            && let Some(service) = self.services.as_ref().and_then(|services| services.first(&self.spec.service))
+            && !service.may_select(&workload.template.labels)
+        {
+            problems_found.push(problems::not_selected(object, &self.spec.service));
         }
         let expected = match self.spec.scaler() {
             Scaler::Hpa => ScalableKind::HorizontalPodAutoscaler,

@@ -52,7 +52,8 @@ pub fn regression(before: &RequestStats, now: &RequestStats, since: Millis) -> O
 }
 
 /// Describes a clear rise of the error rate.
-fn error_regression(before: &RequestStats, now: &RequestStats) -> Option<String> {
+#[must_use]
+pub fn error_regression(before: &RequestStats, now: &RequestStats) -> Option<String> {
     let old_rate = before.error_rate();
     let rate = now.error_rate();
     let rate_max = (old_rate.get() + RATE_INCREASE_MIN).max(old_rate.get().saturating_mul(2));
@@ -82,6 +83,16 @@ pub fn class_regression(before: &RequestStats, now: &RequestStats) -> Option<Str
         return None;
     }
     error_regression(before, now)
+}
+
+/// Whether `count` responses of one status class are clearly more than the `expected` ones, among `requests`.
+///
+/// Redirects and client errors are part of normal traffic. So the excess must be beyond chance and a quarter's growth, and
+/// must be a twentieth of the requests.
+#[must_use]
+pub fn is_status_regression(count: u64, expected: u64, requests: u64) -> bool {
+    let tolerated = expected.saturating_add(expected / 4).saturating_add(3 * expected.isqrt());
+    count.saturating_sub(tolerated) >= FAILED_MIN.max(requests / 20)
 }
 
 #[cfg(test)]

@@ -372,6 +372,21 @@ fn moved(cx: &PlanningContext, draft: &Draft, split: usize, after: &ClassSplit) 
     Some(Move { class: after.class, group: after.group, kind, share: Bps::clamped(u64::from(share)), cause })
 }
 
+/// The reason that an application with local data has left `region`.
+fn cause_of_leaving_data(cx: &PlanningContext, split: usize, region: RegionIx) -> Option<Reason> {
+    let location = cx.hidden_locations.get(&(cx.backend_of(split), region))?;
+    let subject = if cx.region_is_down(region) { Subject::Region(region) } else { Subject::Endpoint(location.first) };
+    if location.status == LocationStatus::Down {
+        Some(Reason::Unfit { subject, health: Health::Down })
+    } else if cx.failed_path(split, region).is_some() {
+        Some(unreachable_reason(cx, split, region))
+    } else if location.gray {
+        Some(Reason::Unfit { subject, health: Health::Degraded })
+    } else {
+        location.drain.map(|id| Reason::Drained { id })
+    }
+}
+
 /// `recovered` is the region that gains the most, if it was previously Down or drained.
 fn move_cause(
     cx: &PlanningContext,
@@ -388,7 +403,7 @@ fn move_cause(
     let view = cx.split_view(split);
     let may_serve = cx.mode[split] != SplitMode::WrongJurisdiction && view.may(loser, MoveKind::Safety);
     if may_serve && !view.has_endpoints(loser) {
-        return Reason::NoEndpoint;
+        return cause_of_leaving_data(cx, split, loser).unwrap_or(Reason::NoEndpoint);
     }
     if let Some(reason) = excluded_reason(cx, &view, loser) {
         return reason;

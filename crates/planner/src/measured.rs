@@ -2,15 +2,18 @@
 //!
 //! Weights and pods are planned for the demand, which is at least the declared one. Refusing real requests for the sake
 //! of declared ones that nobody sends helps no one, so this step lowers the share that proxies shed as far as the
-//! measured load fits. It changes no weight, and later cycles do not read its result.
+//! measured load fits. Nor is a request refused for the sake of a guess, so limits that are marked as estimates do not
+//! count here. The step adds no region to a split, and later cycles do not read its result.
 
 use crate::context::pods::{Counted, Load};
 use crate::context::supply::is_overload;
 use crate::context::{Action, PlanQuery, PlanningContext};
+use crate::draft::ledger::weights;
 use crate::edges::Clients;
 use tidegate_domain::plan::MeasuredShed;
 use tidegate_domain::{
     Alarm, Bps, ClassSplit, CycleOutput, MoveKind, Plan, PoolProblem, PoolStatus, ProblemKind, RegionIx, Serving,
+    Weight,
 };
 
 /// The least gain, in basis points, that is worth a new plan unless it ends the shedding.
@@ -19,7 +22,7 @@ const GAIN_MIN: u16 = 100;
 pub(crate) fn apply(q: PlanQuery, clients: &Clients, output: &mut CycleOutput) {
     let Some(plan) = &mut output.state.plan else { return };
     let has_work = !q.fleet.kubernetes.pools.is_empty() || plan.splits.iter().any(|split| shed_of(split) > 0);
-    if q.view.measured_load.is_empty() || !has_work {
+    if !has_work || (q.view.measured_load.is_empty() && !has_estimates(q)) {
         return;
     }
     let cx = PlanningContext::build(q);
@@ -35,6 +38,24 @@ pub(crate) fn apply(q: PlanQuery, clients: &Clients, output: &mut CycleOutput) {
     });
     alarms.extend(overloads(&cx, plan, &capacities));
     alarms.sort();
+}
+
+fn has_estimates(q: PlanQuery) -> bool {
+    q.fleet.regions.iter().any(|region| region.is_estimated)
+        || q.fleet.kubernetes.placements.iter().any(|placement| placement.is_estimated)
+}
+
+/// Whether the limit of the split's pods is a guess, and some of them are ready in `region`.
+fn has_estimated_pods(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
+    let Some(placement) = cx.backends.placement(cx.backend_of(split)) else { return false };
+    let mut supplies = cx.serving_pools(placement, region).map(|pool| &cx.pods.supply[pool.at()]);
+    cx.q.fleet.kubernetes.placements[placement.at()].is_estimated
+        && supplies.any(|supply| supply.ready > 0 && !supply.lacks_follower())
+}
+
+/// Whether a limit of the split in `region` is a guess.
+fn is_estimated(cx: &PlanningContext, split: usize, region: RegionIx) -> bool {
+    cx.q.fleet.regions[region.at()].is_estimated || has_estimated_pods(cx, split, region)
 }
 
 fn shed_of(split: &ClassSplit) -> u16 {
@@ -78,29 +99,71 @@ impl ActualLoads<'_> {
     }
 
     fn admit(&mut self, index: usize, split: &ClassSplit, amount: u16) {
-        let backend = self.cx.backend_of(index);
         for region in split.weights.iter().map(|weight| weight.region) {
-            let load = self.step(index, split, region) * Load::from(amount);
-            self.usage[region.at()] += self.cx.usage(backend, region, load);
-            self.by_backend[backend * self.cx.regions + region.at()] += load;
+            self.add(index, region, self.step(index, split, region) * Load::from(amount));
         }
     }
 
-    /// The load of the split's backend that still fits in `region`.
+    fn add(&mut self, index: usize, region: RegionIx, load: Load) {
+        let backend = self.cx.backend_of(index);
+        self.usage[region.at()] += self.cx.usage(backend, region, load);
+        self.by_backend[backend * self.cx.regions + region.at()] += load;
+    }
+
+    /// The load of the split's backend that still fits in `region`, by the limits that are no guesses.
     fn free(&self, index: usize, region: RegionIx) -> Load {
         let cx = self.cx;
         let location = cx.location(index, region);
-        let is_alive = location.status.permits(Action::ReceiveOverflow);
+        // A region whose health is in doubt keeps its weight, and a guess must not shed there either.
+        let is_alive = location.status.permits(Action::ReceiveOverflow)
+            || (is_estimated(cx, index, region) && !location.status.permits(Action::LeaveAtOnce));
         if !is_alive || location.drain.is_some() || !cx.may(index, region, MoveKind::Safety) {
             return 0;
         }
+        self.free_on_pods(index, region).min(self.free_in_region(index, region))
+    }
+
+    fn free_on_pods(&self, index: usize, region: RegionIx) -> Load {
+        let cx = self.cx;
         let backend = cx.backend_of(index);
-        let of_pods = cx.backends.placement(backend).map_or(Load::MAX, |p| self.capacities[cx.pod_cell(p, region)]);
+        let Some(placement) = cx.backends.placement(backend) else { return Load::MAX };
+        if has_estimated_pods(cx, index, region) {
+            return Load::MAX;
+        }
         let shared = cx.shared_limit(backend, region, false, |other| self.by_backend[other * cx.regions + region.at()]);
-        let own_limit = cx.backend_limit(index, region, false).min(of_pods).min(shared);
-        let own_free = own_limit.saturating_sub(self.by_backend[backend * cx.regions + region.at()]);
+        let limit = self.capacities[cx.pod_cell(placement, region)].min(shared);
+        limit.saturating_sub(self.by_backend[backend * cx.regions + region.at()])
+    }
+
+    fn free_in_region(&self, index: usize, region: RegionIx) -> Load {
+        let cx = self.cx;
+        if cx.q.fleet.regions[region.at()].is_estimated {
+            return Load::MAX;
+        }
+        let backend = cx.backend_of(index);
+        let own_free =
+            cx.living_limit(backend, region).saturating_sub(self.by_backend[backend * cx.regions + region.at()]);
         let unused = cx.limit[region.at()].saturating_sub(self.usage[region.at()]);
         own_free.min(cx.load_for(backend, region, unused))
+    }
+
+    /// Admits the whole split, although a declared limit stops some of its regions from taking more. The rest goes to a
+    /// region whose limit is a guess. Returns the weights for that, or `None` if no such region has the room.
+    fn admit_unevenly(&mut self, index: usize, split: &ClassSplit) -> Option<Vec<Weight>> {
+        let cx = self.cx;
+        let shed = u64::from(shed_of(split));
+        let mut amounts = vec![0; cx.regions];
+        for weight in &split.weights {
+            // Rounding down keeps the other regions within their limits.
+            amounts[weight.region.at()] = weight.share.of(10_000 - shed);
+        }
+        let rest = 10_000 - amounts.iter().sum::<u64>();
+        let load = Load::from(self.demand[index]) * 10_000 * Load::from(rest);
+        let mut regions = split.weights.iter().map(|weight| weight.region);
+        let receiver = regions.find(|region| is_estimated(cx, index, *region) && self.free(index, *region) > load)?;
+        self.add(index, receiver, load);
+        amounts[receiver.at()] += rest;
+        Some(weights(&amounts))
     }
 
     /// How many of the basis points that the split sheds would fit, in the proportions of its weights.
@@ -115,7 +178,7 @@ impl ActualLoads<'_> {
 fn measured_shed(cx: &PlanningContext, clients: &Clients, plan: &Plan, capacities: &[Load]) -> Vec<MeasuredShed> {
     let mut lowered = Vec::new();
     let demand: Vec<u64> = (0..cx.splits()).map(|split| actual_demand(cx, clients, split)).collect();
-    if cx.sequence.iter().all(|index| demand[*index] == cx.demand[*index]) {
+    if !has_estimates(cx.q) && cx.sequence.iter().all(|index| demand[*index] == cx.demand[*index]) {
         return lowered;
     }
     let usage = vec![0; cx.regions];
@@ -128,14 +191,19 @@ fn measured_shed(cx: &PlanningContext, clients: &Clients, plan: &Plan, capacitie
         let split = &plan.splits[index];
         let shed = shed_of(split);
         // A split without requests loses none, and stays protected against their sudden return.
-        if shed == 0 || demand[index] == 0 {
+        let is_guess = split.weights.iter().any(|weight| is_estimated(cx, index, weight.region));
+        if shed == 0 || (demand[index] == 0 && !is_guess) {
             continue;
         }
         let gain = loads.admissible(index, split);
-        if gain == shed || gain >= GAIN_MIN {
+        if gain < shed
+            && let Some(weights) = loads.admit_unevenly(index, split)
+        {
+            lowered.push(MeasuredShed { class: split.class, group: split.group, shed: Bps::ZERO, weights });
+        } else if gain == shed || gain >= GAIN_MIN {
             loads.admit(index, split, gain);
             let shed = Bps::clamped(u64::from(shed - gain));
-            lowered.push(MeasuredShed { class: split.class, group: split.group, shed });
+            lowered.push(MeasuredShed { class: split.class, group: split.group, shed, weights: Vec::new() });
         }
     }
     lowered.sort_by_key(|entry| (entry.class, entry.group));
@@ -159,7 +227,8 @@ fn overloads(cx: &PlanningContext, plan: &Plan, capacities: &[Load]) -> Vec<Alar
         let region = fleet.cluster_of(pool).region;
         let measured = |index: usize| {
             let split = &plan.splits[index];
-            let part = Load::from(10_000 - shed_of(split)) * Load::from(split.share(region).get());
+            let shed = if placement.is_estimated { 0 } else { shed_of(split) };
+            let part = Load::from(10_000 - shed) * Load::from(split.share(region).get());
             cx.measured_quantum(index) * part / 10_000
         };
         let load = placement.classes.iter().flat_map(|class| cx.splits_of(*class)).map(measured).sum();

@@ -311,7 +311,7 @@ fn plan(indexes: &IndexMap, new: &Fleet, old: &Plan) -> Plan {
     replicas.sort_by_key(|r| r.pool);
     replicas.dedup_by_key(|r| r.pool);
     let dns = dns_plan(indexes, new, &old.dns);
-    Plan { fleet: new.revision, splits, excluded_endpoints, replicas, measured_shed: Vec::new(), dns }
+    Plan { fleet: new.revision, splits, excluded_endpoints, replicas, dns, ..Plan::default() }
 }
 
 fn dns_plan(indexes: &IndexMap, new: &Fleet, old: &DnsPlan) -> DnsPlan {

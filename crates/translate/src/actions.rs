@@ -27,7 +27,7 @@ use envoy_types::pb::envoy::extensions::retry::priority::previous_priorities::v3
 use envoy_types::pb::envoy::r#type::matcher::v3::{
     RegexMatchAndSubstitute, RegexMatcher, string_matcher::MatchPattern,
 };
-use envoy_types::pb::google::protobuf::Duration;
+use envoy_types::pb::google::protobuf::{Duration, UInt64Value};
 use tidegate_domain::{
     Affinity, ClassIx, Fleet, Header, HeaderEdits, QueryParam, Redirect, Route as FleetRoute, UrlChange,
 };
@@ -92,6 +92,7 @@ pub(crate) fn routes(fleet: &Fleet, class: ClassIx, route: &FleetRoute, name: &s
         request_headers_to_remove: options.request_headers.remove.clone(),
         response_headers_to_add: additions(&options.response_headers),
         response_headers_to_remove: options.response_headers.remove.clone(),
+        request_body_buffer_limit: options.retry_buffer_bytes.map(|bytes| UInt64Value { value: bytes.into() }),
         ..Route::default()
     };
     if let Some(bytes) = options.max_body_bytes {
@@ -226,18 +227,20 @@ fn retry_policy(route: &FleetRoute, retries: Retries) -> RetryPolicy {
         name: "envoy.retry_priorities.previous_priorities".to_owned(),
         config_type: Some(retry_priority::ConfigType::TypedConfig(any(&every_retry))),
     };
-    let (retry_on, per_try_timeout) = match retries {
-        // Includes 500: a gray location returns it for some requests while other locations do not. If all do, the retry
-        // budget bounds the wasted attempts.
-        Retries::AnyFailure => {
-            ("connect-failure,refused-stream,reset,5xx", Some(route.per_try_timeout.0).filter(|ms| *ms > 0))
+    let (retry_on, retriable_status_codes) = match (retries, &route.options.retry_statuses) {
+        // Includes 500: a gray location returns it for some requests while other locations do not.
+        (Retries::AnyFailure, None) => ("connect-failure,refused-stream,reset,5xx", Vec::new()),
+        (Retries::AnyFailure, Some(statuses)) => {
+            ("connect-failure,refused-stream,reset,retriable-status-codes", statuses.codes.clone())
         }
-        Retries::NeverSent => ("connect-failure,refused-stream", None),
+        (Retries::NeverSent, _) => ("connect-failure,refused-stream", Vec::new()),
     };
+    let has_per_try_timeout = retries == Retries::AnyFailure && route.per_try_timeout.0 > 0;
     RetryPolicy {
         retry_on: retry_on.to_owned(),
         num_retries: uint(u32::from(route.retries)),
-        per_try_timeout: per_try_timeout.and_then(millis),
+        retriable_status_codes,
+        per_try_timeout: if has_per_try_timeout { millis(route.per_try_timeout.0) } else { None },
         retry_host_predicate: vec![predicate],
         retry_priority: Some(elsewhere),
         // Number of draws to find a host that has not been tried. Draws follow the weights, so finding a healthy

@@ -1,7 +1,8 @@
 //! Decides which services get the requests of a route, among those that it names.
 //!
 //! A request that is passed to another service belongs to that service's class of the same name. A weighted backend
-//! that cannot serve the client group leaves its share to the others. A retry stays with the backend that was picked.
+//! that is down, or cannot serve the client group, leaves its share to the others.
+//! A retry stays with the backend that was picked.
 
 use crate::values::uint;
 use crate::{RouteOutcome, actions, names, serving};
@@ -50,6 +51,10 @@ impl Backends {
                 RouteOutcome::NoLocation => unavailable = Some(class),
                 RouteOutcome::WrongJurisdiction => unavailable = unavailable.or(Some(class)),
             }
+        }
+        // If all are down, the health check may be wrong, so all keep their shares.
+        if available.iter().any(|share| !plan.down_backends.contains(&share.class)) {
+            available.retain(|share| !plan.down_backends.contains(&share.class));
         }
         let class = if available.is_empty() { unavailable.unwrap_or(selected) } else { selected };
         Self { class, shares: available }

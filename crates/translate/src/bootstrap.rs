@@ -105,7 +105,7 @@ pub fn envoy(params: &BootstrapParams) -> Value {
         Source::Servers { servers, tls } => {
             let clusters = [ADS_CLUSTER, STATS_CLUSTER].map(|name| server_cluster(name, servers, tls.as_ref()));
             bootstrap["static_resources"] = json!({ "clusters": clusters });
-            bootstrap["stats_sinks"] = json!([request_stats::sink()]);
+            bootstrap["stats_sinks"] = json!([request_stats::sink(&params.node_id)]);
             bootstrap["node"]["client_features"] = json!([FEATURE_STATISTICS]);
             bootstrap["dynamic_resources"] = json!({
                 "ads_config": {

@@ -2,12 +2,15 @@
 
 use crate::filters;
 use crate::frontends::Frontend;
-use crate::values::string_matcher;
+use crate::values::{any, cidr_range, string_matcher};
 use envoy_types::pb::envoy::config::core::v3::TypedExtensionConfig;
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::HttpFilter;
+use envoy_types::pb::envoy::extensions::http::original_ip_detection::xff::v3::{XffConfig, XffTrustedCidrs};
 use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatcher, StringMatcher, string_matcher::MatchPattern};
+use envoy_types::pb::google::protobuf::BoolValue;
 use serde_json::{Value, json};
-use tidegate_domain::{ClassMatch, Fleet};
+use tidegate_domain::{ClassMatch, Fleet, IpNet};
+use tidegate_proto::extensions;
 
 /// The headers with which a proxy tells a backend about the client and its original request.
 const FORWARDING_HEADERS: [&str; 13] = [
@@ -87,6 +90,16 @@ pub(crate) fn port_removal() -> TypedExtensionConfig {
     let value = format!("%CEL({SENT}.matches(r'{WITH_PORT}') ? {bare} : {SENT} == '' ? 'unknown' : {SENT})%");
     let header = json!({ "key": "x-forwarded-for", "value": value });
     filters::early_mutation(&[json!({ "append": { "header": header, "append_action": "OVERWRITE_IF_EXISTS" } })])
+}
+
+/// Takes the last entry of `X-Forwarded-For` that is none of `hops` for the client.
+pub(crate) fn last_untrusted_entry(hops: &[IpNet]) -> TypedExtensionConfig {
+    let config = XffConfig {
+        xff_num_trusted_hops: 0,
+        xff_trusted_cidrs: Some(XffTrustedCidrs { cidrs: hops.iter().map(cidr_range).collect() }),
+        skip_xff_append: Some(BoolValue { value: false }),
+    };
+    TypedExtensionConfig { name: extensions::CHAINED_HOPS.to_owned(), typed_config: Some(any(&config)) }
 }
 
 /// `name` with each mix of `-` and `_`, which CGI and WSGI servers read as the same header.

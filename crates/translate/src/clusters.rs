@@ -43,6 +43,8 @@ const STREAMS_MIN: u64 = 10_000;
 const SECONDS_PER_REQUEST: u64 = 2;
 /// Lower bound on a limit that is derived from capacity. It is Envoy's default.
 const IN_FLIGHT_MIN: u64 = 1_024;
+/// An estimated capacity counts this many times, so that a low guess trips no circuit breaker.
+const ESTIMATE_MARGIN: u64 = 100;
 /// Lower bound on the limit of connections to one host.
 const HOST_CONNECTIONS_MIN: u64 = 256;
 
@@ -180,7 +182,7 @@ pub(crate) fn connect_ms(service: &Service) -> u64 {
     service.upstream.connect_timeout.map_or(default, |time| time.0)
 }
 
-/// Locality-weighted balancing. Panic mode is off, since it would send traffic back to dead hosts. Updates apply at
+/// Locality-weighted balancing. Panic mode is off unless [`crate::subsets`] hides the drained hosts from it. Updates apply at
 /// once: the default merges those within a second, delaying the second of two verdicts.
 fn balancing() -> CommonLbConfig {
     CommonLbConfig {
@@ -196,7 +198,8 @@ fn balancing() -> CommonLbConfig {
 ///
 /// Concurrency assumes two seconds per request (Little's law with a slow backend), and is never below Envoy's default
 /// of 1,024. The retry budget is half of the requests in flight, and at least half a second of the class's demand. That
-/// is enough to retry everything a dead provider fails, but too little to double a load that fails everywhere.
+/// is enough to retry everything a dead provider fails. It counts concurrent retries, so it hardly limits those of quick
+/// errors. Envoy has no budget for them alone, and a lower one would also refuse the retries that hide a cloud's death.
 ///
 /// Routes without a timeout use the high priority, which has its own limits, so open streams cannot crowd out requests.
 fn breakers(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> CircuitBreakers {
@@ -205,7 +208,9 @@ fn breakers(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> CircuitBreaker
     let mut cluster_rps = 0_u64;
     let mut host_rps = 0_u64;
     for (region, count) in index.regions(spec.service).filter(|(region, _)| fleet.permits(class, *region)) {
-        let rps = fleet.regions[region.at()].capacity.0 / 1000;
+        let region = &fleet.regions[region.at()];
+        let margin = if region.is_estimated { ESTIMATE_MARGIN } else { 1 };
+        let rps = region.capacity.0 / 1000 * margin;
         cluster_rps = cluster_rps.saturating_add(rps);
         host_rps = host_rps.max(rps.div_ceil(count.max(1)));
     }
@@ -244,8 +249,12 @@ fn breakers(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> CircuitBreaker
     CircuitBreakers { thresholds: all, per_host_thresholds: vec![per_host] }
 }
 
-/// Ejects a host after consecutive failures of any kind, by default three. Envoy can count connection errors
-/// separately, but then a host that accepts connections and never responds would reset its count on every connect.
+/// Ejects a host after consecutive failures, by default three.
+///
+/// A 500 usually comes from one broken page, so it does not count. With session affinity no response does, because one
+/// user's errors would move other users' sessions. Envoy must then count connection errors separately, which is otherwise
+/// avoided: a host that accepts connections and never responds resets that count on every connect.
+///
 /// Success rate and failure percentage are off: the servers detect gray failures, and a ratio over few requests ejects
 /// healthy hosts when the edge itself stalls.
 fn ejection(settings: &UpstreamSettings) -> Option<OutlierDetection> {
@@ -254,10 +263,12 @@ fn ejection(settings: &UpstreamSettings) -> Option<OutlierDetection> {
         return None;
     }
     let ejection_ms = settings.ejection_time.map_or(5_000, |time| time.0);
+    let counts_responses = settings.ejects_for_any_5xx || settings.affinity.is_none();
     Some(OutlierDetection {
         consecutive_5xx: uint(failures),
-        enforcing_consecutive_5xx: uint(100),
+        enforcing_consecutive_5xx: uint(if settings.ejects_for_any_5xx { 100 } else { 0 }),
         consecutive_gateway_failure: uint(failures),
+        // Without this, released versions of `edge-proxy` would eject nothing. See `subsets::cluster` for Envoy.
         enforcing_consecutive_gateway_failure: uint(100),
         interval: millis(500),
         base_ejection_time: millis(ejection_ms),
@@ -267,7 +278,9 @@ fn ejection(settings: &UpstreamSettings) -> Option<OutlierDetection> {
         max_ejection_percent: uint(99),
         enforcing_success_rate: uint(0),
         enforcing_failure_percentage: uint(0),
-        split_external_local_origin_errors: false,
+        split_external_local_origin_errors: !counts_responses,
+        consecutive_local_origin_failure: uint(failures),
+        enforcing_local_origin_success_rate: uint(0),
         successful_active_health_check_uneject_host: Some(BoolValue { value: false }),
         ..OutlierDetection::default()
     })

@@ -12,7 +12,9 @@ use crate::health::PublicEdge;
 use crate::index::FleetIndex;
 use crate::tokens::TokenKeys;
 use crate::values::millis;
-use crate::{FleetResources, ResolvedHosts, RouteOutcome, TranslateError, routes, serving, tls, token_discovery};
+use crate::{
+    FleetResources, ResolvedHosts, RouteOutcome, TranslateError, routes, serving, subsets, tls, token_discovery,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{
@@ -28,6 +30,8 @@ pub struct EncodedGroup {
     pub suffix: String,
     /// Resources of all types. Their order stays the same while their names do.
     pub resources: Vec<Arc<Resource>>,
+    /// By name: the clusters that replace those in `resources` for subscribers that support [`subsets`].
+    pub subset_clusters: Arc<BTreeMap<Arc<str>, Arc<Resource>>>,
 }
 
 /// Encoding error. The cache stays valid for the next call.
@@ -75,6 +79,7 @@ struct ResourceCache {
 #[derive(Debug)]
 struct ProfileCache {
     clusters: BTreeMap<ClassIx, Arc<Resource>>,
+    subset_clusters: Arc<BTreeMap<Arc<str>, Arc<Resource>>>,
     /// Listeners, secrets and the application's cluster, which every group gets.
     common: Vec<Arc<Resource>>,
     /// The configuration of the token filter, if a listener takes it by ECDS.
@@ -90,11 +95,12 @@ struct CachedAssignment {
     resource: Arc<Resource>,
 }
 
-/// A group's encoded route configurations, which are valid while `outcomes` and `edge` are the same.
+/// A group's encoded route configurations, which are valid while the other fields are the same.
 #[derive(Debug, Clone, Default)]
 struct CachedRoutes {
     outcomes: Vec<RouteOutcome>,
     edge: Option<PublicEdge>,
+    down_backends: Vec<ClassIx>,
     resources: Vec<Arc<Resource>>,
 }
 
@@ -161,6 +167,7 @@ impl Encoder {
             self.encoded += clusters.len() + common.len();
 
             let mut encoded_clusters = BTreeMap::new();
+            let mut subset_clusters = BTreeMap::new();
             for (class, mut cluster) in clusters {
                 // The clusters of gRPC clients have no connect timeout.
                 if let Some(ms) = connect_ms[class.at()]
@@ -169,9 +176,14 @@ impl Encoder {
                     cluster.connect_timeout = millis(ms);
                 }
                 encoded_clusters.insert(class, encode(&cluster.name, &cluster)?);
+                if let Some(cluster) = subsets::cluster(cluster) {
+                    let resource = encode(&cluster.name, &cluster)?;
+                    subset_clusters.insert(Arc::clone(resource.name()), resource);
+                }
             }
             profiles.push(ProfileCache {
                 clusters: encoded_clusters,
+                subset_clusters: Arc::new(subset_clusters),
                 common,
                 token_filter: None,
                 routes: vec![CachedRoutes::default(); fleet.groups.len()],
@@ -214,13 +226,18 @@ impl Encoder {
                     cached.clusters.keys().map(|class| outcomes[class.at()]).collect();
                 let edge = PublicEdge::of(fleet, plan, group, profile);
                 let cached_routes = &cached.routes[group.at()];
-                if cached_routes.outcomes != profile_outcomes || cached_routes.edge != edge {
+                if cached_routes.outcomes != profile_outcomes
+                    || cached_routes.edge != edge
+                    || cached_routes.down_backends != plan.down_backends
+                {
                     let routes = routes::all(fleet, plan, group, profile, &profile.frontends(fleet));
                     self.encoded += routes.len();
                     let encoded = routes.iter().map(|r| encode(&r.name, r)).collect::<Result<Vec<_>, _>>()?;
                     let equal = cached.routes.iter().find(|other| other.resources == encoded);
                     let resources = equal.map(|other| other.resources.clone()).unwrap_or(encoded);
-                    cached.routes[group.at()] = CachedRoutes { outcomes: profile_outcomes, edge, resources };
+                    let down_backends = plan.down_backends.clone();
+                    cached.routes[group.at()] =
+                        CachedRoutes { outcomes: profile_outcomes, edge, down_backends, resources };
                 }
                 let mut resources: Vec<Arc<Resource>> =
                     cached.routes[group.at()].resources.iter().chain(&cached.common).map(Arc::clone).collect();
@@ -234,7 +251,8 @@ impl Encoder {
                         resources.push(Arc::clone(&assignment.resource));
                     }
                 }
-                all.push(EncodedGroup { group, suffix: profile.suffix(), resources });
+                let subset_clusters = Arc::clone(&cached.subset_clusters);
+                all.push(EncodedGroup { group, suffix: profile.suffix(), resources, subset_clusters });
             }
         }
         Ok(all)

@@ -40,6 +40,7 @@ mod routes;
 mod secure_cookies;
 mod selection;
 mod snapshot;
+pub mod subsets;
 #[cfg(test)]
 mod tests;
 mod tls;

@@ -11,6 +11,7 @@ use crate::limits;
 use crate::redirect_ports;
 use crate::routes::Refusal;
 use crate::tls::{self, SecretNames};
+use crate::values::cidr_range;
 use crate::values::{address, ads, any, ip, list, millis, tidegate, uint};
 use crate::{TranslateError, access_log, client_headers, clusters, filters, names};
 use envoy_types::pb::envoy::config::accesslog::v3::{
@@ -78,8 +79,14 @@ pub(crate) fn all(
             let mut manager = connection_manager(fleet, frontend, name.clone());
             manager.early_header_mutation_extensions.push(client_headers::port_removal());
             limits::refuse_unnamed_clients(&mut manager.http_filters);
-            let trusting_manager = HttpConnectionManager { xff_num_trusted_hops: 1, ..manager };
-            chains.push(chain(http_filter(&trusting_manager), &hops.ranges));
+            if hops.is_chained {
+                // Envoy accepts the extension only in place of its built-in rule.
+                manager.use_remote_address = None;
+                manager.original_ip_detection_extensions.push(client_headers::last_untrusted_entry(&hops.ranges));
+            } else {
+                manager.xff_num_trusted_hops = 1;
+            }
+            chains.push(chain(http_filter(&manager), &hops.ranges));
         }
         chains.extend(refused_chain(settings));
         let metadata = limits::listener_metadata(fleet, frontend);
@@ -189,11 +196,9 @@ pub(crate) fn listener(
 /// Matches the clients in `sources`, or all if it is empty. With the PROXY protocol, the source is the address that the
 /// header names, and the direct source is the load balancer.
 fn chain_match(settings: &ListenerSettings, sources: &[IpNet]) -> Option<FilterChainMatch> {
-    let range =
-        |net: &IpNet| CidrRange { address_prefix: net.addr().to_string(), prefix_len: uint(net.prefix_len().into()) };
     let matched = FilterChainMatch {
-        direct_source_prefix_ranges: settings.proxy_protocol_from.iter().map(range).collect(),
-        source_prefix_ranges: sources.iter().map(range).collect(),
+        direct_source_prefix_ranges: settings.proxy_protocol_from.iter().map(cidr_range).collect(),
+        source_prefix_ranges: sources.iter().map(cidr_range).collect(),
         ..FilterChainMatch::default()
     };
     (matched != FilterChainMatch::default()).then_some(matched)

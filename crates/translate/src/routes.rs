@@ -12,14 +12,17 @@ use crate::selection::{self, Conditions, Selected};
 use crate::values::{header, in_key_order, inline, text, tidegate};
 use crate::{RouteOutcome, actions, client_headers, cors, filters, matchers, names, secure_cookies, serving};
 use envoy_types::pb::envoy::config::core::v3::HeaderValueOption;
+use envoy_types::pb::envoy::config::core::v3::header_value_option::HeaderAppendAction;
 use envoy_types::pb::envoy::config::route::v3::{
     DirectResponseAction, Route, RouteConfiguration, RouteMatch, VirtualHost, route::Action, route_match::PathSpecifier,
 };
+use envoy_types::pb::envoy::r#type::matcher::v3::string_matcher::MatchPattern;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
     ClassIx, ClassMatch, Fleet, GroupIx, Permitted, Plan, Redirect, RedirectOutcome, Route as FleetRoute, Service,
     ServiceIx,
 };
+use tidegate_proto::request::LOOP_HEADER;
 use tidegate_proto::request::{PREFLIGHT_ROUTE, RECYCLING_ROUTE_PREFIX};
 use tidegate_proto::{metadata, refusal as refusal_header};
 
@@ -47,6 +50,8 @@ pub enum Refusal {
     Token,
     /// 403: a WebSocket with the token's cookie comes from a page that is not allowed.
     Origin,
+    /// 508: the request has passed Tidegate's proxies too often.
+    Loop,
 }
 impl Refusal {
     /// The header's value.
@@ -62,6 +67,7 @@ impl Refusal {
             Self::Shed => "shed",
             Self::Token => "token",
             Self::Origin => "origin",
+            Self::Loop => "loop",
         }
     }
     /// Response headers for this refusal.
@@ -97,7 +103,10 @@ pub(crate) fn all(
             config
         };
         if !frontend.settings.tcp {
-            for config in service_routes(fleet, plan, group, frontend) {
+            for mut config in service_routes(fleet, plan, group, frontend) {
+                if !matches!(profile, Profile::Grpc) {
+                    config.virtual_hosts.iter_mut().for_each(end_loops);
+                }
                 let mut config = with_health(config);
                 if recycles {
                     mark_for_recycling(&mut config);
@@ -172,6 +181,29 @@ fn service_routes(fleet: &Fleet, plan: &Plan, group: GroupIx, frontend: &Fronten
         configs.push(build(names::untrusted_routes(&frontend.name), false));
     }
     configs
+}
+
+/// Marks each forwarded request, and refuses one that has too many marks. An endpoint that is a gateway may route
+/// requests back to the proxy. Each service has its own mark, because applications may pass their headers on to others.
+fn end_loops(host: &mut VirtualHost) {
+    const PASSES_MAX: usize = 8;
+    let service = host.name.split('@').next().unwrap_or_default();
+    let text = format!("tidegate-{service}");
+    let mark = HeaderValueOption {
+        append_action: HeaderAppendAction::AppendIfExistsOrAdd as i32,
+        ..header(LOOP_HEADER, &text)
+    };
+    for route in host.routes.iter_mut().filter(|route| matches!(route.action, Some(Action::Route(_)))) {
+        route.request_headers_to_add.push(mark.clone());
+    }
+    // Gateways join header lines in either way. Released versions of `edge-proxy` reject a regular expression here.
+    for separator in [",", ", "] {
+        let marks =
+            matchers::value(LOOP_HEADER, MatchPattern::Contains([text.as_str(); PASSES_MAX].join(separator)), false);
+        let message = "an endpoint sends this request back to Tidegate. Point its route at the application".to_owned();
+        let reply = Reply { status: 508, reason: Refusal::Loop, message };
+        host.routes.insert(0, reply.into_route(any_path(&vec![marks].into()), "passes"));
+    }
 }
 
 /// Serves `health_routes` at every host, also at hosts that no service has.

@@ -5,10 +5,12 @@
 use crate::addresses::without_misplaced;
 use crate::connect_timeouts::ConnectTimeouts;
 use crate::databases::{self, DatabaseRoute};
+use crate::subsets::VARIANT_SUFFIX;
 use crate::{EncodeError, EncodedGroup, Encoder, ResolvedHosts, TokenKeys};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tidegate_domain::{Discovered, Fleet, Plan};
+use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{Engine, PublishError, ResourceError, ResourceSet, Snapshot, Variant};
 
 /// A canary plan for one edge.
@@ -50,7 +52,18 @@ pub struct Publisher {
     /// empty. Ending its streams instead would leave them routing by rules that no longer hold.
     partial: BTreeSet<String>,
     /// The content of each variant of the last snapshot.
-    sets: BTreeMap<Variant, ResourceSet>,
+    sets: BTreeMap<Variant, VariantContent>,
+}
+
+#[derive(Debug, Default)]
+struct VariantContent {
+    resources: ResourceSet,
+    /// All its clusters, in the form for subscribers that support subsets.
+    subset_clusters: ResourceSet,
+}
+
+fn with_subsets(variant: &Variant) -> Variant {
+    Variant::new(&format!("{variant}{VARIANT_SUFFIX}"))
 }
 
 impl Publisher {
@@ -137,7 +150,8 @@ impl Publisher {
             builder.variant(&Variant::new(""));
         }
         for name in &self.partial {
-            builder.variant(&Variant::new(name));
+            let variant = Variant::new(name);
+            builder.variant(&variant).variant(&with_subsets(&variant));
         }
         if let Some(CanaryPlan { edge, group, variant, fleet, plan }) = canary {
             let (usable, _) = without_misplaced(fleet, resolved);
@@ -145,11 +159,13 @@ impl Publisher {
             for own in groups.into_iter().filter(|g| fleet.groups[g.group.at()].name.as_str() == group) {
                 let with_suffix = |name: &str| Variant::new(&format!("{name}{}", own.suffix));
                 builder.override_node(edge, &with_suffix(group), &with_suffix(variant));
+                builder.override_node(edge, &with_subsets(&with_suffix(group)), &with_subsets(&with_suffix(variant)));
                 self.add_variant(&mut earlier, variant, fleet, own)?;
             }
         }
         for (variant, set) in &self.sets {
-            builder.set(variant, set);
+            builder.set(variant, &set.resources);
+            builder.set_with_clusters(&with_subsets(variant), &set.resources, &set.subset_clusters);
         }
         engine.publish(builder.build(), generation)?;
         Ok(())
@@ -158,7 +174,7 @@ impl Publisher {
     /// Updates the variant's set from the `earlier` snapshot, or makes a new one.
     fn add_variant(
         &mut self,
-        earlier: &mut BTreeMap<Variant, ResourceSet>,
+        earlier: &mut BTreeMap<Variant, VariantContent>,
         variant: &str,
         fleet: &Fleet,
         group: EncodedGroup,
@@ -168,7 +184,10 @@ impl Publisher {
         let mut resources = group.resources;
         resources.extend(databases::resources(database_routes, fleet, group.group)?.into_iter().map(Arc::new));
         let mut set = earlier.remove(&variant).unwrap_or_default();
-        set.update(resources);
+        let clusters = resources.iter().filter(|resource| resource.type_url() == TypeUrl::Cds);
+        let replaced = clusters.map(|cluster| group.subset_clusters.get(cluster.name()).unwrap_or(cluster));
+        set.subset_clusters.update(replaced.cloned().collect());
+        set.resources.update(resources);
         self.sets.insert(variant, set);
         Ok(())
     }

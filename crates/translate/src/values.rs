@@ -1,5 +1,6 @@
 //! Constructors for small protobuf values used by all resource types.
 
+use envoy_types::pb::envoy::config::core::v3::CidrRange;
 use envoy_types::pb::envoy::config::core::v3::{
     Address, AggregatedConfigSource, ApiVersion, ConfigSource, DataSource, HeaderValue, HeaderValueOption, Metadata,
     SocketAddress, address, config_source, data_source, header_value_option::HeaderAppendAction, socket_address,
@@ -10,6 +11,7 @@ use envoy_types::pb::google::protobuf::{Any, Duration, ListValue, Struct, UInt32
 use prost::{Message, Name};
 use std::collections::HashMap;
 use std::net::IpAddr;
+use tidegate_domain::IpNet;
 use tidegate_proto::metadata;
 
 pub(crate) fn millis(ms: u64) -> Option<Duration> {
@@ -19,6 +21,10 @@ pub(crate) fn millis(ms: u64) -> Option<Duration> {
 
 pub(crate) fn uint(value: u32) -> Option<UInt32Value> {
     Some(UInt32Value { value })
+}
+
+pub(crate) fn cidr_range(net: &IpNet) -> CidrRange {
+    CidrRange { address_prefix: net.addr().to_string(), prefix_len: uint(net.prefix_len().into()) }
 }
 
 pub(crate) fn any<M: Message + Name>(message: &M) -> Any {

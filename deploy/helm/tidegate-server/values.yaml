@@ -25,6 +25,7 @@ fleet:
     approveWidening: ""
     # These set the CLI's flags of the same names.
     acceptGap: false
+    acceptRefusals: false
     atOnce: false
     skipProbes: false
     yesRemove: false

@@ -4,6 +4,7 @@
 //! wins. A retry prefers another provider (in the weights, then in the spill rings), then another endpoint, then any.
 //! If every permitted endpoint is ejected, all are tried, so that ejection cannot itself cause an outage.
 
+use super::error_budget::ErrorRetryBudget;
 use super::silence::SilenceDetector;
 use super::{Host, Sequence, SharedHealth, affinity, random_below};
 use crate::load::LocalityCounters;
@@ -46,6 +47,7 @@ pub(crate) struct ClusterRuntime {
     pub(crate) requests: AtomicU32,
     streams: AtomicU32,
     pub(crate) retries: AtomicU32,
+    pub(crate) error_retries: ErrorRetryBudget,
     /// Requests refused because they were shed or over a limit.
     pub(crate) dropped: AtomicU64,
     picks: Sequence,

@@ -17,15 +17,17 @@ pub(crate) enum Outcome {
     Good,
     /// 500, 501, 505 and above: an error from the application.
     ServerError,
-    /// 502 to 504, a timeout or a failed connection: the endpoint is unreachable.
+    /// 502 to 504: the endpoint, or whatever is behind it, cannot serve.
     Gateway,
+    /// A timeout or a failed connection.
+    NoResponse,
 }
 
 #[derive(Debug, Default)]
 struct Failures {
     /// Consecutive failures of either kind.
     server: u32,
-    /// Consecutive [`Outcome::Gateway`] failures.
+    /// Consecutive failures other than [`Outcome::ServerError`].
     gateway: u32,
     /// Number of consecutive ejections.
     ejections: u32,
@@ -82,6 +84,7 @@ impl Host {
 
     /// Records a result at `now_ms`. Returns true if it caused an ejection.
     pub(crate) fn record(&self, outcome: Outcome, rules: &Ejection, now_ms: u64) -> bool {
+        let outcome = if rules.counts_responses || outcome == Outcome::NoResponse { outcome } else { Outcome::Good };
         let was_ejected = self.is_ejected();
         let own = self.own.record(outcome, rules, now_ms);
         let common = self.common.record(outcome, rules, now_ms);
@@ -117,13 +120,15 @@ impl Health {
                 failures.server += 1;
                 failures.gateway = 0;
             }
-            Outcome::Gateway => {
+            Outcome::Gateway | Outcome::NoResponse => {
                 failures.server += 1;
                 failures.gateway += 1;
             }
         }
         self.has_failures.store(true, Ordering::Relaxed);
-        let trips = |count: u32, limit: Option<u32>| limit.is_some_and(|limit| count >= limit || failures.probation);
+        let trips = |count: u32, limit: Option<u32>| {
+            limit.is_some_and(|limit| count >= limit || (count > 0 && failures.probation))
+        };
         let should_eject =
             trips(failures.server, rules.consecutive_5xx) || trips(failures.gateway, rules.consecutive_gateway);
         if self.is_ejected() || !should_eject {
@@ -163,6 +168,7 @@ mod tests {
         Ejection {
             consecutive_5xx: Some(3),
             consecutive_gateway: Some(3),
+            counts_responses: true,
             interval: Duration::from_millis(500),
             base: Duration::from_secs(5),
             max_duration: Duration::from_secs(10),

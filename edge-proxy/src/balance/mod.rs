@@ -6,6 +6,7 @@
 mod affinity;
 mod backends;
 mod cluster;
+mod error_budget;
 mod host;
 mod sequence;
 mod shared_health;

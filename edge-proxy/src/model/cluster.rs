@@ -26,6 +26,8 @@ pub(crate) struct Ejection {
     pub(crate) consecutive_5xx: Option<u32>,
     /// Consecutive 502 to 504 responses or connection failures that eject a host.
     pub(crate) consecutive_gateway: Option<u32>,
+    /// If false, a response of any status counts as a success.
+    pub(crate) counts_responses: bool,
     pub(crate) interval: Duration,
     pub(crate) base: Duration,
     pub(crate) max_duration: Duration,
@@ -197,9 +199,15 @@ fn ejection(config: &OutlierDetection) -> Ejection {
     };
     let enforcing_gateway = value_or(config.enforcing_consecutive_gateway_failure, 0);
     let base = duration(config.base_ejection_time.as_ref()).unwrap_or(Duration::from_secs(30));
+    let consecutive_gateway = if config.split_external_local_origin_errors {
+        rule(value_or(config.enforcing_consecutive_local_origin_failure, 100), config.consecutive_local_origin_failure)
+    } else {
+        rule(enforcing_gateway, config.consecutive_gateway_failure)
+    };
     Ejection {
         consecutive_5xx: rule(value_or(config.enforcing_consecutive_5xx, 100), config.consecutive_5xx),
-        consecutive_gateway: rule(enforcing_gateway, config.consecutive_gateway_failure),
+        consecutive_gateway,
+        counts_responses: !config.split_external_local_origin_errors,
         interval: duration(config.interval.as_ref()).filter(|d| !d.is_zero()).unwrap_or(Duration::from_secs(10)),
         base,
         max_duration: duration(config.max_ejection_time.as_ref()).unwrap_or(Duration::from_secs(300)).max(base),

@@ -38,6 +38,7 @@ const KNOWN_EXTENSIONS: &[&str] = &[
     CLIENT_RATE_FILTER,
     CLASS_RATE_FILTER,
     extensions::CLIENT_NAMES,
+    extensions::CHAINED_HOPS,
 ];
 
 #[derive(Debug, Clone, PartialEq)]
@@ -109,12 +110,21 @@ pub(crate) struct TrustedHops {
     ranges: Vec<IpNet>,
     /// The name of their route configuration.
     routes: String,
+    is_chained: bool,
 }
 
 impl HttpSettings {
+    /// The entries of `X-Forwarded-For` that are passed over in the search for the client.
+    pub(crate) fn chained_hops(&self) -> &[IpNet] {
+        match &self.trusted {
+            Some(hops) if hops.is_chained => &hops.ranges,
+            Some(_) | None => &[],
+        }
+    }
+
     /// The route configuration for a trusted hop at `address`, if it is one.
     pub(crate) fn trusted_routes(&self, address: IpAddr) -> Option<&String> {
-        let TrustedHops { ranges, routes } = self.trusted.as_ref()?;
+        let TrustedHops { ranges, routes, .. } = self.trusted.as_ref()?;
         ranges.iter().any(|range| range.contains(&address)).then_some(routes)
     }
 }
@@ -206,8 +216,9 @@ fn kind(listener: &Listener) -> Result<ListenerKind, InvalidResourceError> {
         let trusted = match trusted {
             Some(chain) => {
                 let ranges = sources(chain)?.clients;
-                let (_, routes) = connection_manager(chain)?;
-                Some(TrustedHops { ranges, routes })
+                let (manager, routes) = connection_manager(chain)?;
+                let is_chained = !manager.original_ip_detection_extensions.is_empty();
+                Some(TrustedHops { ranges, routes, is_chained })
             }
             None => None,
         };
@@ -285,14 +296,16 @@ fn connection_manager(chain: &FilterChain) -> Result<(HttpConnectionManager, Str
         return refused("only routes from RDS are supported");
     };
     let filters = manager.http_filters.iter().map(|filter| &filter.name);
-    let mut added = filters.chain(manager.early_header_mutation_extensions.iter().map(|extension| &extension.name));
+    let others = manager.early_header_mutation_extensions.iter().chain(&manager.original_ip_detection_extensions);
+    let mut added = filters.chain(others.map(|extension| &extension.name));
     if let Some(other) = added.find(|name| !KNOWN_EXTENSIONS.contains(&name.as_str())) {
         return refused(format!("HTTP filter `{other}` is not supported"));
     }
     // The fields from `stat_prefix` on are allowed but not read. Tidegate always sends the same values for them, and
     // the edge has that behaviour built in.
     only_fields!(&manager; route_specifier, request_headers_timeout, http_filters, common_http_protocol_options,
-        max_request_headers_kb, access_log, early_header_mutation_extensions, http_protocol_options, stat_prefix,
+        max_request_headers_kb, access_log, early_header_mutation_extensions, http_protocol_options,
+        original_ip_detection_extensions, stat_prefix,
         server_name, use_remote_address, xff_num_trusted_hops, internal_address_config, generate_request_id,
         preserve_external_request_id, normalize_path, strip_trailing_host_dot, local_reply_config)?;
     Ok((manager, rds.route_config_name))

@@ -37,6 +37,8 @@ pub(crate) struct RetryOn {
     pub(crate) reset: bool,
     pub(crate) gateway_error: bool,
     pub(crate) any_5xx: bool,
+    /// Further statuses: bit 0 stands for 500, bit 1 for 501, and so on.
+    pub(crate) statuses: u128,
 }
 
 /// Sends a request to a cluster.
@@ -382,7 +384,8 @@ impl RouteParser<'_> {
             _ => return refused("this kind of action is not supported"),
         };
         only_fields!(route; name, r#match, metadata, stat_prefix, action, typed_per_filter_config,
-            request_headers_to_add, request_headers_to_remove, response_headers_to_add, response_headers_to_remove)?;
+            request_headers_to_add, request_headers_to_remove, response_headers_to_add, response_headers_to_remove,
+            request_body_buffer_limit)?;
         let headers = matching.headers.iter().map(|header| matcher(header, &mut self.regexes));
         let matchers = headers.collect::<Result<_, _>>()?;
         let metadata = matching.dynamic_metadata.iter().map(MetadataMatch::parse).collect::<Result<_, _>>()?;
@@ -449,7 +452,7 @@ fn idle_timeout(action: &RouteAction, timeout: Duration) -> Option<Duration> {
 
 fn retry_on(policy: &RetryPolicy) -> Result<RetryOn, InvalidResourceError> {
     // A retry always goes to another provider or host at once, which is the purpose of the last four fields.
-    only_fields!(policy; retry_on, num_retries, per_try_timeout,
+    only_fields!(policy; retry_on, retriable_status_codes, num_retries, per_try_timeout,
         retry_host_predicate, retry_priority, host_selection_retry_max_attempts, retry_back_off)?;
     let mut on = RetryOn::default();
     for condition in policy.retry_on.split(',').map(str::trim).filter(|w| !w.is_empty()) {
@@ -458,6 +461,14 @@ fn retry_on(policy: &RetryPolicy) -> Result<RetryOn, InvalidResourceError> {
             "reset" => on.reset = true,
             "gateway-error" => on.gateway_error = true,
             "5xx" => on.any_5xx = true,
+            "retriable-status-codes" => {
+                for status in &policy.retriable_status_codes {
+                    if !(500..600).contains(status) {
+                        return refused(format!("retries on the status {status} are not supported"));
+                    }
+                    on.statuses |= 1 << (status - 500);
+                }
+            }
             other => return refused(format!("retries on `{other}` are not supported")),
         }
     }

@@ -178,7 +178,7 @@ impl Attempt {
 
     /// Records that the backend sent no complete response.
     pub(crate) fn failed(&self, shared: &Shared) {
-        self.ended(shared, Outcome::Gateway);
+        self.ended(shared, Outcome::NoResponse);
         self.meters().failed.inc();
     }
 

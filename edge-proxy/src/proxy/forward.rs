@@ -32,6 +32,8 @@ pub(super) struct Forwarding<'a, 'r> {
     whole_body: Option<Bytes>,
     tried: TriedUpstreams,
     retries: u32,
+    /// The part of `retries` that followed an error response.
+    error_retries: u32,
     /// Budget reserved for the next attempt, if that is a retry.
     permit: Option<RetryPermit>,
     /// A request gets one uncounted retry if its pooled connection turns out to be closed. True once that is used.
@@ -58,6 +60,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
             whole_body: None,
             tried: TriedUpstreams::default(),
             retries: 0,
+            error_retries: 0,
             permit: None,
             stale_retry_used: false,
             deadline: None,
@@ -158,8 +161,12 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         exchange.attempt.meters().answered(status);
         if status < 500 {
             exchange.attempt.ended(shared, Outcome::Good);
+            exchange.attempt.cluster.runtime.error_retries.request_succeeded();
         } else if self.record_failure_and_may_retry(exchange.session, exchange.attempt, Failure::Status(status)) {
+            self.error_retries += 1;
             return Ok(Step::Retry);
+        } else {
+            exchange.attempt.cluster.runtime.error_retries.request_failed(self.error_retries);
         }
         self.client.close_if_draining(exchange.session);
         if let Some(cookie) = self.session_key.as_ref().and_then(|key| key.new_cookie.as_ref()) {
@@ -274,6 +281,9 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         }
         if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return denied("deadline");
+        }
+        if matches!(failure, Failure::Status(_)) && !cluster.runtime.error_retries.allows_retry() {
+            return denied("budget");
         }
         let Some(permit) = RetryPermit::take(cluster) else { return denied("budget") };
         self.permit = Some(permit);

@@ -6,6 +6,7 @@ use crate::balance::random;
 use crate::model::{Affinity, Forward, Redirect};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::{StatusCode, Version};
+use ipnet::IpNet;
 use pingora::http::{RequestHeader, ResponseHeader};
 use pingora::protocols::http::ServerSession;
 use std::net::IpAddr;
@@ -162,15 +163,22 @@ pub(super) enum ForwardedClient {
     Unnamed,
 }
 
-/// The client of a trusted hop, as the last entry of `X-Forwarded-For` before this edge adds its own.
-pub(super) fn forwarded_client(head: &RequestHeader) -> ForwardedClient {
-    let Some(last_line) = head.headers.get_all(&FORWARDED_FOR).iter().next_back() else {
-        return ForwardedClient::Absent;
-    };
-    // The earlier entries are the client's own, and need not be text.
-    let last_entry = last_line.as_bytes().rsplit(|byte| *byte == b',').next().unwrap_or_default();
-    let address = std::str::from_utf8(last_entry.trim_ascii()).ok().and_then(entry_address);
-    address.map_or(ForwardedClient::Unnamed, ForwardedClient::Address)
+/// The client of a trusted hop, before this edge adds its own entry to `X-Forwarded-For`. That is the last entry outside
+/// `chained_hops`, or else the first.
+pub(super) fn forwarded_client(head: &RequestHeader, chained_hops: &[IpNet]) -> ForwardedClient {
+    let mut client = ForwardedClient::Absent;
+    let lines = head.headers.get_all(&FORWARDED_FOR).iter().rev();
+    // The earliest entries are the client's own, and need not be text.
+    for entry in lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')) {
+        let Some(address) = std::str::from_utf8(entry.trim_ascii()).ok().and_then(entry_address) else {
+            return ForwardedClient::Unnamed;
+        };
+        client = ForwardedClient::Address(address);
+        if !chained_hops.iter().any(|range| range.contains(&address)) {
+            break;
+        }
+    }
+    client
 }
 
 /// Reads an address that may have a port, such as `192.0.2.1:4711` or `[2001:db8::1]:4711`.
@@ -297,7 +305,7 @@ mod tests {
         let client = |value: &[u8]| {
             let mut head = RequestHeader::build("GET", b"/", None).unwrap();
             head.insert_header(FORWARDED_FOR.as_str(), HeaderValue::from_bytes(value).unwrap()).unwrap();
-            forwarded_client(&head)
+            forwarded_client(&head, &[])
         };
         let named = |address: &str| ForwardedClient::Address(address.parse().unwrap());
         assert_eq!(client(b"192.0.2.9, 192.0.2.1:4711"), named("192.0.2.1"));

@@ -122,8 +122,11 @@ impl Client {
     ) -> Option<ReusableHttpStream> {
         let trusted_routes = settings.trusted_routes(self.peer.address);
         let trusted = trusted_routes.is_some();
-        let forwarded_client =
-            if trusted { headers::forwarded_client(session.req_header()) } else { ForwardedClient::Absent };
+        let forwarded_client = if trusted {
+            headers::forwarded_client(session.req_header(), settings.chained_hops())
+        } else {
+            ForwardedClient::Absent
+        };
         let client_address = match forwarded_client {
             ForwardedClient::Address(address) => address,
             ForwardedClient::Absent | ForwardedClient::Unnamed => self.peer.address,

@@ -22,6 +22,10 @@ impl Client {
         if let Some(meters) = meters {
             meters.duration.observe(took.as_secs_f64());
         }
+        match &context.destination {
+            Some(destination) => destination.finished().statuses.add(status),
+            None => self.shared.metrics.client_requests.own_statuses.add(status),
+        }
         // As in Envoy, a request whose client left before any response neither succeeds nor fails.
         if status != 0 && action.and_then(Action::class).is_some() {
             // The duration of a stream is how long its client stayed, which is not latency.

@@ -10,6 +10,7 @@ use pingora::http::RequestHeader;
 use pingora::http::authority::{RawTargetAuthority, raw_target_authority};
 use pingora::protocols::http::ServerSession;
 use tidegate_proto::request::CLIENT_NAMES_HEADER;
+use tidegate_proto::request::LOOP_HEADER;
 use tidegate_proto::tokens::FILTERS_HEADER;
 
 /// Rejects an ambiguous request. Any other gets an origin-form target, a normalised path and one `Host` header.
@@ -140,8 +141,8 @@ impl RequestHeaders for View<'_> {
             // The edge verifies tokens before it selects a route, so the routes that wait for a filter never apply.
             FILTERS_HEADER => None,
             _ if name.starts_with(':') => None,
-            // Envoy joins the lines of these two, so that one acceptable line cannot hide another.
-            "authorization" | "origin" if self.head.headers.get_all(name).iter().nth(1).is_some() => {
+            // Envoy joins the lines of these, so that one acceptable line cannot hide another.
+            "authorization" | "origin" | LOOP_HEADER if self.head.headers.get_all(name).iter().nth(1).is_some() => {
                 let lines: Vec<&[u8]> = self.head.headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
                 Some(predicate(&lines.join(&b',')))
             }

@@ -523,6 +523,7 @@ fn canary_ends_with_its_leader() {
         name: "edge-de-1".to_owned(),
         group: "edge-de".to_owned(),
         profile: String::new(),
+        has_own_routes: false,
         remote: true,
     };
     cluster.command(first, reload_with_canary(&new, from, vec![edge])).unwrap();

@@ -17,6 +17,7 @@ fn edges() -> Vec<ConnectedEdge> {
         name: name.to_owned(),
         group: "edge-de".to_owned(),
         profile: String::new(),
+        has_own_routes: false,
         remote: false,
     };
     vec![here("edge-de-1"), here("edge-de-2")]
@@ -308,6 +309,7 @@ fn reply_to_edit(edit: (&str, &str), named: Option<&str>) -> Vec<String> {
         name: format!("{group}-1"),
         group: group.to_owned(),
         profile: String::new(),
+        has_own_routes: false,
         remote: false,
     };
     let mode = RolloutMode::Canary { named: named.map(str::to_owned), edges: vec![here("edge-de"), here("edge-us")] };

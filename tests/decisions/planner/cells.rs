@@ -264,7 +264,13 @@ fn own_probers_need_two_sound_reports_another_healthy_site_and_no_successful_req
     assert_eq!(first(|report| report.local_health.unreliable = true), 0);
     assert_eq!(first(|report| report.targets.fill(TargetState::Ok)), 0);
     assert_eq!(first(|report| report.targets.fill(TargetState::Failing)), 0);
-    let succeeds = SiteSignal { region: RegionIx(1), service: ServiceIx(0), group: Some(GroupIx(0)), failing: false };
+    let succeeds = SiteSignal {
+        region: RegionIx(1),
+        service: ServiceIx(0),
+        group: Some(GroupIx(0)),
+        failing: false,
+        partly_failing: false,
+    };
     assert_eq!(findings(&|view| view.signals = vec![succeeds]), 1);
 }
 
@@ -322,6 +328,9 @@ fn with_worker(mut fleet: Fleet) -> Fleet {
         scaled_by: Scaler::Tidegate,
         min_replicas: 0,
         zero_minimum: false,
+        is_estimated: false,
+        is_optional: false,
+        has_local_data: false,
         move_within: None,
         start_time: Millis(1_000),
         ready_timeout: Millis(60_000),

@@ -31,6 +31,7 @@ fn fleet(regions: &[&str], probers_each: usize, references: bool) -> Fleet {
 /// A signal about `web` in the region, from the edges or from the health query.
 fn signal(fleet: &Fleet, location: &str, from_edges: bool, failing: bool) -> SiteSignal {
     SiteSignal {
+        partly_failing: false,
         region: region(fleet, location),
         service: ServiceIx(0),
         group: from_edges.then_some(GroupIx(0)),
@@ -104,6 +105,25 @@ fn finding_needs_two_sources_and_no_successful_requests() {
         let signals: Vec<_> = query.into_iter().chain(edges_fail.map(|f| signal(&w.fleet, "aws/a", true, f))).collect();
         w.tick_with(500, |input| input.view.signals = signals);
         assert_eq!(w.share("web/all", "edge", "aws/a") == 0, leaves, "{probers} {edges_fail:?} {query_fails}");
+    }
+}
+
+#[test]
+fn some_failed_requests_move_traffic_only_if_every_prober_agrees() {
+    for (failing_probers, partly_failing, leaves) in [(2, true, true), (2, false, false), (1, true, false)] {
+        let mut w = World::settled(fleet(TWO_CLOUDS, 1, false));
+        let signal = SiteSignal { partly_failing, ..signal(&w.fleet, "aws/a", true, false) };
+        w.tick_with(500, |input| {
+            input.view.signals = vec![signal];
+            for report in input.view.reports.iter_mut().flatten().rev().take(failing_probers) {
+                let in_region = input.fleet.endpoints.iter().map(|endpoint| endpoint.region == signal.region);
+                report.targets = in_region
+                    .map(|fails| if fails { TargetState::Failing } else { TargetState::Ok })
+                    .collect::<Vec<_>>()
+                    .into();
+            }
+        });
+        assert_eq!(w.share("web/all", "edge", "aws/a") == 0, leaves, "{failing_probers} {partly_failing}");
     }
 }
 

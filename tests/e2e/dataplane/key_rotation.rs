@@ -196,6 +196,22 @@ async fn rotation_revokes_the_old_key_and_cuts_no_websocket() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refusals_at_either_proxy_fetch_a_key_that_was_not_announced() -> Result<()> {
+    let issuer = Issuer::start().await?;
+    issuer.publish(&[&KeyPair::generate()?]);
+    let service = SERVICE.replace("ISSUER_URL", &issuer.url).replace("CA_FILE", &issuer.ca.path("ca"));
+    let service = service.replace("refreshInterval: 1s", "refreshInterval: 24h");
+    let Some(proxies) = Proxies::with(&service, &[("front", "front")]).await? else { return Ok(()) };
+    for (proxy, address) in proxies.at("front") {
+        let key = KeyPair::generate()?;
+        issuer.publish(&[&key]);
+        let request = issuer.request(&key, "")?;
+        until_value(proxy, || send(address, &request), |reply: super::Reply| reply.status == 200).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_responses_keep_the_last_good_keys_and_without_keys_tokens_are_refused() -> Result<()> {
     let issuer = Issuer::start().await?;
     let good_key = KeyPair::generate()?;

@@ -2,10 +2,12 @@
 //!
 //! The fleet has one region in Germany and a cheaper one in Belgium, so any request that loses its class goes to Belgium.
 
+mod application_errors;
 mod browser;
 mod certificates;
 mod echo;
 mod gateway_api;
+mod gateways;
 mod http_evidence;
 mod key_material;
 mod key_rotation;

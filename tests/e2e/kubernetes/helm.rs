@@ -205,7 +205,8 @@ async fn hook_is_opt_in_and_runs_a_command_that_the_cli_accepts() -> Result<()> 
     for values in ["", "--set fleet.files.a=text,fleet.apply.enabled=false"] {
         ensure!(!helm.release("template", CHARTS[0], values).await?.contains("helm.sh/hook"), "{values}");
     }
-    let apply = r#"{"enabled":true,"acceptGap":true,"atOnce":true,"skipProbes":true,"yesRemove":true}"#;
+    let apply =
+        r#"{"enabled":true,"acceptGap":true,"acceptRefusals":true,"atOnce":true,"skipProbes":true,"yesRemove":true}"#;
     let approval = "--set fleet.apply.approveWidening=0123456789ab-0123456789ab-7";
     let rendered = helm.release("template", CHARTS[0], &format!("--set-json fleet.apply={apply} {approval}")).await?;
     let (_, job) = rendered.split_once("command: [/usr/bin/tidegate]").context("no command")?;

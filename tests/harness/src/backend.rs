@@ -94,7 +94,7 @@ impl BackendSpec {
 /// Admits requests at the rate of its workers. The rate is computed rather than slept, so that a host that wakes the
 /// process late does not lower the region's capacity.
 #[derive(Debug)]
-struct WorkerPool {
+pub(crate) struct WorkerPool {
     /// When the next request is due. Waiting requests queue for the lock, and leave the queue if they are cancelled.
     due: tokio::sync::Mutex<Instant>,
     workers: u32,
@@ -102,13 +102,13 @@ struct WorkerPool {
 }
 
 impl WorkerPool {
-    fn new(spec: &BackendSpec) -> Self {
+    pub(crate) fn new(spec: &BackendSpec) -> Self {
         let workers = u32::try_from(spec.workers.max(1)).unwrap_or(u32::MAX);
         Self { due: Instant::now().into(), workers, service: Duration::from_millis(spec.service_ms.max(1)) }
     }
 
     /// Occupies a worker for the service time. Returns false if none is free within [`QUEUE_WAIT`].
-    async fn work(&self) -> bool {
+    pub(crate) async fn work(&self) -> bool {
         let arrived = Instant::now();
         let mut due = self.due.lock().await;
         // A worker needs a millisecond between requests.

@@ -1,6 +1,7 @@
 //! Runs the benchmarks and checks their rows against targets, using the counts from `summary`.
 //!
 //! - `failover`: the four outages, repeated, alongside the baseline Envoy.
+//! - `everyday`: deploys, blips and mistakes, compared with HAProxy.
 //! - `stories`: the effect on requests of operator actions and of a server failure.
 //! - `latency`: a provider's outage when regions are continents apart.
 //! - `outlive`: an outage of the provider that hosts the leader.
@@ -20,6 +21,7 @@ mod chaos;
 mod detection;
 mod dns;
 mod edge;
+mod everyday;
 mod kubernetes;
 mod latency;
 mod mysql;
@@ -57,18 +59,19 @@ const BENCH_SCENARIOS: [&str; 6] =
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct BenchOptions {
     /// `failover`, `stories`, `latency`, `outlive`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`,
-    /// `xds`, `scale`, `cells`, `dns` or `readiness`.
+    /// `xds`, `scale`, `cells`, `dns`, `readiness` or `everyday`.
     name: String,
     /// Number of repetitions. `failover` and `stories`: runs per scenario (default 20 and 3). `detection`: kills per
     /// loss rate (12). `outlive`: provider outages, rotating through four failure modes (20). `promotion`: instance
     /// kills (20); other faults and Patroni get a fraction of that. `mysql` and `cells`: runs per fault (5).
     /// `latency`: outages (3). `kubernetes`: samples per row (3, and 1 for `application-move`). `edge` and `xds`:
     /// interleaved rounds (7 and 21). `dns`: outages of each kind, and interleaved rounds (3). `scale`: outages of
-    /// each kind (3), after one more lost endpoint.
+    /// each kind (3), after one more lost endpoint. `everyday`: episodes (30).
     #[arg(long)]
     runs: Option<u32>,
     /// Keep each run's raw files in a subdirectory of this one, for `verify-run`. `chaos` keeps the logs of failed
     /// rounds here, or else in the temporary directory. `scale` keeps its fleets and the processes' logs here.
+    /// `everyday` keeps its episodes here, and does not play those again that it finds.
     #[arg(long)]
     runs_dir: Option<PathBuf>,
     /// Write the results to this file as JSON.
@@ -85,6 +88,7 @@ pub(crate) struct BenchOptions {
     /// `postgres-killed`, `switchover`, `pauses`, `store-dead`, `asynchronous` or `gate`. For `kubernetes`, `scale`
     /// and `dns`: a row id. For `edge` and `xds`: a row id up to its first dot. For `cells`: `traffic` or
     /// `lock-takeover`. For `readiness`: a row id or one case, such as `etcd-member-dead`; an unknown name lists them.
+    /// For `everyday`: `amplification`, or a fleet or kind of event that every episode must have.
     #[arg(long = "only", alias = "part", value_name = "SECTION")]
     parts: Vec<String>,
     /// Provider failure mode in `outlive`. By default, rotates through all four.
@@ -120,6 +124,7 @@ impl BenchOptions {
             "edge" => 7,
             "detection" => 12,
             "xds" => 21,
+            "everyday" => 30,
             _ => 20,
         })
     }
@@ -141,11 +146,16 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
     let is_chaos = options.name == "chaos";
     ensure!(!options.chaos.are_set() || is_chaos, "`--duration` and `--engine` only apply to `bench chaos`");
     let is_readiness = options.name == "readiness";
-    let is_seeded = is_chaos || is_readiness;
-    ensure!(options.chaos.seed.is_none() || is_seeded, "`--seed` only applies to `bench chaos` and `bench readiness`");
+    let is_seeded = is_chaos || is_readiness || options.name == "everyday";
+    ensure!(
+        options.chaos.seed.is_none() || is_seeded,
+        "`--seed` only applies to `bench chaos`, `readiness` and `everyday`"
+    );
     ensure!(options.report_times.is_none() || is_readiness, "`--report-times` only applies to `bench readiness`");
     ensure!(options.runs.is_none() || !is_readiness, "`--runs` does not apply to `bench readiness`: use `--seed`");
     let readiness_parts = readiness::parts();
+    let everyday_parts = everyday::parts();
+    let everyday_parts: Vec<&str> = everyday_parts.iter().map(String::as_str).collect();
     ensure!(options.runs.is_none() || !is_chaos, "`--runs` does not apply to `bench chaos`: use `--duration`");
     for part in &options.parts {
         let known: &[&str] = match options.name.as_str() {
@@ -158,6 +168,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
             "cells" => &cells::PARTS,
             "dns" => &dns::ROWS,
             "readiness" => &readiness_parts,
+            "everyday" => &everyday_parts,
             other => bail!("`--only` does not apply to `bench {other}`"),
         };
         ensure!(known.contains(&part.as_str()), "unknown section `{part}`; expected one of: {}", known.join(", "));
@@ -184,6 +195,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
                 scenarios::all(false).into_iter().filter(|s| BENCH_SCENARIOS.contains(&s.name)).collect::<Vec<_>>();
             measure_scenarios(&runner.repeat(&DeploymentOptions::default(), &selected, options.runs()).await?)
         }
+        "everyday" => everyday::run(&mut runner, &options).await?,
         "latency" => latency::run(&mut runner, &options).await?,
         "outlive" => outlive::run(&mut runner, &options).await?,
         "promotion" => promotion::run(&mut runner, &options).await?,

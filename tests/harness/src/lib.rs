@@ -20,6 +20,7 @@ pub mod disk;
 pub mod dns;
 mod envoy;
 pub mod etcd;
+pub mod everyday;
 mod expect;
 mod fleet_dir;
 pub mod interop;

@@ -288,7 +288,6 @@ impl<'a> ScenarioRunner<'a> {
             Step::Apply { replace } => self.apply(*replace).await?,
             Step::HealthPath(path) => self.health_path(path).await?,
             Step::AllSeenDown(limit) => self.all_seen_down(*limit).await?,
-            Step::MovesUndone(limit) => self.await_moves_undone(*limit).await?,
             Step::Demand(percent) => self.demand(*percent, 100).await?,
             Step::DemandOver(provider) => self.demand_over(provider).await?,
             Step::Pause(time) => self.pause(*time).await,

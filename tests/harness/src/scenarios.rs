@@ -79,8 +79,6 @@ pub(crate) enum Step {
     HealthPath(&'static str),
     /// Waits until every endpoint is reported down.
     AllSeenDown(Duration),
-    /// Waits until the mass-failure hold has undone any move since [`Step::Before`].
-    MovesUndone(Duration),
     /// Sets load and declared demand, as a percentage of normal.
     Demand(u64),
     /// Sets demand slightly above the limits that remain without this provider.
@@ -314,7 +312,6 @@ fn all_down() -> DemoScenario {
         Step::Act("a wrong health-check path is pushed"),
         Step::HealthPath("/no-such-path"),
         Step::AllSeenDown(secs(30)),
-        Step::MovesUndone(secs(3)),
         Step::Watch(secs(10)),
         Step::SharesSame,
         Step::RestoreConfig,

@@ -1,7 +1,7 @@
-//! Chooses the Deployments of a namespace that follow the first one, with their sizes and scalers.
+//! Chooses the workloads of a namespace that follow the first one, with their sizes and scalers.
 
 use super::survey::Survey;
-use super::template::{Follower, Target};
+use super::template::{Follower, FollowerSize, Target};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{PodSpec, Service};
 use kube::ResourceExt;
@@ -9,11 +9,37 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use tidegate_domain::Scaler;
 
-/// The ports of MySQL, PostgreSQL, Redis, Memcached and MongoDB.
-const DATA_PORTS: [i32; 5] = [3306, 5432, 6379, 11211, 27017];
-/// Their images, which are recognised even if the pod declares no port.
-const DATA_IMAGES: [&str; 9] =
-    ["mariadb", "memcached", "mongo", "mongodb", "mysql", "postgres", "postgresql", "redis", "valkey"];
+/// The ports of ZooKeeper, MySQL, NATS, PostgreSQL, AMQP, Redis, Cassandra, Kafka, Elasticsearch, Memcached, MongoDB and
+/// SQL Server.
+const DATA_PORTS: [i32; 12] = [2181, 3306, 4222, 5432, 5672, 6379, 9042, 9092, 9200, 11211, 27017, 1433];
+/// Images of databases and brokers, which are recognised even if the pod declares no port.
+const DATA_IMAGES: &[&str] = &[
+    "activemq",
+    "cassandra",
+    "clickhouse-server",
+    "couchdb",
+    "cp-kafka",
+    "eclipse-mosquitto",
+    "elasticsearch",
+    "etcd",
+    "kafka",
+    "mariadb",
+    "memcached",
+    "minio",
+    "mongo",
+    "mongodb",
+    "mysql",
+    "nats",
+    "opensearch",
+    "postgres",
+    "postgresql",
+    "pulsar",
+    "rabbitmq",
+    "redis",
+    "redpanda",
+    "valkey",
+    "zookeeper",
+];
 
 fn find<'a>(survey: &'a Survey, namespace: &str, name: &str) -> Option<&'a Deployment> {
     let mut deployments = survey.deployments.iter();
@@ -24,71 +50,101 @@ pub(super) fn replicas(deployment: &Deployment) -> u32 {
     deployment.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1).unsigned_abs()
 }
 
-/// Every other Deployment of the target's namespace that can follow it. Each one that cannot gets a warning.
+/// The other workloads of the target's namespace that it may call. Each one that is left out gets a warning.
 pub(super) fn followers(surveys: &[Survey], target: &Target) -> Vec<Follower> {
     let namespace = &target.namespace;
     let all = surveys.iter().flat_map(|survey| &survey.deployments);
     let in_namespace = all.filter(|deployment| deployment.namespace().as_ref() == Some(namespace));
     let mut names: BTreeSet<String> = in_namespace.map(ResourceExt::name_any).collect();
     names.remove(&target.deployment);
-    let sets = surveys.iter().flat_map(|survey| &survey.stateful_sets);
-    let sets = sets.filter(|set| set.namespace().as_ref() == Some(namespace));
-    for name in sets.map(ResourceExt::name_any).collect::<BTreeSet<String>>() {
-        let advice = "if it is a database, declare it, so that the application is not moved away from its data";
-        eprintln!("warning: StatefulSet {namespace}/{name} does not follow {}; {advice}", target.deployment);
-    }
     let mut followers = Vec::new();
     for name in names {
-        if let Some(reason) = blocker(surveys, namespace, &name) {
-            eprintln!("warning: {namespace}/{name} does not follow {}: {reason}", target.deployment);
-            continue;
+        match size(surveys, target, &name) {
+            Ok(size) => followers.push(Follower { name, size }),
+            Err(reason) => eprintln!("warning: {namespace}/{name} does not follow {}: {reason}", target.deployment),
         }
-        let ratio = ratio(surveys, target, &name);
-        let scaler = scaler(surveys, namespace, &name);
-        followers.push(Follower { deployment: name, ratio, scaler });
+    }
+    let sets = surveys.iter().flat_map(|survey| &survey.stateful_sets);
+    let sets = sets.filter(|set| set.namespace().as_ref() == Some(namespace));
+    let running = sets.filter(|set| set.spec.as_ref().and_then(|spec| spec.replicas) != Some(0));
+    for name in running.map(ResourceExt::name_any).collect::<BTreeSet<String>>() {
+        followers.push(Follower { name, size: FollowerSize::LocalData { is_stateful_set: true } });
     }
     followers
 }
 
-/// The reason why a Deployment cannot be scaled with the others.
-fn blocker(surveys: &[Survey], namespace: &str, name: &str) -> Option<String> {
-    let mut has_pods = false;
-    for survey in surveys {
-        let Some(deployment) = find(survey, namespace, name) else {
-            return Some(format!("`{}` lacks it; deploy it there and add it to `followers`", survey.context));
-        };
-        if let Some(owner) = deployment.owner_references().iter().find(|owner| owner.controller == Some(true)) {
-            return Some(format!("{} {} controls it", owner.kind, owner.name));
+/// Explains what was assumed about the followers, and how to change it.
+pub(super) fn warn_of_assumptions(followers: &[Follower], target: &Target, is_scaled: bool) {
+    let mut with_data = Vec::new();
+    let mut fixed = Vec::new();
+    for follower in followers {
+        match follower.size {
+            FollowerSize::LocalData { .. } => with_data.push(follower.name.as_str()),
+            FollowerSize::Fixed => fixed.push(follower.name.as_str()),
+            FollowerSize::Scaled { .. } => {}
         }
-        let spec = deployment.spec.as_ref();
-        let pod = spec.and_then(|spec| spec.template.spec.as_ref());
-        let mut volumes = pod.into_iter().flat_map(|pod| pod.volumes.iter().flatten());
-        if volumes.any(|volume| volume.persistent_volume_claim.is_some()) {
-            return Some("it mounts a volume claim, so it needs a Placement with `volumes`".to_owned());
-        }
-        if pod.is_some_and(keeps_data) {
-            return Some("it seems to keep data in its pods, which more pods would split".to_owned());
-        }
-        if !survey.services.iter().any(|service| selects(service, deployment)) {
-            return Some("no Service selects it, so it is a worker or a client; see `safeToRunTwice`".to_owned());
-        }
-        let strategy = spec.and_then(|spec| spec.strategy.as_ref()).and_then(|strategy| strategy.type_.as_deref());
-        if strategy == Some("Recreate") {
-            return Some("its strategy is Recreate, so it may not be safe to run several pods".to_owned());
-        }
-        has_pods |= replicas(deployment) > 0;
     }
-    if has_pods { None } else { Some("it has no replicas in any cluster".to_owned()) }
+    if !with_data.is_empty() {
+        eprintln!(
+            "warning: each cluster seems to have its own data in {}, so only one cluster at a time serves {}, starting with \
+             the first. A failover or drain leaves that data behind. If it is disposable, write `data: cache`",
+            with_data.join(", "),
+            target.deployment
+        );
+    }
+    if is_scaled && !fixed.is_empty() {
+        eprintln!(
+            "warning: more pods may be unsafe for {}; remove `fixed` from each that may be scaled",
+            fixed.join(", ")
+        );
+    }
+    if followers.len() > with_data.len() {
+        eprintln!("warning: review `followers`, and write `data: local` for any other that keeps data in its pods");
+    }
 }
 
-/// Whether the pod has a database's image or port, or a volume where databases keep their files.
+/// How a Deployment follows the target, or the reason why it does not.
+fn size(surveys: &[Survey], target: &Target, name: &str) -> Result<FollowerSize, String> {
+    let copies: Vec<&Deployment> = surveys.iter().filter_map(|survey| find(survey, &target.namespace, name)).collect();
+    let most_replicas = copies.iter().map(|deployment| replicas(deployment)).max().unwrap_or(0);
+    if most_replicas == 0 {
+        return Err("it has no replicas in any cluster".to_owned());
+    }
+    let mut pods = copies.iter().filter_map(|deployment| deployment.spec.as_ref()?.template.spec.as_ref());
+    if pods.any(keeps_data) {
+        return Ok(FollowerSize::LocalData { is_stateful_set: false });
+    }
+    for survey in surveys {
+        let Some(deployment) = find(survey, &target.namespace, name) else {
+            return Err(format!("`{}` lacks it; deploy it there and add it to `followers`", survey.context));
+        };
+        if !survey.services.iter().any(|service| selects(service, deployment)) {
+            return Err("no Service selects it, so it is a worker or a client; see `safeToRunTwice`".to_owned());
+        }
+    }
+    let scaler = scaler(surveys, &target.namespace, name);
+    let is_single = most_replicas == 1 && scaler == Scaler::Tidegate;
+    if is_single || copies.iter().any(|deployment| resists_scaling(deployment)) {
+        return Ok(FollowerSize::Fixed);
+    }
+    Ok(FollowerSize::Scaled { ratio: ratio(surveys, target, name), scaler })
+}
+
+/// Whether an operator controls the Deployment, or its strategy avoids running old and new pods together.
+fn resists_scaling(deployment: &Deployment) -> bool {
+    let strategy = deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref()?.type_.as_deref());
+    strategy == Some("Recreate") || deployment.owner_references().iter().any(|owner| owner.controller == Some(true))
+}
+
+/// Whether the pod has a volume claim, the image or port of a database or broker, or a volume where those keep their files.
 fn keeps_data(pod: &PodSpec) -> bool {
     let mut ports = pod.containers.iter().flat_map(|container| container.ports.iter().flatten());
     let mounts = pod.containers.iter().flat_map(|container| container.volume_mounts.iter().flatten());
     let mut writable = mounts.filter(|mount| mount.read_only != Some(true));
     let images = pod.containers.iter().filter_map(|container| container.image.as_deref());
     let mut names = images.filter_map(|image| image.rsplit('/').next()?.split([':', '@']).next());
-    names.any(|name| DATA_IMAGES.contains(&name))
+    pod.volumes.iter().flatten().any(|volume| volume.persistent_volume_claim.is_some())
+        || names.any(|name| DATA_IMAGES.contains(&name))
         || ports.any(|port| DATA_PORTS.contains(&port.container_port))
         || writable.any(|mount| ["/data", "/var/lib"].iter().any(|dir| Path::new(&mount.mount_path).starts_with(dir)))
 }
@@ -151,14 +207,14 @@ mod tests {
     }
 
     #[test]
-    fn only_stateless_deployments_of_every_cluster_follow() {
+    fn only_deployments_that_already_run_several_pods_are_scaled() {
         let mut stored = deployment("stored", 1);
         let volumes = json!([{ "name": "data", "persistentVolumeClaim": { "claimName": "data" } }]);
         stored["spec"]["template"]["spec"]["volumes"] = volumes;
-        let mut owned = deployment("owned", 1);
+        let mut owned = deployment("owned", 2);
         let owner = json!({ "apiVersion": "a/v1", "kind": "Redis", "name": "r", "uid": "1", "controller": true });
         owned["metadata"]["ownerReferences"] = json!([owner]);
-        let mut single = deployment("single", 1);
+        let mut single = deployment("single", 2);
         single["spec"]["strategy"] = json!({ "type": "Recreate" });
         let mut redis = deployment("redis", 1);
         redis["spec"]["template"]["spec"]["containers"] =
@@ -171,7 +227,7 @@ mod tests {
         let spec = json!({ "maxReplicas": 9, "scaleTargetRef": { "kind": "Deployment", "name": "cart" } });
         let autoscalers = json!([{ "metadata": { "namespace": "shop" }, "spec": spec }]);
         let cluster = |web: u32, only_here: &str| {
-            let plain = [("web", web), ("cart", 2), ("ads", 6), ("idle", 0), (only_here, 1)];
+            let plain = [("web", web), ("cart", 2), ("ads", 6), ("idle", 0), ("lone", 1), (only_here, 1)];
             let mut all = plain.map(|(name, replicas)| deployment(name, replicas)).to_vec();
             all.extend([stored.clone(), owned.clone(), single.clone(), redis.clone(), cache.clone(), client.clone()]);
             Survey {
@@ -182,10 +238,18 @@ mod tests {
             }
         };
         let target = Target { namespace: "shop".into(), deployment: "web".into(), service: "web".into(), port: None };
+        let data = FollowerSize::LocalData { is_stateful_set: false };
         let expected = [
-            Follower { deployment: "ads".into(), ratio: 2_000, scaler: Scaler::Tidegate },
-            Follower { deployment: "cart".into(), ratio: 666, scaler: Scaler::Hpa },
+            ("ads", FollowerSize::Scaled { ratio: 2_000, scaler: Scaler::Tidegate }),
+            ("cache", data),
+            ("cart", FollowerSize::Scaled { ratio: 666, scaler: Scaler::Hpa }),
+            ("lone", FollowerSize::Fixed),
+            ("owned", FollowerSize::Fixed),
+            ("redis", data),
+            ("single", FollowerSize::Fixed),
+            ("stored", data),
         ];
+        let expected = expected.map(|(name, size)| Follower { name: name.to_owned(), size });
         assert_eq!(followers(&[cluster(1, "left"), cluster(3, "right")], &target), expected);
     }
 }

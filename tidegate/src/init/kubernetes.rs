@@ -123,9 +123,7 @@ fn check_flags(args: &Init) -> Result<Option<&str>, Failure> {
 
 fn application(args: &Init, surveys: &[Survey], target: &Target) -> Application {
     let followers = if args.namespace.is_some() { followers::followers(surveys, target) } else { Vec::new() };
-    if !followers.is_empty() {
-        eprintln!("warning: review `followers`, and remove any that keeps data in its pods or must run only once");
-    }
+    followers::warn_of_assumptions(&followers, target, args.scale);
     let scaler = args.scale.then(|| followers::scaler(surveys, &target.namespace, &target.deployment));
     Application { target: target.clone(), scaler, followers }
 }

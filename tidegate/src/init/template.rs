@@ -85,10 +85,18 @@ pub(super) struct Application {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Follower {
-    pub(super) deployment: String,
-    /// Its pods for each pod of the target, in thousandths.
-    pub(super) ratio: u64,
-    pub(super) scaler: Scaler,
+    pub(super) name: String,
+    pub(super) size: FollowerSize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FollowerSize {
+    /// `ratio` is its pods for each pod of the target, in thousandths.
+    Scaled { ratio: u64, scaler: Scaler },
+    /// Nothing shows that more pods would be safe.
+    Fixed,
+    /// It seems to keep data in its cluster.
+    LocalData { is_stateful_set: bool },
 }
 
 /// How proxies reach the pods of a cluster.
@@ -147,12 +155,12 @@ impl Draft {
             "spec:".into(),
             format!("  providers: {providers}"),
             "  areas: { main: { rings: [[main]] } } # regions in one area count as equally near".into(),
-            "  regions: # the cheapest healthy region is filled first; capacities and costs are examples".into(),
+            "  regions: # the cheapest healthy region is filled first; costs are examples; an estimated capacity sheds nothing".into(),
         ];
         lines.extend(self.regions.iter().enumerate().map(|(rank, Region { name, country })| {
             let country = scalar(country);
             let cost = format!("${}", Cents::example(rank));
-            format!("    {name}: {{ jurisdiction: {country}, area: main, capacity: 1000 rps, costPerMillion: {cost} }}")
+            format!("    {name}: {{ jurisdiction: {country}, area: main, capacity: 1000 rps, estimated: true, costPerMillion: {cost} }}")
         }));
         lines.push("  vantages: # one health-prober each; they vote on which regions are down".into());
         lines.extend(self.vantages(ports));
@@ -342,7 +350,8 @@ impl Target {
 impl Application {
     fn render(&self, owner: &Name, clusters: &[Cluster]) -> Vec<String> {
         let hint = if self.scaler.is_some() { "" } else { "; add `scaledBy` to move pods" };
-        let heading = format!("  placements: # set perPod to what one pod serves{hint}");
+        let heading =
+            format!("  placements: # set perPod to what one pod serves; it sheds nothing while it is estimated{hint}");
         let target = self.target.render();
         let mut more = Vec::new();
         more.extend(self.scaler.map(|scaler| format!("      scaledBy: {}", scaler.as_str())));
@@ -353,12 +362,13 @@ impl Application {
         } else if !matches!(self.scaler, Some(Scaler::Hpa | Scaler::Keda)) {
             more.extend(minimum(clusters).map(|minimum| format!("      {minimum}")));
         }
-        let line = format!("    {owner}/default: {{ {target}, perPod: 50 rps }}");
+        let line = format!("    {owner}/default: {{ {target}, perPod: 50 rps, estimated: true }}");
         if more.is_empty() && line.len() <= LINE_MAX {
             return vec![heading, line];
         }
         let mut lines =
             vec![heading, format!("    {owner}/default:"), format!("      {target}"), "      perPod: 50 rps".into()];
+        lines.push("      estimated: true".into());
         lines.extend(more);
         lines
     }
@@ -370,13 +380,24 @@ impl Follower {
 
     /// Leaves out what is the default, which for the scaler is the target's.
     fn render(&self, target_scaler: Option<Scaler>) -> String {
-        let mut keys = vec![format!("deployment: {}", scalar(&self.deployment))];
-        if self.ratio != Self::ONE {
-            let decimal = format!("{}.{:03}", self.ratio / Self::ONE, self.ratio % Self::ONE);
+        let name = scalar(&self.name);
+        let (ratio, scaler) = match self.size {
+            FollowerSize::Scaled { ratio, scaler } => (ratio, scaler),
+            FollowerSize::Fixed => return format!("{{ deployment: {name}, fixed: true }}"),
+            FollowerSize::LocalData { is_stateful_set: false } => {
+                return format!("{{ deployment: {name}, data: local }}");
+            }
+            FollowerSize::LocalData { is_stateful_set: true } => {
+                return format!("{{ statefulSet: {name}, data: local }}");
+            }
+        };
+        let mut keys = vec![format!("deployment: {name}")];
+        if ratio != Self::ONE {
+            let decimal = format!("{}.{:03}", ratio / Self::ONE, ratio % Self::ONE);
             keys.push(format!("ratio: {}", decimal.trim_end_matches('0').trim_end_matches('.')));
         }
-        if target_scaler.is_some_and(|scaler| scaler != self.scaler) {
-            keys.push(format!("scaledBy: {}", self.scaler.as_str()));
+        if target_scaler.is_some_and(|of_target| of_target != scaler) {
+            keys.push(format!("scaledBy: {}", scaler.as_str()));
         }
         format!("{{ {} }}", keys.join(", "))
     }
@@ -472,8 +493,10 @@ mod tests {
             replicas: 3,
         };
         let clusters: Vec<Cluster> = regions.iter().map(cluster).collect();
-        let follower =
-            |i: u64| Follower { deployment: format!("recommendation-{i}"), ratio: i * 250, scaler: Scaler::Tidegate };
+        let follower = |i: u64| Follower {
+            name: format!("recommendation-{i}"),
+            size: FollowerSize::Scaled { ratio: i * 250, scaler: Scaler::Tidegate },
+        };
         let application = Application {
             target: Target { namespace: "shop".into(), deployment: "web".into(), service: "web".into(), port: None },
             scaler: Some(Scaler::Tidegate),

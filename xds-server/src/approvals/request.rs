@@ -49,6 +49,8 @@ pub(crate) struct RequestedRollout {
     pub(crate) edge: Option<String>,
     pub(crate) yes_remove: bool,
     pub(crate) accept_gap: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) accept_refusals: bool,
     pub(crate) skip_probes: bool,
     pub(crate) is_rollback: bool,
 }
@@ -67,6 +69,7 @@ impl RequestedRollout {
             edge,
             yes_remove: command.yes_remove,
             accept_gap: command.accept_gap,
+            accept_refusals: command.accept_refusals,
             skip_probes,
             is_rollback,
         }
@@ -77,6 +80,7 @@ impl RequestedRollout {
             (self.at_once, "--at-once"),
             (self.yes_remove, "--yes-remove"),
             (self.accept_gap, "--accept-gap"),
+            (self.accept_refusals, "--accept-refusals"),
             (self.skip_probes, "--skip-probes"),
         ];
         let set = flags.into_iter().filter(|(is_set, _)| *is_set);

@@ -39,6 +39,7 @@ pub(crate) fn try_rows(classes: &[ClassLoad]) -> Vec<RequestRow> {
                     tries,
                     timed: region.timed,
                     took_ms: region.took.0,
+                    ..RequestRow::default()
                 });
             }
         }

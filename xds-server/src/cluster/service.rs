@@ -37,6 +37,7 @@ use tidegate_proto::v1::{
 };
 use tidegate_readiness::control_plane::Server;
 use tidegate_store::{Condition, Op, Store, StoreError, Txn};
+use tidegate_translate::subsets::base_variant;
 use tidegate_xds::server::{Engine, FreshnessBound, LagDetector, NodeStatus, PeerInfo, Progress, StreamSummary};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -307,8 +308,10 @@ impl Peers {
         let is_synced = |n: &NodeStatus| !n.types.is_empty() && n.types.iter().all(|t| t.synced_tag == tag);
         let connected = |(server, n): (String, NodeStatus)| {
             let remote = server != self.me.name;
-            let profile = n.variant.as_str().split_once('/').map_or("", |(_, profile)| profile).to_owned();
-            ConnectedEdge { name: n.node.id.clone(), group: n.node.region.clone(), profile, remote }
+            let profile =
+                base_variant(n.variant.as_str()).split_once('/').map_or("", |(_, profile)| profile).to_owned();
+            let has_own_routes = n.types.iter().all(|subscribed| subscribed.type_url != tidegate_xds::TypeUrl::Lds);
+            ConnectedEdge { name: n.node.id.clone(), group: n.node.region.clone(), profile, has_own_routes, remote }
         };
         self.nodes().into_iter().filter(|(_, n)| is_synced(n)).map(connected).collect()
     }
@@ -553,6 +556,10 @@ impl Peers {
             }
             let has_older_server = lock(&self.others).has_server_without_measured_load();
             if has_older_server && inputs.send(Input::OlderServer).await.is_err() {
+                return Ok(());
+            }
+            let has_server_before_0_4 = lock(&self.others).has_server_before_0_4();
+            if has_server_before_0_4 && inputs.send(Input::ServerBefore04).await.is_err() {
                 return Ok(());
             }
             let live: BTreeSet<(String, String)> = lock(&self.others).live((self.clock)().mono);

@@ -151,6 +151,11 @@ impl PeerTable {
         self.0.values().any(|peer| ["0.1.", "0.2."].iter().any(|minor| peer.row.version.starts_with(minor)))
     }
 
+    /// Whether a listed server, live or not, is older than 0.4.0.
+    pub(crate) fn has_server_before_0_4(&self) -> bool {
+        self.has_server_without_measured_load() || self.0.values().any(|peer| peer.row.version.starts_with("0.3."))
+    }
+
     /// Names and gRPC addresses of live servers.
     pub(crate) fn live(&self, now: Mono) -> BTreeSet<(String, String)> {
         self.0

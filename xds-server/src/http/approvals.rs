@@ -170,8 +170,8 @@ async fn carry_out(
     } else {
         RolloutMode::Canary { named: rollout.edge.clone(), edges: app.peers.canary_candidates() }
     };
-    let &RequestedRollout { yes_remove, accept_gap, skip_probes, is_rollback, .. } = rollout;
-    let options = ReloadCommand { yes_remove, accept_gap, mode, approval, ..ReloadCommand::default() };
+    let &RequestedRollout { yes_remove, accept_gap, accept_refusals, skip_probes, is_rollback, .. } = rollout;
+    let options = ReloadCommand { yes_remove, accept_gap, accept_refusals, mode, approval, ..ReloadCommand::default() };
     // The stored files have the policy that was reviewed, so the active bundle must not be added to them.
     let steps = ApplyOptions { skip_probes, drop_bundle: true, is_rollback };
     let (reply, _) = rollouts::apply(app, &write, model, documents, options, steps).await?;

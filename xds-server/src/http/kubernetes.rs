@@ -109,6 +109,7 @@ fn workload(app: &App, model: &Model, index: usize, placement: &Placement) -> ap
 fn follower_size(fleet: &Fleet, leader: &Leader) -> String {
     let name = &fleet.kubernetes.placements[leader.placement.at()].name;
     match leader.size {
+        FollowerSize::FIXED => format!("fixed, for any load of {name}"),
         FollowerSize::PerPod(load) => format!("1 pod per {load} of {name}"),
         FollowerSize::Ratio(FollowerSize::RATIO_UNIT) => format!("1 pod per pod of {name}"),
         FollowerSize::Ratio(ratio) => {

@@ -26,6 +26,9 @@ pub(super) async fn reload(
     let drop_bundle = false;
     let (mut command, mut notes) = write.check(prepare(app, documents, &model, options, drop_bundle).await).await?;
 
+    if !dry_run {
+        app.issuer_keys.request_fetches();
+    }
     if dry_run {
         notes.extend(pending_changes(&model, &command));
     }

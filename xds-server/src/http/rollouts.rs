@@ -124,6 +124,7 @@ pub(super) async fn begin(
         at_once,
         yes_remove,
         accept_gap,
+        accept_refusals,
         skip_probes,
         drop_bundle,
         dry_run,
@@ -144,7 +145,7 @@ pub(super) async fn begin(
     }
     let canary = || RolloutMode::Canary { named: edge, edges: app.peers.canary_candidates() };
     let mode = if at_once { RolloutMode::All } else { canary() };
-    let options = ReloadCommand { yes_remove, accept_gap, dry_run, mode, ..ReloadCommand::default() };
+    let options = ReloadCommand { yes_remove, accept_gap, accept_refusals, dry_run, mode, ..ReloadCommand::default() };
     let steps = ApplyOptions { skip_probes, drop_bundle, is_rollback: query.rollback == Some(true) };
     let (answer, narrowed_to) = apply(&app, &write, &model, documents, options, steps).await?;
     let CommandReply { id, changed, messages, .. } = answer;
@@ -279,7 +280,8 @@ pub(super) async fn apply_prepared(
             command.is_narrowing = false;
             if matches!(&command.mode, RolloutMode::Canary { edges, .. } if !edges.is_empty()) {
                 // The canary's baseline must include the requests that the narrowing refuses, or they count as harm.
-                tokio::time::sleep(Duration::from_millis(TrafficStats::WINDOW.0)).await;
+                // The second window is for Envoy's next export of its statuses.
+                tokio::time::sleep(Duration::from_millis(2 * TrafficStats::WINDOW.0)).await;
             }
             let submitted = probe_and_submit(app, write, command, &changed, needs_keys).await;
             let answer = submitted.map_err(|HttpError(error)| {

@@ -14,16 +14,30 @@ pub(super) struct Counts {
     pub(super) tries: u64,
     pub(super) timed: u64,
     pub(super) took_ms: u64,
+    pub(super) redirects: u64,
+    pub(super) client_errors: u64,
 }
 
 impl Counts {
     pub(super) fn of(row: &RequestRow) -> Self {
-        Self { requests: row.requests, failed: row.failed, tries: row.tries, timed: row.timed, took_ms: row.took_ms }
+        let RequestRow { requests, failed, tries, timed, took_ms, redirects, client_errors, .. } = *row;
+        Self { requests, failed, tries, timed, took_ms, redirects, client_errors }
     }
 
     pub(super) fn into_row(self, class: String, region: String) -> RequestRow {
-        let Self { requests, failed, tries, timed, took_ms } = self;
-        RequestRow { class, region, requests, failed, tries, timed, took_ms }
+        let Self { requests, failed, tries, timed, took_ms, redirects, client_errors } = self;
+        RequestRow {
+            class,
+            region,
+            requests,
+            failed,
+            tries,
+            timed,
+            took_ms,
+            redirects,
+            client_errors,
+            proxy: String::new(),
+        }
     }
 
     pub(super) fn add(&mut self, other: Self) {
@@ -32,6 +46,8 @@ impl Counts {
         self.tries = self.tries.saturating_add(other.tries);
         self.timed = self.timed.saturating_add(other.timed);
         self.took_ms = self.took_ms.saturating_add(other.took_ms);
+        self.redirects = self.redirects.saturating_add(other.redirects);
+        self.client_errors = self.client_errors.saturating_add(other.client_errors);
     }
 
     /// The share that failed, in basis points.
@@ -54,6 +70,9 @@ impl Counts {
             requests: self.requests,
             failed,
             tries: self.tries,
+            redirects: (self.redirects > 0).then_some(self.redirects),
+            client_errors: (self.client_errors > 0).then_some(self.client_errors),
+            refused: None,
             milli_rps: self.requests.saturating_mul(1_000_000) / period.0.max(1_000),
             success_bps: success_bps.map(|bps| bps as u16),
             mean_latency_ms: self.took_ms.saturating_add(self.timed / 2).checked_div(self.timed),

@@ -8,7 +8,10 @@ use tidegate_identity::{ComponentRole, expect};
 use tidegate_proto::otlp::metrics_service_server::{MetricsService, MetricsServiceServer};
 use tidegate_proto::otlp::{AggregationTemporality, ExportMetricsServiceRequest, ExportMetricsServiceResponse, Metric};
 use tidegate_proto::v1::RequestRow;
-use tidegate_translate::request_stats::{COMPLETED, DURATION, FAILED, split_name};
+use tidegate_translate::request_stats::{
+    CLIENT_ERRORS, COMPLETED, DURATION, FAILED, LISTENER_CLIENT_ERRORS, LISTENER_REDIRECTS, NODE_HEADER, REDIRECTS,
+    listener_statistic, split_name,
+};
 use tidegate_xds::server::PeerInfo;
 use tonic::{Request, Response, Status};
 
@@ -31,18 +34,25 @@ impl MetricsService for EnvoyStats {
         let proven = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.as_deref());
         expect(proven, ComponentRole::Edge, None).map_err(|error| Status::permission_denied(error.to_string()))?;
         let scopes = request.get_ref().resource_metrics.iter().flat_map(|resource| &resource.scope_metrics);
-        self.0.record_statistics(scopes.flat_map(|scope| &scope.metrics).filter_map(row).collect());
+        let node = request
+            .metadata()
+            .get(NODE_HEADER)
+            .and_then(|id| std::str::from_utf8(id.as_bytes()).ok())
+            .unwrap_or_default();
+        self.0.record_statistics(node, scopes.flat_map(|scope| &scope.metrics).filter_map(row).collect());
         Ok(Response::new(ExportMetricsServiceResponse {}))
     }
 }
 
-/// The counts in one statistic. `None` for any other statistic, and for a running total.
+/// The counts in one statistic. A listener's have no class. `None` for any other statistic, and for a running total.
 fn row(metric: &Metric) -> Option<RequestRow> {
-    let (class, statistic) = split_name(&metric.name)?;
+    let (class, statistic) = split_name(&metric.name).or_else(|| Some(("", listener_statistic(&metric.name)?)))?;
     let mut row = RequestRow { class: class.to_owned(), ..RequestRow::default() };
     match statistic {
         COMPLETED => row.requests = counter(metric)?,
         FAILED => row.failed = counter(metric)?,
+        REDIRECTS | LISTENER_REDIRECTS => row.redirects = counter(metric)?,
+        CLIENT_ERRORS | LISTENER_CLIENT_ERRORS => row.client_errors = counter(metric)?,
         DURATION => {
             let histogram = metric.histogram.as_ref().filter(|found| is_delta(found.aggregation_temporality))?;
             let point = histogram.data_points.first()?;

@@ -3,14 +3,17 @@
 use super::archive::ChartArchive;
 use super::tracker::ImpactTracker;
 use crate::cluster::Peers;
-use crate::runtime::{ModelWatch, clock};
+use crate::runtime::{InputSender, ModelWatch, clock};
 use crate::service_history::ServiceHistory;
+use crate::token_keys::IssuerKeys;
 use anyhow::Result;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::{ImpactPoint, UnhealthySubject};
 use tidegate_controller::Model;
+use tidegate_controller::{Input, ProxyStatuses};
+use tidegate_proto::v1::RequestRow;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
@@ -29,6 +32,8 @@ pub(crate) struct ImpactTask {
     pub(crate) shares: Arc<ServiceHistory>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) model: ModelWatch,
+    pub(crate) inputs: InputSender,
+    pub(crate) issuer_keys: Arc<IssuerKeys>,
     pub(crate) charts_dir: PathBuf,
     pub(crate) server_name: String,
 }
@@ -59,9 +64,24 @@ impl ImpactTask {
             let Some(model) = self.model.latest() else { continue };
             let advanced = self.tracker.advance(&model.fleet, self.peers.take_remote_requests(), clock::now());
             self.peers.record_requests(advanced.own_rows);
+            self.pass_on_statuses(advanced.by_proxy);
             if !advanced.points.is_empty() {
                 let _ = unsaved.try_send(advanced.points);
             }
+        }
+    }
+
+    fn pass_on_statuses(&self, rows: Vec<RequestRow>) {
+        // Proxies do not report why they refused a request. It may have had a token with a key that is still unknown.
+        if rows.iter().any(|row| row.class.is_empty() && row.client_errors > 0) {
+            self.issuer_keys.request_fetches();
+        }
+        let mut statuses = Vec::new();
+        for RequestRow { proxy, class, redirects, client_errors, .. } in rows {
+            statuses.push(ProxyStatuses { proxy, class, redirects, client_errors });
+        }
+        if !statuses.is_empty() && self.inputs.try_send(Input::Statuses(statuses)).is_err() {
+            tracing::debug!("status counts dropped: queue full");
         }
     }
 

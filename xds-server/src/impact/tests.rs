@@ -49,7 +49,7 @@ fn retried_load(class: &str) -> Vec<ClassLoad> {
 }
 
 fn record_text(tracker: &ImpactTracker, text: &str) {
-    tracker.record_metadata(&BTreeMap::from([(METADATA_KEY.to_owned(), text.to_owned())]));
+    tracker.record_metadata("edge", &BTreeMap::from([(METADATA_KEY.to_owned(), text.to_owned())]));
 }
 
 fn report(tracker: &ImpactTracker, now: Now) -> Result<Impact> {
@@ -128,7 +128,7 @@ fn grpc_errors_that_only_envoys_tries_show_make_a_service_fail() -> Result<()> {
         tracker.record_tries(&[FEATURE_STATISTICS.to_owned()], &retried_load("payroll/eu"));
         let class = "payroll/eu".to_owned();
         let exported = RequestRow { class, requests: 54, failed: failed_responses, ..RequestRow::default() };
-        tracker.record_statistics(vec![exported]);
+        tracker.record_statistics("edge", vec![exported]);
         tracker.advance(&fleet, Vec::new(), at(1));
         let failing = tracker.failing_services(at(1).mono);
         Ok(failing.first().map(|line| line.figures).unwrap_or_default())
@@ -141,7 +141,7 @@ fn grpc_errors_that_only_envoys_tries_show_make_a_service_fail() -> Result<()> {
 
 #[test]
 fn one_failure_is_never_rounded_away() {
-    let counts = Counts { requests: 1_000_000, failed: 1, tries: 0, timed: 4, took_ms: 50 };
+    let counts = Counts { requests: 1_000_000, failed: 1, tries: 0, timed: 4, took_ms: 50, ..Counts::default() };
     let figures = counts.figures(Millis(10_000));
     assert_eq!(figures.success_bps, Some(9_999));
     assert_eq!(figures.mean_latency_ms, Some(13));

@@ -42,9 +42,10 @@ impl Catalog {
         catalog
     }
 
-    /// Whether the fleet has the row's class and region.
+    /// Whether the fleet has the row's class and region. The proxies' own responses have neither.
     fn has(&self, row: &RequestRow) -> bool {
-        self.has_streams.contains_key(&row.class) && (row.region.is_empty() || self.regions.contains(&row.region))
+        (row.class.is_empty() || self.has_streams.contains_key(&row.class))
+            && (row.region.is_empty() || self.regions.contains(&row.region))
     }
 }
 
@@ -64,6 +65,8 @@ struct Recent {
 pub(crate) struct Advanced {
     /// The counts of this server's proxies, for the other servers.
     pub(crate) own_rows: Vec<RequestRow>,
+    /// The redirects and client errors of each proxy, of all servers.
+    pub(crate) by_proxy: Vec<RequestRow>,
     /// The new points of the history, each with its service.
     pub(crate) points: Vec<(String, ImpactPoint)>,
 }
@@ -75,6 +78,8 @@ pub(crate) struct ImpactTracker {
     started: Mono,
     /// The counts of this server's proxies since the last [`Self::advance`], by class and region.
     pending: Mutex<BTreeMap<(String, String), Counts>>,
+    /// Their redirects and client errors again, each with its proxy.
+    pending_by_proxy: Mutex<Vec<RequestRow>>,
     /// Locked before `history`, if both are.
     recent: Mutex<Recent>,
     pub(super) history: Mutex<RequestHistory>,
@@ -88,6 +93,7 @@ impl ImpactTracker {
         Self {
             started: started.mono,
             pending: Mutex::default(),
+            pending_by_proxy: Mutex::default(),
             recent: Mutex::new(Recent { catalog: Catalog::default(), window: Window::new(started.mono) }),
             history: Mutex::new(RequestHistory::new(started.mono)),
             earlier_outages: Mutex::new(EarlierOutages::new(started.wall)),
@@ -121,7 +127,7 @@ impl ImpactTracker {
     }
 
     /// Counts the requests in the metadata of a load report.
-    pub(crate) fn record_metadata(&self, metadata: &BTreeMap<String, String>) {
+    pub(crate) fn record_metadata(&self, proxy: &str, metadata: &BTreeMap<String, String>) {
         let Some(text) = metadata.get(requests::METADATA_KEY) else { return };
         let mut rows = Vec::new();
         for row in requests::decode(text).take(PENDING_MAX) {
@@ -130,16 +136,48 @@ impl ImpactTracker {
             }
             rows.push(row);
         }
+        self.record_by_proxy(proxy, &rows);
         self.record(rows);
     }
 
     /// Counts rows from Envoy's statistics. Those time streams too, and how long a client stayed is not latency. So the
     /// durations of a class with a route for streams are left out.
-    pub(super) fn record_statistics(&self, mut rows: Vec<RequestRow>) {
+    pub(super) fn record_statistics(&self, proxy: &str, mut rows: Vec<RequestRow>) {
         let recent = lock(&self.recent);
+        rows.retain(|row| recent.catalog.revision.is_none() || recent.catalog.has(row));
         rows.retain(|row| row.timed == 0 || recent.catalog.has_streams.get(&row.class) == Some(&false));
         drop(recent);
+        // Listeners count all responses. Those that no cluster counted are Envoy's own.
+        let mut own = Counts::default();
+        for of_listener in rows.extract_if(.., |row| row.class.is_empty()) {
+            own.add(Counts::of(&of_listener));
+        }
+        for row in &rows {
+            own.redirects = own.redirects.saturating_sub(row.redirects);
+            own.client_errors = own.client_errors.saturating_sub(row.client_errors);
+        }
+        if own != Counts::default() {
+            rows.push(own.into_row(String::new(), String::new()));
+        }
+        self.record_by_proxy(proxy, &rows);
         self.record(rows);
+    }
+
+    fn record_by_proxy(&self, proxy: &str, rows: &[RequestRow]) {
+        let mut pending = lock(&self.pending_by_proxy);
+        for row in rows.iter().filter(|row| row.region.is_empty() && (row.redirects > 0 || row.client_errors > 0)) {
+            let is_plausible = !proxy.is_empty() && row.class.len().max(proxy.len()) <= NAME_BYTES_MAX;
+            if is_plausible && pending.len() < PENDING_MAX {
+                let RequestRow { redirects, client_errors, .. } = *row;
+                pending.push(RequestRow {
+                    proxy: proxy.to_owned(),
+                    class: row.class.clone(),
+                    redirects,
+                    client_errors,
+                    ..RequestRow::default()
+                });
+            }
+        }
     }
 
     fn record(&self, rows: Vec<RequestRow>) {
@@ -158,6 +196,8 @@ impl ImpactTracker {
         let pending = std::mem::take(&mut *lock(&self.pending));
         let mut own_rows: Vec<RequestRow> =
             pending.into_iter().map(|((class, region), counts)| counts.into_row(class, region)).collect();
+        own_rows.append(&mut lock(&self.pending_by_proxy));
+        let mut by_proxy = Vec::new();
 
         let mut recent = lock(&self.recent);
         let Recent { catalog, window } = &mut *recent;
@@ -172,6 +212,10 @@ impl ImpactTracker {
         // A server that has just started gets some seconds of the others' past, which would inflate its rates.
         for RemoteRequests { at, rows } in remote.into_iter().filter(|batch| batch.at >= self.started).chain([own]) {
             for row in rows.into_iter().filter(|row| catalog.has(row)) {
+                if !row.proxy.is_empty() {
+                    by_proxy.push(row);
+                    continue;
+                }
                 let counts = Counts::of(&row);
                 if row.region.is_empty()
                     && let Some((service, _)) = row.class.split_once('/')
@@ -182,7 +226,7 @@ impl ImpactTracker {
             }
         }
         window.forget_old(now.mono);
-        Advanced { own_rows, points: history.close_periods(now) }
+        Advanced { own_rows, by_proxy, points: history.close_periods(now) }
     }
 
     /// The figures of the fleet and of the selected services, without notes.

@@ -227,10 +227,11 @@ impl Window {
         by_region.retain(|_, sum| sum.requests > 0);
         let mut regions: Vec<ImpactLine> = by_region.into_iter().map(|(name, sum)| sum.line(name, length)).collect();
         sort_worst_first(&mut regions);
+        let refused = self.sum_of_class("", first, now).client_errors;
         api::Impact {
             api_version: api::VERSION.to_owned(),
             window_ms: length.0,
-            fleet: fleet.figures(length),
+            fleet: api::RequestFigures { refused: (refused > 0).then_some(refused), ..fleet.figures(length) },
             total,
             services,
             classes,

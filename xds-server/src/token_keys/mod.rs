@@ -139,6 +139,16 @@ impl IssuerKeys {
         lock(&self.table).keys(&Source::of_provider(oidc))
     }
 
+    /// Fetches the keys that proxies use early, but no more often than the table allows.
+    pub(crate) fn request_fetches(&self) {
+        let mut table = lock(&self.table);
+        for source in table.published() {
+            if !table.only_for_sign_in.contains(&source) {
+                table.request_fetch(&source);
+            }
+        }
+    }
+
     /// Fetches the provider's keys early, but no more often than the table allows.
     pub(crate) fn request_provider_fetch(&self, oidc: &Oidc) {
         lock(&self.table).request_fetch(&Source::of_provider(oidc));

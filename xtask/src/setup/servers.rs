@@ -1,5 +1,5 @@
-//! Debian's etcd, Prometheus and PostgreSQL. They are unpacked into `target/tools`, because installing their packages
-//! would start and enable system services.
+//! Debian's etcd, Prometheus, PostgreSQL and proxies. They are unpacked into `target/tools`, because installing their
+//! packages would start and enable system services.
 
 use super::debian;
 use crate::shell::{run, succeeds, tools};
@@ -68,6 +68,23 @@ impl Server {
         }
         Ok(())
     }
+}
+
+/// A proxy whose package and program have the same name.
+pub(super) fn proxy(name: &str, dry_run: bool) -> Result<()> {
+    if succeeds(name, &["-v"]) {
+        return Ok(());
+    }
+    eprintln!("missing: {name} (Debian, unpacked only, with its libraries): a baseline that Tidegate is compared with");
+    if dry_run {
+        return Ok(());
+    }
+    ensure!(debian::has_apt(), "apt-get is not here: put {name} on PATH yourself");
+    debian::install_libraries_of(&[name])?;
+    let dir = tools().join(format!("{name}-debian"));
+    unpack_afresh(&[name], &dir)?;
+    fs::rename(dir.join("usr/sbin").join(name), tools().join(name))?;
+    remove(&dir)
 }
 
 pub(super) fn postgresql(dry_run: bool) -> Result<()> {

@@ -45,6 +45,13 @@ const SUITES: &[Suite] = &[
         ],
     },
     Suite {
+        name: "everyday",
+        about: "deploys, blips and mistakes fail no more requests than with HAProxy",
+        package: END_TO_END,
+        modules: &["everyday"],
+        also_by_default: &["everyday::two_clouds_leave_a_region_that_fails_its_writes"],
+    },
+    Suite {
         name: "stores",
         about: "etcd, Consul and the embedded store under faults",
         package: END_TO_END,

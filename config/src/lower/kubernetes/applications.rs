@@ -25,11 +25,12 @@ type Group = Vec<Entry>;
 
 /// Appends the followers of `workloads`, sorted by name, and takes the clusters that a shared follower forbids away
 /// from its leaders.
-pub(super) fn add_followers(workloads: &mut Vec<DeclaredPlacement>, fleet: &Fleet, sink: &mut Sink) {
+pub(super) fn add_followers(workloads: &mut Vec<DeclaredPlacement>, fleet: &Fleet, has_cells: bool, sink: &mut Sink) {
     let groups = groups(workloads);
     for group in &groups {
         check_entries(group, workloads, fleet, sink);
         narrow_leaders(group, workloads, fleet, sink);
+        check_local_data(group, workloads, fleet, has_cells, sink);
     }
     // A follower runs where its leaders do, which is known only after all groups have narrowed them.
     let mut followers = Vec::new();
@@ -89,6 +90,30 @@ fn check_entries(group: &[Entry], leaders: &[DeclaredPlacement], fleet: &Fleet, 
     }
 }
 
+/// Reports the settings under which requests could reach two copies of a follower's local data.
+fn check_local_data(group: &[Entry], leaders: &[DeclaredPlacement], fleet: &Fleet, has_cells: bool, sink: &mut Sink) {
+    let Some(entry) = group.iter().find(|entry| entry.follower.value.has_local_data) else { return };
+    let leader = &leaders[entry.leader];
+    let regions: BTreeSet<_> = leader.clusters.iter().map(|index| fleet.kubernetes.clusters[*index].region).collect();
+    if leader.clusters.len() < 2 {
+        return;
+    }
+    let (cause, hint) = if group.len() > 1 {
+        ("several Placements share it, and could move apart", "make one of their targets a follower of the other")
+    } else if regions.len() < leader.clusters.len() {
+        ("two of its clusters share a region's traffic", "list one cluster of each region in `clusters`")
+    } else if has_cells {
+        ("each cell would choose a cluster of its own", "list a single cluster in `clusters`")
+    } else if leader.doc.spec.standby.is_some() {
+        ("`standby` sizes pods for a share of the traffic", "keep pods in the other clusters with `minReplicas`")
+    } else {
+        return;
+    };
+    let what =
+        format!("{} has local data, so one cluster must serve alone, but {cause}", entry.follower.value.deployment);
+    sink.error(&leader.doc.src, entry.follower.line, KEY, what, hint);
+}
+
 fn classes(group: &[Entry], leaders: &[DeclaredPlacement]) -> BTreeSet<ClassIx> {
     group.iter().flat_map(|entry| &leaders[entry.leader].placement.classes).copied().collect()
 }
@@ -138,6 +163,9 @@ fn join<'a>(group: &[Entry], leaders: &[DeclaredPlacement<'a>]) -> DeclaredPlace
         scale_down_after: followed().map(|leader| leader.placement.scale_down_after).max().unwrap_or_default(),
         stateful_set: first.stateful_set,
         volumes: None,
+        is_estimated: false,
+        is_optional: stated().all(|follower| follower.is_optional),
+        has_local_data: stated().any(|follower| follower.has_local_data),
     };
     let clusters = followed().flat_map(|leader| &leader.clusters).copied().collect();
     DeclaredPlacement { doc: first_leader.doc, placement, clusters, followers: Vec::new() }

@@ -4,7 +4,7 @@ use super::super::economics::SpecReader;
 use super::kinds::{Kinds, ObjectKeys};
 use super::settings::{Floor, ready_timeout, scaler};
 use super::{NAME_BYTES_MAX, is_label};
-use crate::raw::{At, FollowerSpec, PlacementSpec};
+use crate::raw::{At, FollowerDataSpec, FollowerSpec, PlacementSpec};
 use crate::units;
 use std::collections::BTreeMap;
 use tidegate_domain::{DeploymentName, FollowerSize, MilliRps, Millis, Placement, Scaler};
@@ -22,6 +22,8 @@ pub(super) struct Follower {
     pub(super) floor: Floor,
     pub(super) start_time: Millis,
     pub(super) ready_timeout: Millis,
+    pub(super) is_optional: bool,
+    pub(super) has_local_data: bool,
 }
 
 /// The followers of `leader`, sorted by workload.
@@ -60,7 +62,19 @@ fn follower(
     let raw = &entry.value;
     let prefix = format!("{key}.");
     let deployment = workload(entry, key, leader, kinds, spec);
-    let size = size(raw, key, spec);
+    let is_fixed = raw.fixed || raw.data.is_some();
+    let has_local_data = raw.data == Some(FollowerDataSpec::Local);
+    let has_size =
+        raw.ratio.is_some() || raw.per_pod.is_some() || raw.min_replicas.is_some() || raw.scaled_by.is_some();
+    if is_fixed && has_size {
+        let what = "is never scaled, because it has `fixed` or `data`";
+        spec.error(entry, key, what, "remove that key, or else `ratio`, `perPod`, `minReplicas` and `scaledBy`");
+    }
+    if has_local_data && raw.optional {
+        spec.error(entry, key, "`data: local` cannot be optional", "remove `optional`, or write `data: cache`");
+    }
+    let size = if is_fixed { FollowerSize::FIXED } else { size(raw, key, spec) };
+    let default_scaler = if is_fixed { Scaler::Nobody } else { leader.scaled_by };
     let floor = if raw.min_replicas.is_some() || raw.keep_original.is_some() {
         Floor::read(raw.min_replicas.as_ref(), raw.keep_original.as_ref(), &prefix, spec)
     } else {
@@ -72,7 +86,9 @@ fn follower(
         deployment: deployment?,
         stateful_set: raw.stateful_set.is_some(),
         size,
-        scaled_by: raw.scaled_by.as_ref().map_or(leader.scaled_by, scaler),
+        scaled_by: raw.scaled_by.as_ref().map_or(default_scaler, scaler),
+        is_optional: raw.optional,
+        has_local_data,
         floor,
         start_time: start_time.unwrap_or(leader.start_time),
         ready_timeout: ready_timeout.unwrap_or(leader.ready_timeout),

@@ -82,6 +82,9 @@ impl Controller {
         self.decisions.remember_decision(committed.generation, decision);
         let plan =
             recovery::restore_plan(&mut self.current, observed_state, committed, committed_fleet.as_ref(), &fleet, now);
+        if let Some(plan) = &plan {
+            self.observed.clusters.set_plan(&fleet, plan, now.mono);
+        }
         if is_new
             && may_publish
             && let Some(plan) = plan

@@ -103,10 +103,7 @@ impl Controller {
             self.adopt(output, now);
             if let (Some(decision), Some(plan), Some(live)) = (pending.decision, plan, &self.current.live) {
                 Arc::make_mut(&mut self.observed.loads).set_plan(&live.fleet, &plan);
-                // A cell's plan has only its share of each pool, which cannot be compared with an agent's report.
-                if self.current.cell.is_none() {
-                    self.observed.clusters.set_plan(&live.fleet, &plan, now.mono);
-                }
+                self.observed.clusters.set_plan(&live.fleet, &plan, now.mono);
                 let fleet = Arc::clone(&live.fleet);
                 let times = DecisionTimes { sequence: pending.end.sequence, cycled: pending.cycled };
                 self.decisions.on_committed(&decision, fleet, Arc::new(plan), times, &mut self.out, now);

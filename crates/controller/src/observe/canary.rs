@@ -27,6 +27,7 @@ struct Preference<'a> {
     /// False only if nothing but `Sidecar` documents changed and this candidate's is one of them, because no other
     /// proxy would exercise the change. If services changed too, it is true for all, so a full edge wins.
     unchanged_sidecar: bool,
+    has_own_routes: bool,
     /// Sidecars and gRPC clients get only a part of the configuration.
     partial: bool,
     /// An idle edge proves only that it accepts the configuration.
@@ -77,6 +78,7 @@ pub(crate) fn choose<'a>(
         let partial = !edge.profile.is_empty();
         Preference {
             unchanged_sidecar: !exercises_sidecar_change,
+            has_own_routes: edge.has_own_routes,
             partial,
             idle,
             unexercised: count_unexercised(name),
@@ -114,6 +116,7 @@ mod tests {
             name: name.into(),
             group: group.into(),
             profile: String::new(),
+            has_own_routes: false,
             remote: name == "far",
         };
         let edges = [edge("busy", "de"), edge("calm", "de"), edge("idle", "de"), edge("least", "gone")];
@@ -133,6 +136,8 @@ mod tests {
         assert_eq!(choose(None, &edges).unwrap(), "calm");
         assert_eq!(choose(None, &edges[2..]).unwrap(), "idle", "an idle edge is better than none");
         assert_eq!(choose(Some("busy"), &edges).unwrap(), "busy");
+        let with_own_routes = [ConnectedEdge { has_own_routes: true, ..edge("calm", "de") }, edge("busy", "de")];
+        assert_eq!(choose(None, &with_own_routes).unwrap(), "busy");
         let remote_and_local = [edge("far", "de"), edge("busy", "de")];
         assert_eq!(choose(None, &remote_and_local).unwrap(), "busy", "a local edge is preferred");
         let (kind, eligible) = choose(Some("least"), &edges).unwrap_err();

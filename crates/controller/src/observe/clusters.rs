@@ -64,8 +64,18 @@ impl Clusters {
             plan.replicas.iter().filter(|wanted| fleet.placement_of(wanted.pool).scaled_by == Scaler::Tidegate)
         {
             let (cluster, deployment) = fleet.pool_key(wanted.pool);
-            if let Some(state) = self.by_name.get_mut(&cluster) {
-                state.planned.entry(deployment).or_default().set(wanted.count, now);
+            let state = self.by_name.entry(cluster).or_default();
+            state.planned.entry(deployment).or_default().set(wanted.count, now);
+        }
+    }
+
+    /// Stops counting the pods that a scale-down may have removed since their report. A cell plans only its share of each
+    /// pool, so `pods` must be reduced to that share first.
+    pub(crate) fn hide_removed_pods(&self, fleet: &Fleet, pods: &mut PodView, now: Mono) {
+        for ((pool, _), observed) in fleet.pools().zip(&mut pods.pools) {
+            let Some(state) = self.by_name.get(&fleet.cluster_of(pool).name) else { continue };
+            if let Some(planned) = state.planned.get(&fleet.placement_of(pool).deployment) {
+                observed.ready = planned.ready(observed.ready, now);
             }
         }
     }
@@ -98,12 +108,10 @@ impl Clusters {
             let Some(state) = self.by_name.get(&fleet.cluster_of(pool).name) else { return PoolObservation::default() };
             let deployment = &fleet.placement_of(pool).deployment;
             let observed = state.pools.get(deployment).cloned().unwrap_or_default();
-            let planned = state.planned.get(deployment);
-            let ready = planned.map_or(observed.ready, |planned| planned.ready(observed.ready, now));
             let fresh = observed.fresh && state.answered.is_some_and(|at| now.since(at) < FRESH);
             // Only prices depend on spot nodes, so the records of a fleet without prices leave them out.
             let spot = if fleet.economics.is_some() { observed.spot } else { SpotUse::default() };
-            PoolObservation { fresh, ready, spot, ..observed }
+            PoolObservation { fresh, spot, ..observed }
         };
         let clusters = fleet.kubernetes.clusters.iter().map(|cluster| observe(&cluster.name)).collect();
         let volumes = fleet.pools().filter_map(|(holder, pool)| {

@@ -32,7 +32,7 @@ const PAUSE_MAX: Millis = Millis(30_000);
 /// Within this time of a server's start, its edges have reconnected and reported for a whole window.
 const STARTUP: Millis = Millis(2 * WARM_UP.0);
 /// An older server leaves the member list while it restarts, so it is expected back for this long.
-const OLDER_SERVER_RETURN: Millis = Millis(600_000);
+pub(super) const OLDER_SERVER_RETURN: Millis = Millis(600_000);
 
 /// The demand of one class at one client group.
 #[derive(Debug, Clone, Default)]

@@ -17,6 +17,7 @@ fn fleet() -> Fleet {
         safe_utilisation: Bps::FULL,
         cost_per_million: PicoDollars(0),
         vantage_only: false,
+        is_estimated: false,
         address_ranges: Vec::new(),
     };
     let endpoint = |i: u16| Endpoint {

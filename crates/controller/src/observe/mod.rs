@@ -28,6 +28,7 @@ pub(crate) mod sample;
 pub(crate) mod signals;
 pub(crate) mod solver;
 pub(crate) mod sorted;
+pub(crate) mod statuses;
 pub(crate) mod streaks;
 pub(crate) mod suspects;
 pub(crate) mod swept_faults;

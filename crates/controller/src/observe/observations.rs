@@ -2,7 +2,7 @@
 
 use crate::observe::cells::CellObservations;
 use crate::observe::clusters::Clusters;
-use crate::observe::demand::Demand;
+use crate::observe::demand::{Demand, OLDER_SERVER_RETURN};
 use crate::observe::economy::Economy;
 use crate::observe::errors::ErrorRates;
 use crate::observe::failing_sites::FailingSites;
@@ -46,6 +46,8 @@ pub(crate) struct Observers {
     pub(crate) members: Members,
     pub(crate) cells: CellObservations,
     pub(crate) resolver_caches: ResolverCaches,
+    /// When the store last listed such a server. The view leaves out what it could not read in a plan or a decision.
+    pub(crate) server_before_0_4_seen: Option<Mono>,
     drains_checked_at: Mono,
 }
 
@@ -221,6 +223,12 @@ impl Observers {
     ) -> Observations {
         let (traffic, endpoints) = self.window.traffic(now.mono);
         let loads = fleet.map_or_else(Vec::new, |fleet| self.demand.loads(fleet, now.mono));
+        let has_server_before_0_4 =
+            self.server_before_0_4_seen.is_some_and(|at| now.mono.since(at) < OLDER_SERVER_RETURN);
+        let mut signals = fleet.map_or_else(Vec::new, |fleet| self.signals.view(fleet, &self.reports, now.mono));
+        for signal in &mut signals {
+            signal.partly_failing &= !has_server_before_0_4;
+        }
         Observations {
             reports: self.reports.newest.clone(),
             measured_demand: self.economy.with_demand(self.demand.measured(), now.wall),
@@ -228,9 +236,10 @@ impl Observers {
             cost: self.economy.evaluation.clone(),
             traffic,
             endpoints,
-            signals: fleet.map_or_else(Vec::new, |fleet| self.signals.view(fleet, &self.reports, now.mono)),
+            signals,
             lost_members: fleet.map_or_else(Vec::new, |fleet| self.members.confirmed_lost(fleet, now.mono)),
             held_receivers: Vec::new(),
+            lists_down_backends: !has_server_before_0_4 && fleet.is_some_and(has_weighted_backends),
             pods: fleet.map(|fleet| self.pod_view(fleet, plan_acknowledged, now)).unwrap_or_default(),
             cell: None,
             intents: intents.clone(),
@@ -248,6 +257,10 @@ impl Observers {
         self.loads.describe_use(&self.names, now.mono, &mut view);
         view
     }
+}
+
+fn has_weighted_backends(fleet: &Fleet) -> bool {
+    fleet.services.iter().flat_map(|service| &service.routes).any(|route| !route.options.weighted_backends.is_empty())
 }
 
 /// Whether the edge is probed, and all its addresses are Down.

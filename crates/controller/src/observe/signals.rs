@@ -15,6 +15,8 @@ type Site = (RegionIx, ServiceIx);
 
 /// The upper bound on successes when an edge does not count them. Sums saturate, so they stay at this value.
 const SUCCESSES_UNKNOWN: u64 = u64::MAX;
+/// A report shows a clear share of errors if at least one of this many requests failed.
+const CLEAR_SHARE_ONE_IN: u64 = 50;
 
 /// One edge's latest requests to one site.
 #[derive(Debug, Clone, Copy, Default)]
@@ -25,6 +27,8 @@ struct Outcome {
     succeeding: bool,
     /// When the last report with any requests arrived, if some of them failed or most of them hung.
     failed_at: Option<Mono>,
+    /// When the last report with a clear share of errors arrived, if that was within one window.
+    errors_at: Option<Mono>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -54,10 +58,36 @@ impl Outcome {
             0 => self.failed_at.filter(|at| now <= *at + TrafficStats::WINDOW),
             _ => (errors > 0 || !succeeding).then_some(now),
         };
-        Self { open, succeeding, failed_at }
+        let errors_at = if errors > 0 && errors.saturating_mul(CLEAR_SHARE_ONE_IN) >= attempts {
+            Some(now)
+        } else {
+            self.errors_at.filter(|at| now <= *at + TrafficStats::WINDOW)
+        };
+        Self { open, succeeding, failed_at, errors_at }
+    }
+    fn is_worse_than(self, earlier: Self) -> bool {
+        (self.is_failing() && !earlier.is_failing()) || (self.errors_at.is_some() && earlier.errors_at.is_none())
     }
     fn is_failing(self) -> bool {
         !self.succeeding && self.failed_at.is_some()
+    }
+}
+
+/// How many of a group's edges have each outcome at one site.
+#[derive(Debug, Clone, Copy, Default)]
+struct EdgeTally {
+    failing: u32,
+    succeeding: u32,
+    /// The succeeding ones that also have a clear share of errors.
+    with_errors: u32,
+}
+
+impl EdgeTally {
+    fn signal(self, site: Site, group: Option<GroupIx>) -> SiteSignal {
+        let (region, service) = site;
+        let failing = self.failing > self.succeeding;
+        let partly_failing = !failing && self.failing + self.with_errors > self.succeeding - self.with_errors;
+        SiteSignal { region, service, group, failing, partly_failing }
     }
 }
 
@@ -106,7 +136,7 @@ impl Signals {
         let sites = counts.into_iter().map(|(site, counts)| (site, previous(&site).next(counts, now)));
         let sites: BTreeMap<Site, Outcome> =
             sites.filter(|(_, o)| o.open > 0 || o.succeeding || o.failed_at.is_some()).collect();
-        let began = sites.iter().filter(|(site, outcome)| outcome.is_failing() && !previous(site).is_failing());
+        let began = sites.iter().filter(|(site, outcome)| outcome.is_worse_than(previous(site)));
         let began: Vec<Site> = began.map(|(site, _)| *site).collect();
         self.edges.insert(edge.to_owned(), Edge { group, at: now, sites });
         began
@@ -130,29 +160,26 @@ impl Signals {
         if suspects.is_empty() {
             return Vec::new();
         }
-        // By site and group: the edges that fail, less those that succeed. The health query has no group.
-        let mut net_failing_edges: BTreeMap<(Site, Option<GroupIx>), i32> = BTreeMap::new();
+        // By site and group. The health query has no group.
+        let mut tallies: BTreeMap<(Site, Option<GroupIx>), EdgeTally> = BTreeMap::new();
         for edge in self.edges.values().filter(|edge| now <= edge.at + TrafficStats::FRESH) {
             for (site, outcome) in edge.sites.iter().filter(|(site, _)| suspects.contains(site)) {
                 let key = (*site, Some(edge.group));
                 if outcome.is_failing() {
-                    *net_failing_edges.entry(key).or_default() += 1;
+                    tallies.entry(key).or_default().failing += 1;
                 } else if outcome.succeeding {
-                    *net_failing_edges.entry(key).or_default() -= 1;
+                    let tally = tallies.entry(key).or_default();
+                    tally.succeeding += 1;
+                    tally.with_errors += u32::from(outcome.errors_at.is_some());
                 }
             }
         }
         if !self.queried.is_empty() && now <= self.queried_at + TrafficStats::WINDOW {
             for site in suspects.iter().filter(|site| self.fails_query(fleet, **site)) {
-                net_failing_edges.insert((*site, None), 1);
+                tallies.insert((*site, None), EdgeTally { failing: 1, ..EdgeTally::default() });
             }
         }
-        let mut signals = Vec::with_capacity(net_failing_edges.len());
-        for ((site, group), net_failing) in net_failing_edges {
-            let (region, service) = site;
-            signals.push(SiteSignal { region, service, group, failing: net_failing > 0 });
-        }
-        signals
+        tallies.into_iter().map(|((site, group), tally)| tally.signal(site, group)).collect()
     }
 
     /// Whether the last result of the health query names the site, or its whole region.

@@ -41,6 +41,7 @@ fn fleet() -> Fleet {
         safe_utilisation: Bps::FULL,
         cost_per_million: PicoDollars(0),
         vantage_only: false,
+        is_estimated: false,
         address_ranges: Vec::new(),
     };
     let class = |text: &str, permitted: Permitted| Class {
@@ -138,6 +139,9 @@ fn fleet_with_pods() -> Fleet {
         scaled_by: Scaler::Tidegate,
         min_replicas: 0,
         zero_minimum: false,
+        is_estimated: false,
+        is_optional: false,
+        has_local_data: false,
         move_within: None,
         start_time: zero,
         ready_timeout: zero,

@@ -96,6 +96,16 @@ pub struct QueriedFailure {
     pub service: Option<String>,
 }
 
+/// The 3xx and 4xx responses of one proxy. Load reports count both as successes.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ProxyStatuses {
+    pub proxy: String,
+    /// `payroll/eu`, or empty for the responses that the proxy gave by itself.
+    pub class: String,
+    pub redirects: u64,
+    pub client_errors: u64,
+}
+
 /// One class of a load report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClassLoad {
@@ -183,6 +193,8 @@ pub struct ConnectedEdge {
     pub group: String,
     /// `sidecar/NAME` or `grpc`. Empty for a proxy that serves every listener.
     pub profile: String,
+    /// It subscribes to no listeners, as an Envoy with routes of its own does. It cannot try a change of routes.
+    pub has_own_routes: bool,
     /// Whether it is connected to another server, which learns that a canary has ended only through the store.
     pub remote: bool,
 }
@@ -342,6 +354,8 @@ pub enum DrainOwner {
 /// A request to apply a new configuration.
 #[derive(Debug, Clone, Default)]
 pub struct ReloadCommand {
+    /// The change is meant to refuse or redirect requests, so the canary may.
+    pub accept_refusals: bool,
     pub candidate: Candidate,
     /// The revision that the candidate was compared with, which may no longer be current.
     pub from: Revision,
@@ -581,8 +595,12 @@ pub enum Input {
     },
     /// This server's current gossip members, up or suspect. Sent on every change.
     Members(Vec<String>),
+    /// Redirects and client errors that the proxies of any server have reported since the last such input.
+    Statuses(Vec<ProxyStatuses>),
     /// The store lists a server that cannot read a plan or a decision with measured load. Sent every second.
     OlderServer,
+    /// The store lists a server older than 0.4.0. Sent every second.
+    ServerBefore04,
     /// Whether a certificate of this server has expired. Sent when that changes.
     CertificateExpired(bool),
     /// Acknowledgement progress of a generation. Sent whenever acknowledgements arrive.

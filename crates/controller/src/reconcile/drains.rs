@@ -324,6 +324,7 @@ fn steps(preview: &DrainPreview, fleet: &Fleet, drain: &Drain) -> Vec<String> {
         messages.push(format!("DNS step {} after {}: {}", index + 1, step.after, step.message));
     }
     messages.extend(preview.dns_notes.iter().cloned());
+    messages.extend(preview.data_note.clone());
     for split in &preview.plan.splits {
         let service = fleet.classes[split.class.at()].service;
         let inside = split.weights.iter().filter(|w| drain.covers(fleet, service, w.region));

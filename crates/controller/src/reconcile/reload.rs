@@ -60,7 +60,9 @@ pub(crate) fn request_reload(
     }
     let mask = Arc::new(outcome.mask);
     check_comparison(&command, live)?;
-    let ReloadCommand { candidate, yes_remove, accept_gap, changes, mode, dry_run, unattended, .. } = command;
+    let ReloadCommand {
+        candidate, yes_remove, accept_gap, accept_refusals, changes, mode, dry_run, unattended, ..
+    } = command;
     let Candidate { fleet: whole, bundle, sources } = candidate;
     let fleet = own_part(&whole, &mask, cx.current.cell.as_deref());
     if fleet.revision == live.fleet.revision && mask == live.mask {
@@ -104,7 +106,16 @@ pub(crate) fn request_reload(
     let is_narrowing = command.is_narrowing || policy_narrows;
     let config_change =
         ConfigSwitch { live: ActiveConfig { fleet, whole, bundle, mask, gaps: Arc::new(gaps) }, documents: sources };
-    let validated = ValidatedConfig { config_change, row, yes_remove, accept_gap, widenings, is_narrowing, approval };
+    let validated = ValidatedConfig {
+        config_change,
+        row,
+        yes_remove,
+        accept_gap,
+        accept_refusals,
+        widenings,
+        is_narrowing,
+        approval,
+    };
     let (change, mut answer) = apply_config_change(cx, live, requester, validated.clone(), now);
     answer.messages.extend(widens.into_iter().chain(stranded));
     for (id, _, deny) in cx.current.cell.iter().flat_map(|cell| cell.denies()) {
@@ -114,6 +125,11 @@ pub(crate) fn request_reload(
     let has_canary = !validated.row.edge.is_empty();
     if has_canary {
         answer.messages.insert(0, format!("edge {} tries it first", validated.row.edge));
+        if edge.has_own_routes {
+            answer
+                .messages
+                .push(format!("not tried: edge {} takes no listeners or routes from Tidegate", validated.row.edge));
+        }
         answer.messages.extend(warning(&validated.row.edge, &unexercised(cx, &changed, &validated.row.edge, now)));
     }
     if dry_run {
@@ -168,7 +184,16 @@ pub(super) fn committed_elsewhere(
     let widenings = widening::between(live, &config_change.live);
     // Every change that a cell makes without a request may use the store's reserve, so a narrowing needs no mark.
     let is_narrowing = false;
-    Ok(ValidatedConfig { config_change, row, yes_remove: false, accept_gap: false, widenings, is_narrowing, approval })
+    Ok(ValidatedConfig {
+        config_change,
+        row,
+        yes_remove: false,
+        accept_gap: false,
+        accept_refusals: false,
+        widenings,
+        is_narrowing,
+        approval,
+    })
 }
 
 /// Rejects a reload that was compared with an outdated revision, or whose removals are not confirmed.
@@ -276,8 +301,7 @@ pub(super) fn apply_config_change(
     now: Now,
 ) -> (StateChange, CommandReply) {
     let widened = widening::events(&validated, requester, None);
-    let ValidatedConfig { config_change, row, yes_remove, accept_gap, is_narrowing, widenings: _, approval: _ } =
-        validated;
+    let ValidatedConfig { config_change, row, yes_remove, accept_gap, is_narrowing, .. } = validated;
     let from = live.fleet.revision;
     let to = config_change.live.fleet.revision;
     let gaps = config_change.live.gaps.to_vec();

@@ -4,9 +4,10 @@
 //! are served ends it. Rolling back needs no store access.
 
 use crate::observe::canary::{self, CanaryCooldown};
+use crate::observe::statuses::{StatusHistory, StatusWatch};
 use crate::observe::window::TrafficWindow;
 use crate::protocol::effect::{CanaryPlan, CommandReply, Denial, DenialKind, Effect};
-use crate::protocol::input::{CanaryEdgeState, LoadEvent, Now};
+use crate::protocol::input::{CanaryEdgeState, LoadEvent, Now, ProxyStatuses};
 use crate::state::change::{CommandAction, Requester, ValidatedConfig};
 use crate::state::context::Context;
 use crate::state::stages::{self, CanaryEvent};
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::RolloutStage::{CanaryRunning, Complete, RolledBack};
 use tidegate_domain::{Fleet, Millis, Mono, Plan, Principal, Revision};
-use tidegate_planner::canary::{RequestStats, class_regression, regression};
+use tidegate_planner::canary::{RequestStats, class_regression, error_regression, regression};
 use tidegate_store::record::{CommittedPlan, Decision, EventKind, Rollout, encode_rollout};
 
 /// Time allowed for the canary edge to acknowledge the configuration.
@@ -43,6 +44,7 @@ pub(crate) struct Rollouts {
     /// Canaries rolled back since startup.
     pub(crate) rolled_back: u64,
     cooldown: Option<CanaryCooldown>,
+    statuses: StatusHistory,
     /// Expiry of a canary run by another server, whose edge may be connected here.
     remote_canary_until: Option<Mono>,
 }
@@ -65,6 +67,7 @@ pub(crate) struct RunningCanary {
     since: RequestStats,
     /// The same pair for each class that the edge served before.
     classes: BTreeMap<String, (RequestStats, RequestStats)>,
+    statuses: StatusWatch,
     /// Whether the canary has been healthy for long enough.
     pub(crate) passes: bool,
 }
@@ -75,13 +78,28 @@ impl RunningCanary {
         if self.since.period == Millis(0) && self.since.issued == 0 && after < WATCH_MIN {
             return None;
         }
-        if let Some(detail) = regression(&self.before, &self.since, after) {
-            return Some(detail);
+        let overall = if self.config.accept_refusals {
+            error_regression(&self.before, &self.since)
+        } else if self.before.failed > self.before.issued / 2 {
+            // An outage hides the usual redirects and client errors, and its repair brings them back.
+            regression(&self.before, &self.since, after)
+        } else {
+            regression(&self.before, &self.since, after)
+                .or_else(|| self.statuses.regression(after, |class, period| self.expected_requests(class, period)))
+        };
+        if overall.is_some() {
+            return overall;
         }
         self.classes.iter().find_map(|(class, (before, since))| {
             let detail = class_regression(before, since)?;
             Some(format!("{class}: {detail}"))
         })
+    }
+
+    /// The requests of `class` in `period`, at its earlier rate. For any other name, those of the whole edge.
+    fn expected_requests(&self, class: &str, period: Millis) -> u64 {
+        let before = self.classes.get(class).map_or(&self.before, |(before, _)| before);
+        before.issued.saturating_mul(period.0) / before.period.0.max(1)
     }
 
     pub(crate) fn new(config: ValidatedConfig, plan: Arc<Plan>, now: Now) -> Self {
@@ -93,6 +111,7 @@ impl RunningCanary {
             before: RequestStats::default(),
             since: RequestStats::default(),
             classes: BTreeMap::new(),
+            statuses: StatusWatch::default(),
             passes: false,
         }
     }
@@ -145,6 +164,13 @@ impl Rollouts {
         self.cooldown.as_ref().is_some_and(|cooldown| cooldown.edge == *edge && at < cooldown.until)
     }
 
+    pub(crate) fn record_statuses(&mut self, reported: Vec<ProxyStatuses>, now: Mono) {
+        if let Some(canary) = &mut self.canary {
+            canary.statuses.record(&reported);
+        }
+        self.statuses.record(reported, now);
+    }
+
     /// Applies a canary event according to the transition table.
     pub(crate) fn on_event(&mut self, trigger: CanaryEvent, detail: &str, out: &mut Outbox, now: Now) {
         let Some(canary) = &mut self.canary else { return };
@@ -157,6 +183,7 @@ impl Rollouts {
         if step.to == RolledBack {
             row.ended = Some(now.wall);
             self.rolled_back += 1;
+            self.statuses.on_rolled_back(canary.statuses.clone(), now.mono);
             self.end_canary(out, now);
         }
         self.record_rollout(row, out, now);
@@ -176,6 +203,7 @@ impl Rollouts {
         let served = canary_plan(row, Arc::clone(&config_change.live.fleet), Arc::clone(&canary.plan));
         let sequence = row.sequence;
         canary.sent = now.mono;
+        canary.statuses = self.statuses.watch(&served.edge, now.mono);
         canary.before = window.request_stats(&served.edge, now.mono);
         let before = fleet.into_iter().flat_map(|fleet| window.request_stats_by_class(fleet, &served.edge, now.mono));
         canary.classes = before.map(|(class, stats)| (class, (stats, RequestStats::default()))).collect();

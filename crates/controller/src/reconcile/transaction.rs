@@ -320,9 +320,9 @@ pub(crate) fn summary(live: &ActiveConfig, before: Option<&Plan>, output: &Cycle
     let plans = before.zip(output.state.plan.as_ref());
     if let Some((before, after)) = plans
         && before.fleet == after.fleet
-        && let Some(message) = tidegate_planner::why::dns_change_message(before, after, fleet)
     {
-        parts.push(message);
+        parts.extend(tidegate_planner::why::data_left_message(before, after, fleet));
+        parts.extend(tidegate_planner::why::dns_change_message(before, after, fleet));
     }
     parts.extend(plans.and_then(|(before, after)| tidegate_planner::why::scaling_message(before, after, fleet)));
     clip(&parts.join("; "), SUMMARY_MAX)

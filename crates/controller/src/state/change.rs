@@ -124,6 +124,7 @@ pub(crate) struct ValidatedConfig {
     pub(crate) accept_gap: bool,
     /// The changes that let data go somewhere new.
     pub(crate) widenings: Vec<String>,
+    pub(crate) accept_refusals: bool,
     pub(crate) is_narrowing: bool,
     pub(crate) approval: Option<Approval>,
 }

@@ -25,6 +25,9 @@ impl Context<'_> {
         if let (Some(fleet), Some(cell)) = (self.current.fleet(), &self.current.cell) {
             self.observed.cells.restrict(&mut view, fleet, cell, self.current.state.plan.as_ref());
         }
+        if let Some(fleet) = self.current.fleet() {
+            self.observed.clusters.hide_removed_pods(fleet, &mut view.pods, now.mono);
+        }
         view
     }
 
@@ -57,6 +60,7 @@ impl Context<'_> {
         if let Some(cell) = change.cell.as_ref().or(self.current.cell.as_ref()) {
             self.observed.cells.restrict(&mut view, &live.fleet, cell, state.plan.as_ref());
         }
+        self.observed.clusters.hide_removed_pods(&live.fleet, &mut view.pods, now.mono);
         (CycleInput { fleet: Arc::clone(&live.fleet), mask: Arc::clone(&live.mask), state, view, now: now.mono }, live)
     }
 }

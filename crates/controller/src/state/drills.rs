@@ -110,7 +110,7 @@ impl Model {
             let stops_first = matches!(workload.role, WorkloadRole::Worker { safe_to_run_twice: false, .. });
             let is_application = workload.is_follower() || fleet.followers_of(pool.placement).next().is_some();
             let why = if is_application {
-                "belongs to an application that has volumes"
+                "belongs to an application that has volumes or local data"
             } else if stops_first && workload.volumes.is_none() {
                 "is not safe to run twice"
             } else {

@@ -236,6 +236,7 @@ impl Model {
             signals: Vec::new(),
             lost_members: self.lost_members.clone(),
             held_receivers: Vec::new(),
+            lists_down_backends: false,
             pods: self.pods.as_ref().clone(),
             cost: self.economy.evaluation.clone(),
             cell: self.edge_measurements.cell.clone(),

@@ -13,6 +13,7 @@
 //! | None, but the health query, another group's requests or the group's requests to other services there show a failure | One |
 //! | None, because the plan sends under a tenth of them there | One, and only where no quorum is possible |
 //! | None | Two, one of which may be anywhere, and only where no quorum is possible |
+//! | Mostly succeed, but a clear share fails | All that have a result, and at least two |
 //! | Succeed | Nothing moves |
 //!
 //! A finding ends when the probers have reached the endpoints for `upAfter`.
@@ -169,6 +170,8 @@ fn own_voters<'a>(inputs: &'a Inputs<'_>, own: &[OwnProber<'a>], region: RegionI
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Evidence {
     Confirms,
+    /// Most requests succeed, but a clear share fails.
+    PartlyConfirms,
     Contradicts,
     /// Nothing, and little traffic is at stake: requests would be slow to confirm a failure, and a mistake costs little.
     TooFewRequests,
@@ -205,6 +208,7 @@ impl RegionSignals {
         let region = self.0[site.0.at()];
         match here.clone().find(|s| s.group == Some(group)) {
             Some(own) if own.failing => Evidence::Confirms,
+            Some(own) if own.partly_failing => Evidence::PartlyConfirms,
             Some(_) => Evidence::Contradicts,
             None if here.any(|s| s.failing) || (region.fails && !region.reaches) => Evidence::Confirms,
             None => Evidence::None,
@@ -244,8 +248,8 @@ struct Witnesses {
     foreign: Tally,
     /// The cell's own probers, if at least two have a result.
     own: Option<Tally>,
-    /// How many see it failing, wherever they are.
-    failing: u16,
+    /// All voters, wherever they are.
+    everyone: Tally,
     has_quorum: bool,
 }
 
@@ -269,7 +273,7 @@ impl Witnesses {
             near: [nearby, outside, everyone].into_iter().find(|tally| tally.probed > 0).unwrap_or_default(),
             foreign: if has_quorum { Tally::default() } else { Tally::of(first(panel.foreign)) },
             own: (own.probed >= NEAR_MIN).then_some(own),
-            failing: everyone.failing,
+            everyone,
             has_quorum,
         }
     }
@@ -280,11 +284,13 @@ impl Witnesses {
     fn start_a_finding(&self, evidence: Evidence, low_visibility: bool) -> bool {
         match evidence {
             Evidence::Contradicts => false,
+            // With a quorum, the same probes lead to a verdict.
+            Evidence::PartlyConfirms => !self.has_quorum && self.everyone.failing >= self.everyone.probed.max(NEAR_MIN),
             _ if self.own.is_some_and(Tally::fails) => true,
             Evidence::Confirms => self.near.fails() || self.foreign.fails(),
             _ if self.own.is_some_and(Tally::responds) || self.has_quorum => false,
             Evidence::TooFewRequests => self.near.fails(),
-            Evidence::None => !low_visibility && self.near.fails() && self.failing >= NEAR_MIN,
+            Evidence::None => !low_visibility && self.near.fails() && self.everyone.failing >= NEAR_MIN,
         }
     }
 

@@ -160,7 +160,8 @@ impl<'a> Hold<'a> {
         for &endpoint in proposal.new_downs.iter().filter(|e| evidence.health[**e] == Health::Down) {
             let is_accepted = !mass.includes(evidence.inputs, endpoint)
                 || hold.is_beyond_doubt(endpoint, false, evidence.votes[endpoint].outside_region);
-            hold.is_down[endpoint] = is_accepted && !proposal.awaits_fleet_reports(endpoint);
+            hold.is_down[endpoint] =
+                is_accepted && !proposal.awaits_fleet_reports(endpoint) && !proposal.awaits_other_regions(endpoint);
         }
         hold
     }
@@ -245,7 +246,7 @@ impl<'a> Hold<'a> {
 
     /// Whether the endpoint's `votes` for Down count towards the verdict on a location with this stake.
     fn counts(&self, stake: Stake, endpoint: usize, is_down: bool, votes: VoteOutcome, is_reported: bool) -> bool {
-        let is_current = is_down || is_reported;
+        let is_current = is_down || (is_reported && !self.proposal.awaits_other_regions(endpoint));
         match stake {
             Stake::Nothing => true,
             Stake::Endpoints => is_current,

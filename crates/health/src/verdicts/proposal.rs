@@ -2,7 +2,7 @@
 
 use super::locations::{LocationHealth, StillDown};
 use super::own::OwnEvidence;
-use tidegate_domain::{Health, Mono};
+use tidegate_domain::{Health, Mono, ProbeFailure};
 
 /// What the evidence would do to one endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +76,16 @@ impl<'a> Proposal<'a> {
     pub(super) fn wait_ends(&self, endpoint: usize) -> Mono {
         let fleet = self.evidence.inputs.fleet;
         self.proposed_at(endpoint) + fleet.services[fleet.endpoints[endpoint].service.at()].check.interval
+    }
+
+    /// Whether the endpoint's Down waits for the other regions' next probes. A 4xx from a region where no request fails
+    /// suggests a wrong health check, and that shows in one region after another.
+    pub(super) fn awaits_other_regions(&self, endpoint: usize) -> bool {
+        let inputs = self.evidence.inputs;
+        let mut causes = inputs.view.reports.iter().flatten().filter_map(|report| report.cause(endpoint));
+        inputs.now < self.wait_ends(endpoint)
+            && !self.evidence.signals[endpoint].has_errors
+            && causes.any(|cause| matches!(cause, ProbeFailure::Status(400..500)))
     }
 
     /// INVARIANT: in a large fleet, a quorum's Down takes effect only after half of all outside vantages have reported

@@ -87,8 +87,11 @@ impl<'a> Sizer<'a> {
                 None => scalable.push(pool),
                 Some(PoolStatus::Forbidden) => self.evict(pool),
                 Some(_) => {
-                    self.states[pool.at()].surplus_since = None;
-                    self.states[pool.at()].progress = None;
+                    let state = &mut self.states[pool.at()];
+                    state.surplus_since = None;
+                    // Kubernetes gets the same time to replace a follower's pods as a scale-up would.
+                    let waiting = state.progress.unwrap_or((cx.q.now, 0));
+                    state.progress = cx.lacks_own_replicas(pool).then_some(waiting);
                 }
             }
         }

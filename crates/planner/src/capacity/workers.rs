@@ -8,7 +8,7 @@ use crate::context::pods::{Need, Supply, WorkloadStatus};
 use crate::context::supply::current;
 
 use crate::context::pauses::{drains_of_pool, has_break_glass, paused, steps_paused};
-use tidegate_domain::{MoveKind, PicoDollars, PlacementIx, PoolIx, PoolStatus};
+use tidegate_domain::{MoveKind, PathFrom, PicoDollars, PlacementIx, PoolIx, PoolStatus, RegionIx};
 
 /// One pool of the worker.
 #[derive(Debug, Clone, Copy)]
@@ -113,6 +113,7 @@ fn site(cx: &PlanningContext, pool: PoolIx, safe_to_run_twice: bool) -> Site {
     let (retained, limit) = match supply.fixed {
         Some(PoolStatus::Forbidden) => (0, None),
         Some(PoolStatus::Down) if safe_to_run_twice && cx.safety_on => (0, None),
+        Some(PoolStatus::Unreachable) if safe_to_run_twice && cx.safety_on && is_cut_off(cx, region) => (0, None),
         Some(_) => (current_replicas, None),
         None if drained && (steps_paused(cx).is_none() || has_break_glass(cx, class, region)) => (0, Some(0)),
         None if supply.stalled => (current_replicas.min(supply.ready), Some(supply.ready)),
@@ -128,6 +129,12 @@ fn site(cx: &PlanningContext, pool: PoolIx, safe_to_run_twice: bool) -> Site {
         Some(fleet.regions[region.at()].cost_per_million)
     };
     Site { pool, price, current: current_replicas, retained, limit }
+}
+
+/// Whether some client group cannot reach the region. A fleet in two clouds has no quorum, and sees an outage only this
+/// way. Together with a silent agent, it is enough to replace replicas that are safe to run twice.
+fn is_cut_off(cx: &PlanningContext, region: RegionIx) -> bool {
+    cx.q.health.paths.iter().any(|path| path.to == region && matches!(path.from, PathFrom::Group(_)))
 }
 
 fn allows(cx: &PlanningContext, pool: PoolIx, kind: MoveKind) -> bool {

@@ -103,6 +103,7 @@ pub(crate) struct MissingMember<'a> {
 }
 
 /// One part of an application in one cluster: the leader or a follower.
+#[derive(Clone, Copy)]
 struct Part<'a> {
     supply: &'a Supply,
     proportion: Proportion,
@@ -202,6 +203,9 @@ impl PlanningContext<'_> {
     /// A lost cluster soon has no traffic, and its last report grows old. What it had then still counts if a cluster
     /// that reports has it too, and could take the load. Otherwise a part of the application is better than none.
     fn lacks_serving_member(&self, pool: PoolIx) -> bool {
+        if self.q.fleet.placement_of(pool).is_optional {
+            return false;
+        }
         let missing = self.missing_members(pool);
         missing.iter().any(|member| {
             let replaces = |other: &MissingMember| other.name == member.name && !self.is_lost(other.found_in);
@@ -216,7 +220,7 @@ impl PlanningContext<'_> {
     }
 
     /// Whether a leader in a follower's cluster is down or, as a fleet without a quorum sees an outage, unreachable.
-    fn has_failed(&self, pool: PoolIx) -> bool {
+    pub(super) fn has_failed(&self, pool: PoolIx) -> bool {
         let fleet = self.q.fleet;
         let region = fleet.cluster_of(pool).region;
         let fails = |endpoint: EndpointIx| {
@@ -233,7 +237,7 @@ impl PlanningContext<'_> {
         self.q.view.pods.pools.get(pool.at()).is_some_and(|observed| observed.fresh)
     }
 
-    fn pool_carries(&self, pool: PoolIx) -> bool {
+    pub(super) fn pool_carries(&self, pool: PoolIx) -> bool {
         let fleet = self.q.fleet;
         self.pods.carrying[self.pod_cell(fleet.kubernetes.pools[pool.at()].placement, fleet.cluster_of(pool).region)]
     }
@@ -255,7 +259,9 @@ impl PlanningContext<'_> {
         let leader = fleet.kubernetes.pools[pool.at()].placement;
         let region = fleet.cluster_of(pool).region;
         let own = Proportion::of_leader(fleet, leader);
+        // The parts that limit the load now, and those that limit it once every obtainable pod is ready.
         let mut parts = vec![Part { supply: &self.pods.supply[pool.at()], proportion: own, taken: 0 }];
+        let mut goal_parts = parts.clone();
         let mut load_max = Load::MAX;
         for link in links {
             if self.lacks_serving_member(link.pool) {
@@ -264,11 +270,17 @@ impl PlanningContext<'_> {
             let follower = fleet.kubernetes.pools[link.pool.at()].placement;
             let supply = &self.pods.supply[link.pool.at()];
             let taken = self.taken_by_others(follower, leader, region, |_| 0).min(supply.claimed);
-            parts.push(Part { supply, proportion: link.proportion, taken });
+            let part = Part { supply, proportion: link.proportion, taken };
+            if self.follower_limits(link.pool, leader, Counted::Ready) {
+                parts.push(part);
+            }
+            if self.follower_limits(link.pool, leader, Counted::Obtainable) {
+                goal_parts.push(part);
+            }
         }
         let supported = parts.iter().map(|part| part.proportion.load_for(part.supply.ready)).min()?;
         let ready = supported.min(load_max);
-        let obtainable = joint_limit(&parts).min(load_max).max(ready);
+        let obtainable = joint_limit(&goal_parts).min(load_max).max(ready);
         let followers = || parts[1..].iter().map(|part| part.supply);
         Some(Backing {
             ready,
@@ -324,6 +336,9 @@ impl PlanningContext<'_> {
             let leaders = fleet.kubernetes.placements[follower.at()].leaders();
             let Some(leader) = leaders.iter().find(|leader| leader.placement == placement) else { continue };
             let pools = fleet.pools_of(follower).filter(|pool| fleet.cluster_of(*pool).region == region);
+            if !pools.clone().any(|pool| self.follower_limits(pool, placement, counted)) {
+                continue;
+            }
             let pods = pools.map(|pool| self.pods.supply[pool.at()].count(counted)).fold(0, u32::saturating_add);
             let left = pods.saturating_sub(self.taken_by_others(follower, placement, region, &load_of));
             limit = limit.min(Proportion::of(fleet, *leader).load_for(left));

@@ -8,9 +8,11 @@
 
 mod conflicts;
 pub(crate) mod followers;
+mod missing_followers;
 pub(crate) mod pauses;
 pub(crate) mod pods;
 pub(crate) mod previous;
+mod single_cluster;
 mod split_view;
 pub(crate) mod supply;
 mod tables;
@@ -22,7 +24,7 @@ pub(crate) use crate::health::actions::{Action, LocationStatus};
 use pods::{Assume, Load, Pods};
 pub(crate) use split_view::SplitView;
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 pub(crate) use tables::demand_table;
 use tables::permission_bits;
 use tidegate_domain::{
@@ -178,6 +180,8 @@ pub(crate) struct PlanningContext<'a> {
     cut: Vec<bool>,
     /// `locations` as seen by a split that cannot reach them.
     cut_locations: Vec<Location>,
+    /// By backend and region: the locations that are planned as empty, because another cluster has the local data.
+    pub(crate) hidden_locations: BTreeMap<(usize, RegionIx), Location>,
     /// Per split, in milli-rps.
     pub(crate) demand: Vec<u64>,
     /// Per group: all regions that may have endpoints, sorted by ring, cost and index.
@@ -254,6 +258,7 @@ impl<'a> PlanningContext<'a> {
             permissions: permission_bits(fleet, q.mask),
             cut: Vec::new(),
             cut_locations: Vec::new(),
+            hidden_locations: BTreeMap::new(),
             demand: demand_table(fleet, q.view, q.demand),
             order: Vec::new(),
             priced: Vec::new(),
@@ -285,6 +290,7 @@ impl<'a> PlanningContext<'a> {
         context.mark_frozen();
         context.mark_gray();
         context.mark_unreachable();
+        context.confine_to_one_cluster();
         context.set_split_modes();
         context
     }
@@ -435,10 +441,14 @@ impl<'a> PlanningContext<'a> {
     #[inline]
     pub(crate) fn backend_limit(&self, split: usize, region: RegionIx, goal: bool) -> Load {
         let backend = self.backend_of(split);
+        self.living_limit(backend, region).min(self.pod_limit(backend, region, goal))
+    }
+    /// The region's limit, less the share of the backend's endpoints that is down.
+    #[inline]
+    pub(crate) fn living_limit(&self, backend: usize, region: RegionIx) -> Load {
         let all = self.limit[region.at()];
         let Location { living, total, .. } = *self.location_of(backend, region);
-        let alive = if living >= total { all } else { all * Load::from(living) / Load::from(total.max(1)) };
-        alive.min(self.pod_limit(backend, region, goal))
+        if living >= total { all } else { all * Load::from(living) / Load::from(total.max(1)) }
     }
     /// How much of a region's limit `load` uses. A backend that has lost half of its endpoints there has lost half of
     /// the capacity behind them, so its load counts twice. A class that fails open to dead endpoints uses none, and

@@ -64,6 +64,8 @@ pub(crate) struct Supply {
     pub(crate) ready: u32,
     /// The most replicas that fit in the cluster alongside those assigned to other workloads.
     pub(crate) cluster_max: u32,
+    /// The same by `podsMax` alone, without the estimate of free room on the nodes.
+    pub(crate) declared_max: u32,
     /// While its workload is unserved: idle replicas of lower-priority workloads in the cluster.
     pub(crate) reclaimable: u32,
     /// The most replicas that its own quotas and autoscaler allow.

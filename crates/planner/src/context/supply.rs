@@ -1,6 +1,7 @@
 //! The pods that each pool has and could get, and the load limits that follow from them.
 
 use super::PlanningContext;
+use super::pauses::drains_of_pool;
 use super::pods::{Assume, Ceiling, Counted, LOAD_PER_MILLI_RPS, Load, Supply};
 use tidegate_domain::{
     Bps, Fleet, Health, Millis, MoveKind, Placement, PlacementIx, Plan, PolicyMask, PoolIx, PoolObservation,
@@ -122,6 +123,7 @@ impl PlanningContext<'_> {
         self.share_clusters();
         self.override_conflicts();
         self.find_reclaimable(&loads);
+        self.disregard_full_nodes();
         self.find_backing();
         self.pods.goal_limit = self.load_limits(&loads, Counted::Obtainable);
         self.pods.limit = match self.q.assume {
@@ -157,7 +159,10 @@ impl PlanningContext<'_> {
             (down, PoolStatus::Down),
             (!observed.fresh, PoolStatus::Unreachable),
             (volumes.is_some(), volumes.unwrap_or(PoolStatus::Pinned)),
-            (fleet.pools_of(pool.placement).any(has_claims), PoolStatus::Pinned),
+            (
+                !fleet.placement_of(index).is_fixed() && fleet.pools_of(pool.placement).any(has_claims),
+                PoolStatus::Pinned,
+            ),
             (fleet.placement_of(index).scaled_by == Scaler::Nobody, PoolStatus::Observed),
             (is_unusable || self.is_blocked(index, &observed, wanted), PoolStatus::Blocked),
         ];
@@ -184,6 +189,7 @@ impl PlanningContext<'_> {
             ready: self.volume_pods(index, fixed).unwrap_or(ready),
             reclaimable: 0,
             cluster_max: 0,
+            declared_max: 0,
             own_max: observed.replicas_max.into_iter().chain(quota_max).min().unwrap_or(u32::MAX),
             ceiling: Ceiling::PodsMax,
             stalled: stalled.is_some_and(|(until, wanted)| self.q.now < until && observed.ready < wanted),
@@ -228,6 +234,7 @@ impl PlanningContext<'_> {
                 supply.observed.running.saturating_add(headroom.saturating_sub(reserved))
             });
             supply.cluster_max = declared.min(on_nodes);
+            supply.declared_max = declared;
             supply.ceiling = if supply.own_max <= supply.cluster_max {
                 Ceiling::Quota
             } else if on_nodes < declared {
@@ -258,6 +265,26 @@ impl PlanningContext<'_> {
                 let spare = spare.fold(0, u32::saturating_add);
                 let supply = &mut self.pods.supply[pool.at()];
                 supply.reclaimable = spare / supply.observed.workloads();
+            }
+        }
+    }
+
+    /// Lets a workload that is shed request pods for which no cluster seems to have room. That is only an estimate: the
+    /// scheduler may preempt other pods, or something may add nodes. A forecast does not count on that.
+    fn disregard_full_nodes(&mut self) {
+        let fleet = self.q.fleet;
+        let Some(plan) = &self.q.state.plan else { return };
+        for placement in (0..fleet.kubernetes.placements.len()).map(PlacementIx::from) {
+            if self.q.assume == Assume::PodsStarted || !self.sheds(plan, placement) {
+                continue;
+            }
+            let mut open = fleet.pools_of(placement).filter(|pool| drains_of_pool(self, *pool).next().is_none());
+            if open.any(|pool| self.pods.supply[pool.at()].obtainable() > self.pods.supply[pool.at()].claimed) {
+                continue;
+            }
+            for pool in fleet.pools_of(placement) {
+                let supply = &mut self.pods.supply[pool.at()];
+                supply.cluster_max = supply.declared_max;
             }
         }
     }

@@ -241,7 +241,7 @@ impl PlanningContext<'_> {
         }
     }
     /// Whether edges see at least half of their requests to the service fail in the region, regardless of its verdict.
-    fn is_failing(&self, service: ServiceIx, region: RegionIx) -> bool {
+    pub(super) fn is_failing(&self, service: ServiceIx, region: RegionIx) -> bool {
         let failing = |failure: &PassiveFailure| failure.health == Health::Down && failure.region == region;
         self.passive_failures(service).iter().any(failing)
     }

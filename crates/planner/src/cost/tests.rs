@@ -31,6 +31,7 @@ fn region(name: &str, provider: u16) -> Region {
         safe_utilisation: Bps::FULL,
         cost_per_million: PicoDollars::ZERO,
         vantage_only: false,
+        is_estimated: false,
         address_ranges: Vec::new(),
     }
 }

@@ -4,7 +4,9 @@ use super::ledger::{Ledger, was_listed, weights};
 use crate::context::{Action, Location, LocationStatus, PlanningContext, SplitMode};
 use crate::health::PRESUMED_HEALTHY;
 use std::collections::BTreeSet;
-use tidegate_domain::{Bps, ClassSplit, EndpointIx, Health, MoveKind, Plan, PoolIx, RegionIx, Serving, Weight};
+use tidegate_domain::{
+    Bps, ClassIx, ClassSplit, EndpointIx, Health, MoveKind, Plan, PoolIx, RegionIx, Serving, Weight,
+};
 
 /// Builds the complete plan from a ledger. A split whose row did not change keeps exactly its current weights.
 pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewrite: &[bool]) -> Plan {
@@ -32,7 +34,35 @@ pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewri
     }
     let mut excluded_endpoints = excluded_endpoints(cx, &splits);
     exclude_incomplete(cx, &mut excluded_endpoints);
-    Plan { fleet: cx.q.fleet.revision, splits, excluded_endpoints, ..Plan::default() }
+    let down_backends = down_backends(cx, &splits);
+    Plan { fleet: cx.q.fleet.revision, down_backends, splits, excluded_endpoints, ..Plan::default() }
+}
+
+/// The classes of weighted backends whose requests all go to regions that are down, at every client group.
+fn down_backends(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<ClassIx> {
+    if !cx.q.view.lists_down_backends {
+        return Vec::new();
+    }
+    let fleet = cx.q.fleet;
+    let mut down = BTreeSet::new();
+    let mut serving = BTreeSet::new();
+    for (index, split) in splits.iter().enumerate() {
+        for region in split.receivers() {
+            let has_failed =
+                cx.location(index, region).status == LocationStatus::Down || cx.failed_path(index, region).is_some();
+            if has_failed && !cx.is_held(cx.service_of(index)) {
+                down.insert(split.class);
+            } else {
+                serving.insert(split.class);
+            }
+        }
+    }
+    down.retain(|class| !serving.contains(class));
+    let routes = fleet.services.iter().flat_map(|service| &service.routes);
+    let weighted: BTreeSet<_> =
+        routes.flat_map(|route| &route.options.weighted_backends).map(|backend| &backend.service).collect();
+    down.retain(|class| weighted.contains(&fleet.services[fleet.classes[class.at()].service.at()].name));
+    down.into_iter().collect()
 }
 
 /// Converts one split to the form used in the plan.

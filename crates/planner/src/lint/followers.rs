@@ -62,11 +62,46 @@ fn may_be_unusable(lint: &Lint, pool: PoolIx) -> bool {
     anywhere.any(|name| members(pool).all(|own| own != name))
 }
 
+/// Whether the pods of a follower's `pool` may be disregarded: it is optional, or it has none and the traffic of `leader`
+/// has no other cluster to go to that certainly has some.
+fn is_excused(lint: &Lint, pool: PoolIx, leader: PlacementIx) -> bool {
+    let fleet = lint.fleet;
+    if lint.input.view.pods.pools.get(pool.at()).is_some_and(|observed| observed.has(ProblemKind::Forbidden)) {
+        return false;
+    }
+    if fleet.placement_of(pool).is_optional {
+        return true;
+    }
+    if ready(lint, pool, true) > 0 {
+        return false;
+    }
+    let classes = &fleet.kubernetes.placements[leader.at()].classes;
+    let mut earlier = lint.input.state.plan.iter().flat_map(|plan| &plan.splits);
+    let was_shed = earlier.any(|split| classes.contains(&split.class) && super::shed(split) > 0);
+    let mut others = fleet.pools_of(fleet.kubernetes.pools[pool.at()].placement);
+    was_shed || !others.any(|other| ready(lint, other, true) > 0 && is_open(lint, other))
+}
+
+/// Whether every leader is healthy, reachable and undrained in the region of a follower's `pool`.
+fn is_open(lint: &Lint, pool: PoolIx) -> bool {
+    let region = lint.fleet.cluster_of(pool).region;
+    let is_cut = lint.cut.iter().any(|(_, to, _)| *to == region);
+    !is_cut
+        && lint.fleet.placement_of(pool).classes.iter().all(|class| {
+            let site = lint.site(*class, region);
+            site.total > 0 && site.healthy == site.total && !lint.is_drained(*class, region)
+        })
+}
+
 /// The load that the scarcest follower supports in the cluster of a leader's `pool`. Unlimited without followers.
 pub(super) fn capacity(lint: &Lint, pool: PoolIx, proven: bool) -> u128 {
     let own = lint.fleet.kubernetes.pools[pool.at()];
     let limits = lint.fleet.followers_of(own.placement).filter_map(|(follower, size)| {
-        let pods = ready(lint, lint.fleet.pool_in(follower, own.cluster)?, proven);
+        let pool = lint.fleet.pool_in(follower, own.cluster)?;
+        if !proven && is_excused(lint, pool, own.placement) {
+            return None;
+        }
+        let pods = ready(lint, pool, proven);
         Some(supported(lint, Leader { placement: own.placement, size }, pods))
     });
     limits.min().unwrap_or(u128::MAX)
@@ -120,6 +155,9 @@ pub(super) fn shared_capacity(
             continue;
         }
         let pools = fleet.pools_of(follower).filter(|pool| fleet.cluster_of(*pool).region == region);
+        if !proven && pools.clone().all(|pool| is_excused(lint, pool, placement)) {
+            continue;
+        }
         let mut left: u128 = pools.map(|pool| ready(lint, pool, proven)).sum();
         for other in leaders.iter().filter(|other| other.placement != placement) {
             let may_be_elsewhere = !proven && has_listed(lint, other.placement, region);

@@ -164,7 +164,7 @@ fn open(lint: &Lint, s: &ClassSplit, r: RegionIx) -> bool {
         && lint.is_candidate(s.class, r)
         && lint.allowed(s.class, r, tidegate_domain::MoveKind::Safety)
         && !lint.is_drained(s.class, r)
-        && !lint.is_cut(s, r)
+        && !lint.may_be_cut(s, r)
         && site.healthy * 2 > living
         && lint.input.state.regions.get(r.at()).is_none_or(|h| h.0 != Health::Down)
         && lint.down_or_unknown.get(r.at()) != Some(&true)

@@ -1,8 +1,9 @@
 //! Checks that shedding less than the demand needs keeps regions and pods within their limits at the measured load (I8).
 
-use super::{Lint, LintRule, limits, pods, shed};
+use super::{Lint, LintRule, demand_share, limits, pods, shed};
 use std::sync::Arc;
 use tidegate_domain::plan::MeasuredShed;
+use tidegate_domain::{Bps, Plan};
 
 pub(super) fn check(lint: &mut Lint) {
     let plan = lint.plan;
@@ -10,9 +11,13 @@ pub(super) fn check(lint: &mut Lint) {
         return;
     }
     let is_sorted = plan.measured_shed.is_sorted_by(|a, b| (a.class, a.group) < (b.class, b.group));
-    let lowers = |m: &MeasuredShed| plan.split(m.class, m.group).is_some_and(|s| u32::from(m.shed.get()) < shed(s));
-    if !is_sorted || !plan.measured_shed.iter().all(lowers) {
-        return lint.report(LintRule::Shape, None, None, "the measured shed shares are unsorted or lower nothing");
+    if !is_sorted || !plan.measured_shed.iter().all(|entry| is_well_formed(plan, entry)) {
+        return lint.report(
+            LintRule::Shape,
+            None,
+            None,
+            "the measured shed shares are unsorted, lower nothing or add a region",
+        );
     }
     let regions = lint.fleet.regions.len();
     let enforced = Arc::new(plan.clone()).enforced();
@@ -28,12 +33,30 @@ pub(super) fn check(lint: &mut Lint) {
     }
     for s in plan.measured_shed.iter().filter_map(|m| plan.split(m.class, m.group)) {
         let backend = lint.backends.of_class(s.class);
+        let placement = lint.backends.placement(backend).map(|index| &lint.fleet.kubernetes.placements[index.at()]);
+        let has_estimated_pods = placement.is_some_and(|placement| placement.is_estimated);
+        let published = enforced.split(s.class, s.group);
+        let is_reweighted = published.is_some_and(|published| published.weights != s.weights);
         for region in s.weights.iter().map(|w| w.region) {
+            if is_reweighted && demand_share(published, region) <= demand_share(Some(s), region) {
+                continue;
+            }
             let limit = lint.input.view.limit(lint.fleet, region) * 10_000;
             let pod_capacity = pods::capacity(lint, backend, region, false).unwrap_or(u128::MAX);
-            if by_region[region.at()] > limit || by_backend[backend * regions + region.at()] > pod_capacity {
+            let is_over_region = !lint.fleet.regions[region.at()].is_estimated && by_region[region.at()] > limit;
+            let is_over_pods = !has_estimated_pods && by_backend[backend * regions + region.at()] > pod_capacity;
+            if is_over_region || is_over_pods || lint.is_drained(s.class, region) {
                 lint.report(LintRule::Limit, Some(s), Some(region), "is admitted beyond what its measured load allows");
             }
         }
     }
+}
+
+/// Whether the entry sheds less than its split, and uses only regions that the split does.
+fn is_well_formed(plan: &Plan, entry: &MeasuredShed) -> bool {
+    let Some(split) = plan.split(entry.class, entry.group) else { return false };
+    let total: u32 = entry.weights.iter().map(|weight| u32::from(weight.share.get())).sum();
+    u32::from(entry.shed.get()) < shed(split)
+        && (entry.weights.is_empty() || total == 10_000)
+        && entry.weights.iter().all(|weight| split.share(weight.region) > Bps::ZERO)
 }

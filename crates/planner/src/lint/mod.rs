@@ -18,6 +18,7 @@ mod limits;
 mod measured;
 mod paces;
 mod pods;
+mod single_cluster;
 
 /// The rule that a plan violates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,6 +56,8 @@ pub enum LintRule {
     Endpoints,
     /// I17: pods are removed that serve traffic, are below a minimum, or cannot be observed.
     ScaleDown,
+    /// I21: an application with local data is sent to two clusters, or leaves one that can serve it.
+    LocalData,
 }
 
 /// One rule violation in a plan.
@@ -225,6 +228,7 @@ impl<'a> Lint<'a> {
         lint.count_endpoints(output);
         lint.read_drains();
         lint.read_policy();
+        single_cluster::check(&mut lint);
         lint.all_down = lint.verify_all_down(all_down);
         lint
     }
@@ -367,6 +371,14 @@ impl<'a> Lint<'a> {
     }
     /// Whether the region is alive but unreachable for the split's clients, and they can reach another live region.
     fn is_cut(&self, s: &ClassSplit, region: RegionIx) -> bool {
+        // A workload passes its probes even while its followers are missing or still start.
+        self.is_cut_beside(s, region, |other| !followers::lacks_part(self, s.class, other))
+    }
+    /// Like [`Self::is_cut`], but the other region may lack a follower. The split then may leave, but need not.
+    fn may_be_cut(&self, s: &ClassSplit, region: RegionIx) -> bool {
+        self.is_cut_beside(s, region, |_| true)
+    }
+    fn is_cut_beside(&self, s: &ClassSplit, region: RegionIx, is_alternative: impl Fn(RegionIx) -> bool) -> bool {
         let alive = |r: RegionIx| {
             let site = self.site(s.class, r);
             let living = site.total - site.down;
@@ -374,8 +386,7 @@ impl<'a> Lint<'a> {
         };
         let usable = |r: RegionIx| self.is_candidate(s.class, r) && !self.is_drained(s.class, r);
         let is_cut = |r| [None, Some(self.service(s.class))].iter().any(|only| self.cut.contains(&(s.group, r, *only)));
-        // A workload passes its probes even while its followers are missing or still start.
-        let reached = |r: RegionIx| usable(r) && alive(r) && !is_cut(r) && !followers::lacks_part(self, s.class, r);
+        let reached = |r: RegionIx| usable(r) && alive(r) && !is_cut(r) && is_alternative(r);
         let site = self.site(s.class, region);
         is_cut(region)
             && site.down < site.total

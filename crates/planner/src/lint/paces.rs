@@ -196,7 +196,7 @@ fn is_cause(lint: &Lint, s: &ClassSplit, over: &[bool]) -> bool {
         || old
             .weights
             .iter()
-            .any(|w| down(w.region) || lint.is_cut(s, w.region) || over[backend * regions + w.region.at()])
+            .any(|w| down(w.region) || lint.may_be_cut(s, w.region) || over[backend * regions + w.region.at()])
 }
 
 /// By backend and region: the previous load exceeds the region's limit or the capacity of the live endpoints, or

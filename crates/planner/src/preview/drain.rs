@@ -43,6 +43,8 @@ pub struct DrainPreview {
     pub dns_steps: Vec<DnsStep>,
     /// Describes the clients that stay in the location, in sentences without a full stop.
     pub dns_notes: Vec<String>,
+    /// Names the local data that stays in the location.
+    pub data_note: Option<String>,
     /// The plan after the last step. The drained location is normally empty in it. The exception is a break-glass drain
     /// of a location that is not known to be alive: weight that no other region can take stays there.
     pub plan: Plan,
@@ -83,6 +85,11 @@ pub enum DrainError {
         .left_bps % 100
     )]
     DoesNotFit { class: String, group: String, left_bps: u32 },
+    #[error(
+        "{class} has local data and moves only as a whole, but no other cluster can take it now; check in `tidegate \
+         workloads` that one is healthy, runs every follower and has the capacity, and that no freeze or pause is active"
+    )]
+    NoWholeCluster { class: String },
     /// A rule or an operator is blocking all paced moves.
     #[error("voluntary moves are blocked: {reason}; retry when that has ended")]
     Held { reason: String },
@@ -176,6 +183,8 @@ fn simulate(cx: &PlanningContext, drain: &Drain) -> Result<DrainPreview, DrainEr
         view.wall = view.wall + passed;
     }
     preview.dns_notes = dns::notes(fleet, drain, &preview.plan)?;
+    preview.data_note =
+        cx.q.state.plan.as_ref().and_then(|active| crate::why::data_left_message(active, &preview.plan, fleet));
     Ok(preview)
 }
 
@@ -278,6 +287,9 @@ fn check_remaining_regions(cx: &PlanningContext, drain: &Drain) -> Result<(), Dr
         };
         if !cx.all_regions().any(is_lost) {
             continue;
+        }
+        if cx.backends.placement(cx.backend_of(split)).is_some_and(|placement| fleet.is_single_cluster(placement)) {
+            return Err(DrainError::NoWholeCluster { class: fleet.class_name(cx.class_of(split)) });
         }
         let count = |status: LocationStatus| {
             let permitted = cx.all_regions().filter(|r| cx.may(split, *r, MoveKind::Voluntary));

@@ -34,6 +34,9 @@ pub(super) fn run(cx: &PlanningContext, draft: &mut Draft) -> bool {
         }
         for region in cx.all_regions() {
             let index = PlacementIx::from(index);
+            if cx.is_replacing_follower(index, region) {
+                continue;
+            }
             // No capacity at all usually means that Kubernetes has lost contact with its nodes, and is ignored. If the
             // workload's own pods are ready, it means that a follower has none.
             let has_ready_pods = cx.serving_pools(index, region).any(|pool| cx.pods.supply[pool.at()].ready > 0);

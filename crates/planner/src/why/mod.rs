@@ -351,9 +351,37 @@ pub fn change_message(before: &Plan, after: &Plan, fleet: &Fleet) -> String {
         dns_change_message(before, after, fleet),
         scaling_message(before, after, fleet),
         measured_shed_message(before, after, fleet),
+        list_names("gives other backends the share of:", &newly_down_backends(before, after, fleet)),
+        list_names("returns the share of:", &newly_down_backends(after, before, fleet)),
         order_only.then(|| "reorders the spill order".to_owned()),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
+fn newly_down_backends(before: &Plan, after: &Plan, fleet: &Fleet) -> Vec<String> {
+    let added = after.down_backends.iter().filter(|class| !before.down_backends.contains(class));
+    added.map(|class| fleet.class_name(*class)).collect()
+}
+
+/// Names the local data that applications leave behind when `after` replaces `before`.
+#[must_use]
+pub fn data_left_message(before: &Plan, after: &Plan, fleet: &Fleet) -> Option<String> {
+    let mut messages = Vec::new();
+    for store in fleet.kubernetes.placements.iter().filter(|placement| placement.has_local_data) {
+        let home = |plan: &Plan| {
+            let mut splits = plan.splits.iter().filter(|split| store.classes.contains(&split.class));
+            splits.find_map(|split| fleet.regions.get(split.weights.first()?.region.at()))
+        };
+        if let Some(old) = home(before)
+            && home(after).is_some_and(|new| new.name != old.name)
+        {
+            messages.push(format!("the data of {} stays behind in {}", store.deployment, old.name));
+        }
+    }
+    if messages.is_empty() {
+        return None;
+    }
+    Some(format!("{}, and traffic returns only if you drain its new region", messages.join(", ")))
 }
 
 /// Describes the splits whose shed share changes with their measured load.

@@ -31,8 +31,8 @@ pub(super) fn item(
     check.item(DETECTION, &|can_vote| detection(loss, &panels, can_vote))
 }
 
-/// Traffic leaves a region that a single prober and its own requests cannot reach, but volumes and workers move only
-/// on a Down verdict. `None` if the loss takes none of them.
+/// Traffic leaves a region that a single prober and its own requests cannot reach, and workers follow it. But volumes,
+/// and workers in a region without traffic, move only on a Down verdict. `None` if the loss takes none of them.
 pub(super) fn verdict_item(
     loss: &Loss<'_>,
     evidence: &ControlPlaneEvidence,
@@ -75,7 +75,7 @@ pub(crate) fn serving_regions(fleet: &Fleet) -> BTreeSet<RegionIx> {
     (0..fleet.regions.len()).filter(|index| has_endpoints[*index]).map(RegionIx::from).collect()
 }
 
-/// The lost regions that run managed volumes, or workers that are replaced in an outage.
+/// The lost regions that run managed volumes, or that have no traffic and run workers that are replaced in an outage.
 fn regions_awaiting_a_verdict(loss: &Loss<'_>) -> BTreeSet<RegionIx> {
     let fleet = loss.fleet;
     let mut regions = BTreeSet::new();
@@ -84,7 +84,9 @@ fn regions_awaiting_a_verdict(loss: &Loss<'_>) -> BTreeSet<RegionIx> {
         let is_replaced_worker = matches!(placement.role, WorkloadRole::Worker { safe_to_run_twice: true, .. });
         let has_replicas = loss.before.replicas_of(pool).is_some_and(|replicas| replicas > 0);
         let region = fleet.cluster_of(pool).region;
-        if (placement.volumes.is_some() || is_replaced_worker) && has_replicas && loss.includes(region) {
+        let is_worker_alone =
+            is_replaced_worker && !loss.before.splits.iter().any(|split| split.receivers().any(|to| to == region));
+        if (placement.volumes.is_some() || is_worker_alone) && has_replicas && loss.includes(region) {
             regions.insert(region);
         }
     }

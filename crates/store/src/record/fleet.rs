@@ -24,7 +24,7 @@ mirror! {
     ProviderApi => w::ProviderApi { provider, host, port; check }
     Area => w::Area { name, rings }
     Region => w::Region { name, provider, jurisdiction, area, zone, capacity as capacity_mrps,
-        safe_utilisation as safe_utilisation_bps, cost_per_million, vantage_only, address_ranges }
+        safe_utilisation as safe_utilisation_bps, cost_per_million, vantage_only, is_estimated, address_ranges }
     Service => w::Service { name, domains, routes, classes, unmatched, upstream, jwt; listener, check }
     Class => w::Class { name, service, client_can_set, priority, demand, provider_share_max as provider_share_max_bps,
         migration_cost, rate_limit; permitted, matched_by }

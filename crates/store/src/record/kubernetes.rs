@@ -23,7 +23,8 @@ mirror! {
     ServicePort => w::ServicePort { namespace, name, port }
     DeploymentName => w::DeploymentName { namespace, name }
     Placement => w::Placement { name, classes, scaled_by, min_replicas, zero_minimum, move_within, start_time,
-        ready_timeout, scale_down_after, stateful_set, volumes; deployment, role }
+        ready_timeout, scale_down_after, stateful_set, volumes, is_estimated, is_optional, has_local_data;
+        deployment, role }
     PodPool => w::PodPool { placement, cluster, endpoint }
     PodView => w::PodView { clusters, pools, plan_acknowledged, measured_groups, silent_groups, receiving, in_flight,
         prices, volumes }

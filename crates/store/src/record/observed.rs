@@ -21,7 +21,7 @@ mirror! {
     TrafficStats => w::Traffic { service, region, group, edges, degraded, failing, succeeding, issued, errors, slow,
         slow_requests, slow_duration as slow_ms, slow_baseline as baseline_ms }
     EndpointTraffic => w::EndpointTraffic { endpoint; traffic }
-    SiteSignal => w::SiteSignal { region, service, group, failing }
+    SiteSignal => w::SiteSignal { region, service, group, failing, partly_failing }
     CellView => w::CellView { quotas as quotas_mrps, places_workers }
     ApiOverride => w::ApiOverride { provider, impaired, reason, by, until }
     Drain => w::Drain { id, service, until, grace as grace_ms, break_glass, drill, reason, by, at; scope }
@@ -71,6 +71,7 @@ impl Wire<w::View> for Observations {
             signals,
             lost_members,
             held_receivers,
+            lists_down_backends,
             cost,
             pods,
             cell,
@@ -92,6 +93,7 @@ impl Wire<w::View> for Observations {
                 lost_members.iter().map(|m| m.since.0).collect()
             },
             held_receivers: held_receivers.to_wire(),
+            lists_down_backends: *lists_down_backends,
             cost: cost.to_wire(),
             pods: pods.to_wire(),
             cell: cell.to_wire(),
@@ -110,6 +112,7 @@ impl Wire<w::View> for Observations {
             lost_members,
             mut lost_since,
             held_receivers,
+            lists_down_backends,
             cost,
             pods,
             cell,
@@ -134,6 +137,7 @@ impl Wire<w::View> for Observations {
             signals: parse("Observations.signals", signals)?,
             lost_members: lost_members.into_iter().zip(lost_since).map(lost).collect::<Result<_, RecordError>>()?,
             held_receivers: parse("Observations.held_receivers", held_receivers)?,
+            lists_down_backends,
             cost: parse("Observations.cost", cost)?,
             pods: parse("Observations.pods", pods)?,
             cell: parse("Observations.cell", cell)?,

@@ -19,8 +19,8 @@ record! {
 }
 
 mirror! {
-    Plan => w::Plan { fleet, splits, excluded_endpoints, replicas, measured_shed, dns }
-    MeasuredShed => w::MeasuredShed { class, group, shed as shed_bps }
+    Plan => w::Plan { fleet, splits, excluded_endpoints, replicas, measured_shed, down_backends, dns }
+    MeasuredShed => w::MeasuredShed { class, group, shed as shed_bps, weights }
     ClassSplit => w::ClassSplit { class, group, weights, spill; serving }
     PlannerState => w::State { endpoints, regions, providers, recent_downs, plan, before_downs, ramps, moved, forced,
         returning, displaced, lowered, reversals, cut_off, paths, passive_failures, outliers, apis, partition,

@@ -40,6 +40,7 @@ fn region(full: &str, provider: u16, country_code: &str, area: u16) -> Region {
         safe_utilisation: Bps::clamped(8000),
         cost_per_million: PicoDollars(0),
         vantage_only: false,
+        is_estimated: false,
         address_ranges: Vec::new(),
     }
 }

@@ -89,7 +89,7 @@ fn health_urls_answer_at_every_host_and_port_of_a_public_group() {
     let settings = &mut fleet.services[0].listener.settings;
     let certificates = vec![KeyPairFiles { certificate_file: "/a.pem".to_owned(), key_file: "/a.key".to_owned() }];
     settings.tls = Some(ListenerTls { certificates, redirect_port: Some(18081), ..ListenerTls::default() });
-    settings.trusted_hops = Some(TrustedHops { ranges: vec!["10.0.0.0/8".parse().unwrap()] });
+    settings.trusted_hops = Some(TrustedHops { is_chained: false, ranges: vec!["10.0.0.0/8".parse().unwrap()] });
     settings.health_port = Some(18082);
     let plan = plan(&fleet, EdgeStatus::Usable, Bps::FULL);
 

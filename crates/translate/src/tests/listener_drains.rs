@@ -83,7 +83,7 @@ fn routine_changes_cut_nothing_on_a_listener_with_every_feature() {
         ("health port", |fleet| fleet.services[0].listener.settings.health_port = Some(8_081)),
         ("first trusted hop", |fleet| {
             let ranges = vec!["192.168.0.0/16".parse().unwrap()];
-            fleet.services[0].listener.settings.trusted_hops = Some(TrustedHops { ranges });
+            fleet.services[0].listener.settings.trusted_hops = Some(TrustedHops { is_chained: false, ranges });
         }),
     ];
     for (name, edit) in edits {

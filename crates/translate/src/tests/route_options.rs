@@ -48,6 +48,15 @@ fn weights(fleet: &Fleet, plan: &Plan) -> Vec<String> {
 }
 
 #[test]
+fn down_backend_loses_its_share_unless_all_are_down() {
+    let (fleet, mut plan) = with_canary(8, 2);
+    plan.down_backends = vec![CANARY_EU];
+    assert_eq!(weights(&fleet, &plan), ["payroll/eu 8"]);
+    plan.down_backends = (0..fleet.classes.len()).map(Into::into).collect();
+    assert_eq!(weights(&fleet, &plan), ["payroll/eu 8", "canary/eu 2"]);
+}
+
+#[test]
 fn backend_gets_no_share_if_it_has_no_weight_no_location_or_a_wider_class() {
     let (fleet, plan) = with_canary(9, 1);
     assert_eq!(weights(&fleet, &plan), ["payroll/eu 9", "canary/eu 1"]);

@@ -66,7 +66,7 @@ spec:
             {{- with $apply.approveWidening }}
             - --approve-widening={{ . }}
             {{- end }}
-            {{- range $value := list "acceptGap" "atOnce" "skipProbes" "yesRemove" }}
+            {{- range $value := list "acceptGap" "acceptRefusals" "atOnce" "skipProbes" "yesRemove" }}
             {{- if get $apply $value }}
             - --{{ kebabcase $value }}
             {{- end }}

@@ -67,6 +67,7 @@ impl FleetBuilder {
             safe_utilisation: Bps::clamped(8000),
             cost_per_million: PicoDollars(cost),
             vantage_only: false,
+            is_estimated: false,
             address_ranges: Vec::new(),
         });
         self

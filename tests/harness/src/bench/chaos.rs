@@ -13,8 +13,8 @@ const EPISODES: usize = 3;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct ChaosOptions {
-    /// Seed of the first round of `chaos`. Each further round takes the next number. Also the seed of `readiness`.
-    /// Random by default.
+    /// Seed of the first round of `chaos` or episode of `everyday`. Each further one takes the next number. Also the
+    /// seed of `readiness`. Random by default.
     #[arg(long)]
     pub(super) seed: Option<u64>,
     /// How long `chaos` starts new rounds on each engine (default 30m). With `0s`, it plays one.

@@ -131,6 +131,11 @@ impl ControlPlane {
         self.client.clone()
     }
 
+    /// Routes a range of pod addresses to this machine, and returns the first. Needs root.
+    pub(crate) fn route_pod_range(&self) -> Result<Ipv4Addr> {
+        crate::network::route_pod_range(&self.host.slot)
+    }
+
     /// The address of the API server.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address

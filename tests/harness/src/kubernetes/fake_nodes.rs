@@ -4,7 +4,6 @@ use super::ControlPlane;
 use super::fake_gateway::open_backend_spec;
 use crate::backend::{self, Backend};
 use crate::lock;
-use crate::network::route_pod_range;
 use anyhow::Result;
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -92,7 +91,7 @@ impl FakeNodes {
     pub async fn start(cluster: &ControlPlane, options: NodeOptions) -> Result<Self> {
         let (mut first, mut http) = (options.first_address, None);
         if let Some(port) = options.http_port {
-            first = route_pod_range(&cluster.host.slot)?;
+            first = cluster.route_pod_range()?;
             let dir = tempfile::tempdir()?;
             http = Some(PodServer { port, backend: backend::start(open_backend_spec(dir.path())).await?, _dir: dir });
         }

@@ -81,7 +81,6 @@ impl ScenarioRunner<'_> {
         fleet_dir::set_health_path(&mut fleet, path);
         self.changed_config = true;
         self.mark(MarkKind::LimitsChecked { checked: false });
-        self.mark(MarkKind::Outage { lasts: true });
         self.reload(&fleet, "demo: a wrong health-check path").await?;
         self.log(Icon::Fault, &format!("every health check now requests {path} and gets 404"));
         Ok(())
@@ -99,23 +98,6 @@ impl ScenarioRunner<'_> {
         })
         .await?;
         self.log(Icon::Seen, "the probers report every endpoint as down, so an alarm fires");
-        Ok(())
-    }
-
-    /// The first regions to fail the check look like an ordinary outage, so traffic may leave them, and some may be shed.
-    pub(super) async fn await_moves_undone(&self, limit: Duration) -> anyhow::Result<()> {
-        const PROXY_UPDATE: Duration = Duration::from_millis(500);
-        let is_as_before = || async { (self.splits().await == self.before).then_some(()) };
-        if is_as_before().await.is_none() {
-            self.log(Icon::Moved, "traffic had already left the first regions that failed the check");
-            until_some("the earlier weights are back", limit, is_as_before).await?;
-        }
-        tokio::time::sleep(PROXY_UPDATE).await;
-        self.mark(MarkKind::Outage { lasts: false });
-        self.log(
-            Icon::Seen,
-            "the hold keeps the earlier weights; from now on none may move, and no request may be shed",
-        );
         Ok(())
     }
 

@@ -15,7 +15,7 @@ impl RunRecords {
     pub(super) fn lost_outside_outages(&self, scenario: &ScenarioSpan) -> Option<u64> {
         let has_cells = CellScenario::ALL.iter().any(|known| known.name() == scenario.name);
         let has_marks = self.marks_of(scenario).any(|mark| matches!(mark.what, MarkKind::Outage { .. }));
-        if !has_cells && !has_marks && scenario.name != APPLICATION_MOVE {
+        if !has_cells && !has_marks && ![APPLICATION_MOVE, "all-down"].contains(&scenario.name.as_str()) {
             return None;
         }
         let mut outages: Vec<(u64, u64)> = Vec::new();

@@ -4,7 +4,7 @@ use super::world::World;
 use crate::check::paced::move_kinds;
 use crate::check::undo::UndoChecker;
 use tidegate_controller::history;
-use tidegate_domain::{ClassIx, Fleet, FollowerSize, Health, Plan, PoolIx, RegionIx, WorkloadRole};
+use tidegate_domain::{Bps, ClassIx, Fleet, FollowerSize, Health, Plan, PoolIx, RegionIx, Serving, WorkloadRole};
 use tidegate_store::Store;
 use tidegate_store::record::{output_hash, read_input};
 
@@ -51,16 +51,39 @@ impl World {
     }
 
     /// Checks that the followers of a pool whose load `plan` raises have reported the pods for it.
-    fn check_followers(&mut self, fleet: &Fleet, plan: &Plan, leader: PoolIx) {
+    fn check_followers(&mut self, fleet: &Fleet, before: &Plan, plan: &Plan, leader: PoolIx) {
         let own = fleet.kubernetes.pools[leader.at()];
         for pool in fleet.followers_of(own.placement).filter_map(|(follower, _)| fleet.pool_in(follower, own.cluster)) {
             let (cluster, deployment) = fleet.pool_key(pool);
             let ready = self.clusters[&cluster].reported.1.get(&deployment).map_or(0, |report| report.ready);
             let needed = self.follower_need(fleet, plan, pool, 99);
-            if u64::from(ready) < needed {
+            let is_excused = if ready == 0 {
+                !self.has_alternative(fleet, before, pool)
+            } else {
+                fleet.placement_of(leader).is_estimated
+            };
+            if u64::from(ready) < needed && !is_excused && !fleet.placement_of(pool).is_optional {
                 self.violate(&format!("{} is given load for {needed} pods with {ready} ready", fleet.pool_name(pool)));
             }
         }
+    }
+
+    /// Whether nothing was shed `before`, and a live cluster that proxies could use then has reported a pod of this follower.
+    fn has_alternative(&self, fleet: &Fleet, before: &Plan, follower: PoolIx) -> bool {
+        let placement = fleet.placement_of(follower);
+        let mut splits = before.splits.iter().filter(|split| placement.classes.contains(&split.class));
+        let was_served = splits.all(|split| split.serving == Serving::Routed { shed: Bps::ZERO });
+        was_served
+            && fleet.pools_of(fleet.kubernetes.pools[follower.at()].placement).any(|other| {
+                let cluster = &self.clusters[&fleet.cluster_of(other).name];
+                let has_pod = cluster.reported.1.get(&placement.deployment).is_some_and(|report| report.ready > 0);
+                let region = fleet.cluster_of(other).region;
+                let is_listed =
+                    before.splits.iter().filter(|split| placement.classes.contains(&split.class)).any(|split| {
+                        split.share(region) > Bps::ZERO || split.spill.iter().flatten().any(|spill| *spill == region)
+                    });
+                has_pod && is_listed && !cluster.down
+            })
     }
 
     /// Checks a replica count before an agent writes it.
@@ -133,12 +156,15 @@ impl World {
             let exempt = verdict.is_some_and(|v| v.health == Health::Down) || self.demand_percent > 100;
             // The holder of managed volumes gets the traffic at once, since no other cluster can serve it.
             let exempt = exempt || placement.volumes.is_some();
-            let capacity = placement.per_pod().filter(|_| alone && !exempt).map(|each| u64::from(ready) * each.0);
+            let capacity = placement
+                .per_pod()
+                .filter(|_| alone && !exempt && !(placement.is_estimated && ready > 0))
+                .map(|each| u64::from(ready) * each.0);
             if capacity.is_some_and(|capacity| new > old.max(capacity) * 101 / 100) {
                 self.violate(&format!("{name} is given {} rps with {ready} ready pods", new / 1_000));
             }
             if !exempt && new > old * 101 / 100 {
-                self.check_followers(fleet, plan, pool);
+                self.check_followers(fleet, &before, plan, pool);
             }
         }
     }

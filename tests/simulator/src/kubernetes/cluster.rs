@@ -15,6 +15,8 @@ pub(super) struct FakeDeployment {
     pub(super) readiness_lost: bool,
     pub(super) min_available: Option<u32>,
     pub(super) quota: Option<u32>,
+    /// The agent's estimate of the further pods that fit. Pods start whatever it says.
+    pub(super) node_headroom: Option<u32>,
     pub(super) has_volume_claims: bool,
     pub(super) problems: Vec<PoolProblem>,
     /// An admission rule refuses fewer replicas.
@@ -65,6 +67,7 @@ impl FakeDeployment {
             running: self.pods.len() as u32,
             has_address: self.has_address && !self.withdrawn,
             replicas_max: self.quota,
+            node_headroom: self.node_headroom,
             disruptions_allowed: self.min_available.map(|min| ready.saturating_sub(min)),
             has_volume_claims: self.has_volume_claims,
             spot: self.spot,

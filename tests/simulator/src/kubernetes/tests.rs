@@ -4,7 +4,9 @@ mod application_sweep;
 mod applications;
 mod costs;
 mod drills;
+mod guesses;
 mod late_reports;
+mod local_data;
 mod measured;
 mod ownership;
 

@@ -14,7 +14,7 @@ fn shed_percent(world: &World, class: usize) -> u16 {
 }
 
 /// The stored input of the newest decision.
-fn last_input(world: &World) -> CycleInput {
+pub(super) fn last_input(world: &World) -> CycleInput {
     let decision = history::decision(&world.store, world.model().decision.unwrap().id).unwrap().unwrap();
     read_input(decision.input, |hash| world.store.get_blob(hash).unwrap()).unwrap()
 }

@@ -64,6 +64,7 @@ impl Draw {
             safe_utilisation: Bps::FULL,
             cost_per_million: PicoDollars(0),
             vantage_only: true,
+            is_estimated: false,
             address_ranges: Vec::new(),
         };
         let mut service = self.service();

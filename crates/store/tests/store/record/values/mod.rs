@@ -188,6 +188,7 @@ impl Draw {
                 safe_utilisation: d.bps(),
                 cost_per_million: d.money(),
                 vantage_only: d.bit(),
+                is_estimated: false,
                 address_ranges: Vec::new(),
             }),
             services: self.list(Draw::service),
@@ -327,6 +328,7 @@ impl Draw {
             signals: Vec::new(),
             cell: None,
             held_receivers: self.list(Draw::region),
+            lists_down_backends: false,
             intents: self.intents(),
             wall: self.wall(),
             lost_members: self.list(|d| LostMember { vantage: VantageIx(d.u16()), since: d.mono() }),
@@ -349,6 +351,7 @@ impl Draw {
             }),
             excluded_endpoints: self.list(Draw::endpoint),
             measured_shed: Vec::new(),
+            down_backends: Vec::new(),
             replicas: Vec::new(),
             dns: DnsPlan::default(),
         }

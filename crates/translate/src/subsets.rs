@@ -1,0 +1,77 @@
+//! Lets Envoy use its serving hosts when it has ejected all of them.
+//!
+//! Envoy's panic mode does that, but it would also use the DRAINING hosts, which assignments list only for their load
+//! reports. So every other host has a label, and the cluster balances over that subset alone.
+//!
+//! A cluster like this serves nothing from hosts without the label, and `edge-proxy` rejects it. Only the versions of Envoy
+//! that are tested with it get it, as a variant of their own.
+
+use crate::values::{in_key_order, uint};
+use envoy_types::pb::envoy::config::cluster::v3::Cluster;
+use envoy_types::pb::envoy::config::cluster::v3::cluster::LbSubsetConfig;
+use envoy_types::pb::envoy::config::cluster::v3::cluster::lb_subset_config::{
+    LbSubsetFallbackPolicy, LbSubsetSelector,
+};
+use envoy_types::pb::envoy::config::core::v3::Metadata;
+use envoy_types::pb::envoy::config::endpoint::v3::LbEndpoint;
+use envoy_types::pb::envoy::r#type::v3::Percent;
+use envoy_types::pb::google::protobuf::{Struct, Value, value::Kind};
+
+/// Ends the name of a snapshot variant whose clusters use the subset. No group or sidecar can have this name.
+pub const VARIANT_SUFFIX: &str = "/+subsets";
+const TESTED_USER_AGENTS: [&str; 1] = ["envoy/1.40."];
+const NAMESPACE: &str = "envoy.lb";
+/// It is short because every host has it.
+const SERVING: &str = "s";
+/// Panic begins when no host is left. At Envoy's default of 50 it would use dead hosts while live ones remain.
+const PANIC_PERCENT: f64 = 1.0;
+
+/// Whether a subscriber gets clusters with the subset.
+#[must_use]
+pub fn is_supported_by(user_agent: &str) -> bool {
+    TESTED_USER_AGENTS.iter().any(|prefix| user_agent.starts_with(prefix))
+}
+
+/// The name of the variant that differs from `variant` at most by having no subsets.
+#[must_use]
+pub fn base_variant(variant: &str) -> &str {
+    variant.strip_suffix(VARIANT_SUFFIX).unwrap_or(variant)
+}
+
+fn label() -> Struct {
+    Struct { fields: [(SERVING.to_owned(), Value { kind: Some(Kind::BoolValue(true)) })].into() }
+}
+
+/// Adds the label of a serving host.
+pub(crate) fn labelled(metadata: Option<Metadata>) -> Metadata {
+    let mut metadata = metadata.unwrap_or_default();
+    metadata.filter_metadata.insert(NAMESPACE.to_owned(), label());
+    in_key_order(&mut metadata.filter_metadata);
+    metadata
+}
+
+pub(crate) fn remove_label(host: &mut LbEndpoint) {
+    if let Some(metadata) = &mut host.metadata {
+        metadata.filter_metadata.remove(NAMESPACE);
+    }
+}
+
+/// The cluster with the subset and with panic mode. `None` if it ejects no hosts, and so needs neither.
+pub(crate) fn cluster(mut cluster: Cluster) -> Option<Cluster> {
+    let ejection = cluster.outlier_detection.as_mut()?;
+    ejection.max_ejection_percent = uint(100);
+    if ejection.split_external_local_origin_errors {
+        // The service has session affinity, so only failed connections count.
+        ejection.enforcing_consecutive_gateway_failure = uint(0);
+    }
+    cluster.common_lb_config.as_mut()?.healthy_panic_threshold = Some(Percent { value: PANIC_PERCENT });
+    cluster.lb_subset_config = Some(LbSubsetConfig {
+        fallback_policy: LbSubsetFallbackPolicy::DefaultSubset as i32,
+        default_subset: Some(label()),
+        // Envoy ignores the default subset unless there is a selector.
+        subset_selectors: vec![LbSubsetSelector { keys: vec!["unused".to_owned()], ..LbSubsetSelector::default() }],
+        locality_weight_aware: true,
+        ..LbSubsetConfig::default()
+    });
+    Some(cluster)
+}

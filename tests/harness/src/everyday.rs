@@ -1,0 +1,63 @@
+//! Plays everyday trouble through Tidegate and through HAProxy, and compares what their clients and backends saw.
+//!
+//! A seed fixes an [`Episode`]: its fleet, its requests and its events. Each [`Proxy`] plays the episode at the same time
+//! with backends of its own, so that a slow moment of the machine reaches all of them. Nothing here reads Tidegate's
+//! reports, except to learn that a fleet has started.
+
+mod application;
+mod clients;
+mod clusters;
+mod episode;
+mod events;
+mod haproxy;
+mod outcome;
+mod side;
+mod tidegate;
+
+pub use episode::{Episode, Event, EventKind, FleetKind, Proxy};
+pub use outcome::{Fault, Outcome, SideOutcome};
+
+use crate::network::Interconnect;
+use crate::paths::{Paths, tool};
+use crate::testbed::Testbed;
+use anyhow::{Context, Result};
+use clients::Clients;
+use clusters::Clusters;
+use futures::future::try_join_all;
+use side::Side;
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long clients keep sending once the time allowed for recovery has passed.
+const FINAL_CHECK: Duration = Duration::from_secs(5);
+
+/// Whether both Envoy and HAProxy are installed.
+#[must_use]
+pub fn is_installed() -> bool {
+    tool("haproxy").is_some() && crate::envoy::find().is_some()
+}
+
+/// Plays an episode. The logs and each second's counts are written to `dir`, which must be new or empty.
+pub async fn play(episode: &Episode, dir: &Path) -> Result<Outcome> {
+    let testbed = Testbed::open_in(Paths::create(dir.to_owned())?, &[], Interconnect::Loopback)?;
+    let clusters = if episode.fleet.has_pods() { Some(Clusters::start(dir).await?) } else { None };
+    let starts = Proxy::ALL.map(|proxy| Side::start(&testbed, episode, proxy, clusters.as_ref()));
+    let mut sides = try_join_all(starts).await.with_context(|| format!("the logs are in {}", dir.display()))?;
+
+    let began = Instant::now();
+    let clients: Vec<Clients> =
+        sides.iter().map(|side| Clients::start(episode, side.address, began)).collect::<Result<_>>()?;
+    let events_ended = try_join_all(sides.iter().map(|side| events::play(side, episode, began))).await?;
+    sleep(outcome::RECOVERY_TIME + FINAL_CHECK).await;
+    let requests = try_join_all(clients.into_iter().map(Clients::finish)).await?;
+
+    let mut outcomes = Vec::new();
+    for (i, side) in sides.iter_mut().enumerate() {
+        side.finish().await?;
+        let records = outcome::Records { episode, requests: &requests[i], arrivals: &side.application.arrivals() };
+        std::fs::write(dir.join(format!("{}-seconds.txt", side.proxy)), records.by_second())?;
+        outcomes.push(records.summarise(side.proxy, events_ended[i]));
+    }
+    Ok(Outcome { episode: episode.clone(), sides: outcomes })
+}

@@ -1,0 +1,295 @@
+//! The mix of fleets, rates and events, and the episode that a seed draws from it.
+
+use clap::ValueEnum;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// Requests per second.
+const RATES: [u32; 5] = [1, 5, 15, 50, 200];
+/// The seconds of ordinary traffic before the first event.
+pub(super) const WARM_UP_S: u64 = 10;
+/// Tidegate drains in three steps, ten seconds apart.
+const DRAIN_S: u64 = 25;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+pub enum Proxy {
+    /// The baseline.
+    Haproxy,
+    EdgeProxy,
+    Envoy,
+}
+
+impl Proxy {
+    pub(super) const ALL: [Self; 3] = [Self::Haproxy, Self::EdgeProxy, Self::Envoy];
+    pub(crate) const OF_TIDEGATE: [Self; 2] = [Self::EdgeProxy, Self::Envoy];
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+pub enum FleetKind {
+    TwoClouds,
+    /// The second cheapest of them is in a forbidden country.
+    ThreeClouds,
+    /// `init --namespace`, with two clusters.
+    Kubernetes,
+    /// The same with `--scale`.
+    KubernetesScaled,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cloud {
+    Preferred,
+    Standby,
+    Forbidden,
+}
+
+impl Cloud {
+    pub(super) const PERMITTED: [Self; 2] = [Self::Preferred, Self::Standby];
+
+    pub(super) fn provider(self) -> &'static str {
+        match self {
+            Self::Preferred => "aws",
+            Self::Standby => "azure",
+            Self::Forbidden => "gcp",
+        }
+    }
+
+    pub(super) fn region(self) -> &'static str {
+        match self {
+            Self::Preferred => "aws/eu-central-1",
+            Self::Standby => "azure/northeurope",
+            Self::Forbidden => "gcp/us-east1",
+        }
+    }
+
+    pub(super) fn country(self) -> &'static str {
+        match self {
+            Self::Preferred => "DE",
+            Self::Standby => "IE",
+            Self::Forbidden => "US",
+        }
+    }
+}
+
+impl FleetKind {
+    #[must_use]
+    pub fn has_pods(self) -> bool {
+        matches!(self, Self::Kubernetes | Self::KubernetesScaled)
+    }
+
+    /// The cheapest comes first.
+    pub(super) fn clouds(self) -> &'static [Cloud] {
+        if self == Self::ThreeClouds {
+            &[Cloud::Preferred, Cloud::Forbidden, Cloud::Standby]
+        } else {
+            &Cloud::PERMITTED
+        }
+    }
+}
+
+/// Unless stated, an event happens in the preferred cloud.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+pub enum EventKind {
+    /// Each backend in turn leaves gracefully and is replaced.
+    RollingDeploy,
+    /// Traffic switches to a second set of backends. On Kubernetes this happens in both clusters, and the first set stays.
+    BlueGreen,
+    /// One backend leaves gracefully, and its successor takes a while. On Kubernetes a side service's only pod does too.
+    ReplacedPod,
+    /// One user keeps requesting a page that answers 500 in every cloud.
+    BrokenPage,
+    /// A service that no request needs has no ready pod in either cluster, until the episode ends.
+    BrokenSideService,
+    /// Health checks and POSTs fail, as after the loss of a database. GETs work.
+    FailingWrites,
+    /// Everything answers 503, health checks included.
+    Blip,
+    /// The same in every cloud.
+    BlipEverywhere,
+    /// The proxy gets no CPU.
+    StalledProxy,
+    /// Three times the traffic.
+    Surge,
+    /// The health path answers 404 in every cloud. Requests work.
+    WrongHealthCheck,
+    /// A route's rewrite turns every response into 404, until the operator notices.
+    BadConfiguration,
+    /// An operator drains the cloud, until the episode ends.
+    Drain,
+    /// The server is killed and starts again. HAProxy has none, and is left alone.
+    ServerRestart,
+    /// The same for the cloud's prober, and its cluster agent if it has one.
+    AgentRestart,
+    /// The proxy is killed and starts again.
+    ProxyRestart,
+    /// The cloud refuses connections, and its prober and agent are dead.
+    LostCloud,
+    /// The cloud answers nothing, and its prober and agent are dead.
+    HungCloud,
+    /// One backend accepts requests and never answers, as in a deadlock.
+    HungBackend,
+    /// One backend is killed every few seconds, as when it runs out of memory.
+    CrashLoop,
+    /// Every response in every cloud takes 1.5 s longer, health checks included, as with a slow shared database.
+    SlowDependency,
+    /// Requests get 503 in every cloud, but health checks pass. Retries then multiply the load on whatever failed.
+    FailedDependency,
+}
+
+impl EventKind {
+    /// How long it may last. For an event that takes its own time, this only bounds the start of the second event.
+    fn seconds(self) -> RangeInclusive<u64> {
+        match self {
+            Self::StalledProxy | Self::ProxyRestart => 1..=3,
+            Self::Blip | Self::BlipEverywhere | Self::ServerRestart | Self::AgentRestart => 1..=10,
+            Self::RollingDeploy | Self::BlueGreen | Self::ReplacedPod | Self::BrokenSideService => 8..=10,
+            Self::Drain => DRAIN_S..=DRAIN_S + 10,
+            Self::BrokenPage
+            | Self::FailingWrites
+            | Self::Surge
+            | Self::WrongHealthCheck
+            | Self::BadConfiguration
+            | Self::LostCloud
+            | Self::HungCloud
+            | Self::HungBackend
+            | Self::CrashLoop
+            | Self::SlowDependency
+            | Self::FailedDependency => 15..=25,
+        }
+    }
+
+    /// Whether it only replaces healthy backends, and so gives no reason to leave the cloud.
+    pub(super) fn is_routine(self) -> bool {
+        matches!(self, Self::RollingDeploy | Self::BlueGreen | Self::ReplacedPod)
+    }
+
+    /// Whether two events would both control the same thing.
+    fn conflicts_with(self, other: Self) -> bool {
+        const GROUPS: [&[EventKind]; 4] = [
+            &[EventKind::RollingDeploy, EventKind::BlueGreen, EventKind::ReplacedPod],
+            &[EventKind::BlueGreen, EventKind::BadConfiguration],
+            &[EventKind::StalledProxy, EventKind::ProxyRestart],
+            &[EventKind::LostCloud, EventKind::HungCloud, EventKind::AgentRestart],
+        ];
+        self == other || GROUPS.iter().any(|group| group.contains(&self) && group.contains(&other))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    pub kind: EventKind,
+    /// Seconds since the clients began.
+    pub start_s: u64,
+    pub seconds: u64,
+}
+
+impl Event {
+    pub(super) fn covers(&self, time: Duration) -> bool {
+        (self.start_s..self.start_s + self.seconds).contains(&time.as_secs())
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Episode {
+    pub seed: u64,
+    pub fleet: FleetKind,
+    /// Backends in each cloud.
+    pub backends: u32,
+    /// Requests per second.
+    pub rate: u32,
+    pub events: Vec<Event>,
+}
+
+impl Episode {
+    /// A third of the episodes run on Kubernetes, and two thirds have a pair of events.
+    #[must_use]
+    pub fn draw(seed: u64) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let on_pods = choose(&mut rng, &[FleetKind::Kubernetes, FleetKind::KubernetesScaled]);
+        let fleet = choose(&mut rng, &[FleetKind::TwoClouds, FleetKind::ThreeClouds, on_pods]);
+        let mut kinds = EventKind::value_variants().to_vec();
+        kinds.retain(|kind| fleet.has_pods() || *kind != EventKind::BrokenSideService);
+
+        let kind = choose(&mut rng, &kinds);
+        let first = Event { kind, start_s: WARM_UP_S, seconds: rng.random_range(kind.seconds()) };
+        let mut events = vec![first];
+        if rng.random_ratio(2, 3) {
+            kinds.retain(|other| !other.conflicts_with(first.kind));
+            let kind = choose(&mut rng, &kinds);
+            let start_s = first.start_s + rng.random_range(0..first.seconds);
+            events.push(Event { kind, start_s, seconds: rng.random_range(kind.seconds()) });
+        }
+        Self { seed, fleet, backends: rng.random_range(2..=4), rate: choose(&mut rng, &RATES), events }
+    }
+
+    /// The episode that measures how far retries multiply the load on failing backends.
+    pub(crate) fn for_amplification() -> Self {
+        let event = Event { kind: EventKind::FailedDependency, start_s: WARM_UP_S, seconds: 30 };
+        Self { seed: 0, fleet: FleetKind::TwoClouds, backends: 2, rate: 10, events: vec![event] }
+    }
+
+    pub(crate) fn event(&self, kind: EventKind) -> Option<&Event> {
+        self.events.iter().find(|event| event.kind == kind)
+    }
+}
+
+fn choose<T: Copy>(rng: &mut StdRng, options: &[T]) -> T {
+    options[rng.random_range(0..options.len())]
+}
+
+fn write_name(value: &impl ValueEnum, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    out.write_str(value.to_possible_value().ok_or(fmt::Error)?.get_name())
+}
+
+impl fmt::Display for Proxy {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_name(self, out)
+    }
+}
+
+impl fmt::Display for FleetKind {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_name(self, out)
+    }
+}
+
+impl fmt::Display for EventKind {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_name(self, out)
+    }
+}
+
+impl fmt::Display for Episode {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "seed {}: {}, {} backends each, {} requests/s", self.seed, self.fleet, self.backends, self.rate)?;
+        for Event { kind, start_s, seconds } in &self.events {
+            write!(out, "; {kind} at {start_s} s for {seconds} s")?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_is_drawn_alone_and_in_overlapping_pairs() {
+        let episodes: Vec<Episode> = (0..2_000).map(Episode::draw).collect();
+        for kind in EventKind::value_variants() {
+            for count in [1, 2] {
+                assert!(
+                    episodes.iter().any(|episode| episode.events.len() == count && episode.event(*kind).is_some()),
+                    "{kind}"
+                );
+            }
+        }
+        for episode in &episodes {
+            assert_eq!(*episode, Episode::draw(episode.seed));
+            assert!(episode.events.iter().all(|event| episode.events[0].covers(Duration::from_secs(event.start_s))));
+        }
+    }
+}
