@@ -68,6 +68,18 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
+    fn scaled_object_that_may_ignore_its_minimum_fails() {
+        let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        let paused = json!({"annotations": {"autoscaling.keda.sh/paused-scale-out": "true"}});
+        for object in [
+            json!({"metadata": {}, "spec": {"idleReplicaCount": 0}, "status": status}),
+            json!({"metadata": paused, "status": status}),
+        ] {
+            assert_eq!(check_scaled_object(&project::<ScaledObject>(object).value.0).outcome(), Outcome::Failed);
+        }
+    }
+
+    #[test]
     fn scaled_object_passes_only_if_it_is_ready_and_not_paused() {
         let outcome = |annotations: Value, conditions: Value| {
             let object =

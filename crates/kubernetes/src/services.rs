@@ -92,6 +92,15 @@ mod tests {
     use serde_json::json;
 
     #[test]
+    fn service_that_was_switched_to_green_does_not_select_blue() {
+        let blue = BTreeMap::from([("app".to_owned(), "blue".to_owned())]);
+        let selects = |selector| project::<Service>(json!({"spec": {"selector": selector}})).value.may_select(&blue);
+        assert!(!selects(json!({"app": "green"})));
+        assert!(selects(json!({"app": "blue", "pod-template-hash": "5d4"})));
+        assert!(selects(json!({})));
+    }
+
+    #[test]
     fn port_is_found_by_name_or_number_and_never_guessed() {
         let ports = json!([{"name": "quic", "port": 443, "protocol": "UDP"}, {"name": "https", "port": 443}, {"name": "http", "port": 80}]);
         let service = project::<Service>(json!({"spec": {"ports": ports}})).value;

@@ -13,7 +13,7 @@ async fn requests_that_no_endpoint_took_show_in_impact_and_status() -> Result<()
     let server = TestServer::new()?;
     let model = server.app.model.latest().context("a snapshot")?;
     let shed = "payroll/eu\t\t20\t20\t0\t0\n".to_owned();
-    server.app.impact.record_metadata(&BTreeMap::from([(METADATA_KEY.to_owned(), shed)]));
+    server.app.impact.record_metadata("edge", &BTreeMap::from([(METADATA_KEY.to_owned(), shed)]));
     server.app.impact.advance(&model.fleet, Vec::new(), clock::now());
 
     let status: Status = server.get("/v1/status?quick=true").await?;

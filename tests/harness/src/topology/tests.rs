@@ -40,6 +40,7 @@ fn regions() -> Vec<tidegate_domain::Region> {
             area: AreaIx::from(area),
             zone: None,
             capacity: MilliRps(rps * 1000),
+            is_estimated: false,
             safe_utilisation: Bps::clamped(8000),
             cost_per_million: PicoDollars(350_000_000_000),
             vantage_only: provider == "outside",
