@@ -568,6 +568,7 @@ impl Node {
                     self.counters.rejoins += 1;
                     // Our reports were ignored while we were declared down.
                     self.own.resend_full(1);
+                    self.announce_new_identity(now, effects);
                 }
                 OwnedNotification::Rename(old, id) => {
                     self.transport.remove(&old);
@@ -667,10 +668,14 @@ impl Node {
         }
         to.remove(&self.advertise);
         for seed in to {
-            self.flood.trust(seed.ip(), now);
-            let output = FocaOutput::of("announce", |output| self.foca.announce(Id::at(seed), output));
-            self.process_output(output, now, effects);
+            self.announce_to(seed, now, effects);
         }
+    }
+
+    pub(crate) fn announce_to(&mut self, address: SocketAddr, now: Mono, effects: &mut Vec<Effect>) {
+        self.flood.trust(address.ip(), now);
+        let output = FocaOutput::of("announce", |output| self.foca.announce(Id::at(address), output));
+        self.process_output(output, now, effects);
     }
 
     /// Takes a new identity before the send counter wraps, after about four billion datagrams.

@@ -9,6 +9,8 @@ use crate::gossip::identity::{Id, Role, WireCodec};
 use crate::gossip::node::{FocaOutput, Node};
 use foca::{Codec, Header, Message, State};
 use rand::RngExt;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use tidegate_domain::Mono;
 
 /// Number of probers that relay a report.
@@ -44,6 +46,19 @@ impl Node {
     pub(crate) fn relay(&mut self, data: &[u8], now: Mono, effects: &mut Vec<Effect>) {
         let to = self.servers();
         self.send_broadcast(&to, data, now, effects);
+    }
+
+    /// Tells the other ends of our reports that we have rejoined under a new identity.
+    ///
+    /// Members that return from a partition declare all others down, and those then rejoin at the same moment. Each still
+    /// writes to the others' old identities, which accept nothing. Only an announcement goes to an address instead.
+    pub(crate) fn announce_new_identity(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        let own_role = self.foca().identity().role;
+        let known = self.foca().iter_membership_state().map(foca::Member::id);
+        let addresses: BTreeSet<SocketAddr> = known.filter(|id| id.role != own_role).map(|id| id.addr).collect();
+        for address in addresses {
+            self.announce_to(address, now, effects);
+        }
     }
 
     fn servers(&self) -> Vec<Id> {
