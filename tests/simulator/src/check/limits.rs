@@ -36,8 +36,12 @@ pub fn with_measured_demand(fleet: &Fleet, plan: &Plan, view: &Observations) -> 
 
 /// The load a split sends to a region at that demand, in milli-requests per second.
 fn load(fleet: &Fleet, plan: &Plan, split: &ClassSplit, region: RegionIx) -> u64 {
+    sent(split, demand(fleet, plan, split), region)
+}
+
+fn sent(split: &ClassSplit, offered: u64, region: RegionIx) -> u64 {
     let shed = if let Serving::Routed { shed } = split.serving { u64::from(shed.get()) } else { 0 };
-    split.share(region).of(demand(fleet, plan, split) * (10_000 - shed) / 10_000)
+    split.share(region).of(offered * (10_000 - shed) / 10_000)
 }
 
 /// The capacity that `load` of a class takes in a region. A removed endpoint takes its share of the capacity with it.
@@ -73,6 +77,27 @@ pub fn within_limits(fleet: &Fleet, plan: &Plan, alarms: &[Alarm]) -> Result<(),
         }
         None => Ok(()),
     }
+}
+
+/// I8 for the plan that proxies get, which may shed less than the `committed` one. At the load that clients really
+/// offer, the requests that it admits in addition must put no region over a declared limit.
+pub fn within_limits_as_published(
+    fleet: &Fleet,
+    committed: &Plan,
+    published: &Plan,
+    offered: impl Fn(&ClassSplit) -> u64,
+) -> Result<(), String> {
+    for (index, region) in fleet.regions.iter().enumerate().filter(|(_, region)| !region.is_estimated) {
+        let carried_under =
+            |plan: &Plan| -> u64 { plan.splits.iter().map(|split| sent(split, offered(split), index.into())).sum() };
+        let carried = carried_under(published);
+        let limit = region.safe_utilisation.of(region.capacity.0);
+        // The measured load ignores a rise of up to 1/32.
+        if carried > carried_under(committed).max(limit + limit / 32) {
+            return Err(format!("I8: as published, {} carries {carried} mrps, its limit is {limit}", region.name));
+        }
+    }
+    Ok(())
 }
 
 /// I8: a class's share of a provider does not grow beyond `providerShareMax`, by more than the basis point that rounding

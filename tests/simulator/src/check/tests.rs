@@ -1,6 +1,6 @@
 //! Each checker trips on a mutation of what it passes.
 
-use super::limits::{within_limits, within_shares};
+use super::limits::{within_limits, within_limits_as_published, within_shares};
 use super::*;
 use crate::fixtures::{self, example_fleet, one_fault, provider, region, verdict, world_at};
 use tidegate_domain::{Alarm, Bps, ClassIx, ClassSplit, GroupIx, Name, Weight};
@@ -334,4 +334,15 @@ fn large_fleet_verdict_needs_half_of_all_vantages_reporting() {
     let mut all = failing_there();
     probers[..3].iter().for_each(|v| all[*v].as_mut().unwrap().targets.fill(TargetState::Ok));
     assert!(check(&all).unwrap_err().starts_with("I15"));
+}
+
+#[test]
+fn i8_published_plan_that_admits_too_much_trips() {
+    let fleet = example_fleet();
+    let published = plan(&fleet);
+    let mut committed = published.clone();
+    committed.splits[0].serving = Serving::Routed { shed: Bps::clamped(5_000) };
+    let capacity = fleet.regions[region(&fleet, "aws/eu-central-1").at()].capacity.0;
+    assert_eq!(within_limits_as_published(&fleet, &committed, &published, |_| capacity / 2), Ok(()));
+    assert!(within_limits_as_published(&fleet, &committed, &published, |_| capacity).unwrap_err().starts_with("I8"));
 }
