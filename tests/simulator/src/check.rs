@@ -118,7 +118,7 @@ impl Evidence<'_> {
     /// its region must be eligible, and two thirds of those, from two providers, must see it fail. Where only some
     /// vantages probe it, half of all `outside` vantages must also be eligible.
     fn seen_failing(&self, fleet: &Fleet, endpoint: usize, outside: &impl Fn(&Vantage) -> bool) -> bool {
-        let probers = assigned(fleet, fleet.endpoints[endpoint].region);
+        let probers = self.probers_of(fleet, fleet.endpoints[endpoint].region);
         (probers.len() == fleet.vantages.len() || self.has_fleet_quorum(fleet, outside))
             && (self.probers_see_failing(fleet, endpoint, &probers, outside)
                 || self.fails_unanimously(fleet, endpoint, &probers))
@@ -171,7 +171,7 @@ impl Evidence<'_> {
         let serving: BTreeSet<RegionIx> =
             fleet.endpoints.iter().map(|e| e.region).filter(|r| fleet.provider_of(*r) == provider).collect();
         let has_quorum = |region: &&RegionIx| {
-            let probers = assigned(fleet, **region);
+            let probers = self.probers_of(fleet, **region);
             Self::region_fails(fleet, **region, |e| self.probers_see_failing(fleet, e, &probers, &outside))
         };
         let bad = serving.iter().filter(has_quorum).count();
@@ -205,11 +205,6 @@ pub fn meets_quorum(fleet: &Fleet, verdict: &Verdict, evidence: Evidence<'_>) ->
     };
     let name = fleet.subject_name(verdict.subject);
     if supported { Ok(()) } else { Err(format!("I15: {name} was declared down, but the reports do not support it")) }
-}
-
-/// The vantages that probe the region: all of them up to nine, otherwise the region's voters.
-fn assigned(fleet: &Fleet, region: RegionIx) -> Vec<usize> {
-    tidegate_planner::health::assigned(fleet, region).into_iter().map(|v| v.at()).collect()
 }
 
 /// I11: the published plan is the committed plan, in the form that proxies enforce.
@@ -251,3 +246,4 @@ pub mod terms;
 #[cfg(test)]
 mod tests;
 pub mod undo;
+pub(crate) mod voters;

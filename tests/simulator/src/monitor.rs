@@ -23,8 +23,8 @@ use std::sync::Arc;
 use tidegate_controller::{IncomingReport, IncomingSweep};
 use tidegate_domain::{
     Alarm, ClassIx, ClassSplit, CutOffProber, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono, Name,
-    PathFrom, Plan, PlannerState, ProviderIx, RegionIx, Revision, ServiceIx, Subject, TargetState, VantageIx,
-    VantageReport, Verdict,
+    PathFrom, Plan, PlannerState, ProviderIx, RegionIx, Revision, ServiceIx, Subject, TargetState, VantageReport,
+    Verdict,
 };
 
 /// How far a verdict may lag the truth: the time for a repaired location to be declared healthy.
@@ -130,24 +130,6 @@ pub(crate) struct ServerRecord {
     undo: VecDeque<(Mono, usize, Option<VantageReport>)>,
     /// By vantage: the states that its sweep has reported, by target.
     swept: BTreeMap<usize, Vec<TargetState>>,
-    /// When each vantage last came back from silence.
-    returned: BTreeMap<VantageIx, Mono>,
-}
-
-impl ServerRecord {
-    /// Notes the report, and returns whether its timeouts may date from a time when its prober was cut off. Without
-    /// reference hosts the prober cannot know that, so it has no vote until they have had time to clear.
-    fn has_old_timeouts(&mut self, fleet: &Fleet, report: &VantageReport) -> bool {
-        let max_age = fleet.rules.report_max_age;
-        let was_silent = self.reports[report.vantage.at()]
-            .as_ref()
-            .is_some_and(|held| held.incarnation == report.incarnation && held.arrived + max_age < report.arrived);
-        if fleet.references.is_empty() && was_silent {
-            self.returned.insert(report.vantage, report.arrived);
-        }
-        let has_just_returned = self.returned.get(&report.vantage).is_some_and(|at| report.arrived < *at + max_age);
-        has_just_returned && report.causes.iter().any(|(_, cause)| cause.is_timeout())
-    }
 }
 
 #[derive(Debug, Default)]
@@ -387,7 +369,6 @@ impl Monitor {
         let newer = |held: &VantageReport| (held.incarnation, held.sequence) < (new.incarnation, new.sequence);
         let (within, record) = (self.reported_within(), &mut self.servers[server]);
         if record.reports[v].as_ref().is_none_or(newer) {
-            new.local_health.unreliable |= record.has_old_timeouts(fleet, &new);
             record.undo.push_back((arrived, v, record.reports[v].replace(new)));
         }
         while record.undo.front().is_some_and(|(at, ..)| *at + within < arrived) {
@@ -419,17 +400,15 @@ impl Monitor {
     /// Checks I15 against the reports the server had when it decided. A verdict that causes a move is only reported
     /// once the move is stored, and reports may arrive or expire in between, so every such moment on the server's clock
     /// is tried.
-    fn check_quorum(
-        &self,
-        fleet: &Fleet,
-        record: &ServerRecord,
-        verdict: &Verdict,
-        at: (Mono, Nanos),
-    ) -> Result<(), String> {
+    fn check_quorum(&self, fleet: &Fleet, server: usize, verdict: &Verdict, at: (Mono, Nanos)) -> Result<(), String> {
+        let record = &self.servers[server];
         let (cut_off, (reported, now)) = (record.cut_off.as_slice(), at);
         let failing = self.requests.failing(now);
+        let was_impaired = |process: usize| now < self.unhealthy_until[process];
+        let was_disconnected = |vantage: usize| was_impaired(vantage) || was_impaired(fleet.vantages.len() + server);
         let check_at = |reports: &[Option<VantageReport>], now: Mono| {
-            check::meets_quorum(fleet, verdict, Evidence { reports, now, failing: &failing, cut_off })
+            let evidence = Evidence { reports, now, failing: &failing, cut_off };
+            check::voters::meets_quorum_after_faults(fleet, verdict, evidence, was_disconnected)
         };
         let stale = |r: &VantageReport| Mono((r.arrived + fleet.rules.report_max_age).0 + 1);
         let held = record.reports.iter().chain(record.undo.iter().map(|(_, _, before)| before)).flatten();
@@ -456,7 +435,7 @@ impl Monitor {
     pub(crate) fn verdict(&mut self, fleet: &Fleet, server: usize, verdict: &Verdict, at: (Mono, Nanos)) -> bool {
         let (_, now) = at;
         self.verdicts += 1;
-        self.check(now, self.check_quorum(fleet, &self.servers[server], verdict, at));
+        self.check(now, self.check_quorum(fleet, server, verdict, at));
         if verdict.health != Health::Down {
             return false;
         }

@@ -231,9 +231,9 @@ fn api_impaired(input: &CycleInput, provider: ProviderIx) -> bool {
     let Some(api) = fleet.apis.iter().position(|a| a.provider == provider) else { return false };
     let evidence =
         Evidence { reports: &view.reports, now: input.now, failing: &BTreeSet::new(), cut_off: &input.state.cut_off };
-    let probers: Vec<usize> =
-        tidegate_planner::health::api_probers(fleet, provider).into_iter().map(|v| v.at()).collect();
-    evidence.probers_see_failing(fleet, fleet.endpoints.len() + api, &probers, &|_| true)
+    let target = fleet.endpoints.len() + api;
+    let probers = evidence.probers_of_targets(fleet, &[target], provider);
+    evidence.probers_see_failing(fleet, target, &probers, &|vantage| fleet.provider_of(vantage.region) != provider)
 }
 
 /// The traffic that changes region, in hundred-millionths of the demand.
@@ -253,7 +253,7 @@ impl Evidence<'_> {
     fn seen_serving(&self, fleet: &Fleet, region: RegionIx) -> bool {
         let outside = |v: &Vantage| v.region != region;
         let (mut voters, mut eligible, mut answers) = (0, 0, 0);
-        for v in super::assigned(fleet, region).into_iter().filter(|v| outside(&fleet.vantages[*v])) {
+        for v in self.probers_of(fleet, region).into_iter().filter(|v| outside(&fleet.vantages[*v])) {
             voters += 1;
             let Some(report) = self.voter(fleet, v) else { continue };
             eligible += 1;

@@ -307,7 +307,7 @@ fn large_fleet_verdict_needs_half_of_all_vantages_reporting() {
     }
     let virginia = region(&fleet, "aws/us-east-1");
     let aws = fleet.provider_of(virginia);
-    let probers = assigned(&fleet, virginia);
+    let probers: Vec<usize> = tidegate_planner::health::assigned(&fleet, virginia).iter().map(|v| v.at()).collect();
     let outside: Vec<usize> = (0..fleet.vantages.len()).filter(|v| fleet.vantages[*v].region != virginia).collect();
     let check = |reports: &[Option<VantageReport>]| check_down(&fleet, Subject::Region(virginia), reports);
     // Only one region fails, so no provider verdict supports it.
@@ -330,8 +330,16 @@ fn large_fleet_verdict_needs_half_of_all_vantages_reporting() {
         reporting -= 1;
         assert_eq!(check(&few).is_ok(), reporting * 2 >= outside.len(), "{reporting} of {}", outside.len());
     }
+    // Probers that have results count, whatever the planner says about its panel.
+    let mut outvoted = failing_there();
+    for v in outside.iter().filter(|v| !probers.contains(v)) {
+        outvoted[*v].as_mut().unwrap().targets.fill(TargetState::Ok);
+    }
+    assert!(check(&outvoted).unwrap_err().starts_with("I15"));
     // Too many of the seven disagree.
     let mut all = failing_there();
+    let others: Vec<usize> = (0..all.len()).filter(|v| !probers.contains(v)).collect();
+    others.iter().for_each(|v| all[*v].as_mut().unwrap().targets.fill(TargetState::Unseen));
     probers[..3].iter().for_each(|v| all[*v].as_mut().unwrap().targets.fill(TargetState::Ok));
     assert!(check(&all).unwrap_err().starts_with("I15"));
 }
@@ -345,4 +353,24 @@ fn i8_published_plan_that_admits_too_much_trips() {
     let capacity = fleet.regions[region(&fleet, "aws/eu-central-1").at()].capacity.0;
     assert_eq!(within_limits_as_published(&fleet, &committed, &published, |_| capacity / 2), Ok(()));
     assert!(within_limits_as_published(&fleet, &committed, &published, |_| capacity).unwrap_err().starts_with("I8"));
+}
+
+#[test]
+fn i15_wrongly_excluded_voter_trips() {
+    let mut fleet = example_fleet();
+    fleet.references.clear();
+    let aws = provider(&fleet, "aws");
+    let mut reports = reports(&fleet, aws);
+    let outside =
+        reports.iter_mut().flatten().filter(|r| fleet.provider_of(fleet.vantages[r.vantage.at()].region) != aws);
+    for dissenter in outside.take(3) {
+        dissenter.targets.fill(TargetState::Ok);
+        dissenter.causes = vec![(0, tidegate_domain::ProbeFailure::NoAnswer)];
+    }
+    let evidence = Evidence { reports: &reports, now: Mono(5_100_000_000), failing: &BTreeSet::new(), cut_off: &[] };
+    let verdict = verdict(Subject::Provider(aws), Health::Down);
+    let check =
+        |was_disconnected: bool| voters::meets_quorum_after_faults(&fleet, &verdict, evidence, |_| was_disconnected);
+    assert_eq!(check(true), Ok(()));
+    assert!(check(false).unwrap_err().starts_with("I15"));
 }
