@@ -8,6 +8,11 @@ fn event(kind: EventKind, start_s: u64, seconds: u64) -> Event {
     Event { kind, start_s, seconds }
 }
 
+fn fails_under_half_as_much(outcome: &Outcome) -> bool {
+    let baseline = outcome.side(Proxy::Haproxy).failed;
+    [Proxy::EdgeProxy, Proxy::Envoy].iter().all(|proxy| (1..baseline / 2).contains(&outcome.side(*proxy).failed))
+}
+
 /// Fails if the episode shows a fault, or `check` refuses its outcome.
 async fn play(fleet: FleetKind, events: &[Event], check: impl Fn(&Outcome) -> bool) -> Result<()> {
     if !everyday::is_installed() || (fleet.has_pods() && !kubernetes::is_installed()) {
@@ -56,15 +61,17 @@ async fn replaced_pods_move_nothing() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn canary_undoes_a_wrong_rewrite_before_the_operator_does() -> Result<()> {
-    let is_quicker = |outcome: &Outcome| {
-        let baseline = outcome.side(Proxy::Haproxy).failed;
-        [Proxy::EdgeProxy, Proxy::Envoy].iter().all(|proxy| (1..baseline / 2).contains(&outcome.side(*proxy).failed))
-    };
-    play(FleetKind::TwoClouds, &[event(EventKind::BadConfiguration, 6, 20)], is_quicker).await
+    play(FleetKind::TwoClouds, &[event(EventKind::BadConfiguration, 6, 20)], fails_under_half_as_much).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn edge_proxy_does_not_multiply_the_load_on_failing_backends() -> Result<()> {
     let is_low = |outcome: &Outcome| outcome.side(Proxy::EdgeProxy).amplification.is_some_and(|factor| factor <= 1.2);
     play(FleetKind::TwoClouds, &[event(EventKind::FailedDependency, 2, 20)], is_low).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn canary_undoes_a_wrong_rewrite_during_an_outage() -> Result<()> {
+    let events = [event(EventKind::FailedDependency, 1, 9), event(EventKind::BadConfiguration, 8, 35)];
+    play(FleetKind::TwoClouds, &events, fails_under_half_as_much).await
 }

@@ -5,7 +5,7 @@
 use crate::protocol::input::ProxyStatuses;
 use std::collections::{BTreeMap, VecDeque};
 use tidegate_domain::{Millis, Mono};
-use tidegate_planner::canary::is_status_regression;
+use tidegate_planner::canary::{RequestStats, is_status_regression};
 
 /// Envoy exports its counts this often.
 const EXPORT_INTERVAL: Millis = Millis(5_000);
@@ -93,6 +93,15 @@ impl StatusWatch {
         for statuses in reported.iter().filter(|statuses| statuses.proxy == self.proxy) {
             add(&mut self.since, statuses);
         }
+    }
+
+    /// Whether three quarters of the requests `since` the canary began got a 4xx. No repair explains that.
+    pub(crate) fn refuses_most(&self, since: &RequestStats) -> bool {
+        // The load reports begin a second later than these counts, which matters less after a few of them.
+        const PERIOD_MIN: Millis = Millis(3_000);
+        let refusals = self.since.iter().filter(|(kind, _)| kind.status == "4xx");
+        let refused = refusals.fold(0_u64, |sum, (_, count)| sum.saturating_add(*count));
+        since.period >= PERIOD_MIN && refused > since.issued / 4 * 3
     }
 
     /// How many fewer 4xx than usual the class has had in `period`.

@@ -29,6 +29,8 @@ const WATCH_MIN: Millis = Millis(5_000);
 const REPORT_LAG: Millis = Millis(3_000);
 /// A canary run by another server expires this long after the last update about it.
 const REMOTE_CANARY_TTL: Millis = Millis(60_000);
+/// A class that had fewer requests before the canary may have none by chance.
+const STOPPED_REQUESTS_MIN: u64 = 10;
 /// Maximum bytes of a stage's explanation.
 const WHY_MAX: usize = 600;
 
@@ -80,7 +82,7 @@ impl RunningCanary {
         }
         let overall = if self.config.accept_refusals {
             error_regression(&self.before, &self.since)
-        } else if self.before.failed > self.before.issued / 2 {
+        } else if self.before.failed > self.before.issued / 2 && !self.statuses.refuses_most(&self.since) {
             // An outage hides the usual redirects and client errors, and its repair brings them back.
             regression(&self.before, &self.since, after)
         } else {
@@ -96,9 +98,15 @@ impl RunningCanary {
         })
     }
 
-    /// The requests of `class` in `period`, at its earlier rate. For any other name, those of the whole edge.
+    /// The requests of `class` in `period`, at its earlier rate. The proxy's own responses have no class. They are compared with
+    /// a class whose requests have stopped, because it may have lost its route, and otherwise with the whole edge.
     fn expected_requests(&self, class: &str, period: Millis) -> u64 {
-        let before = self.classes.get(class).map_or(&self.before, |(before, _)| before);
+        let has_stopped =
+            |(_, since): &&(RequestStats, RequestStats)| since.issued == 0 && self.since.period >= REPORT_LAG;
+        let stopped =
+            self.classes.values().filter(has_stopped).filter(|(before, _)| before.issued >= STOPPED_REQUESTS_MIN);
+        let compared = self.classes.get(class).or_else(|| stopped.max_by_key(|(before, _)| before.issued));
+        let before = compared.map_or(&self.before, |(before, _)| before);
         before.issued.saturating_mul(period.0) / before.period.0.max(1)
     }
 
