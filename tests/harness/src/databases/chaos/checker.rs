@@ -31,6 +31,8 @@ impl Disk {
 #[derive(Debug)]
 struct AcceptedLoss {
     at_ns: u64,
+    /// The consent covers no row that was acknowledged before this.
+    from_ns: u64,
     /// The disks of the other members at that time.
     survivors: Vec<Disk>,
     /// Rows that a counted member had afterwards. They were not part of the loss.
@@ -40,7 +42,7 @@ struct AcceptedLoss {
 impl AcceptedLoss {
     fn excuses(&self, ack: &Ack) -> bool {
         let has_survived = self.recovered.contains(&ack.id) || self.survivors.iter().any(|disk| disk.holds(ack));
-        ack.sent_ns < self.at_ns && !has_survived
+        self.from_ns <= ack.acked_ns && ack.sent_ns < self.at_ns && !has_survived
     }
 }
 
@@ -93,7 +95,14 @@ impl Checker {
     /// Records that an operator accepted the loss of the members `gone`. The others were observed after `at_ns`.
     pub(super) fn accept_loss(&mut self, gone: &BTreeSet<usize>, at_ns: u64) {
         let survivors = self.disks.iter().filter(|disk| !gone.contains(&disk.member)).cloned().collect();
-        self.losses.push(AcceptedLoss { at_ns, survivors, recovered: Rows::new() });
+        self.losses.push(AcceptedLoss { at_ns, from_ns: 0, survivors, recovered: Rows::new() });
+    }
+
+    /// Limits the newest consent to the last `bound_ms` of writes, as its command did.
+    pub(super) fn limit_consent(&mut self, bound_ms: u64, acks: &[Ack]) {
+        let Some(loss) = self.losses.last_mut() else { return };
+        let last_write_ns = acks.iter().map(|ack| ack.sent_ns).filter(|sent_ns| *sent_ns < loss.at_ns).max();
+        loss.from_ns = last_write_ns.unwrap_or(0).saturating_sub(bound_ms * 1_000_000);
     }
 
     pub(super) fn record_stated_loss(&mut self, loss: StatedLoss) {
@@ -281,6 +290,15 @@ mod tests {
         assert_eq!(lost(&checker), [0; 0]);
         check_all(&mut checker, &acks, [&[1, 2, 3], &[1, 2], &[1, 2]]);
         assert_eq!(lost(&checker), [3]);
+    }
+
+    #[test]
+    fn consent_with_a_bound_excuses_no_older_row() {
+        let (mut checker, acks) = before_the_failure();
+        checker.accept_loss(&[0, 1].into(), 10 * MS);
+        checker.limit_consent(0, &acks);
+        checker.check_counted(&[(2, rows(&[1]))].into(), &acks, 100 * MS);
+        assert_eq!(lost(&checker), [2]);
     }
 
     #[test]

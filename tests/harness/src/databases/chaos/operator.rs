@@ -14,7 +14,7 @@ use crate::databases::{Ack, DATABASE, TIMEOUT};
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tidegate_api::{Code, DatabaseAnswer, DatabaseLine, DatabaseOrder, DatabaseRequest, PromotionLine};
+use tidegate_api::{AcceptedLoss, Code, DatabaseAnswer, DatabaseLine, DatabaseOrder, DatabaseRequest, PromotionLine};
 use tokio::time::Instant;
 
 /// A block that lasts this long is not one of members that are still starting.
@@ -169,7 +169,10 @@ impl<C: Cluster> Round<C> {
         let names: Vec<String> = gone.iter().map(|member| C::NAMES[*member].to_owned()).collect();
         // Tidegate refuses for as long as the last report of a member that was just killed is recent.
         let began = Instant::now();
-        while let Some(refusal) = self.try_commands(C::accept_loss(names.clone())).await {
+        let mut commands = C::accept_loss(names).into_iter().cycle();
+        let accepted = loop {
+            let command = commands.next().context("the engine has no command that accepts a loss")?;
+            let Some(refusal) = self.command(command.clone()).await else { break command };
             if self.write_since(at_ns).is_some() {
                 return Ok(Consent::Needless);
             }
@@ -178,8 +181,11 @@ impl<C: Cluster> Round<C> {
                 return Ok(Consent::Refused);
             }
             self.pause(LASTING_BLOCK / 3).await?;
-        }
+        };
         self.checker.accept_loss(&given_up, at_ns);
+        if let DatabaseOrder::Promote { break_glass: Some(AcceptedLoss::UpToMs(bound_ms)), .. } = accepted {
+            self.checker.limit_consent(bound_ms, &self.hosts.cluster.acks());
+        }
         if let Service::Writable(_) = self.await_service(RESPONSE_TIMEOUT).await? {
             self.outgrow_loss().await?;
         }
@@ -287,18 +293,6 @@ impl<C: Cluster> Round<C> {
             self.disk_was_replaced(member, Rows::new());
         }
         Ok(false)
-    }
-
-    /// Sends the commands in turn until one is accepted. If none is, returns the last error.
-    async fn try_commands(&mut self, commands: Vec<DatabaseOrder>) -> Option<String> {
-        let mut last_error = None;
-        for command in commands {
-            last_error = self.command(command).await;
-            if last_error.is_none() {
-                break;
-            }
-        }
-        last_error
     }
 
     /// Sends a command, and returns the error if it is not accepted. Unlike the CLI, this does not wait for its effect.
