@@ -247,7 +247,7 @@ fn forbidden_cluster_pauses_keda_until_it_is_permitted() {
         (fixture.goal.forbidden, fixture.goal.replicas) = (true, Some(0));
         assert_eq!(fixture.settle(), [(ScaledObject, Setting::Pause), (Deployment, Number(0))]);
         (fixture.goal.forbidden, fixture.goal.replicas) = (false, Some(2));
-        assert_eq!(fixture.settle(), [(ScaledObject, Number(2))]);
+        assert_eq!(fixture.settle(), [(ScaledObject, Number(2)), (Deployment, Number(2))]);
         fixture.gitops_sync_sets(2);
     }
 }

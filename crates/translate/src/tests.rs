@@ -165,7 +165,9 @@ fn routes_match_expected_summary() {
         "payroll/us-ca!jurisdiction: / x-residency=us-ca x-residency!*=eu -> 451".to_owned(),
         "payroll/none!no-class: / -> 451".to_owned(),
     ];
-    assert_eq!(shared.routes.iter().map(read_route).collect::<Vec<_>>(), expected);
+    let (loop_guards, routes) = shared.routes.split_at(2);
+    assert!(loop_guards.iter().map(read_route).all(|route| route.ends_with("-> 508")));
+    assert_eq!(routes.iter().map(read_route).collect::<Vec<_>>(), expected);
     assert_eq!(open.name, "payroll@open.example");
     assert_eq!(open.domains, ["open.example"]);
     // A class header selects a stricter class than this host does, so it wins.
@@ -176,7 +178,7 @@ fn routes_match_expected_summary() {
         format!("payroll/open#1.other: / no:x-residency -> cluster 2s {unsent}"),
     ];
     assert_eq!(
-        open.routes.iter().map(read_route).collect::<Vec<_>>(),
+        open.routes[loop_guards.len()..].iter().map(read_route).collect::<Vec<_>>(),
         [&expected[..7], &by_host, &expected[7..]].concat()
     );
 }
@@ -274,7 +276,7 @@ fn a_service_without_a_root_route_answers_404_inside_a_class() {
     fleet.services[0].routes.truncate(1);
     let got = translate_group(&fleet, &plan(&fleet), EDGE_DE);
     let routes: Vec<String> = got.routes[0].1.virtual_hosts[0].routes.iter().map(read_route).collect();
-    assert_eq!(routes[4], "payroll/eu#none!no-route: / x-residency=eu x-residency!*=us-ca -> 404");
+    assert_eq!(routes[6], "payroll/eu#none!no-route: / x-residency=eu x-residency!*=us-ca -> 404");
 }
 
 #[test]

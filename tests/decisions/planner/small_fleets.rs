@@ -117,10 +117,8 @@ fn some_failed_requests_move_traffic_only_if_every_prober_agrees() {
             input.view.signals = vec![signal];
             for report in input.view.reports.iter_mut().flatten().rev().take(failing_probers) {
                 let in_region = input.fleet.endpoints.iter().map(|endpoint| endpoint.region == signal.region);
-                report.targets = in_region
-                    .map(|fails| if fails { TargetState::Failing } else { TargetState::Ok })
-                    .collect::<Vec<_>>()
-                    .into();
+                report.targets =
+                    in_region.map(|fails| if fails { TargetState::Failing } else { TargetState::Ok }).collect();
             }
         });
         assert_eq!(w.share("web/all", "edge", "aws/a") == 0, leaves, "{failing_probers} {partly_failing}");

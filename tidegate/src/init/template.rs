@@ -4,6 +4,9 @@ use std::fmt;
 use tidegate_config::TARIFF_EDITION;
 use tidegate_domain::{Name, RegionName, Scaler};
 
+/// A longer line loses its optional spaces.
+const LINE_WIDTH: usize = 120;
+
 const LINE_MAX: usize = 120;
 /// The gossip port of a prober that has an address of its own.
 const GOSSIP_PORT: u16 = 7946;
@@ -160,7 +163,10 @@ impl Draft {
         lines.extend(self.regions.iter().enumerate().map(|(rank, Region { name, country })| {
             let country = scalar(country);
             let cost = format!("${}", Cents::example(rank));
-            format!("    {name}: {{ jurisdiction: {country}, area: main, capacity: 1000 rps, estimated: true, costPerMillion: {cost} }}")
+            let capacity = "capacity: 1000 rps, estimated: true";
+            let keys = format!("jurisdiction: {country}, area: main, {capacity}, costPerMillion: {cost}");
+            let line = format!("    {name}: {{ {keys} }}");
+            if line.len() <= LINE_WIDTH { line } else { format!("    {name}: {{{keys}}}") }
         }));
         lines.push("  vantages: # one health-prober each; they vote on which regions are down".into());
         lines.extend(self.vantages(ports));

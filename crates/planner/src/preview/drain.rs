@@ -86,8 +86,9 @@ pub enum DrainError {
     )]
     DoesNotFit { class: String, group: String, left_bps: u32 },
     #[error(
-        "{class} has local data and moves only as a whole, but no other cluster can take it now; check in `tidegate \
-         workloads` that one is healthy, runs every follower and has the capacity, and that no freeze or pause is active"
+        "{class} has local data and moves only as a whole, but no other cluster can take it now; check in \
+         `tidegate workloads` that one is healthy, runs every follower and has the capacity, and that \
+         no freeze or pause is active"
     )]
     NoWholeCluster { class: String },
     /// A rule or an operator is blocking all paced moves.

@@ -242,6 +242,6 @@ fn placeholder(cloud: Cloud) -> String {
 }
 
 fn replace(text: &str, old: &str, new: &str) -> Result<String> {
-    ensure!(text.contains(old), "`tidegate init` no longer writes `{old}`:\n{text}");
+    ensure!(text.contains(old), "`init` no longer writes `{old}`:\n{text}");
     Ok(text.replace(old, new))
 }
