@@ -75,3 +75,8 @@ async fn canary_undoes_a_wrong_rewrite_during_an_outage() -> Result<()> {
     let events = [event(EventKind::FailedDependency, 1, 9), event(EventKind::BadConfiguration, 8, 35)];
     play(FleetKind::TwoClouds, &events, fails_under_half_as_much).await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hung_pod_gets_few_requests() -> Result<()> {
+    play(FleetKind::Kubernetes, &[event(EventKind::HungBackend, 2, 20)], |_| true).await
+}

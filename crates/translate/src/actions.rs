@@ -246,7 +246,7 @@ fn retry_policy(route: &FleetRoute, retries: Retries) -> RetryPolicy {
         // Number of draws to find a host that has not been tried. Draws follow the weights, so finding a healthy
         // location with a few percent of the traffic takes many. A draw costs under a microsecond and happens only on
         // retries.
-        host_selection_retry_max_attempts: 64,
+        host_selection_retry_max_attempts: 512,
         // The retry goes to another location, so waiting gains nothing.
         retry_back_off: Some(RetryBackOff { base_interval: millis(5), max_interval: millis(50) }),
         ..RetryPolicy::default()

@@ -8,10 +8,10 @@
 
 use crate::values::{in_key_order, uint};
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;
-use envoy_types::pb::envoy::config::cluster::v3::cluster::LbSubsetConfig;
 use envoy_types::pb::envoy::config::cluster::v3::cluster::lb_subset_config::{
     LbSubsetFallbackPolicy, LbSubsetSelector,
 };
+use envoy_types::pb::envoy::config::cluster::v3::cluster::{LbConfig, LbSubsetConfig, LeastRequestLbConfig};
 use envoy_types::pb::envoy::config::core::v3::Metadata;
 use envoy_types::pb::envoy::config::endpoint::v3::LbEndpoint;
 use envoy_types::pb::envoy::r#type::v3::Percent;
@@ -25,6 +25,9 @@ const NAMESPACE: &str = "envoy.lb";
 const SERVING: &str = "s";
 /// Panic begins when no host is left. At Envoy's default of 50 it would use dead hosts while live ones remain.
 const PANIC_PERCENT: f64 = 1.0;
+/// Envoy may draw the same host each time. With its default of two draws, a hung host of two keeps a quarter of the
+/// requests until they time out. Many more would keep a retry from finding any host but the idlest.
+const HOSTS_COMPARED: u32 = 6;
 
 /// Whether a subscriber gets clusters with the subset.
 #[must_use]
@@ -65,6 +68,8 @@ pub(crate) fn cluster(mut cluster: Cluster) -> Option<Cluster> {
         ejection.enforcing_consecutive_gateway_failure = uint(0);
     }
     cluster.common_lb_config.as_mut()?.healthy_panic_threshold = Some(Percent { value: PANIC_PERCENT });
+    let least_request = LeastRequestLbConfig { choice_count: uint(HOSTS_COMPARED), ..LeastRequestLbConfig::default() };
+    cluster.lb_config.get_or_insert(LbConfig::LeastRequestLbConfig(least_request));
     cluster.lb_subset_config = Some(LbSubsetConfig {
         fallback_policy: LbSubsetFallbackPolicy::DefaultSubset as i32,
         default_subset: Some(label()),
