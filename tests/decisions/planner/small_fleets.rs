@@ -430,3 +430,34 @@ fn slowness_of_one_service_does_not_hide_a_gray_failure_of_another() {
     }
     assert_eq!([w.share("web/all", "edge", "aws/a"), w.share("api/all", "edge", "aws/a")], [10_000, 0]);
 }
+
+/// Runs one cycle in which requests to `web` succeed, and probes fail for those of its endpoints that `fails` selects.
+fn fail_checks(w: &mut World, fails: fn(usize) -> bool) {
+    w.tick_with(250, |input| {
+        input.view.traffic = (0..3).map(|region| edge_stats(RegionIx(region), GroupIx(0), &[(100, 0)])).collect();
+        for report in input.view.reports.iter_mut().flatten() {
+            for endpoint in (0..6).filter(|endpoint| fails(*endpoint)) {
+                report.targets[endpoint] = TargetState::Failing;
+            }
+        }
+    });
+}
+
+#[test]
+fn first_endpoint_to_show_a_shared_fault_returns_with_the_hold() {
+    let mut w = World::settled(fleet(THREE_CLOUDS, 1, true));
+    fail_checks(&mut w, |endpoint| endpoint == 0);
+    assert_eq!(w.plan().excluded_endpoints, [EndpointIx(0)]);
+    (0..20).for_each(|_| fail_checks(&mut w, |_| true));
+    assert_eq!(w.plan().excluded_endpoints, []);
+}
+
+#[test]
+fn last_endpoint_to_recover_from_a_shared_fault_gets_one_more_probe() {
+    let mut w = World::settled(fleet(THREE_CLOUDS, 1, true));
+    (0..20).for_each(|_| fail_checks(&mut w, |_| true));
+    (0..2).for_each(|_| fail_checks(&mut w, |endpoint| endpoint == 0));
+    assert_eq!(w.plan().excluded_endpoints, []);
+    (0..10).for_each(|_| fail_checks(&mut w, |endpoint| endpoint == 0));
+    assert_eq!(w.plan().excluded_endpoints, [EndpointIx(0)]);
+}

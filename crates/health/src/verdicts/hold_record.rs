@@ -41,6 +41,11 @@ impl HoldRecord {
         let is_held = |e: &&usize| verdicts[**e].health != Health::Down && !proposal.awaits_fleet_reports(**e);
         for &endpoint in proposal.new_downs.iter().filter(is_held) {
             let service = fleet.endpoints[endpoint].service.at();
+            if proposal.is_postponed(endpoint) {
+                inputs.wake_at(proposal.proposed_at(endpoint));
+                overdue[service] = true;
+                continue;
+            }
             let wait_ends = proposal.wait_ends(endpoint);
             inputs.wake_at(wait_ends);
             waiting[service] |= wait_ends > now;

@@ -62,7 +62,7 @@ impl MassFailure {
         Self { services }
     }
 
-    fn includes(&self, inputs: &Inputs<'_>, endpoint: usize) -> bool {
+    pub(super) fn includes(&self, inputs: &Inputs<'_>, endpoint: usize) -> bool {
         self.services[inputs.service_of(endpoint).at()]
     }
 
@@ -160,8 +160,10 @@ impl<'a> Hold<'a> {
         for &endpoint in proposal.new_downs.iter().filter(|e| evidence.health[**e] == Health::Down) {
             let is_accepted = !mass.includes(evidence.inputs, endpoint)
                 || hold.is_beyond_doubt(endpoint, false, evidence.votes[endpoint].outside_region);
-            hold.is_down[endpoint] =
-                is_accepted && !proposal.awaits_fleet_reports(endpoint) && !proposal.awaits_other_regions(endpoint);
+            hold.is_down[endpoint] = is_accepted
+                && !proposal.is_postponed(endpoint)
+                && !proposal.awaits_fleet_reports(endpoint)
+                && !proposal.awaits_other_regions(endpoint);
         }
         hold
     }
@@ -246,7 +248,8 @@ impl<'a> Hold<'a> {
 
     /// Whether the endpoint's `votes` for Down count towards the verdict on a location with this stake.
     fn counts(&self, stake: Stake, endpoint: usize, is_down: bool, votes: VoteOutcome, is_reported: bool) -> bool {
-        let is_current = is_down || (is_reported && !self.proposal.awaits_other_regions(endpoint));
+        let is_waiting = self.proposal.is_postponed(endpoint) || self.proposal.awaits_other_regions(endpoint);
+        let is_current = is_down || (is_reported && !is_waiting);
         match stake {
             Stake::Nothing => true,
             Stake::Endpoints => is_current,

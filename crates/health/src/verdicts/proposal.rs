@@ -78,6 +78,36 @@ impl<'a> Proposal<'a> {
         self.proposed_at(endpoint) + fleet.services[fleet.endpoints[endpoint].service.at()].check.interval
     }
 
+    /// Gives an endpoint that a hold has protected for some time one more probe, by dating its Down in the future.
+    ///
+    /// Probers see a shared fault end on one endpoint after another. The hold ends halfway through, and the other half
+    /// would go Down just as it recovers.
+    pub(super) fn postpone_after_hold(&mut self, endpoint: usize) {
+        let inputs = self.evidence.inputs;
+        let check = &inputs.fleet.services[inputs.service_of(endpoint).at()].check;
+        let signal = self.evidence.signals[endpoint];
+        let was_held =
+            self.wait_ends(endpoint) + check.interval < inputs.now && inputs.was(endpoint).health == Health::Unknown;
+        let fails_requests = signal.has_errors && signal.admits_down;
+        if was_held && !fails_requests && self.has_recovering_sibling(endpoint) {
+            self.recorded[endpoint] = Some(inputs.now + check.interval + check.timeout);
+        }
+    }
+
+    /// Whether another endpoint of the service had a pending Down, and now has none.
+    fn has_recovering_sibling(&self, endpoint: usize) -> bool {
+        let inputs = self.evidence.inputs;
+        inputs.endpoints_of(inputs.service_of(endpoint)).iter().any(|sibling| {
+            let was_pending = self.recorded.get(*sibling).is_some_and(Option::is_some);
+            was_pending && self.endpoints[*sibling] == Proposed::Nothing
+        })
+    }
+
+    /// Whether [`Self::postpone_after_hold`] still protects the endpoint.
+    pub(super) fn is_postponed(&self, endpoint: usize) -> bool {
+        self.evidence.inputs.now < self.proposed_at(endpoint)
+    }
+
     /// Whether the endpoint's Down waits for the other regions' next probes. A 4xx from a region where no request fails
     /// suggests a wrong health check, and that shows in one region after another.
     pub(super) fn awaits_other_regions(&self, endpoint: usize) -> bool {

@@ -141,7 +141,7 @@ fn excluded_endpoints(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<Endpoi
         if !used[backend * cx.regions + e.region.at()] || is(i, Health::Healthy) {
             continue;
         }
-        let was_excluded = before.binary_search(&i.into()).is_ok();
+        let was_excluded = before.binary_search(&i.into()).is_ok() && !is_false_alarm(cx, i.into());
         if should_exclude(cx, i.into(), cx.location_of(backend, e.region), was_excluded) {
             all.push(i);
         }
@@ -191,6 +191,15 @@ fn exclude_incomplete(cx: &PlanningContext, excluded: &mut Vec<EndpointIx>) {
             excluded.insert(at, endpoint);
         }
     }
+}
+
+/// Whether the endpoint was only the first to fail a check that all others now fail too, while requests succeed.
+fn is_false_alarm(cx: &PlanningContext, endpoint: EndpointIx) -> bool {
+    let service = cx.q.fleet.endpoints[endpoint.at()].service;
+    let Some((_, first_down)) = cx.q.health.undone_services.iter().find(|(undone, _)| *undone == service) else {
+        return false;
+    };
+    cx.safety_on && cx.q.health.endpoints[endpoint.at()].since >= *first_down
 }
 
 /// Whether to exclude an endpoint that is not Healthy, given its `location`.
