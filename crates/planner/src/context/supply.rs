@@ -269,13 +269,15 @@ impl PlanningContext<'_> {
         }
     }
 
-    /// Lets a workload that is shed request pods for which no cluster seems to have room. That is only an estimate: the
+    /// Lets a failing workload request pods for which no cluster seems to have room. That is only an estimate: the
     /// scheduler may preempt other pods, or something may add nodes. A forecast does not count on that.
     fn disregard_full_nodes(&mut self) {
         let fleet = self.q.fleet;
         let Some(plan) = &self.q.state.plan else { return };
         for placement in (0..fleet.kubernetes.placements.len()).map(PlacementIx::from) {
-            if self.q.assume == Assume::PodsStarted || !self.sheds(plan, placement) {
+            let is_failing =
+                self.sheds(plan, placement) || fleet.pools_of(placement).any(|pool| self.strands_traffic(plan, pool));
+            if self.q.assume == Assume::PodsStarted || !is_failing {
                 continue;
             }
             let mut open = fleet.pools_of(placement).filter(|pool| drains_of_pool(self, *pool).next().is_none());
@@ -287,6 +289,14 @@ impl PlanningContext<'_> {
                 supply.cluster_max = supply.declared_max;
             }
         }
+    }
+
+    /// Whether a lost pool keeps its traffic, as it does while no other cluster has a pod.
+    fn strands_traffic(&self, plan: &Plan, pool: PoolIx) -> bool {
+        let fleet = self.q.fleet;
+        let is_lost = matches!(self.pods.supply[pool.at()].fixed, Some(PoolStatus::Down | PoolStatus::Unreachable));
+        let mut splits = plan.splits.iter().filter(|split| fleet.placement_of(pool).classes.contains(&split.class));
+        is_lost && splits.any(|split| split.share(fleet.cluster_of(pool).region) > Bps::ZERO)
     }
 
     /// The replicas that a more important workload cannot take: the minimum, and every pod that may be getting requests.

@@ -84,7 +84,7 @@ fn optional_follower_moves_nothing() {
 
 #[test]
 fn worker_follows_its_traffic_without_a_quorum() {
-    let worker = ("replicas: 6", "replicas: 6\n  safeToRunTwice: true");
+    let worker = ("replicas: 6", "replicas: 6, safeToRunTwice: true");
     let world = &mut settled(&[NO_QUORUM[0], NO_QUORUM[1], worker]).0;
     assert_eq!(world.replicas("mailer"), [6, 0, 0, 0]);
     world.set_provider_down("aws", true);
