@@ -277,7 +277,7 @@ fn cidr(range: &IpNet) -> Value {
 }
 
 /// Ranges with which Envoy treats a mapped address exactly like its IPv4 address. Sorted, and without repeats.
-fn with_mapped_forms(ranges: &[IpNet]) -> Vec<IpNet> {
+pub(crate) fn with_mapped_forms(ranges: &[IpNet]) -> Vec<IpNet> {
     let mut all = BTreeSet::new();
     for range in ranges.iter().map(IpNet::trunc) {
         match range.addr() {

@@ -82,7 +82,9 @@ pub(crate) fn all(
             if hops.is_chained {
                 // Envoy accepts the extension only in place of its built-in rule.
                 manager.use_remote_address = None;
-                manager.original_ip_detection_extensions.push(client_headers::last_untrusted_entry(&hops.ranges));
+                manager
+                    .original_ip_detection_extensions
+                    .push(client_headers::last_untrusted_entry(&limits::with_mapped_forms(&hops.ranges)));
             } else {
                 manager.xff_num_trusted_hops = 1;
             }

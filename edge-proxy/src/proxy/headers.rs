@@ -174,7 +174,7 @@ pub(super) fn forwarded_client(head: &RequestHeader, chained_hops: &[IpNet]) -> 
             return ForwardedClient::Unnamed;
         };
         client = ForwardedClient::Address(address);
-        if !chained_hops.iter().any(|range| range.contains(&address)) {
+        if !chained_hops.iter().any(|range| range.contains(&address.to_canonical())) {
             break;
         }
     }
