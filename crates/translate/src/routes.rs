@@ -76,6 +76,10 @@ impl Refusal {
         if self == Self::Token {
             all.push(header("www-authenticate", "Bearer error=\"invalid_token\""));
         }
+        if self == Self::Loop {
+            // Envoy retries no response with this header. Each pass would otherwise multiply the requests.
+            all.push(header("x-envoy-ratelimited", "true"));
+        }
         if matches!(self, Self::NoLocation | Self::Shed) {
             all.push(header("retry-after", refusal_header::RETRY_AFTER_SECONDS));
         }
