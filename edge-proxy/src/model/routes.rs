@@ -37,7 +37,7 @@ pub(crate) struct RetryOn {
     pub(crate) reset: bool,
     pub(crate) gateway_error: bool,
     pub(crate) any_5xx: bool,
-    /// Further statuses: bit 0 stands for 500, bit 1 for 501, and so on.
+    /// Further statuses: bit 0 is 500, bit 1 is 501, and so on.
     pub(crate) statuses: u128,
 }
 

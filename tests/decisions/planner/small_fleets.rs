@@ -461,3 +461,17 @@ fn last_endpoint_to_recover_from_a_shared_fault_gets_one_more_probe() {
     (0..10).for_each(|_| fail_checks(&mut w, |endpoint| endpoint == 0));
     assert_eq!(w.plan().excluded_endpoints, [EndpointIx(0)]);
 }
+
+#[test]
+fn only_edge_leaves_a_region_whose_errors_end_elsewhere() {
+    for (errors_elsewhere, leaves) in [(Some(0), true), (Some(100), false), (None, false)] {
+        let mut w = World::settled(fleet(TWO_CLOUDS, 1, false));
+        let stats = |location, errors| edge_stats(region(&w.fleet, location), GroupIx(0), &[(100, errors)]);
+        let mut traffic = vec![stats("aws/a", 100)];
+        traffic.extend(errors_elsewhere.map(|errors| stats("gcp/a", errors)));
+        for _ in 0..80 {
+            w.tick_with(500, |input| input.view.traffic.clone_from(&traffic));
+        }
+        assert_eq!(w.share("web/all", "edge", "aws/a") == 0, leaves, "{errors_elsewhere:?}");
+    }
+}

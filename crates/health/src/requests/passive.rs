@@ -18,6 +18,8 @@ pub(crate) const OBSERVATION_TIME: Millis = Millis(TrafficStats::WINDOW.0 + 1_00
 const HOLD: Millis = Millis(60_000);
 /// Each relapse doubles [`HOLD`], at most this many times.
 const RELAPSES_MAX: u8 = 5;
+/// The requests within one window that a single edge needs when it measures no other region.
+const UNCONFIRMED_REQUESTS_MIN: u64 = 100;
 
 /// One service in one region.
 type Site = (ServiceIx, RegionIx);
@@ -115,7 +117,7 @@ pub fn ends(failure: &PassiveFailure) -> Mono {
 /// Returns the current passive failures.
 ///
 /// INVARIANT: a new failure needs all of these (test `passive_failure_requires_all_conditions`):
-/// - At least two edges sent enough requests, and most of them see the problem.
+/// - At least two edges sent enough requests, and most of them see the problem, or [`only_edges_problem`] applies.
 /// - No client group has significantly better results.
 /// - A sibling region is healthy, and not only for other edges.
 pub(crate) fn evaluate(
@@ -132,7 +134,7 @@ pub(crate) fn evaluate(
     found.retain(|site, _| !is_seen_down(inputs, counts, *site, sums.get(site).is_some_and(EdgeStats::gets_through)));
     for (&site, sum) in sums {
         let (service, region) = site;
-        let Some(problem) = sum.problem() else { continue };
+        let Some(problem) = sum.problem().or_else(|| only_edges_problem(inputs, counts, sums, site)) else { continue };
         let is_active = stored.get(&site).is_some_and(|f| f.health != Health::Healthy);
         let is_slow = problem.slowness.is_some();
         if is_seen_down(inputs, counts, site, sum.gets_through())
@@ -159,6 +161,35 @@ pub(crate) fn evaluate(
         wake_to_age(inputs, failure);
     }
     failures
+}
+
+/// The problem of a site that passes its health checks, but fails nearly every request of the service's only edge.
+///
+/// No second edge can confirm that, so this one's retries must succeed elsewhere. The site is at worst Degraded, which
+/// moves traffic and nothing else.
+fn only_edges_problem(
+    inputs: &Inputs<'_>,
+    counts: &[EndpointVotes],
+    sums: &RegionStats,
+    site: Site,
+) -> Option<EdgeProblem> {
+    let (service, region) = site;
+    let sum = &sums[&site];
+    if sum.rate() < OUTAGE_RATE || sum.issued < TrafficStats::SAMPLES_MIN {
+        return None;
+    }
+    let mut rows = inputs.view.traffic.iter().filter(|row| row.service == service);
+    let group = rows.clone().next()?.group;
+    let is_only_edge = rows.clone().all(|row| row.group == group && row.edges == 1);
+    let passes_checks = inputs.endpoints_at(service, region).all(|e| counts[e].idle || counts[e].all_healthy);
+    // With session affinity, Envoy's retries stay in the region. More requests must then rule out one user's errors.
+    let is_sticky = inputs.fleet.services[service.at()].upstream.affinity.is_some();
+    let is_confirmed = rows.any(|row| row.region != region) || (is_sticky && sum.issued >= UNCONFIRMED_REQUESTS_MIN);
+    (is_only_edge && passes_checks && is_confirmed).then_some(EdgeProblem {
+        health: Health::Degraded,
+        affected: 1,
+        slowness: None,
+    })
 }
 
 /// Whether the site's endpoints are recovering from failed health checks, or just have. The statistics then still hold

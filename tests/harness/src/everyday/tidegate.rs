@@ -212,7 +212,7 @@ impl Tidegate {
         self.run_and_log(&format!("{words} --reason everyday")).await
     }
 
-    /// Logs Tidegate's own account, for whoever investigates a fault.
+    /// Logs Tidegate's own account, which helps to investigate a fault.
     pub(super) async fn log_state(&self) {
         for words in ["status", "explain service shop", "events"] {
             let _ = self.run_and_log(words).await;
