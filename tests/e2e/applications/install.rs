@@ -171,7 +171,7 @@ async fn two_clusters_take_eight_commands_and_no_edited_address() -> Result<()> 
     user.run(&format!("{init} --yes --country aws/eu-central-1=DE,gcp/europe-west4=NL")).await?;
     let fleet = fs::read_to_string(user.path("fleet/fleet.yaml"))?;
     ensure!(fleet.lines().count() <= 40 && !fleet.contains("127.0.0.1"), "{fleet}");
-    ensure!(fleet.matches(", ratio: 0.5 }").count() == 11, "{fleet}");
+    ensure!(fleet.matches(", fixed: true }").count() == 11, "{fleet}");
     for expected in [
         "deployment: frontend, service: frontend",
         "domains: [shop.example]",

@@ -91,7 +91,9 @@ async fn follower_of_another_controller_is_not_scaled(fleet: &Fleet, clusters: [
 /// Deploys the application to cluster `a` with the objects of its follower, and waits until it serves.
 async fn serve_with(workload: Workload<'_>, clusters: [&Cluster; 2], follower: &[Value]) -> Result<()> {
     clusters[A].existing(workload.spec.name).create(follower).await?;
-    workload.serve(clusters).await
+    workload.serve(clusters).await?;
+    // A follower that no cluster has does not delay the first requests.
+    clusters[A].existing(workload.spec.name).kubectl("rollout status deployment/cart --timeout=90s").await.map(drop)
 }
 
 /// The Deployment `cart` with a claim that is bound, so that its pods can be scheduled.
