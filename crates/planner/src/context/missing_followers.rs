@@ -32,10 +32,14 @@ impl PlanningContext<'_> {
         }
         let mut others = fleet.pools_of(fleet.kubernetes.pools[pool.at()].placement).filter(|other| *other != pool);
         others.any(|other| {
-            let supply = &self.pods.supply[other.at()];
+            let runs = self.q.view.pods.pools.get(other.at()).is_some_and(|observed| observed.ready > 0);
             // A forecast must not call a loss harmless if the application would lose a part that it has now.
-            let had_pods = (is_forecast || is_awaited) && supply.observed.ready > 0;
-            had_pods || (supply.count(counted) > 0 && self.can_take_traffic(other, leader))
+            let had_pods = (is_forecast || is_awaited) && runs;
+            let can_wait = is_awaited && !is_shedding && self.pool_carries(other) && !self.has_failed(other);
+            // A cold standby gets its chance once the follower has failed to start here.
+            let could_start = supply.stalled && self.is_starting_from_zero(other);
+            let has_pods = self.pods.supply[other.at()].count(counted) > 0;
+            had_pods || can_wait || ((has_pods || could_start) && self.can_take_traffic(other, leader))
         })
     }
 
