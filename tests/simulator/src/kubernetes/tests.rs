@@ -81,6 +81,13 @@ const AWS: &str = "aws/eu-central-1";
 const GCP: &str = "gcp/europe-west4";
 const AZURE: &str = "azure/westeurope";
 
+/// Gives a Deployment in `aws-de` pods that are ready from the start.
+fn start_in_aws(world: &mut World, name: &str, pods: u32) {
+    let deployment = world.deployment(name, "aws-de");
+    deployment.scale(pods);
+    deployment.pods = vec![0; pods as usize];
+}
+
 #[test]
 fn first_pods_start_in_the_cheapest_permitted_cluster() {
     let world = &mut settled(&[]).0;

@@ -191,6 +191,9 @@ fn silence_and_lost_readiness_move_and_remove_no_part() {
 fn proxies_do_not_spill_to_a_cluster_that_lacks_a_follower() {
     let world = &mut fresh(&[FOLLOWERS, (EU, "scaledBy: tidegate\n  minReplicas: 1")]).0;
     world.deployment("cart", "gcp-nl").broken_image = true;
+    for (name, pods) in [("eu", 40), ("cart", 20), ("search", 10)] {
+        super::start_in_aws(world, name, pods);
+    }
     world.run(35);
     let gcp = world.model().fleet.region(&RegionName::new(GCP).unwrap()).unwrap();
     let spills_to_gcp = |world: &mut World| world.applied.as_ref().unwrap().1.splits[0].spill.concat().contains(&gcp);

@@ -16,7 +16,7 @@ fn application(data: &str, edits: &[(&str, &str)]) -> Checked {
     for cluster in ["aws-de", "gcp-nl"] {
         checked.0.deployment("redis", cluster).scale(1);
     }
-    checked.0.deployment("eu", "aws-de").scale(40);
+    super::start_in_aws(&mut checked.0, "eu", 40);
     checked.0.run(200);
     assert_eq!(checked.0.rps(0, AWS), 400);
     checked
