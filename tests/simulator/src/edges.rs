@@ -6,6 +6,7 @@
 
 pub(crate) mod dns;
 
+use crate::check::limits::within_limits_as_published;
 use crate::faults;
 use crate::monitor::LAG;
 use crate::scenario::Spec;
@@ -61,6 +62,8 @@ pub(crate) struct Edges {
     by_region: BTreeMap<(usize, RegionIx), Vec<EndpointIx>>,
     /// For each fault that follows the traffic, the plan when it began.
     followed: BTreeMap<usize, Arc<Plan>>,
+    /// When the published plan last kept the offered load within the limits.
+    within_limits_at: Nanos,
 }
 
 impl Edges {
@@ -81,7 +84,7 @@ impl Edges {
         }
         let reporting = if spec.load_reports && !spec.gossip_only { ids.len() } else { 0 };
         let all = (0..reporting).map(|number| Edge { number, ..Edge::default() }).collect();
-        Ok(Self { ids, all, retries: spec.retries, by_region, followed: BTreeMap::new() })
+        Ok(Self { ids, all, retries: spec.retries, by_region, followed: BTreeMap::new(), within_limits_at: 0 })
     }
 
     /// Records the start of a fault that follows the traffic.
@@ -161,11 +164,22 @@ impl World {
         }
     }
 
+    /// Shedding follows a rate that is measured over twelve seconds, so an excess may last that long and one more plan.
+    fn check_published_limits(&mut self, committed: &Arc<Plan>) {
+        const EXCESS_MAX: Nanos = 15 * SECOND;
+        let offered = |split: &ClassSplit| self.arriving_demand(committed, split.class, split.group);
+        let result = within_limits_as_published(&self.fleet, committed, &Arc::clone(committed).enforced(), offered);
+        if result.is_ok() {
+            self.edges.within_limits_at = self.now;
+        } else if self.now > self.edges.within_limits_at + EXCESS_MAX {
+            self.monitor.check(self.now, result);
+        }
+    }
+
     /// Simulates one second of traffic and sends each edge's load report.
     pub(crate) fn traffic(&mut self) {
-        if self.monitor.plan.is_none() {
-            return;
-        }
+        let Some(committed) = self.monitor.plan.clone() else { return };
+        self.check_published_limits(&committed);
         let fleet = Arc::clone(&self.fleet);
         let (first, several) = (self.server_at(), self.is_clustered());
         let incarnation = self.incarnation(first);

@@ -2,7 +2,7 @@
 //! every step. It only observes and never affects the run.
 
 use crate::apis::ApiChecker;
-use crate::check::limits::{with_measured_demand, within_limits, within_limits_as_published, within_shares};
+use crate::check::limits::{with_measured_demand, within_limits, within_shares};
 use crate::check::paced::{PacingChecker, move_kinds};
 use crate::check::undo::UndoChecker;
 use crate::check::{self, Evidence, PublicationStamp};
@@ -22,9 +22,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tidegate_controller::{IncomingReport, IncomingSweep};
 use tidegate_domain::{
-    Alarm, ClassIx, ClassSplit, CutOffProber, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono, Name,
-    PathFrom, Plan, PlannerState, ProviderIx, RegionIx, Revision, ServiceIx, Subject, TargetState, VantageReport,
-    Verdict,
+    Alarm, ClassIx, CutOffProber, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono, Name, PathFrom, Plan,
+    PlannerState, ProviderIx, RegionIx, Revision, ServiceIx, Subject, TargetState, VantageReport, Verdict,
 };
 
 /// How far a verdict may lag the truth: the time for a repaired location to be declared healthy.
@@ -683,9 +682,6 @@ impl World {
     /// Checks I8 for classes, I9, I10, I13, I16 and I19 against the decision's input. Returns its alarms.
     pub(crate) fn decided(&mut self, plan: &Arc<Plan>, decision: u64) -> Vec<Alarm> {
         let (fleet, now) = (Arc::clone(&self.fleet), self.now);
-        let published = Arc::clone(plan).enforced();
-        let offered = |split: &ClassSplit| self.arriving_demand(plan, split.class, split.group);
-        self.monitor.check(now, within_limits_as_published(&fleet, plan, &published, offered));
         let stored = match self.store.decided(decision) {
             Ok(stored) => stored.ok_or_else(|| format!("I12: decision {decision} is not stored")),
             Err(error) => Err(format!("I12: decision {decision}: {error:#}")),
