@@ -475,3 +475,17 @@ fn only_edge_leaves_a_region_whose_errors_end_elsewhere() {
         assert_eq!(w.share("web/all", "edge", "aws/a") == 0, leaves, "{errors_elsewhere:?}");
     }
 }
+
+#[test]
+fn probers_that_regain_their_votes_remove_no_serving_endpoint() {
+    let mut w = World::settled(fleet(THREE_CLOUDS, 1, false));
+    for _ in 0..20 {
+        w.tick_with(250, |input| {
+            input.view.reports.iter_mut().flatten().for_each(|report| report.targets.fill(TargetState::Failing))
+        });
+    }
+    fail_checks(&mut w, |endpoint| endpoint == 0);
+    assert_eq!(w.state.endpoints[0].health, Health::Unknown);
+    (0..10).for_each(|_| fail_checks(&mut w, |endpoint| endpoint == 0));
+    assert_eq!(w.state.endpoints[0].health, Health::Down);
+}

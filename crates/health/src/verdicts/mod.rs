@@ -41,8 +41,11 @@ pub(crate) struct Verdicts {
 pub(crate) fn decide(inputs: &Inputs<'_>, votes: &Votes<'_>, signals: &[PassiveSignal]) -> Verdicts {
     let mut proposal = Proposal::of(OwnEvidence::of(inputs, votes, signals));
     let mass = MassFailure::measure(&proposal);
-    for endpoint in proposal.new_downs.clone().into_iter().filter(|endpoint| !mass.includes(inputs, *endpoint)) {
-        proposal.postpone_after_hold(endpoint);
+    for endpoint in proposal.new_downs.clone() {
+        proposal.postpone_after_blindness(endpoint);
+        if !mass.includes(inputs, endpoint) {
+            proposal.postpone_after_hold(endpoint);
+        }
     }
     let Some(softened) = mass.soften_signals(&proposal) else { return confirm(&proposal, &mass, false) };
     // Softening only withdraws Downs, so the smaller proposal has nothing left to soften.

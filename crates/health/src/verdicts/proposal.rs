@@ -90,8 +90,30 @@ impl<'a> Proposal<'a> {
             self.wait_ends(endpoint) + check.interval < inputs.now && inputs.was(endpoint).health == Health::Unknown;
         let fails_requests = signal.has_errors && signal.admits_down;
         if was_held && !fails_requests && self.has_recovering_sibling(endpoint) {
-            self.recorded[endpoint] = Some(inputs.now + check.interval + check.timeout);
+            self.postpone(endpoint);
         }
+    }
+
+    /// The same for a fault that left the probers without a vote. Without references, one that reaches nothing is taken to
+    /// be cut off. Its first success restores its vote, while its other results are still failures.
+    pub(super) fn postpone_after_blindness(&mut self, endpoint: usize) {
+        let inputs = self.evidence.inputs;
+        let check = &inputs.fleet.services[inputs.service_of(endpoint).at()].check;
+        let region = inputs.before.regions.get(self.evidence.region_of(endpoint).at());
+        let was_blind = region.is_some_and(|(health, since)| {
+            *health == Health::Unknown && *since + check.interval + check.timeout < inputs.now
+        });
+        let is_new = self.recorded.get(endpoint).is_none_or(Option::is_none);
+        if was_blind && is_new && !self.evidence.signals[endpoint].admits_down {
+            self.postpone(endpoint);
+        }
+    }
+
+    fn postpone(&mut self, endpoint: usize) {
+        let inputs = self.evidence.inputs;
+        let check = &inputs.fleet.services[inputs.service_of(endpoint).at()].check;
+        self.recorded.resize(self.recorded.len().max(endpoint + 1), None);
+        self.recorded[endpoint] = Some(inputs.now + check.interval + check.timeout);
     }
 
     /// Whether another endpoint of the service had a pending Down, and now has none.
@@ -103,7 +125,7 @@ impl<'a> Proposal<'a> {
         })
     }
 
-    /// Whether [`Self::postpone_after_hold`] still protects the endpoint.
+    /// Whether [`Self::postpone`] still protects the endpoint.
     pub(super) fn is_postponed(&self, endpoint: usize) -> bool {
         self.evidence.inputs.now < self.proposed_at(endpoint)
     }
