@@ -27,7 +27,7 @@ const SERVING: &str = "s";
 const PANIC_PERCENT: f64 = 1.0;
 /// Envoy may draw the same host each time. With its default of two draws, a hung host of two keeps a quarter of the
 /// requests until they time out. Many more would keep a retry from finding any host but the idlest.
-const HOSTS_COMPARED: u32 = 6;
+const HOSTS_COMPARED: u32 = 4;
 
 /// Whether a subscriber gets clusters with the subset.
 #[must_use]
