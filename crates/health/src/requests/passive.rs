@@ -163,7 +163,7 @@ pub(crate) fn evaluate(
     failures
 }
 
-/// The problem of a site that passes its health checks, but fails nearly every request of the service's only edge.
+/// The problem of a site that passes its health checks, but fails nearly every request of the service's only busy edge.
 ///
 /// No second edge can confirm that, so this one's retries must succeed elsewhere. The site is at worst Degraded, which
 /// moves traffic and nothing else.
@@ -182,9 +182,10 @@ fn only_edges_problem(
     let group = rows.clone().next()?.group;
     let is_only_edge = rows.clone().all(|row| row.group == group && row.edges == 1);
     let passes_checks = inputs.endpoints_at(service, region).all(|e| counts[e].idle || counts[e].all_healthy);
-    // With session affinity, Envoy's retries stay in the region. More requests must then rule out one user's errors.
+    // With session affinity, Envoy's retries stay in the region. Other users' successes show that errors are one user's.
     let is_sticky = inputs.fleet.services[service.at()].upstream.affinity.is_some();
-    let is_confirmed = rows.any(|row| row.region != region) || (is_sticky && sum.issued >= UNCONFIRMED_REQUESTS_MIN);
+    let is_confirmed = rows.any(|row| row.region != region)
+        || (is_sticky && sum.issued >= UNCONFIRMED_REQUESTS_MIN && sum.errors >= sum.issued);
     (is_only_edge && passes_checks && is_confirmed).then_some(EdgeProblem {
         health: Health::Degraded,
         affected: 1,

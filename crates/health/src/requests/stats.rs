@@ -6,7 +6,7 @@ use tidegate_domain::{
     TrafficStats,
 };
 
-/// A single edge's report never moves other edges' traffic.
+/// A single edge's report never makes anything Down.
 const EDGES_MIN: u32 = 2;
 /// Minimum number of failed requests. A few failures among few requests are noise.
 pub const ERRORS_MIN: u64 = 5;
