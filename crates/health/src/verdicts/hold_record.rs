@@ -38,7 +38,9 @@ impl HoldRecord {
             recent_downs.extend(time.map(|time| (EndpointIx::from(index), time)));
         }
         // Waiting for reports is no mass-failure hold, and those reports trigger a cycle themselves.
-        let is_held = |e: &&usize| verdicts[**e].health != Health::Down && !proposal.awaits_fleet_reports(**e);
+        let is_held = |e: &&usize| {
+            verdicts[**e].health != Health::Down && (proposal.is_postponed(**e) || !proposal.awaits_fleet_reports(**e))
+        };
         for &endpoint in proposal.new_downs.iter().filter(is_held) {
             let service = fleet.endpoints[endpoint].service.at();
             if proposal.is_postponed(endpoint) {

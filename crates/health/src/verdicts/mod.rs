@@ -39,7 +39,16 @@ pub(crate) struct Verdicts {
 }
 
 pub(crate) fn decide(inputs: &Inputs<'_>, votes: &Votes<'_>, signals: &[PassiveSignal]) -> Verdicts {
-    let mut proposal = Proposal::of(OwnEvidence::of(inputs, votes, signals));
+    let (proposal, mass) = propose(OwnEvidence::of(inputs, votes, signals));
+    let Some(softened) = mass.soften_signals(&proposal) else { return confirm(&proposal, &mass, false) };
+    // Softening only withdraws Downs, so the smaller proposal has nothing left to soften.
+    let (proposal, mass) = propose(OwnEvidence::of(inputs, votes, &softened));
+    confirm(&proposal, &mass, true)
+}
+
+fn propose(evidence: OwnEvidence<'_>) -> (Proposal<'_>, MassFailure) {
+    let inputs = evidence.inputs;
+    let mut proposal = Proposal::of(evidence);
     let mass = MassFailure::measure(&proposal);
     for endpoint in proposal.new_downs.clone() {
         proposal.postpone_after_blindness(endpoint);
@@ -47,10 +56,7 @@ pub(crate) fn decide(inputs: &Inputs<'_>, votes: &Votes<'_>, signals: &[PassiveS
             proposal.postpone_after_hold(endpoint);
         }
     }
-    let Some(softened) = mass.soften_signals(&proposal) else { return confirm(&proposal, &mass, false) };
-    // Softening only withdraws Downs, so the smaller proposal has nothing left to soften.
-    let proposal = Proposal::of(OwnEvidence::of(inputs, votes, &softened));
-    confirm(&proposal, &MassFailure::measure(&proposal), true)
+    (proposal, mass)
 }
 
 /// Applies as much of the proposal as the hold admits.
