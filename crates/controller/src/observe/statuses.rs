@@ -96,11 +96,10 @@ impl StatusWatch {
     }
 
     /// Whether three quarters of the requests `since` the canary began got a 4xx. No repair explains that.
-    pub(crate) fn refuses_most(&self, since: &RequestStats) -> bool {
+    pub(crate) fn refuses_most(&self, class: &str, since: &RequestStats) -> bool {
         // The load reports begin a second later than these counts, which matters less after a few of them.
         const PERIOD_MIN: Millis = Millis(3_000);
-        let refusals = self.since.iter().filter(|(kind, _)| kind.status == "4xx");
-        let refused = refusals.fold(0_u64, |sum, (_, count)| sum.saturating_add(*count));
+        let refused = self.since.get(&Kind { class: class.to_owned(), status: "4xx" }).copied().unwrap_or(0);
         since.period >= PERIOD_MIN && refused > since.issued / 4 * 3
     }
 
@@ -111,11 +110,17 @@ impl StatusWatch {
         usual.saturating_sub(self.since.get(&kind).copied().unwrap_or(0))
     }
 
-    /// Describes a clear rise within `watched`. `requests_of` gives the requests that are expected for a class over a period.
-    pub(crate) fn regression(&self, watched: Millis, requests_of: impl Fn(&str, Millis) -> u64) -> Option<String> {
+    /// Describes a clear rise within `watched`. `requests_of` gives the requests that are expected for a class over a period,
+    /// or `None` to skip the class.
+    pub(crate) fn regression(
+        &self,
+        watched: Millis,
+        requests_of: impl Fn(&str, Millis) -> Option<u64>,
+    ) -> Option<String> {
         // The first export also covers some seconds before the canary.
         let covered = Millis(watched.0 + EXPORT_INTERVAL.0);
         for (kind, count) in &self.since {
+            let Some(requests) = requests_of(&kind.class, covered) else { continue };
             let expected =
                 self.baseline.get(kind).map_or(0, |usual| usual.saturating_mul(covered.0).div_ceil(HISTORY.0));
             // A change that repairs 404s also brings the usual redirects back.
@@ -124,7 +129,7 @@ impl StatusWatch {
             } else {
                 expected
             };
-            if is_status_regression(*count, expected, requests_of(&kind.class, covered)) {
+            if is_status_regression(*count, expected, requests) {
                 let source = if kind.class.is_empty() { "the proxy itself" } else { &kind.class };
                 let remedy = "if that is intended, apply it with --accept-refusals";
                 return Some(format!(
@@ -153,7 +158,7 @@ mod tests {
             watch.record(&reported);
             history.record(reported, second(at));
         }
-        watch.regression(Millis(10_000), |_, period| period.0 / 10).is_some()
+        watch.regression(Millis(10_000), |_, period| Some(period.0 / 10)).is_some()
     }
 
     #[test]

@@ -80,14 +80,12 @@ impl RunningCanary {
         if self.since.period == Millis(0) && self.since.issued == 0 && after < WATCH_MIN {
             return None;
         }
+        let requests_of =
+            |class: &str, period| (!self.may_be_repair(class)).then(|| self.expected_requests(class, period));
         let overall = if self.config.accept_refusals {
             error_regression(&self.before, &self.since)
-        } else if self.before.failed > self.before.issued / 2 && !self.statuses.refuses_most(&self.since) {
-            // An outage hides the usual redirects and client errors, and its repair brings them back.
-            regression(&self.before, &self.since, after)
         } else {
-            regression(&self.before, &self.since, after)
-                .or_else(|| self.statuses.regression(after, |class, period| self.expected_requests(class, period)))
+            regression(&self.before, &self.since, after).or_else(|| self.statuses.regression(after, requests_of))
         };
         if overall.is_some() {
             return overall;
@@ -96,6 +94,12 @@ impl RunningCanary {
             let detail = class_regression(before, since)?;
             Some(format!("{class}: {detail}"))
         })
+    }
+
+    /// An outage hides the usual redirects and client errors of a class, and its repair brings them back.
+    fn may_be_repair(&self, class: &str) -> bool {
+        let Some((before, since)) = self.classes.get(class) else { return false };
+        before.failed > before.issued / 2 && !self.statuses.refuses_most(class, since)
     }
 
     /// The requests of `class` in `period`, at its earlier rate. The proxy's own responses have no class. They are compared with
