@@ -169,10 +169,11 @@ impl<C: Cluster> Round<C> {
         let names: Vec<String> = gone.iter().map(|member| C::NAMES[*member].to_owned()).collect();
         // Tidegate refuses for as long as the last report of a member that was just killed is recent.
         let began = Instant::now();
-        let mut commands = C::accept_loss(names).into_iter().cycle();
         let accepted = loop {
-            let command = commands.next().context("the engine has no command that accepts a loss")?;
-            let Some(refusal) = self.command(command.clone()).await else { break command };
+            let refusal = match self.try_commands(C::accept_loss(names.clone())).await {
+                Ok(command) => break command,
+                Err(refusal) => refusal,
+            };
             if self.write_since(at_ns).is_some() {
                 return Ok(Consent::Needless);
             }
@@ -293,6 +294,16 @@ impl<C: Cluster> Round<C> {
             self.disk_was_replaced(member, Rows::new());
         }
         Ok(false)
+    }
+
+    /// Sends the commands in turn, and returns the first that is accepted, or else the last error.
+    async fn try_commands(&mut self, commands: Vec<DatabaseOrder>) -> Result<DatabaseOrder, String> {
+        let mut last_error = String::new();
+        for command in commands {
+            let Some(error) = self.command(command.clone()).await else { return Ok(command) };
+            last_error = error;
+        }
+        Err(last_error)
     }
 
     /// Sends a command, and returns the error if it is not accepted. Unlike the CLI, this does not wait for its effect.
