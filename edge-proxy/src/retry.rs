@@ -29,9 +29,9 @@ pub(crate) fn may_retry(method: &Method, on: RetryOn, failure: Failure) -> bool 
         _ if !is_safe(method) => false,
         // Envoy answers these 503 and 504 itself, which `gateway-error` covers.
         Failure::Reset | Failure::PerTryTimeout => on.reset || on.gateway_error || on.any_5xx,
+        Failure::Status(status @ 500..600) if on.statuses & (1 << (status - 500)) != 0 => true,
         // Each pass of a forwarding loop would multiply the requests.
         Failure::Status(508) => false,
-        Failure::Status(status @ 500..600) if on.statuses & (1 << (status - 500)) != 0 => true,
         Failure::Status(502..=504) => on.gateway_error || on.any_5xx,
         Failure::Status(status) => on.any_5xx && status >= 500,
     }

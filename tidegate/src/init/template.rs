@@ -4,9 +4,6 @@ use std::fmt;
 use tidegate_config::TARIFF_EDITION;
 use tidegate_domain::{Name, RegionName, Scaler};
 
-/// A longer line loses its optional spaces.
-const LINE_WIDTH: usize = 120;
-
 const LINE_MAX: usize = 120;
 /// The gossip port of a prober that has an address of its own.
 const GOSSIP_PORT: u16 = 7946;
@@ -166,7 +163,7 @@ impl Draft {
             let capacity = "capacity: 1000 rps, estimated: true";
             let keys = format!("jurisdiction: {country}, area: main, {capacity}, costPerMillion: {cost}");
             let line = format!("    {name}: {{ {keys} }}");
-            if line.len() <= LINE_WIDTH { line } else { format!("    {name}: {{{keys}}}") }
+            if line.len() <= LINE_MAX { line } else { format!("    {name}: {{{keys}}}") }
         }));
         lines.push("  vantages: # one health-prober each; they vote on which regions are down".into());
         lines.extend(self.vantages(ports));
