@@ -481,7 +481,8 @@ fn probers_that_regain_their_votes_remove_no_serving_endpoint() {
     let mut w = World::settled(fleet(THREE_CLOUDS, 1, false));
     for _ in 0..20 {
         w.tick_with(250, |input| {
-            input.view.reports.iter_mut().flatten().for_each(|report| report.targets.fill(TargetState::Failing))
+            input.view.signals = vec![signal(&input.fleet, "aws/a", true, false)];
+            input.view.reports.iter_mut().flatten().for_each(|report| report.targets.fill(TargetState::Failing));
         });
     }
     fail_checks(&mut w, |endpoint| endpoint == 0);
