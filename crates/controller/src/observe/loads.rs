@@ -428,7 +428,10 @@ impl Loads {
         if let LoadEvent::Reported { group, classes, .. } = load {
             known.group.clone_from(group);
             let interval = classes.iter().map(|class| class.interval.0).max();
-            known.covered = Some(covered_after(known.covered, interval, now));
+            // A backlog arrives at once. When reports come at their usual pace again, the missing ones were lost.
+            let gap = known.at.map(|at| now.since(at).0);
+            let is_paced = gap.zip(interval).is_some_and(|(gap, interval)| gap.abs_diff(interval) < interval / 8);
+            known.covered = Some(if is_paced { now } else { covered_after(known.covered, interval, now) });
             let is_listed = |key: &ClassRegion| listed.contains(group, key);
             known.replace_rows(listed.rows(classes), &is_listed, now);
         }
