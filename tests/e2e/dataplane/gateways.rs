@@ -53,7 +53,7 @@ async fn forwarding_loop_ends() -> Result<()> {
         for headers in [format!("host: app\ncdn-loop: {marks}"), format!("host: app{separate_lines}")] {
             let reply = send(address, &get("/", &headers)).await?;
             ensure!(reply.status == 508 && reply.field("tidegate-refusal") == "loop", "{proxy}: {reply:?}");
-            ensure!(reply.field("x-envoy-ratelimited") == "true", "{proxy}: {reply:?}");
+            ensure!(reply.header("x-envoy-ratelimited") == "true", "{proxy}: {reply:?}");
         }
     }
     Ok(())
