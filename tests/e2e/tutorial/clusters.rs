@@ -65,7 +65,7 @@ async fn init_reads_clusters_but_never_guesses_a_country() -> Result<()> {
         "gcp/europe-west4: { jurisdiction: NL",
         "test: { region: gcp/europe-west4, podsMax: 64, reach: gateway }",
         "healthCheck: { http: { path: /ready } }",
-        "web/default: { target: { namespace: default, deployment: web, service: front, port: 80 }",
+        "web/default:\n      target: { namespace: default, deployment: web, service: front, port: 80 }",
     ] {
         ensure!(text.contains(expected), "{expected}:\n{text}");
     }
