@@ -32,6 +32,8 @@ pub struct EncodedGroup {
     pub resources: Vec<Arc<Resource>>,
     /// By name: the clusters that replace those in `resources` for subscribers that support [`subsets`].
     pub subset_clusters: Arc<BTreeMap<Arc<str>, Arc<Resource>>>,
+    /// The endpoints of those clusters.
+    pub subset_assignments: Vec<Arc<Resource>>,
 }
 
 /// Encoding error. The cache stays valid for the next call.
@@ -93,6 +95,8 @@ struct ProfileCache {
 struct CachedAssignment {
     split: ClassSplit,
     resource: Arc<Resource>,
+    /// The same for a cluster with a subset.
+    labelled: Arc<Resource>,
 }
 
 /// A group's encoded route configurations, which are valid while the other fields are the same.
@@ -242,6 +246,7 @@ impl Encoder {
                 let mut resources: Vec<Arc<Resource>> =
                     cached.routes[group.at()].resources.iter().chain(&cached.common).map(Arc::clone).collect();
                 resources.extend(cached.token_filter.clone());
+                let mut subset_assignments = Vec::new();
                 for (class, cluster) in &cached.clusters {
                     if outcomes[class.at()] != RouteOutcome::Routed {
                         continue;
@@ -249,10 +254,17 @@ impl Encoder {
                     resources.push(Arc::clone(cluster));
                     if let Some(assignment) = &cache.assignments[class.at()][group.at()] {
                         resources.push(Arc::clone(&assignment.resource));
+                        subset_assignments.push(Arc::clone(&assignment.labelled));
                     }
                 }
                 let subset_clusters = Arc::clone(&cached.subset_clusters);
-                all.push(EncodedGroup { group, suffix: profile.suffix(), resources, subset_clusters });
+                all.push(EncodedGroup {
+                    group,
+                    suffix: profile.suffix(),
+                    resources,
+                    subset_clusters,
+                    subset_assignments,
+                });
             }
         }
         Ok(all)
@@ -290,15 +302,17 @@ impl Encoder {
                 // An assignment does not name its group, so groups can share it.
                 let by_group = &mut cache.assignments[split.class.at()];
                 let shared = by_group.iter().flatten().find(|cached| same_assignment(&cached.split, split));
-                let resource = match shared {
-                    Some(cached) => Arc::clone(&cached.resource),
+                let (resource, labelled) = match shared {
+                    Some(cached) => (Arc::clone(&cached.resource), Arc::clone(&cached.labelled)),
                     None => {
                         self.encoded += 1;
                         let assignment = endpoints::assignment(fleet, split, &by_region);
-                        encode(&assignment.cluster_name, &assignment)?
+                        let plain = encode(&assignment.cluster_name, &assignment)?;
+                        let labelled = subsets::assignment(assignment);
+                        (plain, encode(&labelled.cluster_name, &labelled)?)
                     }
                 };
-                by_group[split.group.at()] = Some(CachedAssignment { split: split.clone(), resource });
+                by_group[split.group.at()] = Some(CachedAssignment { split: split.clone(), resource, labelled });
             }
         }
         Ok(())

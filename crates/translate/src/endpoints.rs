@@ -7,7 +7,8 @@
 //!
 //! A permitted region that is in neither list (drained, Down or without a share) goes into a final priority, with no
 //! weight and every host DRAINING. Envoy treats such hosts as unhealthy. It sends them no new requests, even if nothing
-//! else is left (see [`subsets`]), and lets open streams finish. It keeps reporting their in-flight requests,
+//! else is left (see [`crate::subsets`]), and lets open streams finish.
+//! It keeps reporting their in-flight requests,
 //! which is how the servers see that a drained region is empty. In a higher priority these hosts would lower its health
 //! and push traffic to the spill rings. If no region carries traffic, this is the only priority.
 //!
@@ -16,7 +17,7 @@
 //! carry at most 1.4 times their share until the servers' verdict takes over. No other health status is ever sent.
 
 use crate::values::{address, ip, lb_endpoint, text, tidegate, uint};
-use crate::{ResolvedHosts, TranslateError, names, subsets};
+use crate::{ResolvedHosts, TranslateError, names};
 use envoy_types::pb::envoy::config::core::v3::{HealthStatus, Locality, Metadata};
 use envoy_types::pb::envoy::config::endpoint::v3::{
     ClusterLoadAssignment, LbEndpoint, LocalityLbEndpoints,
@@ -50,9 +51,7 @@ pub(crate) struct EndpointsByRegion {
     by_region: BTreeMap<(ServiceIx, RegionIx), Vec<LbEndpoint>>,
     pools: BTreeMap<(ClassIx, RegionIx), Vec<Pool>>,
     /// By region: the metadata of its endpoints.
-    metadata: Vec<Metadata>,
-    /// The metadata of an endpoint that needs no location.
-    label_only: Metadata,
+    metadata: Vec<Option<Metadata>>,
     /// By region: the metadata of its locality.
     localities: Vec<Option<Metadata>>,
     has_access_log: bool,
@@ -86,8 +85,7 @@ impl EndpointsByRegion {
                 (metadata::REGION, text(region.name.to_string())),
             ])
         };
-        let locations: Vec<Metadata> = fleet.regions.iter().map(location).map(subsets::labelled).collect();
-        let label_only = subsets::labelled(None);
+        let locations: Vec<Option<Metadata>> = fleet.regions.iter().map(location).collect();
         let excluded: BTreeSet<EndpointIx> = plan.excluded_endpoints.iter().copied().collect();
         let localities = fleet.regions.iter().map(|region| tidegate([country(region)])).collect();
         let mut pools: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -104,15 +102,7 @@ impl EndpointsByRegion {
         }
         let listener_logs = fleet.services.iter().map(|service| &service.listener.settings.access_log);
         let has_access_log = listener_logs.chain(fleet.sidecars.iter().map(|s| &s.access_log)).any(Option::is_some);
-        Self {
-            by_region: BTreeMap::new(),
-            pools,
-            metadata: locations,
-            label_only,
-            localities,
-            has_access_log,
-            excluded,
-        }
+        Self { by_region: BTreeMap::new(), pools, metadata: locations, localities, has_access_log, excluded }
     }
 
     /// Replaces the listed endpoints with those of `endpoints` that the plan does not exclude.
@@ -131,10 +121,10 @@ impl EndpointsByRegion {
             if endpoint.is_discovered() || self.excluded.contains(at) {
                 continue;
             }
-            let metadata = if needs_metadata { &self.metadata[endpoint.region.at()] } else { &self.label_only };
+            let metadata = if needs_metadata { self.metadata[endpoint.region.at()].as_ref() } else { None };
             let list = self.by_region.entry((endpoint.service, endpoint.region)).or_default();
             for (address_text, hostname) in addresses(endpoint, resolved)? {
-                list.push(lb_endpoint(&address_text, endpoint.port, hostname, Some(metadata.clone())));
+                list.push(lb_endpoint(&address_text, endpoint.port, hostname, metadata.cloned()));
             }
         }
         Ok(())
@@ -157,14 +147,14 @@ impl EndpointsByRegion {
         for Pool { addresses, is_gateway } in pools {
             let pods_per_address = addresses.ready / addresses.all.len().max(1) as u32;
             let weight = (has_several_sources && *is_gateway).then_some(pods_per_address.max(1));
-            // Pods get no location: there are many, and their locality already names the country. The exception is an
+            // Pods get no metadata: there are many, and their locality already names the country. The exception is an
             // access log, because Envoy can log only an endpoint's own metadata.
             let needs_metadata = *is_gateway || self.has_access_log;
-            let metadata = if needs_metadata { &self.metadata[region.at()] } else { &self.label_only };
+            let metadata = if needs_metadata { self.metadata[region.at()].as_ref() } else { None };
             let in_range = addresses.all.iter().filter(|at| fleet.range_violation(region, at.ip()).is_none());
             hosts.extend(in_range.map(|at| LbEndpoint {
                 load_balancing_weight: weight.and_then(uint),
-                ..lb_endpoint(&at.ip().to_string(), at.port(), String::new(), Some(metadata.clone()))
+                ..lb_endpoint(&at.ip().to_string(), at.port(), String::new(), metadata.cloned())
             }));
         }
         hosts
@@ -233,10 +223,7 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, locations: &Endpoint
         }
     }
     for (region, mut hosts) in hosts {
-        for host in &mut hosts {
-            host.health_status = HealthStatus::Draining as i32;
-            subsets::remove_label(host);
-        }
+        hosts.iter_mut().for_each(|host| host.health_status = HealthStatus::Draining as i32);
         endpoints.push(locality_endpoints(fleet, locations, region, draining_priority, hosts));
     }
     let policy =

@@ -58,8 +58,8 @@ pub struct Publisher {
 #[derive(Debug, Default)]
 struct VariantContent {
     resources: ResourceSet,
-    /// All its clusters, in the form for subscribers that support subsets.
-    subset_clusters: ResourceSet,
+    /// The same for subscribers that support subsets.
+    with_subsets: ResourceSet,
 }
 
 fn with_subsets(variant: &Variant) -> Variant {
@@ -165,7 +165,7 @@ impl Publisher {
         }
         for (variant, set) in &self.sets {
             builder.set(variant, &set.resources);
-            builder.set_with_clusters(&with_subsets(variant), &set.resources, &set.subset_clusters);
+            builder.set(&with_subsets(variant), &set.with_subsets);
         }
         engine.publish(builder.build(), generation)?;
         Ok(())
@@ -184,9 +184,13 @@ impl Publisher {
         let mut resources = group.resources;
         resources.extend(databases::resources(database_routes, fleet, group.group)?.into_iter().map(Arc::new));
         let mut set = earlier.remove(&variant).unwrap_or_default();
-        let clusters = resources.iter().filter(|resource| resource.type_url() == TypeUrl::Cds);
-        let replaced = clusters.map(|cluster| group.subset_clusters.get(cluster.name()).unwrap_or(cluster));
-        set.subset_clusters.update(replaced.cloned().collect());
+        let mut with_subsets = group.subset_assignments;
+        for resource in &resources {
+            let is_cluster = resource.type_url() == TypeUrl::Cds;
+            let replacement = if is_cluster { group.subset_clusters.get(resource.name()) } else { None };
+            with_subsets.push(Arc::clone(replacement.unwrap_or(resource)));
+        }
+        set.with_subsets.update(with_subsets);
         set.resources.update(resources);
         self.sets.insert(variant, set);
         Ok(())

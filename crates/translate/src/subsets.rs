@@ -12,10 +12,11 @@ use envoy_types::pb::envoy::config::cluster::v3::cluster::lb_subset_config::{
     LbSubsetFallbackPolicy, LbSubsetSelector,
 };
 use envoy_types::pb::envoy::config::cluster::v3::cluster::{LbConfig, LbSubsetConfig, LeastRequestLbConfig};
-use envoy_types::pb::envoy::config::core::v3::Metadata;
-use envoy_types::pb::envoy::config::endpoint::v3::LbEndpoint;
+use envoy_types::pb::envoy::config::core::v3::HealthStatus;
+use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
 use envoy_types::pb::envoy::r#type::v3::Percent;
 use envoy_types::pb::google::protobuf::{Struct, Value, value::Kind};
+use tidegate_xds::server::ALTERNATE_ENDPOINTS_SUFFIX;
 
 /// Ends the name of a snapshot variant whose clusters use the subset. No group or sidecar can have this name.
 pub const VARIANT_SUFFIX: &str = "/+subsets";
@@ -45,18 +46,19 @@ fn label() -> Struct {
     Struct { fields: [(SERVING.to_owned(), Value { kind: Some(Kind::BoolValue(true)) })].into() }
 }
 
-/// Adds the label of a serving host.
-pub(crate) fn labelled(metadata: Option<Metadata>) -> Metadata {
-    let mut metadata = metadata.unwrap_or_default();
-    metadata.filter_metadata.insert(NAMESPACE.to_owned(), label());
-    in_key_order(&mut metadata.filter_metadata);
-    metadata
-}
-
-pub(crate) fn remove_label(host: &mut LbEndpoint) {
-    if let Some(metadata) = &mut host.metadata {
-        metadata.filter_metadata.remove(NAMESPACE);
+/// The assignment with a label on each serving host.
+///
+/// It has a name of its own, which servers before 0.4.0 do not know. Their unlabelled hosts could otherwise reach a cluster
+/// that still has the subset, and empty it until its replacement is ready.
+pub(crate) fn assignment(mut assignment: ClusterLoadAssignment) -> ClusterLoadAssignment {
+    assignment.cluster_name.push_str(ALTERNATE_ENDPOINTS_SUFFIX);
+    let hosts = assignment.endpoints.iter_mut().flat_map(|locality| &mut locality.lb_endpoints);
+    for host in hosts.filter(|host| host.health_status != HealthStatus::Draining as i32) {
+        let namespaces = &mut host.metadata.get_or_insert_default().filter_metadata;
+        namespaces.insert(NAMESPACE.to_owned(), label());
+        in_key_order(namespaces);
     }
+    assignment
 }
 
 /// The cluster with the subset and with panic mode. `None` if it ejects no hosts, and so needs neither.
@@ -68,6 +70,7 @@ pub(crate) fn cluster(mut cluster: Cluster) -> Option<Cluster> {
         ejection.enforcing_consecutive_gateway_failure = uint(0);
     }
     cluster.common_lb_config.as_mut()?.healthy_panic_threshold = Some(Percent { value: PANIC_PERCENT });
+    cluster.eds_cluster_config.as_mut()?.service_name = format!("{}{ALTERNATE_ENDPOINTS_SUFFIX}", cluster.name);
     let least_request = LeastRequestLbConfig { choice_count: uint(HOSTS_COMPARED), ..LeastRequestLbConfig::default() };
     cluster.lb_config.get_or_insert(LbConfig::LeastRequestLbConfig(least_request));
     cluster.lb_subset_config = Some(LbSubsetConfig {

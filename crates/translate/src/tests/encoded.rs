@@ -101,12 +101,7 @@ fn large_fleet_marks_localities_instead_of_endpoints() {
         assert!(!assignment.endpoints.is_empty());
         for locality in &assignment.endpoints {
             assert!(super::field(locality.metadata.as_ref(), "jurisdiction").is_some());
-            assert!(
-                locality
-                    .lb_endpoints
-                    .iter()
-                    .all(|host| super::field(host.metadata.as_ref(), "jurisdiction").is_some() == endpoints_are_marked)
-            );
+            assert!(locality.lb_endpoints.iter().all(|host| host.metadata.is_some() == endpoints_are_marked));
         }
     }
 }

@@ -35,7 +35,7 @@ pub use engine::{
 };
 pub use lag::LagDetector;
 pub use request::Request;
-pub use resource::{Resource, ResourceError};
+pub use resource::{ALTERNATE_ENDPOINTS_SUFFIX, Resource, ResourceError};
 pub use snapshot::{Published, ResourceSet, Snapshot, SnapshotBuilder, Variant};
 pub use status::{GenerationAge, NackStatus, NodeStatus, StreamSummary, TypeStatus};
 pub use stream_state::{ClientReply, StreamError, StreamState, Synced};

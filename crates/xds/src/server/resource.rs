@@ -23,6 +23,9 @@ pub enum ResourceError {
     BadName(String),
 }
 
+/// A cluster's endpoints have its name, or its name with this suffix.
+pub const ALTERNATE_ENDPOINTS_SUFFIX: &str = "/+labelled";
+
 /// The longest resource name, in bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 1024;
 

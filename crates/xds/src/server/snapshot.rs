@@ -279,14 +279,6 @@ impl SnapshotBuilder {
         self
     }
 
-    /// Like [`Self::set`], but the variant's clusters are those of `clusters`.
-    pub fn set_with_clusters(&mut self, variant: &Variant, set: &ResourceSet, clusters: &ResourceSet) -> &mut Self {
-        let mut tables = set.tables.clone();
-        tables[TypeUrl::Cds.index()] = Arc::clone(&clusters.tables[TypeUrl::Cds.index()]);
-        self.whole.insert(variant.clone(), tables);
-        self
-    }
-
     /// Builds the snapshot. Variants with equal tables share them.
     #[must_use]
     pub fn build(self) -> Snapshot {

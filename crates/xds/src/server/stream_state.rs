@@ -15,6 +15,7 @@
 //! | requested name does not exist | at once |
 //! | empty response to a new wildcard | it has no resources, at the point they could have been sent |
 
+use super::resource::ALTERNATE_ENDPOINTS_SUFFIX;
 use std::sync::Arc;
 
 use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryRequest;
@@ -338,6 +339,7 @@ impl StreamState {
             // A changed cluster warms again and waits for its endpoints, even if they did not change.
             for name in &sent {
                 endpoints.resend_held(name);
+                endpoints.resend_held(&format!("{name}{ALTERNATE_ENDPOINTS_SUFFIX}"));
             }
         }
         Some(Response { type_url, nonce: nonce.to_string(), tag, version_info, removed: difference.removed, entries })
