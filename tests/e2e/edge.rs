@@ -75,7 +75,9 @@ async fn weights_agree(testbed: &Testbed, admin: std::net::SocketAddr, regions: 
     let routed: Vec<_> = splits.splits.iter().filter(|s| s.group == group && s.serving == "routed").collect();
     ensure!(!routed.is_empty(), "{splits:?}");
     for split in routed {
-        let found = assignments.iter().find(|a| a["cluster_name"] == split.class.as_str());
+        let cluster = active.iter().map(|c| &c["cluster"]).find(|c| c["name"] == split.class.as_str());
+        let own_name = cluster.and_then(|c| c["eds_cluster_config"]["service_name"].as_str());
+        let found = assignments.iter().find(|a| a["cluster_name"] == own_name.unwrap_or(&split.class));
         let found = found.with_context(|| format!("Envoy has no assignment of {}", split.class))?;
         let held: BTreeMap<String, u64> = items(&found["endpoints"])
             .filter(|locality| locality["priority"].as_u64().unwrap_or(0) == 0)
