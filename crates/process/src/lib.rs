@@ -1,8 +1,9 @@
-//! Process set-up shared by every program: the command line, logging, shutdown signals, text and secret files, and the
-//! syntax of durations and times.
+//! Process set-up shared by every program: the command line, logging, shutdown signals, reading and replacing files,
+//! and the syntax of durations and times.
 
 pub mod command_line;
 pub mod duration;
+pub mod file;
 pub mod log;
 pub mod secret;
 pub mod terminal;
