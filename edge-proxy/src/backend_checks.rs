@@ -62,6 +62,19 @@ impl BackendChecks {
         results.join(",")
     }
 
+    /// A check that no prober has started has not failed. Reading keeps the others running, should the probers be gone.
+    pub(crate) fn have_all_failed(&self, ids: &[u64]) -> bool {
+        let mut all = self.lock();
+        let mut failures = 0;
+        for id in ids {
+            if let Some(running) = all.get_mut(id) {
+                running.unread_rounds = 0;
+                failures += usize::from(running.has_passed == Some(false));
+            }
+        }
+        failures == ids.len()
+    }
+
     async fn run(self, mut check: BackendCheck, find_hosts: FindHosts) {
         loop {
             let has_passed = match find_hosts(&check) {

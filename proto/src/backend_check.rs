@@ -10,6 +10,13 @@ pub const HEADER: &str = "x-tidegate-backends";
 /// The only namespace of a route's metadata that Envoy shows to scripts.
 pub const NAMESPACE: &str = "envoy.filters.http.lua";
 pub const KEY: &str = "checks";
+/// On the health URL of an offered name, the IDs of its checks, with commas between them.
+///
+/// Servers withdraw an edge that reaches no backend, because they can compare it with the others. An edge that reaches
+/// no server either would never learn of that. So it responds with 503 by itself while all these checks fail.
+pub const IDS_KEY: &str = "check_ids";
+/// The body of that response.
+pub const ISOLATED: &str = "503: this proxy reaches no backend and no server.";
 /// A check tries this many hosts of its region, and passes if one responds with any status.
 pub const HOSTS: usize = 2;
 pub const USER_AGENT: &str = "tidegate-backend-check";

@@ -3,7 +3,7 @@
 //! `edge-proxy` runs the checks that a route lists. Envoy gets a small cluster with an active health check for each, so
 //! the results neither eject a host of the real cluster nor appear in its load reports. `public_edge.lua` reads them.
 
-use crate::values::{ads, list, millis, uint};
+use crate::values::{ads, list, millis, text, uint};
 use crate::{clusters, names};
 use envoy_types::pb::envoy::config::cluster::v3::circuit_breakers::Thresholds;
 use envoy_types::pb::envoy::config::cluster::v3::cluster::{CommonLbConfig, EdsClusterConfig};
@@ -17,9 +17,9 @@ use envoy_types::pb::envoy::config::endpoint::v3::{ClusterLoadAssignment, Endpoi
 use envoy_types::pb::envoy::config::route::v3::Route;
 use envoy_types::pb::envoy::config::route::v3::route_match::PathSpecifier;
 use envoy_types::pb::envoy::r#type::v3::{CodecClientType, Int64Range, Percent};
-use envoy_types::pb::google::protobuf::{BoolValue, Struct};
+use envoy_types::pb::google::protobuf::{BoolValue, Struct, Value};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{CheckKind, ClassIx, DnsName, Fleet, GroupIx, RegionIx, ServiceIx, UpstreamProtocol};
+use tidegate_domain::{CheckKind, ClassIx, DnsName, Fleet, GroupIx, RegionIx, SERVE_PATH, ServiceIx, UpstreamProtocol};
 use tidegate_proto::backend_check::{self, BackendCheck};
 
 /// The route that reports the checks of one DNS name.
@@ -56,21 +56,46 @@ impl BackendChecks {
         self.0.get(&class).map_or(&[], Vec::as_slice)
     }
 
+    fn of_name(&self, fleet: &Fleet, name: &DnsName) -> impl Iterator<Item = &BackendCheck> {
+        checked_classes(fleet, [name].into_iter()).into_iter().flat_map(|class| self.of_class(class))
+    }
+
+    /// Lets an isolated proxy fail the health URLs of its names. See [`backend_check::IDS_KEY`].
+    pub(crate) fn guard(&self, fleet: &Fleet, health_routes: &mut [Route]) {
+        for route in health_routes {
+            let Some(name) = served_name(fleet, route) else { continue };
+            let ids: Vec<String> = self.of_name(fleet, name).map(|check| format!("{:x}", check.id)).collect();
+            if !ids.is_empty() {
+                show_to_script(route, backend_check::IDS_KEY, text(ids.join(",").as_str()));
+            }
+        }
+    }
+
     pub(crate) fn routes(&self, fleet: &Fleet, group: GroupIx) -> Vec<CheckRoute> {
         let mut routes = Vec::new();
         for name in names_of(fleet, group) {
             let path = PathSpecifier::Path(format!("{}/{}", backend_check::PATH, name.name));
             let mut route = crate::health::response(path, 200, fleet.groups[group.at()].name.as_str());
             "!backends".clone_into(&mut route.name);
-            let checks = checked_classes(fleet, [name].into_iter()).into_iter().flat_map(|class| self.of_class(class));
-            let fields = [(backend_check::KEY.to_owned(), list(checks.map(BackendCheck::encode)))].into();
-            let namespaces = &mut route.metadata.get_or_insert_default().filter_metadata;
-            namespaces.insert(backend_check::NAMESPACE.to_owned(), Struct { fields });
-            crate::values::in_key_order(namespaces);
+            let checks = list(self.of_name(fleet, name).map(BackendCheck::encode));
+            show_to_script(&mut route, backend_check::KEY, checks);
             routes.push(CheckRoute { host: name.sample_host(), route });
         }
         routes
     }
+}
+
+fn served_name<'a>(fleet: &'a Fleet, route: &Route) -> Option<&'a DnsName> {
+    let PathSpecifier::Path(path) = route.r#match.as_ref()?.path_specifier.as_ref()? else { return None };
+    let served = path.strip_prefix(SERVE_PATH)?.strip_prefix('/')?;
+    fleet.ingress.names.iter().find(|name| name.name == served)
+}
+
+fn show_to_script(route: &mut Route, key: &str, value: Value) {
+    let fields = [(key.to_owned(), value)].into();
+    let namespaces = &mut route.metadata.get_or_insert_default().filter_metadata;
+    namespaces.insert(backend_check::NAMESPACE.to_owned(), Struct { fields });
+    crate::values::in_key_order(namespaces);
 }
 
 /// The DNS names that may lead to the group.

@@ -27,8 +27,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use tidegate_proto::requests::FEATURE_STATISTICS;
 
-/// Name of the cluster of ADS servers. It contains no `/`, so it cannot collide with a class's cluster.
-pub const ADS_CLUSTER: &str = "tidegate_ads";
+pub use crate::names::ADS_CLUSTER;
+
 /// Name of the clusters file from [`files`], with assignments inline.
 pub const CLUSTERS_FILE: &str = "cds.pb";
 /// Name of the listeners file from [`files`], with routes inline.

@@ -62,7 +62,11 @@ pub(crate) fn chain(services: &[&Service], own: &[EnvoyFilter]) -> Vec<HttpFilte
 ///
 /// It also reports the results of the edge's checks of backends.
 pub(crate) fn public_edge() -> HttpFilter {
-    built_in_script(&include_str!("public_edge.lua").replace("RECYCLING_ROUTE_PREFIX", RECYCLING_ROUTE_PREFIX))
+    let script = include_str!("public_edge.lua")
+        .replace("RECYCLING_ROUTE_PREFIX", RECYCLING_ROUTE_PREFIX)
+        .replace("ADS_CLUSTER", crate::names::ADS_CLUSTER)
+        .replace("ISOLATED", tidegate_proto::backend_check::ISOLATED);
+    built_in_script(&script)
 }
 
 /// A Lua filter for behaviour that `edge-proxy` has built in. Envoy selects a filter by its type and ignores its name.

@@ -1,7 +1,7 @@
 //! The health URLs of a public edge, which probers and DNS providers request.
 //!
 //! They are direct responses, so they never reach a cluster: they are not shed, they appear in no load report, and they
-//! keep their last value while no server is reachable.
+//! keep their last value while no server is reachable, unless no backend is either.
 
 use crate::frontends::Profile;
 use crate::values::{header, inline, text, tidegate};

@@ -16,6 +16,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use tidegate_domain::{ClassIx, EndpointIx, Fleet, Revision};
 
+/// Name of the cluster of ADS servers. It contains no `/`, so it cannot collide with a class's cluster.
+pub const ADS_CLUSTER: &str = "tidegate_ads";
+
 /// Cluster and assignment of `class`: `payroll/eu`.
 #[must_use]
 pub fn cluster(fleet: &Fleet, class: ClassIx) -> String {

@@ -1,16 +1,55 @@
+-- Returns the response's headers, or nil if there is no such cluster.
+local function call(request, cluster, timeout_ms)
+  local head = { [":method"] = "GET", [":path"] = "/", [":authority"] = "check" }
+  local has_cluster, response = pcall(request.httpCall, request, cluster, head, "", timeout_ms)
+  return has_cluster and response or nil
+end
+
 -- Scripts cannot read a cluster's health. But a request to a check's cluster is refused at once: by its circuit breaker
 -- if a host is healthy, and otherwise for lack of hosts. So nothing is ever sent.
+local function check_result(request, id)
+  local response = call(request, "tidegate_check_" .. id, 1000)
+  return response and (response["x-envoy-overloaded"] and "1" or "0")
+end
+
 local function backend_results(request)
   local results = {}
   for _, check in ipairs(request:metadata():get("checks") or {}) do
     local id = check:match("^%x+")
-    local head = { [":method"] = "GET", [":path"] = "/", [":authority"] = "check" }
-    local has_cluster, response = pcall(request.httpCall, request, "tidegate_check_" .. id, head, "", 1000)
-    if has_cluster then
-      table.insert(results, id .. (response["x-envoy-overloaded"] and "=1" or "=0"))
+    local result = check_result(request, id)
+    if result then
+      table.insert(results, id .. "=" .. result)
     end
   end
   return table.concat(results, ",")
+end
+
+-- Each attempt goes to the next server. Only Envoy itself responds with 5xx.
+local function reaches_server(request)
+  for _ = 1, 3 do
+    local response = call(request, "ADS_CLUSTER", 500)
+    if not response or tonumber(response[":status"]) < 500 then
+      return true
+    end
+  end
+  return false
+end
+
+-- Each worker thread tries the servers at most once a second, so callers cannot add load there.
+local servers = { are_reachable = true, tried_at = 0 }
+
+local function is_isolated(request, ids)
+  for id in ids:gmatch("%x+") do
+    if check_result(request, id) ~= "0" then
+      servers.are_reachable = true
+      return false
+    end
+  end
+  if servers.tried_at ~= os.time() then
+    servers.tried_at = os.time()
+    servers.are_reachable = reaches_server(request)
+  end
+  return not servers.are_reachable
 end
 
 function envoy_on_request(request)
@@ -18,6 +57,12 @@ function envoy_on_request(request)
   local route = stream:routeName()
   if route:find("^RECYCLING_ROUTE_PREFIX") then
     stream:drainConnectionUponCompletion()
+  end
+  if route:find("!health$") then
+    local ids = request:metadata():get("check_ids")
+    if ids and is_isolated(request, ids) then
+      request:respond({ [":status"] = "503", ["cache-control"] = "no-store" }, "ISOLATED\n")
+    end
   end
   if route:find("!backends$") then
     local results = backend_results(request)

@@ -98,8 +98,13 @@ pub(crate) fn all(
     frontends: &[Frontend<'_>],
 ) -> Vec<RouteConfiguration> {
     let edge = PublicEdge::of(fleet, plan, group, profile);
-    let health_routes = edge.as_ref().map(PublicEdge::health_routes).unwrap_or_default();
-    let check_routes = if edge.is_some() { BackendChecks::of(fleet).routes(fleet, group) } else { Vec::new() };
+    let mut health_routes = edge.as_ref().map(PublicEdge::health_routes).unwrap_or_default();
+    let mut check_routes = Vec::new();
+    if edge.is_some() {
+        let checks = BackendChecks::of(fleet);
+        checks.guard(fleet, &mut health_routes);
+        check_routes = checks.routes(fleet, group);
+    }
     let recycles = edge.is_some_and(|edge| edge.recycles);
     let mut all = Vec::new();
     for frontend in frontends {

@@ -78,8 +78,16 @@ pub(crate) struct DirectResponse {
     pub(crate) status: u16,
     pub(crate) headers: Vec<(http::HeaderName, http::HeaderValue)>,
     pub(crate) body: bytes::Bytes,
-    /// The checks whose results the response reports.
-    pub(crate) checks: Vec<BackendCheck>,
+    pub(crate) checks: RouteChecks,
+}
+
+/// The checks of backends that a health URL reads.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct RouteChecks {
+    /// The response reports their results.
+    pub(crate) reported: Vec<BackendCheck>,
+    /// See [`backend_check::IDS_KEY`].
+    pub(crate) required_ids: Vec<u64>,
 }
 
 impl DirectResponse {
@@ -493,7 +501,17 @@ fn direct_response(
         Some(_) => return refused("only inline bodies are supported"),
     };
     let headers = edits::headers(&route.response_headers_to_add, &[])?.add;
-    Ok(DirectResponse { class, status, headers, body, checks: backend_checks(route).unwrap_or_default() })
+    let checks = RouteChecks {
+        reported: backend_checks(route).unwrap_or_default(),
+        required_ids: required_ids(route).unwrap_or_default(),
+    };
+    Ok(DirectResponse { class, status, headers, body, checks })
+}
+
+fn required_ids(route: &pb::Route) -> Option<Vec<u64>> {
+    let fields = &route.metadata.as_ref()?.filter_metadata.get(backend_check::NAMESPACE)?.fields;
+    let Kind::StringValue(ids) = fields.get(backend_check::IDS_KEY)?.kind.as_ref()? else { return None };
+    ids.split(',').map(|id| u64::from_str_radix(id, 16).ok()).collect()
 }
 
 fn backend_checks(route: &pb::Route) -> Option<Vec<BackendCheck>> {

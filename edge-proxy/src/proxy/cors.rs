@@ -20,8 +20,13 @@ pub(super) fn apply(routes: &RouteTable, head: &RequestHeader, context: &mut Req
     if !response.is_preflight {
         return None;
     }
-    let answer =
-        DirectResponse { class: None, status: 200, headers: Vec::new(), body: Bytes::new(), checks: Vec::new() };
+    let answer = DirectResponse {
+        class: None,
+        status: 200,
+        headers: Vec::new(),
+        body: Bytes::new(),
+        checks: Default::default(),
+    };
     Some(Action::Direct(Arc::new(answer)))
 }
 

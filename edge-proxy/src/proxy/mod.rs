@@ -221,6 +221,10 @@ impl Client {
                     Err(reply) => self.reply(class, &reply, context),
                 }
             }
+            Ok(Action::Direct(response)) if self.is_isolated(response) => {
+                let body = Bytes::from(format!("{}\n", backend_check::ISOLATED));
+                DirectResponse { status: 503, body, ..DirectResponse::clone(response) }
+            }
             Ok(Action::Direct(response)) => {
                 if let Some(reason) = response.refusal() {
                     self.count_refusal(class, reason);
@@ -234,8 +238,13 @@ impl Client {
         Box::pin(self.respond(session, &response, &context.response_headers)).await
     }
 
+    fn is_isolated(&self, response: &DirectResponse) -> bool {
+        let ids = &response.checks.required_ids;
+        !ids.is_empty() && self.shared.backend_checks.have_all_failed(ids) && self.shared.origin().server.is_none()
+    }
+
     fn backend_results(&self, response: &DirectResponse) -> Option<(HeaderName, HeaderValue)> {
-        if response.checks.is_empty() {
+        if response.checks.reported.is_empty() {
             return None;
         }
         let shared = Arc::clone(&self.shared);
@@ -246,7 +255,7 @@ impl Client {
             let hostnames = hosts.map(|host| (host.address, cluster.hostname(host).to_owned())).collect();
             Some(CheckedHosts { spec: Arc::clone(&cluster.spec), hostnames })
         });
-        let results = self.shared.backend_checks.results(&response.checks, &find_hosts);
+        let results = self.shared.backend_checks.results(&response.checks.reported, &find_hosts);
         Some((HeaderName::from_static(backend_check::HEADER), HeaderValue::try_from(results).ok()?))
     }
 
@@ -258,7 +267,7 @@ impl Client {
         let is_location_removed = to.headers.remove.contains(&header::LOCATION);
         let location = if is_location_removed { None } else { Some((header::LOCATION, location)) };
         let headers = location.into_iter().chain(to.headers.add.iter().cloned()).collect();
-        DirectResponse { class: None, status: to.status, headers, body: Bytes::new(), checks: Vec::new() }
+        DirectResponse { class: None, status: to.status, headers, body: Bytes::new(), checks: Default::default() }
     }
 
     fn count_refusal(&self, class: &str, reason: &str) {

@@ -51,7 +51,7 @@ impl LocalReply {
     pub(super) fn response(&self) -> DirectResponse {
         DirectResponse {
             class: None,
-            checks: Vec::new(),
+            checks: Default::default(),
             status: self.status,
             headers: self.headers.clone(),
             body: format!("{}: {}.\n", self.status, self.message).into(),

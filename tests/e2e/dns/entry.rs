@@ -76,6 +76,16 @@ async fn polling_provider_leaves_an_edge_with_a_wrong_certificate() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn polling_provider_leaves_an_edge_without_backends_and_servers() -> Result<()> {
+    run(Setup::PollingProvider, async |fleet| {
+        ensure!(entry::useless_edge(fleet, EntryFault::EgressDropped).await?.failed > 0);
+        fleet.repair(Edge::InUse, EntryFault::EgressDropped).await?;
+        fleet.await_users_at(Edge::InUse).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fault_that_all_edges_share_withdraws_none() -> Result<()> {
     run(Setup::BothActive, async |fleet| {
         fleet.await_protection(Protection::Protected).await?;
@@ -84,6 +94,7 @@ async fn fault_that_all_edges_share_withdraws_none() -> Result<()> {
         fleet.inject(Edge::Reserve, EntryFault::BackendsReset).await?;
         fleet.await_protection(Protection::Unprotected).await?;
         ensure!(is_every_edge_offered(fleet).await?);
+        fleet.visit("/.tidegate/serve/www.gslb.payroll.example").await?.error_for_status()?;
 
         fleet.repair(Edge::Reserve, EntryFault::BackendsReset).await?;
         await_output(fleet, "dns", "edge-aws no route").await?;

@@ -3,6 +3,7 @@
 use super::certificates::Authority;
 use super::configuration::{LABEL, USERS_PORT, edge_address, edge_site, name_servers};
 use super::fleet::EntryFleet;
+use super::processes::ipv4;
 use crate::dns::hierarchy::{self, ns_records};
 use crate::dns::{ZONE, host_of, name_of};
 use crate::everyday::episode::{Cloud, Proxy};
@@ -30,6 +31,8 @@ impl Edge {
 pub enum EntryFault {
     BackendsDropped,
     BackendsReset,
+    /// It reaches no server either, so it cannot be told to leave DNS.
+    EgressDropped,
     /// It reaches only the backends of the other cloud.
     OwnBackendsDropped,
     WrongName,
@@ -80,6 +83,15 @@ impl EntryFleet {
         };
         match fault {
             EntryFault::BackendsDropped => network.drop_ports_between(&site, &harness, &ports(&Cloud::PERMITTED)),
+            EntryFault::EgressDropped => {
+                let mut hosts = harness.to_vec();
+                let mut blocked = ports(&Cloud::PERMITTED);
+                for server in &self.servers {
+                    hosts.push(ipv4(server.ads)?);
+                    blocked.push(server.ads.port());
+                }
+                network.drop_ports_between(&site, &hosts, &blocked)
+            }
             EntryFault::BackendsReset => network.reset_connections(&site, &ports(&Cloud::PERMITTED), true),
             EntryFault::OwnBackendsDropped => network.drop_ports_between(&site, &harness, &ports(&[cloud])),
             EntryFault::UsersDropped => network.drop_ports_between(&site, &harness, &[USERS_PORT]),
@@ -110,6 +122,7 @@ impl EntryFleet {
         match fault {
             EntryFault::BackendsDropped
             | EntryFault::BackendsReset
+            | EntryFault::EgressDropped
             | EntryFault::OwnBackendsDropped
             | EntryFault::UsersDropped => network.drop_packets(&edge_site(cloud), false),
             EntryFault::WrongName | EntryFault::Expired | EntryFault::OtherCa | EntryFault::MissingIntermediate => {

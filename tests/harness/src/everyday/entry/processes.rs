@@ -20,7 +20,7 @@ use tidegate_domain::SERVE_PATH;
 
 const ADMIN_PORT: u16 = 9901;
 
-fn ipv4(address: SocketAddr) -> Result<Ipv4Addr> {
+pub(super) fn ipv4(address: SocketAddr) -> Result<Ipv4Addr> {
     Ok(address.ip().to_string().parse()?)
 }
 
