@@ -1,21 +1,30 @@
 //! The command tree: every command and flag with its help text.
 
 pub(crate) mod approval;
+pub(crate) mod backtest;
+pub(crate) mod context;
+pub(crate) mod cost;
 pub(crate) mod demo;
+pub(crate) mod dev;
 pub(crate) mod dns;
 pub(crate) mod drill;
 pub(crate) mod generate;
+pub(crate) mod history;
 pub(crate) mod incidents;
+pub(crate) mod init;
 pub(crate) mod login;
+pub(crate) mod notice;
+pub(crate) mod opa;
+pub(crate) mod patroni;
+pub(crate) mod pki;
 pub(crate) mod report;
 pub(crate) mod token;
+pub(crate) mod volumes;
 
-use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use tidegate_api::AcceptedLoss;
-use tidegate_identity::ca::{CA_DAYS, DAYS};
-use tidegate_identity::{ComponentRole, TlsArgs};
+use tidegate_identity::TlsArgs;
 use tidegate_process::duration::DurationError;
 pub(crate) use tidegate_process::duration::parse_millis as duration_ms;
 
@@ -73,12 +82,12 @@ pub(crate) enum Verb {
     /// Watch a failover, a price move, a drain and data residency on this machine, in about a minute.
     Demo(demo::Demo),
     /// Ask a few questions and write a first fleet.
-    Init(crate::init::Init),
+    Init(init::Init),
     /// Write the credentials and settings that install a fleet on Kubernetes or on machines.
     #[command(subcommand)]
     Generate(generate::GenerateVerb),
     /// Run a fleet on this machine: a server, its probers and edges, and sample backends. Stop it with Ctrl-C.
-    Dev(crate::dev::Dev),
+    Dev(dev::Dev),
     /// Show a summary: failing requests, outages, the last decision, automation, drains, and losses that are not
     /// protected.
     Status,
@@ -112,7 +121,7 @@ pub(crate) enum Verb {
     /// List the workloads whose volumes Tidegate moves: their holder, newest backup and problems.
     Volumes,
     /// Move a workload and its volumes to another cluster. Writes pause for the final backup and the restore.
-    Migrate(crate::volumes::Migrate),
+    Migrate(volumes::Migrate),
     /// Show replicated databases: the primary, replication lag and failover blockers.
     Replicas {
         /// Show only this database.
@@ -161,17 +170,17 @@ pub(crate) enum Verb {
         lose: Vec<String>,
         /// Scale spot and on-demand instance prices, such as `azure/westeurope=3x` or `aws=0.5x`. Repeatable. Requires
         /// a server.
-        #[arg(long, value_name = "LOCATION=FACTOR", conflicts_with = "config", value_parser = crate::plan::price)]
+        #[arg(long, value_name = "LOCATION=FACTOR", conflicts_with = "config", value_parser = price)]
         price: Vec<String>,
     },
     /// Show what moving has saved, cost and carbon by region, and the sources of the figures. Defaults to `report`.
     Cost {
         #[command(subcommand)]
-        verb: Option<crate::cost::CostVerb>,
+        verb: Option<cost::CostVerb>,
     },
     /// Manage eviction notices, which take traffic off an instance before its provider reclaims it.
     #[command(subcommand)]
-    Notice(crate::notice::NoticeVerb),
+    Notice(notice::NoticeVerb),
     /// Move traffic off a provider, region, endpoint or client group, in steps limited by the share cap.
     Drain(Drain),
     /// End your drains of a provider, region, endpoint or client group. Traffic returns in steps unless another drain
@@ -227,7 +236,7 @@ pub(crate) enum Verb {
     /// List the incidents, or show the timeline of one.
     Incidents(incidents::IncidentArgs),
     /// Show operator actions and verify the journal's hash chain.
-    Audit(crate::history::ArchiveArg),
+    Audit(history::ArchiveArg),
     /// Make a residency report for auditors, or verify a signed report.
     #[command(subcommand)]
     Report(report::ReportVerb),
@@ -238,13 +247,13 @@ pub(crate) enum Verb {
         /// Decision ID, or `all` for every decision.
         id: String,
         #[command(flatten)]
-        source: crate::history::ArchiveArg,
+        source: history::ArchiveArg,
     },
     /// Check, compare, apply and roll back the configuration.
     #[command(subcommand)]
     Config(ConfigVerb),
     /// Replay recorded traces under a policy, and compare it with baseline policies and the best result in hindsight.
-    Backtest(crate::backtest::Backtest),
+    Backtest(backtest::Backtest),
     /// Check, test and compare policies.
     #[command(subcommand)]
     Policy(PolicyVerb),
@@ -253,18 +262,18 @@ pub(crate) enum Verb {
     Approval(approval::ApprovalVerb),
     /// Show and approve the policy that an OPA bundle server offers.
     #[command(subcommand)]
-    Bundle(crate::opa::BundleVerb),
+    Bundle(opa::BundleVerb),
     /// Print the policy's current answers and the latest decisions in OPA's decision-log format.
-    DecisionLog(crate::opa::DecisionLog),
+    DecisionLog(opa::DecisionLog),
     /// Generate a bootstrap file for an edge.
     #[command(subcommand)]
     Bootstrap(BootstrapVerb),
     /// Work with databases managed by Patroni.
     #[command(subcommand)]
-    Patroni(crate::patroni::command::PatroniVerb),
+    Patroni(patroni::PatroniVerb),
     /// Create and rotate certificates, if you have no PKI of your own.
     #[command(subcommand)]
-    Pki(PkiVerb),
+    Pki(pki::PkiVerb),
     /// Run health checks on the running system. If the fleet has DNS names, also check where their hosts lead.
     Check {
         /// Retry until no check fails, for at most this long, such as `60s`. Warnings do not count.
@@ -275,13 +284,13 @@ pub(crate) enum Verb {
     },
     /// Save servers and credentials under a name, and switch between them.
     #[command(subcommand)]
-    Context(crate::context::ContextVerb),
+    Context(context::ContextVerb),
     /// Sign in at the fleet's identity provider, and save the session for the context.
     Login(login::Login),
     /// Delete the context's session.
     Logout,
     /// Run the backend that `dev` starts, which answers every HTTP request with its region.
-    SampleBackend(crate::dev::backend::SampleBackend),
+    SampleBackend(dev::SampleBackend),
     /// Run a child process of `dev`.
     #[command(hide = true)]
     DevExec {
@@ -336,6 +345,12 @@ pub(crate) struct Promote {
     /// member has are not copied. Requires the admin role.
     #[arg(long, value_name = "MEMBER", conflicts_with_all = ["to", "break_glass", "destroyed"])]
     pub(crate) writer: Option<String>,
+}
+
+/// Validates a price change. The server parses it again.
+fn price(text: &str) -> anyhow::Result<String> {
+    tidegate_api::parse_price_change(text)?;
+    Ok(text.to_owned())
 }
 
 fn accepted_loss(text: &str) -> Result<AcceptedLoss, DurationError> {
@@ -647,7 +662,7 @@ pub(crate) enum PolicyVerb {
         run: Option<String>,
     },
     /// Compare two policies: what the new one additionally allows, and which decisions differ in a backtest.
-    Diff(crate::backtest::PolicyDiff),
+    Diff(backtest::PolicyDiff),
 }
 
 #[derive(Debug, Subcommand)]
@@ -703,75 +718,6 @@ pub(crate) struct BootstrapEnvoy {
     /// Run as the sidecar of this name: Envoy gets the ports and services of that Sidecar document, and nothing else.
     #[arg(long, value_name = "NAME")]
     pub(crate) sidecar: Option<String>,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum PkiVerb {
-    /// Create a CA: `ca.pem`, which every component trusts, and `ca.key`, which must stay private.
-    Init {
-        /// CA directory. Created if missing.
-        #[arg(long, default_value = "pki")]
-        dir: PathBuf,
-        /// Trust domain that prefixes all certificate names. Use one per Tidegate installation.
-        #[arg(long, value_name = "DOMAIN", default_value = "tidegate.internal")]
-        trust_domain: String,
-        /// Validity in days.
-        #[arg(long, default_value_t = CA_DAYS)]
-        days: u32,
-    },
-    /// Issue a certificate for one component, with its key in the same file.
-    Issue(PkiIssue),
-    /// Renew certificates in place. By default, renews those with less than a third of their lifetime left.
-    Rotate {
-        /// Certificates to renew regardless of their remaining lifetime.
-        file: Vec<PathBuf>,
-        /// Renew every certificate in the directory.
-        #[arg(long, conflicts_with = "file")]
-        all: bool,
-        /// Run one of the three steps of a CA rotation instead. Distribute the files to every component before the next
-        /// step.
-        #[arg(long = "ca", alias = "authority", value_name = "STEP", value_enum, conflicts_with_all = ["file", "all", "days"])]
-        ca_step: Option<CaRotationStep>,
-        /// CA directory.
-        #[arg(long, default_value = "pki")]
-        dir: PathBuf,
-        /// New validity in days. Defaults to the previous validity.
-        #[arg(long)]
-        days: Option<u32>,
-    },
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum CaRotationStep {
-    /// Trust a new CA alongside the old one.
-    Add,
-    /// Sign with the new CA while trusting both.
-    Use,
-    /// Stop trusting the old CA.
-    Drop,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct PkiIssue {
-    /// Certificate role: `server` for an xds-server, `prober`, `edge` for a client group's Envoys and edge-proxies,
-    /// `dns` for a dns-server, or `operator` for a user or program that runs this command.
-    #[arg(value_name = "ROLE", value_parser = PossibleValuesParser::new(ComponentRole::ALL.map(ComponentRole::as_str)).try_map(|word| word.parse::<ComponentRole>()))]
-    pub(crate) role: ComponentRole,
-    /// Certificate name. For a prober, its vantage; for an edge, its client group; for a dns-server, its name in the
-    /// DnsZone.
-    pub(crate) name: String,
-    /// Host name or IP address that clients use to reach the server. Repeatable. Loopback names are always included.
-    #[arg(long, value_name = "HOST")]
-    pub(crate) san: Vec<String>,
-    /// Validity in days.
-    #[arg(long, default_value_t = DAYS)]
-    pub(crate) days: u32,
-    /// CA directory.
-    #[arg(long, default_value = "pki")]
-    pub(crate) dir: PathBuf,
-    /// Output file; defaults to NAME.pem in the CA directory. An existing file is never overwritten.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) out: Option<PathBuf>,
 }
 
 #[cfg(test)]

@@ -1,75 +1,16 @@
-//! Arguments and exit codes of `backtest`, `policy diff` and `policy test`. None needs a server.
+//! Output and exit codes of `backtest`, `policy diff` and `policy test`. None needs a server.
 
 use crate::args::Output;
+use crate::args::backtest::{Backtest, PolicyDiff, PriceArgs, ReplayArgs};
 use crate::failure::{DENIED, Failure, PENDING, UNSAFE};
 use crate::ui::progress::{Progress, StatusLine};
 use crate::ui::{out, print_page, show, state};
-use clap::Args;
 use serde_json::json;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use tidegate_backtest::recipe::series;
 use tidegate_backtest::study::{Observer, backtest_series};
 use tidegate_backtest::traces::PriceFilter;
 use tidegate_backtest::{Against, BacktestError, Options, Policy, Traces};
-
-/// Selects from a price history that has several instance types or products.
-#[derive(Debug, Args)]
-struct PriceArgs {
-    /// Use only this instance type of an AWS spot price history. By default, each type is a separate case.
-    #[arg(long, value_name = "TYPE", requires = "traces")]
-    instance_type: Option<String>,
-    /// Use only this product of an AWS spot price history, such as `Windows`. Defaults to Linux/UNIX if there are several.
-    #[arg(long, value_name = "NAME", requires = "traces")]
-    product: Option<String>,
-}
-
-#[derive(Debug, Args)]
-struct ReplayArgs {
-    /// A trace file or a directory of them: AWS spot price history, Electricity Maps exports, spot availability or a
-    /// server's exported readings (docs/reference/traces.md). By default, a month of data is generated.
-    #[arg(long, value_name = "DIR")]
-    traces: Option<PathBuf>,
-    #[command(flatten)]
-    prices: PriceArgs,
-    /// Use this configuration directory instead of synthetic fleets.
-    #[arg(long, value_name = "DIR")]
-    fleet: Option<PathBuf>,
-    /// Treat spot capacity as available where a trace has at least this many instances.
-    #[arg(long, value_name = "INSTANCES", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
-    need: u32,
-    /// Random seed for generated traces, synthetic prices and the choice of short runs in a sweep.
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Backtest {
-    #[command(flatten)]
-    replayed: ReplayArgs,
-    /// A Rego file or directory. Defaults to the fleet's policy, or the built-in one.
-    #[arg(long, value_name = "FILE")]
-    policy: Option<PathBuf>,
-    /// Comma-separated baselines: Rego files, or static-home, static-best, greedy, greedy-20, greedy-20-dwell,
-    /// four-hour, rent-or-buy, work-function. Defaults to all built-in baselines.
-    #[arg(long, value_name = "BASELINE", value_delimiter = ',', num_args = 1..)]
-    against: Vec<String>,
-    /// Run all seven price models, and add short runs of 2 to 16 days. Takes about ten times as long.
-    #[arg(long, conflicts_with = "fleet")]
-    sweep: bool,
-    /// Also write an HTML report with plots.
-    #[arg(long, value_name = "FILE")]
-    html: Option<PathBuf>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct PolicyDiff {
-    /// The old policy: a Rego file, a directory of them, or a configuration directory.
-    old: PathBuf,
-    /// The new policy, in the same forms.
-    new: PathBuf,
-    #[command(flatten)]
-    replayed: ReplayArgs,
-}
 
 impl From<BacktestError> for Failure {
     fn from(error: BacktestError) -> Self {
@@ -102,7 +43,7 @@ impl ReplayArgs {
             Some(path) => Traces::read_filtered(path, &self.prices.filter())?,
             None => Traces::generated(self.seed),
         };
-        let fleet = self.fleet.as_deref().map(crate::config::load).transpose()?.map(|loaded| loaded.fleet);
+        let fleet = self.fleet.as_deref().map(crate::config_files::load).transpose()?.map(|loaded| loaded.fleet);
         Ok((traces, Options { fleet, sweep: false, need: self.need, seed: self.seed }))
     }
 }

@@ -8,6 +8,7 @@ mod sweep;
 use crate::actions::print_done;
 use crate::args::{ConfigVerb, Output};
 use crate::client::Client;
+use crate::config_files::{bundle, documents, invalid_config, load, load_for_proxies};
 use crate::failure::{DENIED, Failure, PENDING};
 use crate::ui::{out, print_json, print_marked, show, state};
 use crate::{cells, diff, rollout};
@@ -15,44 +16,11 @@ use serde::Serialize;
 use std::path::Path;
 use sweep::{SampledEndpoint, SweepSummary};
 use tidegate_api::render::counted;
-use tidegate_api::{Document, Done, PodStartLine, ReloadRequest};
-use tidegate_config::{
-    Diagnostic, Diagnostics, Loaded, Severity, check_databases, is_signals_file, json_schema, load_dir,
-};
-use tidegate_controller::policy::Bundle;
+use tidegate_api::{Done, PodStartLine, ReloadRequest};
+use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, check_databases, is_signals_file, json_schema};
 use tidegate_domain::{Fleet, PolicyMask};
 use tidegate_planner::health::{detectability, undetectable_edges};
 use tidegate_planner::{contingencies, gaps, single_losses};
-
-/// The server's limit for a request body.
-const SENT_MAX: usize = 32 << 20;
-
-/// Loads and validates a directory, reporting all errors.
-pub(crate) fn load(dir: &Path) -> Result<Loaded, Failure> {
-    load_dir(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics)).inspect(warn_about_skipped_files)
-}
-
-/// Like [`load`], but also refuses certificates that are unusable.
-pub(crate) fn load_to_apply(dir: &Path) -> Result<Loaded, Failure> {
-    load_for_proxies(dir).map_err(|diagnostics| invalid_config(dir, &diagnostics)).inspect(warn_about_skipped_files)
-}
-
-fn warn_about_skipped_files(loaded: &Loaded) {
-    loaded.skipped.iter().for_each(|warning| eprintln!("warning: {warning}"));
-}
-
-/// Also checks the certificates, and adds the warnings that only `config check` shows.
-fn load_for_proxies(dir: &Path) -> Result<Loaded, Diagnostics> {
-    let mut loaded = load_dir(dir)?;
-    let unchecked = crate::tls_files::check(&loaded)?;
-    loaded.warnings.extend(loaded.exposures.iter().cloned().chain(unchecked));
-    Ok(loaded)
-}
-
-fn invalid_config(dir: &Path, diagnostics: &Diagnostics) -> Failure {
-    let what = format!("TG-2003 {} in {}:\n{diagnostics}", counted(diagnostics.errors(), "error"), dir.display());
-    Failure::new(what, "fix the errors and check again; nothing was changed")
-}
 
 pub(crate) async fn config(
     client: impl Fn() -> Result<Client, Failure>,
@@ -94,12 +62,6 @@ pub(crate) async fn config(
         }
         ConfigVerb::Schema => print_json(&json_schema()),
     }
-}
-
-/// The compiled policy of a directory.
-pub(crate) fn bundle(loaded: &Loaded) -> Result<Bundle, Failure> {
-    Bundle::compile(loaded.policy.clone())
-        .map_err(|e| Failure::new(format!("TG-2004 {e}"), "`tidegate policy check DIR` shows more").with_code(DENIED))
 }
 
 /// JSON output of `config check`.
@@ -317,20 +279,4 @@ fn print_checked(checked: &CheckOutput, warnings: &[Diagnostic]) {
     ];
     let revision = checked.revision.as_deref().unwrap_or("none");
     eprintln!("revision {revision}: {}; {}", counts.join(", "), counted(checked.gaps.len(), "gap"));
-}
-
-/// The loaded files, in the form sent to the server.
-pub(crate) fn documents(loaded: &tidegate_config::Loaded) -> Result<Vec<Document>, Failure> {
-    let text = |(name, bytes): &(String, Vec<u8>)| {
-        let text = String::from_utf8(bytes.clone())
-            .map_err(|_| Failure::new(format!("{name} is not UTF-8"), "save it as UTF-8"))?;
-        Ok(Document { name: name.clone(), text })
-    };
-    let documents = loaded.sources.iter().map(text).collect::<Result<Vec<_>, Failure>>()?;
-    let size = serde_json::to_vec(&documents).map_or(0, |json| json.len());
-    if size > SENT_MAX {
-        let what = format!("the files are too large to send: {size} bytes exceed the limit of {} MiB", SENT_MAX >> 20);
-        return Err(Failure::new(what, "copy them to the server's --config directory and reload without --dir"));
-    }
-    Ok(documents)
 }

@@ -3,32 +3,18 @@
 pub(crate) mod file;
 pub(crate) mod session;
 
+use crate::args::context::ContextVerb;
 use crate::args::{Cli, Global};
 use crate::failure::Failure;
 use crate::ui::{out, show, table};
+use clap::CommandFactory;
 use clap::parser::ValueSource;
-use clap::{CommandFactory, Subcommand};
 use file::{Context, Contexts};
 use serde::Serialize;
 use std::path::PathBuf;
 use tidegate_domain::Name;
 
 const DEFAULT_SERVER: &str = "http://127.0.0.1:8400";
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum ContextVerb {
-    /// List the contexts.
-    List,
-    /// Print the name of the context that commands use.
-    Current,
-    /// Make a context the current one.
-    Use { name: String },
-    /// Create or update a context from --server, --token-file, --insecure-plaintext and the TLS flags. Environment
-    /// variables are not saved.
-    Set { name: String },
-    /// Delete a context and its session. Its token and certificate files stay.
-    Delete { name: String },
-}
 
 #[derive(Serialize)]
 struct ContextList<'a> {

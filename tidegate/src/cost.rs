@@ -4,44 +4,13 @@ mod breakdown;
 mod export;
 mod tariffs;
 
-use crate::args::{Output, duration_ms};
+use crate::args::Output;
+use crate::args::cost::CostVerb;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::ui::{age, out, percent, print_each, print_marked, show, state, table, when};
-use clap::Subcommand;
-use std::path::PathBuf;
+use crate::ui::{age, dollars, out, percent, print_each, print_marked, show, state, table, when};
 use tidegate_api::{AccountLine, Accounting, CostFeeds, CostReport, NoticeLine, SavingsLine};
-use tidegate_domain::{Millis, PicoDollars};
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum CostVerb {
-    /// Break down a service's cost by region, and show excluded regions, the deciding term and whether a move pays off.
-    Explain {
-        /// A service such as `payroll`, or a class such as `payroll/eu`.
-        service: String,
-    },
-    /// Show the saving against never having moved, spending, the best choice in hindsight, its bound, and budgets.
-    Report,
-    /// Show feed status, accepted figures and active eviction notices.
-    Feeds,
-    /// Show the active prices for egress, NAT, DNS, addresses and snapshots, with the source and age of each.
-    Tariffs {
-        /// Show the tariffs of this configuration directory instead.
-        #[arg(long, value_name = "DIR")]
-        config: Option<PathBuf>,
-        /// Show the built-in tariff table instead.
-        #[arg(long, conflicts_with = "config")]
-        shipped: bool,
-    },
-    /// Export a server's history: costs.csv in FOCUS columns, and readings.csv for backtests.
-    Export {
-        /// Output directory. Created if missing; existing files are never overwritten.
-        dir: PathBuf,
-        /// Period to export, such as `12h` or `30d`; at most 400 days.
-        #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "30d")]
-        last: u64,
-    },
-}
+use tidegate_domain::Millis;
 
 pub(crate) async fn cost(
     client: impl Fn() -> Result<Client, Failure>,
@@ -52,7 +21,7 @@ pub(crate) async fn cost(
         CostVerb::Explain { service } => breakdown::explain(&client()?, out, service).await,
         CostVerb::Report => show(out, &client()?.get("/v1/cost/report").await?, report),
         CostVerb::Feeds => show(out, &client()?.get("/v1/cost/feeds").await?, feeds),
-        CostVerb::Tariffs { config: Some(dir), .. } => tariffs::print(out, &crate::config::load(dir)?.tariffs),
+        CostVerb::Tariffs { config: Some(dir), .. } => tariffs::print(out, &crate::config_files::load(dir)?.tariffs),
         CostVerb::Tariffs { shipped: true, .. } => tariffs::print(out, &tidegate_config::shipped_tariffs()),
         CostVerb::Tariffs { .. } => {
             let active = crate::rollout::live(&client()?).await?;
@@ -60,10 +29,6 @@ pub(crate) async fn cost(
         }
         CostVerb::Export { dir, last } => export::export(&client()?, out, dir, *last).await,
     }
-}
-
-pub(crate) fn dollars(micros: i64) -> String {
-    PicoDollars(i128::from(micros) * 1_000_000).to_string()
 }
 
 fn mass(mg: u64) -> String {

@@ -7,8 +7,9 @@ mod load;
 mod scenario;
 
 use crate::args::demo::Demo;
+use crate::args::dev::Dev;
 use crate::args::{Global, Output};
-use crate::dev::{self, Dev, Session};
+use crate::dev::{self, Session};
 use crate::failure::{Failure, INTERRUPTED};
 use crate::init;
 use crate::ui::out;

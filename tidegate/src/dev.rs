@@ -6,15 +6,13 @@ mod layout;
 mod report;
 mod state;
 
-pub(crate) use state::is_running;
-
+use crate::args::dev::Dev;
 use crate::args::{Global, Output};
 use crate::client::Client;
-use crate::config;
+use crate::config_files;
 use crate::failure::{Failure, RetryAdvice, TIMED_OUT};
 use crate::ui::print_json;
 use children::{Children, Role};
-use clap::Args;
 use layout::Layout;
 use report::Report;
 use state::{DevContext, State};
@@ -28,33 +26,6 @@ use tokio::time::{Instant, sleep};
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-#[derive(Debug, Default, Args)]
-pub(crate) struct Dev {
-    /// Configuration directory.
-    dir: PathBuf,
-    /// Directory for the store, keys, tokens and logs. Defaults to `.tidegate` in DIR.
-    #[arg(long, value_name = "DIR")]
-    state_dir: Option<PathBuf>,
-    /// Port of the operator API and the console; 0 for any. Defaults to 8400 if that is free.
-    #[arg(long, value_name = "PORT")]
-    api_port: Option<u16>,
-    /// Put the operator API and the fleet's listeners on ports that the system picks.
-    #[arg(long)]
-    free_ports: bool,
-    /// Start no sample backends.
-    #[arg(long)]
-    no_backends: bool,
-    /// File of kind Signals, with the price and carbon feeds that the server polls. Defaults to the one in DIR, if any.
-    #[arg(long, value_name = "FILE")]
-    signals: Option<PathBuf>,
-}
-
-impl Dev {
-    pub(crate) fn new(dir: PathBuf, api_port: u16) -> Self {
-        Self { dir, api_port: Some(api_port), ..Self::default() }
-    }
-}
 
 /// A fleet that is starting or running.
 pub(crate) struct Session<'a> {
@@ -112,8 +83,8 @@ impl<'a> Session<'a> {
             let what = format!("{} is not a directory", args.dir.display());
             return Err(Failure::usage(what, "name a fleet's directory, or create one with `tidegate init DIR`"));
         }
-        let loaded = config::load(&args.dir)?;
-        config::bundle(&loaded)?;
+        let loaded = config_files::load(&args.dir)?;
+        config_files::bundle(&loaded)?;
         let signals = signals_file(args, &loaded)?;
         children::check_installed(&loaded.fleet)?;
         let state = State::open(&args.dir, args.state_dir.as_deref())?;
@@ -211,7 +182,7 @@ impl<'a> Session<'a> {
     /// A server resumes its last committed configuration, but the other processes follow the directory.
     async fn apply_directory(&self, children: &mut Children, client: &Client) -> Result<(), Failure> {
         let request = ReloadRequest {
-            documents: config::documents(&self.loaded)?,
+            documents: config_files::documents(&self.loaded)?,
             yes_remove: true,
             accept_gap: true,
             skip_probes: true,

@@ -1,7 +1,7 @@
 //! Compares two configurations: changed keys, residency changes and the resulting shares.
 
 use crate::args::Output;
-use crate::config::{bundle, load};
+use crate::config_files::{bundle, load};
 use crate::failure::{Failure, PENDING};
 use crate::plan::describe_split;
 use crate::ui::{out, print_each, short, show, state, table};

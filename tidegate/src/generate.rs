@@ -105,7 +105,7 @@ fn urls(hosts: &[String], port: u16) -> Vec<String> {
 
 /// Loads a fleet that one control plane runs, and warns about its components for which nothing is written.
 fn load(dir: &Path) -> Result<tidegate_config::Loaded, Failure> {
-    let loaded = crate::config::load_to_apply(dir)?;
+    let loaded = crate::config_files::load_to_apply(dir)?;
     let fleet = &loaded.fleet;
     if !fleet.cells.is_empty() {
         let what = "the fleet has cells, whose stores must be set up by hand; nothing was written";

@@ -1,26 +1,20 @@
 //! `events`, `audit` and `decisions`.
 
 use crate::args::Output;
+use crate::args::history::ArchiveArg;
 use crate::client::Client;
 use crate::failure::{Failure, RetryAdvice};
 use crate::ui::{out, print_each, show, state, table, when};
 use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 use tidegate_api::tokens::{RESERVED_SUBJECTS, hex};
 use tidegate_api::{Audit, DecisionDetail, EventLine};
 use tidegate_controller::{EventNotification, notification_from_entry};
 use tidegate_store::archive::{Archive, ArchiveError, Span};
 use tidegate_store::record::{Entry, EntryBody};
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct ArchiveArg {
-    /// Read this archive directory instead of asking a server. Name a file in it to read the history that ends there.
-    #[arg(long, value_name = "DIR|FILE")]
-    pub(crate) archive: Option<PathBuf>,
-}
 
 pub(crate) fn archive_failure(error: &ArchiveError) -> Failure {
     Failure::new(error.to_string(), "see `tidegate explain runbook archive`")

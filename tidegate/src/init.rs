@@ -11,11 +11,10 @@ mod template;
 pub(crate) use template::{Cents, ORDER_PATH, PUBLIC_PATH};
 
 use crate::args::Output;
-use crate::args::generate::host;
+use crate::args::init::{Init, country, port, region_name};
 use crate::failure::Failure;
 use crate::output::shell_word;
 use crate::ui::{out, show};
-use clap::Args;
 use prices::{ECONOMICS_FILE, PRICE_FILE, SIGNALS_FILE};
 use prompt::Prompt;
 use serde_json::json;
@@ -38,57 +37,6 @@ const REGION_COUNT: RangeInclusive<usize> = 2..=4;
 const FIRST_PORT: u16 = 10_000;
 /// The edge's port in a fleet that does not run on this machine.
 const HTTP_PORT: u16 = 80;
-
-#[derive(Debug, Args)]
-pub(crate) struct Init {
-    /// Directory for the fleet. Created if missing.
-    dir: PathBuf,
-    /// Ask nothing: take the flags, and defaults for the rest.
-    #[arg(short, long)]
-    yes: bool,
-    /// Name of the service.
-    #[arg(long, value_name = "NAME", value_parser = Name::new)]
-    service: Option<Name>,
-    /// A region that serves traffic. Repeatable. With --from-kube-context, give one per context, in the same order, if
-    /// the nodes do not name theirs.
-    #[arg(long, value_name = "PROVIDER/REGION", value_delimiter = ',', value_parser = RegionName::new)]
-    region: Vec<RegionName>,
-    /// The country of a region, such as `aws/eu-west-2=GB`. Repeatable. It is never guessed.
-    #[arg(long, value_name = "PROVIDER/REGION=CODE", value_delimiter = ',', value_parser = region_country)]
-    country: Vec<(RegionName, String)>,
-    /// Where the other regions reach a region's machine, or the load balancer of a cluster's probers: an IPv4 address,
-    /// or for a cluster a DNS name. Give one per region or context, in the same order. Clusters default to
-    /// CLUSTER.tidegate.internal, and other fleets to loopback.
-    #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = host)]
-    address: Vec<String>,
-    /// Port of the edge. On loopback it defaults to the first free one from 10000, and backends and probers get the
-    /// next free ports. Elsewhere it defaults to 80.
-    #[arg(long, value_parser = port)]
-    port: Option<u16>,
-    /// Read the region, workloads, routes and health check from this context of your kubeconfig. Repeat it for each
-    /// cluster. Nothing in a cluster is changed.
-    #[arg(long, value_name = "NAME")]
-    from_kube_context: Vec<String>,
-    /// The Deployment to route to, if the clusters have several.
-    #[arg(long, value_name = "NAMESPACE/NAME", requires = "from_kube_context", value_parser = kubernetes::workload_name)]
-    workload: Option<String>,
-    /// Take the whole application in this namespace: route to the Deployment that users reach, and let the others
-    /// follow it.
-    #[arg(long, value_name = "NAME", requires = "from_kube_context", value_parser = Name::new)]
-    namespace: Option<Name>,
-    /// Let Tidegate scale the Deployments, through their autoscalers where they have any. Without it, Tidegate only
-    /// routes.
-    #[arg(long, requires = "from_kube_context")]
-    scale: bool,
-    /// Also write example prices, and a feed that reads them from a file. On loopback, an hour of prices then passes in
-    /// 30 seconds.
-    #[arg(long)]
-    prices: bool,
-    /// Write one of the built-in examples instead.
-    #[arg(long, value_name = "NAME", value_parser = EXAMPLES.map(|(name, _)| name))]
-    #[arg(conflicts_with_all = ["service", "region", "country", "address", "port", "from_kube_context", "prices"])]
-    example: Option<String>,
-}
 
 pub(crate) async fn init(output: Output, args: &Init) -> Result<u8, Failure> {
     check_unused(&args.dir)?;
@@ -251,10 +199,6 @@ fn countries(
     names.into_iter().map(find).collect()
 }
 
-fn region_name(text: &str) -> Result<RegionName, String> {
-    RegionName::new(text).map_err(|error| error.to_string())
-}
-
 fn region_list(text: &str) -> Result<Vec<RegionName>, String> {
     let names = text.split([',', ';', ' ', '\t']).filter(|name| !name.is_empty());
     check_regions(names.map(region_name).collect::<Result<_, _>>()?)
@@ -269,22 +213,6 @@ fn check_regions(names: Vec<RegionName>) -> Result<Vec<RegionName>, String> {
         return Err(format!("name {least} to {most} regions; you can add more to the file later"));
     }
     Ok(names)
-}
-
-fn country(text: &str) -> Result<String, String> {
-    let code = text.to_ascii_uppercase();
-    tidegate_config::check_country(&code).map_err(|hint| format!("`{text}` is not a country code; {hint}"))?;
-    Ok(code)
-}
-
-fn region_country(text: &str) -> Result<(RegionName, String), String> {
-    let (region, code) = text.split_once('=').ok_or("write PROVIDER/REGION=CODE, such as `aws/eu-west-2=GB`")?;
-    Ok((region_name(region)?, country(code)?))
-}
-
-pub(crate) fn port(text: &str) -> Result<u16, String> {
-    let port = text.parse().ok().filter(|port| (1024..=65_000).contains(port));
-    port.ok_or_else(|| format!("`{text}` is not a port from 1024 to 65000"))
 }
 
 fn http_path(text: &str) -> Result<String, String> {

@@ -15,6 +15,7 @@ mod cells;
 mod check;
 mod client;
 mod config;
+mod config_files;
 mod context;
 mod cost;
 mod demo;
@@ -57,6 +58,8 @@ mod ui;
 mod volumes;
 
 use args::approval::ApprovalVerb;
+use args::cost::CostVerb;
+use args::opa::BundleVerb;
 use args::{CellVerb, Cli, ConfigVerb, ProviderVerb, StoreVerb, Verb};
 use clap::CommandFactory;
 use client::Client;
@@ -145,15 +148,15 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         | Verb::Events { follow: false, .. }
         | Verb::Config(ConfigVerb::Check { .. } | ConfigVerb::Diff { .. } | ConfigVerb::History)
         | Verb::Policy(_)
-        | Verb::Bundle(opa::BundleVerb::Status { .. })
+        | Verb::Bundle(BundleVerb::Status { .. })
         | Verb::DecisionLog(_)
         | Verb::Check { .. }
         | Verb::Version => None,
-        Verb::Cost { verb: Some(cost::CostVerb::Export { .. }) } => {
+        Verb::Cost { verb: Some(CostVerb::Export { .. }) } => {
             Some("omit -w; `tidegate cost report -w` shows the totals")
         }
         Verb::Cost { .. } => None,
-        Verb::Bundle(opa::BundleVerb::Approve(_)) => Some("omit -w: the command already waits for the rollout"),
+        Verb::Bundle(BundleVerb::Approve(_)) => Some("omit -w: the command already waits for the rollout"),
         Verb::Approval(ApprovalVerb::List | ApprovalVerb::Show { .. }) => None,
         Verb::Approval(ApprovalVerb::Approve(_) | ApprovalVerb::Reject(_)) => {
             Some("omit -w; `tidegate approval list -w` shows the requests")

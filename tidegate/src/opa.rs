@@ -1,49 +1,12 @@
 //! `bundle status`, `bundle approve` and `decision-log`.
 
 use crate::args::Output;
+use crate::args::opa::{Approve, BundleVerb, DecisionLog};
 use crate::client::Client;
 use crate::failure::{Failure, PENDING};
 use crate::rollout::follow;
 use crate::ui::{out, print_each, print_json, print_page, short, show, state, when};
-use clap::{Args, Subcommand};
 use tidegate_api::{BundleApproval, BundleStatus, OfferedBundle, RolloutBegun};
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum BundleVerb {
-    /// Show the active bundle, and why a newer one is not active.
-    Status {
-        /// Also print the files of the bundle that is not active.
-        #[arg(long)]
-        files: bool,
-    },
-    /// Roll out a bundle that waits for an admin.
-    Approve(Approve),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Approve {
-    /// The ID that `bundle status` shows.
-    id: String,
-    /// Apply to all edges at once, without a canary.
-    #[arg(long)]
-    at_once: bool,
-    /// Allow a bundle under which a failure scenario has no authorised plan.
-    #[arg(long)]
-    accept_gap: bool,
-    /// Preview the result without changing anything. Exits with 3 if there are changes.
-    #[arg(long)]
-    dry_run: bool,
-    /// Reason, recorded in the audit log.
-    #[arg(long)]
-    reason: String,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct DecisionLog {
-    /// Number of the latest planner decisions to include.
-    #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1_000))]
-    last: u16,
-}
 
 pub(crate) async fn bundle(client: &Client, out: Output, verb: &BundleVerb) -> Result<u8, Failure> {
     match verb {

@@ -1,7 +1,8 @@
 //! `pki`: certificate commands for operators without their own PKI. `tidegate-identity` creates the certificates; this
 //! file prints results and next steps.
 
-use crate::args::{CaRotationStep as StepArg, Output, PkiIssue, PkiVerb};
+use crate::args::Output;
+use crate::args::pki::{CaRotationStep as StepArg, PkiIssue, PkiVerb};
 use crate::failure::Failure;
 use crate::output::shell_word;
 use crate::ui::{lines, out, show};

@@ -2,21 +2,14 @@
 
 use crate::args::Output;
 use crate::client::Client;
-use crate::config::{bundle, load};
-use crate::cost::dollars;
+use crate::config_files::{bundle, load};
 use crate::failure::{Failure, UNSAFE};
 use crate::ui::readiness::print_failover;
-use crate::ui::{out, percent, print_each, print_marked, print_name_changes, shares, show, state, table};
+use crate::ui::{dollars, out, percent, print_each, print_marked, print_name_changes, shares, show, state, table};
 use std::path::Path;
 use tidegate_api::{CostOutlook, LaterMove, PodStartLine, Protection, SplitLine, WhatIf, render};
 use tidegate_domain::{Fleet, Name, RegionName, Subject};
 use tidegate_planner::contingencies;
-
-/// Validates a price change. The server parses it again.
-pub(crate) fn price(text: &str) -> anyhow::Result<String> {
-    tidegate_api::parse_price_change(text)?;
-    Ok(text.to_owned())
-}
 
 /// Queries a server, using its current drains, verdicts and measured demand.
 pub(crate) async fn live(client: &Client, lose: &[String], price: &[String], out: Output) -> Result<u8, Failure> {

@@ -2,7 +2,7 @@
 //! the configuration's permitted sets forbid anyway.
 
 use crate::args::{Output, PolicyVerb};
-use crate::config::load;
+use crate::config_files::load;
 use crate::failure::{DENIED, Failure};
 use crate::ui::{out, print_each, print_marked, short, show, state};
 use serde::Serialize;

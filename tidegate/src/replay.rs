@@ -1,10 +1,11 @@
 //! `replay`: reruns recorded decisions, and tells another release's decisions from altered ones.
 
 use crate::args::Output;
+use crate::args::history::ArchiveArg;
 use crate::client::Client;
 use crate::explain::decision_id;
 use crate::failure::Failure;
-use crate::history::{ArchiveArg, archive_failure, audit_server, every_decision, open_archive};
+use crate::history::{archive_failure, audit_server, every_decision, open_archive};
 use crate::ui::{out, short, show, state};
 use serde::Serialize;
 use std::fmt::Display;

@@ -4,7 +4,7 @@ mod approval;
 
 use crate::args::{Output, RolloutArgs};
 use crate::client::Client;
-use crate::config::{documents, load};
+use crate::config_files::{documents, load};
 use crate::diff::{self, Diff, between};
 use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT};
 use crate::ui::progress::{Progress, StatusLine};
@@ -64,7 +64,7 @@ struct Applied<'a> {
 
 pub(crate) async fn apply(client: &Client, out: Output, dir: &Path, options: &RolloutArgs) -> Result<u8, Failure> {
     let progress = Progress::new(out);
-    let new = crate::config::load_to_apply(dir)?;
+    let new = crate::config_files::load_to_apply(dir)?;
     // Read the files once, so that the operator confirms exactly what is sent.
     let documents = documents(&new)?;
     wait_for_server(client, options).await?;

@@ -13,6 +13,7 @@ use std::fmt;
 use std::io::IsTerminal;
 use tidegate_api::render::plain_label;
 use tidegate_api::{GroupShare, NameChange, RegionShare};
+use tidegate_domain::PicoDollars;
 use time::OffsetDateTime;
 
 pub(crate) use crate::output::lines;
@@ -172,6 +173,11 @@ fn cell(text: &str) -> Cell {
     let text = resolve(text);
     let Some((mark, colour)) = PAINTS.iter().find(|(mark, _)| text.contains(mark)) else { return Cell::new(text) };
     Cell::new(text.replace(mark, "").replace(RESET, "")).fg(*colour)
+}
+
+/// Formats millionths of a dollar.
+pub(crate) fn dollars(micros: i64) -> String {
+    PicoDollars(i128::from(micros) * 1_000_000).to_string()
 }
 
 /// Formats basis points as a percentage.

@@ -1,53 +1,17 @@
 //! `volumes` and `migrate`.
 
 use crate::args::Output;
+use crate::args::volumes::Migrate;
 use crate::client::Client;
 use crate::failure::{Failure, PENDING, RetryAdvice, TIMED_OUT};
 use crate::ui::{age, lines, out, print_if_changed, print_marked, show, state, table};
-use clap::Args;
 use std::time::Duration;
 use tidegate_api::{Code, MigrateAction, MigrateAnswer, MigrateRequest, MigrationLine, VolumeLine, Volumes};
 use tidegate_domain::Millis;
-use tidegate_process::duration::parse_millis;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long `config check` waits for a server.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-
-#[derive(Debug, Args)]
-pub(crate) struct Migrate {
-    /// The Placement's name, or NAMESPACE/NAME of its Deployment or StatefulSet.
-    workload: String,
-    /// Target cluster.
-    #[arg(long, value_name = "CLUSTER", required_unless_present = "abort")]
-    to: Option<String>,
-    /// Fence the holder and restore its newest backup, without a final backup. Later writes are lost.
-    #[arg(long)]
-    failover: bool,
-    /// With --failover: a break-glass that accepts this period of lost writes instead of `lossMax`. Never bypasses
-    /// residency or fencing. Requires the admin role.
-    #[arg(long, value_name = "DURATION", value_parser = parse_millis, requires = "failover")]
-    accept_loss: Option<u64>,
-    /// With --failover and `fencing: unmount`: attest that the holder's nodes are off and will stay off, and say how
-    /// you know. If that is false, two clusters write. Requires the admin role.
-    #[arg(long, value_name = "TEXT", requires = "failover")]
-    fenced: Option<String>,
-    /// Abandon the move in progress and restart the source. Refused once the target may have written.
-    #[arg(long, conflicts_with_all = ["to", "failover", "wait"])]
-    abort: bool,
-    /// Reason, recorded in the audit log.
-    #[arg(long, required_unless_present = "dry_run")]
-    reason: Option<String>,
-    /// Check the request and show its time, cost and data at risk, without changing anything.
-    #[arg(long)]
-    dry_run: bool,
-    /// Show the progress until the move has ended.
-    #[arg(long, conflicts_with = "dry_run")]
-    wait: bool,
-    /// Stop waiting after this long. The server continues regardless.
-    #[arg(long, value_name = "DURATION", value_parser = parse_millis, requires = "wait")]
-    timeout: Option<u64>,
-}
 
 pub(crate) async fn volumes(client: &Client, out: Output) -> Result<u8, Failure> {
     let found: Volumes = client.get("/v1/volumes").await?;

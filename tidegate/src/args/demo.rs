@@ -8,7 +8,7 @@ pub(crate) struct Demo {
     #[arg(long)]
     pub(crate) stay: bool,
     /// Port of the proxy. Backends and probers get the next free ports. Defaults to a free one.
-    #[arg(long, value_parser = crate::init::port)]
+    #[arg(long, value_parser = super::init::port)]
     pub(crate) port: Option<u16>,
     /// Port of the operator API and the console. Defaults to a free one.
     #[arg(long, value_name = "PORT")]

@@ -8,6 +8,9 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+/// The file in its state directory that `dev` keeps locked while it runs.
+pub(crate) const DEV_LOCK: &str = "dev.lock";
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Contexts {
@@ -51,7 +54,7 @@ impl Contexts {
     /// Reads the file, without the contexts that a killed `dev` left in it.
     pub(crate) fn load() -> Result<Self, Failure> {
         let mut contexts = Self::read()?;
-        contexts.remove_dev(|dir| !crate::dev::is_running(dir));
+        contexts.remove_dev(|dir| !is_dev_running(dir));
         Ok(contexts)
     }
 
@@ -118,6 +121,11 @@ impl Contexts {
             self.remove(&name);
         }
     }
+}
+
+/// Whether a `dev` process uses the state directory `dir`.
+fn is_dev_running(dir: &Path) -> bool {
+    File::open(dir.join(DEV_LOCK)).is_ok_and(|file| file.try_lock_shared().is_err())
 }
 
 fn path() -> Option<PathBuf> {

@@ -1,11 +1,11 @@
 //! `cost explain`: for each class and its clients, the hourly cost in every region, the cost of moving there, and the
 //! decision.
 
-use super::{dollars, footnote, mass, or_dash};
+use super::{footnote, mass, or_dash};
 use crate::args::Output;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::ui::{age, out, percent, show, table};
+use crate::ui::{age, dollars, out, percent, show, table};
 use tidegate_api::{Cost, CostBreakdown, CostExplanation, RegionCost};
 use tidegate_domain::Name;
 

@@ -1,10 +1,8 @@
 //! The sample backend, which answers every HTTP/1 request with the name of its region.
 
+use crate::args::dev::SampleBackend;
 use crate::failure::Failure;
-use clap::Args;
-use std::net::SocketAddr;
 use std::time::Duration;
-use tidegate_domain::RegionName;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -16,16 +14,6 @@ pub(crate) const GREETING: &str = "Hello from ";
 /// The demo numbers its requests in this header. The backend logs each number, so that the demo can tell where a request
 /// went without asking Tidegate.
 pub(crate) const NUMBER_HEADER: &str = "x-demo-request";
-
-#[derive(Debug, Args)]
-pub(crate) struct SampleBackend {
-    /// Region to answer with.
-    #[arg(long, value_name = "PROVIDER/REGION", value_parser = RegionName::new)]
-    region: RegionName,
-    /// Address to listen on.
-    #[arg(long, value_name = "IP:PORT")]
-    listen: SocketAddr,
-}
 
 pub(crate) async fn serve(SampleBackend { region, listen }: &SampleBackend) -> Result<u8, Failure> {
     let unusable = |error| Failure::new(format!("cannot listen on {listen}: {error}"), "choose another address");

@@ -1,6 +1,6 @@
 //! Chooses the loopback address of everything that `dev` starts, and checks that each is free.
 
-use super::Dev;
+use crate::args::dev::Dev;
 use crate::failure::Failure;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};

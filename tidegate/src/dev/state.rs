@@ -2,7 +2,7 @@
 
 use crate::args::{Global, Output};
 use crate::client::{Client, read_secret};
-use crate::context::file::{Context, Contexts, write_private};
+use crate::context::file::{Context, Contexts, DEV_LOCK, write_private};
 use crate::failure::Failure;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Write};
@@ -18,7 +18,6 @@ pub(super) const ADMIN_TOKEN: &str = "admin.token";
 pub(super) const VIEWER_TOKEN: &str = "viewer.token";
 /// Exists from the moment that the fleet is ready until it stops.
 pub(super) const REPORT: &str = "dev.json";
-const LOCK: &str = "dev.lock";
 
 pub(super) struct State {
     pub(super) dir: PathBuf,
@@ -43,12 +42,12 @@ impl State {
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
         let canonical = created.and_then(|()| fs::canonicalize(&dir)).map_err(unusable)?;
         check_dedicated(&canonical, fleet).map_err(unusable)?;
-        let mut lock = File::options().create(true).append(true).open(dir.join(LOCK)).map_err(unusable)?;
+        let mut lock = File::options().create(true).append(true).open(dir.join(DEV_LOCK)).map_err(unusable)?;
         match lock.try_lock() {
             Ok(()) => lock.set_len(0).and_then(|()| write!(lock, "{}", std::process::id())).map_err(unusable)?,
             Err(TryLockError::Error(error)) => return Err(unusable(error)),
             Err(TryLockError::WouldBlock) => {
-                let pid = fs::read_to_string(dir.join(LOCK)).unwrap_or_default();
+                let pid = fs::read_to_string(dir.join(DEV_LOCK)).unwrap_or_default();
                 let what = format!("`dev` is already running on {} as process {pid}", dir.display());
                 return Err(Failure::new(what, "use that one, or stop it first"));
             }
@@ -142,13 +141,8 @@ fn check_dedicated(dir: &Path, fleet: &Path) -> io::Result<()> {
     if dir.strip_prefix(fs::canonicalize(fleet)?).is_ok_and(is_visible) {
         return Err(io::Error::other("it would be read as part of the fleet"));
     }
-    if fs::read_dir(dir)?.next().is_some() && !dir.join(LOCK).exists() {
+    if fs::read_dir(dir)?.next().is_some() && !dir.join(DEV_LOCK).exists() {
         return Err(io::Error::other("it holds other files"));
     }
     Ok(())
-}
-
-/// Whether a `dev` process uses the state directory `dir`.
-pub(crate) fn is_running(dir: &Path) -> bool {
-    File::open(dir.join(LOCK)).is_ok_and(|file| file.try_lock_shared().is_err())
 }

@@ -1,7 +1,7 @@
 //! `dns records`: the records and health checks that an operator creates at a DNS provider.
 
 use crate::args::Output;
-use crate::config::{bundle, load};
+use crate::config_files::{bundle, load};
 use crate::failure::{DENIED, Failure};
 use crate::ui::{out, print_marked, show, table};
 use serde::Serialize;

@@ -1,7 +1,6 @@
 //! Formats drills as plain text. A report may go to a file, so it has no colours, and escapes outside text itself.
 
-use crate::cost::dollars;
-use crate::ui::{age, when};
+use crate::ui::{age, dollars, when};
 use tidegate_api::{DrillFigures, DrillPhase, DrillReport, DrillSwitchover, DrilledDatabase};
 use tidegate_domain::Millis;
 use tidegate_process::terminal::escape;

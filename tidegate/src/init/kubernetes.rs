@@ -9,7 +9,8 @@ use super::ingress::{self, Rule};
 use super::prompt::Prompt;
 use super::survey::{Survey, survey};
 use super::template::{Application, Backends, Cluster, Draft, Gateway, HealthCheck, Reach, Target};
-use super::{Init, countries, followers, region_name, service};
+use super::{countries, followers, service};
+use crate::args::init::{Init, region_name};
 use crate::failure::Failure;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Container, Node, Service, ServicePort};
@@ -37,11 +38,6 @@ struct Workload {
     check: Option<HealthCheck>,
     has_load_balancer: bool,
     replicas: u32,
-}
-
-pub(super) fn workload_name(text: &str) -> Result<String, String> {
-    // It has the same form as a region's name: two names with a slash between them.
-    region_name(text).map(|_| text.to_owned()).map_err(|_| "write NAMESPACE/DEPLOYMENT, such as `shop/web`".to_owned())
 }
 
 pub(super) async fn from_clusters(args: &Init, prompt: &mut Prompt) -> Result<Draft, Failure> {

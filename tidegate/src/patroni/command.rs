@@ -1,74 +1,18 @@
 //! `patroni promote`, for databases managed by Patroni. Needs no server: residency is read from the configuration
 //! files.
 
-use crate::args::{Global, duration_ms};
+use crate::args::Global;
+use crate::args::patroni::{PatroniVerb, Promote};
 use crate::client::read_secret;
-use crate::config::{bundle, load};
+use crate::config_files::{bundle, load};
 use crate::failure::{DENIED, Failure, UNSAFE};
 use crate::patroni::{Cluster, Fence, PromoteError, PromoteRequest, Promotion, PromotionCheckError, promote};
 use crate::ui::{print_each, show, when};
-use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
-use tidegate_domain::{ClassIx, LossBound, Millis, MoveKind, RegionIx, Wall};
+use tidegate_domain::{ClassIx, Millis, MoveKind, RegionIx, Wall};
 use tidegate_identity::{is_local_address, refuse_plain_text};
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum PatroniVerb {
-    /// Demote the primary cluster and promote its standby cluster, if residency, lag and fencing allow it.
-    Promote(Promote),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Promote {
-    /// REST API URLs of all members of the current primary cluster, including dead ones.
-    #[arg(long, required = true, value_delimiter = ',', value_name = "URL,...", value_parser = url)]
-    primary: Vec<String>,
-    /// REST API URLs of all members of the standby cluster.
-    #[arg(long, required = true, value_delimiter = ',', value_name = "URL,...", value_parser = url)]
-    standby: Vec<String>,
-    /// The fleet's configuration directory.
-    #[arg(long, value_name = "DIR")]
-    config: PathBuf,
-    /// The class whose residency rules apply to this data, such as `payroll/eu`.
-    #[arg(long)]
-    class: String,
-    /// File (mode 0600) containing USER:PASSWORD for both clusters' REST APIs.
-    #[arg(long, value_name = "FILE")]
-    login_file: Option<PathBuf>,
-    /// CA certificates (PEM) for verifying the REST APIs. Defaults to the system roots.
-    #[arg(long, value_name = "FILE")]
-    patroni_ca: Option<PathBuf>,
-    /// Maximum time for the primary's writes to reach the standby cluster.
-    #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "10s")]
-    max_lag: u64,
-    /// Attest that unreachable members of --primary are stopped and will stay stopped. This is not verified.
-    #[arg(long)]
-    fenced: bool,
-    /// If the primary is gone: accept losing commits from this long ago until now, such as `5m`, or `unknown` for any
-    /// loss.
-    #[arg(long, value_name = "DURATION|unknown", value_parser = loss_bound)]
-    loss_bound: Option<LossBound>,
-    /// Timeout for each Patroni step.
-    #[arg(long, value_name = "DURATION", value_parser = duration_ms, default_value = "2m")]
-    timeout: u64,
-    /// Preview the result without changing anything.
-    #[arg(long)]
-    dry_run: bool,
-}
-
-fn url(text: &str) -> Result<String, &'static str> {
-    let url = reqwest::Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-    let url =
-        url.filter(|url| url.password().is_none()).ok_or("use https://HOST:8008; put any password in --login-file")?;
-    Ok(url.as_str().trim_end_matches('/').to_owned())
-}
-
-fn loss_bound(text: &str) -> Result<LossBound, tidegate_process::duration::DurationError> {
-    if text == "unknown" { Ok(LossBound::Unbounded) } else { duration_ms(text).map(|ms| LossBound::UpTo(Millis(ms))) }
-}
 
 #[derive(Serialize)]
 struct PromotionOutput {
