@@ -2,7 +2,6 @@
 
 use super::Delivery;
 use crate::app::App;
-use crate::incidents::{Recorder, Round, first_failing_endpoint};
 use crate::runtime::clock;
 use anyhow::Result;
 use std::sync::Arc;
@@ -10,6 +9,7 @@ use std::time::Duration;
 use tidegate_api::problems::Problem;
 use tidegate_controller::{Input, Model, Now, StoreState};
 use tidegate_domain::{Millis, Mono};
+use tidegate_incidents::{Recorder, Round, first_failing_endpoint};
 use tidegate_store::record::{AuditRecord, IncidentRecord, IncidentSubject};
 
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -5,13 +5,13 @@ use super::extract::{PathParams, QueryParams, bad_request};
 use super::history::read;
 use super::{HttpError, JsonResult, Shared};
 use crate::app::App;
-use crate::incidents::{DatabaseOwner, Period, Topology};
 use crate::runtime::clock;
 use axum::Json;
 use serde::Deserialize;
 use std::sync::Arc;
 use tidegate_api::incidents::{IncidentDetail, Incidents, Markers};
 use tidegate_api::{ApiError, Code};
+use tidegate_incidents::{DatabaseOwner, Period, Topology};
 use utoipa::IntoParams;
 
 const DEFAULT_LIMIT: usize = 50;

@@ -13,7 +13,7 @@ use tidegate_process::timestamp::format_millis;
 /// The characters that can begin formatting, a link, HTML, an entity or a formula within a line.
 const MARKUP: &str = "\\`*_[]<>&~|$";
 
-pub(super) fn document(incident: &IncidentLine, timeline: &[TimelineEntry], omitted: u32) -> String {
+pub(crate) fn document(incident: &IncidentLine, timeline: &[TimelineEntry], omitted: u32) -> String {
     let severity = if incident.severity == ProblemSeverity::Critical { "critical" } else { "major" };
     let recovered = match incident.ended_ms.zip(incident.duration_ms()) {
         Some((ended_ms, duration_ms)) => format!("{}, after {}", format_millis(ended_ms), Millis(duration_ms)),

@@ -1,6 +1,6 @@
 //! Classifies journal entries for timelines: of what kind each one is, and what it concerns.
 
-use super::subjects::{DATABASE, EDGE, WORKLOAD, subject};
+use crate::subjects::{DATABASE, EDGE, WORKLOAD, subject};
 use std::collections::BTreeSet;
 use tidegate_api::incidents::TimelineKind;
 use tidegate_domain::Scope;
@@ -13,18 +13,18 @@ const LISTED_MOVES_MAX: usize = 128;
 
 /// A journal entry without its text, which stays in the store.
 #[derive(Debug)]
-pub(super) struct Line {
-    pub(super) sequence: u64,
-    pub(super) at_ms: i64,
+pub(crate) struct Line {
+    pub(crate) sequence: u64,
+    pub(crate) at_ms: i64,
     /// Verdicts on endpoints are still `Verdict` here, because only the fleet tells their names from providers'.
-    pub(super) kind: TimelineKind,
-    pub(super) topic: Topic,
+    pub(crate) kind: TimelineKind,
+    pub(crate) topic: Topic,
     /// The decision that the entry is, led to, or acknowledges.
-    pub(super) decision: Option<u64>,
+    pub(crate) decision: Option<u64>,
 }
 
 #[derive(Debug)]
-pub(super) enum Topic {
+pub(crate) enum Topic {
     Fleet,
     /// A provider, region or endpoint, for one service or for all.
     Location {
@@ -46,7 +46,7 @@ type Classified = (TimelineKind, Topic);
 
 impl Line {
     /// `None` for an entry that no timeline shows.
-    pub(super) fn of(entry: &Entry) -> Option<Self> {
+    pub(crate) fn of(entry: &Entry) -> Option<Self> {
         let ((kind, topic), decision) = match &entry.body {
             EntryBody::Decision(decision) => ((TimelineKind::Move, decision_topic(decision)), Some(decision.id)),
             EntryBody::Event(event) => (classify(&event.kind)?, event.decision),
@@ -56,7 +56,7 @@ impl Line {
     }
 }
 
-pub(super) fn incident_in(entry: &Entry) -> Option<&IncidentRecord> {
+pub(crate) fn incident_in(entry: &Entry) -> Option<&IncidentRecord> {
     let EntryBody::Event(event) = &entry.body else { return None };
     let EventKind::Audit(AuditRecord::Incident(record)) = &event.kind else { return None };
     Some(record.as_ref())

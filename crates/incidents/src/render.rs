@@ -1,8 +1,8 @@
 //! Converts incident records and journal entries to the API's types.
 
-use super::lines::incident_in;
-use super::selection::Selected;
-use super::subjects::to_reference;
+use crate::lines::incident_in;
+use crate::selection::Selected;
+use crate::subjects::to_reference;
 use std::cmp::Reverse;
 use tidegate_api::incidents::{IncidentImpact, IncidentLine, IncidentService, TimelineEntry, TimelineKind};
 use tidegate_api::problems::ProblemSeverity;
@@ -11,7 +11,7 @@ use tidegate_api::tokens::RESERVED_SUBJECTS;
 use tidegate_domain::Bps;
 use tidegate_store::record::{Entry, EntryBody, IncidentRecord, ServiceFailures};
 
-pub(super) fn incident_line(record: &IncidentRecord) -> IncidentLine {
+pub(crate) fn incident_line(record: &IncidentRecord) -> IncidentLine {
     let is_open = record.is_open();
     IncidentLine {
         id: record.id.clone(),
@@ -53,7 +53,7 @@ fn impact(record: &IncidentRecord) -> IncidentImpact {
     IncidentImpact { summary, services }
 }
 
-pub(super) fn first_symptom(record: &IncidentRecord) -> TimelineEntry {
+pub(crate) fn first_symptom(record: &IncidentRecord) -> TimelineEntry {
     let text = format!("{}.", record.first_symptom);
     TimelineEntry {
         at_ms: record.started_ms,
@@ -65,7 +65,7 @@ pub(super) fn first_symptom(record: &IncidentRecord) -> TimelineEntry {
     }
 }
 
-pub(super) fn timeline_entry(selected: Selected, entry: &Entry) -> TimelineEntry {
+pub fn timeline_entry(selected: Selected, entry: &Entry) -> TimelineEntry {
     let Selected { sequence, at_ms, kind } = selected;
     let mut shown =
         TimelineEntry { at_ms, kind, text: String::new(), by: None, sequence: Some(sequence), decision: None };

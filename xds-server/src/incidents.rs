@@ -1,19 +1,16 @@
-//! Follows the journal in the store, and answers queries from it. The calls that take a store block.
+//! Follows the journal in the store, and answers queries about incidents with [`tidegate_incidents`].
+//!
+//! The calls that take a store block.
 
-use super::index::{INCIDENTS_MAX, Index};
-use super::scope::{Scope, Topology};
-use super::selection::{self, Period, Selection};
-use super::subjects::{SERVICE, subject};
-use super::{markdown, render};
 use crate::retention;
 use crate::runtime::lock;
 use anyhow::Result;
-use std::cmp::Reverse;
 use std::sync::Mutex;
 use tidegate_api::VERSION;
 use tidegate_api::incidents::{IncidentDetail, Incidents, Markers, TimelineEntry};
 use tidegate_controller::history::{self, JournalReadError, SLICE_MAX};
 use tidegate_controller::keys;
+use tidegate_incidents::{Index, Period, Selection, Topology, query, timeline_entry};
 use tidegate_store::record::{Entry, IncidentRecord, decode_entry};
 use tidegate_store::{OPS_MAX, Store};
 
@@ -60,27 +57,14 @@ impl IncidentJournal {
     }
 
     pub(crate) fn list(&self, limit: usize) -> Incidents {
-        let index = lock(&self.index);
-        let mut all: Vec<&IncidentRecord> = index.records().filter(|record| record.merged_into.is_none()).collect();
-        all.sort_by_key(|record| (!record.is_open(), Reverse(record.started_ms)));
-        let limit = limit.clamp(1, INCIDENTS_MAX);
-        let omitted = u32::try_from(all.len().saturating_sub(limit)).unwrap_or(u32::MAX);
-        let incidents = all.into_iter().take(limit).map(render::incident_line).collect();
-        Incidents { api_version: VERSION.to_owned(), incidents, omitted }
+        query::list(&lock(&self.index), limit)
     }
 
     pub(crate) fn detail(&self, store: &dyn Store, id: &str, topology: Topology<'_>) -> Result<Option<IncidentDetail>> {
         let Some(record) = lock(&self.index).resolve(id).cloned() else { return Ok(None) };
-        let scope = Scope::new(&record.subjects, topology);
-        let selection = selection::timeline(&lock(&self.index), &record, &scope, topology);
-        let mut timeline = read_entries(store, &selection)?;
-        let earlier = timeline.partition_point(|entry| entry.at_ms < record.started_ms);
-        timeline.insert(earlier, render::first_symptom(&record));
-
-        let incident = render::incident_line(&record);
-        let omitted = selection.omitted;
-        let markdown = markdown::document(&incident, &timeline, omitted);
-        Ok(Some(IncidentDetail { api_version: VERSION.to_owned(), incident, timeline, omitted, markdown }))
+        let selection = query::timeline(&lock(&self.index), &record, topology);
+        let timeline = read_entries(store, &selection)?;
+        Ok(Some(query::detail(&record, timeline, selection.omitted)))
     }
 
     pub(crate) fn markers(
@@ -90,8 +74,7 @@ impl IncidentJournal {
         service: Option<&str>,
         topology: Topology<'_>,
     ) -> Result<Markers> {
-        let scope = service.map(|service| Scope::new(&[subject(SERVICE, service)], topology));
-        let selection = selection::markers(&lock(&self.index), period, scope.as_ref(), topology);
+        let selection = query::markers(&lock(&self.index), period, service, topology);
         Ok(Markers {
             api_version: VERSION.to_owned(),
             from_ms: period.from_ms,
@@ -126,7 +109,7 @@ fn read_entries(store: &dyn Store, selection: &Selection) -> Result<Vec<Timeline
         for (selected, row) in batch.iter().zip(store.get_all(&batch_keys)?) {
             // A missing entry has been pruned a moment ago.
             let Some(row) = row else { continue };
-            entries.push(render::timeline_entry(*selected, &decode_entry(&row.value)?));
+            entries.push(timeline_entry(*selected, &decode_entry(&row.value)?));
         }
     }
     Ok(entries)

@@ -3,15 +3,15 @@
 use tidegate_api::problems::{Problem, Reference, ReferenceKind};
 use tidegate_store::record::IncidentSubject;
 
-pub(super) const PROVIDER: &str = "provider";
-pub(super) const REGION: &str = "region";
-pub(super) const SERVICE: &str = "service";
-pub(super) const ENDPOINT: &str = "endpoint";
-pub(super) const EDGE: &str = "edge";
-pub(super) const DATABASE: &str = "database";
-pub(super) const WORKLOAD: &str = "workload";
+pub(crate) const PROVIDER: &str = "provider";
+pub(crate) const REGION: &str = "region";
+pub(crate) const SERVICE: &str = "service";
+pub(crate) const ENDPOINT: &str = "endpoint";
+pub(crate) const EDGE: &str = "edge";
+pub(crate) const DATABASE: &str = "database";
+pub(crate) const WORKLOAD: &str = "workload";
 
-pub(super) fn subject(kind: &str, name: &str) -> IncidentSubject {
+pub(crate) fn subject(kind: &str, name: &str) -> IncidentSubject {
     IncidentSubject { kind: kind.to_owned(), name: name.to_owned() }
 }
 
@@ -21,13 +21,13 @@ fn from_reference(reference: &Reference) -> Option<IncidentSubject> {
 }
 
 /// `None` for a kind that only a later release knows.
-pub(super) fn to_reference(subject: &IncidentSubject) -> Option<Reference> {
+pub(crate) fn to_reference(subject: &IncidentSubject) -> Option<Reference> {
     let kind: ReferenceKind = serde_json::from_value(subject.kind.as_str().into()).ok()?;
     Some(Reference::new(kind, &subject.name))
 }
 
 /// The subjects of `problem`, the main one first. An incident has a limit, so the least useful come last.
-pub(super) fn of_problem(problem: &Problem) -> Vec<IncidentSubject> {
+pub(crate) fn of_problem(problem: &Problem) -> Vec<IncidentSubject> {
     let mut consequences: Vec<&Reference> =
         problem.consequences.iter().filter_map(|consequence| consequence.subject.as_ref()).collect();
     consequences.sort_by_key(|reference| match reference.kind {
@@ -48,7 +48,7 @@ pub(super) fn of_problem(problem: &Problem) -> Vec<IncidentSubject> {
 
 /// Whether the main subject of either list occurs in the other. Two services that fail in the same region share only
 /// a lesser subject, so they are not related.
-pub(super) fn are_related(one: &[IncidentSubject], other: &[IncidentSubject]) -> bool {
+pub(crate) fn are_related(one: &[IncidentSubject], other: &[IncidentSubject]) -> bool {
     main_occurs_in(one, other) || main_occurs_in(other, one)
 }
 

@@ -8,9 +8,10 @@
 #[cfg(test)]
 mod tests;
 
-use super::subjects;
-use super::tracked::{ListedProblem, Symptom, Tracked};
+use crate::subjects;
+use crate::tracked::{ListedProblem, Symptom, Tracked};
 use std::collections::BTreeSet;
+use std::fmt;
 use tidegate_api::ImpactLine;
 use tidegate_api::problems::{Problem, ProblemSeverity};
 use tidegate_controller::Now;
@@ -29,14 +30,23 @@ const ELAPSED_MAX: Millis = Millis(10_000);
 const PAUSED_AUTOMATION: &str = "automation";
 
 /// The observations of one moment.
-pub(crate) struct Round<'a> {
+pub struct Round<'a> {
     /// The worst first.
-    pub(crate) problems: &'a [Problem],
+    pub problems: &'a [Problem],
     /// The services whose requests fail.
-    pub(crate) failing: &'a [ImpactLine],
+    pub failing: &'a [ImpactLine],
     /// Finds the first recent sign of trouble at some subjects. It is called once for each new incident.
-    pub(crate) first_symptom: &'a dyn Fn(&[IncidentSubject]) -> Option<Symptom>,
-    pub(crate) now: Now,
+    pub first_symptom: &'a dyn Fn(&[IncidentSubject]) -> Option<Symptom>,
+    pub now: Now,
+}
+
+impl fmt::Debug for Round<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Round")
+            .field("problems", &self.problems)
+            .field("failing", &self.failing)
+            .finish_non_exhaustive()
+    }
 }
 
 /// A listed problem and its incident.
@@ -49,14 +59,14 @@ struct Assignment<'a> {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Recorder {
+pub struct Recorder {
     open: Vec<Tracked>,
     last_round: Option<Mono>,
 }
 
 impl Recorder {
     /// Updates the incidents, and returns the last record of each one that has ended.
-    pub(crate) fn observe(&mut self, round: &Round<'_>) -> Vec<IncidentRecord> {
+    pub fn observe(&mut self, round: &Round<'_>) -> Vec<IncidentRecord> {
         let now = round.now;
         let elapsed = self.last_round.map_or(Millis(0), |last| now.mono.since(last).min(ELAPSED_MAX));
         self.last_round = Some(now.mono);
@@ -124,13 +134,13 @@ impl Recorder {
     }
 
     /// The records that open incidents need now. Only the leader calls this, after [`Self::take_over`].
-    pub(crate) fn take_due_records(&mut self, now: Now) -> Vec<IncidentRecord> {
+    pub fn take_due_records(&mut self, now: Now) -> Vec<IncidentRecord> {
         self.open.iter_mut().filter_map(|incident| incident.take_due_record(now)).take(RECORDS_PER_ROUND).collect()
     }
 
     /// Aligns the incidents with the journal, of which `journaled` has the latest record of each. Call it on becoming
     /// leader, and whenever records may have been lost.
-    pub(crate) fn take_over(&mut self, journaled: &[IncidentRecord], now: Now) {
+    pub fn take_over(&mut self, journaled: &[IncidentRecord], now: Now) {
         self.open.iter_mut().for_each(Tracked::forget_written);
         for record in journaled {
             if !record.is_open() {

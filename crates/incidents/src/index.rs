@@ -2,13 +2,13 @@
 //!
 //! Its content depends only on the journal, and not on when this server started.
 
-use super::lines::{Line, incident_in};
+use crate::lines::{Line, incident_in};
 use std::collections::{BTreeMap, VecDeque};
 use tidegate_domain::Health;
 use tidegate_store::record::{Entry, EntryBody, EventKind, IncidentRecord};
 
 /// Beyond this many, the incident that was journaled least recently is forgotten.
-pub(super) const INCIDENTS_MAX: usize = 1_000;
+pub(crate) const INCIDENTS_MAX: usize = 1_000;
 /// The longest chain of merges that is followed.
 const MERGES_MAX: usize = 16;
 
@@ -27,7 +27,7 @@ struct Unhealthy {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Index {
+pub struct Index {
     /// The last entry that has been read or skipped.
     position: u64,
     /// In the journal's order.
@@ -37,12 +37,12 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub(super) fn position(&self) -> u64 {
+    pub fn position(&self) -> u64 {
         self.position
     }
 
     /// Drops the entries up to `sequence`, or skips them if they have not been read.
-    pub(super) fn forget_through(&mut self, sequence: u64) {
+    pub fn forget_through(&mut self, sequence: u64) {
         self.position = self.position.max(sequence);
         let old = self.lines.partition_point(|line| line.sequence <= sequence);
         self.lines.drain(..old);
@@ -51,7 +51,7 @@ impl Index {
     }
 
     /// Adds the entries that follow the position, which then moves to `through`.
-    pub(super) fn extend(&mut self, entries: &[Entry], through: u64) {
+    pub fn extend(&mut self, entries: &[Entry], through: u64) {
         for entry in entries {
             if self.is_repeated_verdict(entry) {
                 continue;
@@ -86,17 +86,17 @@ impl Index {
         }
     }
 
-    pub(super) fn lines(&self) -> impl Iterator<Item = &Line> {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = &Line> {
         self.lines.iter()
     }
 
     /// The latest record of each incident, including those that were merged.
-    pub(super) fn records(&self) -> impl Iterator<Item = &IncidentRecord> {
+    pub fn records(&self) -> impl Iterator<Item = &IncidentRecord> {
         self.incidents.values().map(|latest| &latest.record)
     }
 
     /// The incident with this ID, or the one into which it was merged.
-    pub(super) fn resolve(&self, id: &str) -> Option<&IncidentRecord> {
+    pub fn resolve(&self, id: &str) -> Option<&IncidentRecord> {
         let mut record = &self.incidents.get(id)?.record;
         for _ in 0..MERGES_MAX {
             let Some(other) = &record.merged_into else { return Some(record) };

@@ -2,12 +2,12 @@
 //!
 //! The journal already has verdicts, moves, acknowledgements, failovers and operators' actions. It lacks what ties them
 //! together, and what users saw. The [`Recorder`] therefore turns the current problems into incident records, which the
-//! leader journals. Every server follows the journal in an [`IncidentJournal`], and answers from that alone.
+//! leader journals. Every server follows the journal in an [`Index`], and answers from that alone.
 
 mod index;
-mod journal;
 mod lines;
 mod markdown;
+pub mod query;
 mod recorder;
 mod render;
 mod scope;
@@ -15,7 +15,9 @@ mod selection;
 mod subjects;
 mod tracked;
 
-pub(crate) use journal::IncidentJournal;
-pub(crate) use recorder::{Recorder, Round};
-pub(crate) use scope::{DatabaseOwner, Topology, first_failing_endpoint};
-pub(crate) use selection::Period;
+pub use index::Index;
+pub use recorder::{Recorder, Round};
+pub use render::timeline_entry;
+pub use scope::{DatabaseOwner, Topology, first_failing_endpoint};
+pub use selection::{Period, Selected, Selection};
+pub use tracked::Symptom;

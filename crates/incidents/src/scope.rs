@@ -1,8 +1,8 @@
 //! The part of the fleet that an incident or a service's chart concerns.
 
-use super::lines::Topic;
-use super::subjects::{DATABASE, ENDPOINT, PROVIDER, REGION, SERVICE, subject};
-use super::tracked::Symptom;
+use crate::lines::Topic;
+use crate::subjects::{DATABASE, ENDPOINT, PROVIDER, REGION, SERVICE, subject};
+use crate::tracked::Symptom;
 use std::collections::BTreeSet;
 use tidegate_controller::{Model, Now};
 use tidegate_domain::{Fleet, Health, Millis, Subject};
@@ -13,27 +13,27 @@ const SYMPTOM_AGE_MAX: Millis = Millis(60_000);
 
 /// A database, and the service to which its class belongs.
 #[derive(Debug)]
-pub(crate) struct DatabaseOwner {
-    pub(crate) database: String,
-    pub(crate) service: String,
+pub struct DatabaseOwner {
+    pub database: String,
+    pub service: String,
 }
 
 /// The current configuration, which relates the names in the journal to each other.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Topology<'a> {
-    pub(crate) fleet: &'a Fleet,
-    pub(crate) databases: &'a [DatabaseOwner],
+pub struct Topology<'a> {
+    pub fleet: &'a Fleet,
+    pub databases: &'a [DatabaseOwner],
 }
 
 impl Topology<'_> {
     /// Whether the subject of a verdict is an endpoint.
-    pub(super) fn is_endpoint(&self, name: &str) -> bool {
+    pub(crate) fn is_endpoint(&self, name: &str) -> bool {
         !name.contains('/') && !self.fleet.providers.iter().any(|provider| provider.name.as_str() == name)
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Scope<'a> {
+pub(crate) struct Scope<'a> {
     subjects: Vec<IncidentSubject>,
     /// Providers and regions.
     locations: BTreeSet<String>,
@@ -44,7 +44,7 @@ pub(super) struct Scope<'a> {
 impl<'a> Scope<'a> {
     /// If the main subject is a service, the scope is wherever the named services run, and their databases. Otherwise
     /// it is whatever runs in the named locations.
-    pub(super) fn new(subjects: &[IncidentSubject], topology: Topology<'a>) -> Self {
+    pub(crate) fn new(subjects: &[IncidentSubject], topology: Topology<'a>) -> Self {
         let fleet = topology.fleet;
         let names =
             |kind: &str, name: &str| subjects.iter().any(|subject| subject.kind == kind && subject.name == name);
@@ -87,7 +87,7 @@ impl<'a> Scope<'a> {
         Self { subjects: all_subjects, locations, endpoints, services }
     }
 
-    pub(super) fn covers(&self, topic: &Topic) -> bool {
+    pub(crate) fn covers(&self, topic: &Topic) -> bool {
         match topic {
             Topic::Fleet | Topic::NoChange => true,
             Topic::Location { name, service } => {
@@ -106,7 +106,7 @@ impl<'a> Scope<'a> {
 }
 
 /// The endpoint at `subjects` that became unhealthy first, among those that did so recently.
-pub(crate) fn first_failing_endpoint(model: &Model, subjects: &[IncidentSubject], now: Now) -> Option<Symptom> {
+pub fn first_failing_endpoint(model: &Model, subjects: &[IncidentSubject], now: Now) -> Option<Symptom> {
     let fleet: &Fleet = &model.fleet;
     let scope = Scope::new(subjects, Topology { fleet, databases: &[] });
     let mut first: Option<Symptom> = None;

@@ -1,6 +1,6 @@
 //! One open incident: its diagnosis, its impact so far, and when it needs another record in the journal.
 
-use super::subjects::are_related;
+use crate::subjects::are_related;
 use std::collections::BTreeSet;
 use tidegate_api::ImpactLine;
 use tidegate_api::problems::{Problem, ProblemSeverity};
@@ -32,16 +32,16 @@ const SERVICES_MAX: usize = 20;
 
 /// A problem that is listed now.
 #[derive(Debug)]
-pub(super) struct ListedProblem<'a> {
-    pub(super) problem: &'a Problem,
-    pub(super) subjects: Vec<IncidentSubject>,
+pub(crate) struct ListedProblem<'a> {
+    pub(crate) problem: &'a Problem,
+    pub(crate) subjects: Vec<IncidentSubject>,
 }
 
 /// An observation that may have come before the problem that it led to.
 #[derive(Debug)]
-pub(crate) struct Symptom {
-    pub(super) at_ms: i64,
-    pub(super) text: String,
+pub struct Symptom {
+    pub(crate) at_ms: i64,
+    pub(crate) text: String,
 }
 
 /// An earlier title and cause.
@@ -60,7 +60,7 @@ struct Written {
 }
 
 #[derive(Debug)]
-pub(super) struct Tracked {
+pub(crate) struct Tracked {
     record: IncidentRecord,
     /// The IDs of the problems that it had when it last had any.
     problems: BTreeSet<String>,
@@ -75,7 +75,7 @@ pub(super) struct Tracked {
 
 impl Tracked {
     /// Begins an incident. Call [`Self::update`] in the same round.
-    pub(super) fn new(problem: &Problem, earlier: Option<Symptom>, now: Wall) -> Self {
+    pub(crate) fn new(problem: &Problem, earlier: Option<Symptom>, now: Wall) -> Self {
         let is_recent = now - Wall(problem.since_ms) <= LEAD_MAX;
         let since_ms = if is_recent { problem.since_ms.min(now.0) } else { now.0 };
         let symptom = match earlier {
@@ -94,7 +94,7 @@ impl Tracked {
     }
 
     /// Continues an incident that is open in the journal, and that this server does not see yet.
-    pub(super) fn resumed(record: &IncidentRecord, now: Now) -> Self {
+    pub(crate) fn resumed(record: &IncidentRecord, now: Now) -> Self {
         Self {
             record: record.clone(),
             problems: record.problems.iter().cloned().collect(),
@@ -107,7 +107,7 @@ impl Tracked {
     }
 
     /// Continues an incident that is open in the journal, and that this server has watched too.
-    pub(super) fn adopt(&mut self, journaled: &IncidentRecord, now: Now) {
+    pub(crate) fn adopt(&mut self, journaled: &IncidentRecord, now: Now) {
         let own = std::mem::replace(&mut self.record, journaled.clone());
         self.record.is_critical |= own.is_critical;
         self.record.counts_retries |= own.counts_retries;
@@ -120,38 +120,38 @@ impl Tracked {
     }
 
     /// Forgets that the incident was journaled, because the record may have been lost.
-    pub(super) fn forget_written(&mut self) {
+    pub(crate) fn forget_written(&mut self) {
         self.written = None;
     }
 
-    pub(super) fn is_written(&self) -> bool {
+    pub(crate) fn is_written(&self) -> bool {
         self.written.is_some()
     }
 
-    pub(super) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         self.quiet_since.is_some()
     }
 
-    pub(super) fn age(&self, now: Wall) -> Millis {
+    pub(crate) fn age(&self, now: Wall) -> Millis {
         now - Wall(self.record.detected_ms)
     }
 
-    pub(super) fn has_problem(&self, id: &str) -> bool {
+    pub(crate) fn has_problem(&self, id: &str) -> bool {
         self.problems.contains(id)
     }
 
-    pub(super) fn is_related_to(&self, subjects: &[IncidentSubject]) -> bool {
+    pub(crate) fn is_related_to(&self, subjects: &[IncidentSubject]) -> bool {
         are_related(&self.record.subjects, subjects)
     }
 
     /// Whether `record`, which another server may have written, describes this incident.
-    pub(super) fn is_same_as(&self, record: &IncidentRecord) -> bool {
+    pub(crate) fn is_same_as(&self, record: &IncidentRecord) -> bool {
         let overlaps = record.is_open() || record.at_ms >= self.record.started_ms;
         record.id == self.record.id || (overlaps && record.problems.iter().any(|id| self.has_problem(id)))
     }
 
     /// Takes in the incident's current problems, the worst first.
-    pub(super) fn update(&mut self, listed: &[&ListedProblem<'_>], now: Now) {
+    pub(crate) fn update(&mut self, listed: &[&ListedProblem<'_>], now: Now) {
         let Some(worst) = listed.first() else {
             if self.quiet_since.is_none() {
                 self.quiet_since = Some(now);
@@ -210,7 +210,7 @@ impl Tracked {
     }
 
     /// Counts the failures of a service at its current rate, for the time since the last round.
-    pub(super) fn count_failures(&mut self, line: &ImpactLine, elapsed: Millis) {
+    pub(crate) fn count_failures(&mut self, line: &ImpactLine, elapsed: Millis) {
         let figures = &line.figures;
         let Some(success_bps) = figures.success_bps else { return };
         let error_bps = 10_000_u16.saturating_sub(success_bps);
@@ -232,7 +232,7 @@ impl Tracked {
     }
 
     /// Takes over an incident that has the same cause. Returns the record that ends it, if the journal has it.
-    pub(super) fn absorb(&mut self, other: &Self, now: Wall) -> Option<IncidentRecord> {
+    pub(crate) fn absorb(&mut self, other: &Self, now: Wall) -> Option<IncidentRecord> {
         if other.record.started_ms < self.record.started_ms {
             self.record.started_ms = other.record.started_ms;
             self.record.first_symptom.clone_from(&other.record.first_symptom);
@@ -253,12 +253,12 @@ impl Tracked {
         })
     }
 
-    pub(super) fn is_over(&self, now: Mono) -> bool {
+    pub(crate) fn is_over(&self, now: Mono) -> bool {
         self.quiet_since.is_some_and(|since| now.since(since.mono) >= QUIET_PERIOD)
     }
 
     /// The last record of an incident that is over, unless it was too short to be one.
-    pub(super) fn finish(mut self) -> Option<IncidentRecord> {
+    pub(crate) fn finish(mut self) -> Option<IncidentRecord> {
         if !self.is_confirmed {
             return None;
         }
@@ -270,7 +270,7 @@ impl Tracked {
     }
 
     /// The record that the journal needs now, if any. It counts as written from here on.
-    pub(super) fn take_due_record(&mut self, now: Now) -> Option<IncidentRecord> {
+    pub(crate) fn take_due_record(&mut self, now: Now) -> Option<IncidentRecord> {
         if !self.is_confirmed {
             return None;
         }

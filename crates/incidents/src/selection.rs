@@ -1,9 +1,9 @@
 //! Chooses the journal entries of an incident's timeline, or of a chart's markers.
 
-use super::index::Index;
-use super::lines::{Line, Topic};
-use super::scope::{Scope, Topology};
-use super::subjects::are_related;
+use crate::index::Index;
+use crate::lines::{Line, Topic};
+use crate::scope::{Scope, Topology};
+use crate::subjects::are_related;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::incidents::TimelineKind;
 use tidegate_store::record::IncidentRecord;
@@ -17,9 +17,9 @@ const AFTERMATH_MS: i64 = 5 * 60_000;
 
 /// Unix milliseconds. Both ends are included.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Period {
-    pub(crate) from_ms: i64,
-    pub(crate) to_ms: i64,
+pub struct Period {
+    pub from_ms: i64,
+    pub to_ms: i64,
 }
 
 impl Period {
@@ -30,21 +30,21 @@ impl Period {
 
 /// An entry to read from the store.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Selected {
-    pub(super) sequence: u64,
-    pub(super) at_ms: i64,
-    pub(super) kind: TimelineKind,
+pub struct Selected {
+    pub sequence: u64,
+    pub(crate) at_ms: i64,
+    pub(crate) kind: TimelineKind,
 }
 
 #[derive(Debug)]
-pub(super) struct Selection {
+pub struct Selection {
     /// Oldest first.
-    pub(super) entries: Vec<Selected>,
-    pub(super) omitted: u32,
+    pub entries: Vec<Selected>,
+    pub omitted: u32,
 }
 
 /// The timeline of `incident`, whose subjects gave `scope`.
-pub(super) fn timeline(
+pub(crate) fn timeline(
     index: &Index,
     incident: &IncidentRecord,
     scope: &Scope<'_>,
@@ -84,7 +84,7 @@ fn timeline_end(index: &Index, incident: &IncidentRecord) -> i64 {
 }
 
 /// The markers of one service, or of the fleet if there is no `scope`.
-pub(super) fn markers(index: &Index, period: Period, scope: Option<&Scope<'_>>, topology: Topology<'_>) -> Selection {
+pub(crate) fn markers(index: &Index, period: Period, scope: Option<&Scope<'_>>, topology: Topology<'_>) -> Selection {
     let is_covered = |line: &&Line| match scope {
         Some(scope) => scope.covers(&line.topic),
         None => !matches!(line.topic, Topic::SameDecision),
