@@ -3,7 +3,11 @@
 //! The journal already has verdicts, moves, acknowledgements, failovers and operators' actions. It lacks what ties them
 //! together, and what users saw. The [`Recorder`] therefore turns the current problems into incident records, which the
 //! leader journals. Every server follows the journal in an [`Index`], and answers from that alone.
+//!
+//! [`impact`] sums what clients saw, and [`drills`] measures rehearsed outages. The crate does no I/O.
 
+pub mod drills;
+pub mod impact;
 mod index;
 mod lines;
 mod markdown;

@@ -4,15 +4,12 @@
 //! leader. It stores its measurements every few seconds, so that the next leader continues the same report.
 
 mod record;
-mod sample;
 mod switchovers;
-mod tracker;
 
-pub(crate) use record::DrillHistory;
 pub(crate) use switchovers::{DrillDatabases, Switchover, SwitchoverStart};
+pub(crate) use tidegate_incidents::drills::DrillHistory;
 
 use crate::runtime::{ModelWatch, clock, lock};
-use sample::Sample;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -20,8 +17,9 @@ use std::time::Duration;
 use tidegate_api::{self as api, ApiError, Code, DrillPhase};
 use tidegate_controller::{DrillForecast, Model};
 use tidegate_domain::{Drain, Millis, Mono};
+use tidegate_incidents::drills::{Sample, Tracker, histories, micros, price};
+use tidegate_store::record::Location;
 use tidegate_store::{Store, StoreError, off_runtime};
-use tracker::Tracker;
 
 /// Interval between samples of a running drill, and therefore the precision of its times.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
@@ -106,7 +104,7 @@ impl Drills {
             // A drill is refused unless the other locations can take all of the demand.
             failed_requests: 0,
             write_pause_ms: switchovers::last_pause(&self.reports().await?, &chosen.moved),
-            cost_micros: tracker::micros(forecast.cost),
+            cost_micros: micros(forecast.cost),
         };
         let started = clock::wall();
         let not_drilled = forecast.skipped.iter().cloned().chain(chosen.skipped).collect();
@@ -143,7 +141,7 @@ impl Drills {
         if progress.running.is_some() {
             return Err(unfinished());
         }
-        let baseline = Sample::take(before, &report, None).await;
+        let baseline = take_sample(before, &report, None).await;
         report.id = submit.await?;
         if let Some(drill) = self.model.latest().as_deref().and_then(Model::drill) {
             report.started_ms = drill.at.0;
@@ -179,7 +177,7 @@ impl Drills {
             && let Some(drill) = model.drill().filter(|drill| drill.id != progress.newest_id)
         {
             let report = adopted_report(&model, drill, databases).await;
-            let baseline = Sample::take(Arc::clone(&model), &report, None).await;
+            let baseline = take_sample(Arc::clone(&model), &report, None).await;
             progress.newest_id = drill.id;
             progress.running = Some(Tracker::begin(report, baseline));
         }
@@ -193,7 +191,7 @@ impl Drills {
     async fn measure(&self, progress: &mut Progress) -> Result<(), StoreError> {
         let Some(model) = self.model.latest().filter(|model| model.is_leader) else { return Ok(()) };
         let Some(tracker) = &mut progress.running else { return Ok(()) };
-        let sample = Sample::take(model, tracker.report(), tracker.priced_generation()).await;
+        let sample = take_sample(model, tracker.report(), tracker.priced_generation()).await;
         if !sample.is_running && tracker.report().end.is_none() {
             let ended = off_runtime(Arc::clone(&self.store), record::read_end).await?;
             tracker.end(ended, sample.wall);
@@ -231,7 +229,7 @@ impl Drills {
             return Ok(());
         }
         let records = off_runtime(Arc::clone(&self.store), record::read_all).await?;
-        *lock(&self.histories) = record::histories(&records);
+        *lock(&self.histories) = histories(&records);
         let newest = records.into_iter().next();
         let newest_id = newest.as_ref().map_or(0, |record| record.report.id);
         let unfinished = newest.filter(|record| record.report.phase != DrillPhase::Finished);
@@ -301,4 +299,18 @@ async fn adopted_report(model: &Model, drill: &Drain, databases: &dyn DrillDatab
 fn unavailable(error: &StoreError) -> Box<ApiError> {
     let remedy = "try again when `tidegate status` shows that the store is healthy";
     Box::new(ApiError::new(Code::StoreUnavailable, error.to_string(), remedy).retryable())
+}
+
+/// Pricing a plan takes long in a large fleet, so it runs on a blocking thread, and once for each generation.
+async fn take_sample(model: Arc<Model>, report: &api::DrillReport, priced_generation: Option<u64>) -> Sample {
+    let now = clock::now();
+    let scope = Location::new(&report.location).ok().and_then(|location| location.scope(&model.fleet));
+    let Some(scope) = scope else {
+        return Sample { wall: now.wall, cannot_return: true, requests: model.requests, ..Sample::default() };
+    };
+    let mut sample = Sample::without_price(&model, report.id, scope, now);
+    if priced_generation != Some(model.generation) {
+        sample.price = tokio::task::spawn_blocking(move || price(&model, scope, now)).await.ok().flatten();
+    }
+    sample
 }

@@ -1,26 +1,15 @@
 //! Stores the report of each drill as JSON, under a key of its own.
 
-use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
-use tidegate_api::{DrillOutcome, DrillPhase, DrillReport};
+use std::collections::BTreeSet;
 use tidegate_controller::{EndedDrill, keys};
+use tidegate_incidents::drills::DrillRecord;
 use tidegate_store::{Condition, Op, Store, StoreError, Txn};
 
 /// This many reports are kept, and the last completed one of each location besides.
 const REPORTS_MAX: usize = 100;
 /// Deletions per transaction. Each drill adds only one report.
 const DELETIONS_MAX: usize = 20;
-
-/// A report, and what another leader needs to continue it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct DrillRecord {
-    pub(super) report: DrillReport,
-    /// The time of the last sample, in Unix milliseconds.
-    pub(super) measured_until_ms: i64,
-    /// The hourly cost outside the location before the drill, in millionths of a US dollar.
-    pub(super) hourly_before_micros: i64,
-}
 
 fn key(id: u64) -> String {
     format!("{}{id:016x}", keys::DRILL)
@@ -62,36 +51,6 @@ pub(super) fn write(store: &dyn Store, record: &DrillRecord, term: u64) -> Resul
     Ok(())
 }
 
-/// What the drills of one location have shown.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct DrillHistory {
-    /// The end of the last completed drill, in Unix milliseconds.
-    pub(crate) completed_at_ms: Option<i64>,
-    /// Describes the last drill that errors ended, unless one has been completed since.
-    pub(crate) failure: Option<String>,
-}
-
-impl DrillHistory {
-    /// Takes in a report that is newer than all earlier ones.
-    pub(super) fn add(&mut self, report: &DrillReport) {
-        let Some(end) = &report.end else { return };
-        if end.outcome == DrillOutcome::Errors {
-            self.failure = Some(format!("drill #{} ended early: {}", report.id, end.why));
-        } else if report.completed_at_ms().is_some() && report.phase == DrillPhase::Finished {
-            *self = Self { completed_at_ms: Some(end.at_ms), failure: None };
-        }
-    }
-}
-
-/// By location. `records` are newest first.
-pub(super) fn histories(records: &[DrillRecord]) -> BTreeMap<String, DrillHistory> {
-    let mut histories: BTreeMap<String, DrillHistory> = BTreeMap::new();
-    for record in records.iter().rev() {
-        histories.entry(record.report.location.clone()).or_default().add(&record.report);
-    }
-    histories
-}
-
 pub(super) fn prune(store: &dyn Store) -> Result<(), StoreError> {
     let mut completed = BTreeSet::new();
     let mut deletions = Vec::new();
@@ -110,7 +69,8 @@ pub(super) fn prune(store: &dyn Store) -> Result<(), StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_api::DrillEnd;
+    use tidegate_api::{DrillEnd, DrillOutcome, DrillPhase, DrillReport};
+    use tidegate_incidents::drills::histories;
     use tidegate_store::Memory;
 
     fn finished(id: u64, location: &str, outcome: DrillOutcome) -> DrillRecord {
@@ -153,16 +113,5 @@ mod tests {
         let records = read_all(&store).unwrap();
         assert_eq!(records.len(), REPORTS_MAX + 1);
         assert_eq!(histories(&records)["aws"].completed_at_ms, Some(2));
-    }
-
-    #[test]
-    fn failed_drill_counts_until_a_later_one_is_completed() {
-        let newest_first = [
-            finished(3, "aws", DrillOutcome::Completed),
-            finished(2, "aws", DrillOutcome::Stopped),
-            finished(1, "aws", DrillOutcome::Errors),
-        ];
-        assert!(histories(&newest_first[1..])["aws"].failure.as_ref().unwrap().starts_with("drill #1 "));
-        assert_eq!(histories(&newest_first)["aws"], DrillHistory { completed_at_ms: Some(3), failure: None });
     }
 }

@@ -1,12 +1,12 @@
 //! Moves the primaries out of a drilled location and back. Each move is an operator's switchover, with all its checks.
 
-use crate::drills::tracker::pause_ms;
 use crate::runtime::{ModelWatch, clock};
 use std::time::Duration;
 use tidegate_api::{
     ApiError, Code, DatabaseLine, Databases, DrillOutcome, DrillReport, DrillSwitchover, DrilledDatabase,
 };
 use tidegate_domain::{Millis, Mono};
+use tidegate_incidents::drills::pause_ms;
 
 /// How long a refused switchover is tried again. A former primary can take over only once it has been rebuilt.
 const RETRY_FOR: Millis = Millis(120_000);

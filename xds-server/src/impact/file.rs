@@ -4,12 +4,12 @@
 //! memory. A line that a crash or a later version has made unreadable is skipped. Nothing else depends on the file, so
 //! it is in neither the store nor its backups.
 
-use super::onsets::SavedOutages;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use tidegate_api::{ImpactPoint, ServiceSample};
+use tidegate_incidents::impact::SavedOutages;
 
 /// A file is not replaced while it is smaller than this.
 const REWRITE_BYTES_MIN: u64 = 1 << 20;

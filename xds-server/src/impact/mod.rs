@@ -5,18 +5,14 @@
 //! second, and the other servers poll those sums. Each keeps its own charts in a file.
 
 mod archive;
-mod counts;
 mod envoy_stats;
 mod file;
-mod history;
-mod onsets;
 mod task;
 #[cfg(test)]
 mod tests;
 mod tracker;
-mod window;
 
 pub(crate) use envoy_stats::envoy_stats_service;
 pub(crate) use task::ImpactTask;
+pub(crate) use tidegate_incidents::impact::{Period, Selection};
 pub(crate) use tracker::ImpactTracker;
-pub(crate) use window::{Period, Selection};

@@ -1,9 +1,7 @@
 //! Tests of the counts from each kind of proxy, and of what survives a restart.
 
 use super::archive::ChartArchive;
-use super::counts::Counts;
 use super::envoy_stats::EnvoyStats;
-use super::history::RequestHistory;
 use super::{ImpactTracker, Period, Selection};
 use crate::cluster::RemoteRequests;
 use crate::runtime::lock;
@@ -137,29 +135,6 @@ fn grpc_errors_that_only_envoys_tries_show_make_a_service_fail() -> Result<()> {
     assert_eq!(numbers(figures(UpstreamProtocol::Http2, 50)?), [54, 50, 0], "tries lack Envoy's own 503");
     assert_eq!(numbers(figures(UpstreamProtocol::Http1, 0)?), [0, 0, 0], "gRPC needs HTTP/2");
     Ok(())
-}
-
-#[test]
-fn one_failure_is_never_rounded_away() {
-    let counts = Counts { requests: 1_000_000, failed: 1, tries: 0, timed: 4, took_ms: 50, ..Counts::default() };
-    let figures = counts.figures(Millis(10_000));
-    assert_eq!(figures.success_bps, Some(9_999));
-    assert_eq!(figures.mean_latency_ms, Some(13));
-    assert_eq!(figures.milli_rps, 100_000_000);
-}
-
-#[test]
-fn large_fleet_has_fewer_points_of_a_longer_period() {
-    let mut history = RequestHistory::new(at(0).mono);
-    history.set_services(1_000, |_| true);
-    for step in 1..=1_500 {
-        history.add("web", Counts { requests: 1, ..Counts::default() });
-        history.close_periods(at(step * 10));
-    }
-    let points = history.of("web");
-    assert_eq!(points.len(), 100);
-    assert!(points.iter().all(|point| point.period_ms == 110_000 && point.figures.requests == 11));
-    assert_eq!(history.of("").len(), 1_080);
 }
 
 struct Server {

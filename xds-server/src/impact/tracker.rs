@@ -1,9 +1,5 @@
 //! Sums the request counts of all proxies, and answers queries about them. Does no I/O.
 
-use super::counts::Counts;
-use super::history::{FLEET, RequestHistory};
-use super::onsets::EarlierOutages;
-use super::window::{ClassNames, Period, Selection, Window};
 use crate::cluster::{RemoteRequests, try_rows};
 use crate::runtime::{clock, lock};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +7,9 @@ use std::sync::Mutex;
 use tidegate_api::{self as api, ImpactLine, ImpactPoint, RequestFigures};
 use tidegate_controller::{ClassLoad, Now};
 use tidegate_domain::{Fleet, Mono, Revision, UpstreamProtocol};
+use tidegate_incidents::impact::{
+    ClassNames, Counts, EarlierOutages, FLEET, Period, RequestHistory, Selection, Window,
+};
 use tidegate_proto::requests::{self, FEATURE_METADATA, FEATURE_STATISTICS};
 use tidegate_proto::v1::RequestRow;
 

@@ -21,7 +21,7 @@ const NOTES_MAX: usize = 20;
 const REQUESTS_MIN: u64 = 5;
 
 /// Converts to millionths of a US dollar.
-pub(super) fn micros(amount: PicoDollars) -> i64 {
+pub fn micros(amount: PicoDollars) -> i64 {
     i64::try_from(amount.0 / PICO_PER_MICRO).unwrap_or(i64::MAX)
 }
 
@@ -38,7 +38,7 @@ struct Saved {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Tracker {
+pub struct Tracker {
     report: DrillReport,
     measured_until: Wall,
     hourly_before: PicoDollars,
@@ -61,7 +61,7 @@ pub(super) struct Tracker {
 
 impl Tracker {
     /// `baseline` is from before the drill.
-    pub(super) fn begin(mut report: DrillReport, baseline: Sample) -> Self {
+    pub fn begin(mut report: DrillReport, baseline: Sample) -> Self {
         for (group, rate) in baseline.edge_rates {
             report.edges.entry(group).or_default().before_milli_rps = rate;
         }
@@ -78,7 +78,7 @@ impl Tracker {
     }
 
     /// Continues the report of another leader.
-    pub(super) fn resume(record: DrillRecord, now: Wall) -> Self {
+    pub fn resume(record: DrillRecord, now: Wall) -> Self {
         let DrillRecord { mut report, measured_until_ms, hourly_before_micros } = record;
         let measured_until = Wall(measured_until_ms);
         if report.notes.len() < NOTES_MAX {
@@ -89,11 +89,11 @@ impl Tracker {
         Self { report, measured_until, hourly_before: from_micros(hourly_before_micros), cost, ..Self::default() }
     }
 
-    pub(super) fn report(&self) -> &DrillReport {
+    pub fn report(&self) -> &DrillReport {
         &self.report
     }
 
-    pub(super) fn record(&self) -> DrillRecord {
+    pub fn record(&self) -> DrillRecord {
         DrillRecord {
             report: self.report.clone(),
             measured_until_ms: self.measured_until.0,
@@ -101,7 +101,7 @@ impl Tracker {
         }
     }
 
-    pub(super) fn priced_generation(&self) -> Option<u64> {
+    pub fn priced_generation(&self) -> Option<u64> {
         self.price.map(|price| price.generation)
     }
 
@@ -109,13 +109,13 @@ impl Tracker {
         self.saved.is_some_and(|saved| saved.phase == self.report.phase)
     }
 
-    pub(super) fn needs_saving(&self, interval: Millis, now: Mono) -> bool {
+    pub fn needs_saving(&self, interval: Millis, now: Mono) -> bool {
         let is_current =
             |saved: Saved| saved.switchovers == self.switchovers().count() && now.since(saved.at) < interval;
         !self.is_phase_saved() || !self.saved.is_some_and(is_current)
     }
 
-    pub(super) fn mark_saved(&mut self, now: Mono) {
+    pub fn mark_saved(&mut self, now: Mono) {
         self.saved = Some(Saved { at: now, phase: self.report.phase, switchovers: self.switchovers().count() });
     }
 
@@ -124,7 +124,7 @@ impl Tracker {
     }
 
     /// Records that the drill's drain is gone. `stored` is the last end that this cell's controller stored.
-    pub(super) fn end(&mut self, stored: Option<EndedDrill>, now: Wall) {
+    pub fn end(&mut self, stored: Option<EndedDrill>, now: Wall) {
         let until = Wall(self.report.until_ms);
         let ended = stored.filter(|ended| ended.id == self.report.id).unwrap_or_else(|| {
             let (cause, why) = if self.measured_until + CLOCK_SKEW >= until {
@@ -171,7 +171,7 @@ impl Tracker {
         at_edges || self.report.requests.saturating_sub(self.requests_until_empty) >= REQUESTS_MIN
     }
 
-    pub(super) fn observe(&mut self, sample: Sample) {
+    pub fn observe(&mut self, sample: Sample) {
         if self.report.phase == DrillPhase::Finished {
             return;
         }
@@ -264,7 +264,7 @@ impl Tracker {
     }
 
     /// The next database that must move, in the direction of the present phase.
-    pub(super) fn next_database(&self) -> Option<&DrilledDatabase> {
+    pub fn next_database(&self) -> Option<&DrilledDatabase> {
         match self.report.phase {
             DrillPhase::Holding => self.report.databases.iter().find(|database| database.away.is_none()),
             DrillPhase::Returning => self.report.databases.get(self.databases_returned),
@@ -273,7 +273,7 @@ impl Tracker {
     }
 
     /// Records the switchovers of the database that [`Self::next_database`] named in the phase `began_in`.
-    pub(super) fn update_database(&mut self, updated: DrilledDatabase, began_in: DrillPhase, now: Wall) {
+    pub fn update_database(&mut self, updated: DrilledDatabase, began_in: DrillPhase, now: Wall) {
         if let Some(database) = self.report.databases.iter_mut().find(|database| database.name == updated.name) {
             *database = updated;
         }
@@ -286,7 +286,7 @@ impl Tracker {
     }
 }
 
-pub(super) fn pause_ms(switchover: &DrillSwitchover) -> Option<u64> {
+pub fn pause_ms(switchover: &DrillSwitchover) -> Option<u64> {
     match switchover {
         DrillSwitchover::Done { pause_ms } => *pause_ms,
         DrillSwitchover::Failed { .. } => None,

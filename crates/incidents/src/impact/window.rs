@@ -10,7 +10,7 @@ const BUCKET_MS: u64 = 5_000;
 
 /// A period that ends now. Its last bucket is still filling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Period {
+pub enum Period {
     /// 10 to 15 seconds. Envoy exports every five, so a shorter period would often miss its requests.
     Recent,
     /// 55 to 60 seconds.
@@ -33,20 +33,20 @@ fn bucket(at: Mono) -> u64 {
 
 /// The services that a report lists.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Selection<'a> {
+pub struct Selection<'a> {
     /// Exactly this service.
-    pub(crate) service: Option<&'a str>,
+    pub service: Option<&'a str>,
     /// Text that the name must contain.
-    pub(crate) search: &'a str,
+    pub search: &'a str,
     /// Leave out the services without requests.
-    pub(crate) is_busy_only: bool,
-    pub(crate) offset: usize,
-    pub(crate) limit: usize,
+    pub is_busy_only: bool,
+    pub offset: usize,
+    pub limit: usize,
 }
 
 impl Selection<'_> {
     /// Every service that had requests.
-    pub(crate) const BUSY: Selection<'static> =
+    pub const BUSY: Selection<'static> =
         Selection { service: None, search: "", is_busy_only: true, offset: 0, limit: usize::MAX };
 
     fn includes(&self, service: &str) -> bool {
@@ -81,7 +81,8 @@ impl Buckets {
 
 #[derive(Debug, Default)]
 struct ClassWindow {
-    /// All requests of the class. Those of `regions` lack some, and may be tries where these are not.
+    /// All requests of the class. The counts in `regions` lack the requests that reached no region. For Envoy they also
+    /// count each try, while this total counts each request once.
     total: Buckets,
     regions: BTreeMap<String, Buckets>,
 }
@@ -113,11 +114,11 @@ impl ClassWindow {
 }
 
 /// The fleet's names: for each service, those of its classes.
-pub(super) type ClassNames = BTreeMap<String, Vec<String>>;
+pub type ClassNames = BTreeMap<String, Vec<String>>;
 
 /// Holds twelve buckets for each class and region with traffic. The caller adds only the fleet's names.
 #[derive(Debug)]
-pub(super) struct Window {
+pub struct Window {
     started: Mono,
     classes: BTreeMap<String, ClassWindow>,
     /// The classes whose endpoints speak HTTP/2, and so may answer gRPC calls.
@@ -127,22 +128,22 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub(super) fn new(started: Mono) -> Self {
+    pub fn new(started: Mono) -> Self {
         Self { started, classes: BTreeMap::new(), http2_classes: BTreeSet::new(), first_kept: 0 }
     }
 
-    pub(super) fn set_http2_classes(&mut self, classes: BTreeSet<String>) {
+    pub fn set_http2_classes(&mut self, classes: BTreeSet<String>) {
         self.http2_classes = classes;
     }
 
     /// Adds requests to one region of a class, or to its total if `region` is empty.
-    pub(super) fn add(&mut self, class: String, region: String, counts: Counts, at: Mono) {
+    pub fn add(&mut self, class: String, region: String, counts: Counts, at: Mono) {
         let window = self.classes.entry(class).or_default();
         let buckets = if region.is_empty() { &mut window.total } else { window.regions.entry(region).or_default() };
         buckets.add(bucket(at), counts);
     }
 
-    pub(super) fn forget_old(&mut self, now: Mono) {
+    pub fn forget_old(&mut self, now: Mono) {
         let first = Period::Minute.first_bucket(now);
         if std::mem::replace(&mut self.first_kept, first) == first {
             return;
@@ -177,7 +178,7 @@ impl Window {
     }
 
     /// The figures of one service, which has these `classes`.
-    pub(super) fn service_line(&self, service: &str, classes: &[String], period: Period, now: Mono) -> ImpactLine {
+    pub fn service_line(&self, service: &str, classes: &[String], period: Period, now: Mono) -> ImpactLine {
         let first = period.first_bucket(now);
         let mut sum = Counts::default();
         for class in classes {
@@ -187,13 +188,7 @@ impl Window {
     }
 
     /// The figures of the fleet, and of the selected services.
-    pub(super) fn report(
-        &self,
-        names: &ClassNames,
-        period: Period,
-        selection: Selection<'_>,
-        now: Mono,
-    ) -> api::Impact {
+    pub fn report(&self, names: &ClassNames, period: Period, selection: Selection<'_>, now: Mono) -> api::Impact {
         let first = period.first_bucket(now);
         let length = self.length_from(first, now);
         let mut fleet = Counts::default();

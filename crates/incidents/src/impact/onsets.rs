@@ -23,30 +23,30 @@ struct Onset {
 
 /// The outages at one time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct SavedOutages {
+pub struct SavedOutages {
     at_ms: i64,
     outages: Vec<Onset>,
 }
 
 impl SavedOutages {
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.outages.is_empty()
     }
 }
 
 /// The outages from before this process started.
 #[derive(Debug)]
-pub(super) struct EarlierOutages {
+pub struct EarlierOutages {
     started: Wall,
     saved: SavedOutages,
 }
 
 impl EarlierOutages {
-    pub(super) fn new(started: Wall) -> Self {
+    pub fn new(started: Wall) -> Self {
         Self { started, saved: SavedOutages::default() }
     }
 
-    pub(super) fn restore(&mut self, saved: SavedOutages) {
+    pub fn restore(&mut self, saved: SavedOutages) {
         let downtime_ms = self.started.0.saturating_sub(saved.at_ms);
         if (0..=DOWNTIME_MAX_MS).contains(&downtime_ms) {
             self.saved = saved;
@@ -54,7 +54,7 @@ impl EarlierOutages {
     }
 
     /// The duration of an outage that this process has known for `for_ms`.
-    pub(super) fn duration_ms(&self, what: &str, health: &str, for_ms: u64, now: Wall) -> u64 {
+    pub fn duration_ms(&self, what: &str, health: &str, for_ms: u64, now: Wall) -> u64 {
         let detected_ms = now.0.saturating_sub_unsigned(for_ms);
         if detected_ms > self.started.0.saturating_add(REDETECTION_MS) {
             return for_ms;
@@ -65,7 +65,7 @@ impl EarlierOutages {
     }
 
     /// The record to save. The durations in `current` must have been corrected.
-    pub(super) fn to_save(&self, current: &[UnhealthySubject], now: Wall) -> SavedOutages {
+    pub fn to_save(&self, current: &[UnhealthySubject], now: Wall) -> SavedOutages {
         let onset = |subject: &UnhealthySubject| Onset {
             what: subject.what.clone(),
             health: subject.health.clone(),

@@ -7,7 +7,7 @@ use tidegate_controller::Now;
 use tidegate_domain::{Millis, Mono};
 
 /// The name of the whole fleet's series, which no service can have.
-pub(super) const FLEET: &str = "";
+pub const FLEET: &str = "";
 /// The period of a point of the fleet, and the shortest period of a service's.
 const PERIOD: Millis = Millis(10_000);
 /// Points of one series. At the shortest period, these cover three hours.
@@ -41,7 +41,7 @@ impl OpenPeriod {
 }
 
 #[derive(Debug)]
-pub(super) struct RequestHistory {
+pub struct RequestHistory {
     /// Points by service, oldest first.
     series: BTreeMap<String, VecDeque<ImpactPoint>>,
     fleet_period: OpenPeriod,
@@ -51,7 +51,7 @@ pub(super) struct RequestHistory {
 }
 
 impl RequestHistory {
-    pub(super) fn new(started: Mono) -> Self {
+    pub fn new(started: Mono) -> Self {
         let period = || OpenPeriod { began: started, sums: BTreeMap::new() };
         Self {
             series: BTreeMap::new(),
@@ -62,7 +62,7 @@ impl RequestHistory {
     }
 
     /// Forgets the services that are gone, and divides the points among the `count` that exist.
-    pub(super) fn set_services(&mut self, count: usize, exists: impl Fn(&str) -> bool) {
+    pub fn set_services(&mut self, count: usize, exists: impl Fn(&str) -> bool) {
         self.service_points_max = (POINTS_MAX / count.max(1)).clamp(2, SERIES_POINTS_MAX);
         self.series.retain(|name, _| name == FLEET || exists(name));
         for (_, points) in self.series.iter_mut().filter(|(name, _)| name.as_str() != FLEET) {
@@ -71,13 +71,13 @@ impl RequestHistory {
         }
     }
 
-    pub(super) fn add(&mut self, service: &str, counts: Counts) {
+    pub fn add(&mut self, service: &str, counts: Counts) {
         self.fleet_period.add(FLEET, counts);
         self.service_period.add(service, counts);
     }
 
     /// Makes points of the periods that have ended, and returns them.
-    pub(super) fn close_periods(&mut self, now: Now) -> Vec<(String, ImpactPoint)> {
+    pub fn close_periods(&mut self, now: Now) -> Vec<(String, ImpactPoint)> {
         let stretch = SERIES_POINTS_MAX.div_ceil(self.service_points_max) as u64;
         let mut points = self.fleet_period.close(PERIOD, now);
         points.extend(self.service_period.close(Millis(PERIOD.0 * stretch), now));
@@ -89,7 +89,7 @@ impl RequestHistory {
 
     /// Appends a point. If the clock was set back, the points that now lie in the future are dropped, because charts
     /// need ordered times.
-    pub(super) fn push(&mut self, series: &str, point: ImpactPoint) {
+    pub fn push(&mut self, series: &str, point: ImpactPoint) {
         let limit = if series == FLEET { SERIES_POINTS_MAX } else { self.service_points_max };
         let points = self.series.entry(series.to_owned()).or_default();
         points.truncate(points.partition_point(|earlier| earlier.at_ms < point.at_ms));
@@ -97,11 +97,36 @@ impl RequestHistory {
         points.push_back(point);
     }
 
-    pub(super) fn of(&self, series: &str) -> Vec<ImpactPoint> {
+    pub fn of(&self, series: &str) -> Vec<ImpactPoint> {
         self.series.get(series).into_iter().flatten().copied().collect()
     }
 
-    pub(super) fn names(&self) -> Vec<String> {
+    pub fn names(&self) -> Vec<String> {
         self.series.keys().cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_domain::Wall;
+
+    fn at(seconds: u64) -> Now {
+        let elapsed = Millis(seconds * 1_000);
+        Now { mono: Mono(0) + Millis(1_000_000) + elapsed, wall: Wall(1_800_000_000_000) + elapsed }
+    }
+
+    #[test]
+    fn large_fleet_has_fewer_points_of_a_longer_period() {
+        let mut history = RequestHistory::new(at(0).mono);
+        history.set_services(1_000, |_| true);
+        for step in 1..=1_500 {
+            history.add("web", Counts { requests: 1, ..Counts::default() });
+            history.close_periods(at(step * 10));
+        }
+        let points = history.of("web");
+        assert_eq!(points.len(), 100);
+        assert!(points.iter().all(|point| point.period_ms == 110_000 && point.figures.requests == 11));
+        assert_eq!(history.of("").len(), 1_080);
     }
 }

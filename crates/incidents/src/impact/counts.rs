@@ -8,23 +8,23 @@ use tidegate_proto::v1::RequestRow;
 
 /// The numbers of a [`RequestRow`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Counts {
-    pub(super) requests: u64,
-    pub(super) failed: u64,
-    pub(super) tries: u64,
-    pub(super) timed: u64,
-    pub(super) took_ms: u64,
-    pub(super) redirects: u64,
-    pub(super) client_errors: u64,
+pub struct Counts {
+    pub requests: u64,
+    pub failed: u64,
+    pub tries: u64,
+    pub timed: u64,
+    pub took_ms: u64,
+    pub redirects: u64,
+    pub client_errors: u64,
 }
 
 impl Counts {
-    pub(super) fn of(row: &RequestRow) -> Self {
+    pub fn of(row: &RequestRow) -> Self {
         let RequestRow { requests, failed, tries, timed, took_ms, redirects, client_errors, .. } = *row;
         Self { requests, failed, tries, timed, took_ms, redirects, client_errors }
     }
 
-    pub(super) fn into_row(self, class: String, region: String) -> RequestRow {
+    pub fn into_row(self, class: String, region: String) -> RequestRow {
         let Self { requests, failed, tries, timed, took_ms, redirects, client_errors } = self;
         RequestRow {
             class,
@@ -40,7 +40,7 @@ impl Counts {
         }
     }
 
-    pub(super) fn add(&mut self, other: Self) {
+    pub fn add(&mut self, other: Self) {
         self.requests = self.requests.saturating_add(other.requests);
         self.failed = self.failed.saturating_add(other.failed);
         self.tries = self.tries.saturating_add(other.tries);
@@ -105,4 +105,18 @@ pub(super) fn sort_worst_first(lines: &mut [ImpactLine]) {
         let success_bps = line.figures.success_bps.unwrap_or(u16::MAX);
         (!line.is_outage(), !line.is_failing(), success_bps, Reverse(line.figures.requests))
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_failure_is_never_rounded_away() {
+        let counts = Counts { requests: 1_000_000, failed: 1, tries: 0, timed: 4, took_ms: 50, ..Counts::default() };
+        let figures = counts.figures(Millis(10_000));
+        assert_eq!(figures.success_bps, Some(9_999));
+        assert_eq!(figures.mean_latency_ms, Some(13));
+        assert_eq!(figures.milli_rps, 100_000_000);
+    }
 }
