@@ -3,9 +3,6 @@
 //! The controller decides which changes need one, and refuses them without an approval. This module remembers what was
 //! requested, in the store, so that any server can show a request and any later leader can carry it out.
 
-mod reach;
-mod request;
 pub(crate) mod stored;
 
-pub(crate) use reach::Reach;
-pub(crate) use request::{Action, Basis, Request, RequestState, RequestedRollout, Situation};
+pub(crate) use tidegate_access::approvals::{Action, Basis, Reach, Request, RequestState, RequestedRollout, Situation};

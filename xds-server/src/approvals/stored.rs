@@ -1,7 +1,7 @@
 //! Reads and writes requests in the store. Every function blocks.
 
-use super::request::{Action, Request, Situation};
 use anyhow::{Result, ensure};
+use tidegate_access::approvals::{Action, Request, Situation};
 use tidegate_controller::keys;
 use tidegate_domain::Wall;
 use tidegate_store::{BlobHash, Condition, Op, Store, Txn, Urgency};

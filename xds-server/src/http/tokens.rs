@@ -7,7 +7,7 @@ use super::{HttpError, JsonResult, Shared};
 use crate::app::App;
 use crate::audit;
 use crate::runtime::clock;
-use crate::stored_tokens::{self, Committed, NewCredential, ServerAddress, Survey};
+use crate::stored_tokens::{self, Committed, ServerAddress, Survey};
 use axum::Json;
 use tidegate_api::stored_tokens::{
     CreateTokenRequest, ResumeTokensRequest, RevokeTokenRequest, TokenChange, TokenList, TokenServerLine,
@@ -37,7 +37,7 @@ pub(super) async fn create_token(
 ) -> JsonResult<TokenChange> {
     let description = format!("the creation of the token `{:.80}`", request.name);
     let write = operator_write(&app, &caller, description, &request.reason).await?;
-    let credential = NewCredential::generate()
+    let credential = stored_tokens::generate_credential()
         .map_err(|error| ApiError::new(Code::Internal, error.to_string(), "check the server log"))?;
     let now = clock::wall();
     let drafted = write.check(stored_tokens::draft(&request, &caller, &credential, now)).await?;

@@ -7,31 +7,26 @@
 //! A server that is cut off from the store drops out of the member list, but still accepts what it has cached. So each
 //! server lists itself in the global store before it caches a token, and a revocation needs all that are listed.
 
-mod cache;
-mod creation;
 mod files;
-mod revocation;
 mod service;
 mod storage;
 mod survey;
-mod table;
 #[cfg(test)]
 mod tests;
-mod token;
 
-pub(crate) use creation::{NewCredential, create, draft};
 pub(crate) use files::{file_check, file_lines};
-pub(crate) use revocation::{resume, revoke};
 pub(crate) use storage::Committed;
 pub(crate) use survey::{ServerAddress, Survey};
+pub(crate) use tidegate_access::stored_tokens::{create, draft, resume, revoke};
 
 use crate::flags::Serve;
 use crate::runtime::server_client::ServerDialer;
-use crate::runtime::{clock, lock};
-use cache::Cache;
+use crate::runtime::{clock, lock, random_id};
+use anyhow::Context;
+use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use table::{Change, Table};
+use tidegate_access::stored_tokens::{Cache, Change, NewCredential, SECRET_PREFIX, Table, TokenState};
 use tidegate_api::access::Principal;
 use tidegate_api::render::counted;
 use tidegate_api::stored_tokens::StoredTokenLine;
@@ -42,7 +37,6 @@ use tidegate_global::{GlobalStore, incarnation};
 use tidegate_identity::Identity;
 use tidegate_proto::v1::{TokenSyncReply, TokenSyncRequest};
 use tidegate_store::StoreError;
-use token::{SECRET_PREFIX, TokenState};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -80,6 +74,13 @@ pub(crate) fn server_name(cell: Option<&Name>, name: &str) -> String {
         Some(cell) => format!("{cell}/{name}"),
         None => name.to_owned(),
     }
+}
+
+/// Generates the ID and the secret of a new token.
+pub(crate) fn generate_credential() -> anyhow::Result<NewCredential> {
+    let mut random = [0_u8; 24];
+    SystemRandom::new().fill(&mut random).ok().context("cannot read the system's random source")?;
+    Ok(NewCredential::new(random_id()?, random))
 }
 
 impl StoredTokens {

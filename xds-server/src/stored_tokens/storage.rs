@@ -1,10 +1,9 @@
 //! Reads and changes the tokens in the global store, and the list of the servers that cache them. Every function blocks.
 
 use super::survey::ServerAddress;
-use super::table::{Change, Table};
-use super::token::StoredToken;
 use crate::runtime::random_id;
 use std::collections::BTreeMap;
+use tidegate_access::stored_tokens::{Change, StoredToken, Table};
 use tidegate_api::{ApiError, Code};
 use tidegate_global::access_tokens::{SERVERS, TOKENS, VERSION};
 use tidegate_global::{GlobalStore, incarnation, incarnation_is};

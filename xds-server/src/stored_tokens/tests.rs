@@ -1,14 +1,13 @@
 //! Tests of the decisions, the cache and the restores on an in-memory store, and of the servers' responses.
 
-use super::creation::DEFAULT_LIFETIME;
 use super::survey::Outcome;
-use super::table::USER_TOKENS_MAX;
 use super::*;
 use crate::flags::Cli;
 use clap::Parser;
 use std::collections::BTreeMap;
 use std::io::Cursor;
 use std::sync::atomic::{AtomicBool, Ordering};
+use tidegate_access::stored_tokens::{DEFAULT_LIFETIME, USER_TOKENS_MAX};
 use tidegate_api::access::{AuthMethod, Grants};
 use tidegate_api::stored_tokens::{CreateTokenRequest, RevokeTokenRequest};
 use tidegate_api::tokens::{Role, new_token};
@@ -41,7 +40,7 @@ fn request(name: &str, role: &str) -> CreateTokenRequest {
 
 /// Creates a token, reloads the cache and returns the secret.
 fn issue(server: &StoredTokens, creator: &Principal, request: &CreateTokenRequest) -> Result<String, Box<ApiError>> {
-    let credential = NewCredential::generate().unwrap();
+    let credential = generate_credential().unwrap();
     let drafted = draft(request, creator, &credential, NOW)?;
     storage::commit(&*server.global, |table| create(table, &drafted, creator, NOW))?;
     server.reload_blocking();

@@ -8,7 +8,7 @@ use tidegate_api::tokens::{Role, hex};
 use tidegate_domain::{Incarnation, Wall};
 
 /// Starts every stored token. Those of `xds-server token` start with `tg_`.
-pub(super) const SECRET_PREFIX: &str = "tgs_";
+pub const SECRET_PREFIX: &str = "tgs_";
 
 /// The SHA-256 of a token, in hexadecimal.
 pub(super) fn hash(secret: &str) -> String {
@@ -18,10 +18,10 @@ pub(super) fn hash(secret: &str) -> String {
 /// The stored record, as JSON. A field of a later release may restrict the token, so a record with one is not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct StoredToken {
-    pub(crate) id: String,
+pub struct StoredToken {
+    pub id: String,
     pub(super) name: String,
-    pub(super) hash: String,
+    pub hash: String,
     pub(super) role: String,
     /// Empty if the role holds for the whole fleet.
     pub(super) services: Vec<String>,
@@ -32,14 +32,14 @@ pub(crate) struct StoredToken {
     /// The ID of the stored token with which this one was created.
     pub(super) parent: Option<String>,
     pub(super) created_ms: i64,
-    pub(crate) until_ms: Option<i64>,
+    pub until_ms: Option<i64>,
     /// The store's incarnation when the token was created or last resumed.
     pub(super) incarnation: u64,
-    pub(super) revoked_ms: Option<i64>,
+    pub revoked_ms: Option<i64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TokenState {
+pub enum TokenState {
     Active,
     /// The store was restored since the token was created or last resumed.
     Suspended,
@@ -61,7 +61,7 @@ impl TokenState {
 impl StoredToken {
     /// The name in the audit log. A token file allows no colon, so none of its subjects can be equal. It includes the
     /// user, because another user may reuse the name later, and must not inherit the drains or the history.
-    pub(crate) fn subject(&self) -> String {
+    pub fn subject(&self) -> String {
         format!("{SUBJECT_PREFIX}{}/{}", self.name, self.user)
     }
 
@@ -74,7 +74,7 @@ impl StoredToken {
         }
     }
 
-    pub(crate) fn grant_line(&self) -> GrantLine {
+    pub fn grant_line(&self) -> GrantLine {
         let services = if self.services.is_empty() { None } else { Some(self.services.clone()) };
         GrantLine { role: self.role.clone(), services }
     }
@@ -107,7 +107,7 @@ impl StoredToken {
         self.ended_at(now).is_none()
     }
 
-    pub(super) fn state(&self, incarnation: Incarnation, now: Wall) -> TokenState {
+    pub fn state(&self, incarnation: Incarnation, now: Wall) -> TokenState {
         if self.revoked_ms.is_some() {
             TokenState::Revoked
         } else if self.has_expired(now) {

@@ -10,15 +10,16 @@ mod tests;
 mod user;
 
 use refusal::SignInError;
+use std::fmt;
 use std::sync::Arc;
 use tidegate_api::ApiError;
 use tidegate_api::access::Principal;
 use tidegate_domain::Wall;
 use tidegate_domain::access::{Access, Oidc};
-use tidegate_identity::jwks::KeySet;
+use tidegate_jwks::KeySet;
 
 /// The provider's signing keys, as this server has cached them. Neither method blocks.
-pub(crate) trait ProviderKeys: Send + Sync {
+pub trait ProviderKeys: Send + Sync {
     /// `None` if no keys have arrived yet.
     fn keys(&self, oidc: &Oidc) -> Option<Arc<KeySet>>;
 
@@ -26,22 +27,23 @@ pub(crate) trait ProviderKeys: Send + Sync {
     fn request_fetch(&self, oidc: &Oidc);
 }
 
-pub(crate) struct SignIn {
+pub struct SignIn {
     provider: Arc<dyn ProviderKeys>,
 }
 
+impl fmt::Debug for SignIn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SignIn").finish_non_exhaustive()
+    }
+}
+
 impl SignIn {
-    pub(crate) fn new(provider: Arc<dyn ProviderKeys>) -> Self {
+    pub fn new(provider: Arc<dyn ProviderKeys>) -> Self {
         Self { provider }
     }
 
     /// Returns the user whom `token` identifies, or `None` if it is another kind of token.
-    pub(crate) fn admit(
-        &self,
-        token: &str,
-        access: Option<&Access>,
-        now: Wall,
-    ) -> Option<Result<Principal, Box<ApiError>>> {
+    pub fn admit(&self, token: &str, access: Option<&Access>, now: Wall) -> Option<Result<Principal, Box<ApiError>>> {
         if !is_id_token(token) {
             return None;
         }
@@ -61,7 +63,7 @@ impl SignIn {
 }
 
 /// Whether `token` has the form of a JSON Web Token, which no token of Tidegate's own has.
-pub(crate) fn is_id_token(token: &str) -> bool {
+pub fn is_id_token(token: &str) -> bool {
     // The first part is a JSON object in Base64.
     token.starts_with("ey") && token.split('.').count() == 3
 }

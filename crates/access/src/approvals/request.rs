@@ -18,45 +18,45 @@ const CHANGE_MAX: usize = 300;
 
 /// The configuration against which a change was requested.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Basis {
-    pub(crate) revision: String,
+pub struct Basis {
+    pub revision: String,
     /// The policy's hash, which the revision does not cover.
     policy: String,
     /// The ID of the newest rollout, or 0. A configuration can become active a second time, as when a widening is
     /// rolled back, and a request from its first time must not undo that.
-    pub(crate) rollout: u64,
+    pub rollout: u64,
 }
 
 impl Basis {
-    pub(crate) fn of(model: &Model) -> Self {
+    pub fn of(model: &Model) -> Self {
         let rollout = model.rollout.as_ref().map_or(0, |rollout| rollout.id);
         Self { revision: model.fleet.revision.to_string(), policy: hex(&model.mask.bundle), rollout }
     }
 
     /// The basis once the rollout with this ID has applied `candidate`.
-    pub(crate) fn after(candidate: &Candidate, rollout: u64) -> Self {
+    pub fn after(candidate: &Candidate, rollout: u64) -> Self {
         Self { revision: candidate.fleet.revision.to_string(), policy: hex(&candidate.bundle.hash()), rollout }
     }
 }
 
 /// A configuration, with the options that its requester chose. The second admin cannot change them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RequestedRollout {
-    pub(crate) revision: String,
+pub struct RequestedRollout {
+    pub revision: String,
     /// The root hash of its files, which are stored as blobs.
-    pub(crate) documents: [u8; 32],
-    pub(crate) at_once: bool,
-    pub(crate) edge: Option<String>,
-    pub(crate) yes_remove: bool,
-    pub(crate) accept_gap: bool,
+    pub documents: [u8; 32],
+    pub at_once: bool,
+    pub edge: Option<String>,
+    pub yes_remove: bool,
+    pub accept_gap: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) accept_refusals: bool,
-    pub(crate) skip_probes: bool,
-    pub(crate) is_rollback: bool,
+    pub accept_refusals: bool,
+    pub skip_probes: bool,
+    pub is_rollback: bool,
 }
 
 impl RequestedRollout {
-    pub(crate) fn of(command: &ReloadCommand, skip_probes: bool, is_rollback: bool) -> Self {
+    pub fn of(command: &ReloadCommand, skip_probes: bool, is_rollback: bool) -> Self {
         let edge = match &command.mode {
             RolloutMode::All => None,
             RolloutMode::Canary { named, .. } => named.clone(),
@@ -95,14 +95,14 @@ impl RequestedRollout {
 /// The change that an approval makes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Action {
+pub enum Action {
     Rollout(RequestedRollout),
     Lift { deny: String },
 }
 
 impl Action {
     /// A noun phrase.
-    pub(crate) fn description(&self) -> String {
+    pub fn description(&self) -> String {
         match self {
             Self::Rollout(rollout) => rollout.description(),
             Self::Lift { deny } => format!("the lift of deny {deny}"),
@@ -112,22 +112,22 @@ impl Action {
 
 /// The facts on which the state of a request depends.
 #[derive(Debug, Clone)]
-pub(crate) struct Situation {
-    pub(crate) basis: Basis,
+pub struct Situation {
+    pub basis: Basis,
     /// The IDs of the active denies.
     denies: Vec<String>,
-    pub(crate) now: Wall,
+    pub now: Wall,
 }
 
 impl Situation {
-    pub(crate) fn of(model: &Model, now: Wall) -> Self {
+    pub fn of(model: &Model, now: Wall) -> Self {
         let denies = model.cell.iter().flat_map(|cell| cell.state.denies());
         Self { basis: Basis::of(model), denies: denies.map(|(id, ..)| id.to_owned()).collect(), now }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RequestState {
+pub enum RequestState {
     Pending,
     /// An approval is being carried out.
     Applying,
@@ -137,7 +137,7 @@ pub(crate) enum RequestState {
 }
 
 impl RequestState {
-    pub(crate) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "pending",
             Self::Applying => "applying",
@@ -147,30 +147,30 @@ impl RequestState {
     }
 
     /// Whether the change may still be made.
-    pub(crate) fn is_open(self) -> bool {
+    pub fn is_open(self) -> bool {
         matches!(self, Self::Pending | Self::Applying)
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Request {
-    pub(crate) id: String,
+pub struct Request {
+    pub id: String,
     /// The requester's [`Principal::subject`] and [`Principal::user`].
-    pub(crate) subject: String,
-    pub(crate) user: String,
-    pub(crate) reason: String,
-    pub(crate) at_ms: i64,
-    pub(crate) until_ms: i64,
-    pub(crate) basis: Basis,
-    pub(crate) action: Action,
+    pub subject: String,
+    pub user: String,
+    pub reason: String,
+    pub at_ms: i64,
+    pub until_ms: i64,
+    pub basis: Basis,
+    pub action: Action,
     /// The parts of the change that need a second admin.
-    pub(crate) changes: Vec<String>,
+    pub changes: Vec<String>,
     /// Set while an approval is being carried out.
     applying_until_ms: Option<i64>,
 }
 
 impl Request {
-    pub(crate) fn new(
+    pub fn new(
         id: String,
         requester: &Principal,
         reason: &str,
@@ -197,7 +197,7 @@ impl Request {
         }
     }
 
-    pub(crate) fn state(&self, situation: &Situation) -> RequestState {
+    pub fn state(&self, situation: &Situation) -> RequestState {
         let has_lost_deny = matches!(&self.action, Action::Lift { deny } if !situation.denies.contains(deny));
         if self.basis != situation.basis || has_lost_deny {
             RequestState::Outdated
@@ -211,17 +211,17 @@ impl Request {
     }
 
     /// Whether `other` asks for the same, as a pipeline does that retries until the change is approved.
-    pub(crate) fn is_repeated_by(&self, other: &Self) -> bool {
+    pub fn is_repeated_by(&self, other: &Self) -> bool {
         self.subject == other.subject && self.basis == other.basis && self.action == other.action
     }
 
     /// This request, marked as being carried out from `now`.
-    pub(crate) fn applying(&self, now: Wall) -> Self {
+    pub fn applying(&self, now: Wall) -> Self {
         Self { applying_until_ms: Some((now + APPLY_TIMEOUT).0), ..self.clone() }
     }
 
     /// Fails unless `user` may approve the request now. The caller checks the role.
-    pub(crate) fn check_approver(&self, user: &str, situation: &Situation) -> Result<(), Box<ApiError>> {
+    pub fn check_approver(&self, user: &str, situation: &Situation) -> Result<(), Box<ApiError>> {
         let id = &self.id;
         if is_same_user(user, &self.user) {
             let why = format!("request {id} was made by {}, who cannot also approve it", self.user);
@@ -240,7 +240,7 @@ impl Request {
     }
 
     /// The error for a request that another admin is acting on.
-    pub(crate) fn busy(&self) -> Box<ApiError> {
+    pub fn busy(&self) -> Box<ApiError> {
         let why = format!("request {} is being approved or rejected already", self.id);
         Box::new(ApiError::new(Code::ApprovalOutdated, why, "`tidegate approval list` shows its state").retryable())
     }

@@ -12,7 +12,7 @@ use tidegate_domain::Wall;
 const FORGOTTEN_MAX: usize = 5;
 
 /// Revokes the selected tokens, and all that were made with them.
-pub(crate) fn revoke(
+pub fn revoke(
     table: &Table,
     request: &RevokeTokenRequest,
     caller: &Principal,
@@ -93,7 +93,7 @@ fn with_descendants<'a>(table: &'a Table, root: &'a StoredToken) -> Vec<&'a Stor
 }
 
 /// Makes suspended tokens valid in the store's present incarnation.
-pub(crate) fn resume(table: &Table, names_or_ids: &[String], now: Wall) -> Result<Change, Box<ApiError>> {
+pub fn resume(table: &Table, names_or_ids: &[String], now: Wall) -> Result<Change, Box<ApiError>> {
     if !(1..=USER_TOKENS_MAX).contains(&names_or_ids.len()) {
         let why = format!("the request names {} tokens", names_or_ids.len());
         return Err(Box::new(ApiError::new(Code::BadRequest, why, format!("name 1 to {USER_TOKENS_MAX}"))));

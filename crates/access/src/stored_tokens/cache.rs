@@ -9,18 +9,18 @@ use tidegate_api::{ApiError, Code};
 use tidegate_domain::Wall;
 
 #[derive(Debug, Default)]
-pub(super) struct Cache {
+pub struct Cache {
     /// `None` until the store has been read, and again during shutdown.
-    pub(super) table: Option<Arc<Table>>,
+    pub table: Option<Arc<Table>>,
     /// Why the last read failed.
-    pub(super) error: Option<String>,
+    pub error: Option<String>,
     /// IDs whose revocation another server has announced. They are apart from the table, because this server may be
     /// cut off from the store, or may be about to finish a read that began before the revocation.
     revoked: BTreeSet<String>,
 }
 
 impl Cache {
-    pub(super) fn admit(&self, secret: &str, now: Wall) -> Result<Principal, Box<ApiError>> {
+    pub fn admit(&self, secret: &str, now: Wall) -> Result<Principal, Box<ApiError>> {
         let Some(table) = &self.table else {
             let cause = if self.error.is_some() { ", because the store does not respond" } else { "" };
             let why = format!("this server has not read the stored tokens{cause}");
@@ -50,7 +50,7 @@ impl Cache {
     }
 
     /// Refuses these tokens from now on, whatever the table says.
-    pub(super) fn refuse(&mut self, ids: &[String]) {
+    pub fn refuse(&mut self, ids: &[String]) {
         if self.revoked.len() > TOKENS_MAX {
             // Only the IDs for which the table has no revocation still matter.
             let tokens = self.table.iter().flat_map(|table| table.tokens());
@@ -62,7 +62,7 @@ impl Cache {
     }
 
     /// Whether the token with this ID would be admitted.
-    pub(super) fn accepts(&self, id: &str, now: Wall) -> bool {
+    pub fn accepts(&self, id: &str, now: Wall) -> bool {
         let Some(table) = &self.table else { return false };
         let is_active = table.tokens().any(|token| token.id == id && table.is_active(token, now));
         is_active && !self.revoked.contains(id)

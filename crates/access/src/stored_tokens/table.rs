@@ -10,46 +10,46 @@ use tidegate_domain::{Incarnation, Wall};
 /// The most records, including those of revoked and expired tokens.
 pub(super) const TOKENS_MAX: usize = 1_000;
 /// The most live tokens of one user. Revoking all of them must fit one transaction of the global store.
-pub(super) const USER_TOKENS_MAX: usize = 50;
+pub const USER_TOKENS_MAX: usize = 50;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Table {
+pub struct Table {
     /// `None` until the first token is created.
-    pub(super) version: Option<Vec<u8>>,
-    pub(super) incarnation: Incarnation,
+    pub version: Option<Vec<u8>>,
+    pub incarnation: Incarnation,
     /// Keyed by hash, so that the time of a lookup reveals nothing about a token.
-    pub(super) by_hash: BTreeMap<String, StoredToken>,
+    pub by_hash: BTreeMap<String, StoredToken>,
 }
 
 /// The effect of one request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Change {
+pub struct Change {
     /// The records to store.
-    pub(crate) written: Vec<StoredToken>,
+    pub written: Vec<StoredToken>,
     /// Selected tokens that an earlier request has changed already. The servers confirm them again.
-    pub(crate) unchanged: Vec<StoredToken>,
+    pub unchanged: Vec<StoredToken>,
     /// IDs of the records to delete.
-    pub(super) pruned: Vec<String>,
+    pub pruned: Vec<String>,
     /// Servers to remove from the list of those that cache tokens.
-    pub(crate) forgotten_servers: Vec<String>,
+    pub forgotten_servers: Vec<String>,
 }
 
 impl Change {
-    pub(crate) fn tokens(&self) -> impl Iterator<Item = &StoredToken> {
+    pub fn tokens(&self) -> impl Iterator<Item = &StoredToken> {
         self.written.iter().chain(&self.unchanged)
     }
 
-    pub(crate) fn ids(&self) -> Vec<String> {
+    pub fn ids(&self) -> Vec<String> {
         self.tokens().map(|token| token.id.clone()).collect()
     }
 }
 
 impl Table {
-    pub(super) fn empty() -> Self {
+    pub fn empty() -> Self {
         Self { version: None, incarnation: Incarnation(0), by_hash: BTreeMap::new() }
     }
 
-    pub(super) fn tokens(&self) -> impl Iterator<Item = &StoredToken> {
+    pub fn tokens(&self) -> impl Iterator<Item = &StoredToken> {
         self.by_hash.values()
     }
 
@@ -76,7 +76,7 @@ impl Table {
     }
 
     /// Describes `tokens`, sorted by name and age.
-    pub(crate) fn lines<'a>(&self, tokens: impl Iterator<Item = &'a StoredToken>, now: Wall) -> Vec<StoredTokenLine> {
+    pub fn lines<'a>(&self, tokens: impl Iterator<Item = &'a StoredToken>, now: Wall) -> Vec<StoredTokenLine> {
         let mut lines: Vec<StoredTokenLine> = tokens.map(|token| token.line(self.incarnation, now)).collect();
         lines.sort_by(|a, b| a.name.cmp(&b.name).then(a.created_ms.cmp(&b.created_ms)));
         lines

@@ -2,9 +2,6 @@
 
 use super::table::{Change, TOKENS_MAX, Table, USER_TOKENS_MAX};
 use super::token::{SECRET_PREFIX, StoredToken, hash};
-use crate::runtime::random_id;
-use anyhow::Context;
-use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::BTreeSet;
 use tidegate_api::access::{AuthMethod, Principal, is_same_user};
 use tidegate_api::stored_tokens::CreateTokenRequest;
@@ -13,7 +10,7 @@ use tidegate_api::{ApiError, Code};
 use tidegate_domain::{Millis, Name, Wall};
 
 const DAY_MS: u64 = 86_400_000;
-pub(super) const DEFAULT_LIFETIME: Millis = Millis(30 * DAY_MS);
+pub const DEFAULT_LIFETIME: Millis = Millis(30 * DAY_MS);
 /// Only an admin of the whole fleet may give a token a longer life.
 const LIFETIME_MAX: Millis = Millis(90 * DAY_MS);
 /// The record of a revoked or expired token stays this long, so that the servers can still confirm its revocation.
@@ -23,17 +20,17 @@ const PRUNED_MAX: usize = 20;
 /// The most services of one token.
 const SERVICES_MAX: usize = 50;
 
-/// The random parts of a new token. It has no `Debug`, so that the secret cannot reach a log.
-pub(crate) struct NewCredential {
-    pub(super) id: String,
-    pub(crate) secret: String,
+/// The random parts of a new token.
+#[expect(missing_debug_implementations, reason = "the secret must not reach a log")]
+pub struct NewCredential {
+    id: String,
+    pub secret: String,
 }
 
 impl NewCredential {
-    pub(crate) fn generate() -> anyhow::Result<Self> {
-        let mut bytes = [0_u8; 24];
-        SystemRandom::new().fill(&mut bytes).ok().context("cannot read the system's random source")?;
-        Ok(Self { id: random_id()?, secret: format!("{SECRET_PREFIX}{}", hex(&bytes)) })
+    /// `random` must come from a cryptographically secure source.
+    pub fn new(id: String, random: [u8; 24]) -> Self {
+        Self { id, secret: format!("{SECRET_PREFIX}{}", hex(&random)) }
     }
 }
 
@@ -42,7 +39,7 @@ fn error(code: Code, message: impl Into<String>, remedy: &str) -> Box<ApiError> 
 }
 
 /// Checks everything that does not depend on other tokens, and returns the record for [`create`].
-pub(crate) fn draft(
+pub fn draft(
     request: &CreateTokenRequest,
     creator: &Principal,
     credential: &NewCredential,
@@ -133,12 +130,7 @@ fn expiry(request: &CreateTokenRequest, creator: &Principal, now: Wall) -> Resul
 }
 
 /// Adds the record that [`draft`] made to `table`.
-pub(crate) fn create(
-    table: &Table,
-    drafted: &StoredToken,
-    creator: &Principal,
-    now: Wall,
-) -> Result<Change, Box<ApiError>> {
+pub fn create(table: &Table, drafted: &StoredToken, creator: &Principal, now: Wall) -> Result<Change, Box<ApiError>> {
     let live: Vec<&StoredToken> = table.tokens().filter(|token| token.is_live(now)).collect();
     if let Some(other) = live.iter().find(|token| token.name == drafted.name) {
         let why = format!("`{}` already has a token named `{}`", other.user, other.name);

@@ -11,11 +11,11 @@ use tidegate_domain::{Deny, Fleet, Jurisdiction, Permitted, PolicyMask, RestoreL
 
 /// A fleet in which each class permits exactly the countries that it can reach.
 #[derive(Debug)]
-pub(crate) struct Reach(Fleet);
+pub struct Reach(Fleet);
 
 impl Reach {
     /// `mask` has the answers of `policy` for `fleet`.
-    pub(crate) fn of(fleet: &Fleet, policy: &Bundle, mask: &PolicyMask, denies: &[Deny]) -> Self {
+    pub fn of(fleet: &Fleet, policy: &Bundle, mask: &PolicyMask, denies: &[Deny]) -> Self {
         let mut fleet = fleet.restricted(mask, denies);
         if is_built_in(policy) {
             return Self(fleet);
@@ -31,7 +31,7 @@ impl Reach {
     }
 
     /// Describes what can reach a further country in `new`, or could after another change.
-    pub(crate) fn widenings_in(&self, new: &Self) -> Vec<String> {
+    pub fn widenings_in(&self, new: &Self) -> Vec<String> {
         let Self(old) = self;
         let Self(new) = new;
         // If only the policy changes, no request gets another class, and the classes have the same indexes.

@@ -14,7 +14,7 @@ use tidegate_api::access::{Grants, Principal};
 use tidegate_api::tokens::{RESERVED_SUBJECTS, Role, new_token};
 use tidegate_domain::access::{Access, AccessRole, GroupRole, Oidc};
 use tidegate_domain::{Name, Wall};
-use tidegate_identity::jwks::KeySet;
+use tidegate_jwks::KeySet;
 
 const NOW: Wall = Wall(1_000_000);
 /// The seeds of the provider's key, and of a key that it has not published.

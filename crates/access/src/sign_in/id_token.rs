@@ -8,7 +8,7 @@ use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
 use serde_json::{Map, Value};
 use tidegate_domain::access::Oidc;
 use tidegate_domain::{Millis, Wall};
-use tidegate_identity::jwks::{Key, KeySet, Material};
+use tidegate_jwks::{Key, KeySet, Material};
 
 /// The longest token. The bound limits the work that a request without a valid token can cause.
 const TOKEN_BYTES_MAX: usize = 32 * 1024;
