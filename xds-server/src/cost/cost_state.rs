@@ -2,26 +2,19 @@
 //! the old or the new version.
 
 use anyhow::{Context, Result, bail};
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
 use std::path::Path;
+use tidegate_process::file::{Mode, replace_file};
 use tidegate_store::record::{SavedCostState, decode_cost_state, encode_cost_state, sha256};
 
 const FILE: &str = "books";
 
 pub(crate) fn write(dir: &Path, saved: &SavedCostState) -> Result<()> {
     let bytes = encode_cost_state(saved);
-    let new = dir.join("books.new");
-    let replace = || {
-        fs::create_dir_all(dir)?;
-        let mut file = File::create(&new)?;
-        file.write_all(&sha256(&bytes))?;
-        file.write_all(&bytes)?;
-        file.sync_all()?;
-        fs::rename(&new, dir.join(FILE))?;
-        File::open(dir)?.sync_all()
-    };
-    replace().with_context(|| format!("cannot write the cost state in {}", dir.display()))
+    let contents = [sha256(&bytes).as_slice(), bytes.as_slice()].concat();
+    fs::create_dir_all(dir)
+        .and_then(|()| replace_file(&dir.join(FILE), contents, Mode::DEFAULT))
+        .with_context(|| format!("cannot write the cost state in {}", dir.display()))
 }
 
 /// Reads the saved cost state. Without it, cost moves are only delayed, whereas a server that refused to start could

@@ -10,6 +10,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use tidegate_api::{ImpactPoint, ServiceSample};
 use tidegate_incidents::impact::SavedOutages;
+use tidegate_process::file::{Mode, replace_file_with};
 
 /// A file is not replaced while it is smaller than this.
 const REWRITE_BYTES_MIN: u64 = 1 << 20;
@@ -80,14 +81,7 @@ impl ChartFile {
         if let Some(dir) = self.path.parent().filter(|dir| !dir.exists()) {
             fs::create_dir_all(dir)?;
         }
-        let new_path = self.path.with_extension("jsonl.new");
-        let file = File::create(&new_path)?;
-        // The store may be on the same disk, so a partial file must not keep that full.
-        self.bytes = write_records(&file, records).inspect_err(|_| {
-            let _ = fs::remove_file(&new_path);
-        })?;
-        file.sync_all()?;
-        fs::rename(&new_path, &self.path)?;
+        self.bytes = replace_file_with(&self.path, Mode::DEFAULT, |file| write_records(file, records))?;
         self.rewrite_at = (2 * self.bytes).max(REWRITE_BYTES_MIN);
         Ok(())
     }
