@@ -1,6 +1,6 @@
 //! The reasons a promotion is blocked, with their messages and remedies.
 
-use crate::database::{MemberId, MemberSet};
+use crate::database_ids::{MemberId, MemberSet};
 use crate::ids::Jurisdiction;
 use crate::lease::LeaseTimes;
 use crate::time::Millis;

@@ -1,6 +1,8 @@
 //! The validated fleet configuration. Only `config` and tests construct it.
 
 pub mod ingress;
+mod pools;
+mod upstream;
 
 use crate::access::{Access, Oidc};
 use crate::cell::Cell;
@@ -18,7 +20,6 @@ use crate::time::{Millis, Wall};
 use crate::token::JwtProvider;
 use crate::units::{Bps, MilliRps, PicoDollars};
 use crate::upstream::UpstreamSettings;
-use crate::verdict::Subject;
 use ingress::Ingress;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
@@ -123,14 +124,6 @@ impl Fleet {
     pub fn class_name(&self, class: ClassIx) -> String {
         let c = &self.classes[class.at()];
         format!("{}/{}", self.services[c.service.at()].name, c.name)
-    }
-    #[must_use]
-    pub fn subject_name(&self, subject: Subject) -> String {
-        match subject {
-            Subject::Provider(p) => self.providers[p.at()].name.to_string(),
-            Subject::Region(r) => self.regions[r.at()].name.to_string(),
-            Subject::Endpoint(e) => self.endpoints[e.at()].name.to_string(),
-        }
     }
     #[must_use]
     pub fn region(&self, name: &RegionName) -> Option<RegionIx> {

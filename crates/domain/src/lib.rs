@@ -7,12 +7,15 @@
 
 mod accepted_gap;
 pub mod access;
+mod backends;
 pub mod blocker;
 pub mod cell;
+mod cell_fleet;
 pub mod cloud_regions;
 pub mod cost;
 pub mod cost_state;
 pub mod database;
+mod database_ids;
 pub mod dns_plan;
 pub mod economics;
 pub mod entry;
@@ -49,8 +52,9 @@ pub mod volumes;
 mod vote_summary;
 
 pub use access::{Access, AccessRole, Approval, GroupRole, Oidc};
+pub use backends::Backends;
 pub use blocker::{CandidateRejection, FailoverBlocker};
-pub use cell::{Cell, CellView, Deny};
+pub use cell::{Cell, CellView};
 pub use cost::{
     CostBreakdown, CostDecision, CostEvaluation, CostLine, CostTerm, CostTerms, MoveBasis, MoveEvidence, StayReason,
 };
@@ -59,9 +63,10 @@ pub use cost_state::{
     SpotHistory,
 };
 pub use database::{
-    DatabaseMembership, DatabaseRecord, DatabaseTraffic, DatabaseWriter, Departures, Epoch, EpochStamp, FailoverNotes,
-    FailoverPhase, FencedBy, Incarnation, LossBound, Lsn, MemberId, MemberSet, PrimarySample, SyncMode, WalPosition,
+    DatabaseMembership, DatabaseRecord, DatabaseTraffic, DatabaseWriter, Departures, FailoverNotes, FailoverPhase,
+    FencedBy, LossBound, Lsn, PrimarySample, SyncMode, WalPosition,
 };
+pub use database_ids::{Epoch, EpochStamp, Incarnation, MemberId, MemberSet};
 pub use dns_plan::{DnsPlan, EdgeShare, EdgeStatus, NamePlan, PlannedDemand};
 pub use economics::{Budget, CarbonMethod, Economics, GB, InstancePool, PriceTier, Tariff, Workload};
 pub use entry_finding::EntryFinding;
@@ -81,8 +86,8 @@ pub use ids::{
 pub use intent::{ApiOverride, Automation, AutomationSwitch, Drain, Intents, Principal, Restore, Scope};
 pub use ipnet::IpNet;
 pub use kubernetes::{
-    Backends, Cluster, DeploymentName, FollowerSize, Kubernetes, Leader, Placement, PodPool, PoolKey, Reach, Scaler,
-    ServicePort, WorkloadKind, WorkloadRole,
+    Cluster, DeploymentName, FollowerSize, Kubernetes, Leader, Placement, PodPool, PoolKey, Reach, Scaler, ServicePort,
+    WorkloadKind, WorkloadRole,
 };
 pub use lease::LeaseTimes;
 pub use limits::{AddressLists, ClientLimits, RateLimit};
@@ -102,6 +107,7 @@ pub use probing::Probing;
 pub use promotion::{DataLoss, FenceProof, PromotionDecision};
 pub use redirect::RedirectOutcome;
 pub use report::{Alarm, CycleReport, Disposition, Move, NameWait, Reason, Reasons, RegionReport, SplitReport};
+pub use residency::Deny;
 pub use restore_limits::RestoreLimits;
 pub use rollout::RolloutStage;
 pub use route::{
@@ -109,16 +115,16 @@ pub use route::{
 };
 pub use sidecar::{EnvoyFilter, Sidecar, SidecarInbound, SidecarOutbound};
 pub use state::{
-    CycleInput, CycleOutput, DisplacedShare, EdgeState, EndpointHealth, LoweredWeight, NameStep, PidState,
-    PlannerState, Ramp, RampPhase, Reversal, SharedSlowdown, WeightSnapshot,
+    CycleInput, CycleOutput, DisplacedShare, EdgeState, LoweredWeight, NameStep, PidState, PlannerState, Ramp,
+    RampPhase, Reversal, SharedSlowdown, WeightSnapshot,
 };
 pub use time::{Millis, Mono, UpperBound, Wall};
 pub use token::{JwtProvider, RemoteKeys, TokenLocations};
 pub use units::{Bps, BpsError, MilliRps, PicoDollars, apportion};
 pub use upstream::{Affinity, UpstreamProtocol, UpstreamSettings, UpstreamTls, VerifiedTls};
 pub use verdict::{
-    ApiCause, ApiImpairment, CutOffCause, CutOffProber, Diversion, EdgeVerdict, Finding, FollowedFailure, Health,
-    LowVisibility, Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Slowness, Subject, SuspectedPath,
-    Verdict, Vote, VoteKind, user_path_message,
+    ApiCause, ApiImpairment, CutOffCause, CutOffProber, Diversion, EdgeVerdict, EndpointHealth, Finding,
+    FollowedFailure, Health, LowVisibility, Outlier, Partition, PassiveFailure, PathFailure, PathFrom, Slowness,
+    Subject, SuspectedPath, Verdict, Vote, VoteKind, user_path_message,
 };
 pub use volumes::{BackupLocation, ClusterStorage, Fencing, ObjectStore, VolumeSettings, VolumeSite};

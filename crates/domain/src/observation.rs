@@ -336,6 +336,17 @@ impl Observations {
         let (_, _, load) = self.measured_load[found.ok()?];
         Some(load)
     }
+
+    /// The load that weights may put on a region, in ten-thousandths of a milli-rps: this cell's quota or, without
+    /// cells, the region's safe capacity.
+    #[must_use]
+    pub fn limit(&self, fleet: &Fleet, region: RegionIx) -> u128 {
+        let declared = &fleet.regions[region.at()];
+        match &self.cell {
+            Some(cell) => u128::from(cell.quotas.get(region.at()).map_or(0, |quota| quota.0)) * 10_000,
+            None => u128::from(declared.capacity.0) * u128::from(declared.safe_utilisation.get()),
+        }
+    }
 }
 
 /// Evidence about users' way in. Empty while nothing is wrong and no drill runs.

@@ -1,7 +1,7 @@
 //! The record of a promotion: the chosen member, the proof of fencing, and the possible data loss.
 
 use crate::blocker::CandidateRejection;
-use crate::database::{Epoch, MemberId};
+use crate::database_ids::{Epoch, MemberId};
 use crate::time::{Millis, Wall};
 
 /// Proof that the old primary can no longer acknowledge writes.

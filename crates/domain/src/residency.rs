@@ -3,7 +3,6 @@
 //! The result is written into a copy of the fleet. The planner, the checker, xDS, pods, databases and backups all read
 //! that copy, so none of them can overlook one of the three sources.
 
-use crate::cell::Deny;
 use crate::fleet::{ClassMatch, Fleet, Permitted};
 use crate::ids::{ClassIx, Jurisdiction, PlacementIx, RegionIx, ServiceIx};
 use crate::mask::PolicyMask;
@@ -133,4 +132,36 @@ fn without(permitted: &Permitted, lost: &BTreeSet<Jurisdiction>, known: &BTreeSe
         left.extend(Jurisdiction::new(NO_COUNTRY));
     }
     Permitted::Only(left)
+}
+
+/// An emergency ban on a country, in addition to the configuration's rules.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Deny {
+    pub country: Jurisdiction,
+    /// A service (`payroll`) or a class (`payroll/eu`). `None` covers every class.
+    pub scope: Option<String>,
+}
+
+impl Deny {
+    /// Whether `class` is in its scope, or receives requests that a route forwards from a class in its scope.
+    #[must_use]
+    pub fn covers(&self, fleet: &Fleet, class: ClassIx) -> bool {
+        let Some(scope) = &self.scope else { return true };
+        let (service_name, class_name) = match scope.split_once('/') {
+            Some((service, class)) => (service, Some(class)),
+            None => (scope.as_str(), None),
+        };
+        let Some(service) = fleet.service_named(service_name) else { return false };
+        let class = &fleet.classes[class.at()];
+        if class_name.is_some_and(|name| name != class.name.as_str()) {
+            return false;
+        }
+        // A forwarded request keeps the name of its class, so the denied service must have a class of that name.
+        if fleet.class_of(service, class.name.as_str()).is_none() {
+            return false;
+        }
+        let backend = &fleet.services[class.service.at()].name;
+        let routes = &fleet.services[service.at()].routes;
+        class.service == service || routes.iter().any(|route| route.options.backend_names().any(|name| name == backend))
+    }
 }

@@ -2,7 +2,6 @@
 
 use crate::fleet::Fleet;
 use crate::ids::{EdgeIx, EndpointIx, GroupIx, ProviderIx, RegionIx, ServiceIx, VantageIx};
-use crate::state::EndpointHealth;
 use crate::time::{Millis, Mono};
 use crate::units::Bps;
 
@@ -46,6 +45,17 @@ impl Subject {
             Self::Provider(_) => "provider",
             Self::Region(_) => "region",
             Self::Endpoint(_) => "endpoint",
+        }
+    }
+}
+
+impl Fleet {
+    #[must_use]
+    pub fn subject_name(&self, subject: Subject) -> String {
+        match subject {
+            Subject::Provider(p) => self.providers[p.at()].name.to_string(),
+            Subject::Region(r) => self.regions[r.at()].name.to_string(),
+            Subject::Endpoint(e) => self.endpoints[e.at()].name.to_string(),
         }
     }
 }
@@ -418,5 +428,34 @@ impl Verdict {
         };
         let ejections = found.iter().filter(is_own_ejection).map(|f| format!("it is {}: {}", f.status, f.evidence));
         failures.chain(ejections).collect()
+    }
+}
+
+/// The stored verdict of one endpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct EndpointHealth {
+    pub health: Health,
+    /// When the verdict last changed.
+    pub since: Mono,
+    /// While not yet Healthy: when a quorum began to see it healthy without interruption.
+    pub healthy_since: Option<Mono>,
+    /// How often it recently recovered from failing its health checks, at most [`Self::RECOVERIES_MAX`].
+    pub recoveries: u8,
+}
+impl EndpointHealth {
+    pub const RECOVERIES_MAX: u8 = 5;
+
+    /// Whether it is Down again soon after recovering.
+    #[must_use]
+    pub fn is_held_down(&self) -> bool {
+        self.health == Health::Down && self.recoveries > 0
+    }
+    /// How long it must pass its checks to recover. A hold-down starts at four times `up_after`, because a prober that
+    /// has seen earlier failures takes longer to report the next, which makes a flapping endpoint's good periods look
+    /// longer than they are. It then doubles.
+    #[must_use]
+    pub fn recovery_delay(&self, up_after: Millis) -> Millis {
+        let factor = if self.is_held_down() { 2 << self.recoveries.min(Self::RECOVERIES_MAX) } else { 1 };
+        Millis(up_after.0.saturating_mul(factor))
     }
 }
