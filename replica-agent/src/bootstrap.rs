@@ -1,12 +1,12 @@
 //! Creates a database's initial record. An operator runs this once; afterwards the record changes only by
 //! compare-and-set.
 
-use crate::cli::BootstrapArgs;
+use crate::args::BootstrapArgs;
 use crate::engine::Engine;
+use crate::global_store::store;
 use crate::member::MemberIdentity;
 use crate::mysql::Mysql;
 use crate::postgres::Postgres;
-use crate::serve::store;
 use anyhow::{bail, ensure};
 use tidegate_config::DatabaseEngine;
 use tidegate_domain::{DatabaseMembership, DatabaseRecord, EpochStamp, FencedBy, MemberSet, SyncMode};

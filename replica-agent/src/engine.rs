@@ -1,6 +1,6 @@
 //! The interface between the agent's shared parts and one kind of database server.
 
-use crate::cli::{BootstrapArgs, RunArgs};
+use crate::args::{BootstrapArgs, RunArgs};
 use crate::member::MemberIdentity;
 use prometheus::Registry;
 use std::sync::Arc;

@@ -4,7 +4,7 @@
 //! It protects work that spans a failover. It is not a fence, because a partitioned old primary knows only its own
 //! epoch.
 
-use crate::agent::Sql;
+use crate::sql::Sql;
 use anyhow::anyhow;
 use std::path::PathBuf;
 

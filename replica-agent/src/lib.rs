@@ -4,17 +4,20 @@
 //! This crate does the I/O. The state machines in `tidegate-failover` decide when a member may be primary.
 
 mod agent;
+mod args;
 mod bootstrap;
 pub mod cli;
 pub mod clock;
 mod engine;
 mod epoch_trigger;
 pub mod gate;
+mod global_store;
 mod member;
 mod metrics;
 mod mysql;
 mod postgres;
 mod serve;
 mod service;
+mod sql;
 mod stamp_file;
 pub mod watchdog;

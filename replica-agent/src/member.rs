@@ -1,9 +1,9 @@
-//! This member's identity, and its database's file, which is reread while the agent runs.
+//! This member's identity and replication login, and its database's file, which is reread while the agent runs.
 
-use crate::cli::MemberArgs;
+use crate::args::MemberArgs;
 use anyhow::bail;
 use arc_swap::ArcSwap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidegate_config::{Database, DatabaseMember, load_database};
 use tidegate_domain::{MemberId, Name};
@@ -59,4 +59,21 @@ impl MemberIdentity {
         }
         Ok(())
     }
+}
+
+/// Credentials that standbys use to connect to the primary.
+#[derive(Debug, Clone)]
+pub(crate) struct ReplicationLogin {
+    /// Role with `REPLICATION`.
+    pub(crate) user: String,
+    /// A `.pgpass` file with its password.
+    pub(crate) passfile: Option<PathBuf>,
+    /// A libpq `sslmode`: `verify-full`, `require` or `disable`.
+    pub(crate) sslmode: String,
+    /// CA for the gates' certificates. Defaults to `~/.postgresql/root.crt`.
+    pub(crate) sslrootcert: Option<PathBuf>,
+}
+
+pub(crate) fn slot_name(member: MemberId) -> String {
+    format!("tidegate_{}", member.0)
 }

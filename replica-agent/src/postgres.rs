@@ -1,13 +1,14 @@
 //! The PostgreSQL engine: wires up the event loop and the gate.
 
-use crate::agent::{self, AgentDeps, DataDir, ReplicationLogin, RunningAgent, Sql};
-use crate::cli::{BootstrapArgs, RunArgs};
+use crate::agent::{self, AgentDeps, DataDir, RunningAgent};
+use crate::args::{BootstrapArgs, RunArgs};
 use crate::clock;
 use crate::engine::{Engine, Role};
 use crate::gate::{Gate, GateSettings, MemberAccess, OpenPorts, certificate};
-use crate::member::MemberIdentity;
+use crate::global_store::store;
+use crate::member::{MemberIdentity, ReplicationLogin, slot_name};
 use crate::metrics::{counter, gauge};
-use crate::serve::store;
+use crate::sql::Sql;
 use crate::stamp_file::StampFile;
 use anyhow::{Context, ensure};
 use arc_swap::ArcSwap;
@@ -123,7 +124,7 @@ impl Engine for Postgres {
                 bin: run.paths.bin.clone(),
                 state,
                 name: me.name.to_string(),
-                slot: agent::slot_name(me.id),
+                slot: slot_name(me.id),
                 login,
             },
             sql: sql(),

@@ -1,22 +1,19 @@
 //! Runs the agent: its engine, its RPC service and its metrics.
 
-use crate::cli::{MemberArgs, RunArgs};
+use crate::args::RunArgs;
 use crate::engine::Engine;
 use crate::member::MemberIdentity;
 use crate::metrics;
 use crate::mysql::Mysql;
 use crate::postgres::Postgres;
 use crate::service::AgentService;
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_config::DatabaseEngine;
-use tidegate_global::GlobalStore;
 use tidegate_identity::{ComponentRole, Identity, Listener, PortProtocol, refuse_plain_text};
 use tidegate_proto::v1::database_agent_server::DatabaseAgentServer;
-use tidegate_store_consul::{Consul, ConsulAccess, ConsulLocation};
-use tidegate_store_etcd::{Etcd, EtcdAccess, EtcdLocation};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -26,21 +23,6 @@ use tonic::transport::Server;
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time from SIGTERM to the exit. Kubernetes allows 30 s by default.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Connects to the store, waiting until it responds.
-pub(crate) async fn store(args: &MemberArgs) -> anyhow::Result<Arc<dyn GlobalStore>> {
-    let url = args.store.as_ref().context("--store is missing")?;
-    let access = EtcdAccess { insecure_plaintext: args.insecure_plaintext, ..args.store_access.clone() };
-    if url.starts_with(ConsulLocation::SCHEME) {
-        let EtcdAccess { ca, certificate, key, user, quota: _, insecure_plaintext } = access;
-        ensure!(user.is_none(), "Consul has no passwords: use --store-token instead of --store-user");
-        let token = args.store_token.clone();
-        let access = ConsulAccess { ca, identity: certificate.zip(key), token, insecure_plaintext };
-        return Ok(Arc::new(Consul::wait_for(ConsulLocation { access, ..url.parse()? }).await?));
-    }
-    ensure!(args.store_token.is_none(), "--store-token needs --store consul://...; for etcd use --store-user");
-    Ok(tidegate_global::over(Arc::new(Etcd::wait_for(EtcdLocation { access, ..url.parse()? }).await?)))
-}
 
 /// Serves until `shutdown` completes. A PostgreSQL primary then sends its remaining WAL and stops. A standby, and MySQL,
 /// keep running.

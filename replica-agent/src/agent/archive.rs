@@ -7,7 +7,7 @@
 //! each number that it skips ([`DataDir::reserve_timelines`]).
 
 use super::data_dir::{DataDir, remove};
-use super::sql::{Sql, SqlConnection};
+use crate::sql::{Sql, SqlConnection};
 use anyhow::{Context, Result, anyhow};
 use std::fs::File;
 use std::time::Duration;

@@ -1,9 +1,8 @@
 //! Looks for settings and states of PostgreSQL that would make a failover fail or lose data, and maintains the slots.
 
 use super::data_dir::{LOGICAL, Upstream, remove};
-use super::diverged;
-use super::sql::{SqlConnection, SqlError};
-use super::{AgentDeps, slots};
+use super::{AgentDeps, diverged, slots};
+use crate::sql::{SqlConnection, SqlError};
 use crate::watchdog::raised_limits;
 use std::fs::File;
 use std::ops::RangeInclusive;

@@ -2,7 +2,7 @@
 
 use super::data_dir::DataDir;
 use super::rejoin::run;
-use super::sql::lsn;
+use crate::sql::lsn;
 use std::io::{self, Error};
 use tidegate_domain::WalPosition;
 

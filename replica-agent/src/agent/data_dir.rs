@@ -2,6 +2,7 @@
 //! to include.
 
 use super::old_copy::ExpectedData;
+use crate::member::ReplicationLogin;
 use crate::stamp_file::write_atomic;
 use std::fs;
 use std::io::{self, Error};
@@ -27,19 +28,6 @@ const PLACEHOLDER_STANDBY: &str = "-";
 
 /// Contents of the history file of a skipped timeline.
 const PLACEHOLDER_HISTORY: &str = "# never served\n";
-
-/// Credentials that standbys use to connect to the primary.
-#[derive(Debug, Clone)]
-pub(crate) struct ReplicationLogin {
-    /// Role with `REPLICATION`.
-    pub(crate) user: String,
-    /// A `.pgpass` file with its password.
-    pub(crate) passfile: Option<PathBuf>,
-    /// A libpq `sslmode`: `verify-full`, `require` or `disable`.
-    pub(crate) sslmode: String,
-    /// CA for the gates' certificates. Defaults to `~/.postgresql/root.crt`.
-    pub(crate) sslrootcert: Option<PathBuf>,
-}
 
 /// Addresses of the primary to follow.
 #[derive(Debug, Clone, PartialEq, Eq)]

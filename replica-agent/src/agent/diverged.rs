@@ -3,7 +3,7 @@
 //! Parses the output of `pg_rewind` and `pg_waldump` as printed by PostgreSQL 15 to 18.
 
 use super::data_dir::DataDir;
-use super::sql::lsn;
+use crate::sql::lsn;
 use crate::stamp_file::write_atomic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Error};

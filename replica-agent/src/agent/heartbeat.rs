@@ -4,10 +4,10 @@
 //! one that commits but answers no new connection.
 
 use super::AgentInput;
-use super::sql::{PrimaryReading, Sql, SqlConnection, SqlError};
 use crate::clock;
 use crate::gate::wire::TLS_REQUEST;
 use crate::member::MemberIdentity;
+use crate::sql::{PrimaryReading, Sql, SqlConnection, SqlError};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 
 use super::data_dir::DataDir;
 use super::rejoin::run;
-use super::sql::SqlConnection;
+use crate::sql::SqlConnection;
 use crate::stamp_file::write_atomic;
 use crate::watchdog::{RAISED_LIMITS, raised_limits};
 use std::fmt::Write;

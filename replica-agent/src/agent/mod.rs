@@ -20,16 +20,14 @@ mod promote;
 mod rejoin;
 mod sign_of_life;
 mod slots;
-mod sql;
 mod volumes;
 
-pub(crate) use data_dir::{DataDir, ReplicationLogin};
-pub(crate) use slots::slot_name;
-pub(crate) use sql::{Sql, SqlConnection, SqlError};
+pub(crate) use data_dir::DataDir;
 
 use crate::clock;
 use crate::gate::GateState;
 use crate::member::MemberIdentity;
+use crate::sql::Sql;
 use crate::stamp_file::StampFile;
 use crate::watchdog::WatchdogStatus;
 use arc_swap::ArcSwap;

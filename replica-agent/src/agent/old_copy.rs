@@ -6,7 +6,7 @@
 use super::control::ControlData;
 use super::data_dir::{DataDir, WAS_PRIMARY, remove};
 use super::diverged::segment;
-use super::sql::lsn;
+use crate::sql::lsn;
 use crate::stamp_file::write_atomic;
 use std::io::{self, Error};
 use tidegate_domain::{Lsn, WalPosition};
@@ -155,7 +155,7 @@ impl DataDir {
 mod tests {
     use super::*;
     use crate::agent::control::ClusterState;
-    use crate::agent::data_dir::ReplicationLogin;
+    use crate::member::ReplicationLogin;
     use std::path::PathBuf;
 
     #[tokio::test]

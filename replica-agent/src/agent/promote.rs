@@ -1,7 +1,7 @@
 //! Promotes a standby to primary.
 
 use super::data_dir::DataDir;
-use super::sql::{Sql, SqlError};
+use crate::sql::{Sql, SqlError};
 use std::time::Duration;
 use tidegate_domain::Epoch;
 use tokio::time::sleep;

@@ -6,9 +6,9 @@
 use super::control::{ClusterState, ControlData};
 use super::data_dir::{DataDir, STANDBY, Upstream, WAS_PRIMARY, remove};
 use super::old_copy::ExpectedData;
-use super::sql::{Recovery, SESSION_SETTINGS, Sql, lsn};
 use super::volumes::Volumes;
 use super::{diverged, slots};
+use crate::sql::{Recovery, SESSION_SETTINGS, Sql, lsn};
 use crate::stamp_file::write_atomic;
 use crate::watchdog::{LOCK, raised_limits, remove_stale_lock};
 use std::io::{self, Error};

@@ -5,8 +5,8 @@
 //! invalidate the owner's.
 
 use super::AgentDeps;
-use super::sql::{SqlConnection, SqlError};
-use tidegate_domain::MemberId;
+use crate::member::slot_name;
+use crate::sql::{SqlConnection, SqlError};
 
 /// Finds and releases the agent's slots that belong to no member, retain too much, or date from when this standby was
 /// primary. A standby that is catching up may fall twice as far behind.
@@ -19,10 +19,6 @@ const CREATE: &str = "select pg_create_physical_replication_slot(name::name)::te
 /// A former primary's own copy of a failover slot would keep it from getting the current one.
 const DROP_STALE_LOGICAL: &str = "select pg_drop_replication_slot(slot_name) from pg_replication_slots \
     where failover and not synced and not active and exists (select from pg_stat_wal_receiver where status = 'streaming')";
-
-pub(crate) fn slot_name(member: MemberId) -> String {
-    format!("tidegate_{}", member.0)
-}
 
 /// A query with which a standby finds out whether its slot on the primary is usable. It never creates one, because an older
 /// agent would not bound it. If the standby `is_starved`, an old connection in the slot is one that it has given up. That

@@ -3,8 +3,8 @@
 
 use super::scram::ScramSecret;
 use super::wire::FatalError;
-use crate::agent::{ReplicationLogin, Sql, SqlConnection, SqlError};
-use crate::member::MemberIdentity;
+use crate::member::{MemberIdentity, ReplicationLogin};
+use crate::sql::{Sql, SqlConnection, SqlError};
 use anyhow::{Context, Result};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};

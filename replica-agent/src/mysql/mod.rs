@@ -13,7 +13,7 @@ mod sessions;
 mod settings;
 mod upkeep;
 
-use crate::cli::{BootstrapArgs, RunArgs};
+use crate::args::{BootstrapArgs, RunArgs};
 use crate::engine::{Engine, Role};
 use crate::member::MemberIdentity;
 use crate::stamp_file::StampFile;

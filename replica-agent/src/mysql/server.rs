@@ -1,7 +1,7 @@
 //! Sessions on the local MySQL, and reading its state.
 
 use super::settings::{Variables, check_engines};
-use crate::cli::MysqlArgs;
+use crate::args::MysqlArgs;
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, IoError, OptsBuilder, Row};

@@ -1,7 +1,6 @@
 //! Queries the local PostgreSQL's state over its Unix socket.
 
-use super::slot_name;
-use crate::member::MemberIdentity;
+use crate::member::{MemberIdentity, slot_name};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -27,7 +26,7 @@ const READINGS_MAX: usize = 20;
 
 /// Overrides the defaults that the database's owner may have set for the server, a database or a role, and that would
 /// break the sessions of the agent and its tools.
-pub(super) const SESSION_SETTINGS: &str = "-c default_transaction_isolation=read\\ committed \
+pub(crate) const SESSION_SETTINGS: &str = "-c default_transaction_isolation=read\\ committed \
     -c default_transaction_read_only=off -c statement_timeout=0 -c idle_session_timeout=0 \
     -c idle_in_transaction_session_timeout=0 -c client_min_messages=warning -c role=none -c lock_timeout=0";
 /// The owner may lock the heartbeat table for long, for example by restoring a dump in one transaction.
@@ -56,7 +55,7 @@ const RECOVERY: &str = "select exists (select from pg_stat_wal_receiver where st
 
 /// A standby's recovery state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Recovery {
+pub(crate) enum Recovery {
     /// Receiving WAL from a primary.
     Streaming,
     /// Replaying WAL that it already has.
@@ -110,7 +109,7 @@ pub(crate) struct SqlConnection {
 
 /// One reading of a primary's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct PrimaryReading {
+pub(crate) struct PrimaryReading {
     sample: PrimarySample,
     /// Standbys that writes may wait for, under the current configuration or one that some backends still have.
     waits_for: MemberSet,
@@ -146,13 +145,13 @@ impl PrimaryReading {
     }
 
     /// Observations from a first reading: the position, but nothing about standbys.
-    pub(super) fn first(&self) -> PrimaryStatus {
+    pub(crate) fn first(&self) -> PrimaryStatus {
         PrimaryStatus { sample: Some(self.sample), overridden: self.overridden, ..PrimaryStatus::default() }
     }
 
     /// Observations from this reading and the previous one. A standby has caught up if it now has everything written at
     /// `before`, and so every write acknowledged under the settings of that time.
-    pub(super) fn since(&mut self, before: &Self) -> PrimaryStatus {
+    pub(crate) fn since(&mut self, before: &Self) -> PrimaryStatus {
         let written = before.sample.position.lsn;
         let has_caught_up = |member: &u8| self.standbys[usize::from(*member)].is_some_and(|lsn| lsn >= written);
         let caught_up: MemberSet = (0..64).filter(has_caught_up).map(MemberId).collect();
@@ -184,19 +183,19 @@ impl Sql {
     }
 
     /// Takes the cached connection or opens a new one. Callers return it only if all its queries completed.
-    pub(super) async fn connection(&self) -> Result<SqlConnection, SqlError> {
+    pub(crate) async fn connection(&self) -> Result<SqlConnection, SqlError> {
         match self.cached.swap(None).filter(SqlConnection::is_usable) {
             Some(conn) => Ok(conn),
             None => self.connect().await,
         }
     }
 
-    pub(super) fn put_back(&self, conn: SqlConnection) {
+    pub(crate) fn put_back(&self, conn: SqlConnection) {
         self.cached.swap(Some(conn));
     }
 
     /// The local standby's position.
-    pub(super) async fn replica(&self) -> Result<Option<ReplicaStatus>, SqlError> {
+    pub(crate) async fn replica(&self) -> Result<Option<ReplicaStatus>, SqlError> {
         let conn = self.connection().await?;
         let replica = conn.replica().await?;
         self.put_back(conn);
@@ -228,7 +227,7 @@ impl Sql {
     }
 
     /// The local standby's position, once it has stopped advancing.
-    pub(super) async fn settled(&self) -> Result<Option<ReplicaStatus>, SqlError> {
+    pub(crate) async fn settled(&self) -> Result<Option<ReplicaStatus>, SqlError> {
         let conn = self.connection().await?;
         let mut last = None;
         let mut equal_readings = 0;
@@ -261,7 +260,7 @@ fn members(database: &Database, standby_names: &str) -> MemberSet {
 }
 
 /// Parses an LSN such as `0/65B8A90`.
-pub(super) fn lsn(text: &str) -> Option<Lsn> {
+pub(crate) fn lsn(text: &str) -> Option<Lsn> {
     let (high, low) = text.split_once('/')?;
     let part = |digits| u64::from_str_radix(digits, 16).ok();
     Some(Lsn((part(high)? << 32) | part(low)?))
@@ -279,7 +278,7 @@ impl SqlConnection {
     }
 
     /// Runs a statement and returns its first row.
-    pub(super) async fn query(&self, statement: &str) -> Result<Option<SimpleQueryRow>, SqlError> {
+    pub(crate) async fn query(&self, statement: &str) -> Result<Option<SimpleQueryRow>, SqlError> {
         let messages = self.timed(self.client.simple_query(statement)).await?;
         Ok(messages.into_iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
@@ -294,12 +293,12 @@ impl SqlConnection {
     }
 
     /// Runs a statement without a timeout.
-    pub(super) async fn execute(&self, statement: &str) -> Result<(), SqlError> {
+    pub(crate) async fn execute(&self, statement: &str) -> Result<(), SqlError> {
         self.client.batch_execute(statement).await.map_err(|error| describe_error(&error))
     }
 
     /// Returns whether PostgreSQL accepts writes, and if so creates the heartbeat table.
-    pub(super) async fn prepare(&self) -> Result<bool, SqlError> {
+    pub(crate) async fn prepare(&self) -> Result<bool, SqlError> {
         let row = self.query("select pg_is_in_recovery()::text").await?;
         if row.is_none_or(|row| row.get(0) != Some("false")) {
             return Ok(false);
@@ -310,7 +309,7 @@ impl SqlConnection {
     }
 
     /// Writes a heartbeat and reads the replication state. Returns `None` if PostgreSQL is in recovery.
-    pub(super) async fn heartbeat(&self, me: &MemberIdentity, now: Wall) -> Result<Option<PrimaryReading>, SqlError> {
+    pub(crate) async fn heartbeat(&self, me: &MemberIdentity, now: Wall) -> Result<Option<PrimaryReading>, SqlError> {
         let heartbeat = format!(
             "insert into tidegate.heartbeat (at) values ({}) on conflict (one) do update set at = excluded.at",
             now.0
@@ -367,12 +366,12 @@ impl SqlConnection {
         }
     }
 
-    pub(super) async fn is_paused(&self) -> Result<bool, SqlError> {
+    pub(crate) async fn is_paused(&self) -> Result<bool, SqlError> {
         let row = self.query("select pg_is_wal_replay_paused() where pg_is_in_recovery()").await?;
         Ok(row.is_some_and(|row| row.get(0) == Some("t")))
     }
 
-    pub(super) async fn recovery(&self) -> Result<Recovery, SqlError> {
+    pub(crate) async fn recovery(&self) -> Result<Recovery, SqlError> {
         let row = self.query(RECOVERY).await?.ok_or("the query returned no row")?;
         let is_true = |column: usize| row.get(column) == Some("t");
         Ok(if is_true(0) {
@@ -386,7 +385,7 @@ impl SqlConnection {
         })
     }
 
-    pub(super) async fn replica(&self) -> Result<Option<ReplicaStatus>, SqlError> {
+    pub(crate) async fn replica(&self) -> Result<Option<ReplicaStatus>, SqlError> {
         let Some(row) = self.query(REPLICA).await? else { return Ok(None) };
         // A copy taken before the first heartbeat lacks the table.
         let heartbeat_row = self.query("select at::text from tidegate.heartbeat").await.ok().flatten();
