@@ -1,7 +1,7 @@
 //! Compares injected provider API outages with those the server detects.
 
+use crate::detection::{Detection, after_or_never};
 use crate::faults::{FaultTarget, PlannedFault};
-use crate::monitor::{Detection, after_or_never};
 use crate::scenario::{Expect, FaultKind};
 use crate::units::{MILLI, Nanos, SECOND};
 use std::collections::BTreeSet;

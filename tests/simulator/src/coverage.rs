@@ -2,10 +2,12 @@
 //! An expectation that was never tested does not count as met.
 
 use crate::bandwidth::BandwidthMeter;
+use crate::detection::Detection;
 use crate::faults::{self, FaultTarget, PathSource, PlannedFault};
-use crate::monitor::{Detection, Monitor};
+use crate::monitor::Monitor;
 use crate::scenario::{Expect, FaultKind, Scenario};
 use crate::units::{Length, Nanos, Share};
+use Applies::{After, While};
 use anyhow::{Result, ensure};
 use tidegate_domain::Fleet;
 
@@ -17,7 +19,6 @@ enum Applies {
     /// The run must continue at least that long after the fault.
     After,
 }
-use Applies::{After, While};
 
 /// An expectation's key and limit, when it applies, the faults that exercise it, and their description for errors.
 type Need = (&'static str, fn(&Expect) -> Option<Length>, Applies, fn(&PlannedFault) -> bool, &'static str);

@@ -1,9 +1,9 @@
 //! The faults of one run: their targets, timing and effects. This is the ground truth that verdicts are checked
 //! against.
 
+use crate::regions::{region_named, server_regions};
 use crate::scenario::{FailureMode, Fault, FaultKind, Scenario};
 use crate::units::{MILLI, Nanos, SECOND, Share, Span};
-use crate::world::server_regions;
 use anyhow::{Context, Result, bail, ensure};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -37,10 +37,6 @@ pub(crate) enum FaultTarget {
 pub(crate) enum PathSource {
     Location(FaultTarget),
     Group(GroupIx),
-}
-
-pub(crate) fn region_named(fleet: &Fleet, name: &str) -> Option<RegionIx> {
-    fleet.regions.iter().position(|r| r.name.to_string() == name).map(RegionIx::from)
 }
 
 /// The provider or region with this name.
@@ -486,4 +482,17 @@ pub(crate) fn is_down(faults: &[PlannedFault], fleet: &Fleet, endpoint: Endpoint
     let dead = |f: &PlannedFault| f.fault.what.is_outage();
     let partitioned = |f: &PlannedFault| !f.with_server && f.minority.contains(&fleet.endpoints[endpoint.at()].region);
     faults.iter().any(|f| f.active && (partitioned(f) || dead(f) && f.target.has_endpoint(fleet, endpoint)))
+}
+
+/// Whether a fault makes a process count as unhealthy.
+pub(crate) fn impairs(f: &PlannedFault, fleet: &Fleet, servers: &[RegionIx], process: usize) -> bool {
+    use FaultKind::{Crash, Cut, Deaf, GossipCut, Lossy, Mute, Path, Pause, Split};
+    // Members on opposite sides of a partition or broken path cannot reach each other.
+    let at_source = match fleet.vantages.get(process) {
+        Some(vantage) => f.side.is_some_and(|s| s.has_region(fleet, vantage.region)),
+        None => f.touches(fleet, servers[process - fleet.vantages.len()]),
+    };
+    let hit = f.target.has_process(fleet, servers, process) || at_source || f.fault.what == FaultKind::Split;
+    let own = matches!(f.fault.what, Crash | Pause | Mute | Deaf | GossipCut | Lossy | Cut | Split | Path);
+    hit && (own || (f.fault.what == FaultKind::Down && f.how != FailureMode::Err))
 }

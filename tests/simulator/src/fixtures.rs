@@ -57,7 +57,7 @@ pub(crate) fn example_fleet() -> Fleet {
 }
 
 pub(crate) fn region(fleet: &Fleet, name: &str) -> RegionIx {
-    crate::faults::region_named(fleet, name).expect(name)
+    crate::regions::region_named(fleet, name).expect(name)
 }
 
 pub(crate) fn provider(fleet: &Fleet, name: &str) -> ProviderIx {

@@ -1,33 +1,31 @@
 //! Compares the system's output with ground truth: false or late verdicts, false member downs, and the invariants at
 //! every step. It only observes and never affects the run.
 
+mod findings;
+
 use crate::apis::ApiChecker;
-use crate::check::limits::{with_measured_demand, within_limits, within_shares};
-use crate::check::paced::{PacingChecker, move_kinds};
+use crate::check::paced::PacingChecker;
 use crate::check::undo::UndoChecker;
 use crate::check::{self, Evidence, PublicationStamp};
+use crate::detection::{Detection, LAG, RecentFlag, after_or_never};
 use crate::edges::RequestHistory;
-use crate::faults::{self, FaultTarget, PlannedFault};
+use crate::faults::{self, FaultTarget, PlannedFault, impairs};
 use crate::findings::Findings;
 use crate::leadership::LeadershipChecker;
 use crate::outcomes::OutcomeCheckers;
+use crate::prober;
 use crate::recovery::RecoveryChecker;
-use crate::run::moment;
-use crate::scenario::{Expect, FailureMode, FaultKind, Scenario};
+use crate::scenario::{Expect, FaultKind, Scenario};
 use crate::traffic_reduction::{ReductionChecker, carried};
-use crate::units::{MILLI, Nanos, SECOND, Share};
-use crate::world::World;
-use crate::world::sweeps;
+use crate::units::{MILLI, Nanos, SECOND, Share, moment};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use tidegate_controller::{IncomingReport, IncomingSweep};
 use tidegate_domain::{
-    Alarm, ClassIx, CutOffProber, CycleOutput, EndpointIx, Fleet, GroupIx, Health, Millis, Mono, Name, PathFrom, Plan,
-    PlannerState, ProviderIx, RegionIx, Revision, ServiceIx, Subject, TargetState, VantageReport, Verdict,
+    CutOffProber, EndpointIx, Fleet, Health, Millis, Mono, Plan, ProviderIx, RegionIx, Revision, ServiceIx, Subject,
+    TargetState, VantageReport, Verdict,
 };
 
-/// How far a verdict may lag the truth: the time for a repaired location to be declared healthy.
-pub(crate) const LAG: Nanos = 15 * SECOND;
 /// Maximum delay between making a verdict and reporting it, during which its decision is written.
 const REPORTED_WITHIN: Millis = Millis(100);
 /// The same with a networked store, where the control loop re-evaluates after two seconds without an answer.
@@ -35,31 +33,11 @@ const REPORTED_WITHIN_SHARED: Millis = Millis(2_500);
 /// Maximum number of violation messages recorded.
 const VIOLATIONS_MAX: usize = 20;
 
-/// A condition, and when it last ended.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct RecentFlag {
-    active: bool,
-    /// When it last became false.
-    ceased: Option<Nanos>,
-}
-impl RecentFlag {
-    pub(crate) fn set(&mut self, active: bool, now: Nanos) {
-        if self.active && !active {
-            self.ceased = Some(now);
-        }
-        self.active = active;
-    }
-    /// Whether it holds now or did recently.
-    pub(crate) fn was(self, now: Nanos) -> bool {
-        self.active || self.ceased.is_some_and(|at| now < at + LAG)
-    }
-}
-
 /// Ground truth for one endpoint.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Truth {
     /// Unhealthy in any way.
-    bad: RecentFlag,
+    pub(crate) bad: RecentFlag,
     /// Worse than gray: not serving, or half of its requests fail or time out.
     pub(crate) dead: RecentFlag,
 }
@@ -81,49 +59,25 @@ pub(crate) struct Outage {
     unserved: Nanos,
 }
 
-/// How long a condition lasted and how long it took to detect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Detection {
-    pub lasted: Nanos,
-    /// Time from its start to its detection. `None` if it was not detected while it lasted.
-    pub found: Option<Nanos>,
-}
-/// Formats a reaction time for a message.
-pub(crate) fn after_or_never(took: Option<Nanos>) -> String {
-    took.map_or("never".to_owned(), |took| format!("after {} ms", took / MILLI))
-}
-
-impl Detection {
-    /// A condition that held between `from` and `to`, and was detected at `found_at`.
-    pub(crate) fn between(from: Nanos, to: Nanos, found_at: Option<Nanos>) -> Self {
-        Self { lasted: to.saturating_sub(from), found: found_at.map(|at| at - from) }
-    }
-
-    /// Whether it lasted at least `limit` and was not detected by then.
-    pub(crate) fn is_late(&self, limit: Nanos) -> bool {
-        self.lasted >= limit && self.found.is_none_or(|after| after > limit)
-    }
-}
-
 /// A killed prober, and who has noticed.
 #[derive(Debug, Clone)]
-struct Death {
-    process: usize,
-    from: Nanos,
-    to: Nanos,
+pub(crate) struct Death {
+    pub(crate) process: usize,
+    pub(crate) from: Nanos,
+    pub(crate) to: Nanos,
     /// The members without faults during this time, all of which must notice.
     by: Vec<usize>,
-    seen: BTreeMap<usize, Nanos>,
+    pub(crate) seen: BTreeMap<usize, Nanos>,
 }
 
 /// One server's inputs and reported verdicts.
 #[derive(Debug, Default)]
 pub(crate) struct ServerRecord {
-    verdicts: BTreeMap<Subject, Health>,
+    pub(crate) verdicts: BTreeMap<Subject, Health>,
     /// The verdicts that were checked last.
-    checked: Option<Arc<Vec<Verdict>>>,
+    pub(crate) checked: Option<Arc<Vec<Verdict>>>,
     /// The probers that it considers cut off.
-    cut_off: Vec<CutOffProber>,
+    pub(crate) cut_off: Vec<CutOffProber>,
     /// The latest report per vantage, and an undo log of the reports they replaced, newest last.
     reports: Vec<Option<VantageReport>>,
     undo: VecDeque<(Mono, usize, Option<VantageReport>)>,
@@ -137,11 +91,11 @@ pub(crate) struct Monitor {
     /// Moves and verdicts before this time count as startup.
     settled: Nanos,
     pub(crate) end: Nanos,
-    truth: Vec<Truth>,
+    pub(crate) truth: Vec<Truth>,
     /// Per process, the time until which it does not count as healthy.
     pub(crate) unhealthy_until: Vec<Nanos>,
     /// Each server's record and region.
-    servers: Vec<ServerRecord>,
+    pub(crate) servers: Vec<ServerRecord>,
     regions: Vec<RegionIx>,
     pub(crate) terms: LeadershipChecker,
     /// The plans that edges use, with several servers.
@@ -156,10 +110,10 @@ pub(crate) struct Monitor {
     pub(crate) requests: RequestHistory,
     pub(crate) published: Option<PublicationStamp>,
     pub(crate) paced: PacingChecker,
-    undo: UndoChecker,
+    pub(crate) undo: UndoChecker,
     pub(crate) outcomes: OutcomeCheckers,
     pub(crate) losses: Vec<Outage>,
-    deaths: Vec<Death>,
+    pub(crate) deaths: Vec<Death>,
     /// When each partition healed, and when membership converged.
     pub(crate) heals: Vec<(Nanos, Option<Nanos>)>,
     pub(crate) verdicts: u64,
@@ -179,19 +133,6 @@ pub(crate) struct Monitor {
     pub(crate) violations: Vec<String>,
     /// Violations beyond [`VIOLATIONS_MAX`].
     pub(crate) unlisted_violations: u64,
-}
-
-/// Whether a fault makes a process count as unhealthy.
-pub(crate) fn impairs(f: &PlannedFault, fleet: &Fleet, servers: &[RegionIx], process: usize) -> bool {
-    use FaultKind::{Crash, Cut, Deaf, GossipCut, Lossy, Mute, Path, Pause, Split};
-    // Members on opposite sides of a partition or broken path cannot reach each other.
-    let at_source = match fleet.vantages.get(process) {
-        Some(vantage) => f.side.is_some_and(|s| s.has_region(fleet, vantage.region)),
-        None => f.touches(fleet, servers[process - fleet.vantages.len()]),
-    };
-    let hit = f.target.has_process(fleet, servers, process) || at_source || f.fault.what == FaultKind::Split;
-    let own = matches!(f.fault.what, Crash | Pause | Mute | Deaf | GossipCut | Lossy | Cut | Split | Path);
-    hit && (own || (f.fault.what == FaultKind::Down && f.how != FailureMode::Err))
 }
 
 /// The outage that a fault causes, if any, in a run that lasts until `end`.
@@ -359,10 +300,10 @@ impl Monitor {
             new.targets = self.servers[server].swept.get(&v).cloned().unwrap_or_default();
             new.targets.resize(fleet.targets(), TargetState::Unseen);
             for (position, state) in report.targets.iter().enumerate() {
-                new.targets[sweeps::target_at(fleet, position)] = *state;
+                new.targets[prober::target_at(fleet, position)] = *state;
             }
             for (target, _) in &mut new.causes {
-                *target = sweeps::target_at(fleet, *target as usize) as u32;
+                *target = prober::target_at(fleet, *target as usize) as u32;
             }
         }
         let newer = |held: &VantageReport| (held.incarnation, held.sequence) < (new.incarnation, new.sequence);
@@ -604,171 +545,6 @@ impl Monitor {
             late(expect.moved_within.map(|l| l.0).filter(had_time), served, what);
         }
         out
-    }
-}
-
-/// Whether a split could move to this region immediately: it is permitted, fully healthy and not still recovering.
-fn is_open(fleet: &Fleet, state: &PlannerState, class: ClassIx, group: GroupIx, region: RegionIx) -> bool {
-    let service = fleet.classes[class.at()].service;
-    let mut own =
-        fleet.endpoints.iter().zip(&state.endpoints).filter(|(e, _)| (e.service, e.region) == (service, region));
-    let provider = fleet.provider_of(region);
-    let degraded = state.returning.contains(&region)
-        || state.apis.iter().any(|a| a.provider == provider)
-        || state.passive_failures.iter().any(|b| (b.service, b.region) == (service, region))
-        || state
-            .paths
-            .iter()
-            .any(|p| p.to == region && p.from == PathFrom::Group(group) && p.service.is_none_or(|s| s == service));
-    let all = fleet.endpoints.iter().any(|e| (e.service, e.region) == (service, region));
-    fleet.permits(class, region) && all && !degraded && own.all(|(_, h)| h.health == Health::Healthy)
-}
-
-impl World {
-    /// Records that `observer` saw another come up or go down.
-    pub(crate) fn member(&mut self, observer: usize, name: &Name, up: bool) {
-        let member = self.process_named(name);
-        self.trace.event(self.now, if up { "up" } else { "gone" }, observer, name.as_str().as_bytes());
-        if up {
-            return;
-        }
-        let now = self.now;
-        for death in self.monitor.deaths.iter_mut().filter(|d| d.process == member && (d.from..=d.to).contains(&now)) {
-            death.seen.entry(observer).or_insert(now);
-        }
-        let healthy = |p: usize| self.monitor.unhealthy_until[p] <= now;
-        if healthy(observer) && healthy(member) {
-            self.monitor.false_member_downs += 1;
-            self.trace.note(now, || format!("FALSE member {name} declared down by process {observer}"));
-        }
-    }
-
-    fn process_named(&self, name: &Name) -> usize {
-        let vantage = self.fleet.vantages.iter().position(|v| v.name == *name);
-        let number = || name.as_str().strip_prefix("server-")?.parse::<usize>().ok()?.checked_sub(1);
-        vantage.unwrap_or_else(|| self.server_at() + number().unwrap_or(0))
-    }
-
-    /// Checks a single server's publication.
-    pub(crate) fn published(&mut self, plan: &Arc<Plan>, generation: u64, decision: u64) {
-        let (fleet, now) = (Arc::clone(&self.fleet), self.now);
-        let Some(model) = self.servers[0].controller.model() else { return };
-        let alarms = model.report.alarms.clone();
-        let committed = self.store.committed().ok().flatten();
-        let (start, decided) = (self.incarnation(self.server_at()), committed.as_ref().map_or(0, |c| c.term));
-        let stamp = PublicationStamp { generation, term: model.term, decided, start };
-        let is_committed = check::is_committed(committed.as_ref(), generation, plan);
-        // Proxies shed less than the declared demand needs while the measured load is lower. The other checks work with
-        // declared demand, so they take the plan as it was committed.
-        let plan = &match committed {
-            Some(committed) if is_committed.is_ok() => Arc::new(committed.plan),
-            Some(_) | None => Arc::clone(plan),
-        };
-        let checks = [
-            check::monotonic(self.monitor.published, stamp),
-            check::permitted(&fleet, plan),
-            within_limits(&fleet, plan, &alarms),
-            is_committed,
-        ];
-        checks.into_iter().for_each(|result| self.monitor.check(now, result));
-        // A restarted server republishes the stored plan, which is not a new decision.
-        if self.monitor.published.is_some_and(|last| last.generation < generation) {
-            self.decided(plan, decision);
-        }
-        self.monitor.published = Some(stamp);
-        self.monitor.plan(&fleet, plan, now);
-    }
-
-    /// Checks I8 for classes, I9, I10, I13, I16 and I19 against the decision's input. Returns its alarms.
-    pub(crate) fn decided(&mut self, plan: &Arc<Plan>, decision: u64) -> Vec<Alarm> {
-        let (fleet, now) = (Arc::clone(&self.fleet), self.now);
-        let stored = match self.store.decided(decision) {
-            Ok(stored) => stored.ok_or_else(|| format!("I12: decision {decision} is not stored")),
-            Err(error) => Err(format!("I12: decision {decision}: {error:#}")),
-        };
-        let Ok((decision, input)) = stored.inspect_err(|violation| self.monitor.violation(now, violation)) else {
-            return Vec::new();
-        };
-        let CycleOutput { state: found, report, .. } = tidegate_planner::cycle(&input);
-        let Some(before) = self.monitor.plan.clone() else { return report.alarms };
-        let kinds = move_kinds(&fleet, &decision, &report.moves);
-        let undone = self.monitor.undo.decided(decision.term, (&input, &found), (&before, plan), &kinds);
-        self.monitor.check(now, undone);
-        let open = |c, g, r| [&input.state, &found].into_iter().all(|s| is_open(&fleet, s, c, g, r));
-        let measured = with_measured_demand(&fleet, plan, &input.view);
-        self.monitor.check(now, within_shares(&fleet, &before, &measured, open));
-        if let Err(violations) = self.monitor.paced.decided(&input, &found, (&before, plan), &kinds) {
-            violations.iter().for_each(|violation| self.monitor.violation(now, violation));
-        }
-        report.alarms
-    }
-
-    /// Checks a server's changed verdicts against ground truth.
-    pub(crate) fn verdicts(&mut self, server: usize) {
-        let Some(model) = self.servers[server].controller.model() else { return };
-        let (fleet, now) = (Arc::clone(&self.fleet), self.now);
-        let mono = self.server_now(server).mono;
-        self.monitor.servers[server].cut_off.clone_from(&model.state.cut_off);
-        // One cycle of a large fleet may announce thousands of verdicts, and the first call checks them all.
-        let checked = self.monitor.servers[server].checked.replace(Arc::clone(&model.verdicts));
-        if fleet.probing.has_sweep() && checked.is_some_and(|checked| Arc::ptr_eq(&checked, &model.verdicts)) {
-            return;
-        }
-        for verdict in model.verdicts.iter() {
-            let before = self.monitor.servers[server].verdicts.insert(verdict.subject, verdict.health);
-            if before != Some(verdict.health) && self.monitor.verdict(&fleet, server, verdict, (mono, now)) {
-                self.monitor.recovery.counted(server, verdict.subject, now);
-                self.trace.note(now, || format!("FALSE verdict: {} is healthy", fleet.subject_name(verdict.subject)));
-            }
-        }
-        self.recover();
-    }
-
-    /// Runs the time-based checks and writes the trace line, once a second.
-    pub(crate) fn second(&mut self) {
-        let (fleet, now) = (Arc::clone(&self.fleet), self.now);
-        self.monitor.mark_moved(&fleet, now);
-        self.recover();
-        let mut probers: String = (0..fleet.vantages.len()).map(|p| self.process_symbol(p)).collect();
-        if self.is_clustered() {
-            probers.push(' ');
-            probers.extend((self.server_at()..self.processes.len()).map(|p| self.process_symbol(p)));
-        }
-        let regions: String = (0..fleet.regions.len()).map(|r| self.region_symbol(RegionIx::from(r))).collect();
-        let generation = self.monitor.published.map_or(0, |p| p.generation);
-        let store = format!("{:?}", self.store.fault).to_lowercase().replace("none", "ok");
-        self.trace.line(|| format!("t={:>4} {probers} {regions} gen={generation} store={store}", now / SECOND));
-    }
-
-    fn process_symbol(&self, process: usize) -> char {
-        let (state, impairment) = (&self.processes[process], self.network.impairments[process]);
-        let server = process.checked_sub(self.server_at());
-        let region = server.map_or_else(|| self.fleet.vantages[process].region, |server| self.server_regions[server]);
-        if state.node.is_none() {
-            'x'
-        } else if state.paused > 0 {
-            'p'
-        } else if impairment.mute || impairment.deaf || impairment.gossip_cut || self.network.is_cut(region) {
-            'm'
-        } else if impairment.loss.0 > 0 {
-            's'
-        } else if server.is_some_and(|server| self.servers[server].controller.is_leader()) {
-            'D'
-        } else {
-            'o'
-        }
-    }
-
-    fn region_symbol(&self, region: RegionIx) -> String {
-        let result = match self.monitor.servers[self.leader()].verdicts.get(&Subject::Region(region)) {
-            Some(Health::Healthy) => '.',
-            Some(Health::Down) => 'D',
-            Some(Health::Degraded) => '~',
-            Some(Health::Unknown) | None => '?',
-        };
-        let in_region = |e: &usize| self.fleet.endpoints[*e].region == region;
-        let bad = (0..self.fleet.endpoints.len()).filter(in_region).any(|e| self.monitor.truth[e].bad.active);
-        if bad { format!("{result}!") } else { result.to_string() }
     }
 }
 

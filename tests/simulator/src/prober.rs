@@ -15,3 +15,15 @@ pub(crate) fn new_prober(fleet: &Fleet, vantage: VantageIx, now: Mono) -> Result
     let _ = prober.handle(Event::List(Arc::clone(&list)), now);
     Ok((prober, list))
 }
+
+/// The fleet's index of the target at `position` in a prober's list and in its gossiped reports.
+pub(crate) fn target_at(fleet: &Fleet, position: usize) -> usize {
+    let sample = &fleet.probing.sample;
+    if !fleet.probing.has_sweep() {
+        return position;
+    }
+    match sample.get(position) {
+        Some(endpoint) => endpoint.at(),
+        None => fleet.endpoints.len() + position - sample.len(),
+    }
+}

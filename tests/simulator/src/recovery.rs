@@ -1,14 +1,12 @@
 //! Checks recovery: after a repair, a location must be declared healthy and get its traffic back. Applies only while
 //! neither the location nor its observers have a fault.
 
-use crate::faults::{FaultTarget, PlannedFault};
-use crate::monitor::{Detection, LAG, after_or_never, impairs};
+use crate::detection::{Detection, LAG, after_or_never};
+use crate::faults::{FaultTarget, PlannedFault, impairs};
 use crate::scenario::{Expect, FaultKind};
 use crate::traffic_reduction::carried;
 use crate::units::{MILLI, Nanos, SECOND};
-use crate::world::World;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use tidegate_domain::{Fleet, Health, Plan, ProviderIx, RegionIx, Subject, Verdict};
 
 /// Number of results over which a prober keeps treating a target as intermittent.
@@ -233,7 +231,7 @@ impl RecoveryChecker {
 
     /// Records a server's current verdicts. Returns the subjects that are still marked unhealthy long after recovery,
     /// once each.
-    fn observe_verdicts(
+    pub(crate) fn observe_verdicts(
         &mut self,
         fleet: &Fleet,
         (server, is_leader): (usize, bool),
@@ -323,34 +321,13 @@ impl RecoveryChecker {
     }
 }
 
-impl World {
-    /// Checks recovery every second and when a verdict changes.
-    pub(crate) fn recover(&mut self) {
-        let (fleet, now, leader) = (Arc::clone(&self.fleet), self.now, self.leader());
-        for server in 0..self.servers.len() {
-            let process = self.processes.get(self.server_at() + server);
-            let runs = process.is_some_and(|p| p.node.is_some() && p.paused == 0);
-            let Some(model) = self.servers[server].controller.model().filter(|_| runs) else { continue };
-            let recovery = &mut self.monitor.recovery;
-            for subject in recovery.observe_verdicts(&fleet, (server, server == leader), &model.verdicts, now) {
-                self.monitor.outlived += 1;
-                self.monitor.count_false(subject);
-                let name = fleet.subject_name(subject);
-                self.trace.note(now, || format!("FALSE verdict: {name} recovered long ago"));
-            }
-        }
-        if let Some(plan) = self.monitor.plan.clone() {
-            self.monitor.recovery.observe_plan(&fleet, &plan, now);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::fixtures::{assert_mentions, one_fault, play, verdict, world_at};
     use crate::run;
     use crate::scenario::Scenario;
+    use std::sync::Arc;
     use tidegate_domain::Millis;
 
     fn scenario(what: &str, expect: &str) -> Scenario {

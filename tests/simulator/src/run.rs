@@ -2,12 +2,12 @@
 
 use crate::bandwidth::ByteRate;
 use crate::coverage;
+pub use crate::detection::Detection;
 pub use crate::edges::dns::DnsCounts;
-pub use crate::monitor::Detection;
 pub use crate::outcomes::ReadinessCounts;
 use crate::panics::catch_panic;
 use crate::scenario::{FleetSource, Scenario};
-use crate::units::{MILLI, Nanos, SECOND};
+use crate::units::{MILLI, Nanos, SECOND, moment};
 use crate::world::World;
 use anyhow::{Context, Result};
 use std::collections::BTreeMap;
@@ -252,11 +252,6 @@ pub fn aggregate_failures(scenario: &Scenario, outcomes: &[Outcome]) -> Vec<Aggr
 #[must_use]
 pub fn rerun_hint(scenario: &str, seed: u64) -> String {
     format!("again: cargo xtask simulate --scenario {scenario} --seeds {seed}..{} --trace", seed + 1)
-}
-
-/// Formats a time within a run.
-pub(crate) fn moment(at: Nanos) -> String {
-    format!("{}.{:03} s", at / SECOND, at % SECOND / MILLI)
 }
 
 /// Runs these seeds on all cores and returns the outcomes in seed order.

@@ -1,8 +1,8 @@
 //! Checks that traffic moves away from degraded regions, degraded endpoints and regions that a client group cannot
 //! reach, compared with the weights when the fault began.
 
+use crate::detection::{Detection, after_or_never};
 use crate::faults::{FaultTarget, PathSource, PlannedFault};
-use crate::monitor::{Detection, after_or_never};
 use crate::scenario::Expect;
 use crate::units::{MILLI, Nanos, SECOND};
 use tidegate_domain::{ClassSplit, Fleet, GroupIx, Plan};

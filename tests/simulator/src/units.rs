@@ -130,6 +130,11 @@ pub(crate) fn some_whole<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u6
     whole(from).map(Some)
 }
 
+/// Formats a time within a run.
+pub(crate) fn moment(at: Nanos) -> String {
+    format!("{}.{:03} s", at / SECOND, at % SECOND / MILLI)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,18 +3,28 @@
 //! Every process runs production code: gossip, the prober, and the controller with its planner. All randomness comes
 //! from the seed.
 
-pub(crate) mod sweeps;
+mod dns;
+mod findings;
+mod inject;
+mod leadership;
+mod observe;
+mod outcomes;
+mod store_calls;
+mod subscriptions;
+mod sweeps;
+mod traffic;
 
 use crate::bandwidth::BandwidthMeter;
 use crate::burst_loss::exponential;
 use crate::clock::Clock;
-use crate::edges::Edges;
 use crate::edges::dns::Dns;
+use crate::edges::{ACK_LATENCY, Edges};
 use crate::faults::{self, Backend, PlannedFault};
 use crate::monitor::Monitor;
 use crate::network::Network;
 use crate::prober;
 use crate::quorum::Quorum;
+use crate::regions::{server_regions, store_regions};
 use crate::scenario::{FaultKind, Scenario, Stalls};
 use crate::server::Server;
 use crate::servers::{PausePoint, ServerIoEvent, StoreCallRequest};
@@ -49,8 +59,6 @@ const SOCKET_MAX: usize = 400;
 const WRITE_LATENCY: Nanos = 8 * MILLI;
 /// Interval of the membership convergence and leadership checks.
 const CHECK_INTERVAL: Nanos = 50 * MILLI;
-/// Time from a publication to the last edge's acknowledgement.
-pub(crate) const ACK_LATENCY: Nanos = 40 * MILLI;
 
 /// An event for a process.
 #[derive(Debug)]
@@ -171,7 +179,7 @@ impl World {
         addresses.extend(server_numbers.map(|(n, _)| SocketAddr::from(([10, 255, 0, n], 8402))));
         let network = Network::new(&scenario.spec.network, &fleet, regions, &scenario.folder, seed ^ 0x006e_6574)?;
         let faults = faults::plan(scenario, &fleet, &servers, &mut rng)?;
-        let quorum = members(scenario, &fleet)?.map(|regions| Quorum::new(regions, &mut rng));
+        let quorum = store_regions(scenario, &fleet)?.map(|regions| Quorum::new(regions, &mut rng));
         let several = if quorum.is_some() { servers.len() } else { 0 };
         let edges = Edges::new(&fleet, &scenario.spec)?;
         let process = |address: &SocketAddr| Process {
@@ -554,7 +562,7 @@ impl World {
                 ProberEffect::Report(report) => self.gossip(process, Event::Publish(report))?,
                 ProberEffect::Probe { list, target, kind, timeout, .. } => {
                     let limit = timeout.0 * MILLI;
-                    let index = EndpointIx::from(sweeps::target_at(&self.fleet, target));
+                    let index = EndpointIx::from(prober::target_at(&self.fleet, target));
                     let (after, ended, opened) = self.probe(process, (index, kind), limit);
                     let took = Duration::from_nanos(after);
                     let event = ProberEvent::Probed { list, target, kind, started, ended, took, opened };
@@ -698,29 +706,6 @@ impl World {
         let stalls = self.faults.iter().filter(|f| f.active && f.fault.what == FaultKind::StoreStall);
         stalls.map(|f| f.ends.saturating_sub(self.now)).max().unwrap_or(0) + WRITE_LATENCY
     }
-}
-
-fn region_named(fleet: &Fleet, name: &str, key: &str) -> Result<RegionIx> {
-    faults::region_named(fleet, name).with_context(|| format!("spec.{key}: the fleet has no region `{name}`"))
-}
-
-/// The region of each server.
-pub(crate) fn server_regions(scenario: &Scenario, fleet: &Fleet) -> Result<Vec<RegionIx>> {
-    let spec = &scenario.spec;
-    if !spec.servers.is_empty() {
-        return spec.servers.iter().map(|name| region_named(fleet, name, "servers")).collect();
-    }
-    let outside = fleet.regions.iter().position(|r| r.vantage_only).unwrap_or(0);
-    let alone = spec.server.as_ref().map(|name| region_named(fleet, name, "server")).transpose()?;
-    Ok(vec![alone.unwrap_or(RegionIx::from(outside))])
-}
-
-/// The regions of the shared store's members. `None` for a single server with a local disk.
-fn members(scenario: &Scenario, fleet: &Fleet) -> Result<Option<Vec<RegionIx>>> {
-    let spec = &scenario.spec;
-    let named = if spec.members.is_empty() { &spec.servers } else { &spec.members };
-    let regions: Result<Vec<RegionIx>> = named.iter().map(|name| region_named(fleet, name, "members")).collect();
-    regions.map(|regions| Some(regions).filter(|p| !p.is_empty()))
 }
 
 fn to_controller_report(report: ReceivedReport) -> IncomingReport {

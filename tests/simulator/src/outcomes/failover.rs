@@ -1,10 +1,9 @@
 //! Checks that every split leaves a dead region while a permitted one lives.
 
 use super::ground_truth::GroundTruth;
+use crate::detection::{Detection, after_or_never};
 use crate::faults::FaultTarget;
-use crate::monitor::{Detection, after_or_never};
-use crate::run::moment;
-use crate::units::{MILLI, Nanos, SECOND};
+use crate::units::{MILLI, Nanos, SECOND, moment};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Bps, ClassIx, Fleet, GroupIx, Plan, RegionIx, Serving};
 

@@ -1,7 +1,7 @@
 //! Which endpoints and probers work, according to the injected faults.
 
+use crate::detection::RecentFlag;
 use crate::faults::{self, FaultTarget, PlannedFault};
-use crate::monitor::RecentFlag;
 use crate::scenario::FaultKind;
 use crate::units::Nanos;
 use std::collections::BTreeMap;

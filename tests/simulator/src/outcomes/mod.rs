@@ -12,9 +12,10 @@ mod settling;
 #[cfg(test)]
 mod tests;
 
+use crate::edges::{ACK_LATENCY, RequestHistory};
+use crate::faults::PlannedFault;
 use crate::scenario::{Expect, FaultKind};
 use crate::units::Nanos;
-use crate::world::{ACK_LATENCY, World};
 use failover::FailoverChecker;
 use ground_truth::GroundTruth;
 use pages::PageChecker;
@@ -22,7 +23,7 @@ use predictions::PredictionChecker;
 use readiness::ReadinessChecker;
 pub use readiness::ReadinessCounts;
 use settling::SettlingChecker;
-use std::sync::Arc;
+use tidegate_controller::{Controller, Model, Now};
 use tidegate_domain::{Fleet, Plan};
 
 /// The checkers that a scenario's expectations enable.
@@ -62,6 +63,60 @@ impl OutcomeCheckers {
             .collect()
     }
 
+    /// Records that `fault`, which is one of `faults`, began or ended.
+    pub(crate) fn fault_changed(
+        &mut self,
+        fleet: &Fleet,
+        faults: &[PlannedFault],
+        fault: &PlannedFault,
+        plan: Option<&Plan>,
+        leader: Option<(Model, Now)>,
+        now: Nanos,
+    ) {
+        let Self { truth, failover, settling, predictions, readiness, .. } = self;
+        if let Some(readiness) = readiness {
+            readiness.fault_changed(fleet, fault, truth, plan, now);
+        }
+        if let Some(predictions) = predictions {
+            predictions.fault_changed(fault, truth, leader, now);
+        }
+        truth.update(fleet, faults, now);
+        if let Some(settling) = settling {
+            let is_stall = matches!(fault.fault.what, FaultKind::Stall | FaultKind::Pause);
+            // Nothing can tell a stall of the only live region from its outage.
+            settling.fault_changed(is_stall && truth.has_regions_to_compare(fleet), now);
+        }
+        if let Some(failover) = failover.as_mut().filter(|_| fault.active && fault.fault.what.is_outage()) {
+            failover.outage_began(fleet, truth, now);
+        }
+    }
+
+    /// Checks the current plan and the leader's alarms.
+    pub(crate) fn observe(
+        &mut self,
+        fleet: &Fleet,
+        plan: &Plan,
+        leader: &Controller,
+        requests: &RequestHistory,
+        now: Nanos,
+    ) {
+        let Self { truth, failover, pages, predictions, readiness, .. } = self;
+        if let Some(readiness) = readiness {
+            readiness.observe(fleet, truth, plan, now);
+        }
+        if let Some(failover) = failover {
+            failover.observe(fleet, truth, plan, now);
+        }
+        if let Some(predictions) = predictions {
+            predictions.observe(fleet, truth, plan, now);
+        }
+        if let Some(pages) = pages
+            && let Some(model) = leader.model()
+        {
+            pages.observe(fleet, (truth, requests), &model.alarms, now);
+        }
+    }
+
     /// Records a published plan, which proxies apply a moment later.
     pub(crate) fn published(&mut self, fleet: &Fleet, before: Option<&Plan>, plan: &Plan, now: Nanos) {
         if let Some(failover) = &mut self.failover {
@@ -69,56 +124,6 @@ impl OutcomeCheckers {
         }
         if let (Some(settling), Some(before)) = (&mut self.settling, before) {
             settling.published(fleet, before, plan, now);
-        }
-    }
-}
-
-impl World {
-    /// Updates the checkers when fault `i` begins or ends, before any server has noticed.
-    pub(crate) fn outcomes_after_fault(&mut self, i: usize) {
-        let (fleet, now, fault) = (Arc::clone(&self.fleet), self.now, &self.faults[i]);
-        // Gossip-only runs have no server, and check no predictions.
-        let leader = self.monitor.outcomes.predictions.is_some().then(|| self.leader());
-        let leader =
-            leader.and_then(|leader| Some((self.servers[leader].controller.model()?, self.server_now(leader))));
-        let OutcomeCheckers { truth, failover, settling, predictions, readiness, .. } = &mut self.monitor.outcomes;
-        if let Some(readiness) = readiness {
-            readiness.fault_changed(&fleet, fault, truth, self.monitor.plan.as_deref(), now);
-        }
-        if let Some(predictions) = predictions {
-            predictions.fault_changed(fault, truth, leader, now);
-        }
-        truth.update(&fleet, &self.faults, now);
-        if let Some(settling) = settling {
-            let is_stall = matches!(fault.fault.what, FaultKind::Stall | FaultKind::Pause);
-            // Nothing can tell a stall of the only live region from its outage.
-            settling.fault_changed(is_stall && truth.has_regions_to_compare(&fleet), now);
-        }
-        if let Some(failover) = failover.as_mut().filter(|_| fault.active && fault.fault.what.is_outage()) {
-            failover.outage_began(&fleet, truth, now);
-        }
-        self.check_outcomes();
-    }
-
-    /// Checks the current plan and the leader's alarms.
-    pub(crate) fn check_outcomes(&mut self) {
-        let Some(plan) = self.monitor.plan.clone() else { return };
-        self.assess_readiness();
-        let (fleet, now, leader) = (&*self.fleet, self.now, &self.servers[self.leader()].controller);
-        let OutcomeCheckers { truth, failover, pages, predictions, readiness, .. } = &mut self.monitor.outcomes;
-        if let Some(readiness) = readiness {
-            readiness.observe(fleet, truth, &plan, now);
-        }
-        if let Some(failover) = failover {
-            failover.observe(fleet, truth, &plan, now);
-        }
-        if let Some(predictions) = predictions {
-            predictions.observe(fleet, truth, &plan, now);
-        }
-        if let Some(pages) = pages
-            && let Some(model) = leader.model()
-        {
-            pages.observe(fleet, (truth, &self.monitor.requests), &model.alarms, now);
         }
     }
 }

@@ -4,8 +4,7 @@
 
 use super::ground_truth::GroundTruth;
 use crate::edges::RequestHistory;
-use crate::run::moment;
-use crate::units::{Nanos, SECOND};
+use crate::units::{Nanos, SECOND, moment};
 use std::collections::BTreeMap;
 use tidegate_controller::AlarmLine;
 use tidegate_domain::{Alarm, Fleet, ServiceIx};

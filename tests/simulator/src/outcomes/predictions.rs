@@ -3,8 +3,7 @@
 use super::failover::check_detects;
 use super::ground_truth::GroundTruth;
 use crate::faults::{FaultTarget, PlannedFault};
-use crate::run::moment;
-use crate::units::{Nanos, SECOND};
+use crate::units::{Nanos, SECOND, moment};
 use tidegate_controller::{Model, Now};
 use tidegate_domain::{Bps, Fleet, Plan, Serving, Subject};
 

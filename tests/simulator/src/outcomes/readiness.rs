@@ -3,15 +3,12 @@
 use super::failover::check_detects;
 use super::ground_truth::GroundTruth;
 use super::predictions::has_gap;
-use crate::faults::{self, FaultTarget, HostState, PlannedFault};
-use crate::run::moment;
-use crate::units::{Nanos, SECOND};
-use crate::world::World;
+use crate::faults::{FaultTarget, PlannedFault};
+use crate::units::{Nanos, SECOND, moment};
 use tidegate_api::{ItemState, LossReadiness, Protection};
-use tidegate_controller::{Model, Now, StoreState};
-use tidegate_domain::{Fleet, Mono, Plan};
-use tidegate_readiness::control_plane::{Condition, FaultHistory, Member, Server, StoreEvidence};
-use tidegate_readiness::traffic::{ProxyState, ProxyStream};
+use tidegate_controller::{Model, Now};
+use tidegate_domain::{Fleet, Plan};
+use tidegate_readiness::control_plane::FaultHistory;
 use tidegate_readiness::{Evidence, Grace, assess, plan_losses};
 
 const ASSESSED_EVERY: Nanos = 2 * SECOND;
@@ -110,7 +107,17 @@ impl ReadinessChecker {
         if self.wrong.len() as u64 > self.limit { self.wrong.clone() } else { Vec::new() }
     }
 
-    fn assess(&mut self, server: usize, model: &Model, mut evidence: Evidence, now: Now) {
+    /// Whether the next assessment is due. If so, the previous one no longer counts.
+    pub(crate) fn begin_assessment(&mut self, now: Nanos) -> bool {
+        if now < self.assessed_at + ASSESSED_EVERY {
+            return false;
+        }
+        self.assessed_at = now;
+        self.latest.clear();
+        true
+    }
+
+    pub(crate) fn assess(&mut self, server: usize, model: &Model, mut evidence: Evidence, now: Now) {
         // Each server keeps its own history, by its own clock.
         if self.assessor.server != server {
             self.assessor = Assessor { server, ..Assessor::default() };
@@ -119,71 +126,5 @@ impl ReadinessChecker {
         let losses = plan_losses(model, &[], now);
         self.latest = losses.iter().map(|planned| assess(&planned.loss(), &evidence, now.mono)).collect();
         self.assessor.grace.apply(&mut self.latest, &evidence, now.mono);
-    }
-}
-
-fn condition(works: bool, now: Mono) -> Condition {
-    if works { Condition::Working } else { Condition::broken("it does not answer", now) }
-}
-
-impl World {
-    /// Runs the readiness model on the leader, or on any running server, as the server's task does.
-    pub(super) fn assess_readiness(&mut self) {
-        let now = self.now;
-        let Some(checker) = &mut self.monitor.outcomes.readiness else { return };
-        if now < checker.assessed_at + ASSESSED_EVERY {
-            return;
-        }
-        checker.assessed_at = now;
-        checker.latest.clear();
-        let mut candidates = std::iter::once(self.leader()).chain(0..self.servers.len());
-        let Some(server) = candidates.find(|server| self.is_server_running(*server)) else { return };
-        let Some(model) = self.servers[server].controller.model() else { return };
-        let at = self.server_now(server);
-        let evidence = self.readiness_evidence(&model, at.mono);
-        if let Some(checker) = &mut self.monitor.outcomes.readiness {
-            checker.assess(server, &model, evidence, at);
-        }
-    }
-
-    fn is_server_running(&self, server: usize) -> bool {
-        let process = &self.processes[self.server_at() + server];
-        process.node.is_some() && process.paused == 0 && !self.network.is_cut(self.server_regions[server])
-    }
-
-    /// The controller's own evidence, with what a real server learns from its peers, its store and its proxies.
-    fn readiness_evidence(&self, model: &Model, now: Mono) -> Evidence {
-        let mut evidence = Evidence::from_model(model, now);
-        for (index, server) in self.servers.iter().enumerate() {
-            let works = self.is_server_running(index) && !server.io.unavailable;
-            let member = Member::new(format!("server-{}", index + 1), condition(works, now));
-            let mut unreachable_store_members = Vec::new();
-            for (region, number) in self.quorum.iter().flat_map(|quorum| &quorum.regions).zip(1..) {
-                if !self.network.is_open(self.server_regions[index], *region) {
-                    unreachable_store_members.push(format!("member-{number}"));
-                }
-            }
-            evidence.control_plane.servers.push(Server { member, unreachable_store_members, ..Server::default() });
-        }
-        let is_healthy = model.store == StoreState::Healthy;
-        let mut store = StoreEvidence { observed: now, condition: condition(is_healthy, now), ..Default::default() };
-        for (region, number) in self.quorum.iter().flat_map(|quorum| &quorum.regions).zip(1..) {
-            let runs = faults::host_state(&self.faults, &self.fleet, *region) == HostState::Runs;
-            let works = runs && !self.network.is_cut(*region);
-            store.members.push(Member::new(format!("member-{number}"), condition(works, now)));
-        }
-        evidence.control_plane.store = Some(store);
-        // No fault of the simulator stops a proxy or makes it reject a plan.
-        for group in &self.fleet.groups {
-            evidence.traffic.proxies.push(ProxyStream {
-                node: group.name.to_string(),
-                group: group.name.to_string(),
-                is_edge: true,
-                state: ProxyState::Synced,
-                has_expired_certificate: false,
-                observed_at: now,
-            });
-        }
-        evidence
     }
 }

@@ -1,7 +1,6 @@
 //! Checks that the plan changes only shortly after a fault begins or ends. A stall is no reason to change it.
 
-use crate::run::moment;
-use crate::units::{Length, Nanos};
+use crate::units::{Length, Nanos, moment};
 use tidegate_domain::{Fleet, Plan};
 
 #[derive(Debug)]

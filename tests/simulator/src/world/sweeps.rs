@@ -12,7 +12,7 @@ use tidegate_controller::{IncomingSweep, ProbeRequest};
 use tidegate_detector::probe::{
     ProbeList, SWEEP_CONNECTIONS_MAX, SweepAnswer, SweepEncoder, SweepResults, Sweeper, Trust, Tuning,
 };
-use tidegate_domain::{EndpointIx, Fleet};
+use tidegate_domain::EndpointIx;
 use tidegate_proto::v1::Suspects;
 
 /// The least and the most time between two updates.
@@ -44,18 +44,6 @@ impl Sweep {
         sweeper.set_list(list);
         sweeper.revision()?;
         Some(Self { sweeper, streams: BTreeMap::new(), next_update: 0 })
-    }
-}
-
-/// The fleet's index of the target at `position` in a prober's list and in its gossiped reports.
-pub(crate) fn target_at(fleet: &Fleet, position: usize) -> usize {
-    let sample = &fleet.probing.sample;
-    if !fleet.probing.has_sweep() {
-        return position;
-    }
-    match sample.get(position) {
-        Some(endpoint) => endpoint.at(),
-        None => fleet.endpoints.len() + position - sample.len(),
     }
 }
 
