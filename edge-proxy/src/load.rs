@@ -7,14 +7,13 @@
 //! zero when they are listed again.
 
 use crate::finished_requests::FinishedRequests;
-use crate::shared::Shared;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_proto::load::RESPONSE_MS;
 use tidegate_proto::v1::RequestRow;
-use tidegate_xds::client::{ClusterTotals, EndpointTotals, LoadSource, LocalityTotals, MetricTotals};
+use tidegate_xds::client::{EndpointTotals, LocalityTotals, MetricTotals};
 
 /// Maximum localities tracked. Any beyond this are served but not reported.
 const LOCALITIES_MAX: usize = 500_000;
@@ -235,7 +234,7 @@ impl Loads {
     }
 
     /// The totals of the localities with traffic, by cluster. Forgets the others if they are unused.
-    fn totals(&self) -> BTreeMap<String, Vec<LocalityTotals>> {
+    pub(crate) fn totals(&self) -> BTreeMap<String, Vec<LocalityTotals>> {
         let mut by_cluster: BTreeMap<String, Vec<LocalityTotals>> = BTreeMap::new();
         self.localities.lock().unwrap_or_else(PoisonError::into_inner).retain(|key, entry| {
             let is_referenced = entry.is_referenced();
@@ -250,26 +249,12 @@ impl Loads {
     }
 }
 
-impl LoadSource for Shared {
-    fn totals(&self) -> Vec<ClusterTotals> {
-        let mut localities = self.metrics.loads.totals();
-        let table = self.table.load();
-        let dropped = |cluster: &str| {
-            table.clusters.get(cluster).map_or(0, |slot| slot.load().runtime.dropped.load(Ordering::Relaxed))
-        };
-        for cluster in table.clusters.keys() {
-            localities.entry(cluster.clone()).or_default();
-        }
-        let all = localities.into_iter();
-        all.map(|(cluster, localities)| ClusterTotals { dropped: dropped(&cluster), cluster, localities }).collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use envoy_types::pb::envoy::service::load_stats::v3::LoadStatsResponse;
     use std::time::Duration;
+    use tidegate_xds::client::ClusterTotals;
     use tidegate_xds::client::{LoadReportState, NodeIdentity};
 
     #[test]

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
+use tidegate_xds::client::{ClusterTotals, LoadSource};
 
 /// A cluster's slot in the table. A weight change swaps only its content.
 pub(crate) type Slot = Arc<ArcSwap<Cluster>>;
@@ -198,6 +199,21 @@ impl StallDetector {
     pub(crate) fn counts(&self, began_ms: u64, now_ms: u64) -> bool {
         let overdue = now_ms.saturating_sub(self.last_tick_ms.load(Ordering::Relaxed)) > TICK_MS + LATE_MS;
         !overdue && (self.until_ms.load(Ordering::Relaxed) == 0 || began_ms > self.until_ms.load(Ordering::Relaxed))
+    }
+}
+
+impl LoadSource for Shared {
+    fn totals(&self) -> Vec<ClusterTotals> {
+        let mut localities = self.metrics.loads.totals();
+        let table = self.table.load();
+        let dropped = |cluster: &str| {
+            table.clusters.get(cluster).map_or(0, |slot| slot.load().runtime.dropped.load(Ordering::Relaxed))
+        };
+        for cluster in table.clusters.keys() {
+            localities.entry(cluster.clone()).or_default();
+        }
+        let all = localities.into_iter();
+        all.map(|(cluster, localities)| ClusterTotals { dropped: dropped(&cluster), cluster, localities }).collect()
     }
 }
 

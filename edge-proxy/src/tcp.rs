@@ -8,6 +8,7 @@ use crate::proxy::attempt::{Admission, Attempt};
 use crate::proxy::pipe::Pipe;
 use crate::shared::Shared;
 use crate::transport::Transport;
+use crate::upstream::open_transport;
 use tidegate_proto::reason;
 use tokio::time::timeout;
 
@@ -59,7 +60,8 @@ async fn open(
         })?;
         let mut attempt = Attempt::begin(shared, cluster, locality, host, true, None);
         *destination = Some(attempt.destination());
-        if let Ok(Some(backend)) = timeout(attempt.cluster.spec.connect_timeout, attempt.connect()).await {
+        let connecting = open_transport(&attempt.cluster, &attempt.host);
+        if let Ok(Some(backend)) = timeout(attempt.cluster.spec.connect_timeout, connecting).await {
             attempt.headers_received(shared);
             attempt.ended(shared, Outcome::Good);
             return Ok(Session { backend, attempt, _admission: admission });

@@ -2,8 +2,9 @@
 
 mod http1;
 
-use crate::pool::Multiplexed;
-use crate::proxy::attempt::Attempt;
+use crate::balance::{Cluster, Host};
+use crate::pool::{self, Multiplexed};
+use crate::transport::Transport;
 use bytes::Bytes;
 use http::{Request, Uri, header};
 use http1::Http1Request;
@@ -14,6 +15,7 @@ use pingora::{Error, ErrorType, OrErr, Result};
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use tidegate_identity::traffic::BackendTls;
 use tokio::time::timeout;
 
 pub(crate) struct Upstream {
@@ -36,11 +38,26 @@ pub(crate) enum Progress {
     Sent(Result<()>),
 }
 
+/// Opens a new connection to `host`.
+pub(crate) async fn open_transport(cluster: &Cluster, host: &Host) -> Option<Transport> {
+    let endpoint = host.address;
+    let spec = &cluster.spec;
+    let connected = pool::connect(endpoint, cluster.hostname(host), spec).await;
+    // Ejection limits how often this is logged.
+    if let Err(error) = &connected
+        && let Some(why) = BackendTls::rejection(error)
+        && !host.is_ejected()
+    {
+        tracing::warn!(class = spec.class, %endpoint, "cannot connect: {why}");
+    }
+    connected.ok()
+}
+
 impl Upstream {
-    /// Takes a pooled connection to the attempt's endpoint or opens one. Returns `None` if that fails or times out.
-    pub(crate) async fn connect(attempt: &Attempt, now_ms: u64) -> Option<Self> {
-        let pool = &attempt.host.pool;
-        let spec = &attempt.cluster.spec;
+    /// Takes a pooled connection to `host` or opens one. Returns `None` if that fails or times out.
+    pub(crate) async fn connect(cluster: &Cluster, host: &Host, now_ms: u64) -> Option<Self> {
+        let pool = &host.pool;
+        let spec = &cluster.spec;
         let http1 = |stream: Stream, reused| Self { session: Session::Http1(Http1Request::new(stream)), reused };
         let http2 = |connection, reused| Self { session: Session::Http2(connection, None), reused };
         let pooled = || {
@@ -55,14 +72,14 @@ impl Upstream {
         }
         let open = async {
             if !spec.http2 {
-                return Some(http1(Box::new(attempt.connect().await?), false));
+                return Some(http1(Box::new(open_transport(cluster, host).await?), false));
             }
             // One request at a time opens a connection. Those that waited for it then find it in the pool.
             let _opening = pool.opening.lock().await;
             if let Some(upstream) = pooled() {
                 return Some(upstream);
             }
-            let connection = Multiplexed::start(attempt.connect().await?).await.ok()?;
+            let connection = Multiplexed::start(open_transport(cluster, host).await?).await.ok()?;
             pool.put_http2(spec, connection.clone(), now_ms);
             Some(http2(connection, false))
         };
@@ -70,12 +87,12 @@ impl Upstream {
     }
 
     /// Returns an HTTP/1.1 connection to the pool. The exchange must be complete.
-    pub(crate) async fn release(self, attempt: &Attempt, now_ms: u64) {
+    pub(crate) async fn release(self, cluster: &Cluster, host: &Host, now_ms: u64) {
         let Session::Http1(request) = self.session else { return };
         let Some(mut session) = request.into_session() else { return };
         session.respect_keepalive();
         if let Some(stream) = session.reuse().await {
-            attempt.host.pool.put_http1(&attempt.cluster.spec, stream, now_ms);
+            host.pool.put_http1(&cluster.spec, stream, now_ms);
         }
     }
 

@@ -4,13 +4,10 @@ use super::LocalReply;
 use crate::access_log::Destination;
 use crate::balance::{Cluster, ClusterRuntime, Host, Outcome, TriedUpstreams};
 use crate::metrics::RegionMeters;
-use crate::pool;
 use crate::shared::Shared;
-use crate::transport::Transport;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
-use tidegate_identity::traffic::BackendTls;
 
 /// How often an open request or session checks that its backend's region is still permitted.
 pub(crate) const RESIDENCY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -118,21 +115,6 @@ impl Attempt {
 
     pub(crate) fn meters(&self) -> &Arc<RegionMeters> {
         &self.cluster.localities[self.locality].meters
-    }
-
-    /// Opens a new connection to the endpoint.
-    pub(crate) async fn connect(&self) -> Option<Transport> {
-        let endpoint = self.host.address;
-        let spec = &self.cluster.spec;
-        let connected = pool::connect(endpoint, self.cluster.hostname(&self.host), spec).await;
-        // Ejection limits how often this is logged.
-        if let Err(error) = &connected
-            && let Some(why) = BackendTls::rejection(error)
-            && !self.host.is_ejected()
-        {
-            tracing::warn!(class = spec.class, %endpoint, "cannot connect: {why}");
-        }
-        connected.ok()
     }
 
     pub(crate) fn destination(&self) -> Destination {

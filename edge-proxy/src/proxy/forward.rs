@@ -144,7 +144,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
     async fn attempt(&mut self, session: &mut ServerSession, attempt: &mut Attempt) -> Result<Step, LocalReply> {
         let shared = &self.client.shared;
         self.context.destination = Some(attempt.destination());
-        let Some(upstream) = Upstream::connect(attempt, shared.now_ms()).await else {
+        let Some(upstream) = Upstream::connect(&attempt.cluster, &attempt.host, shared.now_ms()).await else {
             return self.retry_or_fail(session, attempt, Failure::Connect);
         };
         let mut exchange = Exchange::new(shared, self.route, session, attempt, upstream, self.deadline);
@@ -187,7 +187,7 @@ impl<'a, 'r> Forwarding<'a, 'r> {
             });
         }
         if complete {
-            upstream.release(attempt, shared.now_ms()).await;
+            upstream.release(&attempt.cluster, &attempt.host, shared.now_ms()).await;
         }
         // The backend has responded, so a timeout from here on is this proxy's own limit on a long response, or is caused
         // by a slow client. As in Envoy, only a response that the backend breaks off counts against it.
