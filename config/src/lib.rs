@@ -25,6 +25,7 @@ mod read;
 mod redirects;
 mod schema;
 mod signals;
+mod spelling;
 mod structure;
 #[cfg(test)]
 mod tests;

@@ -42,7 +42,7 @@ pub fn json_schema() -> Value {
     let mut definitions = Value::Object(generator.take_definitions(true));
     let documents: Vec<Value> =
         kinds.iter().map(|(kind, spec)| document(kind, spec.as_value(), &definitions)).collect();
-    for (spec, key, old) in crate::parse::KEY_ALIASES {
+    for (spec, key, old) in crate::spelling::KEY_ALIASES {
         add_alias(&mut definitions[spec], key, old);
     }
     json!({

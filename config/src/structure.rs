@@ -1,7 +1,7 @@
 //! Finds every missing, unknown and misshapen key of a document, by comparing it with its JSON schema. The typed parser
 //! decides whether a document is valid, but stops at its first error.
 
-use crate::parse::{KEY_ALIASES, suggestion};
+use crate::spelling::{KEY_ALIASES, suggestion};
 use crate::tree::{Node, Value};
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;

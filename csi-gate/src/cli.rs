@@ -1,11 +1,11 @@
 //! Flags, logging, signals and the wiring of tasks.
 
+use crate::driver::Driver;
 use crate::gate::Gate;
 use crate::peers::Peers;
-use crate::proxy::{self, Driver};
 use crate::state::{Phase, StateDir};
 use crate::status::Reporter;
-use crate::{fence, metrics, sessions};
+use crate::{fence, metrics, proxy, sessions};
 use anyhow::{Context, anyhow, ensure};
 use clap::Parser;
 use std::fs;

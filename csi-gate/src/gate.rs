@@ -1,9 +1,9 @@
 //! Admits the calls that mount a volume, and keeps the record of mounts current.
 
 use crate::csi::{self, Capability};
+use crate::driver::Driver;
 use crate::fence::{self, Fence};
 use crate::pod::{self, Target};
-use crate::proxy::Driver;
 use crate::state::{Mount, Phase, State, StateDir, Token, now};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

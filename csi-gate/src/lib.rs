@@ -7,6 +7,7 @@
 
 mod cli;
 mod csi;
+mod driver;
 mod fence;
 mod gate;
 mod metrics;

@@ -3,9 +3,9 @@
 //! A standby cluster mounts no managed volume. Without these reports, a mistake there would first show after a move
 //! has stopped the source. One that keeps the reports from arriving, such as a wrong `--server`, shows as silence.
 
+use crate::driver::Driver;
 use crate::gate::Gate;
 use crate::peers::Peers;
-use crate::proxy::Driver;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_identity::explain_tls_error;

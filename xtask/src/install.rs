@@ -3,7 +3,7 @@
 //! `cargo install` resolves the features of each program by itself, and so compiles most dependencies once per program.
 //! One build of all of them compiles each dependency once.
 
-use crate::package::PROGRAMS;
+use crate::programs::PROGRAMS;
 use crate::setup;
 use crate::shell::command;
 use anyhow::{Context, Result, ensure};

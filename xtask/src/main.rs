@@ -8,6 +8,7 @@ mod ci;
 mod install;
 mod package;
 mod prober;
+mod programs;
 mod quick_demo;
 mod run;
 mod setup;

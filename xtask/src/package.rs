@@ -5,22 +5,13 @@ mod image;
 mod licenses;
 mod tarball;
 
+use crate::programs::PROGRAMS;
 use crate::shell::{output, root};
 use crate::{run, setup};
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-pub(crate) const PROGRAMS: [&str; 8] = [
-    "tidegate",
-    "xds-server",
-    "health-prober",
-    "edge-proxy",
-    "dns-server",
-    "cluster-agent",
-    "csi-gate",
-    "replica-agent",
-];
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The directories that are installed in `share/tidegate`.
 const SHARED: [&str; 11] = [

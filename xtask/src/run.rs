@@ -1,6 +1,6 @@
 //! The commands that build and run something: demo, simulate and schemas.
 
-use crate::package::PROGRAMS;
+use crate::programs::PROGRAMS;
 use crate::setup::{self, Purpose};
 use crate::shell::{root, run};
 use anyhow::{Context, Result};

@@ -4,8 +4,8 @@ use super::key_sources::is_https_url;
 use super::listener::file;
 use super::{Table, names};
 use crate::diagnostic::{Sink, Src};
-use crate::parse::suggestion;
 use crate::raw::{AccessSpec, At, Doc, GroupRoleSpec, OidcSpec, Raw};
+use crate::spelling::suggestion;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Access, AccessRole, Approval, GroupRole, Name, Oidc};
 

@@ -3,11 +3,10 @@
 use super::text::{dns_name, is_dns_name, port, unit};
 use super::{PartialFleet, Tables};
 use crate::diagnostic::Sink;
-use crate::facts;
 use crate::hosts::selectable_classes;
-use crate::parse::suggestion;
 use crate::raw::{At, DnsNameSpec, Doc, Raw};
-use crate::units;
+use crate::spelling::suggestion;
+use crate::{facts, units};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;

@@ -4,8 +4,8 @@ use super::tariffs::{self, TariffRow};
 use super::text::unit;
 use super::{PartialFleet, Table, Tables, names};
 use crate::diagnostic::{Sink, Src};
-use crate::parse::suggestion;
 use crate::raw::{At, BudgetSpec, Doc, EconomicsSpec, PoolSpec, Raw, WorkloadSpec};
+use crate::spelling::suggestion;
 use crate::units::{self, Expected};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{

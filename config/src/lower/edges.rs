@@ -5,8 +5,8 @@ use super::service::{HEALTHY_AFTER, ProbeTiming, UNHEALTHY_AFTER, probe_timing};
 use super::text::{dns_name, port, public_addresses};
 use super::{PartialFleet, Tables};
 use crate::diagnostic::Sink;
-use crate::parse::suggestion;
 use crate::raw::{ClientGroupSpec, Doc, EdgeProbeSpec, Raw};
+use crate::spelling::suggestion;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tidegate_domain::{

@@ -33,8 +33,8 @@ mod upstream;
 mod user_path;
 
 use crate::diagnostic::{Severity, Sink, Src};
-use crate::parse::suggestion;
 use crate::raw::{At, Doc, Raw};
+use crate::spelling::suggestion;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Fleet, Name, Probing};
 

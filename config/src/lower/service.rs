@@ -8,10 +8,10 @@ use super::{
     PartialFleet, SourcePosition, Tables, limits, listener, name, routes, selectors, tokens, upstream, user_path,
 };
 use crate::diagnostic::{NO_LINE, Sink, Src};
-use crate::parse::suggestion;
 use crate::raw::{
     At, ClassSpec, Doc, DurationText, EndpointSpec, GrpcSpec, HealthCheckSpec, HttpSpec, Raw, ServiceSpec, TcpSpec,
 };
+use crate::spelling::suggestion;
 use crate::units;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{

@@ -1,6 +1,6 @@
 //! Tests of keys that have two spellings.
 
-use crate::parse::KEY_ALIASES;
+use crate::spelling::KEY_ALIASES;
 use crate::{EXAMPLE_PRICES, example_payroll, json_schema, load_documents};
 
 /// Loads the priced example with `keys` as the only spellings of one setting. Returns the revision or the errors.

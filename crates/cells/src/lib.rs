@@ -16,13 +16,15 @@ mod shared;
 mod state;
 #[cfg(test)]
 mod tests;
+mod version;
 pub mod workers;
 
 pub use gossip::{Inbox, Message};
 pub use head::{Approval, Author, Configuration, Head, HeadChange, Lift, Member, Owner};
 pub use intents::{DRAINS_MAX, ENTRIES_MAX, SharedSetFull};
 pub use quota::{Grant, Ledger, Quota, Resource, Want};
-pub use report::{Confirmed, Report, Version};
+pub use report::{Confirmed, Report};
 pub use rules::Rules;
 pub use shared::{Body, Record, SharedSet};
 pub use state::{Acknowledged, CellState, Enforcement, Facts, Phase};
+pub use version::Version;

@@ -20,8 +20,8 @@
 //! 5. what each cell needs after its worst loss of one provider;
 //! 6. the rest, evenly.
 
-use crate::report::Version;
 use crate::rules::{Rule, Rules};
+use crate::version::Version;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,19 +1,10 @@
 //! A cell's report: the state that only it writes, and that the others relay.
 
 use crate::quota::{Ledger, Quota, Want};
+use crate::version::Version;
 use crate::workers::LayoutVersion;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Orders the reports of one cell.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-pub struct Version {
-    /// Rises whenever the cell joins, so that its reports outrank those that a restored or wiped store has forgotten. 0
-    /// until it has chosen one.
-    pub incarnation: u64,
-    /// Rises with every change of the report within one incarnation.
-    pub sequence: u64,
-}
 
 /// The state that a cell's edges have acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -7,11 +7,11 @@ pub mod core;
 mod poll;
 mod protocol;
 mod record_store;
+mod snapshot;
 pub mod wire;
 
 pub use calls::{Agents, CallError};
-pub use coordinator::{
-    CoordinatorTask, DatabaseSnapshot, FailoverRequest, FailoverRequestError, GroupMember, TransitionEvent,
-};
+pub use coordinator::{CoordinatorTask, FailoverRequest, FailoverRequestError, TransitionEvent};
 pub use protocol::{FailoverProtocol, GroupCoordinator};
 pub use record_store::{DatabaseRecordError, DatabaseRecordStore, StoredDatabaseRecord};
+pub use snapshot::{DatabaseSnapshot, GroupMember};

@@ -1,9 +1,9 @@
 //! Connects each engine's state machine to the coordinator's loop.
 
-use crate::coordinator::{DatabaseSnapshot, GroupMember};
 use crate::core::coordinator::{Coordinator, CoordinatorInput};
 use crate::core::group::{GroupAction, GroupQuery, GroupReport, GroupView, Transition};
 use crate::core::{FailoverAction, FailoverEffect, FailoverStep, OperatorRequest, RequestDeclinedError, StageTimer};
+use crate::snapshot::{DatabaseSnapshot, GroupMember};
 use crate::wire::{AgentCommand, AgentResponse};
 use std::collections::BTreeMap;
 use std::time::Duration;

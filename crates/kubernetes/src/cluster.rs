@@ -10,7 +10,6 @@ use crate::pods::holders::SharedHolders;
 use crate::resolver::Resolver;
 use crate::scalable::{Scalable, Workload};
 use crate::store::ListState;
-use crate::volumes::VolumeSettings;
 use crate::watch::{Source, Watch};
 use arc_swap::ArcSwapOption;
 use dashmap::DashMap;
@@ -138,4 +137,12 @@ async fn update_capacity(
         }
         tokio::time::sleep(CAPACITY_EVERY).await;
     }
+}
+
+/// The agent's settings for managed volumes.
+#[derive(Debug, Clone)]
+pub struct VolumeSettings {
+    /// This cluster's name in the fleet.
+    pub cluster: String,
+    pub velero_namespace: String,
 }

@@ -2,8 +2,8 @@
 //! HorizontalPodAutoscalers and KEDA ScaledObjects.
 
 use crate::capacity::Scheduling;
-use crate::claims::Mounts;
 use crate::kinds::{DEPLOYMENTS, HPAS, SCALED_OBJECTS, STATEFUL_SETS, ScalableKind, at};
+use crate::mounts::Mounts;
 use crate::object::{Entry, Kind, Labels, Projection, items, parse, saturate};
 use crate::resources::{PodSpec, Requirements, Resources};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;

@@ -21,9 +21,10 @@ mod velero;
 pub use seal::SealError;
 
 use crate::capacity::Capacity;
-use crate::claims::{Claim, Mounts, Storage, Volume};
+use crate::claims::{Claim, Storage, Volume};
 use crate::client::Client;
-use crate::cluster::{Cluster, has_view};
+use crate::cluster::{Cluster, VolumeSettings, has_view};
+use crate::mounts::Mounts;
 use crate::object::Projection;
 use crate::pods::Pod;
 use crate::problems::shorten;
@@ -59,14 +60,6 @@ const VOLUMES_REPORTED_MAX: usize = 16;
 /// Google allows six snapshots of a persistent disk in an hour.
 const GOOGLE_DISK_DRIVER: &str = "pd.csi.storage.gke.io";
 const GOOGLE_SNAPSHOTS_PER_HOUR: u32 = 6;
-
-/// The agent's settings for managed volumes.
-#[derive(Debug, Clone)]
-pub struct VolumeSettings {
-    /// This cluster's name in the fleet.
-    pub cluster: String,
-    pub velero_namespace: String,
-}
 
 /// The order, and the watched state on which it depends. A change starts a pass at once.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -7,6 +7,7 @@
 //! Keys under the prefix: `k/KEY`, `b/HASH` (blobs), `format`, and `fence`, which blocks late writes.
 
 mod blob_cache;
+mod connection;
 mod convert;
 mod error;
 mod location;

@@ -1,7 +1,7 @@
 //! A snapshot that reads at one revision, which etcd retains until it compacts.
 
+use crate::connection::{Inner, wait};
 use crate::convert::{end_of, row, signed};
-use crate::store::{Inner, wait};
 use etcd_client::{GetOptions, GetResponse};
 use std::sync::Arc;
 use tidegate_store::record::{BlobHash, Row};

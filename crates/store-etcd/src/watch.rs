@@ -1,9 +1,9 @@
 //! Watches that stream from one member and resume on another, without gaps or duplicates.
 
+use crate::connection::{Inner, RESPONSE_MAX};
 use crate::convert::{row, signed, unsigned};
 use crate::error::EtcdCallError;
 use crate::members::RetryMode;
-use crate::store::{Inner, RESPONSE_MAX};
 use etcd_client::{Client, Event, EventType, GetOptions, WatchOptions, WatchResponse};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,8 +1,8 @@
 //! Decides whether a move or failover may begin.
 
-use crate::facts::Facts;
+use crate::facts::{Cause, Facts};
 use crate::prerequisites::{copy_problem, node_problem, target_problem};
-use crate::record::{Backup, Cause, Claim, Migration, Phase, VolumeRecord};
+use crate::record::{Backup, Claim, Migration, Phase, VolumeRecord};
 use tidegate_domain::{Fencing, Millis, Wall};
 
 /// A request to change the holder.

@@ -8,10 +8,10 @@
 
 use crate::adopt::adopt;
 use crate::checks::{self, Request};
-use crate::draft::Draft;
-use crate::facts::Facts;
+use crate::draft::{Draft, Step};
+use crate::facts::{Cause, Facts};
 use crate::prerequisites::closing_blocker;
-use crate::record::{Cause, Migration, Phase, VolumeRecord};
+use crate::record::{Migration, Phase, VolumeRecord};
 use std::collections::BTreeMap;
 use tidegate_domain::{Fencing, Millis, Mono, Wall};
 
@@ -50,17 +50,6 @@ struct Closure {
 struct Outage {
     holder: String,
     since: Mono,
-}
-
-/// The result of one step.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Step {
-    /// The record to store by compare-and-set, if it changes (rule 1).
-    pub record: Option<VolumeRecord>,
-    /// A line for the journal, once the record is stored.
-    pub event: Option<String>,
-    /// Why the volumes cannot get to where they are needed.
-    pub blocked: Option<String>,
 }
 
 impl Coordinator {

@@ -1,11 +1,10 @@
 //! The changes that a coordinator can make to a record.
 
 use crate::checks::{self, Request};
-use crate::coordinator::Step;
-use crate::facts::Facts;
+use crate::facts::{Cause, Facts};
 use crate::fence::Fence;
 use crate::prerequisites::{SYNC_TIMEOUT, missing_backup, stop_blocker, target_risks};
-use crate::record::{BACKUPS_MAX, Backup, Cause, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
+use crate::record::{BACKUPS_MAX, Backup, Claim, Migration, Outcome, Phase, Task, VolumeRecord};
 use tidegate_domain::{Millis, Wall};
 use tidegate_proto::v1::task_report::State;
 
@@ -450,4 +449,15 @@ impl<'a> Draft<'a> {
         self.next.last = self.next.migration.take().map(|migration| Outcome { migration, ended_ms: now.0, error });
         self.next.enter(Phase::Serving, now);
     }
+}
+
+/// The result of one step.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Step {
+    /// The record to store by compare-and-set, if it changes (rule 1).
+    pub record: Option<VolumeRecord>,
+    /// A line for the journal, once the record is stored.
+    pub event: Option<String>,
+    /// Why the volumes cannot get to where they are needed.
+    pub blocked: Option<String>,
 }

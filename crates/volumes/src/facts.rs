@@ -1,6 +1,6 @@
 //! The inputs of a coordinator's step, besides the record.
 
-use crate::record::Cause;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tidegate_domain::{Millis, Mono, VolumeSettings, Wall};
 use tidegate_proto::v1::{VolumeReport, WorkloadReport};
@@ -76,5 +76,30 @@ impl Facts {
     pub(crate) fn witnesses(&self, holder: &str) -> BTreeMap<String, String> {
         let others = self.clusters.iter().filter(|(name, c)| *name != holder && c.permitted && !c.witness.is_empty());
         others.map(|(name, cluster)| (name.clone(), cluster.witness.clone())).collect()
+    }
+}
+
+/// Why a move was started.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    Outage,
+    Residency,
+    Drain,
+    Cost,
+    /// With the operator's name and reason.
+    Operator(String),
+}
+
+impl Cause {
+    #[must_use]
+    pub fn describe(&self) -> &str {
+        match self {
+            Self::Outage => "the cluster is down",
+            Self::Residency => "residency forbids the cluster",
+            Self::Drain => "the region is drained",
+            Self::Cost => "the target is cheaper",
+            Self::Operator(reason) => reason,
+        }
     }
 }

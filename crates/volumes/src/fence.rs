@@ -6,11 +6,9 @@
 //! older one.
 
 use crate::facts::Facts;
-use crate::record::VolumeRecord;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{LeaseTimes, Millis};
-use tidegate_proto::v1::{LeaseGrant, LeaseRequest};
 
 /// Represents sessions whose names are not known. Nobody releases it, so only waiting proves the fence.
 pub(crate) const UNKNOWN_SESSIONS: &str = "*";
@@ -56,7 +54,7 @@ pub enum LeaseError {
     Unavailable(String),
 }
 
-fn node_of(session: &str) -> &str {
+pub(crate) fn node_of(session: &str) -> &str {
     session.split('/').next().unwrap_or(session)
 }
 
@@ -93,7 +91,7 @@ impl Fence {
     }
 
     /// Records a session that is being granted a lease, and the witnesses that it knows.
-    fn admit(&mut self, session: &str, witness_version: u64) {
+    pub(crate) fn admit(&mut self, session: &str, witness_version: u64) {
         let is_new = !self.sessions.contains(session);
         if is_new && self.sessions.len() >= SESSIONS_MAX {
             self.sessions = [UNKNOWN_SESSIONS.to_owned()].into();
@@ -111,56 +109,5 @@ impl Fence {
     #[must_use]
     pub fn wait(&self) -> Millis {
         LeaseTimes { lease: Millis(self.longest_ms), ..LeaseTimes::DEFAULT }.wait()
-    }
-}
-
-impl VolumeRecord {
-    /// Grants a lease (rules 2 and 3). Also returns the next record, if it changes. That must be stored before the
-    /// grant is sent, or a fence could be proven without waiting for this session.
-    pub fn renew(&self, incarnation: u64, request: &LeaseRequest) -> Result<(LeaseGrant, Option<Self>), LeaseError> {
-        let LeaseRequest { cluster, workload, epoch, session, unprotected, witness_version } = request;
-        if incarnation != self.incarnation {
-            let why = format!("the store was restored, and not every cluster of {workload} has reported yet");
-            return Err(LeaseError::Unavailable(why));
-        }
-        if *cluster != self.holder {
-            return Err(LeaseError::Denied(format!("cluster {} holds the volumes of {workload}", self.holder)));
-        }
-        if *epoch != self.epoch || self.holder_epoch != self.epoch {
-            let why = format!("epoch {epoch} of {workload} may not be written; the current epoch is {}", self.epoch);
-            return Err(LeaseError::Denied(why));
-        }
-        // An `unprotected` node has a volume mounted that no deadline covers yet. If this answer is lost, it never gets
-        // one, and waiting out its lease would prove nothing. So its session is recorded only at a later request, which
-        // shows that the answer arrived.
-        let mut fence = self.fence.clone();
-        if !unprotected {
-            fence.admit(session, *witness_version);
-        }
-        let witnesses = fence.witnesses.clone().into_iter().collect();
-        let grant = LeaseGrant { lease_ms: fence.lease_ms, witnesses, witness_version: fence.witness_version };
-        let changed = (fence != self.fence).then(|| Self { fence, ..self.clone() });
-        Ok((grant, changed))
-    }
-
-    /// The record without this session, or `None` if it has no such session.
-    #[must_use]
-    pub fn release(&self, request: &LeaseRequest) -> Option<Self> {
-        let is_own = request.cluster == self.holder && request.session != UNKNOWN_SESSIONS;
-        if !is_own || !self.fence.sessions.contains(&request.session) {
-            return None;
-        }
-        let mut next = self.clone();
-        next.fence.sessions.remove(&request.session);
-        next.fence.outdated.remove(&request.session);
-        next.fence.released.insert(node_of(&request.session).to_owned());
-        Some(next)
-    }
-
-    /// Whether no lease of an earlier epoch can be extended any more: a witness that counts has stored the current
-    /// epoch, or the leases have no witnesses.
-    pub(crate) fn is_sealed(&self, facts: &Facts) -> bool {
-        let is_sealed = |name: &String| facts.report(name).is_some_and(|(_, report)| report.epoch >= self.epoch);
-        self.fence.counted.is_empty() || self.fence.counted.iter().any(is_sealed)
     }
 }

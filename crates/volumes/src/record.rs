@@ -1,6 +1,7 @@
 //! The stored state of one workload's volumes. Times are UTC milliseconds. Clocks can jump or differ between servers,
 //! so no fencing rule depends on them.
 
+use crate::facts::Cause;
 use crate::fence::Fence;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -236,31 +237,6 @@ pub struct Task {
     pub bucket: String,
     /// When it was ordered.
     pub since_ms: i64,
-}
-
-/// Why a move was started.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Cause {
-    Outage,
-    Residency,
-    Drain,
-    Cost,
-    /// With the operator's name and reason.
-    Operator(String),
-}
-
-impl Cause {
-    #[must_use]
-    pub fn describe(&self) -> &str {
-        match self {
-            Self::Outage => "the cluster is down",
-            Self::Residency => "residency forbids the cluster",
-            Self::Drain => "the region is drained",
-            Self::Cost => "the target is cheaper",
-            Self::Operator(reason) => reason,
-        }
-    }
 }
 
 /// A move or failover in progress.

@@ -4,8 +4,8 @@
 //! holder too, stops its pods, and waits until its agent proves that no node has a volume mounted. A source that is cut
 //! off can prove nothing, so an admin must attest that its nodes are off.
 
-use crate::facts::Facts;
-use crate::record::{Cause, Migration, Phase, VolumeRecord};
+use crate::facts::{Cause, Facts};
+use crate::record::{Migration, Phase, VolumeRecord};
 use tidegate_domain::Fencing;
 use tidegate_proto::v1::{FenceStep, UnmountReport};
 

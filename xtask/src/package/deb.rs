@@ -1,6 +1,7 @@
 //! The Debian package, built from the templates in `deploy/debian`.
 
-use super::{PROGRAMS, Staging, VERSION};
+use super::{Staging, VERSION};
+use crate::programs::PROGRAMS;
 use crate::shell::root;
 use anyhow::{Context, Result};
 use std::{env, fs};

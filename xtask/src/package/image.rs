@@ -1,6 +1,7 @@
 //! The container image: one layer with the programs, this machine's C libraries and the public CA certificates.
 
-use super::{PROGRAMS, Staging, VERSION, file_names};
+use super::{Staging, VERSION, file_names};
+use crate::programs::PROGRAMS;
 use crate::setup::PUBLIC_CAS;
 use anyhow::{Result, bail, ensure};
 use serde_json::{Value, json};

@@ -1,6 +1,7 @@
 //! Collects the licences of the code that is linked into the programs. Most require a copy in every binary distribution.
 
-use super::{PROGRAMS, file_names};
+use super::file_names;
+use crate::programs::PROGRAMS;
 use crate::shell::{output, root};
 use anyhow::{Context, Result};
 use serde_json::Value;

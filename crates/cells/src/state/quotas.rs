@@ -3,8 +3,9 @@
 use super::{CellState, Facts};
 use crate::head::Owner;
 use crate::quota::{Holder, Ledger, Resource, Want};
-use crate::report::{Report, Version};
+use crate::report::Report;
 use crate::rules::Rule;
+use crate::version::Version;
 
 impl CellState {
     /// The limit within which this cell may plan.

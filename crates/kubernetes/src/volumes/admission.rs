@@ -6,7 +6,7 @@
 use super::Context;
 use super::api::{Api, Result, StepError, fail};
 use super::seal::{LEASES, lease_name};
-use crate::claims::Mounts;
+use crate::mounts::Mounts;
 use crate::object::{Kind, text};
 use serde_json::json;
 use tidegate_proto::v1::VolumeOrder;

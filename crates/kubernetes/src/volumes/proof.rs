@@ -4,7 +4,8 @@
 use super::Context;
 use super::api::{Api, Result};
 use super::last_node::{ClaimVolume, NodeVolumes};
-use crate::claims::{Claim, Mounts, Volume};
+use crate::claims::{Claim, Volume};
+use crate::mounts::Mounts;
 use crate::object::{Kind, Object, Projection};
 use crate::pods::{Pod, workload_group};
 use serde::Deserialize;

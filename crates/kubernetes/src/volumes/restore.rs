@@ -3,7 +3,8 @@
 use super::api::{Result, StepError, fail};
 use super::unmount::fence_step;
 use super::{Context, done, running};
-use crate::claims::{Claim, Mounts, SELECTED_NODE};
+use crate::claims::{Claim, SELECTED_NODE};
+use crate::mounts::Mounts;
 use serde_json::json;
 use std::time::Duration;
 use tidegate_proto::v1::{FenceStep, RestoreTask, TaskReport, VolumeClaim, VolumeOrder};

@@ -1,0 +1,56 @@
+//! Older spellings of keys, and suggestions for misspelt names.
+
+/// Keys that have an older spelling, which stays valid: the type that holds the key, its name and its older name.
+pub(crate) const KEY_ALIASES: [(&str, &str, &str); 3] = [
+    ("RulesSpec", "massFailureWindow", "doubtWindow"),
+    ("RulesSpec", "minDwell", "minResidency"),
+    ("WorkloadSpec", "perInstance", "perMachine"),
+];
+
+/// The most names that a hint lists. It is enough for all kinds of document.
+const LISTED_MAX: usize = 24;
+
+/// Suggests the closest known name, or lists them if none is close.
+pub(crate) fn suggestion(given: &str, known: &[&str]) -> String {
+    let closest = known.iter().map(|name| (distance(given, name), *name)).min();
+    let edits_max = 2.min(given.chars().count() / 2);
+    match closest {
+        Some((edits, name)) if edits <= edits_max => format!("did you mean `{name}`?"),
+        None => "remove it".to_owned(),
+        Some(_) if known.len() > LISTED_MAX => "declare it, or correct the name".to_owned(),
+        Some(_) => format!("use one of {}", known.iter().map(|k| format!("`{k}`")).collect::<Vec<_>>().join(", ")),
+    }
+}
+
+/// Case-insensitive edit distance; `usize::MAX` if the strings are too different or too long to matter.
+fn distance(a: &str, b: &str) -> usize {
+    let a = a.to_ascii_lowercase();
+    let b = b.to_ascii_lowercase();
+    if a.len().abs_diff(b.len()) > 2 || a.len() > 128 {
+        return usize::MAX;
+    }
+    let b: Vec<char> = b.chars().collect();
+    // Levenshtein's table, one row at a time. `corner` is the cell above and to the left of the one being filled.
+    let mut row: Vec<usize> = (0..=b.len()).collect();
+    for (i, x) in a.chars().enumerate() {
+        let mut corner = row[0];
+        row[0] = i + 1;
+        for (j, y) in b.iter().enumerate() {
+            let cost = corner + usize::from(x != *y);
+            corner = row[j + 1];
+            row[j + 1] = cost.min(row[j] + 1).min(corner + 1);
+        }
+    }
+    row[b.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn similar_names_are_suggested() {
+        assert_eq!(suggestion("intervall", &["interval", "timeout"]), "did you mean `interval`?");
+        assert_eq!(suggestion("x", &["interval", "timeout"]), "use one of `interval`, `timeout`");
+    }
+}
