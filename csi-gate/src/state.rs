@@ -202,6 +202,7 @@ impl StateDir {
         self.replace("state.json", &serde_json::to_vec(state)?)
     }
 
+    /// Replaces a file atomically, without a sync: a lease renewal or the watchdog must not wait for the disk.
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let temporary = self.0.join(format!("{name}.{}", std::process::id()));
         fs::write(&temporary, bytes)?;

@@ -5,11 +5,12 @@ use anyhow::{Context, ensure};
 use prost::Message;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_dns::table::Table;
+use tidegate_process::file::{Mode, replace_file, temporary_path};
 use tidegate_proto::v1::DnsTable;
 use tokio::sync::watch;
 
@@ -36,18 +37,15 @@ impl SavedTable {
         let saved = Self { directory: directory.to_owned() };
         if !saved.path().exists() {
             fs::create_dir_all(directory)?;
-            File::create(saved.temporary_path())?;
-            fs::remove_file(saved.temporary_path())?;
+            let temporary = temporary_path(&saved.path());
+            File::create(&temporary)?;
+            fs::remove_file(&temporary)?;
         }
         Ok(saved)
     }
 
     pub(crate) fn path(&self) -> PathBuf {
         self.directory.join("table.bin")
-    }
-
-    fn temporary_path(&self) -> PathBuf {
-        self.directory.join("table.new")
     }
 
     /// `None` if no table has been saved.
@@ -87,12 +85,7 @@ impl SavedTable {
     }
 
     fn replace(&self, body: &[u8]) -> io::Result<()> {
-        let mut file = File::create(self.temporary_path())?;
-        file.write_all(digest(&SHA256, body).as_ref())?;
-        file.write_all(body)?;
-        file.sync_all()?;
-        fs::rename(self.temporary_path(), self.path())?;
-        File::open(&self.directory)?.sync_all()
+        replace_file(&self.path(), [digest(&SHA256, body).as_ref(), body].concat(), Mode::DEFAULT)
     }
 
     /// Saves the latest of `tables` until their sender is dropped. It is a task of its own, so that a slow disk delays

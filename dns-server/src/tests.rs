@@ -264,7 +264,7 @@ async fn i6_failed_save_removes_the_old_table_only_if_it_permits_more() {
     let edge = StubEdge::start().await;
     let saved = SavedTable::open(state.path()).unwrap();
     saved.save(&table(1, &edge, 0)).unwrap();
-    std::fs::create_dir(state.path().join("table.new")).unwrap();
+    std::fs::create_dir(state.path().join("table.bin.new")).unwrap();
     let saved = SavedTable::open(state.path()).unwrap();
     assert!(saved.save(&table(2, &edge, 1)).is_err());
     assert_eq!(saved.load().unwrap(), Some(table(1, &edge, 0)));

@@ -4,17 +4,16 @@
 //! renamed. A file with a wrong hash, format, client group or content is moved aside for inspection, and the edge
 //! starts empty.
 
+use crate::metrics::Metrics;
 use bytes::Bytes;
 use prost::Message;
 use ring::digest::{SHA256, digest};
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
-
-use crate::metrics::Metrics;
+use tidegate_process::file::{Mode, replace_file};
 
 const MAGIC: &[u8] = b"tidegate-edge-state/1\n";
 const FILE: &str = "last-known-good";
@@ -119,13 +118,7 @@ pub(crate) fn set_aside(directory: &Path) -> std::io::Result<PathBuf> {
 
 /// Replaces the state atomically: even after a crash, either the old or the new file is there.
 pub(crate) fn store(directory: &Path, state: &SavedState) -> std::io::Result<()> {
-    let temporary = directory.join(format!("{FILE}.new"));
-    let mut file = File::create(&temporary)?;
-    file.write_all(&encode(state))?;
-    file.sync_all()?;
-    drop(file);
-    fs::rename(&temporary, directory.join(FILE))?;
-    File::open(directory)?.sync_all()
+    replace_file(&directory.join(FILE), encode(state), Mode::DEFAULT)
 }
 
 #[derive(Debug, Default)]

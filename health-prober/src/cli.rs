@@ -3,13 +3,12 @@
 use crate::engine::{Engine, EngineSinks};
 use crate::feed::{Server, TargetFeed};
 use crate::handshake::run_handshakes;
-use crate::join;
 use crate::local_errors::raise_descriptor_limit;
 use crate::measure::{self, Protocol};
 use crate::metrics::{self, Metrics};
 use crate::probe::connectors;
 use crate::sweep::{SweepServers, SweepService};
-use crate::targets;
+use crate::{join, targets};
 use anyhow::{Context, bail};
 use clap::{Args, Parser, Subcommand};
 use std::net::SocketAddr;
@@ -22,6 +21,7 @@ use tidegate_detector::gossip::{GossipAddress, GossipOutput, KeyFile, Role, Sign
 use tidegate_detector::probe::{ProbeList, Tuning};
 use tidegate_domain::{Millis, Name};
 use tidegate_identity::{ComponentRole, Identity, TlsArgs};
+use tidegate_process::file::{Mode, replace_file};
 use tidegate_process::log::LogFormat;
 use tidegate_process::shutdown_signal;
 use tokio::net::TcpListener;
@@ -142,7 +142,7 @@ fn incarnation(state_dir: Option<&Path>) -> anyhow::Result<u64> {
         let path = folder.join("incarnation");
         let last = std::fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<u64>().ok());
         start = next_start(last, start);
-        targets::write_atomically(&path, start.to_string().as_bytes())
+        replace_file(&path, start.to_string(), Mode::DEFAULT)
             .with_context(|| format!("{} cannot be written", path.display()))?;
     }
     Ok(start)

@@ -2,13 +2,13 @@
 //! modified. The cryptography is in `tidegate_detector::gossip::join`.
 
 use crate::feed::{Server, backoff};
-use crate::targets;
 use anyhow::{Context, bail, ensure};
 use ring::rand::{SecureRandom, SystemRandom};
 use std::path::Path;
 use std::time::Duration;
 use tidegate_detector::gossip::join::{JoinAttempt, NONCE_BYTES};
 use tidegate_domain::Name;
+use tidegate_process::file::{Mode, replace_file};
 use tidegate_proto::v1::prober_feed_client::ProberFeedClient;
 use tonic::{Code, Status};
 
@@ -37,7 +37,7 @@ pub(crate) async fn keyring(
             None => tokio::time::sleep(delays.next().unwrap_or(RESPONSE_TIMEOUT)).await,
         }
     };
-    targets::write_as(keyring, text.as_bytes(), 0o600).with_context(|| format!("{shown} cannot be written"))?;
+    replace_file(keyring, text.as_bytes(), Mode::PRIVATE).with_context(|| format!("{shown} cannot be written"))?;
     tracing::info!(keyring = %shown, "joined: keyring written and token consumed");
     Ok(())
 }

@@ -4,10 +4,9 @@
 use prost::Message;
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use tidegate_detector::probe::{ListError, ProbeList, skipped_peers};
+use tidegate_process::file::{Mode, remove_if_present, replace_file};
 use tidegate_proto::v1;
 
 /// Failure to load a list from a file. The current list stays in use.
@@ -76,35 +75,6 @@ fn io(path: &Path) -> impl Fn(std::io::Error) -> TargetFileError + '_ {
     |error| TargetFileError::Io(path.to_owned(), error)
 }
 
-/// Writes `bytes` atomically, so the file always holds either the old or the new content.
-pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    write_as(path, bytes, 0o666)
-}
-
-/// Like [`write_atomically`], but the file has `mode` from its creation.
-pub(crate) fn write_as(path: &Path, bytes: &[u8], mode: u32) -> std::io::Result<()> {
-    let draft = path.with_extension("new");
-    // A leftover temporary file could have any mode.
-    remove_if_present(&draft)?;
-    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&draft)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&draft, path)?;
-    std::fs::File::open(folder_of(path))?.sync_all()
-}
-
-fn remove_if_present(path: &Path) -> std::io::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    }
-}
-
-/// The directory containing `path`, or `.` for a bare name.
-pub(crate) fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
 /// Caches a list for the next start.
 pub(crate) fn save_cache(folder: &Path, wire: &v1::TargetList) -> Result<(), TargetFileError> {
     let resent = resent_path(folder);
@@ -113,7 +83,7 @@ pub(crate) fn save_cache(folder: &Path, wire: &v1::TargetList) -> Result<(), Tar
 }
 
 fn save(path: &Path, wire: &v1::TargetList) -> Result<(), TargetFileError> {
-    write_atomically(path, &to_cache_bytes(&wire.encode_to_vec())).map_err(io(path))
+    replace_file(path, to_cache_bytes(&wire.encode_to_vec()), Mode::DEFAULT).map_err(io(path))
 }
 
 /// Prefixes an encoded list with its checksum.

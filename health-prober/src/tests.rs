@@ -482,10 +482,3 @@ async fn feed_switches_server_when_turned_away_and_keeps_its_list() {
     assert_eq!(next(&mut seen).await.revision, Revision([7; 32]));
     running.abort();
 }
-
-/// As in `--keyring keyring`.
-#[test]
-fn bare_file_name_is_in_current_directory() {
-    let folder = |path: &'static str| crate::targets::folder_of(std::path::Path::new(path)).display().to_string();
-    assert_eq!([folder("keyring"), folder("/a/keyring")], [".", "/a"]);
-}

@@ -1,9 +1,10 @@
 //! Persists the newest stamp that the agent has seen.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use tidegate_domain::{Epoch, EpochStamp, Incarnation};
+use tidegate_process::file::{Mode, replace_file};
 
 /// A file with two numbers, incarnation and epoch.
 #[derive(Debug, Clone)]
@@ -36,19 +37,8 @@ impl StampFile {
 
     /// Writes the stamp durably. On failure the previous stamp remains.
     pub(crate) fn persist(&self, stamp: EpochStamp) -> io::Result<()> {
-        write_atomic(&self.file, &format!("{} {}\n", stamp.incarnation.0, stamp.epoch))
+        replace_file(&self.file, format!("{} {}\n", stamp.incarnation.0, stamp.epoch), Mode::DEFAULT)
     }
-}
-
-/// Replaces a file atomically and durably.
-pub(crate) fn write_atomic(path: &Path, text: &str) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("."));
-    let temp = path.with_extension("new");
-    let mut file = File::create(&temp)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temp, path)?;
-    File::open(folder)?.sync_all()
 }
 
 #[cfg(test)]

@@ -15,10 +15,10 @@ use rcgen::{
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::fs;
-use std::io::Write;
 use std::net::IpAddr;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use tidegate_process::file::{Mode, replace_file};
 use tidegate_process::secret;
 use time::OffsetDateTime;
 
@@ -62,20 +62,8 @@ fn rcgen_error(what: &str) -> impl Fn(rcgen::Error) -> IdentityError + '_ {
 }
 
 /// Writes a file atomically.
-fn write(path: &Path, text: &str, mode: u32) -> Result<(), IdentityError> {
-    let draft = path.with_extension("part");
-    let written = || -> std::io::Result<()> {
-        // Remove a leftover draft, which could have any mode.
-        match fs::remove_file(&draft) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&draft)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&draft, path)
-    };
-    written().map_err(|e| IdentityError(format!("{} cannot be written: {e}", path.display())))
+fn write(path: &Path, text: &str, mode: Mode) -> Result<(), IdentityError> {
+    replace_file(path, text, mode).map_err(|e| IdentityError(format!("{} cannot be written: {e}", path.display())))
 }
 
 fn timestamp(seconds: i64) -> Result<OffsetDateTime, IdentityError> {
@@ -134,8 +122,8 @@ impl CertificateAuthority {
             .create(dir)
             .map_err(|e| IdentityError(format!("{} cannot be created: {e}", dir.display())))?;
         let (key, certificate) = new_ca(domain, now, days)?;
-        write(&dir.join(CA_KEY), &key.serialize_pem(), 0o600)?;
-        write(&dir.join(CA), &certificate, 0o644)?;
+        write(&dir.join(CA_KEY), &key.serialize_pem(), Mode::PRIVATE)?;
+        write(&dir.join(CA), &certificate, Mode::PUBLIC)?;
         Self::open(dir)
     }
 
@@ -265,7 +253,7 @@ impl CertificateAuthority {
         params.not_before = timestamp(now - SKEW)?;
         params.not_after = timestamp(ends)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(&failed)?;
-        write(out, &format!("{}{}", certificate.pem(), key.serialize_pem()), 0o600)?;
+        write(out, &format!("{}{}", certificate.pem(), key.serialize_pem()), Mode::PRIVATE)?;
         Certificate::read(certificate.der()).ok_or_else(|| IdentityError::new("the new certificate cannot be read"))
     }
 
@@ -316,12 +304,12 @@ impl CertificateAuthority {
             CaRotationStep::Add => {
                 let (key, certificate) = new_ca(&self.domain, now, CA_DAYS)?;
                 // Write the key first, because trusting a CA whose key is lost would leave the rotation stuck.
-                write(&next, &key.serialize_pem(), 0o600)?;
-                write(&self.dir.join(CA), &format!("{}{certificate}", self.trusted_pem()), 0o644)?;
+                write(&next, &key.serialize_pem(), Mode::PRIVATE)?;
+                write(&self.dir.join(CA), &format!("{}{certificate}", self.trusted_pem()), Mode::PUBLIC)?;
             }
             CaRotationStep::Use => fs::rename(&next, self.dir.join(CA_KEY))
                 .map_err(|e| IdentityError(format!("{} cannot be activated: {e}", next.display())))?,
-            CaRotationStep::Drop => write(&self.dir.join(CA), &self.trusted[0].0, 0o644)?,
+            CaRotationStep::Drop => write(&self.dir.join(CA), &self.trusted[0].0, Mode::PUBLIC)?,
         }
         Self::open(&self.dir)
     }

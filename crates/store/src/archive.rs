@@ -310,7 +310,8 @@ impl Archive {
         self.replace(NEWEST, |file| writeln!(file, "{}", span.file_name())).map_err(|error| self.io_error(error))
     }
 
-    /// Writes a file atomically and durably, for the owner only. A failure leaves no partial file.
+    /// Writes a file atomically and durably, for the owner only. A failure leaves no partial file. The temporary
+    /// name is random, so that writers who share the directory do not collide.
     fn replace(&self, name: &str, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
         self.create_directory()?;
         self.remove_abandoned_files()?;

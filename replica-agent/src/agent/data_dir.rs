@@ -3,12 +3,12 @@
 
 use super::old_copy::ExpectedData;
 use crate::member::ReplicationLogin;
-use crate::stamp_file::write_atomic;
 use std::fs;
 use std::io::{self, Error};
 use std::path::{Path, PathBuf};
 use tidegate_config::DatabaseMember;
 use tidegate_domain::Epoch;
+use tidegate_process::file::{Mode, replace_file};
 
 const MANAGED_CONFIG: &str = "tidegate.conf";
 const INCLUDE: &str = "include_if_exists = 'tidegate.conf'";
@@ -110,7 +110,7 @@ impl DataDir {
 
     /// Marks the directory as possibly holding writes that no other member has.
     pub(crate) fn mark_was_primary(&self) -> io::Result<()> {
-        write_atomic(&self.data.join(WAS_PRIMARY), "")
+        replace_file(&self.data.join(WAS_PRIMARY), "", Mode::DEFAULT)
     }
 
     /// Prepares the directory to start as a primary. Fails unless it contains the expected data.
@@ -252,7 +252,7 @@ impl DataDir {
             // A standby marks the files that it receives as archived, but their primary may have died first.
             remove(&self.archive_status(timeline, "done"))?;
             if !file.exists() {
-                write_atomic(&file, PLACEHOLDER_HISTORY)?;
+                replace_file(&file, PLACEHOLDER_HISTORY, Mode::DEFAULT)?;
             }
         }
         Ok(())
@@ -286,7 +286,7 @@ fn edit(path: &Path, change: impl FnOnce(&str) -> Option<String>) -> io::Result<
         text => text?,
     };
     let Some(text) = change(&before) else { return Ok(false) };
-    write_atomic(path, &text)?;
+    replace_file(path, &text, Mode::DEFAULT)?;
     Ok(true)
 }
 

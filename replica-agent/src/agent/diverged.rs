@@ -4,12 +4,12 @@
 
 use super::data_dir::DataDir;
 use crate::sql::lsn;
-use crate::stamp_file::write_atomic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Error};
 use std::path::Path;
 use std::process::Stdio;
 use tidegate_domain::{Lsn, WalPosition};
+use tidegate_process::file::{Mode, replace_file};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 /// Length of a WAL segment's file name: 8 hexadecimal digits for the timeline, and 16 for the position.
@@ -179,11 +179,12 @@ pub(super) async fn report(
     let commits = tally.commits;
     let save = move || -> io::Result<()> {
         save_segments(&wal, &to, fork, end)?;
-        write_atomic(&to.join("report.txt"), &text)?;
+        replace_file(&to.join("report.txt"), &text, Mode::DEFAULT)?;
         if commits > 0 && !is_loss_ruled_out {
-            write_atomic(
+            replace_file(
                 &to.join(UNREVIEWED),
-                &format!("transactions: {commits}, rows: {rows}, bytes of log: {bytes}\n"),
+                format!("transactions: {commits}, rows: {rows}, bytes of log: {bytes}\n"),
+                Mode::DEFAULT,
             )?;
         }
         Ok(())

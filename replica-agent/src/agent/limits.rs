@@ -4,10 +4,10 @@
 use super::data_dir::DataDir;
 use super::rejoin::run;
 use crate::sql::SqlConnection;
-use crate::stamp_file::write_atomic;
 use crate::watchdog::{RAISED_LIMITS, raised_limits};
 use std::fmt::Write;
 use std::io;
+use tidegate_process::file::{Mode, replace_file};
 
 /// Each setting, and its label in the output of `pg_controldata`.
 const LIMITS: [(&str, &str); 5] = [
@@ -39,7 +39,7 @@ impl DataDir {
                 let _ = writeln!(raised, "{name}={required}");
             }
         }
-        write_atomic(&self.data.join(RAISED_LIMITS), &raised)
+        replace_file(&self.data.join(RAISED_LIMITS), &raised, Mode::DEFAULT)
     }
 
     /// A primary starts with its configured limits, which is the only way to lower them. Recovery needs room for prepared
@@ -52,7 +52,7 @@ impl DataDir {
         let is_clean =
             control.lines().any(|line| line.starts_with("Database cluster state:") && line.ends_with("shut down"));
         if is_clean && std::fs::read_dir(self.data.join("pg_twophase"))?.next().is_none() {
-            return write_atomic(&self.data.join(RAISED_LIMITS), "");
+            return replace_file(&self.data.join(RAISED_LIMITS), "", Mode::DEFAULT);
         }
         self.raise_limits().await
     }

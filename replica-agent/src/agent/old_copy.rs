@@ -7,9 +7,9 @@ use super::control::ControlData;
 use super::data_dir::{DataDir, WAS_PRIMARY, remove};
 use super::diverged::segment;
 use crate::sql::lsn;
-use crate::stamp_file::write_atomic;
 use std::io::{self, Error};
 use tidegate_domain::{Lsn, WalPosition};
+use tidegate_process::file::{Mode, replace_file};
 
 /// A base backup has this file until its first start.
 const BACKUP_LABEL: &str = "backup_label";
@@ -41,7 +41,7 @@ impl DataDir {
         // An earlier start's mark would be too low. Without one, an agent takes the next record's, which is safe.
         remove(&file)?;
         let Some(WalPosition { timeline, lsn }) = recorded else { return Ok(()) };
-        write_atomic(&file, &format!("{timeline} {lsn}\n"))
+        replace_file(&file, format!("{timeline} {lsn}\n"), Mode::DEFAULT)
     }
 
     pub(super) fn start_mark(&self) -> Option<WalPosition> {

@@ -9,10 +9,10 @@ use super::old_copy::ExpectedData;
 use super::volumes::Volumes;
 use super::{diverged, slots};
 use crate::sql::{Recovery, SESSION_SETTINGS, Sql, lsn};
-use crate::stamp_file::write_atomic;
 use crate::watchdog::{LOCK, raised_limits, remove_stale_lock};
 use std::io::{self, Error};
 use tidegate_domain::WalPosition;
+use tidegate_process::file::{Mode, replace_file};
 use tokio::process::Command;
 
 /// Marker in the state directory while the data is unusable: half rewound, half copied, or older than the primary's
@@ -134,7 +134,7 @@ impl DataDir {
             RejoinAction::Streaming => remove(&self.data.join(WAS_PRIMARY)),
             RejoinAction::Wait | RejoinAction::UseSlot(_) | RejoinAction::Restart => Ok(()),
             RejoinAction::Rewind => self.mark_was_primary(),
-            RejoinAction::Copy => write_atomic(&self.state.join(INCOMPLETE_MARKER), ""),
+            RejoinAction::Copy => replace_file(&self.state.join(INCOMPLETE_MARKER), "", Mode::DEFAULT),
         }
     }
 
@@ -161,7 +161,7 @@ impl DataDir {
         }
         self.release_timelines()?;
         self.raise_limits().await?;
-        write_atomic(&self.data.join(STANDBY), "")
+        replace_file(&self.data.join(STANDBY), "", Mode::DEFAULT)
     }
 
     async fn copy(&self, upstream: &Upstream) -> io::Result<()> {

@@ -3,9 +3,9 @@
 //! Nothing else shows that such a primary went on taking writes, so the stated loss and the lag limit depend on it.
 
 use super::data_dir::{DataDir, remove};
-use crate::stamp_file::write_atomic;
 use std::io;
 use tidegate_domain::{Epoch, EpochStamp, Incarnation, Wall};
+use tidegate_process::file::{Mode, replace_file};
 
 /// In the state directory: the incarnation, the epoch and the time.
 const FILE: &str = "primary-alive";
@@ -18,7 +18,7 @@ impl DataDir {
     pub(super) fn write_sign_of_life(&self, sign: Option<SignOfLife>) -> io::Result<()> {
         let file = self.state.join(FILE);
         let Some((stamp, at)) = sign else { return remove(&file) };
-        write_atomic(&file, &format!("{} {} {}\n", stamp.incarnation.0, stamp.epoch, at.0))
+        replace_file(&file, format!("{} {} {}\n", stamp.incarnation.0, stamp.epoch, at.0), Mode::DEFAULT)
     }
 
     pub(super) fn sign_of_life(&self) -> io::Result<Option<SignOfLife>> {

@@ -1,10 +1,10 @@
 //! Makes room for a base backup, which needs an empty data directory, WAL directory and tablespace directories.
 
 use crate::clock;
-use crate::stamp_file::write_atomic;
 use std::fs;
 use std::io::{self, Error};
 use std::path::{Path, PathBuf};
+use tidegate_process::file::{Mode, replace_file};
 
 /// File in the state directory with the target of the link `pg_wal`, which must outlast a failed copy.
 const WAL_DIR: &str = "wal-directory";
@@ -56,7 +56,7 @@ impl Volumes {
         if !is_empty(data) {
             if !state.join(WAL_DIR).exists() && wal_link.is_symlink() {
                 let wal_dir = data.join(fs::read_link(&wal_link)?);
-                write_atomic(&state.join(WAL_DIR), &wal_dir.to_string_lossy())?;
+                replace_file(&state.join(WAL_DIR), wal_dir.to_string_lossy().as_bytes(), Mode::DEFAULT)?;
             }
             for link in fs::read_dir(data.join("pg_tblspc")).into_iter().flatten() {
                 move_target(&link?.path(), &suffix)?;
@@ -72,14 +72,14 @@ impl Volumes {
             fs::remove_dir_all(partial?.path())?;
         }
         let empty_tablespaces: Vec<&str> = tablespaces.filter(|dir| is_empty(Path::new(dir))).collect();
-        write_atomic(&state.join(FILLING), &empty_tablespaces.join("\n"))?;
+        replace_file(&state.join(FILLING), empty_tablespaces.join("\n"), Mode::DEFAULT)?;
         let wal_dir = fs::read_to_string(state.join(WAL_DIR)).ok().map(PathBuf::from);
         Ok(Self { wal: wal_dir.filter(|wal| is_empty(wal)) })
     }
 
     /// Records that the copy is complete.
     pub(super) fn mark_complete(state: &Path) -> io::Result<()> {
-        write_atomic(&state.join(FILLING), "")
+        replace_file(&state.join(FILLING), "", Mode::DEFAULT)
     }
 }
 

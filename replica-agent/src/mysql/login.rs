@@ -6,12 +6,12 @@
 use super::data::hash;
 use super::server::{Server, describe, password};
 use super::settings::literal;
-use crate::stamp_file::write_atomic;
 use anyhow::{Result, ensure};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use std::io::ErrorKind;
 use std::path::PathBuf;
+use tidegate_process::file::{Mode, replace_file};
 
 const CHANGED_AT: &str =
     "select concat_ws('', max(unix_timestamp(password_last_changed))) from mysql.user where user = ?";
@@ -62,7 +62,7 @@ impl GroupLogin {
 
     pub(super) async fn record_join(&self, conn: &mut Conn, password: &str) -> Result<()> {
         let version = self.version(conn, password).await?;
-        Ok(write_atomic(&self.version_file, &version)?)
+        Ok(replace_file(&self.version_file, &version, Mode::DEFAULT)?)
     }
 
     /// The warning for an online member whose password is outdated.

@@ -120,7 +120,7 @@ async fn coordinator_queries_reuse_the_standby_connection() -> Result<()> {
 async fn switchover_outlasts_an_old_primary_that_is_slow_to_report() -> Result<()> {
     FaultTest::run(TestDatabaseSpec::asynchronous(), async |test| {
         // The agent cannot write `standby.signal`, so PostgreSQL does not start again and has no position to report.
-        let in_the_way = test.old().data().join("standby.new");
+        let in_the_way = test.old().data().join("standby.signal.new");
         std::fs::create_dir(&in_the_way)?;
         let target = test.standbys()[0];
         let switchover = switch_over(&test.db, &test.db.members[target].name, "a slow disk");
@@ -139,7 +139,7 @@ async fn switchover_outlasts_an_old_primary_that_is_slow_to_report() -> Result<(
 async fn switchover_fails_if_the_old_primary_dies_before_it_reports() -> Result<()> {
     FaultTest::run(TestDatabaseSpec::asynchronous(), async |test| {
         // The agent cannot write `standby.signal`, so PostgreSQL does not start again and has no position to report.
-        let in_the_way = test.old().data().join("standby.new");
+        let in_the_way = test.old().data().join("standby.signal.new");
         std::fs::create_dir(&in_the_way)?;
         let target = test.standbys()[0];
         let switchover = switch_over(&test.db, &test.db.members[target].name, "a dying disk");

@@ -215,7 +215,8 @@ impl Medium for Files {
     }
 }
 
-/// Replaces a file atomically, even across a crash.
+/// Replaces a file atomically, even across a crash. The directory is not synced, because requests wait for this thread
+/// and an earlier revision in the file does no harm.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut draft = path.as_os_str().to_owned();
     draft.push(".new");
