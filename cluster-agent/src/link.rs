@@ -4,6 +4,7 @@ use crate::Key;
 use crate::desired::Desired;
 use crate::reports::{Encoder, Snapshot};
 use anyhow::{Context, bail};
+use backon::{BackoffBuilder, ExponentialBuilder};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -38,7 +39,13 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) async fn run(self) {
-        let mut delay = RETRY_MIN;
+        // Jitter adds up to the whole delay again.
+        let backoff = ExponentialBuilder::new()
+            .with_min_delay(RETRY_MIN / 2)
+            .with_max_delay(RETRY_MAX / 2)
+            .with_jitter()
+            .without_max_times();
+        let mut delays = backoff.build();
         let mut last_logged_error = String::new();
         loop {
             let started = Instant::now();
@@ -46,7 +53,7 @@ impl Link {
             self.desired.send_modify(|desired| desired.disconnect(self.index));
             // A stream that lasted this long had connected, so this is a new outage.
             if started.elapsed() > 2 * CONNECT_TIMEOUT {
-                delay = RETRY_MIN;
+                delays = backoff.build();
                 last_logged_error = String::new();
             }
             let error = explain_tls_error(&format!("{error:#}"));
@@ -54,9 +61,7 @@ impl Link {
                 tracing::warn!(server = %self.endpoint.uri(), error, "no stream to the server; retrying");
                 last_logged_error = error;
             }
-            let jitter = 0.5 + fastrand::f64() / 2.0;
-            sleep(delay.mul_f64(jitter)).await;
-            delay = (delay * 2).min(RETRY_MAX);
+            sleep(delays.next().unwrap_or(RETRY_MAX)).await;
         }
     }
 

@@ -29,19 +29,7 @@ fn distance(a: &str, b: &str) -> usize {
     if a.len().abs_diff(b.len()) > 2 || a.len() > 128 {
         return usize::MAX;
     }
-    let b: Vec<char> = b.chars().collect();
-    // Levenshtein's table, one row at a time. `corner` is the cell above and to the left of the one being filled.
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut corner = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let cost = corner + usize::from(x != *y);
-            corner = row[j + 1];
-            row[j + 1] = cost.min(row[j] + 1).min(corner + 1);
-        }
-    }
-    row[b.len()]
+    strsim::levenshtein(&a, &b)
 }
 
 #[cfg(test)]

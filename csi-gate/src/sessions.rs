@@ -3,6 +3,7 @@
 use crate::gate::Gate;
 use crate::peers::Peers;
 use crate::state::{Session, State, now};
+use backon::{BackoffBuilder, ExponentialBuilder};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,8 +85,10 @@ impl Task {
             // The final backup may follow the release at once. A covered volume has no path, so flush everything.
             let _ = tokio::task::spawn_blocking(nix::unistd::sync).await;
         }
-        let mut delay = RETRY;
+        let mut delays =
+            ExponentialBuilder::new().with_min_delay(RETRY).with_max_delay(RETRY_MAX).without_max_times().build();
         while self.session().is_some_and(|session| !session.released) {
+            let delay = delays.next().unwrap_or(RETRY_MAX);
             match self.peers.release(&self.request, CALL_TIMEOUT_MAX).await {
                 Ok(()) => {
                     tracing::info!(workload, epoch, session = id, "session released");
@@ -98,7 +101,6 @@ impl Task {
                 Err(_) => {}
             }
             sleep(delay).await;
-            delay = (delay * 2).min(RETRY_MAX);
         }
     }
 

@@ -19,10 +19,7 @@ impl ClientCertificate {
     pub(crate) fn read(der: &[u8]) -> Option<Self> {
         let Certificate { ids, mut hosts, .. } = Certificate::read(der)?;
         hosts.retain(|host| host.parse::<IpAddr>().is_err());
-        let mut header = "Hash=".to_owned();
-        for byte in digest(&SHA256, der).as_ref() {
-            write!(header, "{byte:02x}").ok()?;
-        }
+        let mut header = format!("Hash={}", hex::encode(digest(&SHA256, der)));
         for (key, names) in [("URI", &ids), ("DNS", &hosts)] {
             for name in names {
                 write!(header, ";{key}={}", quoted(name)).ok()?;

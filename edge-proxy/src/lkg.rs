@@ -74,7 +74,7 @@ pub(crate) enum LoadError {
 }
 
 fn hash(body: &[u8]) -> String {
-    digest(&SHA256, body).as_ref().iter().map(|b| format!("{b:02x}")).collect()
+    hex::encode(digest(&SHA256, body))
 }
 
 pub(crate) fn encode(state: &SavedState) -> Vec<u8> {

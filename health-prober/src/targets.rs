@@ -129,10 +129,8 @@ pub(crate) fn read(path: &Path) -> Result<ProbeList, TargetFileError> {
 }
 
 /// Decodes a revision: exactly 64 hexadecimal digits.
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digit = |b: u8| char::from(b).to_digit(16).and_then(|d| u8::try_from(d).ok());
-    let byte = |pair: &[u8]| Some(digit(pair[0])? << 4 | digit(pair[1])?);
-    if text.len() != 64 { None } else { text.as_bytes().chunks_exact(2).map(byte).collect() }
+fn decode_revision(text: &str) -> Option<Vec<u8>> {
+    hex::decode(text).ok().filter(|bytes| bytes.len() == 32)
 }
 
 #[derive(Debug, Deserialize)]
@@ -217,7 +215,7 @@ pub(crate) fn from_json(bytes: &[u8]) -> Result<ProbeList, TargetFileError> {
     let json: JsonList = serde_json::from_slice(bytes)?;
     let revision = match &json.revision {
         None => digest(&SHA256, bytes).as_ref().to_vec(),
-        Some(text) => unhex(text).ok_or(TargetFileError::Revision)?,
+        Some(text) => decode_revision(text).ok_or(TargetFileError::Revision)?,
     };
     let user_path = |u: JsonUserPath| v1::UserPath {
         http: Some(v1::HttpCheck { path: u.path, tls: u.tls, host: u.host }),

@@ -128,7 +128,7 @@ fn target_lists_keep_their_bytes() {
     targets::save_cache(folder.path(), &list).unwrap();
     let path = folder.path().join("targets.bin");
     let line = |name: &str, bytes: &[u8]| {
-        let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
+        let hex = hex::encode(bytes);
         format!("{name} {hex}\n")
     };
     let mut variant = v1::TargetList { targets: list.targets[..1].to_vec(), ..list.clone() };
@@ -141,14 +141,12 @@ fn target_lists_keep_their_bytes() {
         + &line("user-path", &variant.encode_to_vec());
     let golden = include_str!("../golden/target-list.txt");
     assert_eq!(made, golden);
-    let stored: Vec<Vec<u8>> = golden.lines().map(|line| unhex(line.split_once(' ').unwrap().1)).collect();
+    let stored: Vec<Vec<u8>> =
+        golden.lines().map(|line| hex::decode(line.split_once(' ').unwrap().1).unwrap()).collect();
     assert_eq!(v1::TargetList::decode(&stored[0][..]).unwrap(), list);
     assert_eq!(v1::TargetList::decode(&stored[2][..]).unwrap(), variant);
     std::fs::write(&path, &stored[1]).unwrap();
     assert_eq!(targets::load_cache(folder.path()).unwrap(), Some(ProbeList::try_from(&list).unwrap()));
-}
-fn unhex(text: &str) -> Vec<u8> {
-    (0..text.len() / 2).map(|i| u8::from_str_radix(&text[2 * i..2 * i + 2], 16).unwrap()).collect()
 }
 
 #[test]

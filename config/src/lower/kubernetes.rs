@@ -175,7 +175,7 @@ fn add_pools(
 fn endpoint_name(text: &str) -> Name {
     Name::new(text).unwrap_or_else(|_| {
         let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
-        let suffix: String = digest.as_ref()[..4].iter().map(|byte| format!("{byte:02x}")).collect();
+        let suffix = hex::encode(&digest.as_ref()[..4]);
         // With the hyphen and eight hex digits, this makes 63 characters, the limit for a name.
         let start: String = text.chars().take(54).collect();
         Name::new(&format!("{start}-{suffix}")).unwrap_or_else(|_| placeholder_name())

@@ -2,7 +2,6 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fmt::Write;
 use std::io::Read;
 
 const FORMAT: u8 = 1;
@@ -49,8 +48,5 @@ pub(crate) fn decompress(bytes: &[u8]) -> Result<Vec<u8>, DecodeError> {
 #[must_use]
 pub fn digest(bytes: &[u8]) -> String {
     let hash = ring::digest::digest(&ring::digest::SHA256, bytes);
-    hash.as_ref()[..16].iter().fold(String::new(), |mut hex, byte| {
-        let _ = write!(hex, "{byte:02x}");
-        hex
-    })
+    hex::encode(&hash.as_ref()[..16])
 }

@@ -4,6 +4,7 @@
 use crate::error::{FeedError, FeedErrorKind, lock, malformed};
 use crate::transport::{Transport, read_body, request_error};
 use crate::{clock, decimal, secret};
+use backon::{BackoffBuilder, ExponentialBuilder};
 use reqwest::header::HeaderMap;
 use reqwest::{Method, RequestBuilder, StatusCode, Url};
 use serde::Deserialize;
@@ -64,7 +65,8 @@ pub(crate) fn join_url(base: &Url, path: &str, query: &[(&str, &str)]) -> Url {
 /// Delay after `failures` consecutive failures: doubles from `first` up to `most`, minus up to half in jitter.
 pub(crate) fn back_off(failures: u32, first: Duration, most: Duration) -> Duration {
     let doublings = failures.saturating_sub(1).min(20);
-    let delay = first.saturating_mul(1 << doublings).min(most);
+    let backoff = ExponentialBuilder::new().with_min_delay(first.min(most)).with_max_delay(most).without_max_times();
+    let delay = backoff.build().nth(doublings as usize).unwrap_or(most);
     delay * fastrand::u32(500..=1000) / 1000
 }
 

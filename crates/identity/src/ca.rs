@@ -76,7 +76,8 @@ fn new_ca(domain: &str, now: i64, days: u32) -> Result<(KeyPair, String), Identi
     let key = KeyPair::generate().map_err(&failed)?;
     let mut params = CertificateParams::default();
     // Two CAs of one domain need different names, because verifiers look up the issuer by name.
-    let key_suffix: String = key.public_key_raw().iter().rev().take(3).map(|b| format!("{b:02x}")).collect();
+    let last_bytes: Vec<u8> = key.public_key_raw().iter().rev().take(3).copied().collect();
+    let key_suffix = hex::encode(last_bytes);
     params.distinguished_name = DistinguishedName::new();
     params
         .distinguished_name

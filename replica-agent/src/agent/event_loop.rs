@@ -15,6 +15,7 @@ use crate::clock;
 use crate::gate::GateState;
 use crate::member::slot_name;
 use crate::watchdog::{WatchdogCommand, WatchdogStatus, reload};
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -39,7 +40,9 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay after PostgreSQL fails to start.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Each failed base backup doubles that delay, at most this many times. Every attempt forces a checkpoint on the primary.
-const DOUBLINGS_MAX: u32 = 6;
+const COPY_RETRY_MAX: Duration = Duration::from_secs(64);
+const COPY_BACKOFF: ExponentialBuilder =
+    ExponentialBuilder::new().with_min_delay(RETRY_DELAY).with_max_delay(COPY_RETRY_MAX).without_max_times();
 /// A primary that shuts down stops sending its WAL once none has arrived for this long.
 const DRAIN_IDLE_MAX: Millis = Millis(2_000);
 /// The longest time for which it sends WAL in a switchover, while writers wait.
@@ -94,8 +97,8 @@ pub(super) struct EventLoop {
     config_write_failed: bool,
     /// The stamp under which the primary has no usable slot for this standby.
     no_slot_under: Option<EpochStamp>,
-    /// Base backups that have failed in a row.
-    failed_copies: u32,
+    /// The pauses after consecutive failures to copy the primary.
+    copy_delays: ExponentialBackoff,
     /// When the primary last began to shut down.
     drain_began: Mono,
     /// Dropped when the agent may exit.
@@ -140,7 +143,7 @@ impl EventLoop {
             watchdog_deadline: Mono(0),
             config_write_failed: false,
             no_slot_under: None,
-            failed_copies: 0,
+            copy_delays: COPY_BACKOFF.build(),
             promotion: None,
             jobs: JoinSet::new(),
         }
@@ -668,8 +671,10 @@ impl EventLoop {
         let inputs = self.signals.inputs.clone();
         let start_error = self.signals.start_error.clone();
         let needs_copy = config.upstream.is_some() && data_dir.ensure_complete().is_err();
-        self.failed_copies = if needs_copy && start_error.borrow().is_some() { self.failed_copies + 1 } else { 0 };
-        let delay = RETRY_DELAY * (1 << self.failed_copies.min(DOUBLINGS_MAX));
+        if !needs_copy || start_error.borrow().is_none() {
+            self.copy_delays = COPY_BACKOFF.build();
+        }
+        let delay = self.copy_delays.next().unwrap_or(COPY_RETRY_MAX);
         self.jobs.spawn(async move {
             let done = data_dir.to_standby(config.upstream.as_ref(), expected).await;
             let done = done.and_then(|()| data_dir.write_config(&config).map(drop));

@@ -123,7 +123,7 @@ impl Variables {
             return configured.to_lowercase();
         }
         let digest = ring::digest::digest(&ring::digest::SHA256, database.name.as_str().as_bytes());
-        let hex: String = digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(digest);
         [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-")
     }
 

@@ -147,7 +147,7 @@ fn run_database(cli: &Cli, scenario: &databases::Scenario, out: &mut impl Write,
     let report = databases::Report { scenario, named: &cli.scenario, outcomes: &outcomes };
     *held = report.holds();
     for outcome in outcomes.iter().filter(|_| cli.trace) {
-        writeln!(out, "{}\ntrace {}", outcome.lines.join("\n"), hex(&outcome.hash))?;
+        writeln!(out, "{}\ntrace {}", outcome.lines.join("\n"), hex::encode(outcome.hash))?;
     }
     let verdict = if *held { "everything held" } else { "BROKEN" };
     Ok(writeln!(out, "{report}in {} s: {verdict}", began.elapsed().as_secs())?)
@@ -181,7 +181,7 @@ fn run_fleets(cli: &Cli, generate: Generator, out: &mut impl Write, held: &mut b
     *held = holds(&[], &outcomes);
     for outcome in outcomes.iter().filter(|_| cli.trace) {
         writeln!(out, "{}---\n{}\n{LEGEND}\n", first.configuration()?, first.describe())?;
-        writeln!(out, "{}\ntrace {}", outcome.lines.join("\n"), hex(&outcome.hash))?;
+        writeln!(out, "{}\ntrace {}", outcome.lines.join("\n"), hex::encode(outcome.hash))?;
     }
     writeln!(out, "{}", run::line(&cli.scenario, &outcomes))?;
     print_fleet_failures(out, &cli.scenario, generate, &outcomes)?;
@@ -197,10 +197,6 @@ fn print_fleet_failures(out: &mut impl Write, name: &str, generate: Generator, o
         writeln!(out, "    {}", run::rerun_hint(name, outcome.seed))?;
     }
     fleets::violations_by_kind(outcomes).iter().try_for_each(|line| writeln!(out, "  {line}"))
-}
-
-fn hex(hash: &[u8]) -> String {
-    hash.iter().map(|b| format!("{b:02x}")).collect()
 }
 
 /// Runs the requested scenarios. `held` tracks whether all checks have passed so far.
@@ -242,7 +238,7 @@ fn simulate(cli: &Cli, out: &mut impl Write, held: &mut bool) -> Result<()> {
         for o in outcomes.iter().filter(|_| cli.trace) {
             writeln!(out, "{LEGEND}\n")?;
             o.lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
-            writeln!(out, "{} events, trace {}", o.events, hex(&o.hash))?;
+            writeln!(out, "{} events, trace {}", o.events, hex::encode(o.hash))?;
         }
         print_results(out, &scenario, &named, (&aggregate, &outcomes))?;
         for o in &outcomes {

@@ -5,7 +5,7 @@
 //! per-request key, so neither the secret nor the keyring is sent in the clear on any transport. The caller supplies
 //! time and randomness. Outstanding tokens are held in memory only.
 
-use crate::gossip::keyring::{Keyring, KeyringError, hex, hex_of};
+use crate::gossip::keyring::{Keyring, KeyringError, decode_hex};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::{hkdf, hmac};
 use std::collections::BTreeMap;
@@ -136,7 +136,7 @@ impl JoinTokens {
         let (id, secret) = random.split_at(ID);
         let secret = Secret::of(secret).ok_or(IssueTokenError::InvalidTtl)?;
         self.0.insert(id.to_vec(), IssuedToken { vantage, until: now + ttl, secret, used: None });
-        Ok(format!("{PREFIX}{}", hex_of(&random)))
+        Ok(format!("{PREFIX}{}", hex::encode(random)))
     }
 
     /// Redeems a token once and returns the sealed `keyring` text. A wrong proof does not consume the token.
@@ -179,7 +179,7 @@ impl JoinAttempt {
     /// Prepares a request from the operator's `token` and a random `nonce`.
     pub fn new(token: &str, vantage: &Name, nonce: [u8; NONCE_BYTES]) -> Result<Self, JoinError> {
         let digits = token.trim().strip_prefix(PREFIX).ok_or(JoinError::Malformed)?;
-        let bytes: [u8; TOKEN_BYTES] = hex(digits).ok_or(JoinError::Malformed)?;
+        let bytes: [u8; TOKEN_BYTES] = decode_hex(digits).ok_or(JoinError::Malformed)?;
         let (id, secret) = bytes.split_at(ID);
         let secret = Secret::of(secret).ok_or(JoinError::Malformed)?;
         let proof = hmac::sign(&secret.prove, &Secret::proof_input(id, vantage.as_str(), &nonce));

@@ -53,20 +53,10 @@ impl fmt::Debug for Keyring {
 }
 
 /// Decodes exactly `N` bytes of hexadecimal.
-pub(crate) fn hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let mut key = [0_u8; N];
-    if text.len() != 2 * N || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return None;
-    }
-    for (i, byte) in key.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * i..2 * i + 2], 16).ok()?;
-    }
-    Some(key)
-}
-
-/// Encodes as lower-case hexadecimal.
-pub(crate) fn hex_of(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
+pub(crate) fn decode_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
+    let mut bytes = [0; N];
+    hex::decode_to_slice(text, &mut bytes).ok()?;
+    Some(bytes)
 }
 
 impl Keyring {
@@ -78,7 +68,7 @@ impl Keyring {
             if line.is_empty() {
                 continue;
             }
-            let bytes = hex(line).ok_or(KeyringError::Line { line: at + 1 })?;
+            let bytes = decode_hex(line).ok_or(KeyringError::Line { line: at + 1 })?;
             let (id, key) = key_of(&bytes).ok_or(KeyringError::Line { line: at + 1 })?;
             if keys.iter().any(|(known, _)| *known == id) {
                 return Err(KeyringError::Repeated { line: at + 1 });

@@ -6,10 +6,9 @@ use super::forecast::{self, SCALE, SpotForecast};
 use super::idle::{IdlePods, idle_pods};
 use super::model::TONNE;
 use super::moves::{MoveCosts, flap_time_left, gains, one_way, share};
-use super::savings;
 use super::veto::veto;
 use super::work_function::{AccountTick, BestMove, HEAD_START, LayoutTick};
-use super::{CostContext, CostOutput, InstancePrice};
+use super::{CostContext, CostOutput, InstancePrice, savings};
 use crate::context::pauses::{paused, step_blocker};
 use crate::context::previous::{is_displaced, is_ramping};
 use crate::context::{LocationStatus, SplitMode};
@@ -22,6 +21,7 @@ use tidegate_domain::{
     Bps, ClassIx, CostAccount, CostDecision, CostState, Layout, Millis, MonthlySpend, MoveBasis, MoveKind, PicoDollars,
     Reason, RegionIx, StayReason, Wall, Weight,
 };
+use time::OffsetDateTime;
 
 /// A decision stays valid for this many ticks, so that one late evaluation does not end a ramp.
 const DECISION_TICKS: u64 = 3;
@@ -493,14 +493,8 @@ fn cheapest(evaluator: &CostContext, subjects: &[CostSubject]) -> Vec<RegionIx> 
 
 /// Year × 12 + month − 1, by the Gregorian calendar in UTC.
 fn month(wall: Wall) -> u32 {
-    // Starting the year in March puts the leap day last, and gives 153 days per five months.
-    // Days are counted from 1 March of the year 0. Four centuries have 146,097 of them, and four years 1,461.
-    let days = wall.0.max(0) / 86_400_000 + 719_468;
-    let century = (4 * days + 3) / 146_097;
-    let in_century = days - century * 146_097 / 4;
-    let year = (4 * in_century + 3) / 1_461;
-    let in_year = in_century - year * 1_461 / 4;
-    u32::try_from((century * 100 + year) * 12 + (5 * in_year + 2) / 153 + 2).unwrap_or(u32::MAX)
+    let Ok(utc) = OffsetDateTime::from_unix_timestamp(wall.0.max(0) / 1000) else { return u32::MAX };
+    utc.year().unsigned_abs() * 12 + u32::from(u8::from(utc.month())) - 1
 }
 
 #[cfg(test)]

@@ -252,7 +252,7 @@ mod tests {
 
     #[test]
     fn format_matches_golden_bytes() {
-        let hex: String = backup().iter().map(|b| format!("{b:02x}")).collect();
+        let hex = hex::encode(backup());
         assert_eq!(hex, include_str!("../../tests/store/record/golden_backup.txt").trim());
     }
     #[test]

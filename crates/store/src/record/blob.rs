@@ -29,15 +29,13 @@ impl BlobHash {
     }
     /// Parses 64 hexadecimal digits.
     #[must_use]
-    pub fn parse(hex: &str) -> Option<Self> {
-        let byte = |at: usize| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-        let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?;
-        bytes.try_into().ok().map(Self)
+    pub fn parse(digits: &str) -> Option<Self> {
+        hex::decode(digits).ok()?.try_into().ok().map(Self)
     }
 }
 impl fmt::Display for BlobHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|b| write!(f, "{b:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 impl fmt::Debug for BlobHash {

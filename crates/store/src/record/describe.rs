@@ -5,25 +5,14 @@ use crate::record::journal::{Decision, Entry, EntryBody, Event, EventKind, MoveS
 use crate::record::named::Location;
 use std::collections::BTreeSet;
 use tidegate_domain::{Health, Name, Revision, RolloutStage, Wall};
+use time::OffsetDateTime;
 
 /// Formats a time as `2026-03-01 08:00:00 UTC`.
 fn format_utc(at: Wall) -> String {
-    let days = at.0.div_euclid(86_400_000);
-    let second_of_day = at.0.rem_euclid(86_400_000) / 1000;
-    // Days since 0000-03-01, so that the leap day ends the year.
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = era * 400 + year_of_era + i64::from(month <= 2);
-    let hour = second_of_day / 3600;
-    let minute = second_of_day / 60 % 60;
-    let second = second_of_day % 60;
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
+    let Ok(utc) = OffsetDateTime::from_unix_timestamp(at.0.div_euclid(1000)) else {
+        return format!("{} ms since 1970", at.0);
+    };
+    format!("{} {:02}:{:02}:{:02} UTC", utc.date(), utc.hour(), utc.minute(), utc.second())
 }
 
 fn until(at: Option<Wall>) -> String {

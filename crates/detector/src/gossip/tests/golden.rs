@@ -5,7 +5,6 @@
 use super::world::{KEY, START_MS, addr, name, node};
 use crate::gossip::identity::{BROADCAST, Id, Role, WireCodec, parts_of, tag_of};
 use crate::gossip::join::{JoinAttempt, JoinTokens, NONCE_BYTES, TOKEN_BYTES};
-use crate::gossip::keyring::hex_of;
 use crate::gossip::report::{DecodeReportError, ReportBody, decode, encode_digest, encode_full};
 use crate::gossip::report_cache::{ReportCache, ReportEvent};
 use crate::gossip::seal::Sealer;
@@ -28,17 +27,14 @@ fn path_of(file: &str) -> PathBuf {
 
 /// Reads a golden file, which has a name and hexadecimal bytes on each line.
 fn read_lines(file: &str) -> Lines {
-    let split = |line: &str| line.split_once(' ').map(|(name, hex)| (name.to_owned(), unhex(hex))).unwrap();
+    let split =
+        |line: &str| line.split_once(' ').map(|(name, hex)| (name.to_owned(), hex::decode(hex).unwrap())).unwrap();
     std::fs::read_to_string(path_of(file)).unwrap().lines().map(split).collect()
-}
-
-fn unhex(text: &str) -> Vec<u8> {
-    (0..text.len() / 2).map(|i| u8::from_str_radix(&text[2 * i..2 * i + 2], 16).unwrap()).collect()
 }
 
 /// Asserts that `made` matches the golden `file`, and returns its lines.
 fn golden(file: &str, made: &Lines) -> Lines {
-    let text: String = made.iter().map(|(name, bytes)| format!("{name} {}\n", hex_of(bytes))).collect();
+    let text: String = made.iter().map(|(name, bytes)| format!("{name} {}\n", hex::encode(bytes))).collect();
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path_of(file), &text).unwrap();
     }

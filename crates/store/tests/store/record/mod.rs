@@ -13,9 +13,6 @@ use tidegate_domain::*;
 use tidegate_store::record::*;
 use values::draw;
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
-}
 fn bytes() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(any::<u8>(), 0..1500)
 }
@@ -162,7 +159,7 @@ fn golden_bytes() {
         ("books", encode_cost_state(&draw().saved_cost_state())),
         ("blob", chunk(b"blob").unwrap().blobs.remove(0).1),
     ]);
-    let lines: String = found.iter().map(|(name, bytes)| format!("{name} {}\n", hex(bytes))).collect();
+    let lines: String = found.iter().map(|(name, bytes)| format!("{name} {}\n", hex::encode(bytes))).collect();
     let golden = include_str!("golden.txt");
     assert!(lines == golden, "found:\n{lines}");
 }
@@ -178,10 +175,7 @@ fn rolled_back() -> Entry {
 /// Records written before newer fields existed still decode, and re-encode to the same bytes.
 #[test]
 fn older_golden_bytes_round_trip() {
-    let bytes = |line: &str| -> Vec<u8> {
-        let digits: Vec<u8> = line.bytes().collect();
-        digits.chunks(2).map(|d| u8::from_str_radix(std::str::from_utf8(d).unwrap(), 16).unwrap()).collect()
-    };
+    let bytes = |line: &str| hex::decode(line).unwrap();
     for line in include_str!("golden_before.txt").lines() {
         let (name, digits) = line.split_once(' ').unwrap();
         let old = bytes(digits);
