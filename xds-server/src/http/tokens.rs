@@ -9,11 +9,12 @@ use crate::audit;
 use crate::runtime::clock;
 use crate::stored_tokens::{self, Committed, ServerAddress, Survey};
 use axum::Json;
+use tidegate_api::conditions::Condition;
 use tidegate_api::stored_tokens::{
     CreateTokenRequest, ResumeTokensRequest, RevokeTokenRequest, TokenChange, TokenList, TokenServerLine,
 };
 use tidegate_api::tokens::Role;
-use tidegate_api::{ApiError, CheckLine, Code, VERSION};
+use tidegate_api::{ApiError, Code, VERSION};
 use tidegate_proto::v1::TokenSyncRequest;
 use tidegate_store::record::AuditRecord;
 
@@ -131,8 +132,8 @@ pub(super) async fn resume_tokens(
     Ok(Json(change))
 }
 
-/// The lines of `tidegate check` about tokens.
-pub(super) async fn checks(app: &App) -> Vec<CheckLine> {
+/// The conditions of the token files and the stored tokens.
+pub(super) async fn checks(app: &App) -> Vec<Condition> {
     let survey = survey_files(app).await;
     let now = clock::wall();
     stored_tokens::file_check(&survey, now).into_iter().chain(app.stored_tokens.check(now)).collect()

@@ -195,7 +195,7 @@ fn unwritable_charts_are_reported_until_their_directories_can_be_created() -> Re
     std::fs::write(&obstacle, "")?;
     let mut server = Server::start(&obstacle.join("tidegate"), at(0));
     server.save_traffic(10)?;
-    assert!(server.tracker.check().is_some_and(|line| line.found.contains("one.jsonl")));
+    assert!(server.tracker.check().is_some_and(|condition| condition.evidence.contains("one.jsonl")));
 
     std::fs::remove_file(&obstacle)?;
     server.archive.save(Vec::new(), &[], at(400));

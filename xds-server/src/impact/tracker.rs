@@ -4,6 +4,7 @@ use crate::cluster::{RemoteRequests, try_rows};
 use crate::runtime::{clock, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::{self as api, ImpactLine, ImpactPoint, RequestFigures};
 use tidegate_controller::{ClassLoad, Now};
 use tidegate_domain::{Fleet, Mono, Revision, UpstreamProtocol};
@@ -100,15 +101,11 @@ impl ImpactTracker {
         }
     }
 
-    /// The line of `tidegate check`, if the charts cannot be saved.
-    pub(crate) fn check(&self) -> Option<api::CheckLine> {
-        let found = lock(&self.save_failure).clone()?;
-        Some(api::CheckLine {
-            name: "charts survive a restart".to_owned(),
-            grade: "warning".to_owned(),
-            found,
-            hint: "make the directory writable, or set --charts-dir; the server tries again every minute".to_owned(),
-        })
+    /// Warns while the charts cannot be saved.
+    pub(crate) fn check(&self) -> Option<Condition> {
+        let failure = lock(&self.save_failure).clone()?;
+        let fix = "make the directory writable, or set --charts-dir; the server tries again every minute";
+        Some(Condition::warning(Kind::ChartsNotSaved, failure).with_fix(fix))
     }
 
     /// Counts the tries in a load report, as far as a proxy with these `features` reports nothing better.

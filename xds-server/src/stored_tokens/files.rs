@@ -3,7 +3,7 @@
 use super::survey::{Outcome, Survey};
 use ring::digest::{SHA256, digest};
 use std::collections::BTreeMap;
-use tidegate_api::CheckLine;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::render::counted;
 use tidegate_api::stored_tokens::FileTokenLine;
 use tidegate_api::tokens::Tokens;
@@ -66,8 +66,8 @@ pub(crate) fn file_lines(survey: &Survey, now: Wall) -> Vec<FileTokenLine> {
     lines
 }
 
-/// The line of `tidegate check`. A single server has none.
-pub(crate) fn file_check(survey: &Survey, now: Wall) -> Option<CheckLine> {
+/// Reports whether the servers' token files agree. `None` for a single server.
+pub(crate) fn file_check(survey: &Survey, now: Wall) -> Option<Condition> {
     if survey.0.len() < 2 {
         return None;
     }
@@ -83,21 +83,15 @@ pub(crate) fn file_check(survey: &Survey, now: Wall) -> Option<CheckLine> {
         }
     }
     let mut found = differences(&file_lines(survey, now), &compared);
-    let hint = if !found.is_empty() {
+    let fix = if !found.is_empty() {
         "give every server the same token file; `tidegate token list` shows which has each line"
     } else if !not_compared.is_empty() {
         "start or upgrade those servers, or compare their token files by hand"
     } else {
-        found.push(format!("the same on {}", compared.join(", ")));
-        ""
+        return Some(Condition::ok(Kind::TokenFilesDiffer, format!("the same on {}", compared.join(", "))));
     };
     found.extend(not_compared);
-    Some(CheckLine {
-        name: "the servers' token files agree".to_owned(),
-        grade: if hint.is_empty() { "ok" } else { "warning" }.to_owned(),
-        found: found.join("; "),
-        hint: hint.to_owned(),
-    })
+    Some(Condition::warning(Kind::TokenFilesDiffer, found.join("; ")).with_fix(fix))
 }
 
 /// Describes the lines that only some of the `compared` servers have. An expired line admits nobody, so it may differ.

@@ -28,10 +28,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_access::stored_tokens::{Cache, Change, NewCredential, SECRET_PREFIX, Table, TokenState};
 use tidegate_api::access::Principal;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::render::counted;
 use tidegate_api::stored_tokens::StoredTokenLine;
 use tidegate_api::tokens::Tokens;
-use tidegate_api::{ApiError, CheckLine, Code};
+use tidegate_api::{ApiError, Code};
 use tidegate_domain::{Name, Wall};
 use tidegate_global::{GlobalStore, incarnation};
 use tidegate_identity::Identity;
@@ -239,19 +240,16 @@ impl StoredTokens {
         Listing { tokens, error: cache.error.clone().or(slow) }
     }
 
-    /// The warning of `tidegate check` while a restore has tokens suspended.
-    pub(crate) fn check(&self, now: Wall) -> Option<CheckLine> {
+    /// Warns while a restore has tokens suspended.
+    pub(crate) fn check(&self, now: Wall) -> Option<Condition> {
         let table = lock(&self.cache).table.clone()?;
         let suspended = table.tokens().filter(|token| token.state(table.incarnation, now) == TokenState::Suspended);
         let count = suspended.count();
         if count == 0 {
             return None;
         }
-        Some(CheckLine {
-            name: "no stored token is suspended".to_owned(),
-            grade: "warning".to_owned(),
-            found: format!("a restore from a backup has suspended {}", counted(count, "token")),
-            hint: "resume or revoke each one; `tidegate token list` shows them".to_owned(),
-        })
+        let evidence = format!("a restore from a backup has suspended {}", counted(count, "token"));
+        let fix = "resume or revoke each one; `tidegate token list` shows them";
+        Some(Condition::warning(Kind::TokensSuspended, evidence).with_fix(fix))
     }
 }

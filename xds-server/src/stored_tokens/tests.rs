@@ -9,6 +9,7 @@ use std::io::Cursor;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidegate_access::stored_tokens::{DEFAULT_LIFETIME, USER_TOKENS_MAX};
 use tidegate_api::access::{AuthMethod, Grants};
+use tidegate_api::conditions::State;
 use tidegate_api::stored_tokens::{CreateTokenRequest, RevokeTokenRequest};
 use tidegate_api::tokens::{Role, new_token};
 use tidegate_domain::Millis;
@@ -262,7 +263,7 @@ fn assert_suspended_until_resumed(restored: Arc<dyn GlobalStore>, secret: &str) 
     let server = server_on(restored);
     server.reload_blocking();
     assert!(refusal(&server, secret).contains("suspended"));
-    assert_eq!(server.check(NOW).unwrap().found, "a restore from a backup has suspended 1 token");
+    assert_eq!(server.check(NOW).unwrap().evidence, "a restore from a backup has suspended 1 token");
     storage::commit(&*server.global, |table| resume(table, &["ci".to_owned()], NOW)).unwrap();
     server.reload_blocking();
     assert_eq!(admitted(&server, secret).user, "anna");
@@ -324,16 +325,16 @@ fn difference_between_token_files_names_the_servers() {
     };
     let anna = line("anna", None);
     let with_expired = format!("# a comment\n{}\n{anna}", line("bert", Some(NOW)));
-    assert_eq!(check(&anna, &with_expired).grade, "ok");
+    assert_eq!(check(&anna, &with_expired).state, State::Ok);
 
     let rotated = check(&anna, &line("anna", None));
-    assert_eq!(rotated.grade, "warning");
-    assert!(rotated.found.contains("a line for `anna` (admin) is on a but not on b"), "{rotated:?}");
-    assert!(rotated.found.contains("a line for `anna` (admin) is on b but not on a"), "{rotated:?}");
+    assert_eq!(rotated.state, State::Warning);
+    assert!(rotated.evidence.contains("a line for `anna` (admin) is on a but not on b"), "{rotated:?}");
+    assert!(rotated.evidence.contains("a line for `anna` (admin) is on b but not on a"), "{rotated:?}");
 
     let mixed =
         BTreeMap::from([("a".to_owned(), Outcome::Replied(reply("a", &anna))), ("b".to_owned(), Outcome::Unsupported)]);
     let unverified = file_check(&Survey(mixed), NOW).unwrap();
-    assert_eq!(unverified.grade, "warning");
-    assert!(unverified.found.starts_with("b was not compared"), "{unverified:?}");
+    assert_eq!(unverified.state, State::Warning);
+    assert!(unverified.evidence.starts_with("b was not compared"), "{unverified:?}");
 }
