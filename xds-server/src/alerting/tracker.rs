@@ -120,8 +120,6 @@ impl AlertTracker {
 
 /// Formats a time such as `2026-12-24T03:00:00Z`.
 fn date(at: Wall) -> String {
-    let seconds = at.0.div_euclid(1_000);
-    let hour = seconds.div_euclid(3_600).rem_euclid(24);
-    let minute = seconds.div_euclid(60).rem_euclid(60);
-    format!("{}T{hour:02}:{minute:02}:{:02}Z", tidegate_identity::day(seconds), seconds.rem_euclid(60))
+    let whole_seconds_ms = at.0 - at.0.rem_euclid(1_000);
+    tidegate_process::timestamp::format_millis(whole_seconds_ms)
 }
