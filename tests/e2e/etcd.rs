@@ -16,8 +16,8 @@ use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{TestEtcd, Testbed, record_time, until, until_value};
 use tidegate_harness::etcd::EtcdTls;
-use tidegate_store::conformance::{CHECKS, ConformanceEnv};
 use tidegate_store::{Embedded, HealthMode, Op, Options, Store, StoreError, Txn, UnavailableReason, Urgency};
+use tidegate_store_conformance::{CHECKS, ConformanceEnv};
 use tidegate_store_etcd::{Etcd, EtcdAccess, EtcdLocation};
 use tokio::runtime::Handle;
 

@@ -2,13 +2,14 @@
 //! (`docs/reference/feeds.md`).
 //!
 //! [`Settings::load`] reads a server's settings file, [`Feeds::start`] polls the feeds it declares, and [`History`]
-//! stores readings and cost records. [`fake::FakeFeeds`] imitates every provider. This crate makes no decisions; the
-//! planner validates each reading again.
+//! stores readings and cost records. With the feature `fake`, `fake::FakeFeeds` imitates every provider. This crate
+//! makes no decisions; the planner validates each reading again.
 
 mod clock;
 mod credentials;
 mod decimal;
 mod error;
+#[cfg(feature = "fake")]
 pub mod fake;
 mod feeds;
 mod focus;

@@ -1,13 +1,12 @@
 //! An etcd-like store: small keys under one global revision, transactions, watches, and content-addressed
-//! blobs. `embedded` serves a single host. Other backends implement the same [`Store`] and pass [`conformance`].
+//! blobs. `embedded` serves a single host. Other backends implement the same [`Store`] and pass the checks of
+//! `tidegate-store-conformance`.
 //!
 //! A damaged file is an error with a hint, never an empty store. Time comes from an injected clock. Every call blocks
 //! on the disk, so async code must use [`off_runtime`].
 
 mod api;
 pub mod archive;
-#[doc(hidden)]
-pub mod conformance;
 pub mod embedded;
 mod error;
 mod memory;

@@ -7,9 +7,9 @@ use tidegate_domain::{Millis, Wall};
 use tidegate_global::backup::{self, GlobalBackupError};
 use tidegate_global::lock::{self, Guard, Lock, LockState, TAKEOVER_TIMEOUT};
 use tidegate_global::{GlobalStore, incarnation};
-use tidegate_store::conformance::ManualClock;
 use tidegate_store::record::{BackupHeader, database_key};
 use tidegate_store::{Condition, Op, StoreError, Txn, VALUE_MAX};
+use tidegate_store_conformance::ManualClock;
 
 pub(super) type Handle = Arc<dyn GlobalStore>;
 /// Opens a new handle on the store under a prefix.

@@ -4,9 +4,9 @@ use super::*;
 use std::io::Cursor;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidegate_domain::Millis;
-use tidegate_store::conformance::ManualClock;
 use tidegate_store::record::BlobHash;
 use tidegate_store::{Memory, Row, StoreHealth, TxnOutcome, UnavailableReason, Watch};
+use tidegate_store_conformance::ManualClock;
 
 const HEAD: BackupHeader = BackupHeader { at: Wall(1_700_000_000_000), version: String::new() };
 

@@ -5,9 +5,9 @@ use crate::wire;
 use crate::world::store::{SimulatedStore, StoreFault};
 use crate::world::*;
 use std::sync::Arc;
-use tidegate_store::conformance::ManualClock;
 use tidegate_store::record::BackupHeader;
 use tidegate_store::{Embedded, Options};
+use tidegate_store_conformance::ManualClock;
 
 /// Runs a drain, an outage, a restore and a reload, unless the store is cut off first.
 fn run_scenario(w: &mut World) {

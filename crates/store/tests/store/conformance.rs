@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 use std::sync::Arc;
 use tidegate_domain::Millis;
-use tidegate_store::conformance::{CHECKS, ManualClock};
 use tidegate_store::{Condition, Embedded, Memory, Op, Options, Store, Txn, Urgency, off_runtime};
+use tidegate_store_conformance::{CHECKS, ManualClock};
 
 fn options() -> Options {
     Options { reserve_bytes: 4096, history_revisions: 32, ..Options::default() }

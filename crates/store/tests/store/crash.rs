@@ -3,8 +3,8 @@
 
 use crate::disk::{Disk, Tear};
 use tidegate_domain::Millis;
-use tidegate_store::conformance::ManualClock;
 use tidegate_store::{BlobHash, Condition, Embedded, HealthMode, Op, Options, Store, StoreError, Txn, Urgency};
+use tidegate_store_conformance::ManualClock;
 
 const STEPS: u64 = 5;
 

@@ -6,8 +6,8 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use tidegate_store::conformance::ManualClock;
 use tidegate_store::{BlobHash, Embedded, Op, Options, Store, StoreError, Txn, Urgency};
+use tidegate_store_conformance::ManualClock;
 
 const KILLS: u64 = 100;
 const CHILD: &str = "TIDEGATE_STORE_TEST_CHILD";

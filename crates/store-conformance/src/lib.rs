@@ -1,14 +1,15 @@
-//! The conformance checks that every backend must pass. A check panics on failure.
+//! The conformance checks that every backend of the store must pass. A check panics on failure.
+//! Only tests depend on this crate.
 
-use crate::api::{Compare, Condition, OPS_MAX, Op, Store, TXN_MAX, Txn, Urgency, VALUE_MAX};
-use crate::error::StoreError;
-use crate::record::{BLOB_MAX, Batch, BlobHash};
-use crate::{Clock, Watch, WatchEndedError};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tidegate_domain::{Millis, Mono};
+use tidegate_store::{
+    BLOB_MAX, Batch, BlobHash, Clock, Compare, Condition, OPS_MAX, Op, Store, StoreError, TXN_MAX, Txn, Urgency,
+    VALUE_MAX, Watch, WatchEndedError,
+};
 
 /// A clock that advances only when a test moves it.
 #[derive(Debug, Clone, Default)]
@@ -151,7 +152,7 @@ fn compares(store: &dyn Store, _: &dyn ConformanceEnv) {
 
 fn races(store: &dyn Store, _: &dyn ConformanceEnv) {
     const WRITES_PER_THREAD: u64 = 8;
-    let count = |row: Option<&crate::Row>| row.map_or(0, |r| r.value.len() as u64);
+    let count = |row: Option<&tidegate_store::Row>| row.map_or(0, |r| r.value.len() as u64);
     let add_one = || loop {
         let row = must(store.get("count"));
         let condition = row.as_ref().map_or(Condition::Absent, |r| Condition::Modified(r.modified));
