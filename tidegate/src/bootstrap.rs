@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::GroupIx;
 use tidegate_identity::{ComponentRole, Identity, TlsArgs, connect, explain_tls_error, is_local_address};
+use tidegate_process::file::{Mode, replace_file};
 use tidegate_translate::bootstrap::{
     self, BootstrapParams, GrpcFiles, HostPort, Source, Tls, envoy as document, extension_references, files,
     references, secrets,
@@ -36,7 +37,7 @@ fn identity(servers: &[String], group: &str, global: &Global) -> Result<Option<A
     {
         return Err(Failure::usage(
             format!("--xds {remote}: the subscriber would use plaintext to another host"),
-            "pass the edge's certificate with --tls-cert and --tls-ca, or use --insecure-plaintext on a trusted network",
+            "pass the proxy's certificate with --tls-cert and --tls-ca, or use --insecure-plaintext on a trusted network",
         ));
     }
     Ok(identity)
@@ -211,10 +212,8 @@ fn write(dir: &Path, all: &[(&str, Vec<u8>)]) -> Result<(), Failure> {
         |path: &Path, e: std::io::Error| Failure::new(format!("{}: {e}", path.display()), "use a writable directory");
     std::fs::create_dir_all(dir).map_err(|e| failed(dir, e))?;
     for (name, bytes) in all {
-        let part = dir.join(format!("{name}.part"));
         let path = dir.join(name);
-        std::fs::write(&part, bytes).map_err(|e| failed(&part, e))?;
-        std::fs::rename(&part, &path).map_err(|e| failed(&path, e))?;
+        replace_file(&path, bytes, Mode::DEFAULT).map_err(|e| failed(&path, e))?;
         eprintln!("{}: {} bytes", path.display(), bytes.len());
     }
     Ok(())

@@ -10,7 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Duration;
-use tidegate_api::tokens::{RESERVED_SUBJECTS, hex};
+use tidegate_api::tokens::RESERVED_SUBJECTS;
 use tidegate_api::{Audit, DecisionDetail, EventLine};
 use tidegate_controller::{EventNotification, notification_from_entry};
 use tidegate_store::archive::{Archive, ArchiveError, Span};
@@ -25,7 +25,7 @@ pub(crate) fn open_archive(path: &Path) -> Result<(Archive, Vec<Span>), Failure>
     let (archive, end) = Archive::open(path).map_err(|error| archive_failure(&error))?;
     let chain = archive.chain(end).map_err(|error| archive_failure(&error))?;
     let others = archive.files().unwrap_or_default().iter().filter(|file| !chain.contains(file)).count();
-    eprintln!("reading the archive up to entry {}, whose hash is {}", end.link.sequence, hex(&end.link.hash));
+    eprintln!("reading the archive up to entry {}, whose hash is {}", end.link.sequence, hex::encode(end.link.hash));
     if others > 0 {
         eprintln!("not reading {others} other files, which are newer or were abandoned by a restore");
     }

@@ -6,7 +6,6 @@ use crate::config_files::load;
 use crate::failure::{DENIED, Failure};
 use crate::ui::{out, print_each, print_marked, short, show, state};
 use serde::Serialize;
-use tidegate_api::tokens::hex;
 use tidegate_controller::policy::{Bundle, run_tests};
 
 #[derive(Debug, Serialize)]
@@ -52,7 +51,7 @@ pub(crate) fn policy(out: Output, verb: &PolicyVerb) -> Result<u8, Failure> {
     let faults = tidegate_config::policy_faults(&loaded.fleet, &outcome.mask);
     let checked = PolicyCheckOutput {
         api_version: tidegate_api::VERSION,
-        bundle: hex(&bundle.hash()),
+        bundle: hex::encode(bundle.hash()),
         tests: tests.into_iter().map(|t| (t.name, t.passed, t.failure)).collect(),
         denials: denials.collect(),
         widenings_refused: widenings.collect(),

@@ -11,7 +11,6 @@ use serde::Serialize;
 use std::fmt::Display;
 use std::path::Path;
 use tidegate_api::Replay;
-use tidegate_api::tokens::hex;
 use tidegate_controller::recorded_plan;
 use tidegate_domain::CycleInput;
 use tidegate_store::archive::Segment;
@@ -173,8 +172,8 @@ fn replay_archive(path: &Path, wanted: Option<u64>) -> Result<Vec<Replay>, Failu
                 id: decision.id,
                 same: outcome.same,
                 other_planner: outcome.other_planner,
-                expected: hex(&outcome.expected_hash),
-                got: hex(&outcome.got_hash),
+                expected: hex::encode(outcome.expected_hash),
+                got: hex::encode(outcome.got_hash),
                 bytes: record::encode_cycle_output(&outcome.output).len() as u64,
                 residency_violations: None,
             });

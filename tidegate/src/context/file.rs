@@ -4,9 +4,10 @@ use crate::failure::Failure;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use tidegate_process::file::{Mode, replace_file};
 
 /// The file in its state directory that `dev` keeps locked while it runs.
 pub(crate) const DEV_LOCK: &str = "dev.lock";
@@ -90,7 +91,7 @@ impl Contexts {
         let mut contexts = Self::load()?;
         let result = change(&mut contexts)?;
         let text = serde_saphyr::to_string(&contexts).map_err(io::Error::other).map_err(unwritable)?;
-        write_private(&path, &text).map_err(unwritable)?;
+        replace_file(&path, &text, Mode::PRIVATE).map_err(unwritable)?;
         Ok(result)
     }
 
@@ -150,16 +151,4 @@ fn lock(path: &Path) -> io::Result<File> {
     DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(Path::new("")))?;
     let file = File::create(path.with_added_extension("lock"))?;
     file.lock().map(|()| file)
-}
-
-/// Replaces a file atomically with one of mode 0600. The caller holds a lock that covers `path`.
-pub(crate) fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    let temporary = path.with_added_extension("new");
-    // Only a new file is sure to have mode 0600, so the open uses `create_new`. A file left by an interrupted write
-    // would make that fail.
-    let _ = fs::remove_file(&temporary);
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(temporary, path)
 }

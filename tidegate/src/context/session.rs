@@ -3,12 +3,13 @@
 //! The file counts only while its context has `loggedIn`. A context that replaces another of the same name may have
 //! other servers, and must not inherit the token.
 
-use super::file::{Context, Contexts, beside_contexts, write_private};
+use super::file::{Context, Contexts, beside_contexts};
 use crate::failure::Failure;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use tidegate_domain::Name;
+use tidegate_process::file::{Mode, replace_file};
 
 /// `None` if the name is not safe in a path, which can happen in a contexts file that was edited by hand.
 fn path(name: &str) -> Option<PathBuf> {
@@ -34,7 +35,7 @@ pub(crate) fn save(name: &str, servers: &[String], token: &str) -> Result<PathBu
             return Err(Failure::new(format!("context `{name}` has changed; nothing was saved"), "log in again"));
         };
         context.logged_in = true;
-        write_private(&path, token).map_err(|error| file_failure("write", &path, &error))
+        replace_file(&path, token, Mode::PRIVATE).map_err(|error| file_failure("write", &path, &error))
     })?;
     Ok(path)
 }

@@ -3,7 +3,6 @@
 use super::checks::{self, BackendLogs, Check};
 use super::load::{Load, REQUESTS_PER_SECOND, Request};
 use crate::client::Client;
-use crate::context::file::write_private;
 use crate::dev::Session;
 use crate::dev::backend::request_numbers;
 use crate::dev::children::{Children, ProcessLine, Role};
@@ -15,6 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 use tidegate_api::{DrainAnswer, DrainRequest};
 use tidegate_domain::Fleet;
+use tidegate_process::file::{Mode, replace_file};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -182,7 +182,7 @@ impl Scenario<'_> {
             if region == changed { (region, price) } else { (region, Cents::example(rank)) }
         });
         let file = self.dir.join(PRICE_FILE);
-        write_private(&file, &price_list(prices))
+        replace_file(&file, price_list(prices), Mode::PRIVATE)
             .map_err(|error| Failure::new(format!("cannot write {}: {error}", file.display()), ""))
     }
 

@@ -2,15 +2,16 @@
 
 use crate::args::{Global, Output};
 use crate::client::{Client, read_secret};
-use crate::context::file::{Context, Contexts, DEV_LOCK, write_private};
+use crate::context::file::{Context, Contexts, DEV_LOCK};
 use crate::failure::Failure;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use tidegate_api::tokens::{Role, hex, new_token};
+use tidegate_api::tokens::{Role, new_token};
 use tidegate_identity::TlsArgs;
+use tidegate_process::file::{Mode, replace_file};
 
 pub(super) const KEYRING: &str = "gossip.key";
 pub(super) const TOKENS: &str = "tokens";
@@ -64,12 +65,13 @@ impl State {
 
     pub(super) fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
         let path = self.path(name);
-        write_private(&path, text).map_err(|e| Failure::new(format!("cannot write {}: {e}", path.display()), ""))
+        replace_file(&path, text, Mode::PRIVATE)
+            .map_err(|e| Failure::new(format!("cannot write {}: {e}", path.display()), ""))
     }
 
     fn create_secrets(&self) -> Result<(), Failure> {
         if !self.path(KEYRING).exists() {
-            self.write(KEYRING, &format!("{}\n", hex(&rand::random::<[u8; 32]>())))?;
+            self.write(KEYRING, &format!("{}\n", hex::encode(rand::random::<[u8; 32]>())))?;
         }
         if [TOKENS, ADMIN_TOKEN, VIEWER_TOKEN].iter().all(|name| self.path(name).exists()) {
             return Ok(());

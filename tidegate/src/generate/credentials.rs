@@ -5,7 +5,7 @@ use super::secrets_dir::{SecretsDir, unusable};
 use crate::failure::Failure;
 use std::fs;
 use std::path::{Path, PathBuf};
-use tidegate_api::tokens::{Role, hex, new_token};
+use tidegate_api::tokens::{Role, new_token};
 use tidegate_identity::ca::{CA, CA_DAYS, CertificateAuthority, DAYS, issued};
 use tidegate_identity::{ComponentId, ComponentRole};
 
@@ -30,7 +30,7 @@ impl SharedSecrets {
         let keyring = match dir.read(KEYRING)? {
             Some(keyring) => keyring,
             None => {
-                let keyring = hex(&rand::random::<[u8; 32]>()) + "\n";
+                let keyring = hex::encode(rand::random::<[u8; 32]>()) + "\n";
                 dir.write(KEYRING, &keyring)?;
                 keyring
             }

@@ -1,14 +1,13 @@
 //! The directory for an installation's credentials, which must be private and out of Git's reach.
 
 use crate::args::generate::Installation;
-use crate::context::file::write_private;
 use crate::failure::Failure;
 use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use tidegate_api::tokens::hex;
+use tidegate_process::file::{Mode, replace_file};
 
 /// Holds the installation's random id, and marks the directory as ours.
 const ID_FILE: &str = "installation";
@@ -62,7 +61,7 @@ impl SecretsDir {
     /// Writes or replaces a file with mode 0600, and returns its path.
     pub(super) fn write(&self, name: &str, text: &str) -> Result<PathBuf, Failure> {
         let path = self.path.join(name);
-        write_private(&path, text).map_err(|error| unusable(&path, &error))?;
+        replace_file(&path, text, Mode::PRIVATE).map_err(|error| unusable(&path, &error))?;
         Ok(path)
     }
 
@@ -99,9 +98,9 @@ fn claim(path: &Path) -> io::Result<String> {
         return Err(io::Error::other("it holds other files"));
     }
     fs::set_permissions(path, Permissions::from_mode(0o700))?;
-    let id = hex(&rand::random::<[u8; 8]>());
-    write_private(&path.join(ID_FILE), &id)?;
-    write_private(&path.join(SIGNED_REPORTS_FILE), "Delete this file to accept unsigned reports.\n")?;
+    let id = hex::encode(rand::random::<[u8; 8]>());
+    replace_file(&path.join(ID_FILE), &id, Mode::PRIVATE)?;
+    replace_file(&path.join(SIGNED_REPORTS_FILE), "Delete this file to accept unsigned reports.\n", Mode::PRIVATE)?;
     Ok(id)
 }
 
