@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tidegate_e2e::program;
 
+const CLI: &str = "tidegate";
+
 fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
 }
@@ -36,7 +38,8 @@ fn output(command: &str) -> Result<String> {
 
 /// Adds the help of a command and its subcommands, omitting the options that a parent command has listed.
 fn add_help(command: &str, inherited: &BTreeSet<String>, blocks: &mut Vec<String>) -> Result<()> {
-    let help = output(&format!("{command} --help"))?;
+    // The CLI's own `--help` lists only the everyday commands.
+    let help = if command == CLI { output("tidegate commands")? } else { output(&format!("{command} --help"))? };
     let (mut listed, mut lines, mut omit) = (inherited.clone(), Vec::new(), false);
     for line in help.lines().map(str::trim_end) {
         if line.trim_start().starts_with('-') && line.starts_with("  ") && !line.starts_with("       ") {
@@ -48,32 +51,49 @@ fn add_help(command: &str, inherited: &BTreeSet<String>, blocks: &mut Vec<String
             lines.push(line);
         }
     }
-    let (level, text) = (if command.contains(' ') { "###" } else { "##" }, lines.join("\n"));
-    let text = text.trim_end().trim_end_matches("Options:").trim_end();
-    blocks.push(format!("{level} {command}\n\n```text\n{text}\n```"));
-    let commands = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
-    for name in commands.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next()) {
-        if name != "help" {
-            add_help(&format!("{command} {name}"), &listed, blocks)?;
-        }
+    let level = if command.contains(' ') { "###" } else { "##" };
+    blocks.push(format!("{level} {command}\n\n```text\n{}\n```", without_empty_sections(&lines)));
+    for name in subcommands(command, &help) {
+        add_help(&format!("{command} {name}"), &listed, blocks)?;
     }
     Ok(())
+}
+
+/// Joins the lines, except the headings whose options were all omitted.
+fn without_empty_sections(lines: &[&str]) -> String {
+    let mut text = String::new();
+    for (at, line) in lines.iter().enumerate() {
+        if line.ends_with(':') && !line.starts_with(' ') {
+            let is_empty = lines.get(at + 1).is_none_or(|next| !next.starts_with(' '));
+            if is_empty && line.to_lowercase().ends_with("options:") {
+                continue;
+            }
+            // The blank line above a heading may have been omitted with an option.
+            if !is_empty && !text.ends_with("\n\n") {
+                text.push('\n');
+            }
+        }
+        text += &format!("{line}\n");
+    }
+    text.trim().to_owned()
+}
+
+fn subcommands<'a>(command: &str, help: &'a str) -> Vec<&'a str> {
+    let list = if command == CLI {
+        help.split("Global options:").next()
+    } else {
+        help.split_once("\nCommands:\n").and_then(|(_, rest)| rest.split("\n\n").next())
+    };
+    let entries = list.unwrap_or_default().lines().filter(|line| line.starts_with("  ") && !line.starts_with("   "));
+    entries.filter_map(|line| line.split_whitespace().next()).filter(|name| *name != "help").collect()
 }
 
 #[test]
 fn cli_page_is_current() -> Result<()> {
     let mut blocks =
         vec!["The help of every program. A subcommand's section omits options listed for its parent.".into()];
-    let programs = [
-        "tidegate",
-        "xds-server",
-        "health-prober",
-        "edge-proxy",
-        "dns-server",
-        "replica-agent",
-        "cluster-agent",
-        "csi-gate",
-    ];
+    let programs =
+        [CLI, "xds-server", "health-prober", "edge-proxy", "dns-server", "replica-agent", "cluster-agent", "csi-gate"];
     for name in programs {
         add_help(name, &BTreeSet::new(), &mut blocks)?;
     }
@@ -156,10 +176,9 @@ const UNITS: [(&str, &str); 11] = [
 ];
 
 fn unit_name(pattern: &str) -> String {
-    match UNITS.iter().find(|(fragment, _)| pattern.contains(fragment)) {
-        Some((_, name)) => (*name).to_owned(),
-        None => format!("string matching `{pattern}`"),
-    }
+    let unit = UNITS.iter().find(|(fragment, _)| pattern.contains(fragment));
+    let (_, name) = unit.unwrap_or_else(|| panic!("add a name for the type `{pattern}` to UNITS"));
+    (*name).to_owned()
 }
 
 fn key_table(spec: &Value) -> String {

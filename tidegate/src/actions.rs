@@ -13,8 +13,8 @@ use serde::Serialize;
 use std::time::Duration;
 use tidegate_api::render::plain_label;
 use tidegate_api::{
-    AutomationRequest, ClassShare, Done, DrainAnswer, DrainRequest, DrainState, Drains, JoinToken, JoinTokenRequest,
-    NameShare, ProviderApiRequest, RampRequest, RestoreRequest,
+    AutomationRequest, Done, DrainAnswer, DrainRequest, DrainState, Drains, JoinToken, JoinTokenRequest,
+    ProviderApiRequest, RampRequest, RestoreRequest,
 };
 use tidegate_domain::Scope;
 use tokio::time::Instant;
@@ -96,19 +96,15 @@ fn print_answer(answer: &DrainAnswer) {
 
 /// Interval between polls of a drain.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval between the lines that `drain --wait` prints during one phase.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The state for which `wait` last printed a line.
 #[derive(PartialEq)]
 enum Printed {
     Nothing,
     ServerUnreachable,
-    Progress {
-        phase: String,
-        left: Vec<ClassShare>,
-        names_left: Vec<NameShare>,
-        edges_behind: usize,
-        in_progress: Option<u64>,
-    },
+    Phase(String),
 }
 
 /// Waits until the drain is done, printing progress to stderr. Retries while the server is unreachable or starting,
@@ -127,18 +123,11 @@ async fn wait(
     loop {
         let line = match client.get::<DrainState>(&format!("/v1/drains/{id}")).await {
             Ok(drain) => {
-                let line = drain_line(&drain);
+                let line = drain_line(&drain, usize::MAX);
                 status.set_message(&drain_status(&drain));
-                // Print when something other than the countdown changed, or every ten seconds.
-                let progress = Printed::Progress {
-                    phase: drain.phase.clone(),
-                    left: drain.left.clone(),
-                    names_left: drain.names_left.clone(),
-                    edges_behind: drain.edges_behind.len(),
-                    in_progress: drain.in_progress,
-                };
-                if printed_state != progress || printed_at.elapsed() >= Duration::from_secs(10) {
-                    status.above(|| eprintln!("{line}"));
+                let progress = Printed::Phase(drain.phase.clone());
+                if printed_state != progress || printed_at.elapsed() >= PROGRESS_INTERVAL {
+                    status.above(|| eprintln!("{}", progress_line(&drain)));
                     printed_at = Instant::now();
                     printed_state = progress;
                 }
@@ -205,15 +194,29 @@ fn drain_status(d: &DrainState) -> String {
     format!("drain #{}{step}: {}", d.id, plain_label(&d.phase))
 }
 
-fn drain_line(d: &DrainState) -> String {
+/// A line whose length does not grow with the fleet. The last one is complete, because it says what stays behind.
+fn progress_line(d: &DrainState) -> String {
+    drain_line(d, if d.phase == "done" { usize::MAX } else { 1 })
+}
+
+/// Joins the first `items_max` items, and counts the rest.
+fn abridged(items: &[String], items_max: usize) -> String {
+    if items.len() <= items_max {
+        return items.join(", ");
+    }
+    format!("{} and {} more", items[..items_max].join(", "), items.len() - items_max)
+}
+
+/// Describes a drain with at most `items_max` items of each list.
+fn drain_line(d: &DrainState, items_max: usize) -> String {
     let mut parts = vec![format!("drain #{} of {}: {}", d.id, target(d), plain_label(&d.phase))];
     let left: Vec<String> =
         d.left.iter().map(|l| format!("{} of {} from {}", percent(l.share_bps), l.class, l.group)).collect();
     if !left.is_empty() {
-        parts.push(format!("still receives {}", left.join(", ")));
+        parts.push(format!("still receives {}", abridged(&left, items_max)));
     }
     if !d.edges_behind.is_empty() {
-        parts.push(format!("{} edges have not acknowledged ({})", d.edges_behind.len(), d.edges_behind.join(", ")));
+        parts.push(format!("not acknowledged by {}", abridged(&d.edges_behind, items_max)));
     }
     if let Some(rate) = d.new_requests_milli_rps.filter(|r| *r > 0) {
         parts.push(format!("{}.{:03} new requests/s", rate / 1000, rate % 1000));
@@ -221,7 +224,10 @@ fn drain_line(d: &DrainState) -> String {
     if let Some(open) = d.in_progress.filter(|n| *n > 0) {
         parts.push(format!("{open} requests and streams still open"));
     }
-    parts.extend(d.waits.iter().cloned());
+    parts.extend(d.waits.iter().take(items_max).cloned());
+    if d.waits.len() > items_max {
+        parts.push(format!("`tidegate drains` shows {} more", d.waits.len() - items_max));
+    }
     parts.join("; ")
 }
 
@@ -229,7 +235,7 @@ pub(crate) async fn drains(client: &Client, out: Output) -> Result<u8, Failure> 
     let drains: Drains = client.get("/v1/drains").await?;
     show(out, &drains, |d| {
         for drain in &d.drains {
-            out!("{} (by {}: {}){}", drain_line(drain), drain.by, drain.reason, terms(drain));
+            out!("{} (by {}: {}){}", drain_line(drain, usize::MAX), drain.by, drain.reason, terms(drain));
         }
         if d.drains.is_empty() {
             eprintln!("no active drains");
@@ -264,7 +270,7 @@ pub(crate) async fn join_token(
     let vantage = &token.vantage;
     let until = when(token.until_ms);
     eprintln!(
-        "single-use token for vantage {vantage}, valid at this server until {until}; save it on the prober's host (mode 0600) and run:\n  \
+        "single-use token for prober {vantage}, valid at this server until {until}; save it on the prober's host (mode 0600) and run:\n  \
          health-prober --name {vantage} --gossip IP:7946 --keyring FILE --join-token TOKENFILE --state-dir DIR \
          --tls-cert FILE --tls-ca FILE --server https://SERVER:8401"
     );

@@ -8,7 +8,9 @@ pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod dns;
 pub(crate) mod drill;
+pub(crate) mod fleet;
 pub(crate) mod generate;
+pub(crate) mod help;
 pub(crate) mod history;
 pub(crate) mod incidents;
 pub(crate) mod init;
@@ -33,6 +35,8 @@ pub(crate) use tidegate_process::duration::parse_millis as duration_ms;
     name = "tidegate",
     version,
     about = "See, explain and steer where traffic goes",
+    help_template = help::overview(),
+    mut_subcommands(help::with_examples),
     after_help = "Exit codes: 0 success or no change, 1 failed, 2 usage, 3 changes pending, 4 denied by policy, 5 timed out, \
                   6 unsafe.\nTo look up an error code such as TG-2001, run `tidegate explain TG-2001`."
 )]
@@ -86,43 +90,67 @@ pub(crate) enum Verb {
     /// Write the credentials and settings that install a fleet on Kubernetes or on machines.
     #[command(subcommand)]
     Generate(generate::GenerateVerb),
-    /// Run a fleet on this machine: a server, its probers and edges, and sample backends. Stop it with Ctrl-C.
+    /// Run a fleet on this machine: a server, its probers and proxies, and sample backends. Stop it with Ctrl-C.
     Dev(dev::Dev),
     /// Show a summary: failing requests, outages, the last decision, automation, drains, and losses that are not
-    /// protected.
+    /// protected. For causes and next steps, use `problems`.
+    #[command(visible_alias = "overview")]
     Status,
     /// Show what the failover after each loss needs, and the evidence that it is there. Exits with 6 if a loss is
-    /// unprotected.
+    /// unprotected. For failures that have already happened, use `problems`.
     Readiness {
         /// Show every prerequisite for the loss of this provider or region, such as `aws` or `gcp/europe-west4`.
         location: Option<String>,
     },
-    /// Show health verdicts and their evidence.
+    /// List services with their healthy endpoints, their requests in the last minute, and their shares by region.
+    Services {
+        /// List only the services whose name or domain contains this text.
+        #[arg(value_name = "TEXT")]
+        search: Option<String>,
+    },
+    /// List regions with their country, health, share of the traffic, load and capacity.
+    Regions {
+        /// Show the health, shares and residency of this service or class, such as `payroll` or `payroll/eu`.
+        #[arg(long, value_name = "NAME")]
+        service: Option<String>,
+    },
+    /// List endpoints with their health, the worst first.
+    Endpoints(fleet::EndpointFilter),
+    /// Show the probers' votes behind the health of each provider, region and endpoint.
     Verdicts {
         /// Include endpoints and individual votes.
         #[arg(long)]
         all: bool,
     },
     /// List probers and servers with their reachability and voting eligibility.
+    #[command(visible_aliases = ["probers", "servers"])]
     Members,
-    /// List edges with the generations they acknowledged and any rejection errors.
+    /// List proxies with the generations they acknowledged and any rejection errors.
+    #[command(visible_alias = "proxies")]
     Edges,
     /// Show where each DNS name leads, the health of the edges, and the DNS servers.
     Dns {
         #[command(subcommand)]
         verb: Option<dns::DnsVerb>,
     },
-    /// List what is wrong, grouped by cause, with the impact on users and the next step.
+    /// List what is wrong now, grouped by cause, with the impact on users and the next step. To see whether the next
+    /// failover would work, use `readiness`.
     Problems,
     /// List Kubernetes clusters with agent status, pods and free capacity.
+    #[command(visible_alias = "kubernetes")]
     Clusters,
     /// List workloads by cluster with desired and ready pods, and any problems.
-    Workloads,
+    Workloads {
+        /// Print every warning instead of the first few. Alarms are always printed.
+        #[arg(long)]
+        all: bool,
+    },
     /// List the workloads whose volumes Tidegate moves: their holder, newest backup and problems.
     Volumes,
     /// Move a workload and its volumes to another cluster. Writes pause for the final backup and the restore.
     Migrate(volumes::Migrate),
     /// Show replicated databases: the primary, replication lag and failover blockers.
+    #[command(visible_alias = "databases")]
     Replicas {
         /// Show only this database.
         #[arg(value_name = "DB")]
@@ -160,6 +188,7 @@ pub(crate) enum Verb {
     },
     /// Preview the effect of losing a provider or region, or of a price change. Exits with 6 if the plan has a gap, even
     /// a temporary one, or a prerequisite of the failover has failed.
+    #[command(visible_alias = "what-if")]
     Plan {
         /// Plan offline from this configuration directory, starting with everything healthy, instead of querying a
         /// server.
@@ -201,7 +230,8 @@ pub(crate) enum Verb {
     },
     /// Create a single-use token that lets a new prober fetch the gossip keyring. The token is shown only once.
     JoinToken {
-        /// The prober's vantage name in the configuration.
+        /// The prober's name, as its Vantage in the configuration gives it.
+        #[arg(value_name = "PROBER")]
         vantage: String,
         /// Token lifetime, such as `30m` or `1h`; at most one day.
         #[arg(long = "for", value_name = "DURATION", value_parser = duration_ms, default_value = "1h")]
@@ -211,7 +241,7 @@ pub(crate) enum Verb {
         reason: String,
     },
     /// Create, list and revoke the access tokens that all servers share.
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "access")]
     Token(token::TokenVerb),
     /// Override the status of a provider.
     #[command(subcommand)]
@@ -229,7 +259,7 @@ pub(crate) enum Verb {
         /// Number of recent events to show.
         #[arg(long, default_value_t = 50)]
         last: usize,
-        /// Show only denied operator requests and resources rejected by edges.
+        /// Show only denied operator requests and resources rejected by proxies.
         #[arg(long)]
         denied: bool,
     },
@@ -252,6 +282,8 @@ pub(crate) enum Verb {
     /// Check, compare, apply and roll back the configuration.
     #[command(subcommand)]
     Config(ConfigVerb),
+    /// List the rollouts of the configuration, as `config history` does.
+    Rollouts,
     /// Replay recorded traces under a policy, and compare it with baseline policies and the best result in hindsight.
     Backtest(backtest::Backtest),
     /// Check, test and compare policies.
@@ -265,7 +297,7 @@ pub(crate) enum Verb {
     Bundle(opa::BundleVerb),
     /// Print the policy's current answers and the latest decisions in OPA's decision-log format.
     DecisionLog(opa::DecisionLog),
-    /// Generate a bootstrap file for an edge.
+    /// Generate a bootstrap file for Envoy or a gRPC client.
     #[command(subcommand)]
     Bootstrap(BootstrapVerb),
     /// Work with databases managed by Patroni.
@@ -274,7 +306,8 @@ pub(crate) enum Verb {
     /// Create and rotate certificates, if you have no PKI of your own.
     #[command(subcommand)]
     Pki(pki::PkiVerb),
-    /// Run health checks on the running system. If the fleet has DNS names, also check where their hosts lead.
+    /// Pass or fail the running system, for scripts and after an installation. If the fleet has DNS names, also check
+    /// where their hosts lead. During an incident, use `problems`.
     Check {
         /// Retry until no check fails, for at most this long, such as `60s`. Warnings do not count.
         #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
@@ -289,6 +322,8 @@ pub(crate) enum Verb {
     Login(login::Login),
     /// Delete the context's session.
     Logout,
+    /// Show the name and roles that the servers give you, and when your credential expires.
+    Whoami,
     /// Run the backend that `dev` starts, which answers every HTTP request with its region.
     SampleBackend(dev::SampleBackend),
     /// Run a child process of `dev`.
@@ -300,6 +335,8 @@ pub(crate) enum Verb {
     },
     /// Show client and server versions, and warn if the servers' versions differ.
     Version,
+    /// List all commands, the global options and the exit codes.
+    Commands,
     /// Generate shell completions.
     Completions {
         #[arg(value_enum)]
@@ -441,8 +478,8 @@ pub(crate) struct Deny {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CellVerb {
-    /// Free a lost cell's quota and stop waiting for it. Stop its edges first: they keep their routes. Requires the admin
-    /// role and the global store.
+    /// Free a lost cell's quota and stop waiting for it. Stop its proxies first: they keep their routes. Requires the
+    /// admin role and the global store.
     Evict {
         /// Cell name.
         name: String,
@@ -540,7 +577,7 @@ pub(crate) enum ConfigVerb {
         #[arg(long)]
         sample: bool,
     },
-    /// Apply a configuration atomically to all edges, without a canary.
+    /// Apply a configuration atomically to all proxies, without a canary.
     Reload {
         /// Directory to send. By default the server rereads its own.
         #[arg(long)]
@@ -574,8 +611,8 @@ pub(crate) enum ConfigVerb {
         #[arg(value_name = "NEW")]
         new: Option<PathBuf>,
     },
-    /// Roll out a directory: show the changes, ask for confirmation, run a canary on one edge, then apply it to all
-    /// edges or roll it back.
+    /// Roll out a directory: show the changes, ask for confirmation, run a canary on one proxy, then apply it to all
+    /// proxies or roll it back.
     Apply {
         /// Configuration directory.
         dir: PathBuf,
@@ -607,10 +644,10 @@ pub(crate) enum ConfigVerb {
 /// Rollout options.
 #[derive(Debug, Args)]
 pub(crate) struct RolloutArgs {
-    /// Edge to use as the canary. Defaults to one with little traffic.
-    #[arg(long, value_name = "NODE", conflicts_with = "at_once")]
+    /// Proxy to use as the canary. Defaults to one with little traffic.
+    #[arg(long, visible_alias = "proxy", value_name = "NODE", conflicts_with = "at_once")]
     pub(crate) edge: Option<String>,
-    /// Apply to all edges at once, without a canary.
+    /// Apply to all proxies at once, without a canary.
     #[arg(long)]
     pub(crate) at_once: bool,
     /// Skip the confirmation prompt.
@@ -700,7 +737,7 @@ pub(crate) struct BootstrapEnvoy {
     /// Unique node ID.
     #[arg(long)]
     pub(crate) node: String,
-    /// The edge's client group.
+    /// The proxy's client group.
     #[arg(long)]
     pub(crate) group: String,
     /// `host:port` of an xDS server. Repeat for each server; Envoy fails over to the next within a second. With

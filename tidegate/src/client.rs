@@ -163,7 +163,7 @@ impl Client {
             None => make(server),
         };
         let use_running_server =
-            "point --server or TIDEGATE_SERVER at a running server; edges keep serving without one";
+            "point --server or TIDEGATE_SERVER at a running server; proxies keep serving without one";
         let limit = read_timeout.unwrap_or(Duration::MAX);
         let Ok((sent, untrusted)) = timeout(limit, with_rejection_reason(request.send())).await else {
             let why = format!("server {server}: connected, but no response within {limit:?}");

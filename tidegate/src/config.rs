@@ -275,7 +275,7 @@ fn print_checked(checked: &CheckOutput, warnings: &[Diagnostic]) {
         counted(checked.services, "service"),
         format!("{} {}", checked.classes, if checked.classes == 1 { "class" } else { "classes" }),
         counted(checked.endpoints, "endpoint"),
-        counted(checked.vantages, "vantage"),
+        counted(checked.vantages, "prober"),
     ];
     let revision = checked.revision.as_deref().unwrap_or("none");
     eprintln!("revision {revision}: {}; {}", counts.join(", "), counted(checked.gaps.len(), "gap"));

@@ -272,7 +272,7 @@ impl<'a> Session<'a> {
             let is_synced = line.is_some_and(|line| line.state == "synced");
             if !is_synced || !is_serving(&edge.admin.to_string()).await {
                 let error = line.and_then(|line| line.types.iter().find_map(|kind| kind.error.as_deref()));
-                return Err(format!("edge {} does not serve: {}", edge.group, error.unwrap_or("it has no routes")));
+                return Err(format!("proxy {} does not serve: {}", edge.group, error.unwrap_or("it has no routes")));
             }
         }
         Ok(())

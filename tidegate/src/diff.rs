@@ -7,11 +7,13 @@ use crate::plan::describe_split;
 use crate::ui::{out, print_each, short, show, state, table};
 use serde::Serialize;
 use std::path::Path;
-use tidegate_api::tokens::hex;
 use tidegate_api::{SplitLine, render};
 use tidegate_config::{Change, Loaded, compare, guard};
 use tidegate_domain::{Fleet, PolicyMask};
 use tidegate_planner::contingencies;
+
+/// Units and their milliseconds, the largest first.
+const TIME_UNITS: [(&str, u64); 3] = [("h", 3_600_000), ("min", 60_000), ("s", 1_000)];
 
 /// JSON output of `config diff`.
 #[derive(Debug, Serialize)]
@@ -93,7 +95,7 @@ fn cut_streams(old: &Fleet, new: &Fleet) -> Result<Vec<String>, Failure> {
 /// Compares `old` with `new`.
 pub(crate) fn between(old: &Loaded, new: &Loaded) -> Result<Diff, Failure> {
     let change = compare(&old.fleet, &new.fleet);
-    let policies = [bundle(old)?, bundle(new)?].map(|b| hex(&b.hash()));
+    let policies = [bundle(old)?, bundle(new)?].map(|b| hex::encode(b.hash()));
     let same = change.same && policies[0] == policies[1];
     let old_mask = mask(old)?;
     let new_mask = mask(new)?;
@@ -121,8 +123,26 @@ pub(crate) fn print_change(line: &str) {
     match line.strip_prefix("WIDENS") {
         // Use a distinct marker, so that it is visible in a long list and without colour.
         Some(rest) => out!("{}{rest}", state("WIDENS")),
-        None => out!("  {line}"),
+        None => out!("  {}", with_larger_units(line)),
     }
+}
+
+/// Rewrites `1800000 ms` as `30 min`, without rounding. A comparison spells every duration in milliseconds, because
+/// revisions are hashes of the same text.
+pub(crate) fn with_larger_units(line: &str) -> String {
+    let mut words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+    for at in 1..words.len() {
+        let Some(punctuation) = words[at].strip_prefix("ms") else { continue };
+        if !punctuation.chars().all(|c| ",;)]".contains(c)) {
+            continue;
+        }
+        let Ok(ms) = words[at - 1].parse::<u64>() else { continue };
+        if let Some((unit, unit_ms)) = TIME_UNITS.iter().find(|(_, unit_ms)| ms > 0 && ms.is_multiple_of(*unit_ms)) {
+            words[at] = format!("{unit}{punctuation}");
+            words[at - 1] = (ms / unit_ms).to_string();
+        }
+    }
+    words.join(" ")
 }
 
 pub(crate) fn print(diff: &Diff) {
@@ -159,4 +179,18 @@ pub(crate) fn report(out: Output, diff: &Diff) -> Result<u8, Failure> {
         print_each(&format!("{} this is refused without --yes-remove: ", state("warning")), &diff.refusals);
     })?;
     Ok(if diff.same { 0 } else { PENDING })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_take_the_largest_exact_unit() {
+        assert_eq!(with_larger_units("minDwell: 1800000 ms -> 7200000 ms"), "minDwell: 30 min -> 2 h");
+        assert_eq!(with_larger_units("(every 90000 ms, within 3000 ms)"), "(every 90 s, within 3 s)");
+        for unchanged in ["0 ms -> 1800001 ms", "adds    1000 msgs", "web-1000 ms"] {
+            assert_eq!(with_larger_units(unchanged), unchanged);
+        }
+    }
 }

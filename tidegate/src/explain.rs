@@ -163,8 +163,8 @@ fn print_decision(d: &DecisionDetail) {
     out!("  fleet {} · policy {}", short(&d.fleet), short(&d.policy));
     out!("  input {} · output {} (verify with `tidegate replay {}`)", short(&d.input), short(&d.output), d.line.id);
     match d.acked_after_ms {
-        Some(ms) => out!("  all edges acknowledged it {} after the decision", age(ms)),
-        None => out!("  not all edges have acknowledged it, or the server has restarted since"),
+        Some(ms) => out!("  all proxies acknowledged it {} after the decision", age(ms)),
+        None => out!("  not all proxies have acknowledged it, or the server has restarted since"),
     }
     if !d.same_planner {
         out!(

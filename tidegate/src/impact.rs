@@ -1,6 +1,6 @@
 //! The lines of `status` that say what clients saw.
 
-use crate::ui::percent;
+use crate::ui::{percent, request_rate};
 use tidegate_api::{ImpactLine, ImpactSummary, RequestFigures};
 
 /// The line for the whole fleet.
@@ -16,7 +16,7 @@ pub(crate) fn fleet(impact: &ImpactSummary) -> String {
     };
     let success = percent(success_bps);
     let requests = requests(figures);
-    let rate = format!("{}.{} rps", figures.milli_rps / 1_000, figures.milli_rps % 1_000 / 100);
+    let rate = request_rate(figures.milli_rps);
     let latency = figures.mean_latency_ms.map_or(String::new(), |ms| format!(" · mean latency {ms} ms"));
     format!("{success} of {requests} succeeded in the last {seconds} s{statuses} · {rate}{latency}")
 }

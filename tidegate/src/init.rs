@@ -58,7 +58,7 @@ pub(crate) async fn init(output: Output, args: &Init) -> Result<u8, Failure> {
         Some(port) => port,
         None if is_local => {
             let first_free = free_ports(FIRST_PORT, 1)?[0].to_string();
-            prompt.ask("Port of the edge", Some(&first_free), "--port", port)?
+            prompt.ask("Port of the proxy", Some(&first_free), "--port", port)?
         }
         None => HTTP_PORT,
     };

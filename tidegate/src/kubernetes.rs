@@ -3,9 +3,12 @@
 use crate::args::Output;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::ui::{age, out, print_each, show, state, table};
+use crate::ui::{age, out, print_each, print_marked, show, state, table};
 use std::collections::BTreeSet;
 use tidegate_api::{ClusterLine, Clusters, PodPoolLine, WorkloadLine, Workloads};
+
+/// The number of warnings that `workloads` prints without `--all`.
+const WARNINGS_SHOWN: usize = 5;
 
 pub(crate) async fn clusters(client: &Client, out: Output) -> Result<u8, Failure> {
     let found: Clusters = client.get("/v1/clusters").await?;
@@ -44,24 +47,24 @@ fn cluster_row(cluster: &ClusterLine) -> Vec<String> {
     ]
 }
 
-pub(crate) async fn workloads(client: &Client, out: Output) -> Result<u8, Failure> {
+pub(crate) async fn workloads(client: &Client, out: Output, all: bool) -> Result<u8, Failure> {
     let found: Workloads = client.get("/v1/workloads").await?;
     show(out, &found, |found| {
         if found.workloads.is_empty() {
             return out!("No workloads are configured. Declare a document of kind Placement.");
         }
-        print_pools(&Vec::from_iter(&found.workloads));
+        print_pools(&Vec::from_iter(&found.workloads), if all { usize::MAX } else { WARNINGS_SHOWN });
     })
 }
 
 /// Prints a table with a row for each workload and cluster, and then their problems.
-fn print_pools(workloads: &[&WorkloadLine]) {
+fn print_pools(workloads: &[&WorkloadLine], warnings_max: usize) {
     let pools = || workloads.iter().flat_map(|workload| workload.clusters.iter().map(move |pool| (*workload, pool)));
     // An empty forbidden cluster is the normal case, and only noise here.
     let shown = pools().filter(|(_, pool)| pool.permitted || pool.replicas > 0 || !pool.problems.is_empty());
     let rows = shown.map(|(workload, pool)| [vec![workload.name.clone()], pool_row(pool)].concat());
     out!("{}", table(&[&["WORKLOAD"], &POOL_HEADER[..]].concat(), rows));
-    pools().for_each(|(workload, pool)| print_problems(workload, pool));
+    print_problems(pools(), warnings_max);
 }
 
 const POOL_HEADER: [&str; 7] = ["CLUSTER", "WANTED", "READY", "SERVING", "INCOMING", "STANDBY", "STATE"];
@@ -78,10 +81,20 @@ fn pool_row(pool: &PodPoolLine) -> Vec<String> {
     ]
 }
 
-fn print_problems(workload: &WorkloadLine, pool: &PodPoolLine) {
-    for problem in &pool.problems {
-        let severity = if problem.kind == "warning" { "warning" } else { "alarm" };
-        out!("{} {} in {}: {}", state(severity), workload.name, pool.cluster, problem.message);
+/// Prints every alarm, and then at most `warnings_max` warnings.
+fn print_problems<'a>(pools: impl Iterator<Item = (&'a WorkloadLine, &'a PodPoolLine)>, warnings_max: usize) {
+    let mut alarms = Vec::new();
+    let mut warnings = Vec::new();
+    for (workload, pool) in pools {
+        for problem in &pool.problems {
+            let list = if problem.kind == "warning" { &mut warnings } else { &mut alarms };
+            list.push(format!("{} in {}: {}", workload.name, pool.cluster, problem.message));
+        }
+    }
+    print_marked("alarm", alarms);
+    print_marked("warning", warnings.iter().take(warnings_max));
+    if warnings.len() > warnings_max {
+        out!("and {} more: `tidegate workloads --all` prints every warning", warnings.len() - warnings_max);
     }
 }
 
@@ -134,7 +147,7 @@ fn print_applications(workloads: &[WorkloadLine]) {
             out!("  {}: {}, scaled by {}", follower.name, follower.sizing, follower.scaled_by);
         }
         out!("");
-        print_pools(&followers);
+        print_pools(&followers, usize::MAX);
     }
 }
 
@@ -150,7 +163,7 @@ fn print_explanation(workload: &WorkloadLine) {
             out!("  its labels select {}; the counts are those of the scarcest", pool.members.join(", "));
         }
     }
-    workload.clusters.iter().for_each(|pool| print_problems(workload, pool));
+    print_problems(workload.clusters.iter().map(|pool| (workload, pool)), usize::MAX);
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ mod dns;
 mod drill;
 mod explain;
 mod failure;
+mod fleet;
 mod generate;
 mod history;
 mod impact;
@@ -56,12 +57,14 @@ mod tls_files;
 mod token;
 mod ui;
 mod volumes;
+mod wrap;
 
 use args::approval::ApprovalVerb;
 use args::cost::CostVerb;
 use args::opa::BundleVerb;
-use args::{CellVerb, Cli, ConfigVerb, ProviderVerb, StoreVerb, Verb};
-use clap::CommandFactory;
+use args::{CellVerb, Cli, ConfigVerb, ProviderVerb, StoreVerb, Verb, help};
+use clap::error::ErrorKind::{DisplayHelp, DisplayHelpOnMissingArgumentOrSubcommand};
+use clap::{CommandFactory, Parser};
 use client::Client;
 use failure::Failure;
 use std::io::ErrorKind;
@@ -75,7 +78,19 @@ const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 pub fn main() -> ExitCode {
     // Install one crypto provider for the whole program. The only possible error is that one is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let cli = tidegate_process::command_line::parse::<Cli>();
+    let cli = match Cli::try_parse() {
+        Ok(cli) => cli,
+        Err(help) if help.kind() == DisplayHelp => {
+            output::stdout(&wrapped_help(&help.to_string()));
+            return ExitCode::SUCCESS;
+        }
+        Err(help) if help.kind() == DisplayHelpOnMissingArgumentOrSubcommand => {
+            output::stderr(&wrapped_help(&help.to_string()));
+            return ExitCode::from(failure::USAGE);
+        }
+        // Usage errors, `--version` and `--write-manual` are handled as in every other program.
+        Err(_) => tidegate_process::command_line::parse::<Cli>(),
+    };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::new(format!("cannot start the async runtime: {error}"), ""));
     match runtime.and_then(|runtime| runtime.block_on(run(&cli))) {
@@ -87,6 +102,11 @@ pub fn main() -> ExitCode {
             ExitCode::from(failure.code)
         }
     }
+}
+
+fn wrapped_help(text: &str) -> String {
+    let width = ui::terminal_width().unwrap_or(help::WIDTH_MAX).min(help::WIDTH_MAX);
+    wrap::help(text, width.into()) + "\n"
 }
 
 /// Runs the command to its end. One that only prints, and never ends, stops when its reader has gone.
@@ -136,7 +156,12 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         | Verb::Cells
         | Verb::Problems
         | Verb::Clusters
-        | Verb::Workloads
+        | Verb::Workloads { .. }
+        | Verb::Services { .. }
+        | Verb::Regions { .. }
+        | Verb::Endpoints(_)
+        | Verb::Rollouts
+        | Verb::Whoami
         | Verb::Volumes
         | Verb::Splits
         | Verb::Explain { .. }
@@ -186,7 +211,7 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
         Verb::Backtest(_) => Some("omit -w: the same traces give the same report"),
         Verb::Report(_) => Some("omit -w: a report covers a fixed period"),
         Verb::Generate(_) => Some("omit -w: the files are written once"),
-        Verb::Login(_) | Verb::Logout => Some("omit -w"),
+        Verb::Login(_) | Verb::Logout | Verb::Commands => Some("omit -w"),
         Verb::Pki(_) => Some("omit -w: certificates are issued once"),
         Verb::Demo(_)
         | Verb::Init(_)
@@ -211,10 +236,14 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Context(verb) => context::context(&cli.global, verb),
         Verb::Login(args) => login::login(&cli.global, args).await,
         Verb::Logout => login::logout(&cli.global),
+        Verb::Whoami => login::whoami(&client()?, out).await,
         Verb::SampleBackend(args) => dev::backend::serve(args).await,
         Verb::DevExec { parent, command } => Err(dev::children::exec(*parent, command)),
         Verb::Status => status::status(&client()?, out).await,
         Verb::Readiness { location } => readiness::readiness(&client()?, out, location.as_deref()).await,
+        Verb::Services { search } => fleet::services(&client()?, out, search.as_deref()).await,
+        Verb::Regions { service } => fleet::regions(&client()?, out, service.as_deref()).await,
+        Verb::Endpoints(filter) => fleet::endpoints(&client()?, out, filter).await,
         Verb::Verdicts { all } => reads::verdicts(&client()?, out, *all).await,
         Verb::Members => reads::members(&client()?, out).await,
         Verb::Edges => reads::edges(&client()?, out).await,
@@ -228,7 +257,7 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Deny(args) => cells::deny(&client()?, out, args).await,
         Verb::Problems => problems::problems(&client()?, out).await,
         Verb::Clusters => kubernetes::clusters(&client()?, out).await,
-        Verb::Workloads => kubernetes::workloads(&client()?, out).await,
+        Verb::Workloads { all } => kubernetes::workloads(&client()?, out, *all).await,
         Verb::Volumes => volumes::volumes(&client()?, out).await,
         Verb::Migrate(args) => volumes::migrate(&client()?, out, args).await,
         Verb::Splits => reads::splits(&client()?, out).await,
@@ -258,6 +287,7 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Store(StoreVerb::Backup { file }) => store::backup(&client()?, out, file).await,
         Verb::Store(StoreVerb::Verify { file }) => store::verify(out, file),
         Verb::Config(verb) => config::config(client, out, verb).await,
+        Verb::Rollouts => rollout::history(&client()?, out).await,
         Verb::Backtest(args) => backtest::backtest(out, args),
         Verb::Policy(verb) => policy::policy(out, verb),
         Verb::Approval(verb) => approvals::approval(&client()?, out, verb).await,
@@ -269,6 +299,10 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::Pki(verb) => pki::pki(out, verb),
         Verb::Check { wait, dns } => check::check(&client()?, out, *wait, dns).await,
         Verb::Version => reads::version(&client()?, out).await,
+        Verb::Commands => {
+            output::stdout(&wrapped_help(&help::all_commands(Cli::command())));
+            Ok(0)
+        }
         Verb::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut Cli::command(), "tidegate", &mut script);

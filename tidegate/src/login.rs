@@ -1,9 +1,9 @@
-//! `tidegate login` and `tidegate logout`: a user's session for one context.
+//! `login`, `logout` and `whoami`: a user's session for one context, and the identity that the servers see.
 
 mod device_flow;
 
-use crate::args::Global;
 use crate::args::login::Login;
+use crate::args::{Global, Output};
 use crate::client::Client;
 use crate::context::{self, session};
 use crate::failure::{Failure, RetryAdvice};
@@ -48,6 +48,26 @@ pub(crate) fn logout(global: &Global) -> Result<u8, Failure> {
         eprintln!("Context `{name}` has no session.");
     }
     Ok(0)
+}
+
+pub(crate) async fn whoami(client: &Client, out: Output) -> Result<u8, Failure> {
+    show(out, &client.get("/v1/whoami").await?, print_identity)
+}
+
+fn print_identity(identity: &WhoAmI) {
+    out!("name        {}", identity.subject);
+    if let Some(user) = identity.user.as_ref().filter(|user| **user != identity.subject) {
+        out!("created by  {user}");
+    }
+    // An older server reports only one role, and nothing about the credential.
+    let grants: Vec<String> = identity.grants.iter().map(ToString::to_string).collect();
+    out!("roles       {}", if grants.is_empty() { identity.role.clone() } else { grants.join(" and ") });
+    if let Some(method) = &identity.method {
+        out!("credential  {}", method.replace('_', " "));
+    }
+    if let Some(until_ms) = identity.until_ms {
+        out!("expires     {}", when(until_ms));
+    }
 }
 
 async fn provider(client: &Client) -> Result<OidcClient, Failure> {

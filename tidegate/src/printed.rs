@@ -68,7 +68,7 @@ fn commands(path: &Path, text: &str) -> Vec<String> {
 }
 
 /// Splits a command into arguments as a shell would, stopping at a comment, a pipe or another command.
-fn words(command: &str) -> Vec<String> {
+pub(crate) fn words(command: &str) -> Vec<String> {
     let mut words: Vec<String> = Vec::new();
     let mut word = String::new();
     let mut quote = None;

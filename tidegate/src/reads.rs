@@ -111,7 +111,7 @@ fn server_table(servers: &[ServerLine]) -> String {
             s.generation.to_string(),
         ]
     });
-    table(&["SERVER", "ROLE", "STATE", "VERSION", "CLOCK SKEW", "EDGES", "GENERATION"], rows)
+    table(&["SERVER", "ROLE", "STATE", "VERSION", "CLOCK SKEW", "PROXIES", "GENERATION"], rows)
 }
 
 /// JSON output of `version`.
@@ -154,7 +154,7 @@ pub(crate) async fn version(client: &Client, out: Output) -> Result<u8, Failure>
     let mixed = versions(&all.concat()).len() > 1;
     let found = Versions { api_version: tidegate_api::VERSION, command, servers, probers, edges, mixed };
     show(out, &found, |v| {
-        let kinds = ["servers", "probers", "edges"].into_iter().zip(&all).filter(|(_, all)| !all.is_empty());
+        let kinds = ["servers", "probers", "proxies"].into_iter().zip(&all).filter(|(_, all)| !all.is_empty());
         kinds.for_each(|(kind, components)| out!("{kind:<8} {}", versions_summary(components)));
         if v.mixed {
             out!("{} mixed versions are running: see `tidegate explain runbook mixed-versions`", state("warning"));
@@ -184,7 +184,7 @@ pub(crate) async fn edges(client: &Client, out: Output) -> Result<u8, Failure> {
                 }
             }
         }
-        eprintln!("committed generation {} (@N is the generation that an edge last acknowledged)", e.generation);
+        eprintln!("committed generation {} (@N is the generation that a proxy last acknowledged)", e.generation);
     })
 }
 

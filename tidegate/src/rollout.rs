@@ -168,7 +168,8 @@ async fn send(
     };
     // Do a dry run first, so that errors appear before the prompt.
     let preview = submit(true, "checking the configuration").await?;
-    preview.messages.iter().for_each(|message| eprintln!("{message}"));
+    let shown_widenings = if out == Output::Table { diff.widens.as_slice() } else { &[] };
+    print_preview(&preview.messages, shown_widenings, &old);
     if options.dry_run {
         return print_result(None).and(Ok(PENDING));
     }
@@ -199,6 +200,19 @@ async fn send(
     Ok(0)
 }
 
+/// Prints the messages of a dry run. One line replaces those that repeat a widening which the diff has shown.
+fn print_preview(messages: &[String], shown_widenings: &[String], active: &Loaded) {
+    for message in messages {
+        if !shown_widenings.iter().any(|widening| message.ends_with(widening.as_str())) {
+            eprintln!("{message}");
+        }
+    }
+    if !shown_widenings.is_empty() {
+        let approval = if active.fleet.needs_residency_approval() { ", and needs a second admin" } else { "" };
+        eprintln!("this change WIDENS residency{approval}");
+    }
+}
+
 /// Waits for a rollout that an approval has started, and reports its outcome.
 pub(crate) async fn follow(client: &Client, out: Output, begun: &RolloutBegun) -> Result<u8, Failure> {
     begun.messages.iter().for_each(|message| eprintln!("{message}"));
@@ -218,9 +232,9 @@ fn report_outcome(out: Output, rollout: &RolloutLine, narrowed_to: Option<&str>)
         let what = format!("{} {}: canary {edge} failed on {to}: {why}", code.text(), code.title());
         let effect = match narrowed_to {
             Some(revision) => format!(
-                "the narrowing of residency stays in force as revision {revision}, and no other edge received the rest"
+                "the narrowing of residency stays in force as revision {revision}, and no other proxy received the rest"
             ),
-            None => "no other edge received it".to_owned(),
+            None => "no other proxy received it".to_owned(),
         };
         let next = format!("{effect}; fix it and apply it again, or see `tidegate explain TG-2012`");
         return Err(Failure::new(what, next).with_code(code.exit()));
@@ -256,8 +270,8 @@ async fn wait_for_rollout(client: &Client, id: u64, status: &StatusLine) -> Resu
     loop {
         let progress = match client.get::<RolloutLine>(&format!("/v1/config/rollouts/{id}")).await {
             Ok(line) if line.ended_ms.is_some() => return Ok(line),
-            Ok(line) if line.why.is_empty() => format!("edge {}: {}", line.edge, plain_label(&line.stage)),
-            Ok(line) => format!("edge {}: {} ({})", line.edge, plain_label(&line.stage), line.why),
+            // Until the rollout ends, its `why` only repeats the stage.
+            Ok(line) => format!("proxy {}: {}", line.edge, plain_label(&line.stage)),
             Err(failure) if failure.after == RetryAdvice::Retry => format!("{}; retrying", failure.message),
             Err(failure) => return Err(failure),
         };
@@ -272,7 +286,8 @@ pub(crate) async fn history(client: &Client, out: Output) -> Result<u8, Failure>
     show(out, &found, |found| {
         let rows = found.rollouts.iter().map(|r| {
             let more = r.changes.len().saturating_sub(CHANGES_SHOWN);
-            let mut what: Vec<String> = r.changes.iter().take(CHANGES_SHOWN).cloned().collect();
+            let mut what: Vec<String> =
+                r.changes.iter().take(CHANGES_SHOWN).map(|line| diff::with_larger_units(line)).collect();
             if more > 0 {
                 what.push(format!("and {more} more"));
             }

@@ -41,7 +41,7 @@ fn print_status(status: &Status) {
     print_protection(status);
     print_line("alarms", listed(&alarms(status), "none", JSON_LISTS_THEM));
     let Status { edges, edges_acked, generation, vantages_eligible, vantages_configured, .. } = status;
-    print_line("edges", format!("{edges_acked} of {edges} acknowledged generation {generation}"));
+    print_line("proxies", format!("{edges_acked} of {edges} acknowledged generation {generation}"));
     print_section("dns", status.dns.clone());
     let cycle = age(status.last_cycle_age_ms);
     print_line(

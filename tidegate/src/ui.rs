@@ -7,6 +7,7 @@ pub(crate) mod readiness;
 use crate::args::Output;
 use crate::failure::Failure;
 use crate::output::{layout, resolve};
+use crate::wrap;
 use comfy_table::{Cell, Color, ColumnConstraint, ContentArrangement, Table, presets};
 use serde::Serialize;
 use std::fmt;
@@ -156,8 +157,13 @@ pub(crate) fn paragraphs(all: impl IntoIterator<Item = Paragraph>, width: Option
     if let Some(width) = width {
         table.set_content_arrangement(ContentArrangement::Dynamic).set_width(width);
     }
+    let all = Vec::from_iter(all);
+    let label_width = all.iter().map(|paragraph| cell(&paragraph.label).content().chars().count()).max().unwrap_or(0);
+    let text_width = width.map_or(usize::MAX, |width| usize::from(width).saturating_sub(label_width + 1));
     for paragraph in all {
-        table.add_row([cell(&paragraph.label), cell(&paragraph.text)]);
+        // The table would continue an indented line at the left edge of its column.
+        let text = wrap::list_items(&resolve(&paragraph.text), text_width);
+        table.add_row([cell(&paragraph.label), coloured_cell(&text)]);
     }
     if let Some(labels) = table.column_mut(0) {
         labels.set_padding((0, 1)).set_constraint(ColumnConstraint::ContentWidth);
@@ -168,9 +174,12 @@ pub(crate) fn paragraphs(all: impl IntoIterator<Item = Paragraph>, width: Option
     layout(&table.trim_fmt())
 }
 
-/// Escapes the text, and moves its colour to the cell, because the table would count escape sequences as columns.
 fn cell(text: &str) -> Cell {
-    let text = resolve(text);
+    coloured_cell(&resolve(text))
+}
+
+/// Moves the colour of escaped text to the cell, because the table would count escape sequences as columns.
+fn coloured_cell(text: &str) -> Cell {
     let Some((mark, colour)) = PAINTS.iter().find(|(mark, _)| text.contains(mark)) else { return Cell::new(text) };
     Cell::new(text.replace(mark, "").replace(RESET, "")).fg(*colour)
 }
@@ -183,6 +192,11 @@ pub(crate) fn dollars(micros: i64) -> String {
 /// Formats basis points as a percentage.
 pub(crate) fn percent(bps: u16) -> String {
     if bps.is_multiple_of(100) { format!("{} %", bps / 100) } else { format!("{}.{:02} %", bps / 100, bps % 100) }
+}
+
+/// Formats thousandths of a request per second.
+pub(crate) fn request_rate(milli_rps: u64) -> String {
+    format!("{}.{} rps", milli_rps / 1_000, milli_rps % 1_000 / 100)
 }
 
 /// Formats weights as `aws/us-east-1 60 % · gcp/europe-west4 40 %`.
@@ -244,6 +258,14 @@ mod tests {
         assert_eq!(when(0), "1970-01-01 00:00:00.000Z");
         assert_eq!(when(951_782_400_123), "2000-02-29 00:00:00.123Z");
         assert_eq!(when(-1), "1969-12-31 23:59:59.999Z");
+    }
+    #[test]
+    fn wrapped_items_keep_their_indentation() {
+        let text = lines(["aws is down", "  cause: both probers cannot reach it", "  next: wait"]);
+        let printed = resolve(&paragraphs([Paragraph { label: "major".to_owned(), text }], Some(40)));
+        let expected =
+            ["major aws is down", "        cause: both probers cannot reach", "          it", "        next: wait"];
+        assert_eq!(Vec::from_iter(printed.lines()), expected);
     }
     #[test]
     fn colour_takes_no_width() {

@@ -43,7 +43,7 @@ fn has_exited(pid: u64) -> bool {
 async fn dev_refuses_taken_ports_and_public_addresses() -> Result<()> {
     let user = User::new()?;
     user.run(&format!("tidegate init fleet --yes --port {}", user.port)).await?;
-    for (offset, error) in [(0, "pass --free-ports"), (4, "for vantage `prober-1`")] {
+    for (offset, error) in [(0, "pass --free-ports"), (4, "for prober `prober-1`")] {
         let _taken = TcpListener::bind((Ipv4Addr::LOCALHOST, user.port + offset))?;
         user.expect_error("tidegate dev fleet", error).await?;
     }

@@ -54,7 +54,7 @@ pub(crate) struct Helm {
     /// CA's certificate as --tls-ca.
     #[arg(long, value_name = "NAME", value_parser = Name::new)]
     pub(crate) issuer: Option<Name>,
-    /// Give the edges the cloud's default load balancer, which is usually public, instead of an internal one.
+    /// Give the proxies the cloud's default load balancer, which is usually public, instead of an internal one.
     #[arg(long)]
     pub(crate) public_edges: bool,
     /// The directory with the charts. Defaults to the installed ones, or else to `deploy/helm`.

@@ -28,7 +28,7 @@ pub(crate) struct Init {
     /// CLUSTER.tidegate.internal, and other fleets to loopback.
     #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = host)]
     pub(crate) address: Vec<String>,
-    /// Port of the edge. On loopback it defaults to the first free one from 10000, and backends and probers get the
+    /// Port of the proxy. On loopback it defaults to the first free one from 10000, and backends and probers get the
     /// next free ports. Elsewhere it defaults to 80.
     #[arg(long, value_parser = port)]
     pub(crate) port: Option<u16>,

@@ -18,7 +18,7 @@ pub(crate) enum BundleVerb {
 pub(crate) struct Approve {
     /// The ID that `bundle status` shows.
     pub(crate) id: String,
-    /// Apply to all edges at once, without a canary.
+    /// Apply to all proxies at once, without a canary.
     #[arg(long)]
     pub(crate) at_once: bool,
     /// Allow a bundle under which a failure scenario has no authorised plan.

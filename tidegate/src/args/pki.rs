@@ -58,7 +58,7 @@ pub(crate) struct PkiIssue {
     /// `dns` for a dns-server, or `operator` for a user or program that runs this command.
     #[arg(value_name = "ROLE", value_parser = PossibleValuesParser::new(ComponentRole::ALL.map(ComponentRole::as_str)).try_map(|word| word.parse::<ComponentRole>()))]
     pub(crate) role: ComponentRole,
-    /// Certificate name. For a prober, its vantage; for an edge, its client group; for a dns-server, its name in the
+    /// Certificate name. For a prober, its own; for a proxy, its client group; for a dns-server, its name in the
     /// DnsZone.
     pub(crate) name: String,
     /// Host name or IP address that clients use to reach the server. Repeatable. Loopback names are always included.

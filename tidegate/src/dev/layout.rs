@@ -142,12 +142,12 @@ fn warn_if_not_probed(edge: &Edge, public: &PublicAddress) {
 
 fn gossip(Vantage { name, gossip, .. }: &Vantage, ports: &mut Reservations) -> Result<(String, SocketAddr), Failure> {
     let Some(address) = gossip.parse::<SocketAddr>().ok().filter(|address| address.ip().is_loopback()) else {
-        let what = format!("vantage `{name}` has the gossip address {gossip}, but `dev` listens only on loopback");
-        return Err(Failure::usage(what, "in a copy of the fleet, give each vantage its own port on 127.0.0.1"));
+        let what = format!("prober `{name}` has the gossip address {gossip}, but `dev` listens only on loopback");
+        return Err(Failure::usage(what, "in a copy of the fleet, give each prober its own port on 127.0.0.1"));
     };
     let taken = |error| {
-        let what = format!("cannot listen on {address} for vantage `{name}`: {error}");
-        Failure::new(what, "stop the program that uses the port, or change the vantage's `gossip`")
+        let what = format!("cannot listen on {address} for prober `{name}`: {error}");
+        Failure::new(what, "stop the program that uses the port, or change the prober's `gossip`")
     };
     Ok((name.to_string(), ports.take_gossip(address).map_err(taken)?))
 }

@@ -24,18 +24,18 @@ pub(super) fn plan<'a>(fleet: &'a Fleet, server: Option<&Name>) -> Result<Vec<Cl
     }
     for vantage in &fleet.vantages {
         if gossip_host(vantage).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
-            let what = format!("vantage {} gossips on loopback, which no other pod reaches", vantage.name);
+            let what = format!("prober {} gossips on loopback, which no other pod reaches", vantage.name);
             return Err(Failure::usage(what, "set its `gossip` to the DNS name or address of its load balancer"));
         }
         match choose(&mut plans, &vantage.name, |cluster| cluster.region == vantage.region) {
             Some(plan) => plan.probers.push(vantage),
-            None => eprintln!("warning: no cluster is in the region of vantage {}; run it elsewhere", vantage.name),
+            None => eprintln!("warning: no cluster is in the region of prober {}; run it elsewhere", vantage.name),
         }
     }
     for (index, group) in fleet.groups.iter().enumerate() {
         match choose(&mut plans, &group.name, |cluster| may_host(fleet, index.into(), cluster)) {
             Some(plan) => plan.groups.push(group),
-            None => eprintln!("warning: no cluster is where client group {} is; run its edges elsewhere", group.name),
+            None => eprintln!("warning: no cluster is where client group {} is; run its proxies elsewhere", group.name),
         }
     }
     plans.sort_by_key(|plan| !plan.has_server);

@@ -104,7 +104,7 @@ fn check_addresses(args: &Helm, plans: &[ClusterPlan<'_>]) -> Result<(), Failure
     taken.extend(gossip.as_deref());
     for plan in plans {
         if let Some(vantage) = plan.probers.iter().find(|vantage| taken.contains(&gossip_host(vantage))) {
-            let what = format!("vantage {} has the address of the server or of another cluster", vantage.name);
+            let what = format!("prober {} has the address of the server or of another cluster", vantage.name);
             return Err(Failure::usage(
                 what,
                 "give the server, and the probers of each cluster, an address of their own",

@@ -37,15 +37,15 @@ impl<'a> Machines<'a> {
 }
 
 fn probers(fleet: &Fleet) -> Result<Vec<Prober<'_>>, Failure> {
-    let next = "give each vantage's `gossip` the IPv4 address of a machine of its own, as `init --address` does";
+    let next = "give each prober's `gossip` the IPv4 address of a machine of its own, as `init --address` does";
     let mut probers: Vec<Prober<'_>> = Vec::new();
     for vantage in &fleet.vantages {
         let Ok(address) = vantage.gossip.parse::<SocketAddrV4>() else {
-            return Err(Failure::usage(format!("vantage {} has no IPv4 address to listen on", vantage.name), next));
+            return Err(Failure::usage(format!("prober {} has no IPv4 address to listen on", vantage.name), next));
         };
         let ip = *address.ip();
         if let Some(other) = probers.iter().find(|other| other.ip == ip) {
-            let what = format!("vantages {} and {} are both on {ip}", other.vantage.name, vantage.name);
+            let what = format!("probers {} and {} are both on {ip}", other.vantage.name, vantage.name);
             return Err(Failure::usage(what, next));
         }
         probers.push(Prober { vantage, ip });

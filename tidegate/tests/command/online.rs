@@ -62,6 +62,23 @@ fn drain_wait_survives_server_restart() {
 }
 
 #[test]
+fn drain_wait_output_does_not_grow_with_the_fleet() {
+    let (server, _) = start(|poll, _| match poll {
+        0 => json(&answer()),
+        1..=3 => json(&DrainState {
+            waits: (0..40).map(|follower| format!("waiting for the pods of follower-{follower}")).collect(),
+            edges_behind: (poll..40).map(|proxy| format!("proxy-{proxy}")).collect(),
+            ..drain("stepping")
+        }),
+        _ => json(&drain("done")),
+    });
+    let out = run_at(&server, WAIT);
+    assert_exit(&out, 0, "follower-0; `tidegate drains` shows 39 more");
+    assert_eq!(stderr(&out).matches("lowering weights").count(), 1, "{out:?}");
+    assert!(stderr(&out).lines().all(|line| line.len() < 200), "{out:?}");
+}
+
+#[test]
 fn restore_dry_run_reports_pending_changes() {
     let (server, _) = start(|_, _| json(&DrainAnswer { id: 0, changed: false, ..answer() }));
     assert_eq!(code(&run_at(&server, "restore aws --reason done --dry-run")), 3);
@@ -457,7 +474,7 @@ fn several_servers_are_listed_and_mixed_versions_warned_of() {
     assert_eq!(code(&versions), 0, "{versions:?}");
     let lines: Vec<&str> = stdout(&versions).lines().collect();
     // Dead servers and Envoys do not count towards mixed versions.
-    let expected = ["servers  0.1.0 (server-1, server-3), 0.2.0 (server-2)", "probers  0.1.0", "edges    0.2.0"];
+    let expected = ["servers  0.1.0 (server-1, server-3), 0.2.0 (server-2)", "probers  0.1.0", "proxies  0.2.0"];
     assert_eq!(lines[1..4], expected, "{lines:?}");
     assert!(lines[0].starts_with("tidegate ") && lines[4].starts_with("! warning mixed versions"), "{lines:?}");
 }

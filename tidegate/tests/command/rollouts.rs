@@ -89,7 +89,7 @@ fn apply_survives_server_restart() {
     ];
     let (out, requests) = apply(&["--yes", "-o", "json"], stages);
     assert_exit(&out, 0, "edge-de-1: canary starting");
-    assert_exit(&out, 0, "edge-de-1: canary running (the edge has taken it");
+    assert_exit(&out, 0, "proxy edge-de-1: canary running\n");
     golden("config-apply.json", stdout(&out));
     assert_eq!(requests[..3], ["GET /v1/config", "POST /v1/config/rollouts", "POST /v1/config/rollouts"]);
 }
@@ -118,6 +118,26 @@ fn apply_requires_confirmation() {
     assert_eq!(requests, ["GET /v1/config", "POST /v1/config/rollouts"], "the second was a dry run");
     let (out, requests) = apply(&["--dry-run"], vec![|| Reply::Nothing]);
     assert_eq!((code(&out), requests.len()), (3, 2), "{out:?}");
+}
+
+#[test]
+fn preview_prints_a_widening_once() {
+    const WIDENING: &str = "payroll/eu: now permitted in BE too";
+    let (server, _) = start(|_, request| match request {
+        "GET /v1/config" => json(&live()),
+        _ => json(&RolloutBegun {
+            api_version: VERSION.to_owned(),
+            id: 0,
+            changed: false,
+            narrowed_to: None,
+            messages: vec![format!("WIDENS {WIDENING}"), "WIDENS what only the server knows".to_owned()],
+        }),
+    });
+    let home = tempfile::tempdir().expect("temporary folder");
+    let wide = fleet(home.path(), "wide", &[WIDENS]);
+    let out = run(&["config", "apply", shown(&wide), "--dry-run", "--reason", "test", "--server", &server]);
+    assert_exit(&out, 3, "WIDENS what only the server knows\nthis change WIDENS residency");
+    assert_eq!([stdout(&out), stderr(&out)].concat().matches(WIDENING).count(), 1, "{out:?}");
 }
 
 #[test]
