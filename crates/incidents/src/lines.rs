@@ -3,6 +3,7 @@
 use crate::subjects::{DATABASE, EDGE, WORKLOAD, subject};
 use std::collections::BTreeSet;
 use tidegate_api::incidents::TimelineKind;
+use tidegate_api::legacy_text::FindingTopic;
 use tidegate_domain::Scope;
 use tidegate_store::record::{
     AuditRecord, Decision, Entry, EntryBody, EventKind, IncidentRecord, IncidentStep, IncidentSubject, Location,
@@ -83,7 +84,7 @@ fn location(name: &str) -> Topic {
 fn classify(kind: &EventKind) -> Option<Classified> {
     let classified = match kind {
         EventKind::VerdictChanged { subject: name, .. } => (TimelineKind::Verdict, location(name)),
-        EventKind::FindingChanged { about, .. } => classify_finding(about)?,
+        EventKind::FindingChanged { about, .. } => classify_finding(FindingTopic::parse(about)?),
         EventKind::Acked { .. } => (TimelineKind::Acknowledgement, Topic::SameDecision),
         EventKind::Nacked { .. } => (TimelineKind::Acknowledgement, Topic::Fleet),
         EventKind::ConfigReloaded { .. } | EventKind::RolloutMoved { .. } => (TimelineKind::Rollout, Topic::Fleet),
@@ -120,23 +121,20 @@ fn classify(kind: &EventKind) -> Option<Classified> {
     Some(classified)
 }
 
-/// `about` is a kind and a name, such as `database orders`.
-fn classify_finding(about: &str) -> Option<Classified> {
-    let (kind, name) = about.split_once(' ')?;
-    let classified = match kind {
-        "database" => (TimelineKind::Database, Topic::Subject(subject(DATABASE, name))),
-        "volumes" => (TimelineKind::Move, Topic::Subject(subject(WORKLOAD, name))),
-        "drill" => (TimelineKind::Drain, location(name.split_once(" of ")?.1)),
-        "service" => (TimelineKind::Verdict, Topic::Services(vec![name.to_owned()])),
-        "region" | "endpoint" | "api" => (TimelineKind::Verdict, location(name)),
-        "path" => (TimelineKind::Verdict, location(name.rsplit_once(" to ")?.1)),
-        "place" => {
-            let (service, region) = name.split_once(" in ")?;
+fn classify_finding(topic: FindingTopic<'_>) -> Classified {
+    match topic {
+        FindingTopic::Database(name) => (TimelineKind::Database, Topic::Subject(subject(DATABASE, name))),
+        FindingTopic::Volumes { workload } => (TimelineKind::Move, Topic::Subject(subject(WORKLOAD, workload))),
+        FindingTopic::Drill { location: name } => (TimelineKind::Drain, location(name)),
+        FindingTopic::Service(name) => (TimelineKind::Verdict, Topic::Services(vec![name.to_owned()])),
+        FindingTopic::Region(name)
+        | FindingTopic::Endpoint(name)
+        | FindingTopic::ProviderApi(name)
+        | FindingTopic::Path { to: name } => (TimelineKind::Verdict, location(name)),
+        FindingTopic::ServiceInRegion { service, region } => {
             (TimelineKind::Verdict, Topic::Location { name: region.to_owned(), service: Some(service.to_owned()) })
         }
-        _ => return None,
-    };
-    Some(classified)
+    }
 }
 
 fn classify_record(record: &AuditRecord) -> Option<Classified> {

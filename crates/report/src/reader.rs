@@ -6,6 +6,7 @@ use crate::findings::Findings;
 use crate::in_use::{self, RecordedUses};
 use crate::period::Period;
 use std::rc::Rc;
+use tidegate_api::legacy_text;
 use tidegate_api::residency::{BreakGlassUse, JournalHead, JournalSummary, MissingCause, ResidencyWidening};
 use tidegate_api::tokens::hex;
 use tidegate_domain::{Millis, RolloutStage, Wall};
@@ -22,8 +23,6 @@ const FIRST_RECORD_MAX: Millis = Millis(60_000);
 const CLOCK_STEP_MAX: Millis = Millis(60_000);
 /// Earlier than every entry.
 const BEGINNING: Wall = Wall(i64::MIN);
-/// The beginning of the alarm that `xds-server --restore` appends to the journal.
-const RESTORE_ALARM: &str = "the store was restored from a backup";
 
 /// Where the entries come from, which decides what is known of the time after the last one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -349,7 +348,7 @@ fn begins_term(entry: &Entry) -> bool {
 
 fn is_restore(entry: &Entry) -> bool {
     let EntryBody::Event(event) = &entry.body else { return false };
-    matches!(&event.kind, EventKind::AlarmRaised { alarm } if alarm.starts_with(RESTORE_ALARM))
+    matches!(&event.kind, EventKind::AlarmRaised { alarm } if legacy_text::is_restore_alarm(alarm))
 }
 
 fn takeover_detail(cause: MissingCause) -> &'static str {
@@ -365,15 +364,14 @@ fn takeover_detail(cause: MissingCause) -> &'static str {
 /// Commands for databases and volumes are journalled as text.
 fn is_break_glass(kind: &EventKind) -> bool {
     if let EventKind::DatabaseCommand { command, .. } | EventKind::VolumeCommand { command, .. } = kind {
-        let marks = [" by break-glass", "attested as destroyed", "attesting that the holder is fenced"];
-        return marks.iter().any(|mark| command.contains(mark));
+        return legacy_text::is_break_glass_command(command);
     }
     matches!(kind, EventKind::DrainRequested { break_glass: true, .. })
 }
 
 /// Whether the next decision can have wider permitted sets because of this event.
 fn may_widen(kind: &EventKind) -> bool {
-    let lifts_deny = matches!(kind, EventKind::CellChanged { message } if message.starts_with("WIDENS"));
+    let lifts_deny = matches!(kind, EventKind::CellChanged { message } if legacy_text::is_widening(message));
     let starts_canary = matches!(kind, EventKind::RolloutMoved { stage: RolloutStage::CanarySent, .. });
     lifts_deny || starts_canary || matches!(kind, EventKind::ConfigReloaded { .. })
 }

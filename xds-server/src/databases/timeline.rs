@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 use tidegate_api::EventLine;
+use tidegate_api::legacy_text::{self, FailoverStep, FindingTopic};
 use tidegate_config::Database;
-use tidegate_domain::MoveKind;
 
 /// Maximum distance in milliseconds between the start of a failover and a related verdict or traffic move.
 const NEAR_MS: u64 = 30_000;
@@ -18,7 +18,8 @@ pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLi
     let mut decisions: BTreeSet<u64> = verdicts.iter().filter_map(|event| event.decision).collect();
     if !verdicts.is_empty() {
         // Endpoints may fail and lose traffic one cycle before their location is declared down.
-        decisions.extend(near.iter().filter(|event| is_safety_move(event)).filter_map(|event| event.decision));
+        let safety_moves = near.iter().filter(|event| legacy_text::is_safety_decision(event));
+        decisions.extend(safety_moves.filter_map(|event| event.decision));
     }
     let traffic = near.into_iter().filter(|event| {
         matches!(event.kind.as_str(), "decision" | "acked" | "nacked")
@@ -30,34 +31,31 @@ pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLi
 
 /// Whether `event` declares the region or the provider of a member down.
 fn is_down_verdict(database: &Database, event: &EventLine) -> bool {
-    if event.kind != "verdict" || !event.text.contains(" to down (") {
+    if !legacy_text::declares_down(event) {
         return false;
     }
     let mut regions = database.members.iter().filter_map(|member| Some(member.region.as_ref()?.to_string()));
     regions.any(|region| region == event.about || region.split('/').next() == Some(event.about.as_str()))
 }
 
-fn is_safety_move(event: &EventLine) -> bool {
-    event.kind == "decision" && event.text.starts_with(MoveKind::Safety.as_str())
-}
-
 /// The events of the latest failover. It starts with the command or fence that stopped writes, and ends when the
 /// database is STEADY again. Retrying with another candidate is part of the same failover.
 fn steps<'a>(database: &Database, events: &'a [EventLine]) -> Vec<&'a EventLine> {
-    let about = format!("database {}", database.name);
+    let topic = FindingTopic::Database(database.name.as_str());
     let is_command = |e: &EventLine| e.kind == "promotion" && e.about == database.name.as_str();
-    let is_in =
-        |e: &EventLine, phases: &[&str]| phases.iter().any(|phase| e.text.starts_with(&format!("{about} is {phase} ")));
-    let all: Vec<&EventLine> = events.iter().filter(|e| e.about == about || is_command(e)).collect();
-    let Some(fenced) = all.iter().rposition(|e| is_in(e, &["fencing"])) else { return Vec::new() };
+    let all: Vec<&EventLine> =
+        events.iter().filter(|e| FindingTopic::parse(&e.about) == Some(topic) || is_command(e)).collect();
+    let Some(fenced) = all.iter().rposition(|e| FailoverStep::of(e) == Some(FailoverStep::Fencing)) else {
+        return Vec::new();
+    };
     // Around the last fence, the failover reaches back as far as writes were stopped, and on to the next STEADY.
     let stops_writes = |e: &EventLine| {
         let requested = is_command(e) && e.at_ms.abs_diff(all[fenced].at_ms) <= NEAR_MS;
-        requested || is_in(e, &["fencing", "unrouted", "promoting", "blocked"])
+        requested || FailoverStep::of(e).is_some_and(|step| step != FailoverStep::Steady)
     };
     let last_serving = all[..fenced].iter().rposition(|e| !stops_writes(e));
     let begin = last_serving.map_or(0, |index| index + 1);
-    let steps_to_steady = all[fenced..].iter().position(|e| is_in(e, &["steady"]));
+    let steps_to_steady = all[fenced..].iter().position(|e| FailoverStep::of(e) == Some(FailoverStep::Steady));
     let end = steps_to_steady.map_or(all.len(), |steps| fenced + steps + 1);
     all[begin..end].to_vec()
 }

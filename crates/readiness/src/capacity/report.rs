@@ -1,6 +1,7 @@
 //! Turns the parts of an agent's report into the states of items, going by their age.
 
 use super::evidence::{Outcome, PoolEvidence, Rehearsal};
+use tidegate_api::legacy_text::AgentProblem;
 use tidegate_api::readiness::ItemState;
 use tidegate_domain::{ClusterObservation, Millis, Mono, ProblemKind};
 
@@ -48,9 +49,9 @@ impl PoolEvidence {
         if self.has_new_problem(now) {
             return Some(unverified(message));
         }
-        // The agent puts the fix after a colon, except where the API's own words come last.
-        match message.split_once(": ") {
-            Some((problem, fix)) if kind != ProblemKind::WriteRefused => Some(failed(problem, fix)),
+        // A refused write ends with the Kubernetes API's own words, which are not a fix.
+        match AgentProblem::parse(message) {
+            Some(AgentProblem { problem, fix }) if kind != ProblemKind::WriteRefused => Some(failed(problem, fix)),
             Some(_) | None => Some(failed(message, "remove that cause; `tidegate workloads` lists all problems")),
         }
     }

@@ -1,0 +1,132 @@
+//! The texts are worded as releases 0.1.0 to 0.3.0 wrote them. Never update one to follow a change in the code.
+
+use super::*;
+
+fn event(kind: &str, about: &str, text: &str) -> EventLine {
+    EventLine {
+        sequence: 1,
+        at_ms: 0,
+        mono_ns: 0,
+        kind: kind.to_owned(),
+        decision: None,
+        about: about.to_owned(),
+        by: None,
+        text: text.to_owned(),
+    }
+}
+
+#[test]
+fn finding_topics_are_read_with_their_names() {
+    for (about, topic) in [
+        ("database orders", FindingTopic::Database("orders")),
+        ("volumes payroll/ledger", FindingTopic::Volumes { workload: "payroll/ledger" }),
+        ("drill #51 of one", FindingTopic::Drill { location: "one" }),
+        ("service shop", FindingTopic::Service("shop")),
+        ("place shop in one/a", FindingTopic::ServiceInRegion { service: "shop", region: "one/a" }),
+        ("region one/a", FindingTopic::Region("one/a")),
+        ("endpoint shop-1", FindingTopic::Endpoint("shop-1")),
+        ("api aws", FindingTopic::ProviderApi("aws")),
+        ("path from edge-de to aws/eu-central-1", FindingTopic::Path { to: "aws/eu-central-1" }),
+    ] {
+        assert_eq!(FindingTopic::parse(about), Some(topic));
+    }
+}
+
+#[test]
+fn unknown_or_truncated_topic_is_not_read() {
+    for about in ["", "database", "vantage one", "drill #51", "place shop", "path from edge-de"] {
+        assert_eq!(FindingTopic::parse(about), None, "{about}");
+    }
+}
+
+#[test]
+fn failover_step_is_read_from_the_finding_and_not_from_its_evidence() {
+    for (text, step) in [
+        ("database orders is fencing (…)", Some(FailoverStep::Fencing)),
+        ("database orders is unrouted (…)", Some(FailoverStep::Unrouted)),
+        ("database orders is promoting (…)", Some(FailoverStep::Promoting)),
+        ("database orders is blocked (…)", Some(FailoverStep::Blocked)),
+        ("database orders is steady (…)", Some(FailoverStep::Steady)),
+        ("database orders is rebuilding (… is blocked …)", None),
+        ("database orders is no longer blocked", None),
+    ] {
+        assert_eq!(FailoverStep::of(&event("finding", "database orders", text)), step, "{text}");
+    }
+}
+
+#[test]
+fn only_a_change_to_down_declares_down() {
+    assert!(declares_down(&event("verdict", "aws", "aws went from healthy to down (…)")));
+    assert!(!declares_down(&event("verdict", "aws", "aws went from down to healthy (…)")));
+    assert!(!declares_down(&event("verdict", "aws", "aws is down (…)")));
+}
+
+#[test]
+fn safety_decision_is_told_from_a_voluntary_one() {
+    let safety = "safety (NL is outside the class's permitted set): moves 40 % of shop/eu for edge-one";
+    let voluntary = "voluntary (drained by drain 23): moves 26 % of shop/eu for edge-de";
+    assert!(is_safety_decision(&event("decision", "generation 2", safety)));
+    assert!(!is_safety_decision(&event("decision", "generation 2", voluntary)));
+    assert!(!is_safety_decision(&event("drain", "aws", "safety-team asked to drain aws")));
+}
+
+#[test]
+fn accepted_losses_and_attestations_are_break_glass() {
+    for command in [
+        "a promotion of pg-b in orders by break-glass, accepting any loss",
+        "a recovery of orders without my-a, attested as destroyed",
+        "a failover of the volumes of payroll/ledger to gcp-nl-1, attesting that the holder is fenced: its node is off",
+    ] {
+        assert!(is_break_glass_command(command), "{command}");
+    }
+    assert!(!is_break_glass_command("a promotion of pg-b in orders"));
+    assert!(!is_break_glass_command("a failover of the volumes of payroll/ledger to gcp-nl-1"));
+}
+
+#[test]
+fn restore_alarm_is_told_from_a_mention_of_the_restore() {
+    let alarm = "the store was restored from a backup; plan 1 is now generation 9; what was decided after the backup \
+                 is not on record";
+    assert!(is_restore_alarm(alarm));
+    assert!(!is_restore_alarm("the token is suspended, because the store was restored from a backup"));
+}
+
+#[test]
+fn rollout_reason_names_its_bundle() {
+    assert_eq!(rollout_bundle("bundle 0123456789ab: revision `r2`"), Some("0123456789ab"));
+    assert_eq!(rollout_bundle("undo bundle 0123456789ab: too strict"), None);
+}
+
+#[test]
+fn widenings_and_narrowings_are_read_from_the_first_word() {
+    assert!(is_widening("WIDENS  payroll/eu: now permitted in BE too"));
+    assert!(is_widening("WIDENS: deny one-1a2c13368e0 of NL is lifted"));
+    assert!(!is_widening("deny one-1a2c13368e0 forbids NL"));
+    assert_eq!(strip_widening_mark("WIDENS payroll/eu: …"), Some(" payroll/eu: …"));
+    assert!(is_narrowing("narrows payroll/eu: …"));
+    assert!(!is_narrowing("adds    Service narrows"));
+}
+
+#[test]
+fn active_configuration_is_recognised_in_the_words_of_every_release() {
+    let from_0_1 = "revision 1a2b and its policy hold already";
+    let from_0_2 = "nothing to change: revision 1a2b and its policy hold already";
+    assert!(is_already_active(&[from_0_1.to_owned()]));
+    assert!(is_already_active(&[from_0_2.to_owned()]));
+    assert!(!is_already_active(&["revision 3c4d replaces 1a2b".to_owned()]));
+}
+
+#[test]
+fn unknown_path_is_told_from_a_missing_object() {
+    assert!(is_unknown_path("unknown path /v1/tokens/revoke", "/v1/tokens"));
+    assert!(!is_unknown_path("unknown path /v1/drills", "/v1/tokens"));
+    assert!(!is_unknown_path("there is no stored token `ci`", "/v1/tokens"));
+}
+
+#[test]
+fn agent_problem_is_split_at_its_first_colon() {
+    let problem = "Deployment shop/api has fewer replicas than its original 3";
+    let fix = "scale it up yourself, or set the Placement's `minReplicas`, or `keepOriginal: false`";
+    assert_eq!(AgentProblem::parse(&format!("{problem}: {fix}")), Some(AgentProblem { problem, fix }));
+    assert_eq!(AgentProblem::parse(problem), None);
+}
