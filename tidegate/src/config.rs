@@ -15,6 +15,7 @@ use crate::{cells, diff, rollout};
 use serde::Serialize;
 use std::path::Path;
 use sweep::{SampledEndpoint, SweepSummary};
+use tidegate_api::legacy_text;
 use tidegate_api::render::counted;
 use tidegate_api::{Done, PodStartLine, ReloadRequest};
 use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, check_databases, is_signals_file, json_schema};
@@ -40,8 +41,7 @@ pub(crate) async fn config(
                 ReloadRequest { documents, yes_remove, accept_gap, skip_probes, undo_narrowing, dry_run, reason };
             let client = client()?;
             let done: Done = client.post_large("/v1/config/reload", &request).await?;
-            // A dry run has no pending change if the revision is already active, which the server's message tells.
-            let pending = dry_run && !done.messages.iter().any(|s| s.contains("hold already"));
+            let pending = dry_run && !legacy_text::is_already_active(&done.messages);
             if pending {
                 show(out, &done, |done| crate::ui::print_marked("dry run", &done.messages))?;
             } else {

@@ -18,6 +18,7 @@ use report::Report;
 use state::{DevContext, State};
 use std::path::PathBuf;
 use std::time::Duration;
+use tidegate_api::legacy_text;
 use tidegate_api::{Dns, Done, Edges, Members, ReloadRequest, Splits, Status};
 use tidegate_config::Loaded;
 use tidegate_domain::Fleet;
@@ -200,7 +201,7 @@ impl<'a> Session<'a> {
         let done = answer.map_err(|failure| Failure { next, ..failure })?;
         if done.changed {
             eprintln!("Applied the changes made to the fleet since the last run.");
-            done.messages.iter().filter(|line| line.starts_with("WIDENS")).for_each(|line| eprintln!("{line}"));
+            done.messages.iter().filter(|line| legacy_text::is_widening(line)).for_each(|line| eprintln!("{line}"));
         }
         Ok(())
     }

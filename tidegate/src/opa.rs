@@ -6,6 +6,7 @@ use crate::client::Client;
 use crate::failure::{Failure, PENDING};
 use crate::rollout::follow;
 use crate::ui::{out, print_each, print_json, print_page, short, show, state, when};
+use tidegate_api::legacy_text;
 use tidegate_api::{BundleApproval, BundleStatus, OfferedBundle, RolloutBegun};
 
 pub(crate) async fn bundle(client: &Client, out: Output, verb: &BundleVerb) -> Result<u8, Failure> {
@@ -48,9 +49,8 @@ async fn approve(client: &Client, out: Output, args: &Approve) -> Result<u8, Fai
     let begun: RolloutBegun = client.post("/v1/bundle/approve", &request).await?;
     if !begun.changed {
         show(out, &begun, |begun| print_each("", &begun.messages))?;
-        // No rollout began: either the bundle is already active, or this is a dry run that found changes. Only the
-        // server's message tells the two apart.
-        let is_active = begun.messages.iter().any(|message| message.starts_with("nothing to change"));
+        // No rollout began: either the bundle is already active, or this is a dry run that found changes.
+        let is_active = legacy_text::is_already_active(&begun.messages);
         return Ok(if is_active { 0 } else { PENDING });
     }
     follow(client, out, &begun).await

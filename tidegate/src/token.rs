@@ -6,6 +6,7 @@ use crate::client::Client;
 use crate::failure::{Failure, PENDING, RetryAdvice};
 use crate::output::stdout_error;
 use crate::ui::{out, print_each, print_marked, show, state, table, when};
+use tidegate_api::legacy_text;
 use tidegate_api::stored_tokens::{
     CreateTokenRequest, FileTokenLine, ResumeTokensRequest, RevokeTokenRequest, StoredTokenLine, TokenChange,
     TokenList, TokenServerLine,
@@ -23,7 +24,7 @@ pub(crate) async fn token(client: &Client, out: Output, verb: &TokenVerb) -> Res
 
 /// A server of an earlier release only reports that it does not know the path.
 fn explain_earlier_release(failure: Failure) -> Failure {
-    if failure.after != RetryAdvice::Gone || !failure.message.contains("unknown path /v1/tokens") {
+    if failure.after != RetryAdvice::Gone || !legacy_text::is_unknown_path(&failure.message, "/v1/tokens") {
         return failure;
     }
     let why = "the server runs an earlier release, which has no stored tokens; nothing was changed";
