@@ -108,8 +108,7 @@ fn worst(lines: Vec<api::ImpactLine>) -> Vec<api::ImpactLine> {
 fn notes(app: &App, model: &Model, fleet: &api::RequestFigures) -> Vec<String> {
     let mut notes = Vec::new();
     let progress = app.peers.progress(model.generation);
-    // DNS servers acknowledge plans too.
-    let has_proxy = progress.acked > 0 || progress.outstanding.iter().any(|name| !name.starts_with("dns-server "));
+    let has_proxy = progress.acked > 0 || progress.proxies_behind() > 0;
     notes.extend(stale_figures_note(has_proxy, fleet).map(str::to_owned));
     if fleet.tries > 0 {
         notes.push(format!(

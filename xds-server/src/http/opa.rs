@@ -13,6 +13,7 @@ use axum::Json;
 use serde::Deserialize;
 use std::sync::Arc;
 use tidegate_api as api;
+use tidegate_api::legacy_text;
 use tidegate_api::tokens::{Role, hex};
 use tidegate_api::{ApiError, Code};
 use tidegate_config::BUNDLE_PREFIX;
@@ -77,7 +78,10 @@ async fn apply_bundle_unattended(
         // A bundle that was active before needs an admin, and gets only a dry run here. Otherwise the next poll would
         // undo a rollback, and an old signed bundle could be replayed.
         let history = read(app, |store| Ok(persist::rollouts(store)?)).await?;
-        let earlier = history.iter().rfind(|r| r.stage == RolloutStage::Complete && r.reason.starts_with(&label));
+        let short_id = format!("{:.ID_MIN$}", bundle.id());
+        let mut completed = history.iter().filter(|rollout| rollout.stage == RolloutStage::Complete);
+        let earlier =
+            completed.rfind(|rollout| legacy_text::rollout_bundle(&rollout.reason) == Some(short_id.as_str()));
         let accept_gap = !model.gaps.is_empty();
         let dry_run = earlier.is_some();
         let command = ReloadCommand { unattended: true, accept_gap, dry_run, ..ReloadCommand::default() };

@@ -8,6 +8,7 @@ use crate::app::App;
 use crate::runtime::require_leader;
 use crate::stale_files::{Residency, Source, UndoneNarrowing};
 use std::sync::Arc;
+use tidegate_api::legacy_text;
 use tidegate_api::{ApiError, Code, ReloadRequest};
 use tidegate_controller::{CommandReply, Model, ReloadCommand};
 use tidegate_domain::Revision;
@@ -57,7 +58,8 @@ pub(super) async fn reload(
 
 /// The lines that a dry run adds to its answer. Every answer has the widenings, so they are not repeated.
 fn pending_changes(model: &Model, command: &ReloadCommand) -> Vec<String> {
-    let mut lines: Vec<String> = command.changes.iter().filter(|line| !line.starts_with("WIDENS")).cloned().collect();
+    let mut lines: Vec<String> =
+        command.changes.iter().filter(|line| !legacy_text::is_widening(line)).cloned().collect();
     if command.candidate.bundle.hash() != model.mask.bundle {
         lines.push("changes the policy".to_owned());
     }

@@ -15,6 +15,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api as api;
+use tidegate_api::legacy_text;
 use tidegate_api::render::counted;
 use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code};
@@ -330,7 +331,7 @@ async fn request_approval(
     let change = approval_requests::Change { action, basis, lines: needing_approval };
     let HttpError(mut answer) = approval_requests::file(app, write, change, command.candidate.sources).await;
     // Some narrowings, such as a host that passes to a stricter service, show only in the comparison.
-    let lists_narrowing = command.changes.iter().any(|change| change.starts_with("narrows"));
+    let lists_narrowing = command.changes.iter().any(|change| legacy_text::is_narrowing(change));
     match step {
         NarrowingStep::None if !lists_narrowing => {}
         NarrowingStep::None | NarrowingStep::Whole | NarrowingStep::Inseparable => {
