@@ -9,7 +9,7 @@ use crate::ui::{dollars, out, percent, print_each, print_marked, print_name_chan
 use std::path::Path;
 use tidegate_api::{CostOutlook, LaterMove, PodStartLine, Protection, SplitLine, WhatIf, render};
 use tidegate_domain::{Fleet, Name, RegionName, Subject};
-use tidegate_planner::contingencies;
+use tidegate_planner::{Gap, contingencies};
 
 /// Queries a server, using its current drains, verdicts and measured demand.
 pub(crate) async fn live(client: &Client, lose: &[String], price: &[String], out: Output) -> Result<u8, Failure> {
@@ -36,7 +36,7 @@ pub(crate) fn offline(dir: &Path, lose: &[String], out: Output) -> Result<u8, Fa
     let (Some(before), Some(after)) = (found.next(), found.next()) else {
         return Err(Failure::new("the planner produced no plan", "report this as a bug"));
     };
-    let planned = render::what_if(fleet, lose, before.plan.as_ref(), after.plan.as_ref(), after.gaps);
+    let planned = render::what_if(fleet, lose, before.plan.as_ref(), after.plan.as_ref(), Gap::messages(&after.gaps));
     report(out, &WhatIf { pod_starts: PodStartLine::all(fleet, &after.starts), ..planned }, "ALL HEALTHY")
 }
 

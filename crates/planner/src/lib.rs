@@ -57,8 +57,11 @@ pub use authorize::{Authorized, PlanRejectedError, authorize};
 pub use context::supply::{forbids_region, is_forbidden};
 pub use cycle::cycle;
 pub use edges::outlook::{demand_after_loss, planned_demand};
-pub use preview::contingency::{Contingency, contingencies, gaps, simulate_cycle, single_losses, what_if};
+pub use preview::contingency::{
+    Contingency, contingencies, declared_gaps, gaps, simulate_cycle, single_losses, what_if,
+};
 pub use preview::drain::{DnsStep, DrainError, DrainPreview, DrainStep, drain_check};
+pub use preview::gap::{DeclaredGap, Gap, GapKind};
 pub use remap::{remap_cost_state, remap_state};
 pub use tidegate_health as health;
 

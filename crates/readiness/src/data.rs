@@ -8,7 +8,6 @@ use crate::observed::fresh_age;
 use std::collections::BTreeMap;
 use tidegate_api::{ItemKind, ReadinessItem};
 use tidegate_domain::{ClassIx, Mono};
-use tidegate_planner::why::nowhere_to_go;
 
 /// The coordinators' predictions.
 #[derive(Debug, Clone, Default)]
@@ -73,17 +72,16 @@ pub fn items(loss: &Loss<'_>, evidence: &DataEvidence, now: Mono) -> Vec<Readine
     items
 }
 
-/// The starts of the planner's gaps for the classes whose volumes would be lost. It routes to no cluster that lacks the
-/// volumes, so it always has one for them. The item on the backup says whether a restore would close it.
-pub(crate) fn gaps_until_restore(loss: &Loss<'_>) -> Vec<String> {
+/// The classes whose volumes would be lost. The planner routes to no cluster that lacks the volumes, so it always has a
+/// gap for these classes. The item on the backup says whether a restore would close it.
+pub(crate) fn classes_awaiting_restore(loss: &Loss<'_>) -> Vec<ClassIx> {
     let is_served_in_loss = |class: &ClassIx| {
         let splits = loss.before.splits.iter().filter(|split| split.class == *class);
         splits.flat_map(|split| &split.weights).any(|weight| loss.includes(weight.region))
     };
     let placements = loss.fleet.kubernetes.placements.iter();
     let servers = placements.filter(|placement| placement.volumes.is_some() && placement.per_pod().is_some());
-    let classes = servers.flat_map(|placement| placement.classes.iter().copied()).filter(is_served_in_loss);
-    classes.map(|class| nowhere_to_go(class, loss.fleet)).collect()
+    servers.flat_map(|placement| placement.classes.iter().copied()).filter(is_served_in_loss).collect()
 }
 
 /// The workloads with managed volumes that could be held in a lost cluster.

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use tidegate_api::{ItemKind, ReadinessItem};
 use tidegate_controller::{Model, NameEntry};
 use tidegate_domain::{
-    Bps, DnsName, DnsNameIx, DnsServer, DnsZone, EdgeIx, EdgeLocation, EdgeShare, EdgeStatus, EntryFinding, Fleet,
-    Health, Mono, Plan,
+    Bps, DnsNameIx, DnsServer, DnsZone, EdgeIx, EdgeLocation, EdgeShare, EdgeStatus, EntryFinding, Fleet, Health, Mono,
+    Plan,
 };
+use tidegate_planner::GapKind;
 
 /// Observations of edges and DNS servers.
 #[derive(Debug, Clone, Default)]
@@ -81,16 +82,6 @@ pub fn items(loss: &Loss<'_>, evidence: &IngressEvidence, now: Mono) -> Vec<Read
     names.chain(zones).collect()
 }
 
-/// Whether one of the planner's gaps is about a name or a zone. The item of that name or zone reports it.
-pub(crate) fn is_ingress_gap(fleet: &Fleet, gap: &str) -> bool {
-    let is_about_zone = |zone: &DnsZone| gap.starts_with(&format!("the zone {} would ", zone.name));
-    fleet.ingress.names.iter().any(|name| is_about_name(name, gap)) || fleet.ingress.zones.iter().any(is_about_zone)
-}
-
-fn is_about_name(name: &DnsName, gap: &str) -> bool {
-    gap.strip_prefix(name.name.as_str()).is_some_and(|rest| rest.starts_with(" would "))
-}
-
 fn name_item(loss: &Loss<'_>, index: DnsNameIx, evidence: &IngressEvidence, now: Mono) -> ReadinessItem {
     let kind = ItemKind::Edges;
     let edges = &loss.fleet.ingress.edges;
@@ -101,8 +92,8 @@ fn name_item(loss: &Loss<'_>, index: DnsNameIx, evidence: &IngressEvidence, now:
         Ok(age) => age,
         Err(item) => return item,
     };
-    if let Some(gap) = loss.gaps.iter().find(|gap| is_about_name(config, gap)) {
-        return ReadinessItem::failed(kind, name, gap, explain);
+    if let Some(gap) = loss.gaps.iter().find(|gap| gap.kind == GapKind::DnsName(index)) {
+        return ReadinessItem::failed(kind, name, &gap.message, explain);
     }
     let Some(answers) = loss.after.and_then(|after| after.dns.name(index)) else {
         return ReadinessItem::unverified(kind, name, format!("there is no plan for {name} after this loss"));

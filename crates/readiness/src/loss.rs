@@ -1,6 +1,7 @@
 //! A loss, and the failover that the planner would answer it with.
 
 use tidegate_domain::{ClassIx, ClassSplit, Fleet, GroupIx, MilliRps, Plan, PodStart, RegionIx, Subject};
+use tidegate_planner::Gap;
 
 /// The loss of providers or regions, all at the same time.
 #[derive(Debug, Clone, Copy)]
@@ -14,7 +15,7 @@ pub struct Loss<'a> {
     /// The pods that would have to start.
     pub starts: &'a [PodStart],
     /// The demand that would go unserved, and the limits that would be exceeded.
-    pub gaps: &'a [String],
+    pub gaps: &'a [Gap],
 }
 
 impl Loss<'_> {

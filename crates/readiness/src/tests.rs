@@ -12,7 +12,7 @@ use tidegate_domain::{
     PolicyAnswer, PolicyMask, RegionIx, ServiceIx, Subject, TrafficStats, Weight,
 };
 use tidegate_planner::why::alarm_message;
-use tidegate_planner::{Contingency, contingencies};
+use tidegate_planner::{Contingency, Gap, GapKind, contingencies};
 
 const NOW: Mono = Mono(1_000_000_000_000);
 /// The traffic is in `one/a`, which is the cheaper region. Each region has an edge and a DNS server.
@@ -294,8 +294,13 @@ fn gap_of_a_class_with_volumes_is_left_to_the_backup_item() {
     let text = format!("{without_endpoints}{}{}{PLACEMENT}", cluster("de", "one/a"), cluster("nl", "two/a"));
     let mut case = Case::healthy();
     case.fleet = tidegate_config::load_documents(vec![("fleet.yaml".to_owned(), text)]).unwrap().fleet;
-    case.outage.gaps = vec![alarm_message(&Alarm::AllDown { class: ClassIx(0) }, &case.fleet)];
+    let alarm = Alarm::AllDown { class: ClassIx(0) };
+    let message = alarm_message(&alarm, &case.fleet);
+    case.outage.gaps = vec![Gap { kind: GapKind::Alarm(alarm), message }];
     assert_eq!(case.findings(), [(ItemKind::Backup, Unverified)]);
+
+    case.outage.gaps[0].kind = GapKind::Drained;
+    assert!(case.findings().contains(&(ItemKind::Plan, Unprotected)), "a restore does not end a drain");
 }
 
 #[test]
@@ -453,7 +458,7 @@ fn gap_that_an_operator_caused_has_no_grace_period() {
     case.evidence.traffic.is_overridden = true;
     assert_eq!(case.with_grace(&mut Grace::default(), 0), Unprotected);
     case.evidence.traffic.is_overridden = false;
-    case.evidence.traffic.declared_gaps = tidegate_planner::gaps(&case.fleet, &open_mask(&case.fleet));
+    case.evidence.traffic.declared_gaps = tidegate_planner::declared_gaps(&case.fleet, &open_mask(&case.fleet));
     assert_eq!(case.with_grace(&mut Grace::default(), 0), Unprotected);
 }
 

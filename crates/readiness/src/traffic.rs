@@ -8,14 +8,14 @@ mod regions;
 pub use proxies::{ProxyState, ProxyStream};
 pub(crate) use regions::Regions;
 
-use crate::data::gaps_until_restore;
-use crate::ingress::is_ingress_gap;
+use crate::data::classes_awaiting_restore;
 use crate::loss::Loss;
 use crate::observed::fresh_age;
 use std::collections::BTreeSet;
 use tidegate_api::{ItemKind, ReadinessItem};
 use tidegate_controller::{FailingSite, Model};
-use tidegate_domain::{EndpointIx, Health, Mono, PathFailure, TrafficStats};
+use tidegate_domain::{Alarm, ClassIx, EndpointIx, Health, Mono, PathFailure, TrafficStats};
+use tidegate_planner::{DeclaredGap, Gap, GapKind};
 
 const PLAN_SUBJECT: &str = "failover plan";
 
@@ -40,8 +40,8 @@ pub struct TrafficEvidence {
     pub proxies: Vec<ProxyStream>,
     /// The client groups that are Down and withdrawn from DNS. They have no clients to move.
     pub lost_groups: BTreeSet<String>,
-    /// The losses that the configuration leaves unserved however healthy the fleet is, each like `if aws fails, …`.
-    pub declared_gaps: Vec<String>,
+    /// The losses that the configuration leaves unserved however healthy the fleet is.
+    pub declared_gaps: Vec<DeclaredGap>,
     /// An operator has drained a location, or paused safety moves.
     pub is_overridden: bool,
 }
@@ -69,8 +69,7 @@ impl TrafficEvidence {
     }
 
     pub(crate) fn has_declared_gap(&self, location: &str) -> bool {
-        let prefix = format!("if {location} fails, ");
-        self.declared_gaps.iter().any(|gap| gap.starts_with(&prefix))
+        self.declared_gaps.iter().any(|gap| gap.location == location)
     }
 }
 
@@ -91,18 +90,29 @@ pub fn unplanned_item(reason: &str) -> ReadinessItem {
     ReadinessItem::unverified(ItemKind::Plan, PLAN_SUBJECT, reason)
 }
 
+/// Whether the item of a DNS name, a zone or a backup reports the gap.
+fn has_own_item(gap: &Gap, awaiting_restore: &[ClassIx]) -> bool {
+    match &gap.kind {
+        GapKind::DnsName(_) | GapKind::DnsZone => true,
+        GapKind::Alarm(Alarm::AllDown { class }) => awaiting_restore.contains(class),
+        // Restoring a backup does not end the drain.
+        GapKind::Drained => false,
+        GapKind::Alarm(_)
+        | GapKind::Violation
+        | GapKind::StrandedClients
+        | GapKind::LatePods
+        | GapKind::AutomationPaused => false,
+    }
+}
+
 fn plan_item(loss: &Loss<'_>, evidence: &TrafficEvidence, now: Mono) -> ReadinessItem {
     let verdict_age = match fresh_age(ItemKind::Plan, PLAN_SUBJECT, evidence.observed_at, now) {
         Ok(age) => age,
         Err(item) => return item,
     };
-    let until_restore = gaps_until_restore(loss);
-    // A restore does not close a gap that names a drain.
-    let ends_with_restore = |gap: &str| {
-        until_restore.iter().any(|start| gap.starts_with(start.as_str())) && !gap.contains(" is drained by drain #")
-    };
-    let has_own_item = |gap: &&String| ends_with_restore(gap.as_str()) || is_ingress_gap(loss.fleet, gap);
-    let gaps: Vec<&str> = loss.gaps.iter().filter(|gap| !has_own_item(gap)).map(String::as_str).collect();
+    let awaiting_restore = classes_awaiting_restore(loss);
+    let unreported = loss.gaps.iter().filter(|gap| !has_own_item(gap, &awaiting_restore));
+    let gaps: Vec<&str> = unreported.map(|gap| gap.message.as_str()).collect();
     if !gaps.is_empty() || loss.after.is_none() {
         let problem = if gaps.is_empty() { "the checker would reject the plan".to_owned() } else { gaps.join("; ") };
         let fix = "end a drain, repair what is down, or add capacity or a permitted region; \
@@ -110,6 +120,6 @@ fn plan_item(loss: &Loss<'_>, evidence: &TrafficEvidence, now: Mono) -> Readines
         return ReadinessItem::failed(ItemKind::Plan, PLAN_SUBJECT, problem, fix);
     }
     let age = evidence.planned_at.map_or(verdict_age, |at| now.since(at).max(verdict_age));
-    let exception = if until_restore.is_empty() { "" } else { ", except for volumes that must be restored first" };
+    let exception = if awaiting_restore.is_empty() { "" } else { ", except for volumes that must be restored first" };
     ReadinessItem::verified(ItemKind::Plan, PLAN_SUBJECT, format!("a checked plan serves all demand{exception}"), age.0)
 }

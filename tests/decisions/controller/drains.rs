@@ -4,6 +4,7 @@ use crate::world::*;
 use std::sync::Arc;
 use tidegate_controller::*;
 use tidegate_domain::*;
+use tidegate_planner::GapKind;
 
 /// Open for the whole of every test.
 const FREEZE: (&str, &str) =
@@ -214,12 +215,16 @@ fn endpoint_drain_that_moves_weights_respects_the_freeze() {
 fn gaps_and_alarms_name_the_drain_of_the_only_fallback() {
     let mut w = World::settled(payroll(&[]));
     let gaps = |w: &World, lost: &str| w.model().what_if(&[lost.to_owned()], w.now()).unwrap().gaps;
-    assert_eq!(gaps(&w, "aws"), [""; 0]);
+    assert_eq!(gaps(&w, "aws"), []);
     by(&mut w, "bob", break_glass("azure/westeurope")).unwrap();
     by(&mut w, "bob", break_glass("aws/eu-central-1")).unwrap();
     let hint = "restore azure/westeurope --owner bob";
     assert_eq!(gaps(&w, "gcp"), w.model().what_if(&["gcp".to_owned()], w.now()).unwrap().gaps);
-    assert!(gaps(&w, "gcp").iter().any(|gap| gap.contains(hint)), "{:?}", gaps(&w, "gcp"));
+    assert!(
+        gaps(&w, "gcp").iter().any(|gap| gap.kind == GapKind::Drained && gap.message.contains(hint)),
+        "{:?}",
+        gaps(&w, "gcp")
+    );
     w.kill("gcp");
     w.until(10_000, "the alarm", |w| {
         w.model().alarms.iter().any(|a| a.text.starts_with("payroll/eu") && a.text.contains(hint))
@@ -231,7 +236,7 @@ fn loss_has_a_gap_while_safety_automation_is_paused() {
     let mut w = World::settled(payroll(&[]));
     w.command(OperatorCommand::Automation { pause: true, safety: true, economic: true, duration: None }).unwrap();
     let gaps = w.model().what_if(&["aws".to_owned()], w.now()).unwrap().gaps;
-    assert!(gaps.iter().any(|gap| gap.contains("safety automation is paused")), "{gaps:?}");
+    assert!(gaps.iter().any(|gap| gap.message.contains("safety automation is paused")), "{gaps:?}");
 }
 
 #[test]

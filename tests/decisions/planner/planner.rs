@@ -344,7 +344,7 @@ fn contingencies_cover_every_single_loss() {
     let found = contingencies(&fleet, &allow_all(&fleet), &[two.to_vec(), all.clone()]);
     assert!(found[0].gaps.is_empty(), "{:?}", found[0].gaps);
     assert!(
-        found[1].gaps.iter().any(|g| g == "payroll/eu has nowhere to go: no other region may serve it"),
+        found[1].gaps.iter().any(|g| g.message == "payroll/eu has nowhere to go: no other region may serve it"),
         "{:?}",
         found[1].gaps
     );

@@ -4,6 +4,7 @@ use crate::cost::render::{decision_line, is_blocked, micros};
 use tidegate_api::{CostOutlook, LaterMove, WhatIf, parse_price_change, render};
 use tidegate_controller::{Denial, DenialKind, Model, Now, PriceChange, WhatIfForecast};
 use tidegate_domain::{CostDecision, Fleet};
+use tidegate_planner::Gap;
 
 /// The query of `GET /v1/plan`: two comma-separated lists.
 #[derive(Debug, Clone, Default, serde::Deserialize)]
@@ -39,7 +40,8 @@ impl WhatIfQuery {
             (Some(outlook(fleet, price_args, &forecast)), forecast.immediate)
         };
         let pod_starts = tidegate_api::PodStartLine::all(fleet, &found.starts);
-        let traffic = render::what_if(fleet, &lost, Some(&*found.before), found.after.as_ref(), found.gaps);
+        let traffic =
+            render::what_if(fleet, &lost, Some(&*found.before), found.after.as_ref(), Gap::messages(&found.gaps));
         Ok(WhatIf { cost, pod_starts, ..traffic })
     }
 }

@@ -64,7 +64,7 @@ impl Controller {
             live.fleet.revision == fleet.revision && live.fleet.classes == fleet.classes && live.mask == mask
         });
         if !unchanged {
-            let gaps = Arc::new(tidegate_planner::gaps(&whole, &mask));
+            let gaps = Arc::new(tidegate_planner::declared_gaps(&whole, &mask));
             self.switch_config(&ActiveConfig { fleet: Arc::clone(&fleet), whole, bundle, mask, gaps });
         }
         let has_plan = committed.is_some();

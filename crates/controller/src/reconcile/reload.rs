@@ -18,6 +18,7 @@ use std::sync::Arc;
 use tidegate_cells::Approval;
 use tidegate_domain::RolloutStage::Complete;
 use tidegate_domain::{Fleet, Principal, Revision};
+use tidegate_planner::DeclaredGap;
 use tidegate_store::record::{Event, EventKind, NamedIntents, Rollout};
 
 /// Maximum ended drains listed in the journal. The reply lists all of them.
@@ -81,7 +82,7 @@ pub(crate) fn request_reload(
         .filter(|(name, changed)| *changed && *name != edge.profile);
     changed.extend(other_sidecars.map(|(what, _)| ChangedItem { what, exercised_by: None }));
     let stranded = super::stranded::warnings(cx, live, &fleet, &mask, now);
-    let gaps = tidegate_planner::gaps(&whole, &mask);
+    let gaps = tidegate_planner::declared_gaps(&whole, &mask);
     let lifted = lifted_denials((&live.whole, &live.mask), (&whole, &mask));
     let widens: Vec<String> = lifted.iter().map(|message| format!("WIDENS {message}")).collect();
     if unattended {
@@ -90,7 +91,8 @@ pub(crate) fn request_reload(
     if !gaps.is_empty() && !accept_gap {
         let why = format!("revision {} has no authorised plan for {} possible outages", fleet.revision, gaps.len());
         let remedy = "add capacity or a permitted region for these classes, or accept the gap with --accept-gap";
-        return Err(Denial { details: [stranded, gaps].concat(), ..Denial::new(DenialKind::Gap, why, remedy) });
+        let details = stranded.into_iter().chain(gaps.into_iter().map(|gap| gap.message)).collect();
+        return Err(Denial { details, ..Denial::new(DenialKind::Gap, why, remedy) });
     }
     let needing_approval =
         approval::changes_needing_approval((&live.whole, &live.mask), (&whole, &mask), &command.widenings);
@@ -149,9 +151,10 @@ fn check_unattended(
     live: &ActiveConfig,
     widens: &[String],
     stranded: &[String],
-    gaps: &[String],
+    gaps: &[DeclaredGap],
 ) -> Result<(), Denial> {
-    let opened = gaps.iter().filter(|gap| !live.gaps.contains(gap)).map(|gap| format!("not protected: {gap}"));
+    let opened =
+        gaps.iter().filter(|gap| !live.gaps.contains(gap)).map(|gap| format!("not protected: {}", gap.message));
     let details: Vec<String> = widens.iter().chain(stranded).cloned().chain(opened).collect();
     if details.is_empty() {
         return Ok(());
@@ -177,7 +180,7 @@ pub(super) fn committed_elsewhere(
     let Candidate { fleet: whole, bundle, sources } = candidate;
     let mask = Arc::new(bundle.mask(&whole, None).mask);
     let fleet = own_part(&whole, &mask, cx.current.cell.as_deref());
-    let gaps = Arc::new(tidegate_planner::gaps(&whole, &mask));
+    let gaps = Arc::new(tidegate_planner::declared_gaps(&whole, &mask));
     let row = new_rollout(cx, live, &whole.revision, &sources, requester, &[], now)?;
     let row = Rollout { why: "another cell committed it".to_owned(), ..row };
     let config_change = ConfigSwitch { live: ActiveConfig { fleet, whole, bundle, mask, gaps }, documents: sources };
@@ -304,7 +307,7 @@ pub(super) fn apply_config_change(
     let ValidatedConfig { config_change, row, yes_remove, accept_gap, is_narrowing, .. } = validated;
     let from = live.fleet.revision;
     let to = config_change.live.fleet.revision;
-    let gaps = config_change.live.gaps.to_vec();
+    let gaps: Vec<String> = config_change.live.gaps.iter().map(|gap| gap.message.clone()).collect();
     let mut messages = vec![format!("revision {to} replaces {from}")];
     messages.extend(gaps.iter().map(|f| format!("not protected: {f}")));
     let named = NamedIntents::of(&cx.current.intents, &live.fleet);

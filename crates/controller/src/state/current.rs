@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_cells::{CellState, Phase};
 use tidegate_domain::{Deny, Fleet, Intents, Name, PlannerState, PolicyMask};
+use tidegate_planner::DeclaredGap;
 use tidegate_store::record::{BlobHash, EventKind};
 
 /// The active fleet, its policy mask, and data derived from both.
@@ -21,7 +22,7 @@ pub(crate) struct ActiveConfig {
     pub(crate) bundle: Arc<Bundle>,
     pub(crate) mask: Arc<PolicyMask>,
     /// Descriptions of the failures for which no plan serves all demand.
-    pub(crate) gaps: Arc<Vec<String>>,
+    pub(crate) gaps: Arc<Vec<DeclaredGap>>,
 }
 
 impl ActiveConfig {

@@ -145,6 +145,12 @@ pub(crate) fn restore_command(fleet: &Fleet, drain: &Drain) -> String {
 
 /// Describes each alarm. If it is about a class that lacks regions, names the drains that withhold some.
 pub(crate) fn alarm_messages(alarms: &[Alarm], fleet: &Fleet, drains: &[Drain]) -> Vec<String> {
+    let with_notes = alarms.iter().zip(drain_notes(alarms, fleet, drains));
+    with_notes.map(|(alarm, note)| tidegate_planner::why::alarm_message(alarm, fleet) + &note).collect()
+}
+
+/// For each alarm, the text to append about the drains that withhold regions from its class. Empty if none does.
+pub(crate) fn drain_notes(alarms: &[Alarm], fleet: &Fleet, drains: &[Drain]) -> Vec<String> {
     let mut by_service: Vec<Vec<usize>> = Vec::new();
     if !alarms.is_empty() && !drains.is_empty() {
         by_service = vec![Vec::new(); fleet.services.len()];
@@ -152,12 +158,12 @@ pub(crate) fn alarm_messages(alarms: &[Alarm], fleet: &Fleet, drains: &[Drain]) 
             by_service[endpoint.service.at()].push(index);
         }
     }
-    alarms.iter().map(|alarm| alarm_message(alarm, fleet, drains, &by_service)).collect()
+    alarms.iter().map(|alarm| drain_note(alarm, fleet, drains, &by_service)).collect()
 }
 
 /// `by_service` has the indexes of each service's endpoints. It is read only if there are drains.
-fn alarm_message(alarm: &Alarm, fleet: &Fleet, drains: &[Drain], by_service: &[Vec<usize>]) -> String {
-    let mut message = tidegate_planner::why::alarm_message(alarm, fleet);
+fn drain_note(alarm: &Alarm, fleet: &Fleet, drains: &[Drain], by_service: &[Vec<usize>]) -> String {
+    let mut message = String::new();
     let (Alarm::AllDown { class } | Alarm::Shedding { class, .. }) = *alarm else { return message };
     let service = fleet.classes[class.at()].service;
     let withholds = |drain: &&Drain| {

@@ -18,6 +18,7 @@ use tidegate_domain::{
     EntryView, Finding, Fleet, GroupIx, Health, Intents, LostMember, MilliRps, Mono, Plan, PlannerState, PodView,
     PolicyMask, Reason, ServiceIx, Serving, SplitReport, TrafficStats, VantageReport, Verdict, VoteKind, Wall,
 };
+use tidegate_planner::DeclaredGap;
 use tidegate_store::record::{LeaderRow, Rollout};
 
 /// An active alarm.
@@ -120,8 +121,8 @@ pub struct Model {
     /// Rollouts completed and canaries rolled back since startup.
     pub rollouts: (u64, u64),
     pub alarms: Vec<AlarmLine>,
-    /// Descriptions of the failures for which no plan serves all demand.
-    pub gaps: Arc<Vec<String>>,
+    /// The failures for which no plan serves all demand.
+    pub gaps: Arc<Vec<DeclaredGap>>,
     /// When the last cycle ran.
     pub cycled: Mono,
     /// When the last cycle ran, by the wall clock.

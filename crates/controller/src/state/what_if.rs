@@ -13,8 +13,8 @@ use tidegate_domain::{
     AcceptedValue, Bps, CostBreakdown, CostDecision, CycleInput, DatabaseWriter, Economics, InstancePool, Millis, Move,
     Observations, PicoDollars, Plan, PodStart, Quote, Reason, RegionIx, Scope, ServiceIx, Subject, Wall,
 };
-use tidegate_planner::Contingency;
 use tidegate_planner::cost::{self, CostInput};
+use tidegate_planner::{Contingency, Gap, GapKind};
 
 /// The predicted effect of a loss.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,8 +23,8 @@ pub struct WhatIf {
     pub before: Arc<Plan>,
     /// The resulting plan. `None` if the checker would reject it, in which case the weights would stay.
     pub after: Option<Plan>,
-    /// Descriptions of what would go unserved or exceed a limit. Empty if the loss is covered.
-    pub gaps: Vec<String>,
+    /// Everything that would go unserved or exceed a limit. Empty if the loss is covered.
+    pub gaps: Vec<Gap>,
     /// The pods that would have to start first.
     pub starts: Vec<PodStart>,
 }
@@ -167,13 +167,12 @@ impl Model {
             return Err(Denial::new(DenialKind::NotReady, "no plan is committed yet", remedy));
         };
         let Contingency { plan, report, mut gaps, starts, .. } = tidegate_planner::what_if(input, lost);
-        let messages = intents::alarm_messages(&report.alarms, &self.fleet, &input.view.intents.drains);
-        for (alarm, message) in report.alarms.iter().zip(messages) {
-            let plain = tidegate_planner::why::alarm_message(alarm, &self.fleet);
-            let about_drains = message.strip_prefix(plain.as_str()).unwrap_or_default();
-            let described = tidegate_planner::why::gap_message(alarm, &self.fleet, &report, lost);
-            if let Some(gap) = gaps.iter_mut().find(|gap| **gap == described) {
-                gap.push_str(about_drains);
+        let notes = intents::drain_notes(&report.alarms, &self.fleet, &input.view.intents.drains);
+        for (alarm, note) in report.alarms.into_iter().zip(notes).filter(|(_, note)| !note.is_empty()) {
+            let kind = GapKind::Alarm(alarm);
+            if let Some(gap) = gaps.iter_mut().find(|gap| gap.kind == kind) {
+                gap.kind = GapKind::Drained;
+                gap.message.push_str(&note);
             }
         }
         let is_lost = |r: RegionIx| {
@@ -186,7 +185,8 @@ impl Model {
         let stranded = weights.any(|weight| is_lost(weight.region)) || edge_regions.any(is_lost);
         if stranded && !self.intents.automation.safety.is_on(input.view.wall) {
             let remedy = "run `tidegate automation resume --reason \"...\"`";
-            gaps.push(format!("safety automation is paused, so the traffic would stay there; {remedy}"));
+            let message = format!("safety automation is paused, so the traffic would stay there; {remedy}");
+            gaps.push(Gap { kind: GapKind::AutomationPaused, message });
         }
         Ok(WhatIf { before, after: plan, gaps, starts })
     }

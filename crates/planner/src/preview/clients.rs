@@ -1,5 +1,6 @@
 //! Finds the clients that an outage would leave without a way in, however well the backends fail over.
 
+use super::gap::{Gap, GapKind};
 use crate::health::{edge_healths, is_region_within};
 use crate::why::has_lost_ipv4;
 use tidegate_domain::{
@@ -14,7 +15,7 @@ pub(super) fn hosts_ingress(fleet: &Fleet, region: RegionIx) -> bool {
 }
 
 /// Describes each such gap in `output`, which is the plan for the loss of `lost`.
-pub(super) fn gaps(input: &CycleInput, output: &CycleOutput, lost: &[Subject]) -> Vec<String> {
+pub(super) fn gaps(input: &CycleInput, output: &CycleOutput, lost: &[Subject]) -> Vec<Gap> {
     let fleet = &*input.fleet;
     let is_lost = |region: Option<RegionIx>| region.is_some_and(|region| is_region_within(fleet, region, lost));
     let health = edge_healths(fleet, &output.state.edges.targets);
@@ -25,29 +26,34 @@ pub(super) fn gaps(input: &CycleInput, output: &CycleOutput, lost: &[Subject]) -
             continue;
         }
         if has_lost_ipv4(fleet, answers) {
-            gaps.push(format!(
-                "{name} would have no live, permitted edge with IPv4; give another group such an address"
-            ));
+            let message =
+                format!("{name} would have no live, permitted edge with IPv4; give another group such an address");
+            gaps.push(Gap { kind: GapKind::DnsName(answers.name), message });
         }
         let is_dead = |share: &EdgeShare| share.share > Bps::ZERO && health[share.edge.at()] == Health::Down;
         if !answers.edges.iter().any(is_dead) {
             continue;
         }
         if answers.edges.iter().all(|share| share.status >= EdgeStatus::Down) {
-            gaps.push(format!("{name} would have no live, permitted edge; list a group that runs elsewhere"));
+            let message = format!("{name} would have no live, permitted edge; list a group that runs elsewhere");
+            gaps.push(Gap { kind: GapKind::DnsName(answers.name), message });
         } else {
-            gaps.push(format!("{name} would keep leading to a dead edge, because safety automation is paused"));
+            let message = format!("{name} would keep leading to a dead edge, because safety automation is paused");
+            gaps.push(Gap { kind: GapKind::DnsName(answers.name), message });
         }
     }
     for (index, edge) in fleet.ingress.edges.iter().enumerate().filter(|(_, edge)| is_lost(edge.region)) {
         let classes = stranded_classes(input, index.into(), lost);
         if !classes.is_empty() {
             let classes = classes.join(", ");
-            gaps.push(format!("no DNS name moves the clients of {classes} off {}; list it in a DnsName", edge.group));
+            let message =
+                format!("no DNS name moves the clients of {classes} off {}; list it in a DnsName", edge.group);
+            gaps.push(Gap { kind: GapKind::StrandedClients, message });
         }
     }
     for zone in fleet.ingress.zones.iter().filter(|zone| zone.servers.iter().all(|server| is_lost(server.region))) {
-        gaps.push(format!("the zone {} would have no DNS server left; run one elsewhere", zone.name));
+        let message = format!("the zone {} would have no DNS server left; run one elsewhere", zone.name);
+        gaps.push(Gap { kind: GapKind::DnsZone, message });
     }
     gaps
 }

@@ -1,6 +1,7 @@
 //! Contingency planning: computes and checks the plan for an outage before it happens.
 
 use super::clients;
+use super::gap::{DeclaredGap, Gap, GapKind};
 use crate::capacity;
 use crate::context::PlanQuery;
 use crate::context::pods::Assume;
@@ -24,7 +25,7 @@ pub struct Contingency {
     pub plan: Option<Plan>,
     pub report: CycleReport,
     /// Describes what would not be served, or why there is no plan. Empty if the outage is covered.
-    pub gaps: Vec<String>,
+    pub gaps: Vec<Gap>,
     /// The pods that would have to start. `plan` is the one that follows once they are ready.
     pub starts: Vec<PodStart>,
 }
@@ -60,16 +61,24 @@ pub fn contingencies(fleet: &Fleet, mask: &PolicyMask, losses: &[Vec<Subject>]) 
     losses.iter().map(|lost| contingency(&input, assumed_verdicts(&input, lost), lost)).collect()
 }
 
-/// Describes each single provider or region outage for which no plan serves all traffic. Each entry is a sentence
-/// without a full stop that starts like `if aws fails, payroll/eu `.
+/// Finds each single provider or region outage for which no plan serves all traffic.
+#[must_use]
+pub fn declared_gaps(fleet: &Fleet, mask: &PolicyMask) -> Vec<DeclaredGap> {
+    let outages = contingencies(fleet, mask, &single_losses(fleet));
+    let mut declared = Vec::new();
+    for outage in outages.iter().filter(|outage| !outage.gaps.is_empty()) {
+        let lost: Vec<String> = outage.lost.iter().map(|subject| fleet.subject_name(*subject)).collect();
+        let location = lost.join(" and ");
+        let message = format!("if {location} fails, {}", Gap::messages(&outage.gaps).join("; "));
+        declared.push(DeclaredGap { location, message });
+    }
+    declared
+}
+
+/// The messages of [`declared_gaps`].
 #[must_use]
 pub fn gaps(fleet: &Fleet, mask: &PolicyMask) -> Vec<String> {
-    let found = contingencies(fleet, mask, &single_losses(fleet));
-    let describe = |outage: &Contingency| {
-        let lost: Vec<String> = outage.lost.iter().map(|subject| fleet.subject_name(*subject)).collect();
-        format!("if {} fails, {}", lost.join(" and "), outage.gaps.join("; "))
-    };
-    found.iter().filter(|outage| !outage.gaps.is_empty()).map(describe).collect()
+    declared_gaps(fleet, mask).into_iter().map(|gap| gap.message).collect()
 }
 
 /// The plan that would follow immediately if all of `lost` failed now with certainty. It starts from the current
@@ -133,7 +142,8 @@ fn contingency(input: &CycleInput, mut assessment: HealthAssessment, lost: &[Sub
         output = plan(&input, &assessment);
     }
     let violations = lint::check(&input, &output);
-    let mut gaps: Vec<String> = violations.iter().map(ToString::to_string).collect();
+    let mut gaps: Vec<Gap> =
+        violations.iter().map(|violation| Gap { kind: GapKind::Violation, message: violation.to_string() }).collect();
     // Cluster and workload problems are reported separately. Here they show up as shedding.
     let relevant = |a: &&Alarm| {
         !matches!(a, Alarm::LongUnknown { .. } | Alarm::ClusterUnreachable { .. } | Alarm::Workload { .. })
@@ -145,10 +155,12 @@ fn contingency(input: &CycleInput, mut assessment: HealthAssessment, lost: &[Sub
         Alarm::AllDown { class } | Alarm::Shedding { class, .. } => fleet.accepts_loss(&[*class], is_lost),
         _ => false,
     };
-    let alarms = alarms.filter(|alarm| !is_accepted(alarm));
-    gaps.extend(alarms.map(|a| why::gap_message(a, fleet, &output.report, lost)));
+    for alarm in alarms.filter(|alarm| !is_accepted(alarm)) {
+        let message = why::gap_message(alarm, fleet, &output.report, lost);
+        gaps.push(Gap { kind: GapKind::Alarm(alarm.clone()), message });
+    }
     gaps.extend(clients::gaps(&input, &output, lost));
-    gaps.extend(capacity::late(fleet, &starts));
+    gaps.extend(capacity::late(fleet, &starts).into_iter().map(|message| Gap { kind: GapKind::LatePods, message }));
     let plan = if violations.is_empty() { output.state.plan } else { None };
     Contingency { lost: lost.to_vec(), plan, report: output.report, gaps, starts }
 }

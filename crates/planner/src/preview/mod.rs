@@ -5,3 +5,4 @@
 mod clients;
 pub(crate) mod contingency;
 pub(crate) mod drain;
+pub(crate) mod gap;

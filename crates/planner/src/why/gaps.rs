@@ -5,16 +5,14 @@ use crate::health::is_region_within;
 use tidegate_domain::{Alarm, ClassIx, CycleReport, Fleet, Health, Reason, RegionReport, SplitReport, Subject};
 
 /// The start of every alarm and gap about a class without a usable region.
-#[must_use]
-pub fn nowhere_to_go(class: ClassIx, fleet: &Fleet) -> String {
+pub(super) fn nowhere_to_go(class: ClassIx, fleet: &Fleet) -> String {
     format!("{} has nowhere to go: ", fleet.class_name(class))
 }
 
 /// Describes an alarm in the `report` of a plan that assumes the loss of `lost`, without a full stop.
 ///
 /// A real alarm is identified by its text, which therefore cannot follow the state of each region. A gap can.
-#[must_use]
-pub fn gap_message(alarm: &Alarm, fleet: &Fleet, report: &CycleReport, lost: &[Subject]) -> String {
+pub(crate) fn gap_message(alarm: &Alarm, fleet: &Fleet, report: &CycleReport, lost: &[Subject]) -> String {
     let Alarm::AllDown { class } = *alarm else { return alarm_message(alarm, fleet) };
     let Some(split) = stranded_split(report, class) else { return alarm_message(alarm, fleet) };
     let is_other = |entry: &&RegionReport| is_permitted(entry) && !is_region_within(fleet, entry.region, lost);

@@ -9,11 +9,12 @@ mod pods;
 pub use cost::{decision_message, decision_summary, shares_message};
 pub use edges::{dns_change_message, edge_verdict_message, name_messages};
 pub(crate) use edges::{has_lost_ipv4, moved_names};
-pub use gaps::{gap_message, nowhere_to_go};
+pub(crate) use gaps::gap_message;
 pub use next::would_change;
 pub use pods::pool_message;
 
 use crate::health::{hold_down, slowdown_findings};
+use gaps::nowhere_to_go;
 use std::collections::BTreeSet;
 use tidegate_domain::{
     Alarm, ApiCause, ApiImpairment, Bps, CutOffCause, CutOffProber, EndpointIx, Finding, Fleet, FollowedFailure,

@@ -16,7 +16,7 @@ fn preview(world: &EdgeWorld, drain: &Drain) -> Result<DrainPreview, DrainError>
 fn loss_is_predicted_with_the_answers_and_demand_that_follow_it() {
     let mut world = EdgeWorld::steady(fleet());
     let predicted = what_if(&world.input(), &[Subject::Provider(ProviderIx(0))]);
-    assert_eq!(predicted.gaps, [""; 0]);
+    assert_eq!(predicted.gaps, []);
     world.w.kill("aws");
     world.tick();
     assert_eq!(world.shares(), [0, 10_000, 0]);

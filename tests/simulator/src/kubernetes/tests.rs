@@ -548,7 +548,7 @@ fn what_if_names_the_pods_that_must_start_and_a_missed_move_within() {
         let [start] = starts[..] else { panic!("{starts:?}") };
         assert_eq!(model.fleet.pool_name(start.pool), "shop/eu in gcp-nl");
         assert_eq!((start.ready, start.pods), (10, 30));
-        assert!(matches!(&gaps[..], [gap] if gap.contains("longer than moveWithin")), "{gaps:?}");
+        assert!(matches!(&gaps[..], [gap] if gap.message.contains("longer than moveWithin")), "{gaps:?}");
     }
 }
 

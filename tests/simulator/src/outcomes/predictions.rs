@@ -6,6 +6,7 @@ use crate::faults::{FaultTarget, PlannedFault};
 use crate::units::{Nanos, SECOND, moment};
 use tidegate_controller::{Model, Now};
 use tidegate_domain::{Bps, Fleet, Plan, Serving, Subject};
+use tidegate_planner::Gap;
 
 /// Time from a loss to the comparison. It is shorter than the settle time, so no voluntary step has followed.
 const COMPARED_AFTER: Nanos = 6 * SECOND;
@@ -81,11 +82,16 @@ impl PredictionChecker {
             return;
         }
         let live = model.what_if(&[target.name(fleet)], at).ok();
-        let mut all = Vec::from_iter(live.map(|p| Prediction { source: "status", gaps: p.gaps, plan: p.after }));
+        let mut all =
+            Vec::from_iter(live.map(|p| Prediction { source: "status", gaps: Gap::messages(&p.gaps), plan: p.after }));
         // The offline check assumes a fleet that has had no fault.
         if truth.changed.is_none() {
             let offline = tidegate_planner::contingencies(fleet, &model.mask, &[vec![lost]]).into_iter();
-            all.extend(offline.map(|p| Prediction { source: "config check", gaps: p.gaps, plan: p.plan }));
+            all.extend(offline.map(|p| Prediction {
+                source: "config check",
+                gaps: Gap::messages(&p.gaps),
+                plan: p.plan,
+            }));
         }
         self.pending = Some((target, now, all));
     }
