@@ -349,7 +349,8 @@ fn all_keys(old: &Fleet, new: &Fleet, change: &mut Change) {
     let mut before = facts(old);
     let mut after = facts(new);
     // Classes and endpoints have lists of their own.
-    let other = |object: &&String| !object.starts_with("class ") && !object.starts_with("endpoint ");
+    let listed: BTreeSet<String> = [old, new].into_iter().flat_map(facts::class_and_endpoint_objects).collect();
+    let other = |object: &&String| !listed.contains(*object);
     change.removed = before.keys().filter(|k| !after.contains_key(*k)).filter(other).cloned().collect();
     change.added = after.keys().filter(|k| !before.contains_key(*k)).filter(other).cloned().collect();
     // "adds Access" would not tell a reviewer who becomes an admin, so its keys are listed even if one fleet lacks it.

@@ -137,7 +137,7 @@ pub(crate) fn objects(fleet: &Fleet) -> Vec<Object> {
         all.push(Object::binary(format!("Area {name}"), keys([("rings", rings)])));
     }
     for (i, own) in classes.iter().enumerate() {
-        all.push(class(format!("class {}", fleet.class_name(i.into())), own, fleet));
+        all.push(class(class_fact(i, fleet), own, fleet));
     }
     for endpoint in endpoints {
         all.push(Object::binary(endpoint_fact(endpoint, fleet), keys([("name", endpoint.name.to_string())])));
@@ -162,6 +162,16 @@ pub(crate) fn objects(fleet: &Fleet) -> Vec<Object> {
     all.push(Object { name: "Rules".to_owned(), binary_keys: rules(own_rules), text_keys: probing_keys(probing) });
     all.extend(own_access.iter().map(access::object));
     all
+}
+
+/// The names of the objects that are classes or endpoints.
+pub(crate) fn class_and_endpoint_objects(fleet: &Fleet) -> impl Iterator<Item = String> {
+    let classes = (0..fleet.classes.len()).map(|index| class_fact(index, fleet));
+    classes.chain(fleet.endpoints.iter().map(|endpoint| endpoint_fact(endpoint, fleet)))
+}
+
+fn class_fact(index: usize, fleet: &Fleet) -> String {
+    format!("class {}", fleet.class_name(index.into()))
 }
 
 fn probing_keys(probing: &Probing) -> Keys {

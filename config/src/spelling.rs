@@ -10,15 +10,20 @@ pub(crate) const KEY_ALIASES: [(&str, &str, &str); 3] = [
 /// The most names that a hint lists. It is enough for all kinds of document.
 const LISTED_MAX: usize = 24;
 
+/// The known name of which `given` is probably a misspelling.
+pub(crate) fn closest<'a>(given: &str, known: &[&'a str]) -> Option<&'a str> {
+    let (edits, name) = known.iter().map(|name| (distance(given, name), *name)).min()?;
+    let edits_max = 2.min(given.chars().count() / 2);
+    (edits <= edits_max).then_some(name)
+}
+
 /// Suggests the closest known name, or lists them if none is close.
 pub(crate) fn suggestion(given: &str, known: &[&str]) -> String {
-    let closest = known.iter().map(|name| (distance(given, name), *name)).min();
-    let edits_max = 2.min(given.chars().count() / 2);
-    match closest {
-        Some((edits, name)) if edits <= edits_max => format!("did you mean `{name}`?"),
-        None => "remove it".to_owned(),
-        Some(_) if known.len() > LISTED_MAX => "declare it, or correct the name".to_owned(),
-        Some(_) => format!("use one of {}", known.iter().map(|k| format!("`{k}`")).collect::<Vec<_>>().join(", ")),
+    match closest(given, known) {
+        Some(name) => format!("did you mean `{name}`?"),
+        None if known.is_empty() => "remove it".to_owned(),
+        None if known.len() > LISTED_MAX => "declare it, or correct the name".to_owned(),
+        None => format!("use one of {}", known.iter().map(|k| format!("`{k}`")).collect::<Vec<_>>().join(", ")),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds every missing, unknown and misshapen key of a document, by comparing it with its JSON schema. The typed parser
 //! decides whether a document is valid, but stops at its first error.
 
-use crate::spelling::{KEY_ALIASES, suggestion};
+use crate::spelling::{KEY_ALIASES, closest, suggestion};
 use crate::tree::{Node, Value};
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
@@ -29,7 +29,7 @@ pub(crate) fn check<S: JsonSchema>(document: &Node) -> Vec<KeyError> {
         "properties": { "apiVersion": text(crate::API_VERSION), "kind": {}, "name": text(""), "spec": spec },
     });
     let definitions = Json::Object(generator.take_definitions(false));
-    let mut checker = Checker { definitions: &definitions, errors: Vec::new() };
+    let mut checker = Checker { definitions: &definitions, errors: Vec::new(), misspelled: Vec::new() };
     checker.node(document, &schema, "");
     let omitted = Node { at: document.at, value: Value::Null };
     if document.get("spec").is_none() {
@@ -42,6 +42,8 @@ pub(crate) fn check<S: JsonSchema>(document: &Node) -> Vec<KeyError> {
 struct Checker<'a> {
     definitions: &'a Json,
     errors: Vec<KeyError>,
+    /// The keys that were suggested in place of an unknown one, anywhere in the document.
+    misspelled: Vec<String>,
 }
 
 impl Checker<'_> {
@@ -87,14 +89,14 @@ impl Checker<'_> {
         let properties = &schema["properties"];
         let known: Vec<&str> = properties.as_object().into_iter().flat_map(|p| p.keys()).map(String::as_str).collect();
         let mut present = Vec::new();
-        let mut hints = Vec::new();
+        let mut misspelled = Vec::new();
         for (written, value) in node.entries() {
             let key = current_spelling(written);
             let path = format!("{path}.{written}");
             if !known.contains(&key) && schema["additionalProperties"] == false {
                 let hint = suggestion(written, &known);
-                self.report(value, &path, format!("unknown key `{written}`"), &hint);
-                hints.push(hint);
+                self.report(value, &path, format!("unknown key `{written}`"), hint);
+                misspelled.extend(closest(written, &known));
                 continue;
             }
             if key != &**written && node.get(key).is_some() {
@@ -106,19 +108,20 @@ impl Checker<'_> {
         }
         for key in schema["required"].as_array().into_iter().flatten().filter_map(Json::as_str) {
             // A misspelled key is one error, not two.
-            if !present.contains(&key) && !hints.contains(&format!("did you mean `{key}`?")) {
+            if !present.contains(&key) && !misspelled.contains(&key) {
                 let about = properties[key]["description"].as_str().unwrap_or_default().replace('\n', " ");
                 let about = about.split(". ").next().unwrap_or_default().trim_end_matches('.');
                 let hint = if about.is_empty() { "add it".to_owned() } else { format!("add it ({about})") };
                 self.report(node, &format!("{path}.{key}"), "missing", hint);
             }
         }
+        self.misspelled.extend(misspelled.into_iter().map(str::to_owned));
     }
 
     /// Reports keys that only some documents need. `lower` enforces them, but never sees a broken document.
     fn conditional_keys(&mut self, kind: Option<&str>, spec: &Node) {
         let mut require = |node: &Node, path: &str, key: &str, hint: &str| {
-            let is_misspelled = self.errors.iter().any(|error| error.hint == format!("did you mean `{key}`?"));
+            let is_misspelled = self.misspelled.iter().any(|misspelled| misspelled == key);
             if node.get(key).is_none() && !is_misspelled {
                 self.report(node, &format!("{path}.{key}"), "missing", hint);
             }

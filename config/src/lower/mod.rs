@@ -78,9 +78,10 @@ impl Table {
         }
         if !self.has_unnamed_broken && !self.broken.contains(name) {
             let known: Vec<&str> = self.by_name.keys().map(String::as_str).collect();
-            let hint = suggestion(name, &known);
-            let fix = format!("declare a document of kind {} with this name, or {hint}", self.kind);
-            let fix = if known.is_empty() { fix.trim_end_matches(", or remove it").to_owned() } else { fix };
+            let mut fix = format!("declare a document of kind {} with this name", self.kind);
+            if !known.is_empty() {
+                fix += &format!(", or {}", suggestion(name, &known));
+            }
             sink.error(src, line, key, format!("there is no {} `{name}`", self.kind), &fix);
         }
         None
