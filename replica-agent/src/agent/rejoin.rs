@@ -8,6 +8,7 @@ use super::data_dir::{DataDir, STANDBY, Upstream, WAS_PRIMARY, remove};
 use super::old_copy::ExpectedData;
 use super::volumes::Volumes;
 use super::{diverged, slots};
+use crate::gate::wire::ONLY_STANDBYS;
 use crate::sql::{Recovery, SESSION_SETTINGS, Sql, lsn};
 use crate::watchdog::{LOCK, raised_limits, remove_stale_lock};
 use std::io::{self, Error};
@@ -266,9 +267,7 @@ impl DataDir {
             Ok((address, run(&mut command).await?.stdout))
         };
         match query(&upstream.replication).await {
-            Err::<_, Error>(error) if error.to_string().contains("only standbys are served") => {
-                query(&upstream.writer).await
-            }
+            Err::<_, Error>(error) if error.to_string().contains(ONLY_STANDBYS) => query(&upstream.writer).await,
             result => result,
         }
     }
