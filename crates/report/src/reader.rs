@@ -8,7 +8,6 @@ use crate::period::Period;
 use std::rc::Rc;
 use tidegate_api::legacy_text;
 use tidegate_api::residency::{BreakGlassUse, JournalHead, JournalSummary, MissingCause, ResidencyWidening};
-use tidegate_api::tokens::hex;
 use tidegate_domain::{Millis, RolloutStage, Wall};
 use tidegate_store::archive::Segment;
 use tidegate_store::record::{
@@ -113,7 +112,9 @@ impl JournalReader {
             Some(last) if last.sequence != head.sequence => {
                 self.skip(format!("the journal's entries after {} are missing", last.sequence));
             }
-            Some(last) if hex(&last.hash) != head.hash => self.skip("the journal's last entry was changed".to_owned()),
+            Some(last) if hex::encode(last.hash) != head.hash => {
+                self.skip("the journal's last entry was changed".to_owned())
+            }
             Some(_) | None => {}
         }
         let rest = Period { from: self.now, to: self.findings.period.to };

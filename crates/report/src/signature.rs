@@ -2,7 +2,6 @@
 
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData, SigningKey, SubjectPublicKeyInfo};
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
-use tidegate_api::tokens::hex;
 use tidegate_store::record::sha256;
 
 /// Why a key cannot be used, or a signature is not accepted.
@@ -79,7 +78,7 @@ impl PublicKey {
 }
 
 fn fingerprint(key: &impl PublicKeyData) -> String {
-    hex(&sha256(&key.subject_public_key_info()))
+    hex::encode(sha256(&key.subject_public_key_info()))
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use std::path::Path;
 use tidegate_api::residency::{JournalHead, JournalPage};
-use tidegate_api::tokens::hex;
 use tidegate_store::archive::{Archive, ArchiveError, Segment};
 use tidegate_store::record::{BlobHash, RecordError, decode_entry};
 
@@ -19,7 +18,7 @@ const HASH_DIGITS: usize = 64;
 /// finding, so that the rest is still reported.
 pub fn read_archive(path: &Path, period: Period) -> Result<Findings, ArchiveError> {
     let (archive, end) = Archive::open(path)?;
-    let head = JournalHead { sequence: end.link.sequence, hash: hex(&end.link.hash) };
+    let head = JournalHead { sequence: end.link.sequence, hash: hex::encode(end.link.hash) };
     let mut reader = JournalReader::new(period, head);
     for span in archive.chain(end)? {
         match archive.read(span) {
@@ -88,7 +87,7 @@ pub fn check_head(path: &Path, head: &JournalHead) -> Result<(), HeadCheckError>
     for span in archive.chain(end)? {
         let segment = archive.read(span)?;
         if let Some(entry) = segment.entries.iter().find(|entry| entry.sequence == head.sequence) {
-            let is_same = hex(&entry.link().hash) == head.hash;
+            let is_same = hex::encode(entry.link().hash) == head.hash;
             return if is_same { Ok(()) } else { Err(HeadCheckError::OtherHistory(head.sequence)) };
         }
     }

@@ -4,7 +4,6 @@ use crate::journal::country_use;
 use crate::{Fixture, countries, gaps, minute, minutes};
 use std::fs;
 use tidegate_api::residency::{JournalHead, MissingCause, ResidencyUse, ResidencyVerdict};
-use tidegate_api::tokens::hex;
 use tidegate_report::{HeadCheckError, JournalReader, Period, Source, check_head};
 use tidegate_store::archive::Segment;
 use tidegate_store::record::{AuditRecord, CountryUse, EventKind, UseKind};
@@ -77,7 +76,7 @@ fn servers_entries_must_chain_up_to_its_head() {
     let whole = fixture.journal.open.clone();
     let last = whole.entries.last().unwrap().link();
     let read = |page: Segment, until: u64| {
-        let head = JournalHead { sequence: last.sequence, hash: hex(&last.hash) };
+        let head = JournalHead { sequence: last.sequence, hash: hex::encode(last.hash) };
         let mut reader = JournalReader::new(minutes(0, until), head);
         reader.read(page);
         reader.finish(Source::Server).into_report(minute(until))
@@ -99,7 +98,8 @@ fn time_since_the_last_entry_is_missing_while_nothing_can_be_recorded() {
     let mut fixture = Fixture::new();
     fixture.run(10);
     let last = fixture.journal.open.entries.last().unwrap().link();
-    let mut reader = JournalReader::new(minutes(0, 11), JournalHead { sequence: last.sequence, hash: hex(&last.hash) });
+    let mut reader =
+        JournalReader::new(minutes(0, 11), JournalHead { sequence: last.sequence, hash: hex::encode(last.hash) });
     reader.read(fixture.journal.open);
     let report = reader.finish(Source::StalledServer).into_report(minute(11));
     assert_eq!(gaps(&report, MissingCause::NoLeader), [minutes(10, 11)]);
