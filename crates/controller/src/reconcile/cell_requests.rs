@@ -92,10 +92,10 @@ pub(crate) fn request_deny(
 fn effects(whole: &Fleet, before: &Fleet, after: &Fleet, deny: &Deny) -> Vec<String> {
     let loses =
         |class: &ClassIx| before.classes[class.at()].permitted.contains(deny.country) && deny.covers(whole, *class);
-    let losers = (0..whole.classes.len()).map(ClassIx::from).filter(loses);
-    let mut effects: Vec<String> = losers.map(|class| effect_on(class, whole, after, deny)).collect();
+    let mut losers: Vec<ClassIx> = (0..whole.classes.len()).map(ClassIx::from).filter(loses).collect();
     // The list may be cut short, so the classes whose requests will fail come first.
-    effects.sort_by_key(|effect| !effect.contains("NO region"));
+    losers.sort_by_cached_key(|class| !remaining_regions(*class, whole, after).is_empty());
+    let mut effects: Vec<String> = losers.into_iter().map(|class| effect_on(class, whole, after, deny)).collect();
     if effects.len() > EFFECTS_MAX {
         let more = effects.len() - EFFECTS_MAX;
         effects.truncate(EFFECTS_MAX);
@@ -104,11 +104,16 @@ fn effects(whole: &Fleet, before: &Fleet, after: &Fleet, deny: &Deny) -> Vec<Str
     effects
 }
 
-/// Describes the regions that a class keeps under a deny, and the client groups whose edges will refuse it.
-fn effect_on(class: ClassIx, whole: &Fleet, after: &Fleet, deny: &Deny) -> String {
+/// The names of the regions that can still serve a class once the fleet is restricted to `after`.
+fn remaining_regions(class: ClassIx, whole: &Fleet, after: &Fleet) -> BTreeSet<String> {
     let service = whole.classes[class.at()].service;
     let hosts = whole.endpoints.iter().filter(|e| e.service == service && after.permits(class, e.region));
-    let remaining: BTreeSet<String> = hosts.map(|e| whole.regions[e.region.at()].name.to_string()).collect();
+    hosts.map(|e| whole.regions[e.region.at()].name.to_string()).collect()
+}
+
+/// Describes the regions that a class keeps under a deny, and the client groups whose edges will refuse it.
+fn effect_on(class: ClassIx, whole: &Fleet, after: &Fleet, deny: &Deny) -> String {
+    let remaining = remaining_regions(class, whole, after);
     let regions = if remaining.is_empty() {
         "has NO region left, so its requests will fail".to_owned()
     } else {

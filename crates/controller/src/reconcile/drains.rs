@@ -305,11 +305,9 @@ pub(crate) fn names(
     Ok((location, service.map(|s| fleet.services[s.at()].name.clone())))
 }
 
-/// Splits the refusal at its last semicolon into the reason and the remedy, and appends `alternative`.
+/// Converts the planner's refusal, and appends `alternative` to its remedy.
 pub(crate) fn unsafe_drain(refusal: &DrainError, alternative: &str) -> Denial {
-    let text = refusal.to_string();
-    let (why, remedy) = text.rsplit_once("; ").unwrap_or((&text, ""));
-    Denial::new(DenialKind::Unsafe, why, format!("{remedy}{alternative}"))
+    Denial::new(DenialKind::Unsafe, refusal.reason(), refusal.remedy() + alternative)
 }
 
 /// Describes the steps of a drain, and the traffic that cannot leave.

@@ -7,14 +7,17 @@
 
 mod dns;
 mod endpoint;
+mod error;
+
+pub use error::DrainError;
 
 use crate::context::pods::Assume;
 use crate::context::{LocationStatus, PlanQuery, PlanningContext, SplitMode, active_demand};
 use crate::cycle::plan_traffic;
 use crate::health;
 use tidegate_domain::{
-    AutomationSwitch, Bps, ClassIx, ClassSplit, CycleReport, Drain, Fleet, GroupIx, Health, Millis, Mono, Move,
-    MoveKind, Observations, Plan, PlannerState, PolicyMask, Reason, RegionIx, Scope,
+    AutomationSwitch, ClassIx, ClassSplit, CycleReport, Drain, Fleet, GroupIx, Health, Millis, Mono, Move, MoveKind,
+    Observations, Plan, PlannerState, PolicyMask, Reason, RegionIx, Scope,
 };
 
 /// One step of a drain.
@@ -49,67 +52,6 @@ pub struct DrainPreview {
     /// of a location that is not known to be alive: weight that no other region can take stays there.
     pub plan: Plan,
     pub report: CycleReport,
-}
-
-/// The reason a drain is refused. Nothing was changed. `class` is `service/class`, and `group` names a client group.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DrainError {
-    #[error("there is no plan yet; retry after the first health verdicts")]
-    NoPlan,
-    #[error(
-        "{class} for {group} would have no healthy, permitted region left; restore a drained region, or wait until \
-         another one is healthy"
-    )]
-    NoRegionLeft { class: String, group: String },
-    #[error(
-        "no other region of {class} for {group} is known to be healthy: too few probers are reporting; retry when \
-         more probers report"
-    )]
-    HealthUnknown { class: String, group: String },
-    /// The other regions have no Down verdict, but probers see each of them failing.
-    #[error(
-        "{class} for {group} would have no working region left: probers see {regions} failing; retry when another \
-         region has recovered"
-    )]
-    OthersFailing { class: String, group: String, regions: String },
-    #[error(
-        "{class} must keep {required} serving regions and would keep {left}; restore another region or lower \
-         `minRegionsOn`"
-    )]
-    TooFewRegions { class: String, required: usize, left: usize },
-    /// `left_bps` basis points of the split's weights could not move without shedding.
-    #[error(
-        "the other regions cannot hold {class} for {group}: {}.{:02} % would stay behind; add capacity, lower the \
-         demand or drain less",
-        .left_bps / 100,
-        .left_bps % 100
-    )]
-    DoesNotFit { class: String, group: String, left_bps: u32 },
-    #[error(
-        "{class} has local data and moves only as a whole, but no other cluster can take it now; check in \
-         `tidegate workloads` that one is healthy, runs every follower and has the capacity, and that \
-         no freeze or pause is active"
-    )]
-    NoWholeCluster { class: String },
-    /// A rule or an operator is blocking all paced moves.
-    #[error("voluntary moves are blocked: {reason}; retry when that has ended")]
-    Held { reason: String },
-    #[error(
-        "no other endpoint of {service} in {region} is alive and undrained; drain the region with \
-         `tidegate drain {region} --service {service} --reason \"...\"`"
-    )]
-    LastEndpoint { service: String, region: String },
-    #[error(
-        "without the endpoint, {share} of {class} would move at once, and `shareCap` is {cap}; drain its region, \
-         which moves traffic in steps"
-    )]
-    OverShareCap { class: String, share: Bps, cap: Bps },
-    #[error("this drain would move no clients off {group}; list the group in a DnsName, or drain it for all services")]
-    NotInDns { group: String },
-    #[error("{group} is the last usable group of {name}; restore another group, or add one to the name")]
-    LastEdge { name: String, group: String },
-    #[error("the clients of {name} cannot move: {reason}; add capacity, or retry when its other groups are healthy")]
-    ClientsCannotMove { name: String, reason: String },
 }
 
 /// More steps than any drain needs at the smallest sensible cap.
