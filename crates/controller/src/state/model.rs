@@ -201,10 +201,7 @@ impl Model {
     pub fn drain_progress(&self, drain: &Drain, connected: &ConnectedEdges, now: Mono) -> DrainProgress {
         let mut progress =
             loads::progress(&self.loads, &self.fleet, self.plan.as_deref(), &self.pods, drain, connected, now);
-        // The waits of splits say nothing about a drain that has only DNS shares left to move.
-        if !progress.left.is_empty() {
-            progress.waits.extend(self.non_cost_waits());
-        }
+        progress.waits.extend(self.drain_waits(&progress.left));
         let is_leaving = |name: DnsNameIx| progress.names_left.iter().any(|left| left.name == name);
         let name_waits = self.name_waits(is_leaving);
         progress.waits.extend(name_waits);
@@ -266,8 +263,25 @@ impl Model {
         all
     }
 
-    fn non_cost_waits(&self) -> Vec<String> {
-        self.waits_for(|_, reason| !matches!(reason, Reason::Cost(_)))
+    /// Describes why the splits that a drain has `left` to move are waiting. Splits often wait for the same reason, so
+    /// each reason appears once, with its first split and the number of others.
+    fn drain_waits(&self, left: &[(ClassIx, GroupIx, Bps)]) -> Vec<String> {
+        let fleet = &self.fleet;
+        let left: BTreeSet<(ClassIx, GroupIx)> = left.iter().map(|(class, group, _)| (*class, *group)).collect();
+        let mut splits_by_reason: BTreeMap<String, BTreeSet<(ClassIx, GroupIx)>> = BTreeMap::new();
+        for split in self.report.splits.iter().filter(|split| left.contains(&(split.class, split.group))) {
+            for reason in split.waits.iter().filter(|reason| !matches!(reason, Reason::Cost(_))) {
+                let reason = tidegate_planner::why::reason_message(reason, fleet);
+                splits_by_reason.entry(reason).or_default().insert((split.class, split.group));
+            }
+        }
+        let mut waits = Vec::new();
+        for (reason, mut splits) in splits_by_reason {
+            let Some((class, group)) = splits.pop_first() else { continue };
+            let others = if splits.is_empty() { String::new() } else { format!(" and {} more", splits.len()) };
+            waits.push(format!("{} at {}{others}: {reason}", fleet.class_name(class), fleet.groups[group.at()].name));
+        }
+        waits
     }
 
     fn waits_for(&self, filter: impl Fn(ClassIx, &Reason) -> bool) -> Vec<String> {
