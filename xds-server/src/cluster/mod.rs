@@ -13,6 +13,7 @@ mod freshness;
 pub mod fuzzing;
 mod handshakes;
 mod names;
+mod progress;
 mod rebalance;
 mod refusal;
 mod requests;
@@ -28,6 +29,7 @@ pub use follow::{FollowerState, ServerContext, emit_journal, lead, outdated_serv
 pub use freshness::confirm_freshness;
 pub use handshakes::ProberHandshakes;
 pub use names::HostResolver;
+pub use progress::GenerationProgress;
 pub use refusal::refusal;
 pub(crate) use requests::{RemoteRequests, try_rows};
 

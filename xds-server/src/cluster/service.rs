@@ -8,6 +8,7 @@ use crate::cluster::edges;
 use crate::cluster::fitness;
 use crate::cluster::follow::FollowerState;
 use crate::cluster::handshakes::ProberHandshakes;
+use crate::cluster::progress::GenerationProgress;
 use crate::cluster::rebalance::{EdgeRebalancer, REBALANCE_PERIOD};
 use crate::cluster::requests::{RemoteRequests, relayed_tries};
 use crate::cluster::table::{PeerTable, PeerUpdate};
@@ -38,7 +39,7 @@ use tidegate_proto::v1::{
 use tidegate_readiness::control_plane::Server;
 use tidegate_store::{Condition, Op, Store, StoreError, Txn};
 use tidegate_translate::subsets::base_variant;
-use tidegate_xds::server::{Engine, FreshnessBound, LagDetector, NodeStatus, PeerInfo, Progress, StreamSummary};
+use tidegate_xds::server::{Engine, FreshnessBound, LagDetector, NodeStatus, PeerInfo, StreamSummary};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -332,19 +333,18 @@ impl Peers {
     /// Acknowledgement progress of a generation across this and all reachable servers. DNS servers are waited for like
     /// edges, but are not counted as edges. The edges of lost groups are not waited for.
     #[must_use]
-    pub fn progress(&self, generation: u64) -> Progress {
+    pub fn progress(&self, generation: u64) -> GenerationProgress {
         let own = self.engine.acked_by_all(generation);
         let mut progress = lock(&self.others).progress(own, generation, (self.clock)().mono);
         let lost = self.lost_edges();
         progress.outstanding.retain(|edge| !lost.contains(edge));
         let behind = self.dns_generations().into_iter().filter(|(_, acked)| *acked < generation);
-        progress.outstanding.extend(behind.map(|(name, _)| name));
-        progress
+        GenerationProgress::new(progress, behind.map(|(name, _)| name))
     }
 
     /// [`Self::progress`], if it is complete. This is polled after each publication, so it does not list the edges
     /// while one is still awaited.
-    pub(crate) fn complete_progress(&self, generation: u64) -> Option<Progress> {
+    pub(crate) fn complete_progress(&self, generation: u64) -> Option<GenerationProgress> {
         if self.awaits_an_edge(generation) {
             return None;
         }
