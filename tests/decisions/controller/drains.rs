@@ -232,6 +232,20 @@ fn gaps_and_alarms_name_the_drain_of_the_only_fallback() {
 }
 
 #[test]
+fn drain_lists_a_reason_once_for_the_splits_that_it_has_left() {
+    let mut w = World::settled(payroll(&[]));
+    w.command(drain("aws")).unwrap();
+    let mut model = w.model();
+    for split in &mut Arc::make_mut(&mut model.report).splits {
+        split.waits = vec![Reason::RampHeld];
+    }
+
+    let progress = model.drain_progress(&model.intents.drains[0], &ConnectedEdges::default(), w.now().mono);
+    let end = format!(" and {} more: an operator paused or aborted the ramps", progress.left.len() - 1);
+    assert!(matches!(&progress.waits[..], [wait] if wait.ends_with(&end)), "{progress:?}");
+}
+
+#[test]
 fn loss_has_a_gap_while_safety_automation_is_paused() {
     let mut w = World::settled(payroll(&[]));
     w.command(OperatorCommand::Automation { pause: true, safety: true, economic: true, duration: None }).unwrap();
