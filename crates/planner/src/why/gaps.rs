@@ -12,7 +12,8 @@ pub(super) fn nowhere_to_go(class: ClassIx, fleet: &Fleet) -> String {
 /// Describes an alarm in the `report` of a plan that assumes the loss of `lost`, without a full stop.
 ///
 /// A real alarm is identified by its text, which therefore cannot follow the state of each region. A gap can.
-pub(crate) fn gap_message(alarm: &Alarm, fleet: &Fleet, report: &CycleReport, lost: &[Subject]) -> String {
+#[must_use]
+pub fn gap_message(alarm: &Alarm, fleet: &Fleet, report: &CycleReport, lost: &[Subject]) -> String {
     let Alarm::AllDown { class } = *alarm else { return alarm_message(alarm, fleet) };
     let Some(split) = stranded_split(report, class) else { return alarm_message(alarm, fleet) };
     let is_other = |entry: &&RegionReport| is_permitted(entry) && !is_region_within(fleet, entry.region, lost);

@@ -9,7 +9,7 @@ mod pods;
 pub use cost::{decision_message, decision_summary, shares_message};
 pub use edges::{dns_change_message, edge_verdict_message, name_messages};
 pub(crate) use edges::{has_lost_ipv4, moved_names};
-pub(crate) use gaps::gap_message;
+pub use gaps::gap_message;
 pub use next::would_change;
 pub use pods::pool_message;
 
