@@ -10,6 +10,7 @@ use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{TestEtcd, Testbed, until, until_value};
 use tidegate_feeds::FeedKind;
 use tidegate_feeds::fake::{Failure, FakeFeeds};
+use tidegate_harness::fleet_builder::FleetBuilder;
 
 /// 100 instances, 60 of them initially in `one/a`. Moving 20 costs $2.
 const PRICES: [(&str, &str, &str); 5] = [
@@ -35,9 +36,11 @@ async fn restart(testbed: &mut Testbed) -> Result<()> {
 }
 
 fn write_prices(testbed: &Testbed, prices: [(&str, &str, &str); 5]) -> Result<()> {
-    let document =
-        |(kind, name, spec)| format!("---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {{ {spec} }}\n");
-    fs::write(testbed.file("fleet/prices.yaml"), prices.map(document).concat())?;
+    let mut documents = FleetBuilder::default();
+    for (kind, name, spec) in prices {
+        documents.document(kind, name, format!("{{ {spec} }}"));
+    }
+    fs::write(testbed.file("fleet/prices.yaml"), documents.text())?;
     testbed.tidegate(&["config", "reload", "--reason", "prices"]).map(drop)
 }
 

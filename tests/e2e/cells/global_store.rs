@@ -8,6 +8,7 @@ use tidegate_api::Cells;
 use tidegate_e2e::installation::{Installation, Server, ServerOptions};
 use tidegate_e2e::testbed::{LISTEN_IP, free};
 use tidegate_e2e::{TestEtcd, program};
+use tidegate_harness::fleet_builder::FleetBuilder;
 
 /// A fleet with the cells `one` and `two`, each of one server on a directory.
 struct TwoCells {
@@ -19,14 +20,12 @@ struct TwoCells {
 impl TwoCells {
     fn new() -> Result<Self> {
         let fleet = Self { files: Installation::new()?, one: free(LISTEN_IP)?, two: free(LISTEN_IP)? };
-        let cell = |name: &str, groups: &str, server: SocketAddr| {
+        let mut cells = FleetBuilder::default();
+        for (name, groups, server) in [("one", "edge-de", fleet.one), ("two", "", fleet.two)] {
             let spec = format!("{{ providers: [{name}], clientGroups: [{groups}], servers: ['http://{server}'] }}");
-            format!("---\napiVersion: tidegate/v1\nkind: Cell\nname: {name}\nspec: {spec}\n")
-        };
-        fs::write(
-            fleet.files.file("fleet/cells.yaml"),
-            cell("one", "edge-de", fleet.one) + &cell("two", "", fleet.two),
-        )?;
+            cells.document("Cell", name, spec);
+        }
+        fs::write(fleet.files.file("fleet/cells.yaml"), cells.text())?;
         Ok(fleet)
     }
 

@@ -9,6 +9,7 @@ use tidegate_harness::databases::postgres::chown_to_postgres;
 use tidegate_harness::databases::{
     ALL_PROCESSES, DATABASE, DatabaseTestbed, TIMEOUT, TestDatabase, TestDatabaseSpec, output,
 };
+use tidegate_harness::fleet_builder::FleetBuilder;
 use tokio::process::Command;
 
 async fn shell(line: &str) -> Result<String> {
@@ -205,11 +206,12 @@ async fn primary_follows_cost_moves_and_respects_manual_placement() -> Result<()
             ("Pool", "gcp/europe-west3", "listPrice: $1"),
             ("Pool", "azure/eastus", "listPrice: $0"),
         ];
-        let text = documents.map(|(kind, name, spec)| {
-            format!("---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {{ {spec} }}\n")
-        });
+        let mut prices = FleetBuilder::default();
+        for (kind, name, spec) in documents {
+            prices.document(kind, name, format!("{{ {spec} }}"));
+        }
         let fleet = test.db.testbed.folder().join("fleet");
-        std::fs::write(fleet.join("prices.yaml"), text.concat())?;
+        std::fs::write(fleet.join("prices.yaml"), prices.text())?;
         test.db
             .tidegate(&["config", "apply", &fleet.to_string_lossy(), "--at-once", "--yes", "--reason", "prices"])
             .await?;

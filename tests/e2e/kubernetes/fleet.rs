@@ -27,6 +27,7 @@ use std::rc::Rc;
 use tidegate_api::{ClusterLine, Clusters, EventLine, Status};
 use tidegate_e2e::fleet::Addresses;
 use tidegate_e2e::{Process, Testbed, pki, program};
+use tidegate_harness::fleet_builder::yaml_document;
 use workload::{Spec, TOLERANT, Workload};
 
 const A: usize = 0;
@@ -72,7 +73,7 @@ impl Options<'_> {
         let reach = if self.reach_pods { "pods" } else { "gateway" };
         for ((name, region), pods_max) in NAMES.iter().zip(REGIONS).zip([100, self.pods_max_b.unwrap_or(100)]) {
             let spec = format!("{{ region: {region}, podsMax: {pods_max}, reach: {reach} }}");
-            let text = format!("apiVersion: tidegate/v1\nkind: Cluster\nname: {name}\nspec: {spec}\n");
+            let text = yaml_document("Cluster", name, spec);
             std::fs::write(dir.join(format!("cluster-{name}.yaml")), text)?;
         }
         self.workloads.iter().try_for_each(|spec| spec.write(dir, at.listener))

@@ -2,6 +2,7 @@
 //! The wide one adds a third provider and has two vantages per location.
 
 use std::net::SocketAddr;
+use tidegate_harness::fleet_builder::{FleetBuilder, ServingRegion};
 
 /// All addresses of a fleet.
 #[derive(Debug, Clone)]
@@ -38,17 +39,6 @@ pub fn vantages(wide: bool) -> &'static [(&'static str, &'static str)] {
     }
 }
 
-fn document(kind: &str, name: &str, spec: &str) -> String {
-    format!("apiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec:{spec}\n")
-}
-
-/// A region that serves at `cost` per million requests, or that only hosts vantages if it has no cost.
-fn region(name: &str, jurisdiction: &str, cost: Option<&str>) -> String {
-    let serving = |cost| format!("capacity: 1000 rps\n  safeUtilisation: 80 %\n  costPerMillion: {cost}");
-    let rest = cost.map_or_else(|| "vantageOnly: true".to_owned(), serving);
-    document("Region", name, &format!("\n  jurisdiction: {jurisdiction}\n  area: europe\n  {rest}"))
-}
-
 impl Addresses {
     fn wide(&self) -> bool {
         !self.three.is_empty()
@@ -57,23 +47,25 @@ impl Addresses {
     /// All documents, as (file, text).
     #[must_use]
     pub fn documents(&self) -> Vec<(String, String)> {
-        let mut all = ["one", "two", "outside"].map(|name| document("Provider", name, " {}")).to_vec();
-        all.push(document("Area", "europe", "\n  rings: [[europe]]"));
-        all.push(document("ClientGroup", "edge-de", " { area: europe, jurisdiction: DE }"));
-        all.extend([region("one/a", "DE", Some("$0.20")), region("two/b", "NL", Some("$0.30"))]);
-        all.push(region("outside/x", "DE", None));
+        let mut fleet = FleetBuilder::default();
+        fleet.providers(&["one", "two", "outside"]);
+        fleet.areas(&["europe"]);
+        fleet.client_group("edge-de", "DE");
+        fleet.region("one/a", ServingRegion::in_europe("DE", 1000, "$0.20"));
+        fleet.region("two/b", ServingRegion::in_europe("NL", 1000, "$0.30"));
+        fleet.vantage_region("outside/x", "DE");
         if self.wide() {
-            all.extend([document("Provider", "three", " {}"), region("three/c", "NL", Some("$0.40"))]);
+            fleet.providers(&["three"]);
+            fleet.region("three/c", ServingRegion::in_europe("NL", 1000, "$0.40"));
         }
-        for ((name, at), gossip) in vantages(self.wide()).iter().zip(&self.gossip) {
-            all.push(document("Vantage", name, &format!(" {{ region: {at}, gossip: \"{gossip}\" }}")));
+        for ((name, region), gossip) in vantages(self.wide()).iter().zip(&self.gossip) {
+            fleet.vantage(name, region, gossip);
         }
         for (i, address) in self.references.iter().enumerate() {
-            let spec = format!(" {{ address: \"{address}\", network: net-{i} }}");
-            all.push(document("Reference", &format!("ref-{i}"), &spec));
+            fleet.reference(&format!("ref-{i}"), address, &format!("net-{i}"));
         }
-        all.push(document("Rules", "rules", "\n  settle: 500ms\n  minResidency: 1s\n  upAfter: 1500ms"));
-        vec![("places.yaml".to_owned(), all.join("---\n")), ("service.yaml".to_owned(), self.service())]
+        fleet.document("Rules", "rules", "\n  settle: 500ms\n  minResidency: 1s\n  upAfter: 1500ms");
+        vec![fleet.file("places.yaml"), ("service.yaml".to_owned(), self.service())]
     }
 
     fn service(&self) -> String {

@@ -3,6 +3,7 @@
 
 mod proxies;
 
+use crate::fleet_builder::{document, file};
 use crate::topology::Topology;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -188,16 +189,6 @@ pub(crate) fn write(dir: &Path, documents: &[(String, String)]) -> anyhow::Resul
         std::fs::write(&path, text)?;
     }
     Ok(())
-}
-
-/// Joins documents into one file.
-pub(crate) fn file(name: &str, documents: &[String]) -> (String, String) {
-    (name.to_owned(), documents.join("---\n"))
-}
-
-/// Writes the header as YAML and the spec as JSON, which is valid YAML.
-pub(crate) fn document(kind: &str, name: &str, spec: &Value) -> String {
-    format!("apiVersion: {}\nkind: {kind}\nname: {name}\nspec: {spec:#}\n", tidegate_config::API_VERSION)
 }
 
 fn locations(fleet: &Fleet) -> Vec<String> {

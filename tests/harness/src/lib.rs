@@ -22,6 +22,7 @@ mod envoy;
 pub mod etcd;
 pub mod everyday;
 mod expect;
+pub mod fleet_builder;
 mod fleet_dir;
 pub mod interop;
 pub mod kubernetes;

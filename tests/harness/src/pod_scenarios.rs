@@ -4,6 +4,7 @@ pub(crate) mod application;
 pub(crate) mod payroll;
 pub(crate) mod real_pods;
 
+use crate::fleet_builder::yaml_document;
 use crate::fleet_dir::{self, FleetConfig};
 use anyhow::{Context, Result};
 use tidegate_domain::{Bps, Class, ClassMatch, Demand, MilliRps, Name, Permitted, PicoDollars};
@@ -55,13 +56,12 @@ pub(crate) fn two_regions(classes: &[String], rps: u64) -> Result<FleetConfig> {
 /// A Cluster document.
 pub(crate) fn cluster_document(name: &str, region: &str, reach: &str) -> String {
     let spec = format!("{{ region: {region}, podsMax: 150000, reach: {reach} }}");
-    format!("---\napiVersion: tidegate/v1\nkind: Cluster\nname: {name}\nspec: {spec}\n")
+    format!("---\n{}", yaml_document("Cluster", name, spec))
 }
 
 /// A Placement document for a class whose Deployment and Service have its name.
 pub(crate) fn placement_document(class: &str, settings: &str) -> String {
     let target = format!("{{ namespace: payroll, deployment: {class}, service: {class} }}");
-    format!(
-        "---\napiVersion: tidegate/v1\nkind: Placement\nname: payroll/{class}\nspec: {{ target: {target}, {settings} }}\n"
-    )
+    let spec = format!("{{ target: {target}, {settings} }}");
+    format!("---\n{}", yaml_document("Placement", &format!("payroll/{class}"), spec))
 }

@@ -34,6 +34,7 @@ mod velero;
 pub(crate) mod workload;
 
 use crate::deployment::DeploymentOptions;
+use crate::fleet_builder::FleetBuilder;
 use crate::fleet_dir::FleetConfig;
 use crate::kubernetes::real_node;
 use crate::network::Network;
@@ -238,22 +239,23 @@ impl Setup {
     fn documents(&self, network: &Network) -> String {
         let snapshots = format!(", snapshots: {{ class: {} }}", cluster::SNAPSHOT_CLASS_NAME);
         let snapshots = if self.snapshots { &snapshots } else { "" };
-        let clusters = self.clusters.map(|plan| {
+        let mut fleet = FleetBuilder::default();
+        for plan in self.clusters {
             let (region, witness) = (plan.region, plan.witness(network));
             let spec = format!("region: {region}, podsMax: 10, reach: pods, witness: 'https://{witness}'{snapshots}");
-            format!("apiVersion: tidegate/v1\nkind: Cluster\nname: {}\nspec: {{ {spec} }}\n---\n", plan.name)
-        });
+            fleet.document("Cluster", plan.name, format!("{{ {spec} }}"));
+        }
         let (key, schedule, (bucket, region), lease) =
             (self.workload.key(), self.schedule, self.bucket, LEASE.as_secs());
         let replicas = self.workload.replicas();
         let location = format!("{{ name: {LOCATION_NAME}, bucket: {bucket}, regions: [{region}] }}");
-        format!(
-            "{}apiVersion: tidegate/v1\nkind: Placement\nname: payroll/{APP}\nspec:\n  \
-             target: {{ namespace: payroll, {key}: {APP}, service: {APP} }}\n  \
+        let spec = format!(
+            "\n  target: {{ namespace: payroll, {key}: {APP}, service: {APP} }}\n  \
              perPod: 100 rps\n  scaledBy: tidegate\n  replicas: {replicas}\n  \
-             volumes: {{ backupLocation: {location}, {schedule}, lease: {lease}s }}\n",
-            clusters.concat()
-        )
+             volumes: {{ backupLocation: {location}, {schedule}, lease: {lease}s }}"
+        );
+        fleet.document("Placement", &format!("payroll/{APP}"), spec);
+        fleet.text()
     }
 }
 

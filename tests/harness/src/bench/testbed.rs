@@ -2,6 +2,7 @@
 //! endpoint. It must run inside the benchmark's network namespace, because the backend listens on all addresses.
 
 use super::{BenchRunner, row};
+use crate::fleet_builder::{FleetBuilder, ServingRegion};
 use crate::network::Interconnect;
 use crate::paths::Paths;
 use crate::process::Process;
@@ -139,34 +140,25 @@ impl BenchTestbed {
     }
 
     fn fleet(&self, services: &[Value], gossip: &[SocketAddr]) -> String {
-        let mut text = String::new();
-        let mut add = |kind: &str, name: &str, spec: Value| {
-            text += &format!("---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {spec}\n");
-        };
-        add("Area", "europe", json!({"rings": [["europe"]]}));
-        add("ClientGroup", GROUP, json!({"area": "europe", "jurisdiction": "DE"}));
+        let mut fleet = FleetBuilder::default();
+        fleet.areas(&["europe"]);
+        fleet.client_group(GROUP, "DE");
         // A drain takes one step, and the next may follow at once. The baseline server only knows `minResidency`.
-        add("Rules", "rules", json!({"shareCap": "100 %", "settle": "1ms", "minResidency": "1ms", "upAfter": "1s"}));
-        for provider in ["one", "two", "outside"] {
-            add("Provider", provider, json!({}));
-        }
+        let rules = json!({"shareCap": "100 %", "settle": "1ms", "minResidency": "1ms", "upAfter": "1s"});
+        fleet.document("Rules", "rules", rules);
+        fleet.providers(&["one", "two", "outside"]);
         for (name, cost) in REGIONS.into_iter().zip(["$0.20", "$0.30"]) {
-            let spec =
-                json!({"jurisdiction": "DE", "area": "europe", "capacity": "1000000 rps", "costPerMillion": cost});
-            add("Region", name, spec);
+            fleet.region(name, ServingRegion::in_europe("DE", 1_000_000, cost));
         }
-        add("Region", "outside/a", json!({"jurisdiction": "DE", "area": "europe", "vantageOnly": true}));
+        fleet.vantage_region("outside/a", "DE");
         for (i, (region, gossip)) in VANTAGES.iter().zip(gossip).enumerate() {
-            add("Vantage", &format!("vantage-{i}"), json!({"region": region, "gossip": gossip}));
+            fleet.vantage(&format!("vantage-{i}"), region, gossip);
         }
-        for i in 1..=3 {
-            let spec = json!({"address": format!("127.2.0.{i}:{}", self.backend_port), "network": format!("net-{i}")});
-            add("Reference", &format!("reference-{i}"), spec);
-        }
+        fleet.loopback_references(self.backend_port);
         for (i, spec) in services.iter().enumerate() {
-            add("Service", &format!("s{i}"), spec.clone());
+            fleet.document("Service", &format!("s{i}"), spec);
         }
-        text
+        fleet.text()
     }
 
     /// Starts a program with `words`, which are separated by spaces, followed by the flags that name `files`.

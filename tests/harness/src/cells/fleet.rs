@@ -1,7 +1,8 @@
 //! The fleet of the cell scenarios. All its users are in Germany, and no region can carry them all.
 
 use super::{CELLS, MAIN, PROVIDERS, STRETCHED};
-use crate::fleet_dir::{self, FleetConfig, document, file};
+use crate::fleet_builder::{FleetBuilder, ServingRegion, document, file};
+use crate::fleet_dir::{self, FleetConfig};
 use crate::topology::Topology;
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -62,12 +63,14 @@ impl Revision {
         let has_groups = |declared| matches!(declared, Declared::Groups | Declared::CellWithGroups);
         let groups = CELLS.filter(|_| has_groups(self.cells)).chain(STRETCHED.filter(|_| has_groups(self.main)));
         let groups: Vec<String> = groups.map(group).collect();
-        let in_germany = json!({"area": "europe", "jurisdiction": "DE"});
-        let clients: Vec<String> = groups.iter().map(|name| document("ClientGroup", name, &in_germany)).collect();
+        let mut clients = FleetBuilder::default();
+        for name in &groups {
+            clients.client_group(name, "DE");
+        }
         let files = [
-            file("places.yaml", &places()),
-            file("senses.yaml", &probers()),
-            file("clients.yaml", &clients),
+            places().file("places.yaml"),
+            probers().file("senses.yaml"),
+            clients.file("clients.yaml"),
             file("service.yaml", &[document("Service", "payroll", &self.service(&groups))]),
         ];
         let files: Vec<(&str, &str)> = files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
@@ -123,27 +126,24 @@ pub(crate) fn group(server: usize) -> String {
     if CELLS.contains(&server) { provider.to_owned() } else { format!("{MAIN}-{provider}") }
 }
 
-fn places() -> Vec<String> {
-    let region = |(name, country): (&str, &str)| {
+fn places() -> FleetBuilder {
+    let mut fleet = FleetBuilder::default();
+    fleet.providers(&PROVIDERS);
+    fleet.areas(&["europe"]);
+    for (name, country) in REGIONS {
         let cents = 20 + 2 * BY_PRICE.iter().take_while(|cheaper| **cheaper != country).count();
-        let spec = json!({"jurisdiction": country, "area": "europe", "capacity": "100 rps",
-            "safeUtilisation": "80 %", "costPerMillion": format!("$0.{cents}")});
-        document("Region", name, &spec)
-    };
-    let area = document("Area", "europe", &json!({"rings": [["europe"]]}));
-    let providers = PROVIDERS.map(|name| document("Provider", name, &json!({})));
-    providers.into_iter().chain([area]).chain(REGIONS.map(region)).collect()
+        fleet.region(name, ServingRegion::in_europe(country, 100, &format!("$0.{cents}")));
+    }
+    fleet
 }
 
-fn probers() -> Vec<String> {
-    let mut out = Vec::new();
+fn probers() -> FleetBuilder {
+    let mut fleet = FleetBuilder::default();
     for (i, provider) in PROVIDERS.into_iter().enumerate() {
         for (n, (region, _)) in (1..=2).zip(REGIONS.iter().filter(|(name, _)| name.starts_with(provider))) {
-            let spec = json!({"region": region, "gossip": format!("127.2.{i}.{n}:7946")});
-            out.push(document("Vantage", &format!("{provider}-{n}"), &spec));
+            fleet.vantage(&format!("{provider}-{n}"), region, format!("127.2.{i}.{n}:7946"));
         }
-        let spec = json!({"address": format!("127.0.3.{}:9000", i + 1), "network": format!("network-{i}")});
-        out.push(document("Reference", &format!("reference-{i}"), &spec));
+        fleet.reference(&format!("reference-{i}"), format!("127.0.3.{}:9000", i + 1), &format!("network-{i}"));
     }
-    out
+    fleet
 }

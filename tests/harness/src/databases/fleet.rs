@@ -4,6 +4,7 @@ use super::postgres::chown_to_postgres;
 use super::proxy::Routes;
 use super::testbed::{DatabaseTestbed, Host, flags};
 use super::{DATABASE, Server};
+use crate::fleet_builder::{FleetBuilder, ServingRegion, yaml_document};
 use crate::process::Process;
 use crate::programs::Secrets;
 use anyhow::{Result, bail};
@@ -56,8 +57,7 @@ impl Fleet {
         let (mut endpoints, mut others) = (Vec::new(), Vec::new());
         let mut addresses = Vec::new();
         for (i, Region { name, jurisdiction }) in EUROPE.into_iter().chain([FORBIDDEN]).enumerate() {
-            let serves = "area: europe, capacity: 1000 rps, safeUtilisation: 80 %, costPerMillion: $0.20";
-            locations += &document("Region", name, &format!("{{ jurisdiction: {jurisdiction}, {serves} }}"));
+            locations.region(name, ServingRegion::in_europe(jurisdiction, 1000, "$0.20"));
             let (at, process) = listen(Host::Service)?;
             service += &format!("    - {{ name: app-{i}, region: {name}, host: {}, port: {} }}\n", at.ip(), at.port());
             endpoints.push(process);
@@ -65,13 +65,12 @@ impl Fleet {
         }
         for i in 0..3 {
             let (at, process) = listen(Host::Reference)?;
-            locations +=
-                &document("Reference", &format!("ref-{i}"), &format!("{{ address: \"{at}\", network: net-{i} }}"));
+            locations.reference(&format!("ref-{i}"), at, &format!("net-{i}"));
             others.push(process);
         }
         for (i, region) in EUROPE.map(|region| region.name).into_iter().chain([OUTSIDE]).enumerate() {
             let (name, gossip) = (format!("prober-{i}"), testbed.address(Host::Control)?);
-            locations += &document("Vantage", &name, &format!("{{ region: {region}, gossip: \"{gossip}\" }}"));
+            locations.vantage(&name, region, gossip);
             let mut args = flags(&[
                 ("--name", &name),
                 ("--gossip", &gossip),
@@ -83,7 +82,7 @@ impl Fleet {
             others.push(testbed.start(&name, Host::Control, &testbed.program("health-prober")?, args)?);
         }
         std::fs::create_dir(testbed.paths.file("fleet"))?;
-        std::fs::write(testbed.paths.file("fleet/places.yaml"), locations)?;
+        std::fs::write(testbed.paths.file("fleet/places.yaml"), locations.text())?;
         std::fs::write(testbed.paths.file("fleet/service.yaml"), service)?;
         Ok(Self { endpoints, addresses, listener: Some(listener), is_down: false, _probers_and_references: others })
     }
@@ -100,14 +99,14 @@ impl Fleet {
 /// Makes the two servers the cells `cell-0` and `cell-1`, each with a store of its own.
 pub(super) fn split_into_cells(testbed: &DatabaseTestbed, servers: &mut [Server], global_store: &str) -> Result<()> {
     let owned = ["providers: [aws, gcp], clientGroups: [edge-de]", "providers: [azure]"];
-    let mut documents = String::new();
+    let mut cells = FleetBuilder::default();
     for (i, (server, owned)) in servers.iter_mut().zip(owned).enumerate() {
         let cell = format!("cell-{i}");
-        documents += &document("Cell", &cell, &format!("{{ {owned}, servers: [\"http://{}\"] }}", server.xds));
+        cells.document("Cell", &cell, format!("{{ {owned}, servers: [\"http://{}\"] }}", server.xds));
         server.store = testbed.paths.file(&cell).display().to_string();
         server.flags.extend([format!("--cell={cell}"), format!("--global-store={global_store}")]);
     }
-    Ok(std::fs::write(testbed.paths.file("fleet/cells.yaml"), documents)?)
+    Ok(std::fs::write(testbed.paths.file("fleet/cells.yaml"), cells.text())?)
 }
 
 /// The configuration file shared by all members. Servers read all YAML files in its directory.
@@ -143,20 +142,18 @@ pub(super) fn write_database<'a>(
             &format!("    - {{ name: {name}, number: {number}, region: {region}, agent: https://{agent}, {more} }}\n");
     }
     let next = database_file(testbed).with_extension("new");
-    std::fs::write(&next, document("Database", DATABASE, &spec))?;
+    std::fs::write(&next, yaml_document("Database", DATABASE, spec))?;
     chown_to_postgres(&next)?;
     Ok(std::fs::rename(next, database_file(testbed))?)
 }
 
-pub(super) fn document(kind: &str, name: &str, spec: &str) -> String {
-    format!("---\napiVersion: tidegate/v1\nkind: {kind}\nname: {name}\nspec: {spec}\n")
-}
-
-fn location_documents() -> String {
-    ["aws", "azure", "gcp", "outside"].map(|name| document("Provider", name, "{}")).concat()
-        + &document("Area", "europe", "{ rings: [[europe]] }")
-        + &document("ClientGroup", "edge-de", "{ area: europe, jurisdiction: DE }")
-        + &document("Region", OUTSIDE, "{ jurisdiction: DE, area: europe, vantageOnly: true }")
+fn location_documents() -> FleetBuilder {
+    let mut fleet = FleetBuilder::default();
+    fleet.providers(&["aws", "azure", "gcp", "outside"]);
+    fleet.areas(&["europe"]);
+    fleet.client_group("edge-de", "DE");
+    fleet.vantage_region(OUTSIDE, "DE");
+    fleet
 }
 
 /// The Service document, without the entries of its endpoint list.

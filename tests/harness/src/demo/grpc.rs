@@ -3,7 +3,8 @@
 use super::tls::SIDECAR;
 use crate::backend::CLASS_HEADER;
 use crate::cost_scenarios::{BELGIUM, US_REGIONS};
-use crate::fleet_dir::{self, document};
+use crate::fleet_builder::{document, file};
+use crate::fleet_dir;
 use crate::network::Network;
 use crate::topology::{DATA_PORT, Groups, Proxy, Topology};
 use anyhow::{Context, Result};
@@ -62,10 +63,7 @@ pub(crate) fn add_service(fleet: &Fleet, network: &Network, topology: &mut Topol
     let sidecar =
         json!({"identity": fleet_dir::key_pair(&identity), "outbound": [{"service": SERVICE, "port": address.port()}]});
     topology.proxies.push(Proxy { name: SIDECAR.to_owned(), provider: None, group, jurisdiction, address, admin });
-    Ok(fleet_dir::file(
-        "payslips.yaml",
-        &[document("Service", SERVICE, &service), document("Sidecar", SIDECAR, &sidecar)],
-    ))
+    Ok(file("payslips.yaml", &[document("Service", SERVICE, &service), document("Sidecar", SIDECAR, &sidecar)]))
 }
 
 /// An uncompressed gRPC message.

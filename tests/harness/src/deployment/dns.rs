@@ -14,6 +14,7 @@ use crate::dns::hierarchy::{self, NameServer, RESOLVERS_SITE};
 use crate::dns::query::resolve;
 use crate::dns::recording::{Outage, RecordedEdge};
 use crate::dns::{Answer, DnsProgram, Recording, ZONE, name_of};
+use crate::fleet_builder;
 use crate::network::{Interconnect, is_within};
 use crate::process::{Process, ProcessSpec, log_tails};
 use crate::testbed::Testbed;
@@ -138,7 +139,7 @@ impl DnsDeployment {
         let mut flags = Vec::new();
         if self.options.as_cell {
             let cell = fleet::cell_document(CELL, deployment.topology.servers[0].ads);
-            deployment.policy.push(fleet_dir::file("cells.yaml", &[cell]));
+            deployment.policy.push(fleet_builder::file("cells.yaml", &[cell]));
             let store = deployment.start_etcd().await?;
             flags = vec![format!("--cell={CELL}"), format!("--global-store={store}")];
         }
@@ -163,7 +164,7 @@ impl DnsDeployment {
         }
         let mut files = fleet_dir::documents(&self.deployment.fleet, &self.deployment.policy)?;
         files.retain(|(name, _)| name != fleet_dir::CLIENTS_FILE);
-        files.push(fleet_dir::file(fleet_dir::CLIENTS_FILE, &added));
+        files.push(fleet_builder::file(fleet_dir::CLIENTS_FILE, &added));
         fleet_dir::write(&self.deployment.paths.file("fleet"), &files)?;
         let documents = files.into_iter().map(|(name, text)| Document { name, text }).collect();
         self.deployment.server.reload(documents, "declare the edges").await.map(drop)

@@ -1,14 +1,14 @@
 //! A deployment for the volume scenarios: mutual TLS between all components, and one edge without generated load.
 
 use super::TestDeployment;
-use crate::fleet_dir::{self, document};
+use crate::fleet_builder::{document, file};
 use crate::kubernetes::Cluster;
 use crate::process::output;
-use crate::programs;
 use crate::server_api::ApiClient;
 use crate::timeline::Timeline;
 use crate::topology::Topology;
 use crate::wait::wait_for_listener;
+use crate::{fleet_dir, programs};
 use anyhow::{Context, Result};
 use serde_json::json;
 use std::net::SocketAddr;
@@ -63,7 +63,7 @@ impl TestDeployment {
             let spec = json!({ "providers": [at.site], "clientGroups": [group.name.as_str()], "servers": [url] });
             cells.push(document("Cell", &at.site, &spec));
         }
-        self.policy.push(fleet_dir::file("cells.yaml", &cells));
+        self.policy.push(file("cells.yaml", &cells));
         fleet_dir::write(&self.paths.file("fleet"), &fleet_dir::documents(&self.fleet, &self.policy)?)?;
         self.start_references()?;
         let global_store = self.start_etcd().await?;

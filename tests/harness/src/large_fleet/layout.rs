@@ -3,6 +3,7 @@
 //! Three providers have ten regions each. Every service has 100 endpoints, in one region of each provider, and sends
 //! traffic to all three. The loss of any provider therefore changes every service.
 
+use crate::fleet_builder::{FleetBuilder, ServingRegion, file, yaml_document};
 use crate::topology::ServerAddresses;
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -99,44 +100,36 @@ impl Layout {
 
     /// Writes the fleet's configuration into `dir`.
     pub(crate) fn write(&self, dir: &Path) -> Result<()> {
-        let mut files = vec![crate::fleet_dir::file("topology.yaml", &self.topology())];
+        let mut files = vec![self.topology().file("topology.yaml")];
         let services: Vec<String> = (0..self.size.services).map(|service| self.service(service)).collect();
         for (number, documents) in services.chunks(SERVICES_PER_FILE).enumerate() {
-            files.push(crate::fleet_dir::file(&format!("services-{number:02}.yaml"), documents));
+            files.push(file(&format!("services-{number:02}.yaml"), documents));
         }
         crate::fleet_dir::write(dir, &files)
     }
 
-    fn topology(&self) -> Vec<String> {
+    fn topology(&self) -> FleetBuilder {
         // A provider that returns gets its traffic back in one step, so that the next outage can follow soon. Only the
         // budget affects a failover.
         let rules = json!({
             "probeBudget": self.size.probe_budget,
             "shareCap": "100 %", "settle": "100ms", "minDwell": "100ms", "upAfter": "1s",
         });
-        let mut documents = vec![
-            document("Rules", "rules", &rules),
-            document("Area", "europe", &json!({"rings": [["europe"]]})),
-            document("ClientGroup", GROUP, &json!({"area": "europe", "jurisdiction": "DE"})),
-        ];
-        let region =
-            json!({"jurisdiction": "DE", "area": "europe", "capacity": "100000 rps", "costPerMillion": "$0.30"});
-        for (provider, name) in PROVIDERS.iter().enumerate() {
-            documents.push(document("Provider", name, &json!({})));
+        let mut fleet = FleetBuilder::default();
+        fleet.document("Rules", "rules", rules);
+        fleet.areas(&["europe"]);
+        fleet.client_group(GROUP, "DE");
+        for (provider, name) in PROVIDERS.into_iter().enumerate() {
+            fleet.providers(&[name]);
             for number in 0..REGIONS_PER_PROVIDER {
-                documents.push(document("Region", &region_name(provider, number), &region));
+                fleet.region(&region_name(provider, number), ServingRegion::in_europe("DE", 100_000, "$0.30"));
             }
         }
         for prober in &self.probers {
-            let spec = json!({"region": prober.region, "gossip": prober.gossip});
-            documents.push(document("Vantage", &prober.name, &spec));
+            fleet.vantage(&prober.name, &prober.region, prober.gossip);
         }
-        for number in 1..=3 {
-            let address = format!("127.2.0.{number}:{}", self.reference_port);
-            let spec = json!({"address": address, "network": format!("net-{number}")});
-            documents.push(document("Reference", &format!("reference-{number}"), &spec));
-        }
-        documents
+        fleet.loopback_references(self.reference_port);
+        fleet
     }
 
     fn service(&self, service: usize) -> String {
@@ -152,7 +145,8 @@ impl Layout {
             "classes": [{"name": "all", "permitted": ["DE"], "demand": {GROUP: "10 rps"}, "providerShareMax": "40 %"}],
             "endpoints": endpoints,
         });
-        document("Service", &service_name(service), &spec)
+        // Indentation would double the fleet's size.
+        yaml_document("Service", &service_name(service), spec)
     }
 
     fn endpoint(&self, service: usize, number: usize) -> Value {
@@ -187,9 +181,4 @@ fn service_name(service: usize) -> String {
 
 fn region_name(provider: usize, number: usize) -> String {
     format!("{}/r{number}", PROVIDERS[provider])
-}
-
-/// Unlike [`crate::fleet_dir::document`], writes the spec without indentation, which would double the fleet's size.
-fn document(kind: &str, name: &str, spec: &Value) -> String {
-    format!("apiVersion: {}\nkind: {kind}\nname: {name}\nspec: {spec}\n", tidegate_config::API_VERSION)
 }

@@ -6,7 +6,8 @@ use super::{PodStep, RECEIVER, SOURCE, cluster_document, placement_document, two
 use crate::cost_scenarios::CostStep;
 use crate::databases::{ExternalPostgres, PRIMARY, STANDBY, WriteLoad};
 use crate::deployment::{DeploymentOptions, TestDeployment};
-use crate::fleet_dir::{self, FleetConfig, document};
+use crate::fleet_builder::{document, file};
+use crate::fleet_dir::{self, FleetConfig};
 use crate::kubernetes::{self, Cluster, ControlPlane, FakeNodes, NodeOptions, Rates, workload_manifest};
 use crate::runner::ScenarioRunner;
 use crate::scenarios::{DemoScenario, Step};
@@ -193,7 +194,7 @@ fn database_file(postgres: &ExternalPostgres, writer: SocketAddr) -> (String, St
             { "name": "pg-b", "number": STANDBY, "region": RECEIVER, "writer": postgres.address(STANDBY) },
         ],
     });
-    fleet_dir::file("orders.yaml", &[document("Database", "orders", &spec)])
+    file("orders.yaml", &[document("Database", "orders", &spec)])
 }
 
 async fn start<'a>(

@@ -7,6 +7,7 @@ use crate::databases::{
     DATABASE, DatabaseTestbed, EUROPE, ExternalPostgres, PRIMARY, STANDBY, TestDatabase, TestDatabaseSpec, WriteLoad,
     app, fleet, now_ns,
 };
+use crate::fleet_builder::yaml_document;
 use crate::process::Process;
 use anyhow::{Context, Result};
 use rand::rngs::StdRng;
@@ -73,7 +74,7 @@ impl RoutedExternal {
             "routes": { "writer": routes.writer, "reader": routes.reader },
             "members": [member("a", PRIMARY), member("b", STANDBY)],
         });
-        std::fs::write(fleet::database_file(&testbed), fleet::document("Database", DATABASE, &spec.to_string()))?;
+        std::fs::write(fleet::database_file(&testbed), yaml_document("Database", DATABASE, &spec))?;
         let mut control = TestDatabase::without_members(testbed, &TestDatabaseSpec::default(), Vec::new()).await?;
         control.start_servers()?;
         let proxy = start_edge(&control.testbed, &control.servers[0], routes)?;

@@ -5,7 +5,8 @@
 
 use crate::dns::hierarchy::NameServer;
 use crate::dns::{ZONE, host_of, name_of};
-use crate::fleet_dir::{self, FleetConfig, document, file};
+use crate::fleet_builder::{FleetBuilder, ServingRegion, document, file};
+use crate::fleet_dir::{self, FleetConfig};
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,6 +21,9 @@ pub const EU_CLASS: &str = "eu-0";
 pub(crate) const OPEN_CLASS: &str = "www";
 pub(super) const LISTENER_PORT: u16 = 10_000;
 const PROVIDERS: [&str; 4] = ["aws", "azure", "gcp", "outside"];
+const OUTSIDE: &str = "outside/frankfurt";
+/// One prober in each cloud, and one outside.
+const PROBER_REGIONS: [&str; 4] = [PRIMARY.region, RESERVE.region, FORBIDDEN.region, OUTSIDE];
 
 /// A client group with an Envoy and an `edge-proxy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,8 +54,8 @@ pub(super) fn config(clients: u64) -> Result<FleetConfig> {
     let class_rps = clients.max(1) * CLIENT_RATE;
     let groups = GROUPS.map(|group| document("ClientGroup", group.name, &group_spec(&group)));
     let files = [
-        file("places.yaml", &places(class_rps)),
-        file("senses.yaml", &probers()),
+        places(class_rps).file("places.yaml"),
+        FleetBuilder::placeholder_probers(&PROBER_REGIONS).file("senses.yaml"),
         file("clients.yaml", &groups),
         file("service.yaml", &[document("Service", "payroll", &service(class_rps))]),
     ];
@@ -129,34 +133,16 @@ const REGIONS: [Region; 4] = [
 
 /// Without aws, the EU regions can safely carry 1.6 times the EU demand. A plan that counted the dead edge's clients
 /// both there and at the receiver would therefore shed requests.
-fn places(class_rps: u64) -> Vec<String> {
-    let capacity = format!("{} rps", class_rps * u64::from(EU_CLASS_COUNT));
-    let mut documents = PROVIDERS.map(|name| document("Provider", name, &json!({}))).to_vec();
-    documents.push(document("Area", "europe", &json!({"rings": [["europe"], ["america"]]})));
-    documents.push(document("Area", "america", &json!({"rings": [["america"], ["europe"]]})));
+fn places(class_rps: u64) -> FleetBuilder {
+    let capacity_rps = class_rps * u64::from(EU_CLASS_COUNT);
+    let mut fleet = FleetBuilder::default();
+    fleet.providers(&PROVIDERS);
+    fleet.areas(&["europe", "america"]);
     for Region { name, country, cost } in REGIONS {
-        let spec = json!({"jurisdiction": country, "area": area(country), "capacity": capacity,
-            "safeUtilisation": "80 %", "costPerMillion": cost});
-        documents.push(document("Region", name, &spec));
+        fleet.region(name, ServingRegion { country, area: area(country), capacity_rps, cost });
     }
-    let outside = json!({"jurisdiction": "DE", "area": "europe", "vantageOnly": true});
-    documents.push(document("Region", "outside/frankfurt", &outside));
-    documents
-}
-
-/// One prober in each cloud, and one outside.
-fn probers() -> Vec<String> {
-    let regions = [PRIMARY.region, RESERVE.region, FORBIDDEN.region, "outside/frankfurt"];
-    let mut documents = Vec::new();
-    for (index, provider) in PROVIDERS.into_iter().enumerate() {
-        let spec = json!({"region": regions[index], "gossip": format!("127.2.{index}.1:7946")});
-        documents.push(document("Vantage", &format!("{provider}-1"), &spec));
-    }
-    for number in 1..=3 {
-        let spec = json!({"address": format!("127.0.3.{number}:9000"), "network": format!("network-{number}")});
-        documents.push(document("Reference", &format!("reference-{number}"), &spec));
-    }
-    documents
+    fleet.vantage_region(OUTSIDE, "DE");
+    fleet
 }
 
 fn service(class_rps: u64) -> Value {

@@ -4,7 +4,8 @@ use crate::backend::CLASS_HEADER;
 use crate::databases::{EUROPE, Region, TestDatabase};
 use crate::deployment::dns::DnsDeployment;
 use crate::dns::DnsProgram;
-use crate::fleet_dir::{self, FleetConfig, document, file};
+use crate::fleet_builder::{FleetBuilder, ServingRegion, document, file};
+use crate::fleet_dir::{self, FleetConfig};
 use crate::paths::tool;
 use crate::pod_scenarios::{cluster_document, placement_document};
 use anyhow::Result;
@@ -17,6 +18,8 @@ pub(super) const RATE: u64 = 20;
 /// The pods that serve [`RATE`].
 pub(super) const PODS: u32 = 10;
 const OUTSIDE: &str = "outside/frankfurt";
+/// One prober in each cloud, and one outside.
+const PROBER_REGIONS: [&str; 4] = [EUROPE[0].name, EUROPE[1].name, EUROPE[2].name, OUTSIDE];
 
 /// A Kubernetes cluster of a fleet.
 #[derive(Debug, Clone, Copy)]
@@ -110,8 +113,8 @@ pub(super) fn fleet(kind: FleetKind) -> Result<FleetConfig> {
         added.push(("kubernetes.yaml".to_owned(), kubernetes(kind)));
     }
     let mut files = vec![
-        file("places.yaml", &places(kind)),
-        file("senses.yaml", &probers()),
+        places(kind).file("places.yaml"),
+        FleetBuilder::placeholder_probers(&PROBER_REGIONS).file("senses.yaml"),
         file("service.yaml", &[document("Service", "payroll", &service(kind))]),
     ];
     files.extend(added.clone());
@@ -136,38 +139,18 @@ fn capacity(kind: FleetKind, region: Region) -> Option<u64> {
     }
 }
 
-fn places(kind: FleetKind) -> Vec<String> {
-    let providers = ["aws", "azure", "gcp", "outside"];
-    let mut documents = providers.map(|name| document("Provider", name, &json!({}))).to_vec();
-    documents.push(document("Area", "europe", &json!({"rings": [["europe"], ["america"]]})));
-    documents.push(document("Area", "america", &json!({"rings": [["america"], ["europe"]]})));
+fn places(kind: FleetKind) -> FleetBuilder {
+    let mut fleet = FleetBuilder::default();
+    fleet.providers(&["aws", "azure", "gcp", "outside"]);
+    fleet.areas(&["europe", "america"]);
     for (region, cost) in EUROPE.into_iter().zip(["$0.30", "$0.45", "$0.60"]) {
-        let spec = match capacity(kind, region) {
-            Some(rps) => json!({"jurisdiction": region.jurisdiction, "area": "europe",
-                "capacity": format!("{rps} rps"), "safeUtilisation": "80 %", "costPerMillion": cost}),
-            None => json!({"jurisdiction": region.jurisdiction, "area": "europe", "vantageOnly": true}),
-        };
-        documents.push(document("Region", region.name, &spec));
+        match capacity(kind, region) {
+            Some(rps) => fleet.region(region.name, ServingRegion::in_europe(region.jurisdiction, rps, cost)),
+            None => fleet.vantage_region(region.name, region.jurisdiction),
+        }
     }
-    let outside = json!({"jurisdiction": "DE", "area": "europe", "vantageOnly": true});
-    documents.push(document("Region", OUTSIDE, &outside));
-    documents
-}
-
-/// One prober in each cloud, and one outside.
-fn probers() -> Vec<String> {
-    let regions = EUROPE.map(|region| region.name);
-    let mut documents = Vec::new();
-    for (index, region) in regions.into_iter().chain([OUTSIDE]).enumerate() {
-        let provider = region.split('/').next().unwrap_or(region);
-        let spec = json!({"region": region, "gossip": format!("127.2.{index}.1:7946")});
-        documents.push(document("Vantage", &format!("{provider}-1"), &spec));
-    }
-    for number in 1..=3 {
-        let spec = json!({"address": format!("127.0.3.{number}:9000"), "network": format!("network-{number}")});
-        documents.push(document("Reference", &format!("reference-{number}"), &spec));
-    }
-    documents
+    fleet.vantage_region(OUTSIDE, "DE");
+    fleet
 }
 
 fn service(kind: FleetKind) -> Value {

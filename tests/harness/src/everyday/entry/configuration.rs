@@ -1,10 +1,9 @@
 //! The fleet's addresses and files: what `tidegate init` writes, with the edges and the name of the DNS guide.
 
-use crate::dns::hierarchy;
-use crate::dns::{DnsProgram, ZONE, host_of, name_of};
+use crate::dns::{DnsProgram, ZONE, hierarchy, host_of, name_of};
 use crate::everyday::application::Backend;
 use crate::everyday::episode::{Cloud, Proxy};
-use crate::fleet_dir::document;
+use crate::fleet_builder::document;
 use crate::network::{HOST, Network, Site};
 use crate::process::output;
 use crate::testbed::Testbed;
@@ -146,7 +145,7 @@ pub(super) async fn write(testbed: &Testbed, options: &EntryOptions, backends: &
         spec["services"]["archive"] = archive;
     }
     std::fs::write(file, serde_json::to_string_pretty(&fleet)?)?;
-    let (name, text) = crate::fleet_dir::file("fleet/dns.yaml", &other_documents(testbed, options)?);
+    let (name, text) = crate::fleet_builder::file("fleet/dns.yaml", &other_documents(testbed, options)?);
     Ok(std::fs::write(paths.file(&name), text)?)
 }
 
