@@ -83,7 +83,7 @@ impl Testbed {
         let (listener, admin) = (free(LISTEN_IP)?, free(LISTEN_IP)?);
         let home = self.file("");
         let mut args: Vec<String> =
-            self.all_xds().iter().flat_map(|xds| ["--server".to_owned(), self.paths.url(*xds)]).collect();
+            self.all_xds().iter().flat_map(|xds| ["--server".to_owned(), self.installation.paths.url(*xds)]).collect();
         args.extend(pki::flags(&home, "edge-de").into_iter().chain(flags.iter().cloned()));
         args.extend(flat(&[
             ("--node", node.to_owned()),

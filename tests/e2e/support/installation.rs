@@ -1,4 +1,6 @@
-//! The files of one fleet, from which a test starts servers without probers, proxies or backends.
+//! The files of one fleet, and the command line of its servers.
+//!
+//! A test that needs only servers starts them from here. [`crate::Testbed`] adds probers, proxies and backends.
 
 use crate::fleet::Addresses;
 use crate::pki;
@@ -10,15 +12,15 @@ use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 use std::fs;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use tidegate_api::Status;
 use tidegate_harness::paths::{Paths, write_private};
 
-/// A small fleet at addresses of its own, with its own keyring and admin token.
+/// A small fleet at addresses of its own, with its own keyring and a token for each role.
 #[derive(Debug)]
 pub struct Installation {
-    paths: Paths,
+    pub(crate) paths: Paths,
 }
 
 /// The settings of one server.
@@ -47,8 +49,8 @@ pub struct Server<'a> {
 }
 
 impl Installation {
+    /// A fleet at whose addresses nothing listens.
     pub fn new() -> Result<Self> {
-        let installation = Self { paths: Paths::temporary(tempfile::tempdir()?)? };
         let unused = |subnet, count| (1..=count).map(|host| free(ip(subnet, host))).collect::<Result<Vec<_>>>();
         let addresses = Addresses {
             one: unused(61, 2)?,
@@ -58,16 +60,16 @@ impl Installation {
             references: unused(63, 3)?,
             listener: free(LISTEN_IP)?,
         };
+        Self::at(&addresses)
+    }
+
+    pub(crate) fn at(addresses: &Addresses) -> Result<Self> {
+        let installation = Self { paths: Paths::temporary(tempfile::tempdir()?)? };
         fs::create_dir_all(installation.file("fleet"))?;
         for (name, text) in addresses.documents() {
             fs::write(installation.file("fleet").join(name), text)?;
         }
-        let token =
-            Command::new(program("xds-server")?).args(["token", "--subject", "anna", "--role", "admin"]).output()?;
-        write_private(&installation.file("tokens"), &String::from_utf8(token.stdout)?)?;
-        let printed = String::from_utf8(token.stderr)?;
-        let secret = printed.split_whitespace().find(|word| word.starts_with("tg_")).context("no token was printed")?;
-        write_private(&installation.file("token"), secret)?;
+        write_tokens(&installation.paths.work)?;
         installation.replace_keyring()?;
         Ok(installation)
     }
@@ -92,25 +94,32 @@ impl Installation {
         pki::pki(&self.paths.work, &["init"]).map(drop)
     }
 
+    /// The flags that every server has.
+    pub(crate) fn server_args(&self, name: &str, store: &Path, [api, xds, gossip]: [SocketAddr; 3]) -> Vec<String> {
+        let file = |name: &str| self.file(name).display().to_string();
+        let args = flat(&[
+            ("--name", name.to_owned()),
+            ("--config", file("fleet")),
+            ("--store", store.display().to_string()),
+            ("--tokens", file("tokens")),
+            ("--keyring", file("keyring")),
+            ("--api", api.to_string()),
+            ("--xds", xds.to_string()),
+            ("--gossip", gossip.to_string()),
+        ]);
+        [args, pki::flags(&self.paths.work, name)].concat()
+    }
+
     /// Starts a server, and does not wait for it.
     pub fn spawn(&self, name: &str, options: &ServerOptions) -> Result<Server<'_>> {
         let [api, xds, gossip] = free_server_addresses()?;
         if !self.file(&format!("pki/{name}.pem")).exists() {
             pki::add_server(&self.paths.work, name)?;
         }
-        let file = |name: &str| self.file(name).display().to_string();
-        let args = flat(&[
-            ("--name", name.to_owned()),
-            ("--config", file("fleet")),
-            ("--store", options.store.clone()),
-            ("--archive-dir", file(&format!("{name}-archive"))),
-            ("--tokens", file("tokens")),
-            ("--keyring", file("keyring")),
-            ("--api", api.to_string()),
-            ("--xds", options.xds.unwrap_or(xds).to_string()),
-            ("--gossip", gossip.to_string()),
-        ]);
-        let args = [args, pki::flags(&self.paths.work, name), options.flags.clone()].concat();
+        let mut args = self.server_args(name, Path::new(&options.store), [api, options.xds.unwrap_or(xds), gossip]);
+        let archive = self.file(&format!("{name}-archive"));
+        args.extend(["--archive-dir".to_owned(), archive.display().to_string()]);
+        args.extend_from_slice(&options.flags);
         let log = self.file(&format!("{name}-{}.log", api.port()));
         let process = Process::start_with(&program("xds-server")?, &args, &options.env, &log)?;
         Ok(Server { process, api, installation: self })
@@ -127,7 +136,7 @@ impl Installation {
 
 impl Server<'_> {
     fn command(&self, args: &[&str]) -> Result<Command> {
-        let mut command = self.installation.paths.cli([self.api], &self.installation.file("token"))?;
+        let mut command = self.installation.paths.cli([self.api], &self.installation.file("token-admin"))?;
         command.env("NO_COLOR", "1").args(args);
         Ok(command)
     }
@@ -157,4 +166,19 @@ impl Server<'_> {
         let what = format!("the expected answer to `{}`", args.join(" "));
         until_value(&what, || async { self.json(args) }, holds).await.with_context(|| self.process.printed())
     }
+}
+
+/// Writes a token for each role, and the server's token file.
+fn write_tokens(dir: &Path) -> Result<()> {
+    let mut lines = String::new();
+    for role in ["viewer", "operator", "admin"] {
+        let out = Command::new(program("xds-server")?)
+            .args(["token", "--subject", &format!("{role}-person"), "--role", role])
+            .output()?;
+        lines += &String::from_utf8(out.stdout)?;
+        let stderr = String::from_utf8(out.stderr)?;
+        let token = stderr.split_whitespace().find(|w| w.starts_with("tg_")).context("no token was printed")?;
+        write_private(&dir.join(format!("token-{role}")), token)?;
+    }
+    write_private(&dir.join("tokens"), &lines)
 }

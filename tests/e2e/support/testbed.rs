@@ -1,7 +1,8 @@
-//! The end-to-end testbed: a temporary directory, the fleet's files, and its processes.
+//! The end-to-end testbed: an [`Installation`] with all of its processes.
 
 use crate::backend::Backend;
 use crate::fleet::{Addresses, vantages};
+use crate::installation::Installation;
 use crate::pki;
 use crate::process::{Process, envoy, program};
 use crate::{until, until_value};
@@ -15,7 +16,7 @@ use std::process::{Command, ExitStatus, Output};
 use std::time::Duration;
 use tidegate_api::{Edges, Splits, Status};
 use tidegate_harness::log_tails;
-use tidegate_harness::paths::{Paths, write_private};
+use tidegate_harness::paths::write_private;
 pub use tidegate_harness::ports::reserve as free;
 use tokio::sync::{RwLock, RwLockReadGuard};
 
@@ -64,7 +65,7 @@ pub struct Testbed {
     /// Servers given to edges started from now on. Empty means all.
     pub edges_at: Vec<SocketAddr>,
     store: PathBuf,
-    pub(crate) paths: Paths,
+    pub(crate) installation: Installation,
     _host_lock: RwLockReadGuard<'static, ()>,
 }
 
@@ -134,7 +135,6 @@ impl Testbed {
         edit: impl FnOnce(&Path, &Addresses) -> Result<()>,
     ) -> Result<Self> {
         let host_lock = HOST_LOCK.read().await;
-        let paths = Paths::temporary(tempfile::tempdir()?)?;
         let (one, two) = (backends("one/a", 61, 2).await?, backends("two/b", 62, 2).await?);
         let three = if wide { backends("three/c", 67, 2).await? } else { Vec::new() };
         let references = backends("reference", 63, 3).await?;
@@ -146,18 +146,15 @@ impl Testbed {
         let at = Addresses { one: one_at, two: two_at, three: three_at, gossip, references: references_at, listener };
         let [api, xds, gossip] = free_server_addresses()?;
         let prober_metrics = subnets.iter().map(|_| free(LISTEN_IP)).collect::<Result<_>>()?;
-        fs::create_dir_all(paths.file("fleet"))?;
-        for (name, text) in at.documents() {
-            fs::write(paths.file("fleet").join(name), text)?;
-        }
+        let installation = Installation::at(&at)?;
+        let paths = &installation.paths;
         edit(&paths.file("fleet"), &at)?;
-        secrets(&paths.work)?;
         if tls {
             pki::create_all(&paths.work, vantages(wide).iter().map(|(name, _)| *name))?;
         }
         let store = store.unwrap_or_else(|| paths.file("store"));
         let own = program_of(programs.as_deref(), "xds-server")?;
-        let server = Self::server_process(&own, [&paths.work, &store], "server-1", [api, xds, gossip], &[])?;
+        let server = Self::server_process(&own, &installation, &store, "server-1", [api, xds, gossip], &[])?;
         let mut testbed = Self {
             at,
             server,
@@ -175,7 +172,7 @@ impl Testbed {
             programs,
             edges_at: Vec::new(),
             store,
-            paths,
+            installation,
             _host_lock: host_lock,
         };
         let alive = until("the server is alive", TIMEOUT, || testbed.get("/healthz"));
@@ -216,50 +213,41 @@ impl Testbed {
 
     fn server_process(
         program: &Path,
-        [dir, store]: [&Path; 2],
+        installation: &Installation,
+        store: &Path,
         name: &str,
-        [api, xds, gossip]: [SocketAddr; 3],
+        addresses: [SocketAddr; 3],
         more: &[String],
     ) -> Result<Process> {
-        let file = |name: &str| dir.join(name).display().to_string();
-        let args = [
-            ("--name", name.to_owned()),
-            ("--config", file("fleet")),
-            ("--store", store.display().to_string()),
-            ("--tokens", file("tokens")),
-            ("--keyring", file("keyring")),
-            ("--api", api.to_string()),
-            ("--xds", xds.to_string()),
-            ("--gossip", gossip.to_string()),
-            ("--shutdown-spread-ms", "200".to_owned()),
-        ];
-        let args = [flat(&args), pki::flags(dir, name), more.to_vec()].concat();
-        Process::start(program, &args, &dir.join(format!("{name}.log")))
+        let mut args = installation.server_args(name, store, addresses);
+        args.extend(["--shutdown-spread-ms".to_owned(), "200".to_owned()]);
+        args.extend_from_slice(more);
+        Process::start(program, &args, &installation.file(&format!("{name}.log")))
     }
 
     /// Starts prober `i` as if on a new host: with a join token, but no state or keyring.
     pub fn new_prober(&self, i: usize, home: &str, token: &str) -> Result<Process> {
-        let dir = self.paths.file(home);
+        let dir = self.installation.file(home);
         fs::create_dir_all(&dir)?;
         write_private(&dir.join("token"), token)?;
         let args = [
             ("--name", self.vantage(i).to_owned()),
             ("--gossip", self.at.gossip[i].to_string()),
-            ("--server", self.paths.url(self.xds)),
+            ("--server", self.installation.paths.url(self.xds)),
             ("--keyring", dir.join("keyring").display().to_string()),
             ("--join-token", dir.join("token").display().to_string()),
         ];
-        let args = [flat(&args), pki::flags(&self.paths.work, self.vantage(i))].concat();
+        let args = [flat(&args), pki::flags(&self.installation.paths.work, self.vantage(i))].concat();
         Process::start(&program("health-prober")?, &args, &dir.join("log"))
     }
 
     /// Starts prober `i`. If `targets` is given, it uses that list instead of the server's.
     pub(crate) fn prober_process(&self, i: usize, targets: Option<&Path>, env: &[(String, String)]) -> Result<Process> {
-        let dir = &self.paths.work;
+        let dir = &self.installation.paths.work;
         let name = self.vantage(i);
         let source = match targets {
             Some(file) => ("--targets", file.display().to_string()),
-            None => ("--server", self.paths.url(self.xds)),
+            None => ("--server", self.installation.paths.url(self.xds)),
         };
         let args = [
             ("--name", name.to_owned()),
@@ -299,7 +287,7 @@ impl Testbed {
     }
 
     fn start_server(&self, name: &str, addresses: [SocketAddr; 3], flags: &[String]) -> Result<Process> {
-        Self::server_process(&self.program("xds-server")?, [&self.paths.work, &self.store], name, addresses, flags)
+        Self::server_process(&self.program("xds-server")?, &self.installation, &self.store, name, addresses, flags)
     }
 
     /// Starts server `number` on the shared store.
@@ -311,7 +299,7 @@ impl Testbed {
     pub fn add_server_with(&mut self, number: usize, flags: &[String]) -> Result<()> {
         let [api, xds, gossip] = free_server_addresses()?;
         let name = format!("server-{number}");
-        pki::add_server(&self.paths.work, &name)?;
+        pki::add_server(&self.installation.paths.work, &name)?;
         let process = self.start_server(&name, [api, xds, gossip], flags)?;
         self.others.push(ExtraServer { process, api, xds });
         Ok(())
@@ -335,8 +323,8 @@ impl Testbed {
 
     /// Starts a server with an empty store at these addresses: API, xDS, gossip.
     pub fn other_server(&self, name: &str, addresses: [SocketAddr; 3]) -> Result<Process> {
-        let (program, store) = (self.program("xds-server")?, self.paths.file(name));
-        Self::server_process(&program, [&self.paths.work, &store], "server-1", addresses, &[])
+        let (program, store) = (self.program("xds-server")?, self.installation.file(name));
+        Self::server_process(&program, &self.installation, &store, "server-1", addresses, &[])
     }
 
     /// Location of the server's store.
@@ -365,7 +353,7 @@ impl Testbed {
         args.extend(flags);
         let servers: Vec<String> = self.all_xds().iter().map(ToString::to_string).collect();
         args.extend(servers.iter().flat_map(|server| ["--xds", server]));
-        let certificates = pki::flags(&self.paths.work, "edge-de");
+        let certificates = pki::flags(&self.installation.paths.work, "edge-de");
         args.extend(certificates.iter().map(String::as_str));
         let written = self.cli(&args)?;
         ensure!(written.status.success(), "{}", String::from_utf8_lossy(&written.stderr));
@@ -381,7 +369,7 @@ impl Testbed {
     /// A path in the testbed's directory.
     #[must_use]
     pub fn file(&self, name: &str) -> PathBuf {
-        self.paths.file(name)
+        self.installation.file(name)
     }
 
     /// Runs `tidegate` with the admin token.
@@ -396,7 +384,7 @@ impl Testbed {
 
     /// A `tidegate` command that knows all servers and uses the token in the file `token`.
     pub fn command(&self, token: &str) -> Result<Command> {
-        let mut command = self.paths.cli(self.apis(), &self.file(token))?;
+        let mut command = self.installation.paths.cli(self.apis(), &self.file(token))?;
         command.env("NO_COLOR", "1");
         Ok(command)
     }
@@ -432,13 +420,14 @@ impl Testbed {
 
     /// A client that trusts the current CA and reuses connections, for tests that poll often.
     pub fn api_client(&self, timeout: Duration) -> Result<reqwest::Client> {
-        Ok(pki::trusting(client_builder().timeout(timeout).pool_max_idle_per_host(32), self.paths.ca())?.build()?)
+        Ok(pki::trusting(client_builder().timeout(timeout).pool_max_idle_per_host(32), self.installation.paths.ca())?
+            .build()?)
     }
 
     /// Like [`Self::get_at`], with an existing client.
     pub async fn get_with(&self, client: &reqwest::Client, api: SocketAddr, path: &str) -> Result<String> {
         let token = fs::read_to_string(self.file("token-admin"))?;
-        let request = client.get(self.paths.url(api) + path).bearer_auth(token.trim());
+        let request = client.get(self.installation.paths.url(api) + path).bearer_auth(token.trim());
         Ok(request.send().await?.error_for_status()?.text().await?)
     }
 
@@ -499,21 +488,4 @@ async fn backends(region: &str, subnet: u8, count: u8) -> Result<Vec<Backend>> {
 /// Flattens flag and value pairs into arguments.
 pub(crate) fn flat(args: &[(&str, String)]) -> Vec<String> {
     args.iter().flat_map(|(flag, value)| [(*flag).to_owned(), value.clone()]).collect()
-}
-
-/// Writes a token for each role, the server's token file and the gossip keyring.
-fn secrets(dir: &Path) -> Result<()> {
-    let mut lines = String::new();
-    for role in ["viewer", "operator", "admin"] {
-        let out = Command::new(program("xds-server")?)
-            .args(["token", "--subject", &format!("{role}-person"), "--role", role])
-            .output()?;
-        lines += &String::from_utf8(out.stdout)?;
-        let stderr = String::from_utf8(out.stderr)?;
-        let token = stderr.split_whitespace().find(|w| w.starts_with("tg_")).context("no token was printed")?;
-        write_private(&dir.join(format!("token-{role}")), token)?;
-    }
-    write_private(&dir.join("tokens"), &lines)?;
-    let key = Command::new(program("xds-server")?).arg("key").output()?;
-    write_private(&dir.join("keyring"), &String::from_utf8(key.stdout)?)
 }

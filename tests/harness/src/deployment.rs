@@ -27,7 +27,7 @@ use crate::relay::{Delays, LatencyMatrix};
 use crate::server_api::{ApiClient, EventLog};
 use crate::subscribers::SubscriberSpec;
 use crate::summary::{RUN_FILE, RunMetadata};
-use crate::testbed::Testbed;
+use crate::testbed::BaseTestbed;
 use crate::timeline::{Icon, Timeline};
 use crate::topology::{ControlPlane, Groups, Layout, OUTSIDE, Proxy, Region, Sites, Topology, lay_out};
 use crate::wait::{until_some, wait_for_listener};
@@ -176,12 +176,12 @@ pub(crate) struct TestDeployment {
     /// Attempt counts by proxy, shared by the periodic reader and the readings taken at marks.
     pub counts: BTreeMap<String, SharedHostCounts>,
     // Declared last, so that its resources are cleaned up after everything else is dropped.
-    testbed: Testbed,
+    testbed: BaseTestbed,
 }
 
 impl Deref for TestDeployment {
-    type Target = Testbed;
-    fn deref(&self) -> &Testbed {
+    type Target = BaseTestbed;
+    fn deref(&self) -> &BaseTestbed {
         &self.testbed
     }
 }
@@ -213,7 +213,7 @@ impl TestDeployment {
             sites.extend(crate::dns::hierarchy::sites());
         }
         let interconnect = options.interconnect(&sites, &draft, &config.fleet)?;
-        let testbed = Testbed::open(&sites, interconnect)?;
+        let testbed = BaseTestbed::open(&sites, interconnect)?;
         let mut topology = lay_out(&config.fleet, &testbed.network, &layout)?;
         timeline.log(Icon::Note, &describe_network(&options, sites.len(), testbed.loopback_reason.as_deref()));
         let envoy = envoy::find();

@@ -20,7 +20,7 @@ pub use outcome::{Fault, Outcome, SideOutcome};
 
 use crate::network::Interconnect;
 use crate::paths::{Paths, tool};
-use crate::testbed::Testbed;
+use crate::testbed::BaseTestbed;
 use anyhow::{Context, Result};
 use clients::Clients;
 use clusters::Clusters;
@@ -44,7 +44,7 @@ pub async fn play(episode: &Episode, dir: &Path) -> Result<Outcome> {
     if episode.fleet == FleetKind::DnsName {
         return entry::play(episode, dir).await;
     }
-    let testbed = Testbed::open_in(Paths::create(dir.to_owned())?, &[], Interconnect::Loopback)?;
+    let testbed = BaseTestbed::open_in(Paths::create(dir.to_owned())?, &[], Interconnect::Loopback)?;
     let clusters = if episode.fleet.has_pods() { Some(Clusters::start(dir).await?) } else { None };
     let starts = Proxy::ALL.map(|proxy| Side::start(&testbed, episode, proxy, clusters.as_ref()));
     let mut sides = try_join_all(starts).await.with_context(|| format!("the logs are in {}", dir.display()))?;

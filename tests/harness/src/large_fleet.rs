@@ -16,10 +16,11 @@ pub use timing::FailoverTimes;
 use crate::clock::now_ns;
 use crate::network::Interconnect;
 use crate::paths::Paths;
+use crate::ports::free_address;
 use crate::process::{Process, log_tails};
 use crate::programs::{self, Secrets};
 use crate::server_api::{ApiClient, EventLog};
-use crate::testbed::Testbed;
+use crate::testbed::BaseTestbed;
 use crate::wait::{until_every, wait_for_listener};
 use anyhow::{Context, Result, ensure};
 use assignments::{Goal, Subscribers};
@@ -78,13 +79,13 @@ pub struct LargeFleet {
     layout: Layout,
     secrets: Secrets,
     // Declared last, so that it cleans up after the processes are gone.
-    testbed: Testbed,
+    testbed: BaseTestbed,
 }
 
 impl LargeFleet {
     /// Starts a fleet with its files and logs in `dir`, and waits until it has settled. It does not wait for the sweep.
     pub async fn start(dir: &Path, size: FleetSize) -> Result<Self> {
-        let testbed = Testbed::open_in(Paths::create(dir.to_owned())?, &[], Interconnect::Loopback)?;
+        let testbed = BaseTestbed::open_in(Paths::create(dir.to_owned())?, &[], Interconnect::Loopback)?;
         let paths = &testbed.paths;
         let layout = Layout::reserve(size)?;
         layout.write(&paths.file("fleet"))?;
@@ -291,7 +292,7 @@ impl LargeFleet {
             anyhow::Ok(())
         };
         until_every(PAUSE, "the expiry of the old reports", LIMIT, no_votes).await?;
-        self.start_missing_probers(layout::free_address()?)?;
+        self.start_missing_probers(free_address()?)?;
         self.settle().await
     }
 

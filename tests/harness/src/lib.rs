@@ -4,7 +4,7 @@
 //! depend on this crate, and it makes no routing decisions.
 //!
 //! Every set-up is built from the same parts: [`paths`] for its directory and programs, [`ports`], [`Process`],
-//! [`until`] and [`skip()`]. One that needs a network of its own builds on [`Testbed`].
+//! [`until`] and [`skip()`]. One that needs a network of its own builds on [`BaseTestbed`].
 
 mod args;
 mod backend;
@@ -58,7 +58,7 @@ pub use deployment::dns as dns_deployment;
 pub use deployment::readiness;
 pub use process::{Process, log_tails};
 pub use skip::{skip, skip_unsupported};
-pub use testbed::Testbed;
+pub use testbed::BaseTestbed;
 pub use wait::{until, until_every};
 
 /// Installs the TLS crypto provider. Idempotent.

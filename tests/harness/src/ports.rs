@@ -5,7 +5,7 @@
 
 use anyhow::{Context, Result, bail};
 use std::fs::{self, File};
-use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
@@ -26,4 +26,9 @@ pub fn reserve(ip: IpAddr) -> Result<SocketAddr> {
         }
     }
     bail!("no free port on {ip} in {PORTS:?}")
+}
+
+/// Reserves a port on 127.0.0.1.
+pub fn free_address() -> Result<SocketAddr> {
+    reserve(Ipv4Addr::LOCALHOST.into())
 }

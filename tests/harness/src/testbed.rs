@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// An address range and a directory that belong to one run. Once it and everything started on it are dropped, any
 /// process that is left is killed and the network is removed.
 #[derive(Debug)]
-pub struct Testbed {
+pub struct BaseTestbed {
     pub(crate) network: Arc<Network>,
     /// Why the network is on loopback addresses, if it is.
     pub(crate) loopback_reason: Option<String>,
@@ -23,7 +23,7 @@ pub struct Testbed {
     pub(crate) paths: Paths,
 }
 
-impl Testbed {
+impl BaseTestbed {
     /// Creates the network of `sites`. The working directory stays until another run takes the same slot.
     pub(crate) fn open(sites: &[Site], interconnect: Interconnect) -> Result<Self> {
         let slot = Slot::take(&home())?;

@@ -2,6 +2,7 @@
 
 use crate::demo::tls::Certificates;
 use crate::network::Network;
+use crate::ports::free_address;
 use crate::schedule::ClassShare;
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
@@ -80,6 +81,19 @@ pub(crate) struct ServerAddresses {
     /// ADS, and all other gRPC.
     pub ads: SocketAddr,
     pub gossip: SocketAddr,
+}
+
+impl ServerAddresses {
+    /// Reserves the ports of a fleet's only server on 127.0.0.1.
+    pub(crate) fn on_loopback() -> anyhow::Result<Self> {
+        Ok(Self {
+            name: "server".to_owned(),
+            site: String::new(),
+            api: free_address()?,
+            ads: free_address()?,
+            gossip: free_address()?,
+        })
+    }
 }
 
 /// Layout of the control plane.

@@ -11,7 +11,7 @@ use super::{BenchOptions, StealTime, check_targets, host_info, load_average, rea
 use crate::network::{Interconnect, Site};
 use crate::relay::Delays;
 use crate::schema::{BenchJson, BenchRow};
-use crate::testbed::Testbed;
+use crate::testbed::BaseTestbed;
 use crate::timeline::Timeline;
 use anyhow::{Context, Result, ensure};
 use cluster::{GossipCluster, GossipOverhead};
@@ -56,7 +56,7 @@ pub(super) async fn bench(options: &BenchOptions) -> Result<bool> {
     ensure!(kills > 0, "--runs 0 measures nothing");
     let sites: Vec<Site> = (0..MEMBERS).map(|i| (format!("n{i}"), vec![last_octet(i)])).collect();
     let interconnect = Interconnect::Relay { delays: Delays::default(), loss_bps: 0, seed: LOSS_SEED };
-    let testbed = GossipTestbed::new(Testbed::open(&sites, interconnect)?)?;
+    let testbed = GossipTestbed::new(BaseTestbed::open(&sites, interconnect)?)?;
     let machine = host_info(load, testbed.network.name());
     timeline.always(&format!(
         "{MEMBERS} members, kill -9, equal packet loss for both; peer: {}; load {load} on {} cores, {} build\n  \

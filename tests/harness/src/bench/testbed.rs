@@ -5,11 +5,12 @@ use super::{BenchRunner, row};
 use crate::fleet_builder::{FleetBuilder, ServingRegion};
 use crate::network::Interconnect;
 use crate::paths::Paths;
+use crate::ports::free_address;
 use crate::process::Process;
 use crate::programs;
 use crate::schema::BenchRow;
 use crate::server_api::ApiClient;
-use crate::testbed::Testbed;
+use crate::testbed::BaseTestbed;
 use crate::topology::ServerAddresses;
 use crate::wait::until_some;
 use anyhow::{Context, Result};
@@ -52,13 +53,13 @@ pub(super) struct BenchTestbed {
     backend_port: u16,
     secrets: programs::Secrets,
     probers: Vec<Process>,
-    testbed: Testbed,
+    testbed: BaseTestbed,
     _backend: JoinSet<()>,
 }
 
 impl Deref for BenchTestbed {
-    type Target = Testbed;
-    fn deref(&self) -> &Testbed {
+    type Target = BaseTestbed;
+    fn deref(&self) -> &BaseTestbed {
         &self.testbed
     }
 }
@@ -68,17 +69,17 @@ impl BenchTestbed {
     pub(super) fn new(runner: &BenchRunner, name: &str) -> Result<Self> {
         let paths = Paths::create(runner.base.join(name))?;
         std::fs::create_dir_all(paths.file("fleet"))?;
-        let (name, site) = ("server".to_owned(), String::new());
-        let at = ServerAddresses { name, site, api: address()?, ads: address()?, gossip: address()? };
-        let (secrets, backend_port, socket) = (programs::secrets(&paths)?, address()?.port(), TcpSocket::new_v4()?);
+        let at = ServerAddresses::on_loopback()?;
+        let (secrets, backend_port, socket) =
+            (programs::secrets(&paths)?, free_address()?.port(), TcpSocket::new_v4()?);
         socket.set_nodelay(true)?;
         socket.bind((Ipv4Addr::UNSPECIFIED, backend_port).into())?;
         let (answered, mut backend) = (Arc::default(), JoinSet::new());
         backend.spawn(serve(socket.listen(4096)?, Arc::clone(&answered)));
         Ok(Self {
             api: ApiClient::new(&[at.api], &secrets.token)?,
-            listener: address()?,
-            testbed: Testbed::open_in(paths, &[], Interconnect::Loopback)?,
+            listener: free_address()?,
+            testbed: BaseTestbed::open_in(paths, &[], Interconnect::Loopback)?,
             probers: Vec::new(),
             _backend: backend,
             at,
@@ -119,13 +120,13 @@ impl BenchTestbed {
     /// Starts the probers and a server, by default this version's, and waits until everything is healthy. The services
     /// are named `s0`, `s1` and so on.
     pub(super) async fn start_server(&mut self, services: &[Value], program: Option<&Path>) -> Result<Process> {
-        let gossip = VANTAGES.iter().map(|_| address()).collect::<Result<Vec<_>>>()?;
+        let gossip = VANTAGES.iter().map(|_| free_address()).collect::<Result<Vec<_>>>()?;
         self.write("fleet/fleet.yaml", self.fleet(services, &gossip))?;
         let mut spec = programs::server(&self.paths, &self.secrets, &self.at, None)?;
         spec.program = program.map_or(spec.program, Path::to_owned);
         let server = self.spawn(&spec)?;
         for (i, gossip) in gossip.iter().enumerate() {
-            let (name, metrics, ads) = (format!("vantage-{i}"), address()?, self.at.ads);
+            let (name, metrics, ads) = (format!("vantage-{i}"), free_address()?, self.at.ads);
             let flags = format!("--name {name} --gossip {gossip} --metrics {metrics} --server http://{ads}");
             let files = [("--keyring", &*self.secrets.keyring), ("--state-dir", &self.paths.file(&name))];
             self.probers.push(self.start(&name, "health-prober", &flags, &files)?);
@@ -187,10 +188,6 @@ impl BenchTestbed {
         let request = json!({"place": region, "service": format!("s{service}"), "reason": "benchmark"});
         self.api.post("/v1/restores", &request).await
     }
-}
-
-pub(super) fn address() -> Result<SocketAddr> {
-    crate::ports::reserve(Ipv4Addr::LOCALHOST.into())
 }
 
 /// Serves HTTP/1.1 and HTTP/2.

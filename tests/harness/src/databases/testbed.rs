@@ -8,7 +8,7 @@ use crate::network::{Interconnect, Network, Site};
 use crate::paths::Paths;
 use crate::process::{Process, read_log};
 use crate::relay::Delays;
-use crate::testbed::Testbed;
+use crate::testbed::BaseTestbed;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -61,13 +61,13 @@ impl Host {
 /// A directory and an address range exclusive to one run. Dropping it stops every process started on it.
 #[derive(Debug)]
 pub struct DatabaseTestbed {
-    testbed: Testbed,
+    testbed: BaseTestbed,
     next_port: AtomicU16,
 }
 
 impl Deref for DatabaseTestbed {
-    type Target = Testbed;
-    fn deref(&self) -> &Testbed {
+    type Target = BaseTestbed;
+    fn deref(&self) -> &BaseTestbed {
         &self.testbed
     }
 }
@@ -98,7 +98,7 @@ impl DatabaseTestbed {
         // Avoid TMPDIR, which may be inaccessible to the PostgreSQL user or too long for a socket path.
         let folder = tempfile::Builder::new().prefix("tidegate-").tempdir_in("/tmp")?;
         chown_to_postgres(folder.path())?;
-        let testbed = Testbed::open_in(Paths::temporary(folder)?, &sites, interconnect)?;
+        let testbed = BaseTestbed::open_in(Paths::temporary(folder)?, &sites, interconnect)?;
         Ok(Arc::new(Self { testbed, next_port: AtomicU16::new(PORTS.start) }))
     }
 

@@ -17,7 +17,7 @@ use crate::dns::{Answer, DnsProgram, Recording, ZONE, name_of};
 use crate::fleet_builder;
 use crate::network::{Interconnect, is_within};
 use crate::process::{Process, ProcessSpec, log_tails};
-use crate::testbed::Testbed;
+use crate::testbed::BaseTestbed;
 use crate::timeline::Timeline;
 use crate::topology::Proxy;
 use crate::wait::{until, wait_for_listener};
@@ -84,7 +84,7 @@ pub struct DnsDeployment {
 impl DnsDeployment {
     /// Why this machine cannot make network namespaces, if it cannot.
     pub fn unsupported() -> Result<Option<String>> {
-        Ok(Testbed::open(&[], Interconnect::Bridge)?.loopback_reason)
+        Ok(BaseTestbed::open(&[], Interconnect::Bridge)?.loopback_reason)
     }
 
     /// Starts everything, and waits until the names lead to their configured edges. Backends keep records in `runs`.

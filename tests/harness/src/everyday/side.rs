@@ -4,10 +4,11 @@ use super::application::{Application, Backend};
 use super::clusters::{Clusters, Namespace};
 use super::episode::{Cloud, Episode, Proxy};
 use super::haproxy::Haproxy;
-use super::tidegate::{Component, Tidegate, free_address};
+use super::tidegate::{Component, Tidegate};
 use crate::paths::Paths;
+use crate::ports::free_address;
 use crate::process::{Process, ProcessSpec};
-use crate::testbed::Testbed;
+use crate::testbed::BaseTestbed;
 use crate::{lock, until};
 use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
@@ -32,13 +33,13 @@ pub(super) struct Side<'a> {
     pub namespace: Option<Namespace<'a>>,
     pub balancer: Balancer,
     processes: Mutex<BTreeMap<Component, Process>>,
-    testbed: &'a Testbed,
+    testbed: &'a BaseTestbed,
 }
 
 impl<'a> Side<'a> {
     /// Returns once the proxy serves.
     pub(super) async fn start(
-        testbed: &'a Testbed,
+        testbed: &'a BaseTestbed,
         episode: &Episode,
         proxy: Proxy,
         clusters: Option<&'a Clusters>,

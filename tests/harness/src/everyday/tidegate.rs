@@ -4,6 +4,7 @@ use super::application::Backend;
 use super::clusters::Namespace;
 use super::episode::{Cloud, FleetKind, Proxy};
 use crate::paths::Paths;
+use crate::ports::free_address;
 use crate::process::{ProcessSpec, output};
 use crate::programs::{self, Secrets};
 use crate::server_api::ApiClient;
@@ -12,7 +13,7 @@ use crate::{envoy, lock, until_every};
 use anyhow::{Context, Result, ensure};
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 use tidegate_api::Verdicts;
@@ -43,19 +44,9 @@ pub(super) struct Tidegate {
     text: Mutex<String>,
 }
 
-pub(super) fn free_address() -> Result<SocketAddr> {
-    crate::ports::reserve(Ipv4Addr::LOCALHOST.into())
-}
-
 impl Tidegate {
     pub(super) fn new(paths: Paths, fleet: FleetKind) -> Result<Self> {
-        let server = ServerAddresses {
-            name: "server".to_owned(),
-            site: String::new(),
-            api: free_address()?,
-            ads: free_address()?,
-            gossip: free_address()?,
-        };
+        let server = ServerAddresses::on_loopback()?;
         let gossip = fleet.clouds().iter().map(|cloud| Ok((*cloud, free_address()?))).collect::<Result<_>>()?;
         Ok(Self { secrets: programs::secrets(&paths)?, paths, fleet, server, gossip, text: Mutex::default() })
     }

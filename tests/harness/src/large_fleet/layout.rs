@@ -4,6 +4,7 @@
 //! traffic to all three. The loss of any provider therefore changes every service.
 
 use crate::fleet_builder::{FleetBuilder, ServingRegion, file, yaml_document};
+use crate::ports::free_address;
 use crate::topology::ServerAddresses;
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -76,13 +77,7 @@ impl Layout {
                 });
             }
         }
-        let server = ServerAddresses {
-            name: "server".to_owned(),
-            site: String::new(),
-            api: free_address()?,
-            ads: free_address()?,
-            gossip: free_address()?,
-        };
+        let server = ServerAddresses::on_loopback()?;
         Ok(Self {
             size,
             server,
@@ -155,10 +150,6 @@ impl Layout {
         let region = region_name(provider, service % REGIONS_PER_PROVIDER);
         json!({"region": region, "host": address, "port": self.backend_ports[provider]})
     }
-}
-
-pub(super) fn free_address() -> Result<SocketAddr> {
-    crate::ports::reserve(Ipv4Addr::LOCALHOST.into())
 }
 
 /// The provider of the endpoint at `address`, as an index into [`PROVIDERS`].

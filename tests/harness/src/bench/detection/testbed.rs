@@ -6,7 +6,7 @@ use crate::clock::now_ns;
 use crate::network::Network;
 use crate::paths::{on_path, program, write_private};
 use crate::relay::Relay;
-use crate::testbed::Testbed;
+use crate::testbed::BaseTestbed;
 use anyhow::{Context, Result};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
@@ -51,7 +51,7 @@ pub(super) struct MemberEvent {
 
 #[derive(Debug)]
 pub(super) struct GossipTestbed {
-    testbed: Testbed,
+    testbed: BaseTestbed,
     prober: PathBuf,
     serf: PathBuf,
     /// Display name of the peer implementation.
@@ -61,14 +61,14 @@ pub(super) struct GossipTestbed {
 }
 
 impl Deref for GossipTestbed {
-    type Target = Testbed;
-    fn deref(&self) -> &Testbed {
+    type Target = BaseTestbed;
+    fn deref(&self) -> &BaseTestbed {
         &self.testbed
     }
 }
 
 impl GossipTestbed {
-    pub(super) fn new(testbed: Testbed) -> Result<Self> {
+    pub(super) fn new(testbed: BaseTestbed) -> Result<Self> {
         let serf = on_path("serf").context("serf is not on PATH: `cargo xtask bench detection` installs it")?;
         let prober = program("health-prober")?;
         write_private(&testbed.paths.file("gossip.key"), &format!("{}\n", crate::random_hex(32)))?;

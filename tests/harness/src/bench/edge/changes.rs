@@ -2,7 +2,8 @@
 
 use super::proxies::{Proxy, Setup, client, get, replace_certificate};
 use crate::bench::row;
-use crate::bench::testbed::{REGIONS, TIMEOUT, address};
+use crate::bench::testbed::{REGIONS, TIMEOUT};
+use crate::ports::free_address;
 use crate::schema::BenchRow;
 use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};
@@ -110,7 +111,7 @@ pub(super) async fn restart(setup: &Setup) -> Result<Vec<BenchRow>> {
     let (mut proxy, http) = (setup.proxy("edge").await?, client().build()?);
     let load = Load::start(setup, &proxy)?;
     for i in 0..REPEATS {
-        let admin = address()?;
+        let admin = free_address()?;
         let (next, ready) = (setup.edge(&format!("edge-{i}"), proxy.address, admin)?, format!("http://{admin}/ready"));
         until_some("the new edge is ready", TIMEOUT, || async { get(&http, &ready).await.ok() }).await?;
         std::mem::replace(&mut proxy.process, next).stop(TIMEOUT).await;

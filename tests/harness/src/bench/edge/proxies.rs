@@ -3,7 +3,8 @@
 
 use super::tokens::select_class_by_token;
 use crate::bench::BenchRunner;
-use crate::bench::testbed::{BenchTestbed, GROUP, TIMEOUT, address};
+use crate::bench::testbed::{BenchTestbed, GROUP, TIMEOUT};
+use crate::ports::free_address;
 use crate::process::Process;
 use crate::process::output;
 use crate::wait::until_some;
@@ -108,8 +109,8 @@ impl Setup {
 
     /// Starts one of the [`PROXIES`], and waits until it forwards requests.
     pub(super) async fn proxy(&self, name: &str) -> Result<Proxy> {
-        let (testbed, admin) = (&self.testbed, address()?);
-        let address = if name == "envoy" { testbed.listener } else { address()? };
+        let (testbed, admin) = (&self.testbed, free_address()?);
+        let address = if name == "envoy" { testbed.listener } else { free_address()? };
         let process = match name {
             "edge" => self.edge(name, address, admin)?,
             "envoy" => self.envoy(admin).await?,

@@ -4,8 +4,9 @@
 //! resources and the same changes, each to a thousand subscribers of its own.
 
 use crate::bench::BenchRunner;
-use crate::bench::testbed::{GROUP, TIMEOUT, address, median_row, ratio_row};
+use crate::bench::testbed::{GROUP, TIMEOUT, median_row, ratio_row};
 use crate::bench::xds::{Server, Streams};
+use crate::ports::free_address;
 use crate::schema::BenchRow;
 use crate::subscribers;
 use crate::wait::wait_for_listener;
@@ -42,7 +43,7 @@ pub(super) async fn compare(runner: &BenchRunner, program: Option<&Path>) -> Res
     let _ = std::fs::remove_dir_all(runner.base.join(ROW));
     let mut ours = Server::start(runner, (ROW, STREAMS, None), Some(PING_INTERVAL)).await?;
 
-    let peer_address = address()?;
+    let peer_address = free_address()?;
     let spec = ours.testbed.paths.process(PEER, "", std::path::absolute(program)?, vec![peer_address.to_string()]);
     let mut peer = ours.testbed.spawn(&spec)?;
     let peer_input = peer.stdin.take().context("the Go server has no input")?;

@@ -6,7 +6,7 @@ use crate::everyday::episode::{Cloud, Proxy};
 use crate::fleet_builder::document;
 use crate::network::{HOST, Network, Site};
 use crate::process::output;
-use crate::testbed::Testbed;
+use crate::testbed::BaseTestbed;
 use crate::topology::ServerAddresses;
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -113,8 +113,13 @@ pub(super) fn backends(network: &Network) -> Result<Vec<Backend>> {
 }
 
 /// Writes the directory `fleet`. `cli` is the program `tidegate`.
-pub(super) async fn write(testbed: &Testbed, options: &EntryOptions, backends: &[Backend], cli: PathBuf) -> Result<()> {
-    let Testbed { paths, network, .. } = testbed;
+pub(super) async fn write(
+    testbed: &BaseTestbed,
+    options: &EntryOptions,
+    backends: &[Backend],
+    cli: PathBuf,
+) -> Result<()> {
+    let BaseTestbed { paths, network, .. } = testbed;
     let mut init = tokio::process::Command::new(cli);
     init.current_dir(&paths.work).args(["init", "fleet", "--yes", "--service=shop", &format!("--port={USERS_PORT}")]);
     for cloud in Cloud::PERMITTED {
@@ -149,7 +154,7 @@ pub(super) async fn write(testbed: &Testbed, options: &EntryOptions, backends: &
     Ok(std::fs::write(paths.file(&name), text)?)
 }
 
-fn edit_service(service: &mut Value, testbed: &Testbed, options: &EntryOptions, backends: &[Backend]) {
+fn edit_service(service: &mut Value, testbed: &BaseTestbed, options: &EntryOptions, backends: &[Backend]) {
     let endpoint = |backend: &Backend| json!({"region": backend.cloud.region(), "host": backend.address.ip(), "port": backend.address.port()});
     service["endpoints"] = backends.iter().map(endpoint).collect();
     service["domains"] = json!([host_of(LABEL)]);
@@ -173,7 +178,7 @@ fn edit_service(service: &mut Value, testbed: &Testbed, options: &EntryOptions, 
     }
 }
 
-fn other_documents(testbed: &Testbed, options: &EntryOptions) -> Result<Vec<String>> {
+fn other_documents(testbed: &BaseTestbed, options: &EntryOptions) -> Result<Vec<String>> {
     let network = &testbed.network;
     let [first, second] = Cloud::PERMITTED.map(group);
     let groups = match options.setup {

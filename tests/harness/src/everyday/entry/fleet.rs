@@ -11,7 +11,7 @@ use crate::paths::Paths;
 use crate::process::{Process, log_tails};
 use crate::programs::{self, Secrets};
 use crate::server_api::ApiClient;
-use crate::testbed::Testbed;
+use crate::testbed::BaseTestbed;
 use crate::topology::ServerAddresses;
 use crate::{lock, until_every};
 use anyhow::{Context, Result, ensure};
@@ -34,7 +34,7 @@ pub struct EntryFleet {
     pub(super) servers: Vec<ServerAddresses>,
     pub(super) secrets: Secrets,
     pub(super) authority: Authority,
-    pub(super) testbed: Testbed,
+    pub(super) testbed: BaseTestbed,
 }
 
 impl EntryFleet {
@@ -45,7 +45,8 @@ impl EntryFleet {
 
     /// Returns once every edge is healthy. The logs are in `dir`.
     pub async fn start(options: EntryOptions, dir: &Path) -> Result<Self> {
-        let testbed = Testbed::open_in(Paths::create(dir.to_owned())?, &configuration::sites(), Interconnect::Bridge)?;
+        let testbed =
+            BaseTestbed::open_in(Paths::create(dir.to_owned())?, &configuration::sites(), Interconnect::Bridge)?;
         ensure!(testbed.loopback_reason.is_none(), "DNS queries must stay in network namespaces, which need root");
         let fleet = Self {
             processes: Mutex::default(),
