@@ -68,11 +68,13 @@ pub(crate) fn install_crypto() {
 
 /// Returns `bytes` random bytes, hex-encoded.
 pub(crate) fn random_hex(bytes: usize) -> String {
-    (0..bytes).map(|_| format!("{:02x}", rand::random::<u8>())).collect()
+    let mut random = vec![0_u8; bytes];
+    rand::fill(random.as_mut_slice());
+    hex::encode(random)
 }
 
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
-    ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().iter().map(|b| format!("{b:02x}")).collect()
+    hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes))
 }
 
 /// Locks `mutex`, even if a thread panicked while holding it.

@@ -9,7 +9,8 @@ use super::writers::{openings, second_writer_acks};
 use super::{Ending, RoundOutcome, RoundSpec};
 use crate::clock::now_ns;
 use anyhow::Result;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use k8s_openapi::jiff::Timestamp;
+use std::time::Duration;
 use tidegate_api::DatabaseOrder;
 use tokio::time::{Instant, sleep};
 
@@ -186,9 +187,7 @@ impl<C: Cluster> Round<C> {
 
     /// Adds a line to the history, with the time of day in UTC as the programs' logs have it.
     pub(super) fn note(&mut self, text: &str) {
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let seconds = since_epoch.as_secs();
-        let time = format!("{:02}:{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
-        self.history.push(format!("{time}.{:03} {}", since_epoch.subsec_millis(), text.trim_end()));
+        let time = Timestamp::now().strftime("%H:%M:%S%.3f");
+        self.history.push(format!("{time} {}", text.trim_end()));
     }
 }
