@@ -3,7 +3,7 @@
 use crate::bench::BenchOptions;
 use crate::demo::DemoOptions;
 use crate::deployment::{DeploymentOptions, LinkEmulation};
-use crate::scenarios::{FailureMode, PROVIDER_FAILURE_MODES};
+use crate::scenarios::{FailureMode, parse_failure_mode};
 use crate::timeline::Timeline;
 use crate::topology::ControlPlane;
 use anyhow::{Context, Result};
@@ -136,11 +136,6 @@ fn link_name(text: &str) -> Result<(String, String), String> {
     Ok((region.to_owned(), row.to_owned()))
 }
 
-pub(crate) fn parse_failure_mode(text: &str) -> Result<FailureMode, String> {
-    let mode = PROVIDER_FAILURE_MODES.into_iter().find(|mode| mode.name() == text);
-    mode.ok_or_else(|| format!("expected one of {}", PROVIDER_FAILURE_MODES.map(FailureMode::name).join(", ")))
-}
-
 /// Parses a percentage into basis points.
 fn parse_percent(text: &str) -> Result<u32, String> {
     match text.parse::<f64>() {
@@ -214,7 +209,7 @@ fn demo_options(mut demo: DemoArgs) -> DemoOptions {
     let short = demo.short || demo.anchor || demo.links.is_some() || demo.rate.is_some() || demo.failure_mode.is_some();
     if demo.scenarios.is_empty() && !demo.all && !short {
         demo.scenarios.push(crate::demo::edge_lost::EDGE_LOST.to_owned());
-        demo.scenarios.push(crate::pod_scenarios::payroll::PAYROLL_KUBERNETES.to_owned());
+        demo.scenarios.push(crate::scenarios::cost::PAYROLL_KUBERNETES.to_owned());
     }
     let keep_runs = demo.runs.is_some();
     let runs = demo.runs.unwrap_or_else(|| crate::ledger::home().join(format!("run-{}", std::process::id())));

@@ -5,10 +5,10 @@
 //! errors on all requests or on data requests only, gray failure, and a changed health path.
 
 use crate::clock::now_ns;
-use crate::demo::grpc;
-use crate::demo::tls::{Acceptor, Certificates, Stream};
-use crate::kubernetes::ServiceRef;
+use crate::grpc;
+use crate::kube_client::ServiceRef;
 use crate::raw::{BackendLine, LineWriter, ServedRequest};
+use crate::tls::{Acceptor, Certificates, Stream};
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::combinators::UnsyncBoxBody;

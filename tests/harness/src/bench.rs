@@ -93,7 +93,7 @@ pub(crate) struct BenchOptions {
     #[arg(long = "only", alias = "part", value_name = "SECTION")]
     parts: Vec<String>,
     /// Provider failure mode in `outlive`. By default, rotates through all four.
-    #[arg(long, alias = "way", value_name = "MODE", value_parser = crate::args::parse_failure_mode)]
+    #[arg(long, alias = "way", value_name = "MODE", value_parser = crate::scenarios::parse_failure_mode)]
     failure_mode: Option<FailureMode>,
     /// Divide every size in `kubernetes` by this number for a quick run. Targets are not checked in such a run.
     #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=50))]

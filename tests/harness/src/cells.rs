@@ -3,12 +3,6 @@
 
 pub(crate) mod fleet;
 
-use crate::deployment::{DeploymentOptions, TestDeployment};
-use crate::runner::ScenarioRunner;
-use crate::scenarios::{DemoScenario, Step};
-use crate::timeline::Timeline;
-use crate::topology::ControlPlane;
-use anyhow::Result;
 use std::ops::Range;
 
 /// The providers. Each gives its name to a cell and to that cell's client group.
@@ -49,7 +43,7 @@ impl CellScenario {
         }
     }
 
-    fn folder(self) -> &'static str {
+    pub(crate) fn folder(self) -> &'static str {
         match self {
             Self::DrainConflict | Self::Isolated | Self::GlobalStoreDown => CELLS_FOLDER,
             // It needs traffic in the Netherlands. `GlobalStoreDown` forbids them for a while, and traffic has no reason
@@ -59,7 +53,7 @@ impl CellScenario {
         }
     }
 
-    fn headline(self) -> &'static str {
+    pub(crate) fn headline(self) -> &'static str {
         match self {
             Self::Isolated => "AWS is cut off with its users, and its cell keeps deciding for them",
             Self::GlobalStoreDown => "Consul stops: traffic still fails over, but nothing can widen",
@@ -68,23 +62,4 @@ impl CellScenario {
             Self::Migration => "One stretched etcd becomes three cells, and one again, under load",
         }
     }
-}
-
-/// Runs `wanted`. Those with the same folder share a deployment.
-pub(crate) async fn run(wanted: &[CellScenario], options: &DeploymentOptions, timeline: &Timeline) -> Result<()> {
-    for folder in FOLDERS {
-        let own = wanted.iter().filter(|scenario| scenario.folder() == folder);
-        let own: Vec<_> = own.map(|s| DemoScenario::new(s.name(), s.headline(), vec![Step::Cells(*s)])).collect();
-        if own.is_empty() {
-            continue;
-        }
-        timeline.title("Tidegate", "Three simulated clouds, each with its own server, probers, proxies and users.");
-        let servers = ControlPlane::Cells { is_stretched: folder == STRETCHED_FOLDER, round_trip_ms: 0 };
-        let options = DeploymentOptions { runs: options.runs.join(folder), servers, links: None, ..options.clone() };
-        let deployment = TestDeployment::open_cells(options, timeline).await?;
-        let mut runner = ScenarioRunner::run_all(deployment, &own, timeline).await?;
-        runner.replay_all().await;
-        runner.close().await;
-    }
-    Ok(())
 }

@@ -3,75 +3,23 @@
 //!
 //! They run on loopback, the only network on which a feed's key may be sent in plaintext.
 
-use crate::databases::{DatabaseTestbed, Region, TestDatabase, TestDatabaseSpec, WriteLoad};
+use crate::cost_fixtures::{CostFixtures, populate_feeds};
+use crate::databases::{DatabaseTestbed, Region, TestDatabase, TestDatabaseSpec};
 use crate::deployment::{DeploymentOptions, TestDeployment};
-use crate::fleet_dir::{self, FleetConfig};
-use crate::pod_scenarios::payroll::{self, PAYROLL_KUBERNETES};
+use crate::fleet_dir::{self, FleetConfig, US_REGIONS};
+use crate::pod_scenarios::payroll;
 use crate::runner::ScenarioRunner;
+use crate::scenarios::cost::{CLASS, CostStep, PAYROLL, PAYROLL_KUBERNETES, POOL, SPIKE, STORM, has_database};
 use crate::scenarios::{DemoScenario, Step};
 use crate::timeline::{Icon, Timeline};
 use crate::topology::ControlPlane;
 use anyhow::{Context, Result, ensure};
-use std::path::Path;
 use std::time::Duration;
-use tidegate_domain::{CarbonMethod, Endpoint, FeedValue, Fleet, MilliRps, Millis, Name, PicoDollars, RegionName};
+use tidegate_domain::{Endpoint, MilliRps, Millis, Name, PicoDollars, RegionName};
 use tidegate_feeds::{FeedKind, fake::FakeFeeds};
 
-pub(crate) const SPIKE: &str = "price-spike";
-pub(crate) const STORM: &str = "eviction-storm";
-pub(crate) const PAYROLL: &str = "payroll";
-/// Each name is also the run's subdirectory for that scenario's raw files.
-pub(crate) const NAMES: [&str; 4] = [SPIKE, STORM, PAYROLL, PAYROLL_KUBERNETES];
-
-/// The class shown on screen, and the pool that initially carries most of it.
-pub(crate) const CLASS: &str = "payroll/eu";
-pub(crate) const POOL: &str = "azure/westeurope";
-pub(crate) const BELGIUM: &str = "gcp/europe-west1";
-/// Regions of the database members. The first hosts the primary and fails.
-pub(crate) const US_REGIONS: [&str; 3] = ["aws/us-east-1", "gcp/us-east4", "azure/eastus"];
 /// Requests per second per proxy. The scenarios' savings and capacity thresholds are tuned to this rate.
 const RATE: u64 = 100;
-/// Made-up spot prices, in cents per instance-hour.
-const SPOT: [(&str, u64); 8] = [
-    ("aws/ap-southeast-1", 17),
-    ("aws/eu-central-1", 15),
-    ("aws/us-east-1", 12),
-    ("azure/eastus", 16),
-    (POOL, 12),
-    ("gcp/asia-southeast1", 19),
-    ("gcp/europe-west4", 17),
-    ("gcp/us-east4", 14),
-];
-
-/// A step specific to cost scenarios.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum CostStep {
-    /// Waits until every pool has fresh data.
-    AwaitPrices,
-    /// Sets Azure's spot prices to this multiple of their normal value.
-    AzurePrice(u64),
-    /// Waits until [`CLASS`] has left [`POOL`].
-    AwaitMove,
-    /// Runs `tidegate` with these arguments and prints its output.
-    Show(&'static str),
-    /// Sends eviction notices to instances of [`POOL`] at these seconds, and kills each when its notice expires.
-    Storm(&'static [u64]),
-    /// Kills everything in the first region of [`US_REGIONS`] and waits for traffic to leave.
-    KillRegion,
-    /// Waits until another database member accepts writes.
-    AwaitPromotion,
-    /// Explains and replays the decision that responded to the outage.
-    Explain,
-}
-
-/// Fixtures that run alongside the deployment.
-#[derive(Debug)]
-pub(crate) struct CostFixtures {
-    pub feeds: FakeFeeds,
-    pub database: Option<(WriteLoad, TestDatabase)>,
-    /// Id of the decision that responded to the outage.
-    pub decision: u64,
-}
 
 fn scenario(name: &'static str) -> DemoScenario {
     use Step::{Act, After, Before, Cost};
@@ -130,7 +78,7 @@ fn scenario(name: &'static str) -> DemoScenario {
     DemoScenario::new(name, headline, [vec![Cost(CostStep::AwaitPrices), Before, watch(3)], steps].concat())
 }
 
-/// Runs one of [`NAMES`] and leaves its deployment running.
+/// Runs one of [`crate::scenarios::cost::NAMES`] and leaves its deployment running.
 pub(crate) async fn run<'a>(
     name: &'static str,
     defaults: &DeploymentOptions,
@@ -194,11 +142,6 @@ pub(crate) async fn run<'a>(
     Ok(runner)
 }
 
-/// Whether the scenario has a database whose primary fails with us-east-1.
-pub(crate) fn has_database(name: &str) -> bool {
-    [PAYROLL, PAYROLL_KUBERNETES].contains(&name)
-}
-
 /// The priced example, starting from its cheapest placement. Except in [`PAYROLL`], cost is evaluated only for
 /// [`CLASS`].
 fn fleet(name: &str) -> Result<FleetConfig> {
@@ -236,40 +179,11 @@ fn fleet(name: &str) -> Result<FleetConfig> {
     config.with_file("prices.yaml", prices)
 }
 
-/// Loads prices into the fake feeds and writes the server's feed settings. Returns the path of that file.
-fn populate_feeds(feeds: &FakeFeeds, fleet: &Fleet, dir: &Path) -> Result<String> {
-    for pool in fleet.economics.iter().flat_map(|economics| &economics.pools) {
-        let region = fleet.regions[pool.region.at()].name.to_string();
-        feeds.set(&region, FeedValue::OnDemand(pool.list_price));
-        feeds.set(&region, FeedValue::Carbon(pool.carbon.unwrap_or(0), CarbonMethod::AverageLifecycle));
-    }
-    set_spot(feeds, "", 1);
-    let serves = |name: &&str| fleet.regions.iter().any(|r| !r.vantage_only && r.name.to_string() == *name);
-    let serving = || SPOT.iter().map(|spot| spot.0).filter(serves);
-    let regions_of = |provider| serving().filter(|region| region.starts_with(provider)).collect::<Vec<_>>();
-    let [aws, azure, gcp] = ["aws", "azure", "gcp"].map(regions_of);
-    let all = [
-        (FeedKind::AwsSpot, &aws[..]),
-        (FeedKind::AzurePrices, &azure),
-        (FeedKind::GcpPrices, &gcp),
-        (FeedKind::ElectricityMaps, &azure),
-    ];
-    std::fs::create_dir_all(dir)?;
-    Ok(feeds.write_settings(dir, &all, Millis(1_000), Millis(30_000))?.display().to_string())
-}
-
-/// Sets the spot prices of `provider` to `times` normal.
-pub(crate) fn set_spot(feeds: &FakeFeeds, provider: &str, times: u64) {
-    for (region, cents) in SPOT.into_iter().filter(|spot| spot.0.starts_with(provider)) {
-        feeds.set(region, FeedValue::Spot(PicoDollars::DOLLAR.mul_div(cents * times, 100)));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     #[test]
     fn shipped_example_yields_a_fleet_for_each_scenario() {
         let workload_count = |name| super::fleet(name).unwrap().fleet.economics.unwrap().workloads.len();
-        assert_eq!(super::NAMES.map(workload_count), [1, 1, 5, 3]);
+        assert_eq!(crate::scenarios::cost::NAMES.map(workload_count), [1, 1, 5, 3]);
     }
 }

@@ -1,28 +1,31 @@
 //! The `demo`, `rehearse` and `verify-run` subcommands: start a deployment, run scenarios, and report the results.
 
+mod cells;
 pub(crate) mod edge_lost;
-pub(crate) mod grpc;
-pub(crate) mod tls;
+mod results;
 
-use crate::cells::{self, CellScenario};
+use crate::cells::CellScenario;
 use crate::cost_scenarios;
 use crate::databases::scenarios::{DatabaseScenario, outcome};
-use crate::deployment::readiness::drill::{self, DRILL};
 use crate::deployment::{DeploymentOptions, TestDeployment};
-use crate::pod_scenarios::application::{self, APPLICATION_MOVE};
-use crate::pod_scenarios::real_pods::{self, PODS_MOVE};
+use crate::pod_scenarios::{application, real_pods};
+use crate::readiness::drill::{self, DRILL};
+use crate::run_metadata::RUN_FILE;
 use crate::runner::ScenarioRunner;
-use crate::scenarios::{self, DemoScenario, FailureMode};
+use crate::scenarios::application::APPLICATION_MOVE;
+use crate::scenarios::pods::PODS_MOVE;
+use crate::scenarios::{self, DemoScenario, FailureMode, cost};
 use crate::schema::{
     CallsByClass, CostMeasures, DatabaseMeasures, DegradedMeasures, DemoJson, EvictionMeasures, GrpcMeasures,
     RolloutMeasures, ScenarioRow, ServerMeasures, TlsMeasures, VolumeMeasures,
 };
-use crate::summary::{self, RunRecords, SEVERAL_SERVERS_DIR};
+use crate::summary::RunRecords;
 use crate::timeline::{Icon, Timeline, plain_table};
 use crate::topology::ControlPlane;
 use crate::volumes::{self, VolumeScenario};
 use anyhow::{Context, Result, bail, ensure};
 use edge_lost::EDGE_LOST;
+use results::SEVERAL_SERVERS_DIR;
 use std::path::{Path, PathBuf};
 use tidegate_api::render::counted;
 use tidegate_domain::PicoDollars;
@@ -67,8 +70,7 @@ fn selected_scenarios(options: &DemoOptions, network: Option<&str>) -> Result<Ve
     let names = all.iter().map(|s| s.name).chain(DatabaseScenario::ALL.map(DatabaseScenario::name));
     let names =
         names.chain(CellScenario::ALL.map(CellScenario::name)).chain(VolumeScenario::ALL.map(VolumeScenario::name));
-    let names: Vec<&str> =
-        names.chain(cost_scenarios::NAMES).chain([PODS_MOVE, APPLICATION_MOVE, EDGE_LOST, DRILL]).collect();
+    let names: Vec<&str> = names.chain(cost::NAMES).chain([PODS_MOVE, APPLICATION_MOVE, EDGE_LOST, DRILL]).collect();
     if let Some(unknown) = options.scenarios.iter().find(|name| !names.contains(&name.as_str())) {
         bail!("unknown scenario `{unknown}`; expected one of: {}", names.join(", "));
     }
@@ -95,7 +97,7 @@ pub(crate) async fn demo(options: DemoOptions) -> Result<bool> {
     }
     // Each of these runs on its own deployment.
     let separate: Vec<&str> =
-        cost_scenarios::NAMES.into_iter().chain([PODS_MOVE, APPLICATION_MOVE]).filter(|name| requested(name)).collect();
+        cost::NAMES.into_iter().chain([PODS_MOVE, APPLICATION_MOVE]).filter(|name| requested(name)).collect();
     let has_proxies = !wanted.is_empty() || !separate.is_empty();
     ensure!(
         has_proxies || !options.stay,
@@ -198,7 +200,7 @@ async fn run_on_deployment<'a>(
 
 /// Computes the summary from the raw files in `runs`, then prints and writes it. Returns true if every check passed.
 pub(crate) fn report(timeline: &Timeline, runs: &Path, json: Option<&Path>) -> Result<bool> {
-    let summary = summary::summarise_dir(runs)?;
+    let summary = results::summarise_dir(runs)?;
     print_summary(timeline, &summary);
     crate::raw::write_json(json, &summary)?;
     Ok(summary.ok)
@@ -208,7 +210,7 @@ pub(crate) fn report(timeline: &Timeline, runs: &Path, json: Option<&Path>) -> R
 fn ensure_unused(dir: &Path) -> Result<()> {
     std::fs::create_dir_all(dir)?;
     let files = [
-        summary::RUN_FILE,
+        RUN_FILE,
         "marks.jsonl",
         outcome::FOLDER,
         volumes::FOLDER,
@@ -218,7 +220,7 @@ fn ensure_unused(dir: &Path) -> Result<()> {
         EDGE_LOST,
         DRILL,
     ];
-    let used = files.iter().chain(&cost_scenarios::NAMES).chain(&cells::FOLDERS).any(|name| dir.join(name).exists());
+    let used = files.iter().chain(&cost::NAMES).chain(&crate::cells::FOLDERS).any(|name| dir.join(name).exists());
     ensure!(!used, "{} already contains a run: choose an empty directory", dir.display());
     Ok(())
 }
@@ -356,7 +358,7 @@ fn cost_line(m: &CostMeasures) -> String {
     let [peak, end] =
         [m.hourly_peak_micros, m.hourly_end_micros].map(|micros| PicoDollars(i128::from(micros) * 1_000_000));
     let when = m.spike_to_move_ms.map_or_else(String::new, |ms| format!(", {} s into the price spike", ms / 1_000));
-    let (class, moves) = (cost_scenarios::CLASS, counted(m.moves as usize, "time"));
+    let (class, moves) = (cost::CLASS, counted(m.moves as usize, "time"));
     let (refusals, permitted) =
         (counted(m.refusals as usize, "evaluation"), counted(m.belgium_open as usize, "request"));
     format!(

@@ -7,28 +7,26 @@ mod connect_timeout;
 mod control;
 pub mod dns;
 mod machines;
-pub mod readiness;
+mod payslips;
 mod scrape;
 mod volumes;
 
 use crate::backend::{self, BASELINE_PROXY, BackendSpec};
-use crate::demo::grpc;
-use crate::demo::tls::{Certificates, SIDECAR};
 use crate::envoy;
 use crate::etcd::Etcd;
 use crate::fleet_dir::{self, FleetConfig};
 use crate::load::{LoadSpec, LoadTarget};
 use crate::network::{Interconnect, Network, Site, is_within};
-use crate::process::output;
-use crate::process::{Process, ProcessSpec};
+use crate::process::{Process, ProcessSpec, output};
 use crate::programs::{self, Secrets};
 use crate::raw::{AttemptCounts, AttemptsLine, LineWriter};
 use crate::relay::{Delays, LatencyMatrix};
+use crate::run_metadata::{RUN_FILE, RunMetadata};
 use crate::server_api::{ApiClient, EventLog};
 use crate::subscribers::SubscriberSpec;
-use crate::summary::{RUN_FILE, RunMetadata};
 use crate::testbed::BaseTestbed;
 use crate::timeline::{Icon, Timeline};
+use crate::tls::{Certificates, SIDECAR};
 use crate::topology::{ControlPlane, Groups, Layout, OUTSIDE, Proxy, Region, Sites, Topology, lay_out};
 use crate::wait::{until_some, wait_for_listener};
 use anyhow::{Context, Result, bail, ensure};
@@ -171,7 +169,7 @@ pub(crate) struct TestDeployment {
     pub envoy: Option<PathBuf>,
     running: BTreeMap<String, Process>,
     /// Cluster agents that start after the server.
-    agents: Vec<ProcessSpec>,
+    pub agents: Vec<ProcessSpec>,
     tasks: tokio::task::JoinSet<()>,
     /// Attempt counts by proxy, shared by the periodic reader and the readings taken at marks.
     pub counts: BTreeMap<String, SharedHostCounts>,
@@ -233,7 +231,7 @@ impl TestDeployment {
             fleet_dir::concentrate(&mut fleet, &topology);
         }
         if options.tls {
-            let certificates = Certificates::generate(testbed.paths.file("tls"), &[&topology.host, grpc::DOMAIN])?;
+            let certificates = Certificates::generate(testbed.paths.file("tls"), &[&topology.host, payslips::DOMAIN])?;
             for service in &mut fleet.services {
                 certificates.secure(service);
             }
@@ -264,11 +262,11 @@ impl TestDeployment {
 
     /// Adds the gRPC service and its sidecar, and starts the service's backends. Call before [`Self::start_all`].
     pub(crate) fn add_grpc_service(&mut self) -> Result<()> {
-        self.policy.push(grpc::add_service(&self.fleet, &self.testbed.network, &mut self.topology)?);
-        for name in grpc::REGIONS {
+        self.policy.push(payslips::add_service(&self.fleet, &self.testbed.network, &mut self.topology)?);
+        for name in payslips::REGIONS {
             let region = self.region(name)?;
             let mut spec = self.backend_spec(&region);
-            spec.endpoints.retain(|endpoint, _| endpoint.starts_with(grpc::SERVICE));
+            spec.endpoints.retain(|endpoint, _| endpoint.starts_with(payslips::SERVICE));
             self.start_with_spec(&format!("backend {name}"), &region.site, "backend", &spec)?;
         }
         Ok(())
@@ -302,7 +300,7 @@ impl TestDeployment {
         self.watch_attempts()
     }
 
-    fn start_references(&mut self) -> Result<()> {
+    pub(crate) fn start_references(&mut self) -> Result<()> {
         for (name, at) in self.topology.references.clone() {
             self.start_helper(&format!("reference {name}"), OUTSIDE, &["reference", &at.to_string()])?;
         }
@@ -314,7 +312,7 @@ impl TestDeployment {
         groups.into_iter().collect()
     }
 
-    fn start_backends(&mut self, machines: Option<&str>) -> Result<()> {
+    pub(crate) fn start_backends(&mut self, machines: Option<&str>) -> Result<()> {
         for region in self.topology.regions.clone() {
             let mut spec = self.backend_spec(&region);
             let listed =
@@ -351,7 +349,7 @@ impl TestDeployment {
         self.paths.file(&format!("{}.sock", region.replace('/', "-")))
     }
 
-    async fn start_proxies(&mut self, timeline: &Timeline) -> Result<()> {
+    pub(crate) async fn start_proxies(&mut self, timeline: &Timeline) -> Result<()> {
         for proxy in self.proxies() {
             match (proxy.name.as_str(), self.envoy.clone()) {
                 (BASELINE_PROXY, Some(envoy)) => {
@@ -440,7 +438,7 @@ impl TestDeployment {
     }
 
     /// Starts a load generator for `proxies`. Its `name` begins with `load`.
-    async fn start_load(&mut self, name: &str, site: &str, proxies: Vec<Proxy>) -> Result<()> {
+    pub(crate) async fn start_load(&mut self, name: &str, site: &str, proxies: Vec<Proxy>) -> Result<()> {
         let streams = self.fleet.services[0].routes.iter().any(|route| route.prefix == "/stream");
         let targets = proxies.into_iter().map(|p| {
             let (mut parts, grpc) = (self.topology.class_shares(&p), p.name == SIDECAR);
@@ -454,8 +452,8 @@ impl TestDeployment {
                 stream_class: widest.filter(|_| streams && !grpc).map(|x| x.class.clone()).unwrap_or_default(),
                 name: p.name,
                 address: p.address,
-                host: if grpc { grpc::DOMAIN.to_owned() } else { self.topology.host.clone() },
-                rate: if grpc { grpc::RATE } else { self.options.rate },
+                host: if grpc { payslips::DOMAIN.to_owned() } else { self.topology.host.clone() },
+                rate: if grpc { payslips::RATE } else { self.options.rate },
                 tls: self.topology.tls.clone().filter(|_| !grpc),
                 grpc,
                 parts,
@@ -630,6 +628,10 @@ impl TestDeployment {
             *by_kind.entry(kind.to_owned()).or_insert(0.0) += seconds;
         }
         by_kind
+    }
+    /// The processes, by name.
+    pub(crate) fn running(&self) -> &BTreeMap<String, Process> {
+        &self.running
     }
     /// Pid of a running process, for display.
     pub(crate) fn pid(&self, name: &str) -> Option<u32> {

@@ -2,9 +2,9 @@
 //!
 //! The Envoy that Tidegate controls is configured by `tidegate bootstrap envoy` instead.
 
-use crate::demo::tls::{BACKEND_HOST, CLIENT, Certificates, LISTENER};
 use crate::paths::tool;
 use crate::raw::AttemptCounts;
+use crate::tls::{BACKEND_HOST, CLIENT, Certificates, LISTENER};
 use crate::topology::{Class, Proxy, Topology};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

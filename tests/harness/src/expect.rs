@@ -2,9 +2,11 @@
 
 mod priced;
 
-use crate::cost_scenarios::US_REGIONS;
-use crate::pod_scenarios::real_pods::PODS_MOVE;
-use crate::scenarios::{BAD_ROLLOUT, DEAD_CLOUD, LEADER_KILLED, ROLLING_UPGRADE};
+use crate::fleet_dir::US_REGIONS;
+use crate::scenarios::application::APPLICATION_MOVE;
+use crate::scenarios::cost::has_database;
+use crate::scenarios::pods::PODS_MOVE;
+use crate::scenarios::{BAD_ROLLOUT, DEAD_CLOUD, FAR, LEADER_KILLED, ROLLING_UPGRADE};
 use crate::schema::{ProxyCount, ScenarioRow};
 
 /// Maximum share of requests that fail, excluding shed ones, in the 10 s after two of three providers go down. In
@@ -58,7 +60,7 @@ fn violations(row: &ScenarioRow) -> Vec<String> {
         }
     };
     // The runner has waited for these two, but they must also appear in the server's recorded events.
-    let missing = |time: Option<i64>| u64::from(row.is_outage() && time.is_none());
+    let missing = |time: Option<i64>| u64::from(is_outage(row) && time.is_none());
     expect_zero(missing(m.fault_to_verdict_ms), "verdict is missing from the server's events");
     expect_zero(missing(m.fault_to_all_acked_ms), "acknowledgement by all proxies is missing from the record");
     let failed = m.failed_get + m.failed_post;
@@ -246,6 +248,12 @@ fn shares(row: &ScenarioRow) -> Vec<String> {
         share(m.left_out, m.requests + m.left_out, MAX_UNSENT, "to be sent on time, which invalidates the run");
     }
     out
+}
+
+/// Whether the scenario includes a failure that must produce a verdict.
+fn is_outage(row: &ScenarioRow) -> bool {
+    let others = [APPLICATION_MOVE, "capacity-cascade", "two-providers", "control-plane-death", FAR, DEAD_CLOUD];
+    row.name.starts_with("provider-") || has_database(&row.name) || others.contains(&row.name.as_str())
 }
 
 #[cfg(test)]

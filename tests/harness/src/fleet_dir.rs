@@ -1,6 +1,7 @@
 //! Builds a run's configuration from the shipped example and writes it as the documents that the server reads. Only
 //! addresses, TLS, and the prices and rules that a scenario changes, differ from the example.
 
+pub(crate) mod clusters;
 mod proxies;
 
 use crate::fleet_builder::{document, file};
@@ -14,6 +15,10 @@ use tidegate_domain::{
 
 /// The written file that has the client groups, and nothing else.
 pub(crate) const CLIENTS_FILE: &str = "clients.yaml";
+/// The example's region in Belgium, which the classes with residency rules may not use.
+pub(crate) const BELGIUM: &str = "gcp/europe-west1";
+/// The example's regions in the United States. In the cost scenarios, the first hosts the database primary and fails.
+pub(crate) const US_REGIONS: [&str; 3] = ["aws/us-east-1", "gcp/us-east4", "azure/eastus"];
 
 /// A fleet with its policy documents.
 #[derive(Debug, Clone)]
@@ -446,5 +451,16 @@ mod tests {
         assert!(Groups::of(&config.fleet).is_ok());
         let names: Vec<String> = config.fleet.providers.iter().map(|p| p.name.to_string()).collect();
         assert!(["aws", "azure", "gcp"].iter().all(|p| names.iter().any(|n| n == p)), "{names:?}");
+    }
+    #[test]
+    fn the_shipped_matrix_names_every_region_of_the_example() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../simulator/scenarios/latency/invented.csv");
+        let matrix = crate::relay::LatencyMatrix::read(Path::new(path)).expect("matrix");
+        let fleet = example().expect("example").fleet;
+        for a in &fleet.regions {
+            for b in &fleet.regions {
+                matrix.one_way(&a.name.to_string(), &b.name.to_string()).expect("a round-trip time");
+            }
+        }
     }
 }

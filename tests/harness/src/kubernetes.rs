@@ -22,7 +22,7 @@ pub(crate) use control_plane::Host;
 pub use control_plane::{ControlPlane, Rates};
 pub use fake_cloud::FakeCloud;
 pub use fake_gateway::FakeGateway;
-pub(crate) use fake_gateway::{ServiceRef, open_backend_spec};
+pub(crate) use fake_gateway::open_backend_spec;
 pub use fake_nodes::{FakeNodes, NodeOptions};
 
 use crate::paths::{tool, tools};

@@ -5,6 +5,15 @@
 //!
 //! Every set-up is built from the same parts: [`paths`] for its directory and programs, [`ports`], [`Process`],
 //! [`until`] and [`skip()`]. One that needs a network of its own builds on [`BaseTestbed`].
+//!
+//! The modules form layers, and none imports from a later one:
+//!
+//! 1. Hosts and formats: `network`, `process`, `etcd`, `testbed`, `tls`, `raw` and `schema`.
+//! 2. The parts of a fleet: `backend`, `load`, `topology`, `fleet_builder`, `fleet_dir`, `programs` and `kubernetes`.
+//! 3. Running fleets: `databases`, `deployment` and `large_fleet`.
+//! 4. The steps of `scenarios`, the `runner` that executes them, and the `summary` of their records.
+//! 5. Suites: `cost_scenarios`, `pod_scenarios`, `volumes`, `readiness` and `everyday`.
+//! 6. The `demo`, and its command line in `args`.
 
 mod args;
 mod backend;
@@ -12,6 +21,7 @@ mod bench;
 mod cells;
 mod clock;
 pub mod consul;
+mod cost_fixtures;
 mod cost_scenarios;
 pub mod databases;
 mod demo;
@@ -24,7 +34,9 @@ pub mod everyday;
 mod expect;
 pub mod fleet_builder;
 mod fleet_dir;
+mod grpc;
 pub mod interop;
+mod kube_client;
 pub mod kubernetes;
 pub mod large_fleet;
 mod ledger;
@@ -36,8 +48,10 @@ pub mod ports;
 mod process;
 mod programs;
 mod raw;
+pub mod readiness;
 mod reference;
 mod relay;
+mod run_metadata;
 mod runner;
 mod scenarios;
 mod schedule;
@@ -49,13 +63,13 @@ mod subscribers;
 mod summary;
 mod testbed;
 mod timeline;
+mod tls;
 mod topology;
 pub mod volumes;
 mod wait;
 
 pub use args::main;
 pub use deployment::dns as dns_deployment;
-pub use deployment::readiness;
 pub use process::{Process, log_tails};
 pub use skip::{skip, skip_unsupported};
 pub use testbed::BaseTestbed;

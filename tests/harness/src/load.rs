@@ -5,10 +5,10 @@
 
 use crate::backend::{CLASS_HEADER, ENDPOINT_HEADER, ID_HEADER, PROXY_HEADER};
 use crate::clock::now_ns;
-use crate::demo::grpc;
-use crate::demo::tls::{Certificates, Stream};
+use crate::grpc;
 use crate::raw::{LineWriter, LoadLine, RequestOutcome, SentRequest};
 use crate::schedule::{ClassShare, Schedule, ScheduledRequest};
+use crate::tls::{Certificates, Stream};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method, Request};

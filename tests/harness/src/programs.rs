@@ -1,10 +1,10 @@
 //! Builds the command lines of the other Tidegate programs.
 
-use crate::demo::tls::SIDECAR;
 use crate::dns::hierarchy::NameServer;
 use crate::paths::{Paths, write_private};
 use crate::process::ProcessSpec;
 use crate::raw::AttemptCounts;
+use crate::tls::SIDECAR;
 use crate::topology::{Proxy, ServerAddresses, Topology, Vantage};
 use anyhow::Result;
 use std::collections::BTreeMap;

@@ -13,16 +13,17 @@ mod pods;
 mod rollout;
 mod splits;
 
+pub(crate) use application::ApplicationDatabase;
 pub(crate) use pods::follow_pods;
 
 use crate::backend::BASELINE_PROXY;
 use crate::clock::now_ns;
 use crate::deployment::TestDeployment;
 use crate::raw::{LineWriter, Mark, MarkKind};
+use crate::run_metadata::CONTROL_SUFFIX;
 use crate::scenarios::{DemoScenario, FailureMode, RAMP_TIMEOUT, Step};
 use crate::server_api::Split;
 use crate::starvation::StarvationMonitor;
-use crate::summary::CONTROL_SUFFIX;
 use crate::timeline::{Icon, Timeline, split_table};
 use crate::topology::ControlPlane;
 use crate::wait::until_some;
@@ -39,8 +40,8 @@ const SETTLE_MARGIN: Duration = Duration::from_secs(2);
 pub(crate) struct ScenarioRunner<'a> {
     pub clusters: Vec<crate::kubernetes::Cluster>,
     pub deployment: TestDeployment,
-    pub cost_fixtures: Option<crate::cost_scenarios::CostFixtures>,
-    pub application_database: Option<crate::pod_scenarios::application::ApplicationDatabase>,
+    pub cost_fixtures: Option<crate::cost_fixtures::CostFixtures>,
+    pub application_database: Option<ApplicationDatabase>,
     marks: LineWriter,
     timeline: &'a Timeline,
     /// Name of the current scenario, including the suffix of a control run.

@@ -1,6 +1,9 @@
 //! Scenario definitions: the steps of each and what must be observed. They are executed by the scenario runner.
 
+pub(crate) mod application;
+pub(crate) mod cost;
 mod outlive;
+pub(crate) mod pods;
 
 use crate::topology::ControlPlane;
 pub(crate) use outlive::{
@@ -92,11 +95,11 @@ pub(crate) enum Step {
     /// Restarts the edge while no server is running.
     RestartEdge,
     /// Changes prices, evicts instances or waits for a cost decision.
-    Cost(crate::cost_scenarios::CostStep),
+    Cost(cost::CostStep),
     /// Checks or prints the pods of the Kubernetes clusters.
-    Pods(crate::pod_scenarios::PodStep),
+    Pods(pods::PodStep),
     /// Breaks, repairs or checks an application of several Deployments.
-    Application(crate::pod_scenarios::application::ApplicationStep),
+    Application(application::ApplicationStep),
     /// Runs a whole scenario of cells.
     Cells(crate::cells::CellScenario),
     /// Starts the control run, which has no residency rules and so must record forbidden requests.
@@ -373,6 +376,12 @@ fn bad_rollout() -> DemoScenario {
 
 /// Name of [`bad_rollout`].
 pub(crate) const BAD_ROLLOUT: &str = "bad-rollout";
+
+/// Parses the value of `--failure-mode`.
+pub(crate) fn parse_failure_mode(text: &str) -> Result<FailureMode, String> {
+    let mode = PROVIDER_FAILURE_MODES.into_iter().find(|mode| mode.name() == text);
+    mode.ok_or_else(|| format!("expected one of {}", PROVIDER_FAILURE_MODES.map(FailureMode::name).join(", ")))
+}
 
 #[cfg(test)]
 mod tests {

@@ -1,7 +1,6 @@
 //! Schema of the JSON that the demo writes, filled in by `summary`. Other tools read it, so keys may be added but never
 //! renamed or removed.
 
-use crate::scenarios::{DEAD_CLOUD, FAR};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -43,17 +42,6 @@ pub(crate) struct ScenarioRow {
     /// Checks that failed on a starved machine, which could explain them. The scenario has not passed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inconclusive: Vec<String>,
-}
-
-impl ScenarioRow {
-    /// Whether the scenario includes a failure that must produce a verdict.
-    pub(crate) fn is_outage(&self) -> bool {
-        self.name.starts_with("provider-")
-            || crate::cost_scenarios::has_database(&self.name)
-            || self.name == crate::pod_scenarios::application::APPLICATION_MOVE
-            || ["capacity-cascade", "two-providers", "control-plane-death", FAR, DEAD_CLOUD]
-                .contains(&self.name.as_str())
-    }
 }
 
 /// Impact of a primary change on a database's writers.

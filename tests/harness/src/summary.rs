@@ -15,23 +15,17 @@ mod span;
 
 use crate::backend::BASELINE_PROXY;
 use crate::clock::ms_between;
-use crate::demo::edge_lost;
 use crate::expect;
-use crate::pod_scenarios::application::APPLICATION_MOVE;
-use crate::pod_scenarios::real_pods;
 use crate::raw::{
     AttemptsLine, BackendLine, DomainCheck, LoadLine, Mark, MarkKind, ReceivedResponse, RequestOutcome, SentRequest,
     ServedRequest, ServerLine, Traffic, read_lines,
 };
+use crate::run_metadata::{CONTROL_SUFFIX, RUN_FILE, RunMetadata};
 use crate::schema::{DemoJson, LastFailed, Measures, ProxyCount, ScenarioRow};
-use crate::topology::Topology;
-use serde::{Deserialize, Serialize};
 use span::ScenarioSpan;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 
-/// Name of the run's metadata file.
-pub(crate) const RUN_FILE: &str = "run.json";
 /// Measurement window after a fault.
 const WINDOW_NS: u64 = 10_000_000_000;
 /// A GET slower than this counts as late.
@@ -42,67 +36,6 @@ const LIMIT_WINDOW_NS: u64 = 1_000_000_000;
 const ACTIVITY_WINDOW_NS: u64 = 5_000_000_000;
 /// Minimum number of requests in that window for later silence to be significant.
 const MIN_ACTIVE_REQUESTS: u64 = 10;
-/// Name suffix of a scenario's control run.
-pub(crate) const CONTROL_SUFFIX: &str = "/control";
-
-/// Contents of `run.json`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RunMetadata {
-    pub version: u32,
-    /// Version of the real Envoy, or empty.
-    pub envoy_version: String,
-    pub topology: Topology,
-    /// Proxies that ran.
-    pub proxies: Vec<String>,
-    /// Number of proxies and synthetic subscribers that must acknowledge each plan.
-    pub subscribers: u64,
-    /// Scenarios that were scheduled to run.
-    #[serde(rename = "stories")]
-    pub scenarios: Vec<String>,
-}
-
-/// Subdirectory for the scenarios that run with a server in each provider.
-pub(crate) const SEVERAL_SERVERS_DIR: &str = "several-servers";
-
-/// Summarises a run's directory, including its subdirectories.
-pub(crate) fn summarise_dir(dir: &Path) -> anyhow::Result<DemoJson> {
-    let volumes = crate::volumes::rows(dir)?;
-    let edge_lost = edge_lost::Outcome::read(dir)?;
-    let has_namespaces = !volumes.is_empty() || edge_lost.as_ref().is_some_and(|outcome| outcome.skipped.is_none());
-    let network = if has_namespaces { "namespaces" } else { "loopback" };
-    // Each of these scenarios has raw files of its own kind.
-    let mut without_load = [crate::databases::scenarios::outcome::rows(dir)?, volumes].concat();
-    without_load.extend(edge_lost.as_ref().map(edge_lost::Outcome::row));
-    without_load.extend(crate::deployment::readiness::drill::row(dir)?);
-    let skipped = real_pods::skipped_row(dir);
-    let parts = [SEVERAL_SERVERS_DIR].iter().chain(&crate::cost_scenarios::NAMES).chain(&[real_pods::PODS_MOVE]);
-    let parts = parts.chain(&[APPLICATION_MOVE]).chain(&crate::cells::FOLDERS);
-    let parts: Vec<_> = parts.map(|part| dir.join(part)).filter(|part| part.exists()).collect();
-    let mut all = if (without_load.is_empty() && parts.is_empty() && skipped.is_none()) || dir.join(RUN_FILE).exists() {
-        RunRecords::read(dir)?.summarise()
-    } else {
-        DemoJson { ok: true, network: network.to_owned(), ..DemoJson::default() }
-    };
-    for part in parts {
-        let part = RunRecords::read(&part)?.summarise();
-        if all.scenarios.is_empty() {
-            all.network = part.network;
-        }
-        all.envoy_version = part.envoy_version;
-        all.ok &= part.ok;
-        all.scenarios.extend(part.scenarios);
-        all.inconsistencies.extend(part.inconsistencies);
-    }
-    all.envoy_version = crate::databases::scenarios::outcome::envoy_version(dir)?.unwrap_or(all.envoy_version);
-    if let Some(outcome) = edge_lost
-        && all.envoy_version.is_empty()
-    {
-        all.envoy_version = outcome.envoy_version;
-    }
-    all.ok &= without_load.iter().all(|row| row.violations.is_empty() && row.inconclusive.is_empty());
-    all.scenarios.extend(without_load.into_iter().chain(skipped));
-    Ok(all)
-}
 
 /// All records of one run.
 #[derive(Debug, Clone, Default)]
@@ -138,7 +71,7 @@ impl RunRecords {
         let mut run = Self {
             metadata,
             marks: read_lines(&dir.join("marks.jsonl"))?,
-            database: crate::databases::scenarios::outcome::row(dir, crate::cost_scenarios::PAYROLL)?,
+            database: crate::databases::scenarios::outcome::row(dir, crate::scenarios::cost::PAYROLL)?,
             ..Self::default()
         };
         let mut names: Vec<_> = std::fs::read_dir(dir)?.filter_map(|e| e.ok().map(|e| e.path())).collect();

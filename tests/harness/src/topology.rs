@@ -1,9 +1,9 @@
 //! Maps a validated fleet to the harness's addresses, limits and load.
 
-use crate::demo::tls::Certificates;
 use crate::network::Network;
 use crate::ports::free_address;
 use crate::schedule::ClassShare;
+use crate::tls::Certificates;
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +12,8 @@ use tidegate_domain::{ClassMatch, Fleet, Permitted};
 
 /// Port of every backend, for both data and health checks.
 pub(crate) const DATA_PORT: u16 = 8080;
+/// Requests per second per proxy in a fleet with cells. Each client group has two proxies.
+pub(crate) const CELL_RATE: u64 = 20;
 /// Site of the single server, the reference hosts and the load generator.
 pub(crate) const OUTSIDE: &str = "outside";
 
@@ -115,7 +117,7 @@ impl ControlPlane {
         match self {
             Self::Single => 200,
             Self::EachProvider => 60,
-            Self::Cells { .. } => crate::cells::fleet::RATE,
+            Self::Cells { .. } => CELL_RATE,
         }
     }
 }

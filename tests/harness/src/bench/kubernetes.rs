@@ -6,7 +6,7 @@ mod outage;
 mod setup;
 
 use super::{BenchOptions, BenchRunner};
-use crate::pod_scenarios::application::APPLICATION_MOVE;
+use crate::scenarios::application::APPLICATION_MOVE;
 use crate::schema::BenchRow;
 use anyhow::{Context, Result};
 use setup::Bench;

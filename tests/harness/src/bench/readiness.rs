@@ -3,10 +3,7 @@
 
 use super::entry::{self, DRILL_LOCKOUT, Tally, WAY_IN};
 use super::{BenchOptions, BenchRunner, host_info, load_average, row};
-use crate::deployment::readiness::drill;
-use crate::deployment::readiness::{
-    BrokenPart, CASES, Case, FleetKind, Outcome, RestartOutcome, play, restart_every_part,
-};
+use crate::readiness::{BrokenPart, CASES, Case, FleetKind, Outcome, RestartOutcome, drill, play, restart_every_part};
 use crate::schema::BenchRow;
 use anyhow::{Context, Result, bail, ensure};
 use futures::StreamExt;

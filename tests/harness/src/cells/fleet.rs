@@ -3,14 +3,12 @@
 use super::{CELLS, MAIN, PROVIDERS, STRETCHED};
 use crate::fleet_builder::{FleetBuilder, ServingRegion, document, file};
 use crate::fleet_dir::{self, FleetConfig};
-use crate::topology::Topology;
+use crate::topology::{CELL_RATE, Topology};
 use anyhow::Result;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidegate_domain::Bps;
 
-/// Requests per second per proxy. Each client group has two proxies.
-pub(crate) const RATE: u64 = 20;
 /// The regions' capacity as a percentage of their safe limit.
 pub(crate) const CAPACITY_PERCENT: u64 = 125;
 /// The first two of each provider have a prober. No class is permitted in Belgium.
@@ -114,7 +112,7 @@ impl Revision {
             "routes": [{"prefix": "/", "timeout": "2s", "perTryTimeout": "400ms", "retries": 7}],
             "healthCheck": {"http": {"path": "/healthz"}, "interval": "500ms", "timeout": "400ms",
                 "unhealthyAfter": 2, "healthyAfter": 3},
-            "classes": [class("eu", &europe, RATE * 3 / 2), class("de", &["DE"], RATE / 2)],
+            "classes": [class("eu", &europe, CELL_RATE * 3 / 2), class("de", &["DE"], CELL_RATE / 2)],
             "endpoints": (0..REGIONS.len()).map(endpoint).collect::<Value>(),
         })
     }

@@ -2,17 +2,16 @@
 //! member of Consul, or a server and a member of one stretched etcd, or both during a migration.
 
 use super::{DeploymentOptions, TestDeployment};
-use crate::cells::fleet::{RATE, Revision, group};
+use crate::cells::fleet::{Revision, group};
 use crate::cells::{CELLS, MAIN, PROVIDERS, STRETCHED};
 use crate::consul::{Consul, ConsulHost};
 use crate::etcd::Etcd;
 use crate::network::{Site, is_within};
-use crate::process::ProcessSpec;
-use crate::process::output;
+use crate::process::{ProcessSpec, output};
 use crate::relay::Delays;
 use crate::server_api::Split;
 use crate::timeline::{Icon, Timeline};
-use crate::topology::{ControlPlane, Proxy, Topology};
+use crate::topology::{CELL_RATE, ControlPlane, Proxy, Topology};
 use crate::wait::{until_every, wait_for_listener};
 use crate::{fleet_dir, programs};
 use anyhow::{Context, Result, ensure};
@@ -54,7 +53,7 @@ impl TestDeployment {
     /// Starts the fleet of the cell scenarios, and waits until requests flow in every provider.
     pub(crate) async fn open_cells(options: DeploymentOptions, timeline: &Timeline) -> Result<Self> {
         let is_stretched = matches!(options.servers, ControlPlane::Cells { is_stretched: true, .. });
-        let options = DeploymentOptions { rate: RATE, subscribers: 0, edges: true, ..options };
+        let options = DeploymentOptions { rate: CELL_RATE, subscribers: 0, edges: true, ..options };
         let mut this = Self::prepare(options, Revision::BOTH.config()?, timeline)?;
         ensure!(this.network.name() != "loopback", "cells need network namespaces: run as root, without --loopback");
         let (revision, servers) =

@@ -22,7 +22,7 @@ const PREFIX: &str = "/tidegate";
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl TestDeployment {
-    pub(super) async fn start_control(&mut self, flags: &[String], timeline: &Timeline) -> Result<()> {
+    pub(crate) async fn start_control(&mut self, flags: &[String], timeline: &Timeline) -> Result<()> {
         let documents = fleet_dir::documents(&self.fleet, &self.policy)?;
         fleet_dir::write(&self.paths.file("fleet"), &documents)?;
         if self.options.servers == ControlPlane::EachProvider {
@@ -135,7 +135,7 @@ impl TestDeployment {
         }
     }
 
-    pub(super) fn store(&self) -> Result<&Etcd> {
+    pub(crate) fn store(&self) -> Result<&Etcd> {
         self.etcd.as_ref().context("this deployment has no etcd")
     }
 

@@ -78,7 +78,7 @@ pub struct DnsDeployment {
     pub(crate) deployment: TestDeployment,
     options: DnsOptions,
     /// Whether the names tell probers to use unbound, without which no host is verified.
-    pub(super) is_resolver_declared: bool,
+    pub(crate) is_resolver_declared: bool,
 }
 
 impl DnsDeployment {
@@ -155,7 +155,7 @@ impl DnsDeployment {
     }
 
     /// Applies the configuration with the groups' addresses, the DNS names and the zone.
-    pub(super) async fn declare_edges(&self) -> Result<()> {
+    pub(crate) async fn declare_edges(&self) -> Result<()> {
         let mut added = GROUPS.map(|group| fleet::edge_document(&group, &self.addresses(group))).to_vec();
         let resolver = if self.is_resolver_declared { Some(self.resolver_address(DnsProgram::Unbound)?) } else { None };
         added.extend(fleet::name_documents(self.options.ttl, resolver));

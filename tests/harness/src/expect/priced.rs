@@ -1,6 +1,6 @@
 //! Invariants of the cost scenarios. The timings in `payroll` are product guarantees, so they are checked here too.
 
-use crate::cost_scenarios::{NAMES, SPIKE, STORM, has_database};
+use crate::scenarios::cost::{NAMES, SPIKE, STORM, has_database};
 use crate::schema::ScenarioRow;
 
 /// 15 minutes of simulated prices, which is longer than the short spike that must not cause a move.
@@ -50,7 +50,7 @@ pub(super) fn violations(row: &ScenarioRow) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cost_scenarios::PAYROLL;
+    use crate::scenarios::cost::PAYROLL;
     use crate::schema::{CostMeasures, DatabaseMeasures, EvictionMeasures, Measures};
 
     type Change = fn(&mut Measures, &mut CostMeasures, &mut EvictionMeasures);

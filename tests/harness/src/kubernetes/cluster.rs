@@ -1,7 +1,8 @@
 //! A cluster of a scenario or benchmark: a control plane with nodes, and the agent's shipped permissions.
 
 use super::real_node::{PodNetwork, RealNode};
-use super::{ControlPlane, FakeNodes, NodeOptions, ServiceRef, program};
+use super::{ControlPlane, FakeNodes, NodeOptions, program};
+use crate::kube_client::ServiceRef;
 use anyhow::{Context, Result};
 use k8s_openapi::api::apps::v1::Deployment;
 use kube::Api;

@@ -2,13 +2,13 @@
 
 use super::program;
 use crate::etcd::Etcd;
+use crate::kube_client::connect;
 use crate::ledger::{Slot, home};
 use crate::network::Network;
 use crate::paths::write_private;
 use crate::process::{Process, ProcessSpec};
 use crate::wait::until_every;
 use anyhow::{Context, Result, ensure};
-use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::json;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -189,15 +189,6 @@ impl ControlPlane {
         self.api_server = self.api_server.spec.start(&self.host.network, &self.host.slot)?;
         self.wait_for("/readyz").await
     }
-}
-
-/// A client for a kubeconfig that neither retries nor uses a proxy.
-pub(super) async fn connect(kubeconfig: &Path) -> Result<kube::Client> {
-    crate::install_crypto();
-    let file = Kubeconfig::read_from(kubeconfig)?;
-    let mut config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
-    (config.proxy_url, config.default_retry) = (None, false);
-    Ok(config.try_into()?)
 }
 
 fn spawn(host: &Host, dir: &Path, name: &str, args: Vec<String>) -> Result<Process> {

@@ -2,14 +2,18 @@
 //!
 //! The scenario `application-move` loses a cloud under it and under its external database. The benchmark drains it.
 
-use super::{PodStep, RECEIVER, SOURCE, cluster_document, placement_document, two_regions};
-use crate::cost_scenarios::CostStep;
 use crate::databases::{ExternalPostgres, PRIMARY, STANDBY, WriteLoad};
 use crate::deployment::{DeploymentOptions, TestDeployment};
 use crate::fleet_builder::{document, file};
+use crate::fleet_dir::clusters::{RECEIVER, SOURCE, cluster_document, placement_document, two_regions};
 use crate::fleet_dir::{self, FleetConfig};
 use crate::kubernetes::{self, Cluster, ControlPlane, FakeNodes, NodeOptions, Rates, workload_manifest};
-use crate::runner::ScenarioRunner;
+use crate::runner::{ApplicationDatabase, ScenarioRunner};
+use crate::scenarios::application::{
+    APPLICATION_MOVE, ApplicationStep, FRONTEND, SLOW_BACKEND, SLOW_START_SECONDS, SOURCE_PROVIDER, TIMEOUT,
+};
+use crate::scenarios::cost::CostStep;
+use crate::scenarios::pods::PodStep;
 use crate::scenarios::{DemoScenario, Step};
 use crate::timeline::Timeline;
 use crate::topology::{self, DATA_PORT};
@@ -20,28 +24,17 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tidegate_domain::Millis;
 
-/// Also the scenario's subdirectory of a run.
-pub(crate) const APPLICATION_MOVE: &str = "application-move";
 /// The benchmark's scenario.
 const APPLICATION_DRAIN: &str = "application-drain";
 
-/// The provider of [`SOURCE`].
-pub(crate) const SOURCE_PROVIDER: &str = "aws";
 const FROM: &str = "aws-de-1";
 const TO: &str = "gcp-nl-1";
-/// The name of the class, and of the Deployment that proxies send requests to.
-pub(crate) const FRONTEND: &str = "web";
-/// The backend that needs [`SLOW_START_SECONDS`] to start. All other pods are ready at once.
-pub(crate) const SLOW_BACKEND: &str = "catalog";
-pub(crate) const SLOW_START_SECONDS: u32 = 10;
 /// The declared demand, in requests per second.
 const DEMAND: u64 = 40;
 /// Requests per second per proxy. Two proxies stay below [`DEMAND`], so measured demand adds no pods.
 const RATE: u64 = 15;
 const PLACEMENT: &str = "perPod: 10 rps, scaledBy: tidegate, keepOriginal: false, startTime: 10s, scaleDownAfter: 5s, \
     followers: [{ deployment: cart, ratio: 0.5 }, { deployment: catalog, perPod: 20 rps }, { labels: { tier: orders } }]";
-/// Time allowed for anything that must happen.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// One Deployment of the application.
 #[derive(Debug, Clone, Copy)]
@@ -60,31 +53,6 @@ const COMPONENTS: [Component; 5] = [
     Component { name: "checkout", tier: "orders", pods: 4 },
     Component { name: "payments", tier: "orders", pods: 4 },
 ];
-
-/// A step of the application's scenarios.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ApplicationStep {
-    /// Waits until a write through the proxy's writer route is acknowledged.
-    AwaitWrites,
-    /// Kills the source's cluster, probers and database member, and waits for the verdict.
-    LoseCloud,
-    /// Waits until the receiver's frontend is ready and fails a direct request, because a backend is not. Without that
-    /// state, moving the frontend alone would pass too.
-    AwaitFrontendAlone,
-    /// Promotes the standby as its owner would, and checks that writes continue and none was lost.
-    PromoteByHand,
-    /// Waits until the receiver has all traffic and nothing is shed.
-    AwaitServed,
-    /// Checks that the receiver failed no request of a proxy.
-    CheckReceiver,
-}
-
-/// The application's database, and a client that writes to it through the proxy.
-#[derive(Debug)]
-pub(crate) struct ApplicationDatabase {
-    pub load: WriteLoad,
-    pub postgres: ExternalPostgres,
-}
 
 /// Runs `application-move` and leaves it running.
 pub(crate) async fn lose_cloud<'a>(defaults: &DeploymentOptions, timeline: &'a Timeline) -> Result<ScenarioRunner<'a>> {

@@ -1,19 +1,18 @@
 //! The scenario `payroll-kubernetes`: the priced payroll scenario on three real control planes with fake nodes.
 
-use super::PodStep;
-use crate::cost_scenarios::CostStep;
 use crate::databases::Region;
 use crate::deployment::TestDeployment;
 use crate::fleet_dir::{self, FleetConfig};
 use crate::kubernetes::{Cluster, ControlPlane, NodeOptions, Rates, workload_manifest};
 use crate::scenarios::Step;
+use crate::scenarios::cost::CostStep;
+use crate::scenarios::pods::PodStep;
 use crate::timeline::{Icon, Timeline};
 use crate::topology::DATA_PORT;
 use crate::wait::until_some;
 use anyhow::Result;
 use std::time::Duration;
 
-pub(crate) const PAYROLL_KUBERNETES: &str = "payroll-kubernetes";
 pub(crate) const HEADLINE: &str =
     "us-east-1 fails with its cluster and the database primary, Azure's price jumps, and Belgium is cheapest";
 

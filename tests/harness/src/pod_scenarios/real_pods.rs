@@ -1,11 +1,12 @@
 //! The scenario `pods-move`: a drain moves ten real pods between two clusters with real kubelets, under load.
 
-use super::{PodStep, RECEIVER, SOURCE, cluster_document, placement_document, two_regions};
 use crate::backend::BackendSpec;
 use crate::deployment::{DeploymentOptions, TestDeployment};
 use crate::fleet_dir::FleetConfig;
+use crate::fleet_dir::clusters::{RECEIVER, SOURCE, cluster_document, placement_document, two_regions};
 use crate::kubernetes::{Cluster, ControlPlane, Rates, real_node};
 use crate::runner::ScenarioRunner;
+use crate::scenarios::pods::{PODS_MOVE, PodStep};
 use crate::scenarios::{DemoScenario, Step};
 use crate::schema::ScenarioRow;
 use crate::timeline::Timeline;
@@ -17,7 +18,6 @@ use std::path::Path;
 use std::time::Duration;
 use tidegate_domain::Millis;
 
-pub(crate) const PODS_MOVE: &str = "pods-move";
 /// File in which a run that skipped this scenario records the reason.
 pub(crate) const SKIPPED_FILE: &str = "pods-move.skipped";
 

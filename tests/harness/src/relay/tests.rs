@@ -118,15 +118,3 @@ fn invalid_matrix_reports_location_and_fix() {
     let far = format!("{:#}", matrix.one_way("a", "aws/x").expect_err("unknown"));
     assert!(far.contains("no round trip from `a` to `aws/x`") && far.contains("--link-name"), "{far}");
 }
-
-#[test]
-fn the_shipped_matrix_names_every_region_of_the_example() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../simulator/scenarios/latency/invented.csv");
-    let matrix = LatencyMatrix::read(std::path::Path::new(path)).expect("matrix");
-    let fleet = crate::fleet_dir::example().expect("example").fleet;
-    for a in &fleet.regions {
-        for b in &fleet.regions {
-            matrix.one_way(&a.name.to_string(), &b.name.to_string()).expect("a round-trip time");
-        }
-    }
-}

@@ -3,17 +3,22 @@
 use super::ScenarioRunner;
 use crate::backend::{CALL_FAILED, CLASS_HEADER};
 use crate::clock::now_ns;
-use crate::databases::{PRIMARY, STANDBY};
-use crate::pod_scenarios::application::{
-    ApplicationDatabase, ApplicationStep, FRONTEND, SLOW_BACKEND, SOURCE_PROVIDER, TIMEOUT,
-};
-use crate::pod_scenarios::{RECEIVER, SOURCE};
+use crate::databases::{ExternalPostgres, PRIMARY, STANDBY, WriteLoad};
+use crate::fleet_dir::clusters::{RECEIVER, SOURCE};
 use crate::raw::{BackendLine, MarkKind, ServerLine, read_lines};
 use crate::scenarios::FailureMode;
+use crate::scenarios::application::{ApplicationStep, FRONTEND, SLOW_BACKEND, SOURCE_PROVIDER, TIMEOUT};
 use crate::timeline::Icon;
 use crate::wait::{until, until_some};
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
+
+/// The application's database, and a client that writes to it through the proxy.
+#[derive(Debug)]
+pub(crate) struct ApplicationDatabase {
+    pub load: WriteLoad,
+    pub postgres: ExternalPostgres,
+}
 
 impl ScenarioRunner<'_> {
     pub(super) async fn application_step(&mut self, step: ApplicationStep) -> Result<()> {

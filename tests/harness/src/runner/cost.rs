@@ -2,10 +2,12 @@
 
 use super::ScenarioRunner;
 use crate::clock::now_ns;
-use crate::cost_scenarios::{CLASS, CostFixtures, CostStep, PAYROLL, POOL, US_REGIONS, set_spot};
+use crate::cost_fixtures::{CostFixtures, set_spot};
 use crate::databases::scenarios::outcome::DatabaseOutcome;
 use crate::databases::{ALL_PROCESSES, WriteEvidence, output};
+use crate::fleet_dir::US_REGIONS;
 use crate::raw::{MarkKind, ServerLine};
+use crate::scenarios::cost::{CLASS, CostStep, PAYROLL, POOL};
 use crate::scenarios::{DemoScenario, FailureMode};
 use crate::server_api::{ApiClient, EventLog, Split};
 use crate::timeline::{Icon, Timeline};

@@ -2,7 +2,7 @@
 
 use super::ScenarioRunner;
 use crate::kubernetes::Cluster;
-use crate::pod_scenarios::PodStep;
+use crate::scenarios::pods::PodStep;
 use crate::server_api::ApiClient;
 use crate::timeline::{Icon, Timeline};
 use crate::wait::until_some;

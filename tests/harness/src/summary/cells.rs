@@ -2,8 +2,8 @@
 
 use super::{RunRecords, ScenarioSpan};
 use crate::cells::CellScenario;
-use crate::pod_scenarios::application::APPLICATION_MOVE;
 use crate::raw::{Mark, MarkKind, RequestOutcome, SentRequest, ServedRequest};
+use crate::scenarios::application::APPLICATION_MOVE;
 use std::collections::HashMap;
 
 impl RunRecords {

@@ -3,8 +3,9 @@
 use super::RunRecords;
 use super::span::ScenarioSpan;
 use crate::clock::ms_between;
-use crate::cost_scenarios::{BELGIUM, CLASS, POOL};
+use crate::fleet_dir::BELGIUM;
 use crate::raw::{ServedRequest, ServerLine};
+use crate::scenarios::cost::{CLASS, POOL};
 use crate::schema::{CostMeasures, EvictionMeasures};
 use std::collections::{BTreeMap, BTreeSet};
 

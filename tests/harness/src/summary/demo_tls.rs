@@ -3,9 +3,9 @@
 use super::RunRecords;
 use super::span::ScenarioSpan;
 use crate::backend::BASELINE_PROXY;
-use crate::demo::tls::{CLIENT, SIDECAR};
 use crate::raw::{RequestOutcome, SentRequest};
 use crate::schema::{GrpcMeasures, TlsMeasures};
+use crate::tls::{CLIENT, SIDECAR};
 use std::collections::BTreeMap;
 
 impl RunRecords {

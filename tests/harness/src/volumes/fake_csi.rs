@@ -5,7 +5,7 @@ mod controller;
 mod node;
 pub(super) mod registration;
 
-use crate::demo::grpc::frame;
+use crate::grpc::frame;
 use anyhow::Result;
 use bytes::Bytes;
 use controller::Controller;

@@ -3,7 +3,8 @@
 use super::setup::Bench;
 use crate::bench::row;
 use crate::deployment::DeploymentOptions;
-use crate::pod_scenarios::application::{self, APPLICATION_MOVE, SLOW_START_SECONDS};
+use crate::pod_scenarios::application;
+use crate::scenarios::application::{APPLICATION_MOVE, SLOW_START_SECONDS};
 use crate::schema::BenchRow;
 use crate::summary::RunRecords;
 use anyhow::{Context, Result, ensure};

@@ -3,8 +3,8 @@
 use crate::bench::{BenchOptions, BenchRunner};
 use crate::deployment::{DeploymentOptions, TestDeployment};
 use crate::fleet_dir::FleetConfig;
+use crate::fleet_dir::clusters::{RECEIVER, cluster_document, placement_document, two_regions};
 use crate::kubernetes::{Cluster, ControlPlane, NodeOptions, Rates, workload_manifest};
-use crate::pod_scenarios::{RECEIVER, cluster_document, placement_document, two_regions};
 use crate::timeline::Timeline;
 use crate::wait::until_some;
 use anyhow::{Context, Result, ensure};

@@ -3,7 +3,7 @@
 //! Beside each directory, a file says what was requested. That tells a repeated call from a conflicting one.
 
 use super::{Reply, capabilities, decode, require, run};
-use crate::demo::grpc::frame;
+use crate::grpc::frame;
 use prost::Message;
 use std::fs;
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! The fake driver's Node service, which binds a volume's directory to the kubelet's paths.
 
 use super::{Reply, capabilities, decode, require, run};
-use crate::demo::grpc::frame;
+use crate::grpc::frame;
 use prost::Message;
 use std::path::Path;
 use tokio::process::Command;

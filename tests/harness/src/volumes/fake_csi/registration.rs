@@ -1,7 +1,7 @@
 //! Registers the fake driver with the kubelet, where the real `node-driver-registrar` does not run.
 
 use super::DRIVER;
-use crate::demo::grpc::frame;
+use crate::grpc::frame;
 use crate::wait::until_some;
 use anyhow::Result;
 use prost::Message;

@@ -146,7 +146,7 @@ impl ReadinessFleet {
     /// Checks that each of `names` is a process of the fleet. A misspelt fault would otherwise break nothing.
     pub(super) fn processes(&self, names: &[&str]) -> Result<Vec<String>> {
         for name in names {
-            ensure!(self.deployment.running.contains_key(*name), "the fleet has no process `{name}`");
+            ensure!(self.deployment.running().contains_key(*name), "the fleet has no process `{name}`");
         }
         Ok(names.iter().map(|name| (*name).to_owned()).collect())
     }
@@ -187,7 +187,7 @@ impl ReadinessFleet {
             let printed = self.tidegate(args).await.map_or_else(|error| format!("{error:#}"), |run| run.printed());
             text += &format!("tidegate {args}:\n{printed}\n");
         }
-        let logged = self.deployment.running.values().filter(|process| !process.spec.name.starts_with("etcd"));
+        let logged = self.deployment.running().values().filter(|process| !process.spec.name.starts_with("etcd"));
         text + &log_tails(logged.filter(|process| !process.log_tail().is_empty()))
     }
 }

@@ -5,9 +5,9 @@ use crate::databases::{EUROPE, Region, TestDatabase};
 use crate::deployment::dns::DnsDeployment;
 use crate::dns::DnsProgram;
 use crate::fleet_builder::{FleetBuilder, ServingRegion, document, file};
+use crate::fleet_dir::clusters::{cluster_document, placement_document};
 use crate::fleet_dir::{self, FleetConfig};
 use crate::paths::tool;
-use crate::pod_scenarios::{cluster_document, placement_document};
 use anyhow::Result;
 use serde_json::{Value, json};
 

@@ -1,38 +1,28 @@
-//! The default demo's gRPC service: its configuration, the sidecar that calls it, and the framing of its unary calls.
+//! The default demo's gRPC service: its configuration, and the sidecar that calls it.
 
-use super::tls::SIDECAR;
 use crate::backend::CLASS_HEADER;
-use crate::cost_scenarios::{BELGIUM, US_REGIONS};
 use crate::fleet_builder::{document, file};
-use crate::fleet_dir;
+use crate::fleet_dir::{self, BELGIUM, US_REGIONS};
 use crate::network::Network;
+use crate::tls::SIDECAR;
 use crate::topology::{DATA_PORT, Groups, Proxy, Topology};
 use anyhow::{Context, Result};
-use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, StatusCode, header::CONTENT_TYPE};
-use http_body_util::StreamBody;
-use hyper::body::{Body, Frame};
 use serde_json::{Value, json};
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use tidegate_domain::Fleet;
 
-pub(crate) const SERVICE: &str = "payslips";
-pub(crate) const DOMAIN: &str = "payslips.example";
-pub(crate) const METHOD: &str = "/payslips.Payslips/Issue";
-pub(crate) const HEALTH_METHOD: &str = "/grpc.health.v1.Health/Check";
-pub(crate) const MEDIA_TYPE: &str = "application/grpc";
+pub(super) const SERVICE: &str = "payslips";
+pub(super) const DOMAIN: &str = "payslips.example";
 /// Calls per second.
-pub(crate) const RATE: u64 = 20;
+pub(super) const RATE: u64 = 20;
 /// The first region is nearest to the sidecar and fails. Belgium is cheapest, and forbidden for the class `us`.
-pub(crate) const REGIONS: [&str; 3] = [US_REGIONS[0], "gcp/europe-west4", BELGIUM];
+pub(super) const REGIONS: [&str; 3] = [US_REGIONS[0], "gcp/europe-west4", BELGIUM];
 /// Last octet of the first endpoint's address.
 const FIRST_ENDPOINT: u8 = 90;
-const STATUS: &str = "grpc-status";
 
 /// Adds the service's endpoints and a sidecar in the United States to `topology`, and returns the file that declares
 /// them. The service shares the listener, the TLS settings and the residency rules of the fleet's first service.
-pub(crate) fn add_service(fleet: &Fleet, network: &Network, topology: &mut Topology) -> Result<(String, String)> {
+pub(super) fn add_service(fleet: &Fleet, network: &Network, topology: &mut Topology) -> Result<(String, String)> {
     let identity = topology.tls.as_ref().context("the gRPC service needs TLS")?.key_pair(SIDECAR);
     let (group, jurisdiction) = Groups::of(fleet)?.us;
     let mut endpoints = Vec::new();
@@ -64,29 +54,4 @@ pub(crate) fn add_service(fleet: &Fleet, network: &Network, topology: &mut Topol
         json!({"identity": fleet_dir::key_pair(&identity), "outbound": [{"service": SERVICE, "port": address.port()}]});
     topology.proxies.push(Proxy { name: SIDECAR.to_owned(), provider: None, group, jurisdiction, address, admin });
     Ok(file("payslips.yaml", &[document("Service", SERVICE, &service), document("Sidecar", SIDECAR, &sidecar)]))
-}
-
-/// An uncompressed gRPC message.
-pub(crate) fn frame(message: &impl prost::Message) -> Bytes {
-    let bytes = message.encode_to_vec();
-    [&[0][..], &(bytes.len() as u32).to_be_bytes(), &bytes].concat().into()
-}
-
-pub(crate) fn is_call(headers: &HeaderMap) -> bool {
-    headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(MEDIA_TYPE.as_bytes()))
-}
-
-/// The body that expresses `status`: a message and `OK`, or `UNAVAILABLE`. To a health check, the message means
-/// `SERVING`.
-pub(crate) fn reply(status: StatusCode) -> impl Body<Data = Bytes, Error = Infallible> {
-    let message = status.is_success().then(|| Frame::data(frame(&1_u32)));
-    let mut trailers = HeaderMap::new();
-    trailers.insert(STATUS, HeaderValue::from_static(if status.is_success() { "0" } else { "14" }));
-    StreamBody::new(futures::stream::iter(message.into_iter().chain([Frame::trailers(trailers)]).map(Ok)))
-}
-
-/// The error of a call that ended with these trailers, or with these headers if there were no trailers.
-pub(crate) fn error(last: &HeaderMap) -> Option<String> {
-    let status = last.get(STATUS).and_then(|value| value.to_str().ok()).unwrap_or("missing");
-    (status != "0").then(|| format!("{STATUS} {status}"))
 }

@@ -1,7 +1,7 @@
 //! Signs and verifies both reports, and checks that an edit, a truncated archive and a foreign node are each caught.
 
 use super::{DrillRun, EXIT_FINDING};
-use crate::deployment::readiness::fleet::{ARCHIVE_DIR, TIMEOUT};
+use crate::readiness::fleet::{ARCHIVE_DIR, TIMEOUT};
 use crate::timeline::Icon;
 use crate::wait::until_every;
 use anyhow::{Context, Result, ensure};

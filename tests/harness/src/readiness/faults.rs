@@ -111,7 +111,7 @@ impl ReadinessFleet {
         let expiry = SystemTime::now() + CERTIFICATE_LIFETIME;
         let issued = (expiry - DAY).duration_since(UNIX_EPOCH)?.as_secs();
         for name in &names {
-            let args = &self.deployment.running[name].spec.args;
+            let args = &self.deployment.running()[name].spec.args;
             let file = args.iter().find_map(|arg| arg.strip_prefix("--tls-cert="));
             let file = file.with_context(|| format!("{name} has no certificate"))?;
             authority.renew(Path::new(file), issued.try_into()?, Some(1))?;
