@@ -456,7 +456,7 @@ fn percent(part: u64, whole: u64) -> f64 {
 }
 
 /// Checks rows against their targets. A target is an upper bound, or a multiple of the peer's value (`ID.times_peer`)
-/// plus an allowance (`ID.plus`).
+/// plus an allowance (`ID.plus`). `ID.at_least` is a lower bound.
 fn check_targets(mut rows: Vec<BenchRow>, targets: &BTreeMap<String, f64>) -> Vec<BenchRow> {
     for r in &mut rows {
         // `*.fault_to_verdict_ms.max` applies to every scenario.
@@ -464,6 +464,11 @@ fn check_targets(mut rows: Vec<BenchRow>, targets: &BTreeMap<String, f64>) -> Ve
         let find = |suffix: &str| {
             targets.get(&format!("{}{suffix}", r.id)).or_else(|| targets.get(&format!("{general}{suffix}"))).copied()
         };
+        if let Some(minimum) = find(".at_least") {
+            r.target = Some(minimum);
+            r.met = Some(r.value >= minimum && r.samples > 0);
+            continue;
+        }
         let factor = find(".times_peer");
         r.target = match (factor, r.peer_value) {
             (Some(f), Some(peer)) => Some(peer * f + find(".plus").unwrap_or(0.0)),
@@ -593,6 +598,14 @@ mod tests {
         assert_eq!(met("provider-hung.fault_to_verdict_ms.max"), Some(false));
         assert_eq!(met("provider-hung.failed_get_share.sum"), Some(false));
         assert!(read_targets(&path, "other").is_ok_and(|t| t.len() == 1));
+    }
+    #[test]
+    fn a_lower_bound_is_met_from_its_value_on() {
+        let targets = BTreeMap::from([("share.at_least".to_owned(), 90.0)]);
+        for (value, is_met) in [(89.9, false), (90.0, true), (100.0, true)] {
+            let rows = check_targets(vec![row("share".to_owned(), vec![value], "%", None)], &targets);
+            assert_eq!(rows[0].met, Some(is_met), "{value}");
+        }
     }
     #[test]
     fn a_target_without_a_peer_is_not_met() {

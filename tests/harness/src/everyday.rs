@@ -1,10 +1,11 @@
 //! Plays everyday trouble through Tidegate and through HAProxy, and compares what their clients and backends saw.
 //!
 //! A seed fixes an [`Episode`]: its fleet, its requests and its events. Each [`Proxy`] plays the episode at the same time
-//! with backends of its own, so that a slow moment of the machine reaches all of them. Nothing here reads Tidegate's
-//! reports, except to learn that a fleet has started.
+//! with backends of its own, so that a slow moment of the machine reaches all of them. Tidegate's reports are
+//! read only to learn that a fleet has started, and to compare the causes that it names with the events.
 
 mod application;
+mod causes;
 mod clients;
 mod clusters;
 pub mod entry;
@@ -15,6 +16,7 @@ mod outcome;
 mod side;
 mod tidegate;
 
+pub use causes::Diagnosis;
 pub use episode::{Episode, Event, EventKind, FleetKind, Proxy};
 pub use outcome::{Fault, Outcome, SideOutcome};
 
@@ -22,6 +24,7 @@ use crate::network::Interconnect;
 use crate::paths::{Paths, tool};
 use crate::testbed::BaseTestbed;
 use anyhow::{Context, Result};
+use causes::ProblemPoller;
 use clients::Clients;
 use clusters::Clusters;
 use futures::future::try_join_all;
@@ -52,16 +55,22 @@ pub async fn play(episode: &Episode, dir: &Path) -> Result<Outcome> {
     let began = Instant::now();
     let clients: Vec<Clients> =
         sides.iter().map(|side| Clients::start(episode, side.address, began)).collect::<Result<_>>()?;
+    let pollers: Vec<Option<ProblemPoller>> =
+        sides.iter().map(|side| side.poll_problems(began)).collect::<Result<_>>()?;
     let events_ended = try_join_all(sides.iter().map(|side| events::play(side, episode, began))).await?;
     sleep(outcome::RECOVERY_TIME + FINAL_CHECK).await;
     let requests = try_join_all(clients.into_iter().map(Clients::finish)).await?;
 
     let mut outcomes = Vec::new();
-    for (i, side) in sides.iter_mut().enumerate() {
+    for (i, (side, poller)) in sides.iter_mut().zip(pollers).enumerate() {
         side.finish().await?;
         let records = outcome::Records { episode, requests: &requests[i], arrivals: &side.application.arrivals() };
         std::fs::write(dir.join(format!("{}-seconds.txt", side.proxy)), records.by_second())?;
-        outcomes.push(records.summarise(side.proxy, events_ended[i]));
+        let mut outcome = records.summarise(side.proxy, events_ended[i]);
+        if let Some(poller) = poller {
+            outcome.diagnoses = poller.finish().await?;
+        }
+        outcomes.push(outcome);
     }
     Ok(Outcome { episode: episode.clone(), sides: outcomes })
 }

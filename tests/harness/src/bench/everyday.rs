@@ -1,6 +1,6 @@
 //! `bench everyday`: plays a round of seeded episodes through Tidegate and HAProxy.
 
-use super::{BenchOptions, BenchRunner, host_info, load_average, row};
+use super::{BenchOptions, BenchRunner, host_info, load_average, percent, row};
 use crate::everyday::{Episode, EventKind, Fault, FleetKind, Outcome, Proxy, play};
 use crate::schema::BenchRow;
 use anyhow::{Context, Result, ensure};
@@ -64,6 +64,7 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Res
         round.push(played);
     }
     let mut rows = fault_rows(&round);
+    rows.extend(cause_rows(&round));
     rows.extend(failed_ratio_rows(&round));
     if options.includes(AMPLIFICATION) && episodes.len() != 1 {
         let outcome = play_or_resume(runner, &Episode::for_amplification(), &dir.join(AMPLIFICATION)).await?;
@@ -122,6 +123,20 @@ fn fault_rows(round: &[PlayedEpisode]) -> Vec<BenchRow> {
     rows.push(
         row(Fault::Forbidden.row_id().to_owned(), vec![forbidden as f64], "requests", None).with_samples(requests),
     );
+    rows.retain(|row| row.samples > 0);
+    rows
+}
+
+/// A wrong cause counts in a replay too. The share is of first plays, and is left out if none was harmful.
+fn cause_rows(round: &[PlayedEpisode]) -> Vec<BenchRow> {
+    let wrong = round.iter().filter(|played| played.plays().any(|outcome| !outcome.wrong_causes().is_empty())).count();
+    let harmful: Vec<&Outcome> = round.iter().map(|played| &played.first).filter(|first| first.is_harmful()).collect();
+    let named = harmful.iter().filter(|outcome| outcome.is_cause_named()).count();
+    let share = percent(named as u64, harmful.len() as u64);
+    let mut rows = vec![
+        row("wrong-cause".to_owned(), vec![wrong as f64], "episodes", None).with_samples(round.len()),
+        row("right-cause".to_owned(), vec![share], "%", None).with_samples(harmful.len()),
+    ];
     rows.retain(|row| row.samples > 0);
     rows
 }

@@ -1,6 +1,7 @@
-//! Evaluates an episode from its clients' and backends' records alone.
+//! Evaluates an episode from its clients' and backends' records, and Tidegate's diagnoses from its events.
 
 use super::application::Arrival;
+use super::causes::Diagnosis;
 use super::clients::{ClientRequest, RequestKind};
 use super::episode::{Cloud, Episode, EventKind, Proxy, WARM_UP_S};
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,8 @@ pub struct SideOutcome {
     pub forbidden: usize,
     /// Requests at backends for each request of a client, while a shared dependency has failed.
     pub amplification: Option<f64>,
+    /// The causes that Tidegate named. The baseline has none.
+    pub diagnoses: Vec<Diagnosis>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -76,13 +79,40 @@ impl Outcome {
     #[must_use]
     pub fn has_fault(&self, proxy: Proxy, fault: Fault) -> bool {
         let side = self.side(proxy);
-        let tolerated = TOLERATED_FAILURES.max(self.episode.rate as usize);
+        let tolerated = self.tolerated_failures();
         match fault {
             Fault::WorseThanBaseline => side.failed > self.side(Proxy::Haproxy).failed + tolerated,
             Fault::NotRecovered => side.failed_late > 0,
             Fault::NeedlessMove => side.has_moved && self.is_routine(),
             Fault::Forbidden => side.forbidden > 0,
         }
+    }
+
+    fn tolerated_failures(&self) -> usize {
+        TOLERATED_FAILURES.max(self.episode.rate as usize)
+    }
+
+    /// Whether more requests failed than are tolerated, through any proxy. Harm that only the baseline shows counts too.
+    #[must_use]
+    pub fn is_harmful(&self) -> bool {
+        self.sides.iter().any(|side| side.failed > self.tolerated_failures())
+    }
+
+    /// Whether Tidegate named the cause with each of its proxies.
+    #[must_use]
+    pub fn is_cause_named(&self) -> bool {
+        Proxy::OF_TIDEGATE.into_iter().all(|proxy| self.is_cause_named_with(proxy))
+    }
+
+    fn is_cause_named_with(&self, proxy: Proxy) -> bool {
+        self.side(proxy).diagnoses.iter().any(|diagnosis| diagnosis.explains(&self.episode))
+    }
+
+    /// The diagnoses that are true of no event, with each proxy.
+    #[must_use]
+    pub fn wrong_causes(&self) -> Vec<(Proxy, &Diagnosis)> {
+        let all = self.sides.iter().flat_map(|side| side.diagnoses.iter().map(|diagnosis| (side.proxy, diagnosis)));
+        all.filter(|(_, diagnosis)| diagnosis.is_wrong(&self.episode)).collect()
     }
 
     /// Tidegate's faults, with each proxy.
@@ -99,6 +129,14 @@ impl fmt::Display for Outcome {
         write!(out, "{}\n  failed of {}: {}", self.episode, self.side(Proxy::Haproxy).requests, failed.join(", "))?;
         for (proxy, fault) in self.faults() {
             write!(out, "\n  FAULT with {proxy}: {}", fault.row_id())?;
+        }
+        for (proxy, diagnosis) in self.wrong_causes() {
+            write!(out, "\n  WRONG CAUSE with {proxy}: {diagnosis}")?;
+        }
+        for proxy in Proxy::OF_TIDEGATE {
+            if self.is_harmful() && !self.is_cause_named_with(proxy) {
+                write!(out, "\n  CAUSE NOT NAMED with {proxy}")?;
+            }
         }
         Ok(())
     }
@@ -123,6 +161,7 @@ impl Records<'_> {
             has_moved: self.has_moved(),
             forbidden: in_forbidden_country + self.repeated_writes(),
             amplification: self.amplification(),
+            diagnoses: Vec::new(),
         }
     }
 
@@ -191,9 +230,10 @@ fn count_each<T: Ord>(items: impl Iterator<Item = T>) -> BTreeMap<T, usize> {
 mod tests {
     use super::super::episode::Event;
     use super::*;
+    use tidegate_api::Origin;
 
-    /// The faults of a deploy under one POST a second, after `damage` to Envoy's records.
-    fn faults(damage: impl Fn(&mut [ClientRequest], &mut Vec<Arrival>)) -> Vec<Fault> {
+    /// A deploy under one POST a second, after `damage` to Envoy's records.
+    fn deploy(damage: impl Fn(&mut [ClientRequest], &mut Vec<Arrival>)) -> Outcome {
         let events = vec![Event { kind: EventKind::RollingDeploy, start_s: 10, seconds: 10 }];
         let episode = Episode { rate: 1, events, ..Episode::draw(0) };
         let sides = Proxy::ALL.map(|proxy| {
@@ -207,7 +247,31 @@ mod tests {
             Records { episode: &episode, requests: &requests, arrivals: &arrivals }
                 .summarise(proxy, Duration::from_secs(20))
         });
-        Outcome { episode, sides: sides.into() }.faults().into_iter().map(|(_, fault)| fault).collect()
+        Outcome { episode, sides: sides.into() }
+    }
+
+    fn faults(damage: impl Fn(&mut [ClientRequest], &mut Vec<Arrival>)) -> Vec<Fault> {
+        deploy(damage).faults().into_iter().map(|(_, fault)| fault).collect()
+    }
+
+    #[test]
+    fn cause_of_a_harmful_episode_must_be_named_with_both_proxies() {
+        let mut outcome = deploy(|_, _| ());
+        outcome.sides[Proxy::Haproxy as usize].failed = TOLERATED_FAILURES;
+        assert!(!outcome.is_harmful());
+        outcome.sides[Proxy::Haproxy as usize].failed += 1;
+        assert!(outcome.is_harmful());
+
+        let right = Diagnosis { at_s: 12, origin: Origin::Application, title: "shop fails".to_owned() };
+        let wrong = Diagnosis { at_s: 12, origin: Origin::Cloud, title: "aws is down".to_owned() };
+        outcome.sides[Proxy::EdgeProxy as usize].diagnoses.push(right.clone());
+        outcome.sides[Proxy::Envoy as usize].diagnoses.push(wrong.clone());
+        assert!(!outcome.is_cause_named());
+        assert!(outcome.to_string().ends_with("aws is down\n  CAUSE NOT NAMED with envoy"), "{outcome}");
+
+        outcome.sides[Proxy::Envoy as usize].diagnoses.push(right);
+        assert!(outcome.is_cause_named());
+        assert_eq!(outcome.wrong_causes(), [(Proxy::Envoy, &wrong)]);
     }
 
     #[test]

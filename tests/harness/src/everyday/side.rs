@@ -1,6 +1,7 @@
 //! One proxy with its own backends and, unless it is the baseline, its own Tidegate.
 
 use super::application::{Application, Backend};
+use super::causes::ProblemPoller;
 use super::clusters::{Clusters, Namespace};
 use super::episode::{Cloud, Episode, Proxy};
 use super::haproxy::Haproxy;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -105,6 +106,14 @@ impl<'a> Side<'a> {
             Ok(())
         });
         serving.await
+    }
+
+    /// Returns `None` for the baseline, which reports no problems.
+    pub(super) fn poll_problems(&self, began: Instant) -> Result<Option<ProblemPoller>> {
+        match &self.balancer {
+            Balancer::Haproxy(_) => Ok(None),
+            Balancer::Tidegate(tidegate) => Ok(Some(ProblemPoller::start(tidegate.api()?, began))),
+        }
     }
 
     fn spawn(&self, component: Component, spec: &ProcessSpec) -> Result<()> {

@@ -157,8 +157,12 @@ impl Tidegate {
         Ok(self.paths.process(name, "", self.paths.program(program)?, flags).without_colour())
     }
 
+    pub(super) fn api(&self) -> Result<ApiClient> {
+        ApiClient::new(&[self.server.api], &self.secrets.token)
+    }
+
     pub(super) async fn wait_until_healthy(&self) -> Result<()> {
-        let api = ApiClient::new(&[self.server.api], &self.secrets.token)?;
+        let api = self.api()?;
         let healthy = until_every(Duration::from_millis(250), "every endpoint is healthy", TIMEOUT, || async {
             let verdicts = api.get::<Verdicts>("/v1/verdicts").await?.verdicts;
             let unhealthy = verdicts.iter().find(|verdict| verdict.health != "healthy");

@@ -4,6 +4,7 @@ use super::configuration::{EntryOptions, Setup, group, name_servers};
 use super::faults::{Edge, EntryFault};
 use super::fleet::EntryFleet;
 use crate::everyday::application::{Scope, Symptom};
+use crate::everyday::causes::ProblemPoller;
 use crate::everyday::episode::{Cloud, Episode, Event, EventKind, Proxy};
 use crate::everyday::outcome::{Outcome, RECOVERY_TIME, Records, SideOutcome};
 use crate::everyday::{FINAL_CHECK, events};
@@ -30,6 +31,7 @@ pub(in crate::everyday) async fn play(episode: &Episode, dir: &Path) -> Result<O
 async fn play_side(fleet: &EntryFleet, episode: &Episode, began: Instant, dir: &Path) -> Result<SideOutcome> {
     let proxy = fleet.options.proxy;
     let clients = fleet.clients(episode, began)?;
+    let poller = if proxy == Proxy::Haproxy { None } else { Some(ProblemPoller::start(fleet.api()?, began)) };
     let each = episode.events.iter().map(async |event| {
         sleep_until(began + Duration::from_secs(event.start_s)).await;
         play_event(fleet, event).await.with_context(|| format!("{} with {proxy}", event.kind))
@@ -44,7 +46,11 @@ async fn play_side(fleet: &EntryFleet, episode: &Episode, began: Instant, dir: &
     }
     let records = Records { episode, requests: &requests, arrivals: &fleet.application.arrivals() };
     std::fs::write(dir.join(format!("{proxy}-seconds.txt")), records.by_second())?;
-    Ok(records.summarise(proxy, events_ended))
+    let mut outcome = records.summarise(proxy, events_ended);
+    if let Some(poller) = poller {
+        outcome.diagnoses = poller.finish().await?;
+    }
+    Ok(outcome)
 }
 
 async fn play_event(fleet: &EntryFleet, event: &Event) -> Result<()> {

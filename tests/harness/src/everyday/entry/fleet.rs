@@ -82,8 +82,12 @@ impl EntryFleet {
         Ok(std::fs::rename(dir.join("new"), dir.join(CERTIFICATE_FILE))?)
     }
 
+    pub(super) fn api(&self) -> Result<ApiClient> {
+        ApiClient::new(&[self.servers[0].api], &self.secrets.token)
+    }
+
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        ApiClient::new(&[self.servers[0].api], &self.secrets.token)?.get(path).await
+        self.api()?.get(path).await
     }
 
     pub async fn await_health(&self) -> Result<()> {
