@@ -1,32 +1,18 @@
-//! Command-line flags and exit codes. Each subcommand is implemented in its own module.
+//! The subcommands of `tidegate-stage` other than `bench`, and their flags. Each is implemented in its own module.
 
-use crate::bench::BenchOptions;
 use crate::demo::DemoOptions;
 use crate::deployment::{DeploymentOptions, LinkEmulation};
 use crate::scenarios::{FailureMode, parse_failure_mode};
 use crate::timeline::Timeline;
 use crate::topology::ControlPlane;
 use anyhow::{Context, Result};
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Subcommand};
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
-use tokio::signal::unix::{SignalKind, signal};
-
-#[derive(Debug, Parser)]
-#[command(
-    name = "tidegate-stage",
-    version,
-    about = "Runs outage scenarios on real processes and measures their impact"
-)]
-struct Cli {
-    #[command(subcommand)]
-    verb: Subcommands,
-}
 
 #[derive(Debug, Subcommand)]
-enum Subcommands {
+pub enum Subcommands {
     /// Run scenarios. By default, a cloud dies with its edge (`edge-lost`). Then a region fails, prices jump, and pods
     /// and traffic move (`payroll-kubernetes`).
     Demo(DemoArgs),
@@ -38,8 +24,6 @@ enum Subcommands {
         #[arg(long)]
         json: Option<PathBuf>,
     },
-    /// Run a benchmark.
-    Bench(BenchOptions),
     /// Run only the static Envoy through the four outages, to validate the harness and measure the baseline.
     Rehearse {
         /// Directory for the raw records.
@@ -69,8 +53,16 @@ enum Subcommands {
     Ledger { cluster: String },
 }
 
+impl Subcommands {
+    /// Whether it is a hidden subcommand, which another run starts as a child process.
+    #[must_use]
+    pub fn is_helper(&self) -> bool {
+        !matches!(self, Self::Demo(_) | Self::VerifyRun { .. } | Self::Rehearse { .. })
+    }
+}
+
 #[derive(Debug, Args)]
-struct DemoArgs {
+pub struct DemoArgs {
     /// Run every scenario.
     #[arg(long)]
     all: bool,
@@ -144,50 +136,11 @@ fn parse_percent(text: &str) -> Result<u32, String> {
     }
 }
 
-/// Runs the program. Exits with 0 on success, 1 on a failed or inconclusive check or other failure, and 2 on a usage error.
-pub fn main() -> ExitCode {
-    crate::install_crypto();
-    let cli = Cli::parse();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let Ok(runtime) = runtime else {
-        eprintln!("cannot start the async runtime: no threads available");
-        return ExitCode::FAILURE;
-    };
-    let done = runtime.block_on(async {
-        use Subcommands::{Bench, Demo, Rehearse, VerifyRun};
-        let is_helper = !matches!(cli.verb, Demo(_) | VerifyRun { .. } | Bench(_) | Rehearse { .. });
-        tokio::select! {
-            // Only the main process has children to stop, so the hidden subcommands do not wait for a signal here.
-            Ok(()) = interrupted(), if !is_helper => {
-                crate::demo::STAY_RESULT.get().copied().context("interrupted; shutting everything down")
-            }
-            done = run(cli.verb) => done,
-        }
-    });
-    match done {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(e) => {
-            eprintln!("tidegate-stage: {e:#}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-/// Completes on Ctrl-C, SIGTERM or SIGHUP. The last arrives when the terminal is closed.
-async fn interrupted() -> std::io::Result<()> {
-    let (shutdown, mut hangup) = (tidegate_process::shutdown_signal()?, signal(SignalKind::hangup())?);
-    tokio::select! {
-        () = shutdown => Ok(()),
-        _ = hangup.recv() => Ok(()),
-    }
-}
-
-async fn run(verb: Subcommands) -> Result<bool> {
+/// Returns true if every check passed.
+pub async fn run(verb: Subcommands) -> Result<bool> {
     match verb {
         Subcommands::Demo(demo) => crate::demo::demo(demo_options(demo)).await,
         Subcommands::VerifyRun { dir, json } => crate::demo::report(&Timeline::new(false), &dir, json.as_deref()),
-        Subcommands::Bench(options) => crate::bench::bench(options).await,
         Subcommands::Rehearse { runs, loopback } => crate::demo::rehearse(runs, loopback).await,
         Subcommands::Backend { spec } => crate::backend::serve(read_spec(&spec)?).await.map(|()| true),
         Subcommands::Load { spec } => crate::load::run(read_spec(&spec)?).await.map(|()| true),
@@ -244,12 +197,14 @@ fn demo_options(mut demo: DemoArgs) -> DemoOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
+    use clap::Parser;
 
-    #[test]
-    fn cli_definition_is_valid() {
-        Cli::command().debug_assert();
+    #[derive(Parser)]
+    struct Cli {
+        #[command(subcommand)]
+        verb: Subcommands,
     }
+
     #[test]
     fn demo_defaults_to_kubernetes_unless_a_flag_needs_the_short_scenarios() {
         let scenarios = |flags: &[&str]| match Cli::parse_from([&["stage", "demo"], flags].concat()).verb {

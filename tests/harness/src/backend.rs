@@ -53,11 +53,11 @@ const GRAY_SLOW: Duration = Duration::from_millis(420);
 /// Maximum wait for a worker before responding with 503.
 const QUEUE_WAIT: Duration = Duration::from_millis(500);
 /// Name prefix of baseline proxies, which share no workers with the other proxies.
-pub(crate) const BASELINE_PROXY: &str = "anchor";
+pub const BASELINE_PROXY: &str = "anchor";
 
 /// Configuration of a backend process, passed as a JSON file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BackendSpec {
+pub struct BackendSpec {
     /// For example `aws/us-east-1`.
     pub region: String,
     /// For example `US`.
@@ -72,7 +72,7 @@ pub(crate) struct BackendSpec {
     pub service_ms: u64,
     /// Raw output file.
     pub raw: PathBuf,
-    /// Unix socket that accepts the commands of [`send_command`].
+    /// Unix socket that accepts the commands of `send_command`.
     pub control: PathBuf,
     /// Makes this a cluster's fake gateway: it answers 503 while the Service has no ready pod.
     pub gateway_of: Option<ServiceRef>,
@@ -165,20 +165,20 @@ pub(crate) async fn serve(spec: BackendSpec) -> anyhow::Result<()> {
 
 /// A backend inside this process. Dropping it closes its listeners and connections.
 #[derive(Debug)]
-pub(crate) struct Backend {
+pub struct Backend {
     shared: Arc<BackendState>,
     tasks: tokio::task::JoinSet<()>,
 }
 
 impl Backend {
     /// Serves one more endpoint for as long as the future is polled.
-    pub(crate) fn serve_on(&self, listener: TcpListener, endpoint: String) -> impl Future<Output = ()> + use<> {
+    pub fn serve_on(&self, listener: TcpListener, endpoint: String) -> impl Future<Output = ()> + use<> {
         accept(listener, endpoint, Arc::clone(&self.shared))
     }
 }
 
 /// Starts serving in this process.
-pub(crate) async fn start(spec: BackendSpec) -> anyhow::Result<Backend> {
+pub async fn start(spec: BackendSpec) -> anyhow::Result<Backend> {
     let lines = LineWriter::append(&spec.raw)?;
     let (region, jurisdiction) = (spec.region.clone(), spec.jurisdiction.clone());
     lines.write(&BackendLine::Started { t_ns: now_ns(), region, jurisdiction, pid: std::process::id() });

@@ -6,21 +6,21 @@ pub(crate) mod fleet;
 use std::ops::Range;
 
 /// The providers. Each gives its name to a cell and to that cell's client group.
-pub(crate) const PROVIDERS: [&str; 3] = ["aws", "azure", "gcp"];
+pub const PROVIDERS: [&str; 3] = ["aws", "azure", "gcp"];
 /// The cell that the servers of the stretched etcd become. Its client groups are `main-aws` and so on.
 pub(crate) const MAIN: &str = "main";
 /// The indexes of the cells' servers, in the order of the providers.
-pub(crate) const CELLS: Range<usize> = 0..3;
+pub const CELLS: Range<usize> = 0..3;
 /// The indexes of the stretched etcd's servers.
-pub(crate) const STRETCHED: Range<usize> = 3..6;
-pub(crate) const CELLS_FOLDER: &str = "cells";
-pub(crate) const STRETCHED_FOLDER: &str = "stretched";
+pub const STRETCHED: Range<usize> = 3..6;
+pub const CELLS_FOLDER: &str = "cells";
+pub const STRETCHED_FOLDER: &str = "stretched";
 const RESTORED_FOLDER: &str = "cells-restored";
 /// The subdirectories of a run, in running order. Each has one deployment.
 pub(crate) const FOLDERS: [&str; 3] = [CELLS_FOLDER, RESTORED_FOLDER, STRETCHED_FOLDER];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CellScenario {
+pub enum CellScenario {
     Isolated,
     GlobalStoreDown,
     DrainConflict,
@@ -33,7 +33,7 @@ impl CellScenario {
     pub(crate) const ALL: [Self; 5] =
         [Self::DrainConflict, Self::Isolated, Self::GlobalStoreDown, Self::Restored, Self::Migration];
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Isolated => "cell-isolated",
             Self::GlobalStoreDown => "global-store-down",

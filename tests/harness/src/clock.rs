@@ -20,7 +20,7 @@ fn read_ns(clock: ClockId) -> u64 {
 }
 
 /// Milliseconds from `from` to `to`, negative where `to` is earlier.
-pub(crate) fn ms_between(from: u64, to: u64) -> i64 {
+pub fn ms_between(from: u64, to: u64) -> i64 {
     let (from, to) = (i128::from(from), i128::from(to));
     i64::try_from((to - from) / 1_000_000).unwrap_or(i64::MAX)
 }

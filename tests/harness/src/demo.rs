@@ -52,7 +52,7 @@ const TRAFFIC_NOTE: &str =
  Requests that failed in flight were sent before the fault, and are not counted in the other columns.";
 
 /// Whether the scenarios passed. Set when `--stay` starts waiting, after which Ctrl-C is a normal exit.
-pub(crate) static STAY_RESULT: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
+pub static STAY_RESULT: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
 
 fn selected_scenarios(options: &DemoOptions, network: Option<&str>) -> Result<Vec<DemoScenario>> {
     let mut all = scenarios::all(network == Some("loopback"));
@@ -320,7 +320,7 @@ fn conclusion(json: &DemoJson) -> &'static str {
 }
 
 /// Lists the checks that failed on a starved machine, if any.
-pub(crate) fn starved_line(row: &ScenarioRow) -> Option<String> {
+pub fn starved_line(row: &ScenarioRow) -> Option<String> {
     let ms = row.starved_ms.filter(|_| !row.inconclusive.is_empty())?;
     Some(format!("the harness waited {ms} ms for a CPU, which may explain that {}", row.inconclusive.join("; ")))
 }

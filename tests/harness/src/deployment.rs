@@ -47,7 +47,7 @@ const SERVICE_MS: u64 = 10;
 
 /// Components and settings of a deployment.
 #[derive(Debug, Clone)]
-pub(crate) struct DeploymentOptions {
+pub struct DeploymentOptions {
     /// Directory for raw files.
     pub runs: PathBuf,
     /// Use loopback addresses even if namespaces are available.
@@ -114,7 +114,7 @@ impl DeploymentOptions {
 
 /// Emulated link latency and loss.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct LinkEmulation {
+pub struct LinkEmulation {
     /// CSV of round-trip times.
     pub matrix: PathBuf,
     /// Maps fleet regions to matrix rows where the names differ.
@@ -154,25 +154,25 @@ impl LinkEmulation {
 }
 
 #[derive(Debug)]
-pub(crate) struct TestDeployment {
+pub struct TestDeployment {
     pub topology: Topology,
     /// The fleet configuration that the server starts with. `policy` holds its policy files.
-    pub fleet: Fleet,
-    pub policy: Vec<(String, String)>,
+    pub(crate) fleet: Fleet,
+    pub(crate) policy: Vec<(String, String)>,
     pub options: DeploymentOptions,
     pub server: ApiClient,
     /// Present when there are several servers.
-    pub etcd: Option<Etcd>,
-    pub cells: cells::CellStores,
+    pub(crate) etcd: Option<Etcd>,
+    pub(crate) cells: cells::CellStores,
     pub event_log: Arc<EventLog>,
-    pub secrets: Secrets,
+    pub(crate) secrets: Secrets,
     pub envoy: Option<PathBuf>,
     running: BTreeMap<String, Process>,
     /// Cluster agents that start after the server.
-    pub agents: Vec<ProcessSpec>,
+    pub(crate) agents: Vec<ProcessSpec>,
     tasks: tokio::task::JoinSet<()>,
     /// Attempt counts by proxy, shared by the periodic reader and the readings taken at marks.
-    pub counts: BTreeMap<String, SharedHostCounts>,
+    pub(crate) counts: BTreeMap<String, SharedHostCounts>,
     // Declared last, so that its resources are cleaned up after everything else is dropped.
     testbed: BaseTestbed,
 }
@@ -186,7 +186,7 @@ impl Deref for TestDeployment {
 
 impl TestDeployment {
     /// Starts the shipped example fleet and waits until it responds.
-    pub(crate) async fn open(options: DeploymentOptions, timeline: &Timeline) -> Result<Self> {
+    pub async fn open(options: DeploymentOptions, timeline: &Timeline) -> Result<Self> {
         let mut config = fleet_dir::example()?;
         if options.links.as_ref().is_some_and(|links| links.single_endpoints) {
             let mut regions = std::collections::BTreeSet::new();
@@ -198,7 +198,7 @@ impl TestDeployment {
     }
 
     /// Sets up the network without starting any process.
-    pub(crate) fn prepare(options: DeploymentOptions, config: FleetConfig, timeline: &Timeline) -> Result<Self> {
+    pub fn prepare(options: DeploymentOptions, config: FleetConfig, timeline: &Timeline) -> Result<Self> {
         std::fs::create_dir_all(&options.runs)?;
         let site_per = if options.links.is_some() { Sites::Region } else { Sites::Provider };
         let has_cells = matches!(options.servers, ControlPlane::Cells { .. });
@@ -273,7 +273,7 @@ impl TestDeployment {
     }
 
     /// Starts everything in order and waits until it responds.
-    pub(crate) async fn start_all(&mut self, config: &FleetConfig, timeline: &Timeline) -> Result<()> {
+    pub async fn start_all(&mut self, config: &FleetConfig, timeline: &Timeline) -> Result<()> {
         self.start_backends(config.machines)?;
         self.start_references()?;
         if self.options.control {
@@ -508,7 +508,7 @@ impl TestDeployment {
     }
 
     /// Waits until all edges and subscribers have acknowledged the newest plan.
-    pub(crate) async fn await_edges(&self) -> Result<()> {
+    pub async fn await_edges(&self) -> Result<()> {
         let expected = self.subscribers();
         until_some("all edges and subscribers synced", Duration::from_secs(30), || async {
             let s = self.server.status().await.ok()?;
@@ -528,10 +528,10 @@ impl TestDeployment {
     }
 
     /// Names of the processes at `location`.
-    pub(crate) fn processes_at(&self, location: &str) -> Vec<String> {
+    pub fn processes_at(&self, location: &str) -> Vec<String> {
         self.running.values().filter(|r| is_within(&r.spec.site, location)).map(|r| r.spec.name.clone()).collect()
     }
-    pub(crate) fn signal(&self, names: &[String], signal: Signal) {
+    pub fn signal(&self, names: &[String], signal: Signal) {
         names.iter().filter_map(|name| self.running.get(name)).for_each(|process| process.signal_if_running(signal));
     }
     /// Signals every process, including the load generator, to simulate a pause of the whole host.
@@ -539,7 +539,7 @@ impl TestDeployment {
         self.running.values().for_each(|r| r.signal_if_running(signal));
     }
     /// Sends SIGKILL to all of `names` before waiting for any of them.
-    pub(crate) async fn kill(&mut self, names: &[String]) {
+    pub async fn kill(&mut self, names: &[String]) {
         self.signal(names, Signal::SIGKILL);
         for name in names {
             if let Some(running) = self.running.get_mut(name) {
@@ -608,7 +608,7 @@ impl TestDeployment {
         .await;
     }
     /// Stops all processes in order.
-    pub(crate) async fn close(mut self) {
+    pub async fn close(mut self) {
         self.tasks.abort_all();
         self.end_loads(|name| name.starts_with("load")).await;
         for running in self.running.values_mut() {
@@ -620,7 +620,7 @@ impl TestDeployment {
         }
     }
     /// The processor time of the running processes so far, summed by the first word of their names.
-    pub(crate) fn cpu_seconds(&self) -> BTreeMap<String, f64> {
+    pub fn cpu_seconds(&self) -> BTreeMap<String, f64> {
         let mut by_kind = BTreeMap::new();
         for (name, process) in &self.running {
             let Ok(seconds) = process.cpu_seconds() else { continue };
@@ -634,7 +634,7 @@ impl TestDeployment {
         &self.running
     }
     /// Pid of a running process, for display.
-    pub(crate) fn pid(&self, name: &str) -> Option<u32> {
+    pub fn pid(&self, name: &str) -> Option<u32> {
         self.running.get(name).and_then(Process::pid)
     }
 }

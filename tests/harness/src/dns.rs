@@ -3,9 +3,9 @@
 //! They run in a test's network namespaces, which have no route to anywhere else, so no query can leave.
 
 pub(crate) mod gdnsd;
-pub(crate) mod hierarchy;
+pub mod hierarchy;
 pub(crate) mod programs;
-pub(crate) mod query;
+pub mod query;
 pub(crate) mod recording;
 
 pub use programs::DnsProgram;

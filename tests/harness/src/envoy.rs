@@ -15,7 +15,7 @@ use tidegate_domain::Millis;
 pub(crate) const BASELINE_CONNECT_TIMEOUT: Millis = Millis(250);
 
 /// Finds Envoy through `TIDEGATE_ENVOY`, on PATH, or where `cargo xtask setup` installs it.
-pub(crate) fn find() -> Option<PathBuf> {
+pub fn find() -> Option<PathBuf> {
     if let Some(named) = std::env::var_os("TIDEGATE_ENVOY") {
         return Some(PathBuf::from(named)).filter(|path| path.is_file());
     }

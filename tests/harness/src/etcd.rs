@@ -187,7 +187,7 @@ impl Etcd {
     }
 
     /// Moves leadership to member `i`. It and the current leader must both be healthy.
-    pub(crate) async fn move_leader(&self, i: usize) -> Result<()> {
+    pub async fn move_leader(&self, i: usize) -> Result<()> {
         let leader = self.leader().await?;
         if leader == i {
             return Ok(());

@@ -1,7 +1,7 @@
 //! Builds a run's configuration from the shipped example and writes it as the documents that the server reads. Only
 //! addresses, TLS, and the prices and rules that a scenario changes, differ from the example.
 
-pub(crate) mod clusters;
+pub mod clusters;
 mod proxies;
 
 use crate::fleet_builder::{document, file};
@@ -22,7 +22,7 @@ pub(crate) const US_REGIONS: [&str; 3] = ["aws/us-east-1", "gcp/us-east4", "azur
 
 /// A fleet with its policy documents.
 #[derive(Debug, Clone)]
-pub(crate) struct FleetConfig {
+pub struct FleetConfig {
     pub fleet: Fleet,
     /// Policy and price documents as (path, text), passed through unchanged.
     pub policy: Vec<(String, String)>,
@@ -48,7 +48,7 @@ pub(crate) fn example_with(files: &[(&str, &str)]) -> anyhow::Result<FleetConfig
 
 impl FleetConfig {
     /// Adds a pass-through file and reloads the fleet.
-    pub(crate) fn with_file(mut self, path: &str, text: String) -> anyhow::Result<Self> {
+    pub fn with_file(mut self, path: &str, text: String) -> anyhow::Result<Self> {
         self.policy.push((path.to_owned(), text));
         let loaded = tidegate_config::load_documents(documents(&self.fleet, &self.policy)?);
         Ok(Self { fleet: loaded.map_err(|faults| anyhow::anyhow!("{faults}"))?.fleet, ..self })

@@ -24,7 +24,7 @@ pub(crate) async fn connect(kubeconfig: &Path) -> Result<kube::Client> {
 
 /// A Service in a cluster, in a form that can be handed to another process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ServiceRef {
+pub struct ServiceRef {
     pub kubeconfig: PathBuf,
     pub namespace: String,
     pub name: String,
@@ -32,7 +32,7 @@ pub(crate) struct ServiceRef {
 
 impl ServiceRef {
     /// Returns a future that calls `report` with the number of ready endpoints whenever an EndpointSlice changes.
-    pub(crate) async fn watch_ready<F: FnMut(usize) + Send>(
+    pub async fn watch_ready<F: FnMut(usize) + Send>(
         &self,
         mut report: F,
     ) -> Result<impl Future<Output = ()> + use<F>> {
@@ -47,7 +47,7 @@ impl ServiceRef {
 
     /// Acts as the cloud controller: publishes `address` as the Service's load balancer and sets the Service's only
     /// port to match.
-    pub(crate) async fn publish(&self, address: SocketAddr) -> Result<()> {
+    pub async fn publish(&self, address: SocketAddr) -> Result<()> {
         let services = Api::<Service>::namespaced(connect(&self.kubeconfig).await?, &self.namespace);
         let mut ports = services.get(&self.name).await?.spec.and_then(|spec| spec.ports).unwrap_or_default();
         ensure!(ports.len() == 1, "the Service {} must have exactly one port", self.name);

@@ -17,12 +17,11 @@ mod fake_gateway;
 mod fake_nodes;
 pub mod real_node;
 
-pub(crate) use cluster::Cluster;
+pub use cluster::Cluster;
 pub(crate) use control_plane::Host;
 pub use control_plane::{ControlPlane, Rates};
 pub use fake_cloud::FakeCloud;
-pub use fake_gateway::FakeGateway;
-pub(crate) use fake_gateway::open_backend_spec;
+pub use fake_gateway::{FakeGateway, open_backend_spec};
 pub use fake_nodes::{FakeNodes, NodeOptions};
 
 use crate::paths::{tool, tools};

@@ -8,8 +8,7 @@ mod processes;
 mod requests;
 mod timing;
 
-pub use layout::FleetSize;
-pub(crate) use layout::{ENDPOINTS_PER_SERVICE, Layout, PROVIDERS};
+pub use layout::{ENDPOINTS_PER_SERVICE, FleetSize, Layout, PROVIDERS};
 pub use requests::Traffic;
 pub use timing::FailoverTimes;
 
@@ -64,8 +63,8 @@ impl Endpoint {
 /// A running fleet. Its providers are numbered from 0 to 2, and its services from 0.
 #[derive(Debug)]
 pub struct LargeFleet {
-    pub(crate) server: Process,
-    pub(crate) api: ApiClient,
+    pub server: Process,
+    pub api: ApiClient,
     /// The running probers, by name.
     probers: BTreeMap<String, Process>,
     proxies: Vec<Process>,
@@ -133,7 +132,7 @@ impl LargeFleet {
     }
 
     /// Waits until every prober votes, every provider carries traffic, and every proxy has a plan that stays the same.
-    pub(crate) async fn settle(&self) -> Result<()> {
+    pub async fn settle(&self) -> Result<()> {
         until_every(PAUSE, "a settled fleet", LIMIT, || self.check_settled()).await.with_context(|| self.log_tails())
     }
 

@@ -18,7 +18,7 @@ const SLOTS: u8 = 16;
 
 /// A slot, held by a file lock that is released when the process exits.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub struct Slot {
     pub number: u8,
     file: Mutex<File>,
 }
@@ -58,7 +58,7 @@ impl Slot {
     pub(crate) fn cgroup(&self, path: &Path) {
         self.record(&format!("cgroup {}", path.display()));
     }
-    pub(crate) fn process(&self, pid: u32) {
+    pub fn process(&self, pid: u32) {
         if let Some(start) = start_time(pid) {
             self.record(&format!("pid {pid} {start}"));
         }
@@ -78,7 +78,7 @@ impl Drop for Slot {
 }
 
 /// Directory of slots, shared by all runs of this user.
-pub(crate) fn home() -> PathBuf {
+pub fn home() -> PathBuf {
     let shared = Path::new("/run/tidegate-stage");
     if nix::unistd::geteuid().is_root() {
         return shared.to_path_buf();

@@ -1,4 +1,4 @@
-//! Test harness that runs Tidegate's demo, scenarios and benchmarks on real processes.
+//! Test harness that runs Tidegate's demo and scenarios on real processes.
 //!
 //! Provides backends, load generation, fault injection, networks and raw result files. Only tests and benchmarks may
 //! depend on this crate, and it makes no routing decisions.
@@ -15,60 +15,58 @@
 //! 5. Suites: `cost_scenarios`, `pod_scenarios`, `volumes`, `readiness` and `everyday`.
 //! 6. The `demo`, and its command line in `args`.
 
-mod args;
-mod backend;
-mod bench;
-mod cells;
-mod clock;
+pub mod args;
+pub mod backend;
+pub mod cells;
+pub mod clock;
 pub mod consul;
 mod cost_fixtures;
 mod cost_scenarios;
 pub mod databases;
-mod demo;
-mod deployment;
+pub mod demo;
+pub mod deployment;
 pub mod disk;
 pub mod dns;
-mod envoy;
+pub mod envoy;
 pub mod etcd;
 pub mod everyday;
 mod expect;
 pub mod fleet_builder;
-mod fleet_dir;
+pub mod fleet_dir;
 mod grpc;
 pub mod interop;
 mod kube_client;
 pub mod kubernetes;
 pub mod large_fleet;
-mod ledger;
+pub mod ledger;
 mod load;
-mod network;
+pub mod network;
 pub mod paths;
-mod pod_scenarios;
+pub mod pod_scenarios;
 pub mod ports;
-mod process;
-mod programs;
-mod raw;
+pub mod process;
+pub mod programs;
+pub mod raw;
 pub mod readiness;
 mod reference;
-mod relay;
+pub mod relay;
 mod run_metadata;
-mod runner;
-mod scenarios;
+pub mod runner;
+pub mod scenarios;
 mod schedule;
-mod schema;
-mod server_api;
+pub mod schema;
+pub mod server_api;
 mod skip;
 mod starvation;
-mod subscribers;
-mod summary;
-mod testbed;
-mod timeline;
+pub mod subscribers;
+pub mod summary;
+pub mod testbed;
+pub mod timeline;
 mod tls;
-mod topology;
+pub mod topology;
 pub mod volumes;
-mod wait;
+pub mod wait;
 
-pub use args::main;
 pub use deployment::dns as dns_deployment;
 pub use process::{Process, log_tails};
 pub use skip::{skip, skip_unsupported};
@@ -76,12 +74,12 @@ pub use testbed::BaseTestbed;
 pub use wait::{until, until_every};
 
 /// Installs the TLS crypto provider. Idempotent.
-pub(crate) fn install_crypto() {
+pub fn install_crypto() {
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
 /// Returns `bytes` random bytes, hex-encoded.
-pub(crate) fn random_hex(bytes: usize) -> String {
+pub fn random_hex(bytes: usize) -> String {
     let mut random = vec![0_u8; bytes];
     rand::fill(random.as_mut_slice());
     hex::encode(random)
@@ -97,6 +95,6 @@ pub(crate) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, 
 }
 
 /// An HTTP client that ignores the proxy settings of the environment.
-pub(crate) fn http_client(timeout: std::time::Duration) -> reqwest::Result<reqwest::Client> {
+pub fn http_client(timeout: std::time::Duration) -> reqwest::Result<reqwest::Client> {
     reqwest::Client::builder().timeout(timeout).no_proxy().build()
 }

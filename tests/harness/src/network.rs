@@ -10,11 +10,11 @@ use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 
 /// A site's name (`aws`, or `aws/us-east-1` with emulated latency) and the last octets of its addresses.
-pub(crate) type Site = (String, Vec<u8>);
+pub type Site = (String, Vec<u8>);
 
 /// Interconnect between sites.
 #[derive(Debug)]
-pub(crate) enum Interconnect {
+pub enum Interconnect {
     /// Loopback addresses, without namespaces.
     Loopback,
     /// A bridge, without added latency or loss.
@@ -25,7 +25,7 @@ pub(crate) enum Interconnect {
 
 /// The network that a run uses.
 #[derive(Debug)]
-pub(crate) enum Network {
+pub enum Network {
     /// One namespace per site, joined by a bridge (veth pairs) or by a relay (TUN devices). Addresses are in
     /// 198.18.SLOT.0/24, which RFC 2544 reserves for tests.
     Namespaces { slot: u8, sites: Vec<String>, relay: Option<Relay> },
@@ -59,7 +59,7 @@ impl Network {
         }
     }
     /// Name used in JSON output.
-    pub(crate) fn name(&self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         match self {
             Self::Namespaces { relay: None, .. } => "namespaces",
             Self::Namespaces { relay: Some(_), .. } => "namespaces with late links",
@@ -67,14 +67,14 @@ impl Network {
         }
     }
     /// The relay, if links are emulated.
-    pub(crate) fn relay(&self) -> Option<&Relay> {
+    pub fn relay(&self) -> Option<&Relay> {
         match self {
             Self::Namespaces { relay, .. } => relay.as_ref(),
             Self::Loopback { .. } => None,
         }
     }
     /// The address with this last octet.
-    pub(crate) fn address(&self, last: u8) -> Ipv4Addr {
+    pub fn address(&self, last: u8) -> Ipv4Addr {
         match self {
             Self::Namespaces { slot, .. } => namespace_address(*slot, last),
             Self::Loopback { slot } => Ipv4Addr::new(127, 18, *slot, last),
@@ -90,7 +90,7 @@ impl Network {
         Ok(())
     }
     /// Command prefix that runs a program in `site`. If `setpriv` is available, the program dies with the harness.
-    pub(crate) fn prefix(&self, site: &str) -> Vec<String> {
+    pub fn prefix(&self, site: &str) -> Vec<String> {
         let mut prefix = Vec::new();
         if on_path("setpriv").is_some() {
             prefix.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
@@ -102,7 +102,7 @@ impl Network {
     }
     /// Starts or stops dropping all packets that enter or leave the sites of `location`. Traffic within a site is
     /// unaffected. With one site per region, the provider's regions are also cut off from each other.
-    pub(crate) fn drop_packets(&self, location: &str, on: bool) -> Result<()> {
+    pub fn drop_packets(&self, location: &str, on: bool) -> Result<()> {
         self.set_filter(location, &["drop".to_owned()], on)
     }
     /// Starts or stops resetting TCP connections between the sites of `location` and other sites, if either end uses

@@ -20,7 +20,7 @@ pub struct Paths {
 
 impl Paths {
     /// Creates the working directory `work`, which stays after the run.
-    pub(crate) fn create(work: PathBuf) -> Result<Self> {
+    pub fn create(work: PathBuf) -> Result<Self> {
         std::fs::create_dir_all(work.join("logs"))?;
         Ok(Self { work, bin: built_programs()?, _temporary: None })
     }
@@ -32,7 +32,7 @@ impl Paths {
     }
 
     /// Finds a program of this build, or else one on PATH.
-    pub(crate) fn program(&self, name: &str) -> Result<PathBuf> {
+    pub fn program(&self, name: &str) -> Result<PathBuf> {
         let beside = self.bin.join(name);
         if beside.is_file() {
             return Ok(beside);

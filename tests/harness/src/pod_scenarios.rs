@@ -1,5 +1,5 @@
 //! Scenarios in which pods move between Kubernetes clusters.
 
-pub(crate) mod application;
+pub mod application;
 pub(crate) mod payroll;
 pub(crate) mod real_pods;

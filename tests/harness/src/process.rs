@@ -22,7 +22,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Everything needed to start or restart a process.
 #[derive(Debug, Clone)]
-pub(crate) struct ProcessSpec {
+pub struct ProcessSpec {
     /// For example `backend aws/us-east-1`.
     pub name: String,
     pub site: String,
@@ -36,7 +36,7 @@ pub(crate) struct ProcessSpec {
 
 impl Paths {
     /// A process at `site` that writes to the log called `name`.
-    pub(crate) fn process(&self, name: &str, site: &str, program: PathBuf, args: Vec<String>) -> ProcessSpec {
+    pub fn process(&self, name: &str, site: &str, program: PathBuf, args: Vec<String>) -> ProcessSpec {
         let log = self.log(name);
         ProcessSpec { name: name.to_owned(), site: site.to_owned(), program, args, env: Vec::new(), log }
     }
@@ -44,7 +44,7 @@ impl Paths {
 
 impl ProcessSpec {
     /// Turns off colour codes, so that the log can be parsed.
-    pub(crate) fn without_colour(mut self) -> Self {
+    pub fn without_colour(mut self) -> Self {
         self.env.push(("NO_COLOR".to_owned(), "1".to_owned()));
         self
     }
@@ -78,8 +78,8 @@ impl ProcessSpec {
 pub struct Process {
     /// File that its output is appended to.
     pub log: PathBuf,
-    pub(crate) spec: ProcessSpec,
-    pub(crate) stdin: Option<ChildStdin>,
+    pub spec: ProcessSpec,
+    pub stdin: Option<ChildStdin>,
     child: Child,
     /// Whether its exit status was collected. From then on, its pid may belong to another process.
     is_reaped: bool,
@@ -105,7 +105,7 @@ impl Process {
     }
 
     /// The pid, until the process is known to have exited.
-    pub(crate) fn pid(&self) -> Option<u32> {
+    pub fn pid(&self) -> Option<u32> {
         if self.is_reaped { None } else { Some(self.child.id()) }
     }
 
@@ -129,7 +129,7 @@ impl Process {
 
     /// Sends SIGSTOP and waits up to a second for all threads to stop. They keep running until one of them receives the
     /// signal.
-    pub(crate) fn freeze(&self) {
+    pub fn freeze(&self) {
         self.signal_if_running(Signal::SIGSTOP);
         let Some(pid) = self.pid() else { return };
         let runs = |task: std::fs::DirEntry| {
@@ -167,7 +167,7 @@ impl Process {
     }
 
     /// Sends SIGTERM, then SIGKILL after `grace`.
-    pub(crate) async fn stop(&mut self, grace: Duration) {
+    pub async fn stop(&mut self, grace: Duration) {
         self.signal_if_running(Signal::SIGTERM);
         if self.wait_for_exit(grace).await.is_err() {
             self.kill().await;
@@ -183,7 +183,7 @@ impl Process {
     }
 
     /// The user and system CPU time of all threads so far, in seconds.
-    pub(crate) fn cpu_seconds(&self) -> Result<f64> {
+    pub fn cpu_seconds(&self) -> Result<f64> {
         let pid = Pid::from_raw(self.pid().context("the process has exited")?.try_into()?);
         Ok(Duration::from(nix::time::clock_getcpuclockid(pid)?.now()?).as_secs_f64())
     }

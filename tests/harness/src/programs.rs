@@ -34,7 +34,7 @@ impl Paths {
 
 /// Secret files, written once per run.
 #[derive(Debug, Clone)]
-pub(crate) struct Secrets {
+pub struct Secrets {
     /// An operator's token, in plaintext.
     pub token: String,
     /// File containing that token, for use with the CLI.
@@ -45,12 +45,7 @@ pub(crate) struct Secrets {
 }
 
 /// `xds-server`, using `store` if given and a local store otherwise.
-pub(crate) fn server(
-    paths: &Paths,
-    secrets: &Secrets,
-    at: &ServerAddresses,
-    store: Option<String>,
-) -> Result<ProcessSpec> {
+pub fn server(paths: &Paths, secrets: &Secrets, at: &ServerAddresses, store: Option<String>) -> Result<ProcessSpec> {
     let args = [
         ("--config", paths.file("fleet").display().to_string()),
         ("--store", store.unwrap_or_else(|| paths.file("store").display().to_string())),
@@ -141,7 +136,7 @@ pub(crate) fn apply(topology: &Topology, secrets: &Secrets, dir: &Path, reason: 
 }
 
 /// Writes a keyring and tokens for one run.
-pub(crate) fn secrets(paths: &Paths) -> Result<Secrets> {
+pub fn secrets(paths: &Paths) -> Result<Secrets> {
     let token = crate::random_hex(32);
     let [token_file, tokens, keyring] = ["token", "tokens", "gossip.key"].map(|name| paths.file(name));
     let secrets = Secrets { token, token_file, tokens, keyring };

@@ -65,7 +65,7 @@ pub(crate) enum LoadLine {
 
 /// A request as seen by the load generator.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SentRequest {
+pub struct SentRequest {
     pub proxy: String,
     /// Scheduled send time, from which latency is measured.
     pub t_sched_ns: u64,
@@ -92,7 +92,7 @@ pub(crate) struct SentRequest {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum RequestOutcome {
+pub enum RequestOutcome {
     /// Answered 2xx.
     Ok,
     /// Anything that a client would call a failure.
@@ -236,7 +236,7 @@ pub(crate) struct DomainCheck {
 
 /// A line of `subscribers.jsonl`: one response received by a synthetic subscriber.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ReceivedResponse {
+pub struct ReceivedResponse {
     pub t_ns: u64,
     pub node: String,
     /// `CDS`, `EDS`, `LDS`.
@@ -296,7 +296,7 @@ impl LineWriter {
 }
 
 /// Reads all complete lines of a file. A last line truncated by a kill is ignored; any other parse failure is an error.
-pub(crate) fn read_lines<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>> {
+pub fn read_lines<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>> {
     let mut reader = BufReader::new(File::open(path).with_context(|| path.display().to_string())?);
     let (mut out, mut text, mut number) = (Vec::new(), String::new(), 0_u64);
     loop {
@@ -314,7 +314,7 @@ pub(crate) fn read_lines<T: DeserializeOwned>(path: &Path) -> Result<Vec<T>> {
 }
 
 /// Writes `value` as indented JSON, if there is a `path`.
-pub(crate) fn write_json(path: Option<&Path>, value: &impl Serialize) -> Result<()> {
+pub fn write_json(path: Option<&Path>, value: &impl Serialize) -> Result<()> {
     let Some(path) = path else { return Ok(()) };
     std::fs::write(path, serde_json::to_string_pretty(value)? + "\n").with_context(|| path.display().to_string())
 }

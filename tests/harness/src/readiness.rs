@@ -7,15 +7,14 @@
 mod cases;
 mod claim;
 mod config;
-pub(crate) mod drill;
+pub mod drill;
 mod faults;
 mod fleet;
 mod loss;
 mod prediction;
 mod restarts;
 
-pub(crate) use cases::BrokenPart;
-pub use cases::{CASES, Case};
+pub use cases::{BrokenPart, CASES, Case};
 pub use claim::{Outcome, play};
 pub use config::FleetKind;
 pub use restarts::{RestartOutcome, restart_every_part};

@@ -9,9 +9,10 @@ mod devices;
 mod matrix;
 mod queue;
 
-pub(crate) use devices::{Relay, RelayPort};
+pub use devices::Relay;
+pub(crate) use devices::RelayPort;
 pub(crate) use matrix::LatencyMatrix;
-pub(crate) use queue::Delays;
+pub use queue::Delays;
 
 #[cfg(test)]
 mod tests;

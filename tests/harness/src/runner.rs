@@ -37,11 +37,11 @@ const SETTLE_MARGIN: Duration = Duration::from_secs(2);
 
 /// Runs scenarios one after another on a deployment.
 #[derive(Debug)]
-pub(crate) struct ScenarioRunner<'a> {
-    pub clusters: Vec<crate::kubernetes::Cluster>,
+pub struct ScenarioRunner<'a> {
+    pub(crate) clusters: Vec<crate::kubernetes::Cluster>,
     pub deployment: TestDeployment,
-    pub cost_fixtures: Option<crate::cost_fixtures::CostFixtures>,
-    pub application_database: Option<ApplicationDatabase>,
+    pub(crate) cost_fixtures: Option<crate::cost_fixtures::CostFixtures>,
+    pub(crate) application_database: Option<ApplicationDatabase>,
     marks: LineWriter,
     timeline: &'a Timeline,
     /// Name of the current scenario, including the suffix of a control run.
@@ -98,7 +98,7 @@ impl<'a> ScenarioRunner<'a> {
     }
 
     /// Records the run's metadata and runs `scenarios` in order. The deployment keeps running.
-    pub(crate) async fn run_all(
+    pub async fn run_all(
         deployment: TestDeployment,
         scenarios: &[DemoScenario],
         timeline: &'a Timeline,
@@ -225,7 +225,7 @@ impl<'a> ScenarioRunner<'a> {
     }
 
     /// Stops the deployment and the clusters.
-    pub(crate) async fn close(self) {
+    pub async fn close(self) {
         // Keep the pods serving until the load has stopped.
         let Self { clusters, deployment, .. } = self;
         deployment.close().await;

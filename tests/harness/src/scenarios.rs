@@ -1,19 +1,19 @@
 //! Scenario definitions: the steps of each and what must be observed. They are executed by the scenario runner.
 
-pub(crate) mod application;
+pub mod application;
 pub(crate) mod cost;
 mod outlive;
 pub(crate) mod pods;
 
 use crate::topology::ControlPlane;
-pub(crate) use outlive::{
+pub use outlive::{
     DEAD_CLOUD, LEADER_KILLED, PROVIDER_FAILURE_MODES, ROLLING_UPGRADE, dead_cloud, leader_killed, rolling_upgrade,
 };
 use std::time::Duration;
 
 /// Failure mode of a provider or region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum FailureMode {
+pub enum FailureMode {
     /// Every process is killed: connections are refused.
     Refused,
     /// Every process is paused: connections open, but nothing responds.
@@ -29,7 +29,7 @@ pub(crate) enum FailureMode {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Step {
+pub enum Step {
     /// Records the current splits for later comparison.
     Before,
     /// Prints the recorded and current splits side by side.
@@ -113,7 +113,7 @@ pub(crate) enum Step {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DemoScenario {
+pub struct DemoScenario {
     /// Name in the JSON output.
     pub name: &'static str,
     /// Title shown in the timeline.
@@ -137,7 +137,7 @@ impl DemoScenario {
 
 impl FailureMode {
     /// Name used on the command line and in output.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Refused => "refused",
             Self::Hung => "hung",
@@ -172,7 +172,7 @@ fn outage_steps(fault: FailureMode, providers: &'static [&'static str], watch: D
     vec![Step::Before, Step::Fault(fault, providers), verdict, acked, Step::Watch(watch), Step::After]
 }
 
-pub(crate) fn outages() -> Vec<DemoScenario> {
+pub fn outages() -> Vec<DemoScenario> {
     vec![
         outage("provider-refused", "AWS dies: every process is gone, connections are refused", FailureMode::Refused),
         outage("provider-hung", "AWS hangs: connections open, but nothing responds", FailureMode::Hung),
@@ -192,7 +192,7 @@ pub(crate) fn rehearsal() -> Vec<DemoScenario> {
 }
 
 /// With emulated latency: distance causes no false positives, and a real outage is still detected.
-pub(crate) fn far() -> DemoScenario {
+pub fn far() -> DemoScenario {
     let steps = vec![
         Step::Before,
         Step::CheckAllHealthy(secs(30)),
@@ -208,7 +208,7 @@ pub(crate) fn far() -> DemoScenario {
 }
 
 /// Name of [`far`].
-pub(crate) const FAR: &str = "far-places";
+pub const FAR: &str = "far-places";
 
 fn drain() -> DemoScenario {
     let steps = vec![
@@ -253,7 +253,7 @@ fn forbidden() -> DemoScenario {
 
 /// All scenarios, in running order. With `cannot_drop_packets`, the short demo uses a hung provider instead of a
 /// black-holed one.
-pub(crate) fn all(cannot_drop_packets: bool) -> Vec<DemoScenario> {
+pub fn all(cannot_drop_packets: bool) -> Vec<DemoScenario> {
     let mut out = outages();
     // The short demo runs a black-holed provider, its recovery, the drain, and the forbidden region.
     let silent = if cannot_drop_packets { "provider-hung" } else { "provider-blackholed" };
@@ -378,7 +378,7 @@ fn bad_rollout() -> DemoScenario {
 pub(crate) const BAD_ROLLOUT: &str = "bad-rollout";
 
 /// Parses the value of `--failure-mode`.
-pub(crate) fn parse_failure_mode(text: &str) -> Result<FailureMode, String> {
+pub fn parse_failure_mode(text: &str) -> Result<FailureMode, String> {
     let mode = PROVIDER_FAILURE_MODES.into_iter().find(|mode| mode.name() == text);
     mode.ok_or_else(|| format!("expected one of {}", PROVIDER_FAILURE_MODES.map(FailureMode::name).join(", ")))
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// The whole file.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct DemoJson {
+pub struct DemoJson {
     /// No invariant or scenario assertion was violated or inconclusive.
     pub ok: bool,
     /// Envoy's version, or empty if it was not found.
@@ -22,7 +22,7 @@ pub(crate) struct DemoJson {
 
 /// Results of one scenario.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ScenarioRow {
+pub struct ScenarioRow {
     /// For example `provider-refused`.
     pub name: String,
     /// Totals over the proxies that Tidegate configures.
@@ -46,7 +46,7 @@ pub(crate) struct ScenarioRow {
 
 /// Impact of a primary change on a database's writers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DatabaseMeasures {
+pub struct DatabaseMeasures {
     /// The new primary.
     pub promoted: String,
     /// From the kill or switchover command to the new primary's first acknowledged row.
@@ -75,7 +75,7 @@ pub(crate) struct DatabaseMeasures {
 
 /// What happened to the records of a workload whose volume moved.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VolumeMeasures {
+pub struct VolumeMeasures {
     pub acknowledged_records: usize,
     /// Acknowledged records that the last holder lacks.
     pub lost_records: usize,
@@ -85,7 +85,7 @@ pub(crate) struct VolumeMeasures {
 
 /// The time between the source's last acknowledgement and the target's first, in a planned move.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct WritePause {
+pub struct WritePause {
     pub total_ms: i64,
     /// The final backup, the delay until the target saw it, and the restore, as Velero's objects show them.
     pub backup_ms: i64,
@@ -117,7 +117,7 @@ impl std::fmt::Display for WritePause {
 
 /// The writes that a failover of a volume left behind.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FailoverLoss {
+pub struct FailoverLoss {
     /// From the first to the last write that only the old volume has.
     pub lost_ms: i64,
     /// The server's bound on that time.
@@ -128,7 +128,7 @@ pub(crate) struct FailoverLoss {
 
 /// How DNS moved clients off a dead edge. Times count from the fault.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DnsMeasures {
+pub struct DnsMeasures {
     /// The clients' caching resolver.
     pub resolver: String,
     pub ttl_ms: i64,
@@ -144,7 +144,7 @@ pub(crate) struct DnsMeasures {
 
 /// Measurements for one set of proxies.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Measures {
+pub struct Measures {
     /// Present in database scenarios, which have no proxies.
     #[serde(flatten)]
     pub database: Option<DatabaseMeasures>,
@@ -250,7 +250,7 @@ pub(crate) struct Measures {
 
 /// Encryption during the whole run, as the load generator and the backends saw it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TlsMeasures {
+pub struct TlsMeasures {
     /// Responses from a proxy with a verified certificate, by proxy.
     pub https_responses: BTreeMap<String, u64>,
     /// Requests that reached a backend with their proxy's client certificate.
@@ -262,11 +262,11 @@ pub(crate) struct TlsMeasures {
 }
 
 /// Successful calls by class, and then by the region that answered.
-pub(crate) type CallsByClass = BTreeMap<String, BTreeMap<String, u64>>;
+pub type CallsByClass = BTreeMap<String, BTreeMap<String, u64>>;
 
 /// The gRPC calls through the sidecar.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GrpcMeasures {
+pub struct GrpcMeasures {
     /// Calls scheduled during the scenario, including the time before the fault.
     pub calls: u64,
     /// Those that did not end with the status `OK`.
@@ -279,7 +279,7 @@ pub(crate) struct GrpcMeasures {
 
 /// Cost results, for `payroll/eu` unless noted. Decisions come from the server, and request counts from the backends.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct CostMeasures {
+pub struct CostMeasures {
     /// Decisions that refused a move and gave figures.
     pub refusals: u64,
     /// Cost-driven moves.
@@ -302,7 +302,7 @@ pub(crate) struct CostMeasures {
 
 /// Evictions from one pool, measured from the backends' records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct EvictionMeasures {
+pub struct EvictionMeasures {
     /// Instances in the pool.
     pub machines: u64,
     /// Instances that served traffic, received notice and were killed.
@@ -320,7 +320,7 @@ pub(crate) struct EvictionMeasures {
 
 /// Results of a scenario with several servers on etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ServerMeasures {
+pub struct ServerMeasures {
     /// The provider's failure mode (`refused`, `hung`, `black-holed`, `erring`), or null if none failed.
     #[serde(rename = "way")]
     pub failure_mode: Option<String>,
@@ -351,7 +351,7 @@ pub(crate) struct ServerMeasures {
 /// Results for a region that fails data requests while passing health checks. Failures are counted from the fault until
 /// 30 s after its weight reaches zero.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DegradedMeasures {
+pub struct DegradedMeasures {
     /// For example `aws/eu-central-1`.
     #[serde(rename = "place")]
     pub region: String,
@@ -390,7 +390,7 @@ pub(crate) struct DegradedMeasures {
 /// Results of rolling out a configuration that fails on the canary, followed by a good one. Times are measured from the
 /// operator's command, by polling ten times a second.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RolloutMeasures {
+pub struct RolloutMeasures {
     /// The canary edge for the bad configuration.
     pub edge: String,
     /// Time until the server sent the bad configuration to the canary.
@@ -412,7 +412,7 @@ pub(crate) struct RolloutMeasures {
 
 /// Time of the last failed request by kind of proxy, in milliseconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LastFailed {
+pub struct LastFailed {
     /// Null if no Envoy ran.
     pub envoy: Option<i64>,
     /// Null if no edge ran.
@@ -421,7 +421,7 @@ pub(crate) struct LastFailed {
 
 /// Request counts of one proxy.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ProxyCount {
+pub struct ProxyCount {
     pub requests: u64,
     pub failed: u64,
     pub shed: u64,
@@ -443,63 +443,6 @@ pub(crate) struct ProxyCount {
     /// Such attempts after the acknowledgement.
     #[serde(default)]
     pub reached_dead_after_ack: u64,
-}
-
-/// Output of `bench --json`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct BenchJson {
-    /// For example `failover`.
-    pub bench: String,
-    pub machine: BenchHost,
-    pub rows: Vec<BenchRow>,
-}
-
-/// The benchmark host and its load.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct BenchHost {
-    pub cores: u64,
-    pub kernel: String,
-    /// Model of the first processor.
-    pub cpu: String,
-    /// One-minute load average at the start of the benchmark.
-    pub load: f64,
-    /// Kind of network between the sites.
-    pub network: String,
-    /// `debug` or `release`.
-    pub profile: String,
-}
-
-/// One measured value against its target.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct BenchRow {
-    /// For example `provider-refused.fault_to_verdict_ms.max`.
-    pub id: String,
-    pub value: f64,
-    pub unit: String,
-    /// From `benches/targets.toml`, or null if there is none.
-    pub target: Option<f64>,
-    /// Whether the value is within the target; null without one.
-    pub met: Option<bool>,
-    /// The implementation it is compared with.
-    pub peer: Option<String>,
-    pub peer_value: Option<f64>,
-    /// Value ÷ peer's value.
-    pub ratio: Option<f64>,
-    /// Samples behind the value.
-    pub samples: u64,
-    /// Median of the samples, where there are several.
-    pub p50: Option<f64>,
-    pub p99: Option<f64>,
-    /// How the value was measured.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub method: Option<String>,
-}
-
-impl BenchRow {
-    /// Sets the number of samples, for a value that was aggregated from them beforehand.
-    pub(crate) fn with_samples(self, samples: usize) -> Self {
-        Self { samples: samples as u64, ..self }
-    }
 }
 
 #[cfg(test)]

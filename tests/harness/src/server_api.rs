@@ -19,7 +19,7 @@ use tidegate_api::{
 
 /// Traffic split of one class for one client group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Split {
+pub struct Split {
     /// For example `payroll/eu`.
     pub class: String,
     pub group: String,
@@ -44,7 +44,7 @@ impl Split {
 
 /// Operator API client. With several servers, it queries the currently selected one.
 #[derive(Debug, Clone)]
-pub(crate) struct ApiClient {
+pub struct ApiClient {
     bases: Arc<[String]>,
     selected: Arc<AtomicUsize>,
     token: String,
@@ -53,7 +53,7 @@ pub(crate) struct ApiClient {
 
 impl ApiClient {
     /// Selects the first of `apis`.
-    pub(crate) fn new(apis: &[SocketAddr], token: &str) -> anyhow::Result<Self> {
+    pub fn new(apis: &[SocketAddr], token: &str) -> anyhow::Result<Self> {
         let http = crate::http_client(Duration::from_secs(5))?;
         let bases = apis.iter().map(|api| format!("http://{api}")).collect();
         Ok(Self { bases, selected: Arc::default(), token: token.to_owned(), http })
@@ -78,25 +78,21 @@ impl ApiClient {
     fn base(&self) -> &str {
         &self.bases[self.selected.load(Ordering::Relaxed)]
     }
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         let response = self.http.get(format!("{}{path}", self.base())).bearer_auth(&self.token).send().await?;
         read(path, response).await
     }
-    pub(crate) async fn post<B: Serialize + Sync, T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &B,
-    ) -> anyhow::Result<T> {
+    pub async fn post<B: Serialize + Sync, T: DeserializeOwned>(&self, path: &str, body: &B) -> anyhow::Result<T> {
         let request = self.http.post(format!("{}{path}", self.base())).bearer_auth(&self.token);
         // A reload plans every contingency before it responds.
         read(path, request.json(body).timeout(Duration::from_secs(30)).send().await?).await
     }
     /// The server's Prometheus metrics.
-    pub(crate) async fn metrics(&self) -> anyhow::Result<String> {
+    pub async fn metrics(&self) -> anyhow::Result<String> {
         let response = self.http.get(format!("{}/metrics", self.base())).bearer_auth(&self.token).send().await?;
         Ok(response.error_for_status()?.text().await?)
     }
-    pub(crate) async fn status(&self) -> anyhow::Result<Status> {
+    pub async fn status(&self) -> anyhow::Result<Status> {
         self.get("/v1/status").await
     }
     pub(crate) async fn edges(&self) -> anyhow::Result<Edges> {
@@ -108,10 +104,10 @@ impl ApiClient {
         let all: Databases = read("/v1/databases", request.bearer_auth(&self.token).send().await?).await?;
         all.databases.into_iter().find(|d| d.name == name).ok_or_else(|| anyhow::anyhow!("no database `{name}`"))
     }
-    pub(crate) async fn workloads(&self) -> anyhow::Result<Vec<WorkloadLine>> {
+    pub async fn workloads(&self) -> anyhow::Result<Vec<WorkloadLine>> {
         Ok(self.get::<Workloads>("/v1/workloads").await?.workloads)
     }
-    pub(crate) async fn splits(&self) -> anyhow::Result<(u64, Vec<Split>)> {
+    pub async fn splits(&self) -> anyhow::Result<(u64, Vec<Split>)> {
         let all: Splits = self.get("/v1/splits").await?;
         let splits = all.splits.into_iter().map(|s| Split {
             class: s.class,
@@ -133,7 +129,7 @@ impl ApiClient {
         let all: Verdicts = self.get("/v1/verdicts").await?;
         Ok(all.verdicts.iter().filter(|v| v.kind == "endpoint" && v.health == "down").count())
     }
-    pub(crate) async fn drain(&self, location: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
+    pub async fn drain(&self, location: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
         let (location, reason) = (location.to_owned(), reason.to_owned());
         let request = DrainRequest { location, grace_ms: Some(2_000), reason, ..DrainRequest::default() };
         self.post("/v1/drains", &request).await
@@ -141,7 +137,7 @@ impl ApiClient {
     pub(crate) async fn drains(&self) -> anyhow::Result<Vec<DrainState>> {
         Ok(self.get::<Drains>("/v1/drains").await?.drains)
     }
-    pub(crate) async fn restore(&self, location: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
+    pub async fn restore(&self, location: &str, reason: &str) -> anyhow::Result<DrainAnswer> {
         let request =
             RestoreRequest { location: location.to_owned(), reason: reason.to_owned(), ..RestoreRequest::default() };
         self.post("/v1/restores", &request).await
@@ -220,7 +216,7 @@ async fn read<T: DeserializeOwned>(path: &str, response: reqwest::Response) -> a
 
 /// Server events in arrival order, timestamped on the harness clock.
 #[derive(Debug)]
-pub(crate) struct EventLog {
+pub struct EventLog {
     events: Mutex<Vec<(u64, EventLine)>>,
     lines: LineWriter,
     providers: Vec<String>,
@@ -262,7 +258,7 @@ impl EventLog {
         events.iter().find(|(at_ns, event)| *at_ns >= since_ns && wanted(event)).cloned()
     }
     /// Time of the first down verdict on `provider` (or a region) since `since_ns`.
-    pub(crate) fn provider_down(&self, provider: &str, since_ns: u64) -> Option<u64> {
+    pub fn provider_down(&self, provider: &str, since_ns: u64) -> Option<u64> {
         let events = crate::lock(&self.events);
         events.iter().find(|(t, e)| *t >= since_ns && is_down_verdict(e, provider)).map(|(t, _)| *t)
     }

@@ -34,7 +34,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// Configuration of the subscribers, passed as a JSON file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SubscriberSpec {
+pub struct SubscriberSpec {
     /// ADS addresses.
     pub servers: Vec<SocketAddr>,
     /// Start all on the first server instead of spreading them.
@@ -73,7 +73,7 @@ async fn run_subscribers(spec: SubscriberSpec, bytes: Arc<ByteCounters>, lines: 
 }
 
 /// The identity of the subscriber with this number.
-pub(crate) fn node(group: &str, number: usize) -> NodeIdentity {
+pub fn node(group: &str, number: usize) -> NodeIdentity {
     NodeIdentity {
         id: format!("subscriber-{group}-{number:03}"),
         cluster: "subscribers".to_owned(),
@@ -127,7 +127,7 @@ async fn subscriber(config: ClientConfig, lines: Arc<LineWriter>, connecting: Ow
 
 /// Runs one subscriber, which also takes the assignments of its clusters and the routes of its listeners. `observe`
 /// sees each event before it is acknowledged.
-pub(crate) async fn follow(config: ClientConfig, mut observe: impl FnMut(&ClientEvent)) {
+pub async fn follow(config: ClientConfig, mut observe: impl FnMut(&ClientEvent)) {
     let name = config.node.id.clone();
     let (client, mut events, _task) = match AdsClient::spawn(config) {
         Ok(all) => all,

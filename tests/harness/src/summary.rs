@@ -39,7 +39,7 @@ const MIN_ACTIVE_REQUESTS: u64 = 10;
 
 /// All records of one run.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RunRecords {
+pub struct RunRecords {
     metadata: RunMetadata,
     marks: Vec<Mark>,
     sent: Vec<SentRequest>,
@@ -63,7 +63,7 @@ pub(crate) struct RunRecords {
 
 impl RunRecords {
     /// Reads a run's directory.
-    pub(crate) fn read(dir: &Path) -> anyhow::Result<Self> {
+    pub fn read(dir: &Path) -> anyhow::Result<Self> {
         let metadata =
             std::fs::read(dir.join(RUN_FILE)).map_err(|e| anyhow::anyhow!("{}: {e}", dir.join(RUN_FILE).display()))?;
         let metadata: RunMetadata = serde_json::from_slice(&metadata)?;
@@ -123,7 +123,7 @@ impl RunRecords {
             }
         }
     }
-    pub(crate) fn summarise(&self) -> DemoJson {
+    pub fn summarise(&self) -> DemoJson {
         let mut scenarios: Vec<ScenarioRow> = Vec::new();
         for scenario in self.scenarios() {
             let row = self.row(&scenario);

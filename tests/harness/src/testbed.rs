@@ -15,17 +15,17 @@ use std::sync::Arc;
 /// process that is left is killed and the network is removed.
 #[derive(Debug)]
 pub struct BaseTestbed {
-    pub(crate) network: Arc<Network>,
+    pub network: Arc<Network>,
     /// Why the network is on loopback addresses, if it is.
     pub(crate) loopback_reason: Option<String>,
-    pub(crate) slot: Arc<Slot>,
+    pub slot: Arc<Slot>,
     // Declared after the slot, so that a temporary directory is removed after the processes that write to it are killed.
-    pub(crate) paths: Paths,
+    pub paths: Paths,
 }
 
 impl BaseTestbed {
     /// Creates the network of `sites`. The working directory stays until another run takes the same slot.
-    pub(crate) fn open(sites: &[Site], interconnect: Interconnect) -> Result<Self> {
+    pub fn open(sites: &[Site], interconnect: Interconnect) -> Result<Self> {
         let slot = Slot::take(&home())?;
         let work = home().join(format!("slot-{}.d", slot.number));
         let _ = std::fs::remove_dir_all(&work);
@@ -33,7 +33,7 @@ impl BaseTestbed {
     }
 
     /// Like [`Self::open`], with a working directory that the caller chose.
-    pub(crate) fn open_in(paths: Paths, sites: &[Site], interconnect: Interconnect) -> Result<Self> {
+    pub fn open_in(paths: Paths, sites: &[Site], interconnect: Interconnect) -> Result<Self> {
         Self::connect(Slot::take(&home())?, paths, sites, interconnect)
     }
 
@@ -45,7 +45,7 @@ impl BaseTestbed {
     }
 
     /// Starts a process at its site.
-    pub(crate) fn spawn(&self, spec: &ProcessSpec) -> Result<Process> {
+    pub fn spawn(&self, spec: &ProcessSpec) -> Result<Process> {
         spec.start(&self.network, &self.slot)
     }
 

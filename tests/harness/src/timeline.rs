@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The kind of a line. [`Icon::style`] has the meaning of each.
+/// The kind of a line. `Icon::style` has the meaning of each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Icon {
+pub enum Icon {
     Fault,
     Seen,
     Moved,
@@ -38,7 +38,7 @@ impl Icon {
 
 /// Prints lines with the time since the scenario's origin.
 #[derive(Debug)]
-pub(crate) struct Timeline {
+pub struct Timeline {
     zero_ns: AtomicU64,
     colour: bool,
     quiet: bool,
@@ -47,7 +47,7 @@ pub(crate) struct Timeline {
 
 impl Timeline {
     /// With `quiet`, only titles and failures are printed.
-    pub(crate) fn new(quiet: bool) -> Self {
+    pub fn new(quiet: bool) -> Self {
         let colour = std::env::var_os("NO_COLOR").is_none() && std::io::stdout().is_terminal();
         Self { zero_ns: AtomicU64::new(now_ns()), colour, quiet, hides_tables: false }
     }
@@ -63,10 +63,10 @@ impl Timeline {
         self.zero(now_ns());
         self.always(&format!("\n{}  {headline}", self.paint("1", name)));
     }
-    pub(crate) fn log(&self, icon: Icon, text: &str) {
+    pub fn log(&self, icon: Icon, text: &str) {
         self.log_at(now_ns(), icon, text);
     }
-    pub(crate) fn note(&self, text: &str) {
+    pub fn note(&self, text: &str) {
         self.log(Icon::Note, text);
     }
 
@@ -112,7 +112,7 @@ impl Timeline {
         self.always(&lines.join("\n"));
     }
     /// Prints even when quiet.
-    pub(crate) fn always(&self, text: &str) {
+    pub fn always(&self, text: &str) {
         // Keep measuring even if stdout is a closed pipe.
         let _ = writeln!(std::io::stdout(), "{text}");
     }
@@ -129,7 +129,7 @@ pub(crate) fn relative(ms: i64) -> String {
 }
 
 /// A table without borders.
-pub(crate) fn plain_table(header: impl Into<comfy_table::Row>) -> comfy_table::Table {
+pub fn plain_table(header: impl Into<comfy_table::Row>) -> comfy_table::Table {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING);
     table.set_header(header);

@@ -37,7 +37,7 @@ impl Connection for Box<dyn Stream> {
 
 /// A directory of PEM files from one CA, whose own key is not kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Certificates(PathBuf);
+pub struct Certificates(PathBuf);
 
 impl Certificates {
     /// Creates a CA and all certificates. The listener's certificate is valid for `domains`.

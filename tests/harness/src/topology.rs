@@ -18,7 +18,7 @@ pub(crate) const CELL_RATE: u64 = 20;
 pub(crate) const OUTSIDE: &str = "outside";
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Region {
+pub struct Region {
     /// For example `aws/us-east-1`.
     pub name: String,
     /// For example `aws`.
@@ -37,7 +37,7 @@ pub(crate) struct Region {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Class {
+pub struct Class {
     /// Value of the class header.
     pub name: String,
     /// Permitted jurisdictions. Empty means anywhere.
@@ -57,7 +57,7 @@ impl Class {
 
 /// A prober.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Vantage {
+pub struct Vantage {
     /// For example `aws-1`.
     pub name: String,
     /// Its site: the provider, or the region with emulated latency.
@@ -74,7 +74,7 @@ impl Vantage {
 
 /// An `xds-server`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ServerAddresses {
+pub struct ServerAddresses {
     /// `server-1`, or for example `server-aws` with one per provider.
     pub name: String,
     #[serde(rename = "place")]
@@ -87,7 +87,7 @@ pub(crate) struct ServerAddresses {
 
 impl ServerAddresses {
     /// Reserves the ports of a fleet's only server on 127.0.0.1.
-    pub(crate) fn on_loopback() -> anyhow::Result<Self> {
+    pub fn on_loopback() -> anyhow::Result<Self> {
         Ok(Self {
             name: "server".to_owned(),
             site: String::new(),
@@ -100,7 +100,7 @@ impl ServerAddresses {
 
 /// Layout of the control plane.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ControlPlane {
+pub enum ControlPlane {
     /// One server outside all providers, with a local store.
     Single,
     /// One server and one etcd member in each provider.
@@ -113,7 +113,7 @@ pub(crate) enum ControlPlane {
 impl ControlPlane {
     /// Requests per second per proxy that leave enough headroom on two cores. Slow responses from an overloaded host
     /// would look like a failing region.
-    pub(crate) fn rate(self) -> u64 {
+    pub fn rate(self) -> u64 {
         match self {
             Self::Single => 200,
             Self::EachProvider => 60,
@@ -124,7 +124,7 @@ impl ControlPlane {
 
 /// A proxy that Tidegate configures, or the static baseline Envoy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Proxy {
+pub struct Proxy {
     /// `envoy`, `edge`, `edge-us` or `anchor`. With cells, `envoy-GROUP` or `edge-GROUP`.
     pub name: String,
     /// The provider in which it runs, if any.
@@ -148,7 +148,7 @@ impl Proxy {
 
 /// The complete layout. Written to `run.json`, so that a run can be evaluated without the fleet's files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Topology {
+pub struct Topology {
     /// `namespaces` or `loopback`.
     pub network: String,
     /// Regions that serve.
@@ -384,7 +384,7 @@ impl Topology {
         self.references.values().for_each(|a| put(OUTSIDE, *a));
         out
     }
-    pub(crate) fn proxy(&self, name: &str) -> Option<&Proxy> {
+    pub fn proxy(&self, name: &str) -> Option<&Proxy> {
         self.proxies.iter().find(|p| p.name == name)
     }
     pub(crate) fn region_of(&self, endpoint: &str) -> Option<&Region> {

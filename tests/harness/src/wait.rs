@@ -3,13 +3,12 @@
 use anyhow::Result;
 use std::net::SocketAddr;
 use std::time::Duration;
-pub(crate) use tidegate_wait::until_some;
-pub use tidegate_wait::{until, until_every};
+pub use tidegate_wait::{until, until_every, until_some};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// Waits until a connection to `address` opens.
-pub(crate) async fn wait_for_listener(what: &str, address: SocketAddr, limit: Duration) -> Result<()> {
+pub async fn wait_for_listener(what: &str, address: SocketAddr, limit: Duration) -> Result<()> {
     until_some(what, limit, || async move {
         let attempt = timeout(Duration::from_millis(500), TcpStream::connect(address)).await;
         matches!(attempt, Ok(Ok(_))).then_some(())

@@ -167,7 +167,7 @@ impl TestDatabase {
     }
 
     /// Like [`Self::start`], but each of the two servers is a cell. The global store is `consul`, or else the etcd.
-    pub(crate) async fn start_in_cells(
+    pub async fn start_in_cells(
         testbed: Arc<DatabaseTestbed>,
         spec: &TestDatabaseSpec,
         consul: Option<&Consul>,

@@ -87,7 +87,7 @@ impl<M: Sync> TestDatabase<M> {
         self.await_store_healthy().await
     }
 
-    pub(crate) async fn await_store_healthy(&self) -> Result<()> {
+    pub async fn await_store_healthy(&self) -> Result<()> {
         until("etcd is healthy", TIMEOUT, || async { self.store.agrees().await.then_some(()).context("not yet") }).await
     }
 

@@ -85,7 +85,7 @@ impl DatabaseTestbed {
 
     /// Creates a testbed with one network namespace per host, and this round trip between providers. Hosts with the
     /// same index share a provider, and all the others are in one more.
-    pub(crate) fn with_round_trip(round_trip: Duration) -> Result<Arc<Self>> {
+    pub fn with_round_trip(round_trip: Duration) -> Result<Arc<Self>> {
         let provider = |host| if let Host::Member(i) | Host::Store(i) | Host::Patroni(i) = host { i } else { HOSTS };
         let sites = || Host::all().map(provider).enumerate();
         let apart = sites().flat_map(|(a, own)| sites().filter(move |site| site.1 != own).map(move |(b, _)| (a, b)));
@@ -186,7 +186,7 @@ impl DatabaseTestbed {
     }
 
     /// Starts a Consul server on each store host, and waits for their leader.
-    pub(crate) async fn consul(&self) -> Result<Consul> {
+    pub async fn consul(&self) -> Result<Consul> {
         let on = |host: Host| ConsulHost { ip: self.ip(host), prefix: self.network.prefix(&host.site().0) };
         let hosts: Vec<ConsulHost> = (0..HOSTS).map(Host::Store).map(on).collect();
         Consul::on_hosts(self.folder(), &hosts, &serde_json::json!({})).await

@@ -51,7 +51,7 @@ pub(super) fn delays(sites: &[Site], round_trip_ms: u64) -> Delays {
 
 impl TestDeployment {
     /// Starts the fleet of the cell scenarios, and waits until requests flow in every provider.
-    pub(crate) async fn open_cells(options: DeploymentOptions, timeline: &Timeline) -> Result<Self> {
+    pub async fn open_cells(options: DeploymentOptions, timeline: &Timeline) -> Result<Self> {
         let is_stretched = matches!(options.servers, ControlPlane::Cells { is_stretched: true, .. });
         let options = DeploymentOptions { rate: CELL_RATE, subscribers: 0, edges: true, ..options };
         let mut this = Self::prepare(options, Revision::BOTH.config()?, timeline)?;
@@ -165,7 +165,7 @@ impl TestDeployment {
     }
 
     /// Waits until each of `servers` hears all probers, has a plan, and sees nothing unhealthy.
-    pub(crate) async fn await_healthy(&self, servers: Range<usize>) -> Result<()> {
+    pub async fn await_healthy(&self, servers: Range<usize>) -> Result<()> {
         let is_healthy = async |i: usize| {
             let s = self.server.at(i).status().await?;
             let hears_all = s.vantages_eligible == s.vantages_configured;
@@ -215,7 +215,7 @@ impl TestDeployment {
     }
 
     /// Drops all packets between `provider` and the rest, apart from those of the harness, which acts as its operator.
-    pub(crate) fn isolate(&self, provider: &str) -> Result<()> {
+    pub fn isolate(&self, provider: &str) -> Result<()> {
         self.network.drop_between(provider, &self.addresses_outside(provider))
     }
 
@@ -231,7 +231,7 @@ impl TestDeployment {
     }
 
     /// Runs `tidegate` against the cell of server `i`, and returns its standard output.
-    pub(crate) async fn tidegate(&self, i: usize, args: &[&str]) -> Result<String> {
+    pub async fn tidegate(&self, i: usize, args: &[&str]) -> Result<String> {
         let apis = self.seen_from(i).servers.into_iter().map(|server| server.api);
         let mut command = Command::from(self.paths.cli(apis, &self.secrets.token_file)?);
         output(command.current_dir(&self.paths.work).args(args).arg("--insecure-plaintext")).await
@@ -248,12 +248,7 @@ impl TestDeployment {
     }
 
     /// Waits until what each of `servers` says about the cells satisfies `holds`.
-    pub(crate) async fn await_cells(
-        &self,
-        what: &str,
-        servers: Range<usize>,
-        holds: impl Fn(&Cells) -> bool,
-    ) -> Result<()> {
+    pub async fn await_cells(&self, what: &str, servers: Range<usize>, holds: impl Fn(&Cells) -> bool) -> Result<()> {
         let check = async |i: usize| {
             let view = self.cells_at(i).await?;
             ensure!(holds(&view), "{:?}", Cells { quotas: Vec::new(), ..view });
@@ -263,7 +258,7 @@ impl TestDeployment {
     }
 
     /// Waits until the cells of `servers` agree on everything, and report it enforced.
-    pub(crate) async fn await_converged(&self, servers: Range<usize>) -> Result<()> {
+    pub async fn await_converged(&self, servers: Range<usize>) -> Result<()> {
         self.await_cells("all cells have the same state, and enforce it", servers, |view| {
             let agrees = view.cells.iter().all(|c| c.state == "active" && c.in_sync && c.revision == view.revision);
             agrees && view.enforcement.enforced && view.denies.iter().all(|deny| deny.enforcement.enforced)
@@ -293,13 +288,13 @@ impl TestDeployment {
     }
 
     /// Waits until the proxies next to `servers` send traffic to each of `locations`.
-    pub(crate) async fn await_using(&self, servers: Range<usize>, locations: &[&str]) -> Result<()> {
+    pub async fn await_using(&self, servers: Range<usize>, locations: &[&str]) -> Result<()> {
         let what = format!("traffic goes to {}", locations.join(" and "));
         self.await_routes(&what, servers, |splits| locations.iter().all(|location| uses(splits, location))).await
     }
 
     /// Waits until the proxies next to `servers` have routes for every class that avoid all of `locations`.
-    pub(crate) async fn await_avoiding(&self, servers: Range<usize>, locations: &[&str]) -> Result<()> {
+    pub async fn await_avoiding(&self, servers: Range<usize>, locations: &[&str]) -> Result<()> {
         let what = format!("traffic has left {}", locations.join(" and "));
         self.await_routes(&what, servers, |splits| {
             splits.iter().all(|split| split.serving == "routed") && !locations.iter().any(|at| uses(splits, at))

@@ -25,12 +25,12 @@ impl TestDeployment {
         Ok(Host { network: Arc::clone(&self.network), slot: Arc::clone(&self.slot), site: cluster.to_owned(), ip })
     }
 
-    pub(crate) fn region(&self, name: &str) -> Result<Region> {
+    pub fn region(&self, name: &str) -> Result<Region> {
         self.topology.regions.iter().find(|r| r.name == name).cloned().with_context(|| format!("no region {name}"))
     }
 
     /// Starts the cluster's gateways, and arranges for its agent to start after the server.
-    pub(crate) async fn attach(&mut self, cluster: &Cluster) -> Result<()> {
+    pub async fn attach(&mut self, cluster: &Cluster) -> Result<()> {
         let region = self.region(&cluster.region)?;
         for (endpoint, service) in self.gateways(&cluster.name) {
             let (address, service) = (region.endpoints[&endpoint], cluster.service(&service));

@@ -120,7 +120,7 @@ impl TestDeployment {
     }
 
     /// Index of the leader, according to the server currently queried.
-    pub(crate) async fn leader(&self) -> Result<usize> {
+    pub async fn leader(&self) -> Result<usize> {
         let Some(leader) = self.server.status().await?.leader else { return Ok(0) };
         let found = self.topology.servers.iter().position(|s| s.name == leader.name);
         found.context("there is no leader")
@@ -148,7 +148,7 @@ impl TestDeployment {
     }
 
     /// Index of the server next to the etcd leader.
-    pub(crate) async fn store_leader(&self) -> Result<usize> {
+    pub async fn store_leader(&self) -> Result<usize> {
         self.store()?.leader().await
     }
 

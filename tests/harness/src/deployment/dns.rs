@@ -1,8 +1,8 @@
 //! A deployment whose clients find their edges through DNS. Each of three clouds has backends, a prober, an Envoy, an
 //! `edge-proxy` and a `dns-server`. One `xds-server` and the private DNS are outside them.
 
-pub(crate) mod fleet;
-pub(crate) mod traffic;
+pub mod fleet;
+pub mod traffic;
 
 pub use fleet::{EU_CLASS, EdgeGroup, FORBIDDEN, PRIMARY, RESERVE};
 pub use traffic::Traffic;
@@ -75,7 +75,7 @@ pub struct Finished {
 /// Dropping it kills its processes and removes its network.
 #[derive(Debug)]
 pub struct DnsDeployment {
-    pub(crate) deployment: TestDeployment,
+    pub deployment: TestDeployment,
     options: DnsOptions,
     /// Whether the names tell probers to use unbound, without which no host is verified.
     pub(crate) is_resolver_declared: bool,
@@ -180,7 +180,7 @@ impl DnsDeployment {
     }
 
     /// Starts gdnsd with the permitted edges of every name, and waits until it answers.
-    pub(crate) async fn start_gdnsd(&mut self) -> Result<()> {
+    pub async fn start_gdnsd(&mut self) -> Result<()> {
         let polled = |group: &EdgeGroup| PolledGroup {
             name: group.name.to_owned(),
             weight: group.percent,
@@ -256,7 +256,7 @@ impl DnsDeployment {
     }
 
     /// The servers to which the parent zone delegates.
-    pub(crate) fn name_servers(&self) -> Vec<NameServer> {
+    pub fn name_servers(&self) -> Vec<NameServer> {
         match self.options.authority {
             Authority::DnsServer => hierarchy::dns_servers(&self.deployment.network),
             Authority::PollingProvider => vec![hierarchy::provider(&self.deployment.network)],
@@ -418,7 +418,7 @@ impl DnsDeployment {
     }
 
     /// Runs one of Debian's programs beside the resolvers.
-    pub(crate) async fn run_tool(&self, tool: DnsProgram, args: &[&str]) -> Result<Finished> {
+    pub async fn run_tool(&self, tool: DnsProgram, args: &[&str]) -> Result<Finished> {
         self.run(&tool.process(&self.deployment.paths, tool.package(), RESOLVERS_SITE, args)?).await
     }
 
@@ -430,7 +430,7 @@ impl DnsDeployment {
         Ok(Finished { is_success: status.success(), printed: process.printed() })
     }
 
-    pub(crate) fn process(&self, name: &str) -> Result<&Process> {
+    pub fn process(&self, name: &str) -> Result<&Process> {
         self.deployment.running.get(name).with_context(|| format!("{name} is not running"))
     }
 

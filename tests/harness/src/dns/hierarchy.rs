@@ -35,7 +35,7 @@ mod last {
 
 /// An authoritative server of the delegated zone.
 #[derive(Debug, Clone)]
-pub(crate) struct NameServer {
+pub struct NameServer {
     /// Also the name of its process.
     pub name: String,
     pub site: String,
@@ -77,7 +77,7 @@ pub(crate) fn dns_servers(network: &Network) -> Vec<NameServer> {
 }
 
 /// The server of the polling provider.
-pub(crate) fn provider(network: &Network) -> NameServer {
+pub fn provider(network: &Network) -> NameServer {
     let address = network.address(last::PROVIDER);
     NameServer { name: "gdnsd".to_owned(), site: AUTHORITIES_SITE.to_owned(), address }
 }

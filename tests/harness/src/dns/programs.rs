@@ -73,7 +73,7 @@ impl DnsProgram {
 
     /// A process of this program. The unpacked one is preferred, because AppArmor may keep an installed one from
     /// reading the run's files.
-    pub(crate) fn process(self, paths: &Paths, name: &str, site: &str, args: &[&str]) -> Result<ProcessSpec> {
+    pub fn process(self, paths: &Paths, name: &str, site: &str, args: &[&str]) -> Result<ProcessSpec> {
         let args = args.iter().map(|arg| (*arg).to_owned());
         let Some(dir) = self.unpacked() else {
             let program = self.installed().with_context(|| format!("{} is missing", self.package()))?;

@@ -20,7 +20,7 @@ pub struct Answer {
 }
 
 /// Asks `server` for the addresses of `name`. Silence, truncation and every error code are errors.
-pub(crate) async fn resolve(server: Ipv4Addr, name: &str) -> Result<Answer> {
+pub async fn resolve(server: Ipv4Addr, name: &str) -> Result<Answer> {
     let mut query = Message::query();
     query.metadata.recursion_desired = true;
     query.add_query(Query::query(Name::from_ascii(format!("{name}."))?, RecordType::A));

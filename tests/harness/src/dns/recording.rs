@@ -13,14 +13,14 @@ pub struct Recording {
     pub(crate) edges: BTreeMap<Ipv4Addr, RecordedEdge>,
     /// The permitted countries of each class that has a residency rule.
     pub(crate) permitted: BTreeMap<String, BTreeSet<String>>,
-    pub(crate) clients: Vec<Client>,
+    pub clients: Vec<Client>,
     /// The authoritative servers that are polled. They are all outside the cloud that dies.
     pub(crate) authorities: Vec<String>,
     pub(crate) outage: Option<Outage>,
     /// In the order of their arrival.
     pub(crate) answers: Vec<RecordedAnswer>,
     /// In the order of their completion.
-    pub(crate) requests: Vec<RecordedRequest>,
+    pub requests: Vec<RecordedRequest>,
 }
 
 /// The proxy at an address.
@@ -33,7 +33,7 @@ pub(crate) struct RecordedEdge {
 
 /// The users of one class behind one resolver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Client {
+pub struct Client {
     pub resolver: String,
     pub class: String,
 }
@@ -61,7 +61,7 @@ pub(crate) struct RecordedAnswer {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RecordedRequest {
+pub struct RecordedRequest {
     /// Position in [`Recording::clients`].
     pub client: usize,
     /// Before the host was resolved, if it had to be.
@@ -111,7 +111,7 @@ impl Recording {
     }
 
     /// The number of requests that ended with `outcome`.
-    pub(crate) fn count(&self, outcome: RequestOutcome) -> usize {
+    pub fn count(&self, outcome: RequestOutcome) -> usize {
         self.requests.iter().filter(|request| request.outcome == outcome).count()
     }
 
@@ -127,7 +127,7 @@ impl Recording {
     }
 
     /// From the outage until every polled authority answers only with live edges. `None` while one does not.
-    pub(crate) fn answers_change_ms(&self) -> Option<i64> {
+    pub fn answers_change_ms(&self) -> Option<i64> {
         let outage = self.outage.as_ref()?;
         let mut slowest: Option<u64> = None;
         for authority in &self.authorities {

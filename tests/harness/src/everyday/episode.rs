@@ -25,7 +25,7 @@ pub enum Proxy {
 
 impl Proxy {
     pub(super) const ALL: [Self; 3] = [Self::Haproxy, Self::EdgeProxy, Self::Envoy];
-    pub(crate) const OF_TIDEGATE: [Self; 2] = [Self::EdgeProxy, Self::Envoy];
+    pub const OF_TIDEGATE: [Self; 2] = [Self::EdgeProxy, Self::Envoy];
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
@@ -287,12 +287,12 @@ impl Episode {
     }
 
     /// The episode that measures how far retries multiply the load on failing backends.
-    pub(crate) fn for_amplification() -> Self {
+    pub fn for_amplification() -> Self {
         let event = Event { kind: EventKind::FailedDependency, start_s: WARM_UP_S, seconds: 30 };
         Self { seed: 0, fleet: FleetKind::TwoClouds, backends: 2, rate: 10, events: vec![event] }
     }
 
-    pub(crate) fn event(&self, kind: EventKind) -> Option<&Event> {
+    pub fn event(&self, kind: EventKind) -> Option<&Event> {
         self.events.iter().find(|event| event.kind == kind)
     }
 }

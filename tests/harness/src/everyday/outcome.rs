@@ -32,7 +32,7 @@ impl Fault {
     pub(crate) const ALL: [Self; 4] =
         [Self::WorseThanBaseline, Self::NotRecovered, Self::NeedlessMove, Self::Forbidden];
 
-    pub(crate) fn row_id(self) -> &'static str {
+    pub fn row_id(self) -> &'static str {
         match self {
             Self::WorseThanBaseline => "worse-than-baseline",
             Self::NotRecovered => "not-recovered",
@@ -72,7 +72,7 @@ impl Outcome {
     }
 
     /// Whether the events gave no reason to leave the preferred cloud.
-    pub(crate) fn is_routine(&self) -> bool {
+    pub fn is_routine(&self) -> bool {
         self.episode.events.iter().all(|event| event.kind.is_routine())
     }
 

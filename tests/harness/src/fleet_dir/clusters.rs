@@ -6,12 +6,12 @@ use anyhow::{Context, Result};
 use tidegate_domain::{Bps, Class, ClassMatch, Demand, MilliRps, Name, Permitted, PicoDollars};
 
 /// The region that traffic leaves in a fleet made by [`two_regions`], and the region that receives it.
-pub(crate) const SOURCE: &str = "aws/eu-central-1";
-pub(crate) const RECEIVER: &str = "gcp/europe-west4";
+pub const SOURCE: &str = "aws/eu-central-1";
+pub const RECEIVER: &str = "gcp/europe-west4";
 
 /// The payroll example, cut down to [`SOURCE`] and the more expensive [`RECEIVER`], and with the given classes, which
 /// are permitted anywhere. Each class has `rps` of demand from the German client group. Only the source has endpoints.
-pub(crate) fn two_regions(classes: &[String], rps: u64) -> Result<FleetConfig> {
+pub fn two_regions(classes: &[String], rps: u64) -> Result<FleetConfig> {
     let mut config = example()?;
     let fleet = &mut config.fleet;
     for region in &mut fleet.regions {
@@ -39,13 +39,13 @@ pub(crate) fn two_regions(classes: &[String], rps: u64) -> Result<FleetConfig> {
 }
 
 /// A Cluster document.
-pub(crate) fn cluster_document(name: &str, region: &str, reach: &str) -> String {
+pub fn cluster_document(name: &str, region: &str, reach: &str) -> String {
     let spec = format!("{{ region: {region}, podsMax: 150000, reach: {reach} }}");
     format!("---\n{}", yaml_document("Cluster", name, spec))
 }
 
 /// A Placement document for a class whose Deployment and Service have its name.
-pub(crate) fn placement_document(class: &str, settings: &str) -> String {
+pub fn placement_document(class: &str, settings: &str) -> String {
     let target = format!("{{ namespace: payroll, deployment: {class}, service: {class} }}");
     let spec = format!("{{ target: {target}, {settings} }}");
     format!("---\n{}", yaml_document("Placement", &format!("payroll/{class}"), spec))

@@ -23,7 +23,7 @@ const REHEARSAL_ROLE: &str = include_str!("../../../../deploy/kubernetes/rehears
 
 /// A running cluster. Dropping it kills it.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     /// Its name in the fleet.
     pub name: String,
     pub region: String,
@@ -39,10 +39,10 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// The namespace of every workload in scenarios and benchmarks.
-    pub(crate) const NAMESPACE: &str = NAMESPACE;
+    pub const NAMESPACE: &str = NAMESPACE;
 
     /// Creates `manifests`, which must include [`Self::NAMESPACE`], and the agent's service account and admission policy.
-    pub(crate) async fn new(name: &str, region: &str, control_plane: ControlPlane, manifests: &str) -> Result<Self> {
+    pub async fn new(name: &str, region: &str, control_plane: ControlPlane, manifests: &str) -> Result<Self> {
         // Use create, not apply: an applied `replicas: 0` would trigger the agent's GitOps warning.
         let mut seen = HashSet::new();
         let distinct: Vec<&str> = manifests.split("---\n").filter(|document| seen.insert(*document)).collect();
@@ -70,7 +70,7 @@ impl Cluster {
         self.control_plane.kubectl_with_input(&apply, REHEARSAL_ROLE).await.map(drop)
     }
 
-    pub(crate) async fn add_fake_nodes(&mut self, options: NodeOptions) -> Result<()> {
+    pub async fn add_fake_nodes(&mut self, options: NodeOptions) -> Result<()> {
         self.fake_nodes = Some(FakeNodes::start(&self.control_plane, options).await?);
         self.label_nodes().await
     }
@@ -101,26 +101,26 @@ impl Cluster {
         Ok(())
     }
 
-    pub(crate) fn api<K>(&self) -> Api<K>
+    pub fn api<K>(&self) -> Api<K>
     where
         K: kube::Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
     {
         Api::namespaced(self.control_plane.client(), NAMESPACE)
     }
 
-    pub(crate) fn service(&self, name: &str) -> ServiceRef {
+    pub fn service(&self, name: &str) -> ServiceRef {
         ServiceRef { kubeconfig: self.control_plane.kubeconfig(), namespace: NAMESPACE.into(), name: name.into() }
     }
 
     /// Sets the replicas as `kubectl scale` does.
-    pub(crate) async fn scale(&self, deployment: &str, replicas: u32) -> Result<()> {
+    pub async fn scale(&self, deployment: &str, replicas: u32) -> Result<()> {
         let patch = Patch::Merge(json!({ "spec": { "replicas": replicas } }));
         self.api::<Deployment>().patch_scale(deployment, &PatchParams::default(), &patch).await?;
         Ok(())
     }
 
     /// The sums of `spec.replicas` and of ready replicas over all Deployments.
-    pub(crate) async fn replicas(&self) -> Result<(u32, u32)> {
+    pub async fn replicas(&self) -> Result<(u32, u32)> {
         let all = self.api::<Deployment>().list(&ListParams::default()).await?;
         let wanted: i32 = all.iter().filter_map(|d| d.spec.as_ref()?.replicas).sum();
         let ready: i32 = all.iter().filter_map(|d| d.status.as_ref()?.ready_replicas).sum();

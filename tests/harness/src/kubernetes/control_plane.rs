@@ -137,7 +137,7 @@ impl ControlPlane {
     }
 
     /// The address of the API server.
-    pub(crate) fn address(&self) -> SocketAddr {
+    pub fn address(&self) -> SocketAddr {
         self.address
     }
 

@@ -12,7 +12,7 @@ use std::path::Path;
 use tokio::task::JoinSet;
 
 /// A backend that accepts every class, with its files in `dir`.
-pub(crate) fn open_backend_spec(dir: &Path) -> BackendSpec {
+pub fn open_backend_spec(dir: &Path) -> BackendSpec {
     let (raw, control) = (dir.join("requests.jsonl"), dir.join("control.sock"));
     BackendSpec { workers: 64, service_ms: 1, raw, control, ..BackendSpec::default() }
 }

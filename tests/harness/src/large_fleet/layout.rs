@@ -12,8 +12,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-pub(crate) const PROVIDERS: [&str; 3] = ["one", "two", "three"];
-pub(crate) const ENDPOINTS_PER_SERVICE: usize = 100;
+pub const PROVIDERS: [&str; 3] = ["one", "two", "three"];
+pub const ENDPOINTS_PER_SERVICE: usize = 100;
 pub(super) const GROUP: &str = "edge-de";
 pub(super) const LISTENER: &str = "public";
 const REGIONS_PER_PROVIDER: usize = 10;
@@ -51,7 +51,7 @@ pub(super) struct Proxy {
 }
 
 #[derive(Debug)]
-pub(crate) struct Layout {
+pub struct Layout {
     pub(super) size: FleetSize,
     pub(super) server: ServerAddresses,
     pub(super) probers: Vec<Prober>,
@@ -64,7 +64,7 @@ pub(crate) struct Layout {
 
 impl Layout {
     /// Reserves the ports of a fleet.
-    pub(crate) fn reserve(size: FleetSize) -> Result<Self> {
+    pub fn reserve(size: FleetSize) -> Result<Self> {
         let mut probers = Vec::new();
         for (provider, provider_name) in PROVIDERS.iter().enumerate() {
             for number in 0..PROBERS_PER_PROVIDER {
@@ -94,7 +94,7 @@ impl Layout {
     }
 
     /// Writes the fleet's configuration into `dir`.
-    pub(crate) fn write(&self, dir: &Path) -> Result<()> {
+    pub fn write(&self, dir: &Path) -> Result<()> {
         let mut files = vec![self.topology().file("topology.yaml")];
         let services: Vec<String> = (0..self.size.services).map(|service| self.service(service)).collect();
         for (number, documents) in services.chunks(SERVICES_PER_FILE).enumerate() {

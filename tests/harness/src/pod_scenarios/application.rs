@@ -75,7 +75,7 @@ pub(crate) async fn lose_cloud<'a>(defaults: &DeploymentOptions, timeline: &'a T
 }
 
 /// Drains the application, which has no database here, and shuts everything down.
-pub(crate) async fn drain(options: DeploymentOptions, timeline: &Timeline) -> Result<()> {
+pub async fn drain(options: DeploymentOptions, timeline: &Timeline) -> Result<()> {
     let mut runner = start(fleet()?, options, APPLICATION_DRAIN, timeline).await?;
     play(&mut runner, &planned_move(), timeline).await;
     runner.close().await;

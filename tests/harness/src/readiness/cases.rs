@@ -26,7 +26,7 @@ impl Case {
         self.shows != Protection::Protected
     }
 
-    pub(crate) fn part(&self) -> BrokenPart {
+    pub fn part(&self) -> BrokenPart {
         let control_plane = [ItemKind::Store, ItemKind::Servers, ItemKind::Probers, ItemKind::DnsServers];
         if matches!(self.fleet, Cluster | Volumes) {
             BrokenPart::Cluster
@@ -45,7 +45,7 @@ impl Case {
 
 /// Where a fault lies. That decides how soon it must show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BrokenPart {
+pub enum BrokenPart {
     ControlPlane,
     Cluster,
     /// Backends, proxies, edges, databases and operators' overrides.

@@ -26,10 +26,10 @@ const UNPROMISED_FAILOVER: Duration = Duration::from_secs(15);
 /// What was predicted in one case, and what happened.
 #[derive(Debug)]
 pub struct Outcome {
-    pub(crate) case: Case,
+    pub case: Case,
     seed: u64,
     /// From the fault until `status` showed it. `None` if it did not, or had nothing to show.
-    pub(crate) noticed: Option<Duration>,
+    pub noticed: Option<Duration>,
     /// Read just before the loss.
     prediction: Prediction,
     mode: LossMode,
@@ -42,11 +42,11 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    pub(crate) fn was_protected(&self) -> bool {
+    pub fn was_protected(&self) -> bool {
         self.prediction.protection == Protection::Protected
     }
 
-    pub(crate) fn has_failed_over(&self) -> bool {
+    pub fn has_failed_over(&self) -> bool {
         self.failover.is_ok()
     }
 }

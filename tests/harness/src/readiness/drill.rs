@@ -32,7 +32,7 @@ const RETURN_TIME: Duration = Duration::from_secs(6);
 
 /// What the clients saw during a drill.
 #[derive(Debug)]
-pub(crate) struct DrillMeasures {
+pub struct DrillMeasures {
     pub requests: usize,
     pub unserved: Vec<SentRequest>,
     /// The longest time between two acknowledged writes.
@@ -46,7 +46,7 @@ struct DrillRun<'a> {
 }
 
 /// Drills a healthy fleet once, with raw files in `runs`.
-pub(crate) async fn measure(runs: &Path, timeline: &Timeline) -> Result<DrillMeasures> {
+pub async fn measure(runs: &Path, timeline: &Timeline) -> Result<DrillMeasures> {
     let run = DrillRun { fleet: ReadinessFleet::start(FleetKind::Drill, runs).await?, timeline };
     let drilled = async {
         run.await_ready().await?;

@@ -50,9 +50,9 @@ fn restarts(kind: FleetKind) -> Vec<Restart> {
 /// What `status` said while the parts of one fleet restarted.
 #[derive(Debug, Default)]
 pub struct RestartOutcome {
-    pub(crate) restarts: usize,
+    pub restarts: usize,
     /// The number of times that a server's status was read.
-    pub(crate) readings: usize,
+    pub readings: usize,
     /// The first prediction of each false alarm, by its loss and the restart during which it appeared.
     pub alarms: BTreeMap<String, String>,
 }

@@ -29,7 +29,7 @@ pub(crate) struct RelayPort {
 
 /// The running relay.
 #[derive(Debug)]
-pub(crate) struct Relay {
+pub struct Relay {
     queue: Arc<Mutex<DelayQueue>>,
     /// Dropped to end the thread.
     stop: Option<oneshot::Sender<()>>,
@@ -66,12 +66,12 @@ impl Relay {
     }
 
     /// Sets UDP packet loss, in basis points.
-    pub(crate) fn set_loss(&self, bps: u32) {
+    pub fn set_loss(&self, bps: u32) {
         lock(&self.queue).set_loss(bps);
     }
 
     /// Packet counters so far.
-    pub(crate) fn counts(&self) -> RelayCounters {
+    pub fn counts(&self) -> RelayCounters {
         lock(&self.queue).counts
     }
 }

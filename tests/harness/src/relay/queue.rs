@@ -15,7 +15,7 @@ const UDP: u8 = 17;
 
 /// One-way delays between sites, by index. Pairs that are not listed have no delay.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Delays {
+pub struct Delays {
     /// (from, to) → one-way delay.
     pub one_way: BTreeMap<(usize, usize), Duration>,
     /// Maximum extra delay as a percentage of the link's delay, drawn per packet.
@@ -24,7 +24,7 @@ pub(crate) struct Delays {
 
 /// Monotonic packet counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct RelayCounters {
+pub struct RelayCounters {
     /// Packets received from sites.
     pub received: u64,
     /// UDP packets among them.

@@ -13,7 +13,7 @@ pub(crate) const POOL: &str = "azure/westeurope";
 
 /// A step specific to cost scenarios.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum CostStep {
+pub enum CostStep {
     /// Waits until every pool has fresh data.
     AwaitPrices,
     /// Sets Azure's spot prices to this multiple of their normal value.

@@ -10,11 +10,11 @@ const LEADER_PROVIDER: &str = "aws";
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Failure modes of a whole provider.
-pub(crate) const PROVIDER_FAILURE_MODES: [FailureMode; 4] =
+pub const PROVIDER_FAILURE_MODES: [FailureMode; 4] =
     [FailureMode::Refused, FailureMode::Hung, FailureMode::BlackHoled, FailureMode::ReturnsErrors];
 
 /// An outage of the provider that hosts the leader and, if `store_leads`, the etcd leader.
-pub(crate) fn dead_cloud(mode: FailureMode, store_leads: bool) -> DemoScenario {
+pub fn dead_cloud(mode: FailureMode, store_leads: bool) -> DemoScenario {
     let headline = match mode {
         FailureMode::Refused => "The leader's cloud dies: every process is gone",
         FailureMode::Hung => "The leader's cloud hangs: nothing responds",
@@ -40,10 +40,10 @@ pub(crate) fn dead_cloud(mode: FailureMode, store_leads: bool) -> DemoScenario {
 }
 
 /// Name of [`dead_cloud`].
-pub(crate) const DEAD_CLOUD: &str = "server-in-dead-cloud";
+pub const DEAD_CLOUD: &str = "server-in-dead-cloud";
 
 /// The leader is killed while everything else is healthy.
-pub(crate) fn leader_killed() -> DemoScenario {
+pub fn leader_killed() -> DemoScenario {
     let steps = vec![
         Step::MoveLeader { provider: LEADER_PROVIDER, store_leads: false },
         Step::Before,
@@ -58,10 +58,10 @@ pub(crate) fn leader_killed() -> DemoScenario {
 }
 
 /// Name of [`leader_killed`].
-pub(crate) const LEADER_KILLED: &str = "driver-killed";
+pub const LEADER_KILLED: &str = "driver-killed";
 
 /// Every server and etcd member is restarted in turn.
-pub(crate) fn rolling_upgrade() -> DemoScenario {
+pub fn rolling_upgrade() -> DemoScenario {
     let steps = vec![
         Step::MoveLeader { provider: LEADER_PROVIDER, store_leads: true },
         Step::Before,
@@ -75,4 +75,4 @@ pub(crate) fn rolling_upgrade() -> DemoScenario {
 }
 
 /// Name of [`rolling_upgrade`].
-pub(crate) const ROLLING_UPGRADE: &str = "rolling-upgrade";
+pub const ROLLING_UPGRADE: &str = "rolling-upgrade";

@@ -4,7 +4,7 @@ pub(crate) const PODS_MOVE: &str = "pods-move";
 
 /// A step that concerns clusters. Counts are read from Kubernetes, not from Tidegate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum PodStep {
+pub enum PodStep {
     /// Asserts that a Deployment soon has a number of pods in this range, all of them ready.
     Has { cluster: &'static str, deployment: &'static str, pods: std::ops::RangeInclusive<usize> },
     /// Asserts that a Deployment has never been scaled up from zero.

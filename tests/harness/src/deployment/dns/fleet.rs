@@ -13,12 +13,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 /// Requests per second of each client.
-pub(crate) const CLIENT_RATE: u64 = 5;
-pub(crate) const EU_CLASS_COUNT: u32 = 10;
+pub const CLIENT_RATE: u64 = 5;
+pub const EU_CLASS_COUNT: u32 = 10;
 /// The first of the EU classes.
 pub const EU_CLASS: &str = "eu-0";
 /// The class that is permitted anywhere. Its name spreads clients over all groups by weight.
-pub(crate) const OPEN_CLASS: &str = "www";
+pub const OPEN_CLASS: &str = "www";
 pub(super) const LISTENER_PORT: u16 = 10_000;
 const PROVIDERS: [&str; 4] = ["aws", "azure", "gcp", "outside"];
 const OUTSIDE: &str = "outside/frankfurt";
@@ -33,7 +33,7 @@ pub struct EdgeGroup {
     pub(crate) country: &'static str,
     pub(crate) region: &'static str,
     /// Its weight in the name of [`OPEN_CLASS`]. The weights sum to 100.
-    pub(crate) percent: u32,
+    pub percent: u32,
 }
 
 /// Serves the EU classes while it can. Its cloud is the one that dies.
@@ -42,7 +42,7 @@ pub const PRIMARY: EdgeGroup = EdgeGroup { name: "de-aws", country: "DE", region
 pub const RESERVE: EdgeGroup = EdgeGroup { name: "nl-azure", country: "NL", region: "azure/westeurope", percent: 30 };
 /// The EU names list it before [`RESERVE`], so only residency keeps their clients away from it.
 pub const FORBIDDEN: EdgeGroup = EdgeGroup { name: "us-gcp", country: "US", region: "gcp/us-east4", percent: 20 };
-pub(crate) const GROUPS: [EdgeGroup; 3] = [PRIMARY, RESERVE, FORBIDDEN];
+pub const GROUPS: [EdgeGroup; 3] = [PRIMARY, RESERVE, FORBIDDEN];
 
 /// The EU classes, and then [`OPEN_CLASS`].
 pub(super) fn classes() -> Vec<String> {

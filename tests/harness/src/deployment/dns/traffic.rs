@@ -27,7 +27,7 @@ use tokio::time::error::Elapsed;
 /// A little longer than the route's timeout, so that a live proxy always responds first.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The resolution of the time at which an authoritative server's answers change.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Times come from the records, so the waits can look at them rarely.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const WAIT_LIMIT: Duration = Duration::from_secs(60);

@@ -1,0 +1,142 @@
+//! `bench chaos`: plays seeded rounds of random actions against each database engine, and counts lost rows.
+
+use super::{BenchOptions, BenchRunner, host_info, load_average, row};
+use crate::schema::BenchRow;
+use anyhow::Result;
+use clap::ValueEnum;
+use std::time::{Duration, Instant};
+use tidegate_harness::databases::DatabaseTestbed;
+use tidegate_harness::databases::chaos::kinds::{Kind, Tally};
+use tidegate_harness::databases::chaos::{Ending, Engine, RoundOutcome, RoundSpec, play};
+
+const DEFAULT_DURATION: Duration = Duration::from_secs(30 * 60);
+/// Few enough that a failed round is quick to play again.
+const EPISODES: usize = 3;
+
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct ChaosOptions {
+    /// Seed of the first round of `chaos` or episode of `everyday`. Each further one takes the next number. Also the
+    /// seed of `readiness`. Random by default.
+    #[arg(long)]
+    pub(super) seed: Option<u64>,
+    /// How long `chaos` starts new rounds on each engine and kind (default 30m). With `0s`, it plays one.
+    #[arg(long, value_parser = tidegate_process::duration::parse)]
+    duration: Option<Duration>,
+    /// Run `chaos` on this engine only.
+    #[arg(long)]
+    engine: Option<Engine>,
+    /// Run `chaos` on this kind of asynchronous or external PostgreSQL only.
+    #[arg(long, conflicts_with = "engine")]
+    kind: Option<Kind>,
+}
+
+impl ChaosOptions {
+    /// Whether a flag is set that no other benchmark takes.
+    pub(super) fn are_set(&self) -> bool {
+        self.duration.is_some() || self.engine.is_some() || self.kind.is_some()
+    }
+}
+
+pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Result<Vec<BenchRow>> {
+    let first_seed = options.chaos.seed.unwrap_or_else(|| rand::random::<u32>().into());
+    let duration = options.chaos.duration.unwrap_or(DEFAULT_DURATION);
+    let ChaosOptions { engine, kind, .. } = options.chaos;
+    let plays_all = engine.is_none() && kind.is_none();
+    let engines = if plays_all { Engine::value_variants() } else { engine.as_slice() };
+    let kinds = if plays_all { Kind::value_variants() } else { kind.as_slice() };
+    let failures_dir = options.runs_dir.clone().unwrap_or_else(std::env::temp_dir);
+    runner.timeline.always(&format!("cargo xtask bench chaos --seed {first_seed} --duration {}s", duration.as_secs()));
+    let mut outcomes = Vec::new();
+    for engine in engines {
+        let began = Instant::now();
+        let mut seed = first_seed;
+        loop {
+            let testbed = DatabaseTestbed::with_namespaces()?;
+            runner.machine.get_or_insert_with(|| host_info(load_average(), testbed.network.name()));
+            let spec = RoundSpec { engine: *engine, seed, episodes: EPISODES, failures_dir: failures_dir.clone() };
+            let outcome = play(testbed, spec).await?;
+            runner.invariants_held &= !outcome.has_failed();
+            runner.timeline.always(&if outcome.has_failed() { outcome.to_string() } else { outcome.summary() });
+            outcomes.push(outcome);
+            seed = seed.wrapping_add(1);
+            if began.elapsed() >= duration {
+                break;
+            }
+        }
+    }
+    let mut all = if engines.is_empty() { Vec::new() } else { rows(engines, &outcomes) };
+    let mut tallies = Vec::new();
+    for kind in kinds {
+        tallies.extend(play_kind(runner, *kind, first_seed, duration).await.into_iter().map(|tally| (*kind, tally)));
+    }
+    all.extend(kind_rows(&tallies));
+    Ok(all)
+}
+
+async fn play_kind(runner: &mut BenchRunner, kind: Kind, first_seed: u64, duration: Duration) -> Vec<Tally> {
+    let network = if kind == Kind::External { "loopback" } else { "namespaces" };
+    runner.machine.get_or_insert_with(|| host_info(load_average(), network));
+    let name = kind.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
+    let began = Instant::now();
+    let mut tallies = Vec::new();
+    while tallies.is_empty() || began.elapsed() < duration {
+        let seed = first_seed.wrapping_add(tallies.len() as u64);
+        let tally = kind.play(seed, EPISODES).await;
+        runner.invariants_held &= !tally.has_failed();
+        runner.timeline.always(&format!("--kind {name} --seed {seed}: {}", tally.summary()));
+        tallies.push(tally);
+    }
+    tallies
+}
+
+/// A row is left out if none of its kinds was played.
+fn kind_rows(tallies: &[(Kind, Tally)]) -> Vec<BenchRow> {
+    type Count = fn(&Tally) -> usize;
+    let total = |id: &str, unit: &str, kinds: &[Kind], value: Count, samples: Count| {
+        let own = || tallies.iter().filter(|(kind, _)| kinds.contains(kind)).map(|(_, tally)| tally);
+        own().next()?;
+        let sum = own().map(value).sum::<usize>() as f64;
+        Some(row(id.to_owned(), vec![sum], unit, None).with_samples(own().map(samples).sum()))
+    };
+    let managed = [Kind::AsyncPair, Kind::AsyncTrio, Kind::SlowLink];
+    let written: Count = |tally| tally.acknowledged;
+    let pauses: Vec<f64> = tallies.iter().flat_map(|(_, tally)| tally.switchover_pauses.clone()).collect();
+    let longest = pauses.iter().copied().reduce(f64::max);
+    let rows = [
+        total("loss-understated", "promotions", &managed, |tally| tally.understated, |tally| tally.promotions),
+        total("asynchronous-rows-lost", "rows", &managed, |tally| tally.lost, written),
+        total("external-stale-writes", "rows", &[Kind::External], |tally| tally.stale_writes, written),
+        longest.map(|pause| row("slow-switchover".to_owned(), vec![pause], "s", None).with_samples(pauses.len())),
+        total("slow-switchover-rows-lost", "rows", &[Kind::SlowLink], |tally| tally.lost_in_switchovers, written),
+        total("kinds-rounds-stalled", "rounds", Kind::value_variants(), |tally| tally.stall.is_some().into(), |_| 1),
+    ];
+    rows.into_iter().flatten().collect()
+}
+
+/// The samples of a row with a target are the acknowledged writes, so a run without any misses it.
+fn rows(engines: &[Engine], outcomes: &[RoundOutcome]) -> Vec<BenchRow> {
+    let mut rows = Vec::new();
+    for engine in engines {
+        let own: Vec<&RoundOutcome> = outcomes.iter().filter(|outcome| outcome.spec.engine == *engine).collect();
+        let sum = |get: fn(&RoundOutcome) -> usize| own.iter().copied().map(get).sum::<usize>();
+        let count = |name: &str, unit: &str, value: usize, samples: usize| {
+            row(format!("{engine}-{name}"), vec![value as f64], unit, None).with_samples(samples)
+        };
+        let acknowledged = sum(|outcome| outcome.acknowledged);
+        let blocked = sum(|outcome| matches!(outcome.ending, Ending::Blocked(_)).into());
+        let stalled = sum(|outcome| matches!(outcome.ending, Ending::Stalled(_)).into());
+        rows.push(count("rows-lost", "rows", sum(|outcome| outcome.lost), acknowledged));
+        rows.push(count("rows-divergent", "rows", sum(|outcome| outcome.divergent), acknowledged));
+        rows.push(count("rows-in-accepted-losses", "rows", sum(|outcome| outcome.excused), acknowledged));
+        rows.push(count("actions", "actions", sum(|outcome| outcome.actions), own.len()));
+        rows.push(count("rebuilds", "members", sum(|outcome| outcome.rebuilds), own.len()));
+        rows.push(count("rounds-blocked", "rounds", blocked, own.len()));
+        rows.push(count("rounds-stalled", "rounds", stalled, own.len()));
+    }
+    let acknowledged = outcomes.iter().map(|outcome| outcome.acknowledged).sum();
+    let second_writer_acks: usize = outcomes.iter().map(|outcome| outcome.second_writer_acks).sum();
+    rows.push(
+        row("two-writers".to_owned(), vec![second_writer_acks as f64], "writes", None).with_samples(acknowledged),
+    );
+    rows
+}
