@@ -39,7 +39,7 @@ const READ_INTERVAL_PROMOTING: Duration = Duration::from_millis(20);
 const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay after PostgreSQL fails to start.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Each failed base backup doubles that delay, at most this many times. Every attempt forces a checkpoint on the primary.
+/// Each failed base backup doubles that delay, up to this limit. Every attempt forces a checkpoint on the primary.
 const COPY_RETRY_MAX: Duration = Duration::from_secs(64);
 const COPY_BACKOFF: ExponentialBuilder =
     ExponentialBuilder::new().with_min_delay(RETRY_DELAY).with_max_delay(COPY_RETRY_MAX).without_max_times();

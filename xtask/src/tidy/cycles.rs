@@ -21,49 +21,7 @@ struct KnownCycle {
 }
 
 /// The cycles that remain to be broken. Remove modules and entries from this list, and add none.
-const KNOWN_CYCLES: &[KnownCycle] = &[
-    KnownCycle { package: "csi-gate", modules: "gate proxy" },
-    KnownCycle { package: "edge-proxy", modules: "access_log balance load metrics shared" },
-    KnownCycle { package: "edge-proxy", modules: "proxy upstream" },
-    KnownCycle {
-        package: "replica-agent",
-        modules: "agent bootstrap cli engine epoch_trigger gate member metrics mysql postgres serve service",
-    },
-    KnownCycle {
-        package: "tidegate",
-        modules: "actions args backtest cells client config context cost dev diff explain history init kubernetes \
-            notice opa patroni plan reads replicas rollout runbooks ui volumes",
-    },
-    KnownCycle { package: "tidegate-api", modules: "cost read write" },
-    KnownCycle { package: "tidegate-cells", modules: "quota report" },
-    KnownCycle { package: "tidegate-config", modules: "parse structure" },
-    KnownCycle { package: "tidegate-domain", modules: "blocker database promotion" },
-    KnownCycle {
-        package: "tidegate-domain",
-        modules: "cell cost cost_state fleet intent kubernetes observation plan pods report state upstream verdict",
-    },
-    KnownCycle { package: "tidegate-failover", modules: "coordinator protocol" },
-    KnownCycle { package: "tidegate-harness", modules: "args bench" },
-    KnownCycle {
-        package: "tidegate-harness",
-        modules: "backend cells consul cost_scenarios databases demo deployment envoy etcd expect fleet_dir \
-            kubernetes load pod_scenarios programs runner scenarios schema summary topology volumes",
-    },
-    KnownCycle {
-        package: "tidegate-kubernetes",
-        modules: "access capacity claims cluster pods problems scalable volumes",
-    },
-    KnownCycle {
-        package: "tidegate-simulator",
-        modules: "apis bandwidth coverage edges faults findings leadership monitor outcomes recovery run server \
-            servers subscribers traffic_reduction world",
-    },
-    KnownCycle { package: "tidegate-store-etcd", modules: "snapshot store watch" },
-    KnownCycle { package: "tidegate-translate", modules: "frontends names" },
-    KnownCycle { package: "tidegate-volumes", modules: "coordinator draft" },
-    KnownCycle { package: "tidegate-volumes", modules: "facts fence record" },
-    KnownCycle { package: "xtask", modules: "package run" },
-];
+const KNOWN_CYCLES: &[KnownCycle] = &[KnownCycle { package: "tidegate-translate", modules: "frontends names" }];
 
 /// Modules of one crate that import neither each other nor the modules that wire them together.
 struct Isolation {

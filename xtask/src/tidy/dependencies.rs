@@ -27,12 +27,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("global", &["domain", "store"]),
     ("cells", &["domain", "global", "store"]),
     ("volumes", &["domain", "global", "proto", "store"]),
+    ("store-conformance", &["domain", "store"]),
     ("store-consul", &["global", "process", "store"]),
     ("store-etcd", &["process", "store"]),
     ("translate", &["domain", "jwks", "proto", "xds"]),
     ("failover", &["domain", "global", "identity", "proto", "store"]),
     ("controller", &["cells", "domain", "global", "planner", "store", "volumes"]),
     ("readiness", &["api", "controller", "domain", "planner"]),
+    ("conditions", &["api", "controller", "domain", "planner", "readiness"]),
+    ("incidents", &["api", "controller", "domain", "process", "proto", "store"]),
+    ("access", &["api", "config", "controller", "domain", "jwks"]),
     ("report", &["api", "config", "domain", "planner", "process", "store"]),
     ("backtest", &["config", "controller", "domain", "planner", "process"]),
     ("cluster-agent", &["domain", "identity", "kubernetes", "process", "proto", "volumes"]),
@@ -57,15 +61,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     // The harness observes the product from outside, so it must not share the code that decides.
     ("harness", &["api", "config", "domain", "feeds", "identity", "process", "proto", "wait", "xds"]),
+    // So do the benchmarks of real processes. Only those that `cargo bench` runs call that code.
+    ("benches", &["api", "config", "domain", "harness", "identity", "process", "proto", "wait", "xds"]),
 ];
 /// These may use any library.
 const PROGRAMS: &[&str] = &["xds-server", "tidegate", "simulator"];
 /// These may use anything, the harness and programs included.
-const TESTS: &[&str] = &["decisions", "e2e", "benches"];
+const TESTS: &[&str] = &["decisions", "e2e"];
 /// These exist for tests, and so are not among the libraries that programs may use.
-const TEST_SUPPORT: &[&str] = &["harness", "wait"];
+const TEST_SUPPORT: &[&str] = &["benches", "harness", "store-conformance", "wait"];
 /// Additional crates that a crate's tests may use.
 const ALLOWED_IN_TESTS: &[(&str, &[&str])] = &[
+    ("access", &["store"]),
+    ("benches", &["backtest", "controller", "planner"]),
     ("controller", &["config", "translate"]),
     ("csi-gate", &["wait"]),
     ("dns", &["config"]),
@@ -73,9 +81,10 @@ const ALLOWED_IN_TESTS: &[(&str, &[&str])] = &[
     ("edge-proxy", &["wait"]),
     ("feeds", &["wait"]),
     ("readiness", &["config"]),
+    ("store", &["store-conformance"]),
     ("translate", &["tempfile", "tokio", "tokio-stream", "tonic"]),
     ("xds", &["wait"]),
-    ("xds-server", &["wait"]),
+    ("xds-server", &["store-conformance", "wait"]),
 ];
 
 /// Libraries for sockets, files, runtimes, randomness or logging.
@@ -97,6 +106,9 @@ const PURE_CRATES: &[(&str, &[&str])] = &[
     ("controller", &[IO]),
     ("api", &[IO]),
     ("readiness", &[IO]),
+    ("conditions", &[IO]),
+    ("incidents", &[IO]),
+    ("access", &[IO]),
 ];
 /// Libraries that a pure module must not name, although its crate depends on them.
 const PURE_MODULES: &[(&str, &[&str])] = &[
@@ -228,6 +240,8 @@ mod tests {
             ("tidegate-translate", "tokio"),
             ("tidegate-controller", "tidegate-config"),
             ("xds-server", "tidegate-wait"),
+            ("xds-server", "tidegate-store-conformance"),
+            ("tidegate-benches", "tidegate-planner"),
         ] {
             assert!(is_allowed(from, to, Some("dev")) && !is_allowed(from, to, None), "{from} uses {to}");
         }
