@@ -300,28 +300,13 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn mounts_include_template_claims_but_not_ephemeral_volumes() {
-        let volumes = json!([
-            {"name": "shared", "persistentVolumeClaim": {"claimName": "assets"}},
-            {"name": "data", "persistentVolumeClaim": {"claimName": "overridden"}},
-            {"name": "scratch", "ephemeral": {}},
-        ]);
-        let templates = json!([{"metadata": {"name": "data"}}]);
-        let spec = json!({"template": {"spec": {"volumes": volumes}}, "volumeClaimTemplates": templates});
-        let mounts = Mounts::of("db", &spec);
-        assert!(["assets", "data-db-0", "data-db-12"].iter().all(|claim| mounts.contains(claim)));
-        for claim in ["overridden", "db-0-scratch", "data-db-", "data-db-1-0", "data-db-01", "data-db2-0"] {
-            assert!(!mounts.contains(claim), "{claim}");
-        }
-    }
-
-    #[test]
     fn claim_is_pinned_unless_it_is_a_provisioned_csi_file_system() {
         let pinned = |mode: &str, source: &str, provisioner: &str, deleted_on_scale_down| {
             let claim = Claim::of(&json!({"spec": {"volumeMode": mode}}));
             let (volume, class) =
                 (project(json!({"spec": {source: {}}})), project(json!({"provisioner": provisioner})));
-            let mounts = Mounts { deleted_on_scale_down, ..Mounts::default() };
+            let mut mounts = Mounts::default();
+            mounts.deleted_on_scale_down = deleted_on_scale_down;
             claim.report(&mounts, Some(&volume.value), Some(&class.value)).pinned
         };
         assert_eq!(pinned("Filesystem", "csi", "disk", false), "");

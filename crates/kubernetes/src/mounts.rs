@@ -50,3 +50,25 @@ impl Mounts {
         self.prefixes.iter().find_map(|prefix| number(claim.strip_prefix(prefix)?))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn mounts_include_template_claims_but_not_ephemeral_volumes() {
+        let volumes = json!([
+            {"name": "shared", "persistentVolumeClaim": {"claimName": "assets"}},
+            {"name": "data", "persistentVolumeClaim": {"claimName": "overridden"}},
+            {"name": "scratch", "ephemeral": {}},
+        ]);
+        let templates = json!([{"metadata": {"name": "data"}}]);
+        let spec = json!({"template": {"spec": {"volumes": volumes}}, "volumeClaimTemplates": templates});
+        let mounts = Mounts::of("db", &spec);
+        assert!(["assets", "data-db-0", "data-db-12"].iter().all(|claim| mounts.contains(claim)));
+        for claim in ["overridden", "db-0-scratch", "data-db-", "data-db-1-0", "data-db-01", "data-db2-0"] {
+            assert!(!mounts.contains(claim), "{claim}");
+        }
+    }
+}
