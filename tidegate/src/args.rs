@@ -141,7 +141,7 @@ pub(crate) enum Verb {
     Clusters,
     /// List workloads by cluster with desired and ready pods, and any problems.
     Workloads {
-        /// Print every warning instead of the first few. Alarms are always printed.
+        /// Print every warning instead of one for each fix. Alarms are always printed.
         #[arg(long)]
         all: bool,
     },

@@ -3,12 +3,18 @@
 use crate::args::Output;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::ui::{age, out, print_each, print_marked, show, state, table};
+use crate::ui::{age, out, print_each, show, state, table};
 use std::collections::BTreeSet;
+use tidegate_api::legacy_text::AgentProblem;
 use tidegate_api::{ClusterLine, Clusters, PodPoolLine, WorkloadLine, Workloads};
 
-/// The number of warnings that `workloads` prints without `--all`.
-const WARNINGS_SHOWN: usize = 5;
+/// The warnings to print. Alarms are always printed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Warnings {
+    All,
+    /// Every Deployment of an application may have the same warning, which would bury a rare one.
+    OnePerFix,
+}
 
 pub(crate) async fn clusters(client: &Client, out: Output) -> Result<u8, Failure> {
     let found: Clusters = client.get("/v1/clusters").await?;
@@ -53,18 +59,18 @@ pub(crate) async fn workloads(client: &Client, out: Output, all: bool) -> Result
         if found.workloads.is_empty() {
             return out!("No workloads are configured. Declare a document of kind Placement.");
         }
-        print_pools(&Vec::from_iter(&found.workloads), if all { usize::MAX } else { WARNINGS_SHOWN });
+        print_pools(&Vec::from_iter(&found.workloads), if all { Warnings::All } else { Warnings::OnePerFix });
     })
 }
 
 /// Prints a table with a row for each workload and cluster, and then their problems.
-fn print_pools(workloads: &[&WorkloadLine], warnings_max: usize) {
+fn print_pools(workloads: &[&WorkloadLine], warnings: Warnings) {
     let pools = || workloads.iter().flat_map(|workload| workload.clusters.iter().map(move |pool| (*workload, pool)));
     // An empty forbidden cluster is the normal case, and only noise here.
     let shown = pools().filter(|(_, pool)| pool.permitted || pool.replicas > 0 || !pool.problems.is_empty());
     let rows = shown.map(|(workload, pool)| [vec![workload.name.clone()], pool_row(pool)].concat());
     out!("{}", table(&[&["WORKLOAD"], &POOL_HEADER[..]].concat(), rows));
-    print_problems(pools(), warnings_max);
+    print_problems(pools(), warnings);
 }
 
 const POOL_HEADER: [&str; 7] = ["CLUSTER", "WANTED", "READY", "SERVING", "INCOMING", "STANDBY", "STATE"];
@@ -81,20 +87,23 @@ fn pool_row(pool: &PodPoolLine) -> Vec<String> {
     ]
 }
 
-/// Prints every alarm, and then at most `warnings_max` warnings.
-fn print_problems<'a>(pools: impl Iterator<Item = (&'a WorkloadLine, &'a PodPoolLine)>, warnings_max: usize) {
-    let mut alarms = Vec::new();
-    let mut warnings = Vec::new();
+fn print_problems<'a>(pools: impl Iterator<Item = (&'a WorkloadLine, &'a PodPoolLine)>, warnings: Warnings) {
+    let mut printed_fixes = BTreeSet::new();
+    let mut omitted = 0;
     for (workload, pool) in pools {
         for problem in &pool.problems {
-            let list = if problem.kind == "warning" { &mut warnings } else { &mut alarms };
-            list.push(format!("{} in {}: {}", workload.name, pool.cluster, problem.message));
+            let is_warning = problem.kind == "warning";
+            let fix = AgentProblem::parse(&problem.message).map_or(problem.message.as_str(), |parsed| parsed.fix);
+            if is_warning && warnings == Warnings::OnePerFix && !printed_fixes.insert(fix) {
+                omitted += 1;
+                continue;
+            }
+            let severity = if is_warning { "warning" } else { "alarm" };
+            out!("{} {} in {}: {}", state(severity), workload.name, pool.cluster, problem.message);
         }
     }
-    print_marked("alarm", alarms);
-    print_marked("warning", warnings.iter().take(warnings_max));
-    if warnings.len() > warnings_max {
-        out!("and {} more: `tidegate workloads --all` prints every warning", warnings.len() - warnings_max);
+    if omitted > 0 {
+        out!("and {omitted} more with the same fixes: `tidegate workloads --all` prints every warning");
     }
 }
 
@@ -147,7 +156,7 @@ fn print_applications(workloads: &[WorkloadLine]) {
             out!("  {}: {}, scaled by {}", follower.name, follower.sizing, follower.scaled_by);
         }
         out!("");
-        print_pools(&followers, usize::MAX);
+        print_pools(&followers, Warnings::All);
     }
 }
 
@@ -163,7 +172,7 @@ fn print_explanation(workload: &WorkloadLine) {
             out!("  its labels select {}; the counts are those of the scarcest", pool.members.join(", "));
         }
     }
-    print_problems(workload.clusters.iter().map(|pool| (workload, pool)), usize::MAX);
+    print_problems(workload.clusters.iter().map(|pool| (workload, pool)), Warnings::All);
 }
 
 #[cfg(test)]

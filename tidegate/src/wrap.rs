@@ -4,6 +4,7 @@
 const HANGING_INDENT: usize = 2;
 /// The gap between a name and its description.
 const COLUMN_GAP: &str = "  ";
+const USAGE_HEADING: &str = "Usage: ";
 
 /// Wraps help, in which a description continues in its own column.
 pub(crate) fn help(text: &str, width: usize) -> String {
@@ -25,6 +26,9 @@ fn indentation(line: &str) -> usize {
 }
 
 fn description_column(line: &str) -> usize {
+    if line.starts_with(USAGE_HEADING) {
+        return USAGE_HEADING.len();
+    }
     line.rsplit_once(COLUMN_GAP).map_or(0, |(name, _)| name.chars().count() + COLUMN_GAP.len())
 }
 

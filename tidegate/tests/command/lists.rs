@@ -68,7 +68,11 @@ fn whoami_shows_limited_roles_and_reads_an_older_server() {
 
 #[test]
 fn workloads_abridges_warnings_but_never_alarms() {
-    let mut problems = vec![json!({ "kind": "warning", "message": "at its floor" }); 22];
+    let mut problems = Vec::new();
+    for number in 0..22 {
+        problems.push(json!({ "kind": "warning", "message": format!("web-{number} is at its floor: lower it") }));
+    }
+    problems.push(json!({ "kind": "warning", "message": "cart is paused: resume it" }));
     problems.extend(vec![json!({ "kind": "quota", "message": "over its quota" }); 7]);
     let pool = json!({
         "cluster": "nl", "region": "gcp/europe-west4", "permitted": true, "replicas": 1, "ready": 1,
@@ -79,10 +83,11 @@ fn workloads_abridges_warnings_but_never_alarms() {
         "name": "shop", "classes": [], "namespace": "shop", "deployment": "web", "scaled_by": "tidegate",
         "sizing": "", "waits": [], "clusters": [pool], "followers": [],
     });
-    for (line, warnings) in [("workloads", 5), ("workloads --all", 22)] {
+    for (line, warnings) in [("workloads", 1), ("workloads --all", 22)] {
         let out = run_with(line, "/v1/workloads", json!({ "workloads": [workload] }));
         assert_eq!(stdout(&out).matches("at its floor").count(), warnings, "{out:?}");
         assert_eq!(stdout(&out).matches("over its quota").count(), 7, "{out:?}");
-        assert_eq!(stdout(&out).contains("and 17 more"), warnings == 5, "{out:?}");
+        assert_eq!(stdout(&out).contains("and 21 more"), warnings == 1, "{out:?}");
+        assert_prints(&out, "cart is paused");
     }
 }
