@@ -230,7 +230,7 @@ fn count_each<T: Ord>(items: impl Iterator<Item = T>) -> BTreeMap<T, usize> {
 mod tests {
     use super::super::episode::Event;
     use super::*;
-    use tidegate_api::Origin;
+    use tidegate_api::problems::Origin;
 
     /// A deploy under one POST a second, after `damage` to Envoy's records.
     fn deploy(damage: impl Fn(&mut [ClientRequest], &mut Vec<Arrival>)) -> Outcome {
