@@ -1,3 +1,5 @@
+//! Tests of the headings, examples and width of help, and of the released command lines.
+
 use super::*;
 use crate::args::Cli;
 use crate::printed::words;
