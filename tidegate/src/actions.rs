@@ -186,7 +186,7 @@ fn terms(d: &DrainState) -> String {
     format!(" until {end}{break_glass}{drill}")
 }
 
-/// For example `drain #7, step 2 of 3: waiting for edges to acknowledge`.
+/// For example `drain #7, step 2 of 3: waiting for proxies to acknowledge`.
 fn drain_status(d: &DrainState) -> String {
     const PHASES: [&str; 3] = ["stepping", "acking", "emptying"];
     let step = PHASES.iter().position(|phase| *phase == d.phase);

@@ -13,6 +13,7 @@ use crate::runbooks;
 use crate::ui::{Paragraph, lines, print_paragraphs, show, state};
 use futures::StreamExt;
 use std::time::Duration;
+use tidegate_api::conditions::{EXTERNAL_DATABASE_CHECK, Kind};
 use tidegate_api::{CheckLine, Checks, Dns};
 use tidegate_detector::lookup::Lookup;
 use tokio::time::Instant;
@@ -99,7 +100,7 @@ fn paragraph(check: &CheckLine) -> Paragraph {
     }
     let page = help(&check.name);
     // The runbooks are built in, so they can be read where the documentation is not installed.
-    let reader = if runbooks::named(page).is_some() { "tidegate explain " } else { "" };
+    let reader = if runbooks::named(&page).is_some() { "tidegate explain " } else { "" };
     let found = format!("  found: {}", check.found);
     let fix = format!("  fix: {}", check.hint);
     Paragraph { label, text: lines([title.to_owned(), found, fix, format!("  read more: {reader}{page}")]) }
@@ -107,64 +108,17 @@ fn paragraph(check: &CheckLine) -> Paragraph {
 
 /// The label of a check in the output. Its name in JSON output is fixed.
 fn title(check: &str) -> &str {
-    match check {
-        "vantages vote" => "probers can vote",
-        "no place is gray" => "no gray failure",
-        "every place is reached from everywhere" => "no network path has failed",
-        "the gossip is whole" => "gossip is not partitioned",
-        "the server's certificate lasts" => "the server's certificate is valid",
-        "the store keeps writes" => "the store accepts writes",
-        "one server drives" => "a leader is elected",
-        "the servers hear each other" => "the servers reach each other",
-        "automation acts" => "automation is on",
-        "edges hold the committed plan" => "edges have acknowledged the plan",
-        "no problem follows the traffic" => "no failure recurred where traffic was moved",
-        "no alarm stands" => "no alarm is active",
-        "the configuration directory is what runs" => "the configuration directory matches the active revision",
-        other => other,
-    }
+    Kind::of_check(check).and_then(|kind| kind.entry().check).map_or(check, |check| check.label)
 }
 
 /// The page to read for a check. Unknown checks from a newer server get the runbook index.
-fn help(check: &str) -> &'static str {
-    match check {
-        "a plan is committed" => "docs/runbooks/plan-refused.md",
-        "vantages vote" | "the probers' sweeps arrive" => "docs/runbooks/prober-not-eligible.md",
-        "edges are connected" => "docs/reference/envoy.md",
-        "edges hold the committed plan" | "no edge refuses a resource" => "docs/runbooks/nack.md",
-        "every single loss would be detected" | "the health query works" => "docs/concepts/detection.md",
-        "nothing is down" => "docs/runbooks/provider-down.md",
-        "the token issuers' keys arrive" => "docs/runbooks/token-keys.md",
-        "no place is gray" => "docs/runbooks/gray.md",
-        "every place is reached from everywhere" => "docs/runbooks/path-failure.md",
-        "the providers' APIs answer" => "docs/runbooks/api-trouble.md",
-        "the gossip is whole" => "docs/runbooks/gossip-cut.md",
-        "no problem follows the traffic" => "docs/runbooks/problem-followed.md",
-        "automation acts" => "docs/runbooks/automation-off.md",
-        "the server's certificate lasts" => "docs/runbooks/certificates.md",
-        "every server's certificate lasts" => "docs/runbooks/certificates.md",
-        "every server could lead" | "proxies, probers and servers have unique names" => {
-            "docs/concepts/high-availability.md"
-        }
-        "every member of the store answers" => "docs/how-to/replace-etcd-member.md",
-        "the store's version is supported" => "docs/how-to/install.md",
-        "the listeners' certificates last" | listeners::CHECK => "docs/runbooks/certificates.md",
-        "alerts reach the Alertmanagers" => "docs/runbooks/paging.md",
-        "the store keeps writes" => "docs/runbooks/store-full.md",
-        "history is archived and pruned" => "docs/runbooks/archive.md",
-        "one server drives" => "docs/runbooks/no-driver.md",
-        "the servers hear each other" => "docs/runbooks/server-unheard.md",
-        "the clocks agree" => "docs/runbooks/clock-skew.md",
-        "servers and probers are of one version" => "docs/runbooks/mixed-versions.md",
-        "volumes can fail over" => "docs/runbooks/volume-at-risk.md",
-        "databases can fail over" => "docs/runbooks/database-at-risk.md",
-        "external databases have one writer" => "docs/how-to/external-databases.md",
-        "every single loss is protected" => "docs/concepts/readiness.md",
-        "every single loss has a plan" | "the configuration directory is what runs" => {
-            "docs/reference/configuration.md"
-        }
-        hosts::CHECK | "edges are healthy at every address" => "docs/concepts/edges.md",
-        delegation::CHECK | "DNS servers have the committed plan" => "docs/how-to/dns-server.md",
-        _ => "docs/runbooks/README.md",
-    }
+fn help(check: &str) -> String {
+    let runbook = match check {
+        hosts::CHECK => return "docs/concepts/edges.md".to_owned(),
+        delegation::CHECK => return "docs/how-to/dns-server.md".to_owned(),
+        EXTERNAL_DATABASE_CHECK => return "docs/how-to/external-databases.md".to_owned(),
+        listeners::CHECK => "certificates",
+        other => Kind::of_check(other).map_or("README", |kind| kind.entry().runbook),
+    };
+    format!("docs/runbooks/{runbook}.md")
 }

@@ -14,6 +14,7 @@ const SCANNED_PATHS: &[&str] = &[
     "deploy",
     "config/policy",
     "config/examples",
+    "benches/src",
     "tidegate/src",
     "xds-server/src",
     "tests/harness/src",

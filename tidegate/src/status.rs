@@ -37,6 +37,7 @@ fn print_status(status: &Status) {
         switch(&status.automation_safety),
         switch(&status.automation_economic)
     );
+    print_section("moving", status.moves.clone());
     print_line("waiting for", listed(&status.waits, "nothing", JSON_LISTS_THEM));
     print_protection(status);
     print_line("alarms", listed(&alarms(status), "none", JSON_LISTS_THEM));
@@ -147,7 +148,7 @@ fn leader(leader: &LeaderStatus, status: &Status) -> String {
 }
 
 fn unhealthy(unhealthy: &UnhealthySubject) -> String {
-    let subject = unhealthy.what.strip_prefix("place ").unwrap_or(&unhealthy.what);
+    let subject = tidegate_api::legacy_text::unhealthy_subject(&unhealthy.what);
     format!("{subject} {} for {} ({})", plain_label(&unhealthy.health), age(unhealthy.for_ms), unhealthy.evidence)
 }
 

@@ -20,10 +20,10 @@ use crate::opa::{Opa, OpaDependencies};
 use crate::ownership::Claimant;
 use crate::preflight::Preflight;
 use crate::problems::CurrentProblems;
-use crate::readiness::{self, Assessor, CertificateProblems, EvidenceSource};
+use crate::readiness::{self, Assessor, EvidenceSource};
 use crate::retention::{Retention, RetentionGauges, RetentionTask};
 use crate::runtime::server_client::ServerDialer;
-use crate::runtime::{InputSender, ModelWatch, Problem, clock, lock};
+use crate::runtime::{InputSender, ModelWatch, clock, lock};
 use crate::service_history::ServiceHistory;
 use crate::sign_in::SignIn;
 use crate::signed_reports::SignedReports;
@@ -39,8 +39,9 @@ use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::tokens::Tokens;
-use tidegate_api::{ApiError, CheckLine, Code, LossReadiness, Readiness};
+use tidegate_api::{ApiError, Code, LossReadiness, Readiness};
 use tidegate_controller::{Candidate, CommandReply, Denial, Input, Model, Now, OperatorCommand, Ticket};
 use tidegate_detector::gossip::join::JoinTokens;
 use tidegate_domain::{Fleet, Mono, RegionIx};
@@ -288,28 +289,45 @@ impl App {
         self.model_out.send_replace(model);
     }
 
-    /// The problems of all subsystems, for Alertmanagers.
-    pub(crate) fn problems(&self, model: &Model) -> Vec<Problem> {
-        let mut all = Vec::from_iter(self.global_health.problem());
+    /// The conditions of the controller and of every subsystem.
+    pub(crate) fn conditions(&self, model: &Model) -> Vec<Condition> {
+        let now = clock::now();
+        let mut all = tidegate_conditions::controller::conditions(model, now);
+        all.extend(self.unresolved.load().iter().map(|why| Condition::failed(Kind::HostsUnresolved, why)));
+        all.extend(self.misplaced.load().iter().map(|why| Condition::failed(Kind::AddressRefused, why)));
+        all.extend(crate::faults::conditions(model));
+        all.extend(crate::entries::conditions(model));
+        all.extend(self.global_health.problem());
         all.extend(clock::dispute());
-        all.extend(self.control_plane.problem(model));
-        all.extend(self.databases.problems());
-        all.extend(self.cells.problems(model));
-        all.extend(self.volumes.problems(model));
-        all.extend(self.opa.problems(model));
-        all.extend(self.issuer_keys.problems());
-        all.extend(crate::faults::problems(model));
-        all.extend(crate::entries::problems(model));
-        all.extend(self.impact.failing_services(clock::mono()).iter().map(crate::entries::failing_service));
+        all.extend(self.control_plane.conditions(model));
+        all.extend(self.databases.conditions(model));
+        all.extend(self.tls_conditions(model, now));
+        all.extend(self.issuer_keys.conditions());
+        all.extend(self.opa.conditions(model));
+        all.extend(self.volumes.conditions(model));
+        all.extend(self.cells.conditions(model));
+        all.extend(self.market.conditions(model));
+        all.extend(self.health_query.check(&self.flags.health_query));
+        all.extend(self.retention.warning());
+        all.extend(self.impact.check());
+        all.extend(self.impact.failing_services(now.mono).iter().map(crate::entries::failing_service));
+        all.extend(crate::sweeps::MissingSweeps::of(model, &self.sweeps, now.mono).check());
         all.extend(readiness::loss_problems(&self.assessor.latest(), model.is_leader));
-        let store_members = self.broken_store_members().into_iter();
-        all.extend(store_members.map(|message| Problem { alert: "TidegateStoreMemberDown", message }));
-        let certificates = self.listener_certificates();
-        all.extend(certificates.warning);
-        all.extend(certificates.alarm);
-        let signed_reports = self.signed_reports(model);
-        all.extend(signed_reports.warning(clock::wall()));
-        all.extend(signed_reports.alarm(clock::wall()));
+        all
+    }
+
+    fn tls_conditions(&self, model: &Model, now: Now) -> Vec<Condition> {
+        let reports = self.signed_reports(model);
+        let listeners = readiness::certificate_problems(&self.peers.listener_certificates(), now.wall);
+        let expiring = [reports.warning(now.wall), reports.alarm(now.wall), listeners.warning, listeners.alarm];
+        let mut all: Vec<Condition> = expiring.into_iter().flatten().collect();
+        if self.identity.is_some() {
+            all.push(reports.signature_check());
+        }
+        if !self.flags.exposed().is_empty() {
+            let evidence = "It listens beyond loopback without TLS, so anyone who reaches it can claim to be a proxy.";
+            all.push(Condition::warning(Kind::Plaintext, evidence));
+        }
         all
     }
 
@@ -331,21 +349,6 @@ impl App {
     pub(crate) fn signed_reports(&self, model: &Model) -> SignedReports {
         let vantages = model.fleet.vantages.iter().map(|vantage| &vantage.name);
         SignedReports::of(vantages, &self.gossip.load_full())
-    }
-
-    /// The certificates of proxies' listeners that expire soon.
-    pub(crate) fn listener_certificates(&self) -> CertificateProblems {
-        readiness::certificate_problems(&self.peers.listener_certificates(), clock::wall())
-    }
-
-    /// The warning of `tidegate check` about those certificates, if there are any.
-    pub(crate) fn listener_certificate_check(&self) -> Option<CheckLine> {
-        Some(CheckLine {
-            name: "the listeners' certificates last".to_owned(),
-            grade: "warning".to_owned(),
-            found: self.listener_certificates().warning?.message,
-            hint: "the proxy reads the new file without a restart".to_owned(),
-        })
     }
 
     /// Replaces the accepted tokens with those in `lines`. On error, nothing changes.

@@ -4,21 +4,22 @@
 use crate::cluster::Peers;
 use crate::flags::Serve;
 use crate::global::GlobalStoreHealth;
-use crate::runtime::{InputSender, ModelWatch, Problem, clock, lock};
+use crate::runtime::{InputSender, ModelWatch, clock, lock};
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tidegate_api::CheckLine;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_controller::{Input, Model, StoreState};
 use tidegate_detector::gossip::task::Snapshot;
 use tidegate_domain::{Millis, Mono};
 use tidegate_global::GlobalStore;
 use tidegate_identity::Identity;
 use tidegate_proto::v1::ServerHealth;
+use tidegate_readiness::control_plane::broken_store_members;
 use tidegate_readiness::control_plane::{
-    Condition, ControlPlaneEvidence, DuplicateName, FaultHistory, Member, StoreEvidence, checks,
+    ComponentHealth, ControlPlaneEvidence, DuplicateName, FaultHistory, Member, StoreEvidence, checks,
 };
 use tidegate_store::{HealthMode, MemberState, Store, StoreError, StoreSurvey, UnavailableReason};
 use tokio::task::spawn_blocking;
@@ -69,13 +70,20 @@ impl ControlPlaneMonitor {
     }
 
     /// The lines for `tidegate check`.
-    pub(crate) fn checks(&self, model: &Model) -> Vec<CheckLine> {
-        checks(&model.fleet, &lock(&self.evidence), clock::mono())
+    pub(crate) fn conditions(&self, model: &Model) -> Vec<Condition> {
+        let mut all = Vec::from_iter(self.problem(model));
+        let evidence = lock(&self.evidence);
+        let now = clock::mono();
+        all.extend(checks(&model.fleet, &evidence, now));
+        let members = broken_store_members(&evidence, now).into_iter();
+        all.extend(members.map(|message| Condition::failed(Kind::StoreMemberDown, message)));
+        all
     }
 
     /// The controller's view of the store, corrected by the store's own alarm.
     pub(crate) fn store_state(&self, model: &Model) -> StoreState {
-        self.problem(model).map_or_else(|| model.store.clone(), |problem| StoreState::Full { message: problem.message })
+        self.problem(model)
+            .map_or_else(|| model.store.clone(), |problem| StoreState::Full { message: problem.evidence })
     }
 
     /// The alarm with which the store refuses writes. The controller notices one only when it next has to write.
@@ -84,12 +92,12 @@ impl ControlPlaneMonitor {
     }
 
     /// The alert for the store's alarm, unless the controller's own state raises it.
-    pub(crate) fn problem(&self, model: &Model) -> Option<Problem> {
+    pub(crate) fn problem(&self, model: &Model) -> Option<Condition> {
         if model.store != StoreState::Healthy {
             return None;
         }
         let message = self.store_alarm()?;
-        Some(Problem { alert: "TidegateStoreNotWell", message })
+        Some(Condition::failed(Kind::StoreNotWell, message))
     }
 
     /// Returns only when the server shuts down.
@@ -146,7 +154,7 @@ impl ControlPlaneMonitor {
                 match member.state {
                     MemberState::Unlisted(_) => unlisted_store_members.push(member.name.clone()),
                     MemberState::Down(_) => unreachable_store_members.push(member.name.clone()),
-                    MemberState::Up | MemberState::Unknown(_) => {}
+                    MemberState::Up | ComponentHealth::Unknown(_) => {}
                 }
             }
         }
@@ -169,7 +177,7 @@ impl ControlPlaneMonitor {
 
         evidence.store = lock(&self.store).as_ref().map(store_evidence);
         if let Some(store) = &mut evidence.store
-            && store.condition == Condition::Working
+            && store.condition == ComponentHealth::Working
         {
             store.condition = write_condition(model, &*deps.store, now);
         }
@@ -178,11 +186,11 @@ impl ControlPlaneMonitor {
             let surveyed = lock(&self.global_store).as_ref().map(store_evidence);
             let mut global = surveyed.unwrap_or_else(|| StoreEvidence {
                 observed: now,
-                condition: Condition::Unknown("its members have not been read yet".to_owned()),
+                condition: ComponentHealth::Unknown("its members have not been read yet".to_owned()),
                 ..StoreEvidence::default()
             });
             if let Some(problem) = deps.global_health.problem() {
-                global.condition = Condition::broken(problem.message, now);
+                global.condition = ComponentHealth::broken(problem.evidence, now);
             }
             evidence.global_store = Some(global);
         }
@@ -209,23 +217,23 @@ fn store_evidence(surveyed: &Surveyed) -> StoreEvidence {
         Ok(survey) => survey,
         // Credentials that may not list the members may still read and write.
         Err(StoreError::Unavailable { reason: UnavailableReason::Denied, why, .. }) => {
-            store.condition = Condition::Unknown(format!("its members cannot be read: {why}"));
+            store.condition = ComponentHealth::Unknown(format!("its members cannot be read: {why}"));
             return store;
         }
         Err(error) => {
-            store.condition = Condition::broken(error.to_string(), observed);
+            store.condition = ComponentHealth::broken(error.to_string(), observed);
             return store;
         }
     };
     if let Some(alarm) = &survey.alarm {
-        store.condition = Condition::broken(alarm.clone(), observed);
+        store.condition = ComponentHealth::broken(alarm.clone(), observed);
     }
     store.outdated.clone_from(&survey.outdated);
     for member in &survey.members {
         let condition = match &member.state {
-            MemberState::Up => Condition::Working,
-            MemberState::Down(why) => Condition::broken(why.clone(), observed),
-            MemberState::Unknown(why) | MemberState::Unlisted(why) => Condition::Unknown(why.clone()),
+            MemberState::Up => ComponentHealth::Working,
+            MemberState::Down(why) => ComponentHealth::broken(why.clone(), observed),
+            ComponentHealth::Unknown(why) | MemberState::Unlisted(why) => ComponentHealth::Unknown(why.clone()),
         };
         store.members.push(Member { name: member.name.clone(), address: member.address.clone(), condition });
     }
@@ -233,15 +241,17 @@ fn store_evidence(surveyed: &Surveyed) -> StoreEvidence {
 }
 
 /// The state of this server's own store, as its reads and writes have found it.
-fn write_condition(model: &Model, store: &dyn Store, now: Mono) -> Condition {
+fn write_condition(model: &Model, store: &dyn Store, now: Mono) -> ComponentHealth {
     match &model.store {
         StoreState::Unavailable { message } | StoreState::RolledBack { message } => {
-            Condition::broken(message.clone(), now)
+            ComponentHealth::broken(message.clone(), now)
         }
         StoreState::Full { .. } | StoreState::Healthy => match store.health().mode {
-            HealthMode::Good => Condition::Working,
-            HealthMode::Full => Condition::Unknown("the store is full, and only its reserve takes writes".to_owned()),
-            HealthMode::Down => Condition::broken("the store does not answer", now),
+            HealthMode::Good => ComponentHealth::Working,
+            HealthMode::Full => {
+                ComponentHealth::Unknown("the store is full, and only its reserve takes writes".to_owned())
+            }
+            HealthMode::Down => ComponentHealth::broken("the store does not answer", now),
         },
     }
 }

@@ -1,7 +1,7 @@
 //! Applies the rule for [`Fault`]s: the active revision keeps serving under an alarm, and a new one is refused.
 
 use crate::backup::residency::HOW_TO_CONFIRM;
-use crate::runtime::Problem;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::render::counted;
 use tidegate_api::{ApiError, Code};
 use tidegate_config::{BUNDLE_PREFIX, Fault, Narrowing, faults, policy_warnings};
@@ -10,7 +10,7 @@ use tidegate_controller::{Candidate, Model};
 use tidegate_domain::RestoreLimits;
 
 /// One problem for each fault of the active configuration.
-pub(crate) fn problems(model: &Model) -> Vec<Problem> {
+pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
     let mut found = faults(&model.whole_fleet, &model.mask);
     // The policy or a deny can narrow a class until a redirect that was harmless leads to a wider one.
     for fault in faults(&model.fleet, &model.mask) {
@@ -27,7 +27,7 @@ pub(crate) fn problems(model: &Model) -> Vec<Problem> {
     for limit in limits {
         messages.push(format!("since the store was restored, {limit}; {HOW_TO_CONFIRM}"));
     }
-    messages.into_iter().map(|message| Problem { alert: "TidegateConfigurationFault", message }).collect()
+    messages.into_iter().map(|message| Condition::failed(Kind::ConfigurationFault, message)).collect()
 }
 
 /// Refuses a configuration with faults, or else returns notes for the operator. It evaluates the policy, so it blocks.

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use reqwest::Url;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use tidegate_api::CheckLine;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_controller::{Input, QueriedFailure};
 use tidegate_domain::Fleet;
 use tidegate_feeds::{FailingSeries, HealthQuery};
@@ -70,14 +70,13 @@ impl HealthQueryStatus {
     }
 
     /// The line for `tidegate check`, if `flags` have a query.
-    pub(crate) fn check(&self, flags: &HealthQueryFlags) -> Option<CheckLine> {
+    pub(crate) fn check(&self, flags: &HealthQueryFlags) -> Option<Condition> {
         flags.health_query.as_ref()?;
-        let (grade, found, hint) = match lock(&self.problem).clone() {
-            None => ("ok", "yes".to_owned(), ""),
-            Some(problem) => ("warning", problem, "run --health-query against Prometheus by hand"),
-        };
-        let name = "the health query works".to_owned();
-        Some(CheckLine { name, grade: grade.to_owned(), found, hint: hint.to_owned() })
+        Some(match lock(&self.problem).clone() {
+            None => Condition::ok(Kind::HealthQueryFailing, "yes"),
+            Some(problem) => Condition::warning(Kind::HealthQueryFailing, problem)
+                .with_fix("run --health-query against Prometheus by hand"),
+        })
     }
 }
 

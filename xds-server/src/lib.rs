@@ -8,7 +8,7 @@
 //! 1. `runtime` has the handles that all others share.
 //! 2. The subsystems are `alerting`, `cells`, `cluster`, `cost`, `databases`, `discovery`, `dns`, `opa`, `readiness`,
 //!    `retention`, `sign_in`, `token_keys` and `volumes`. Each takes the handles that it needs, and returns its tasks, its gRPC
-//!    service and its problems. They do not import each other: `adapters` connects them.
+//!    service and its conditions. They do not import each other: `adapters` connects them.
 //! 3. `app` constructs them, `http` serves the operator API from them, and `run` starts their tasks.
 
 mod adapters;
@@ -39,7 +39,6 @@ mod incidents;
 mod metrics;
 mod observations;
 mod opa;
-mod outages;
 mod ownership;
 mod preflight;
 mod problems;

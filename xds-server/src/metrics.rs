@@ -7,14 +7,15 @@ mod dns;
 mod kubernetes;
 mod readiness;
 
-use crate::cells::problems::ProblemKind;
+use crate::cells::problems::METRIC_LABELS;
 use crate::dns::DnsConnection;
-use crate::runtime::{Problem, clock};
+use crate::runtime::clock;
 use crate::sweeps::{MissingSweeps, SweepStreams};
 use prometheus::core::Collector;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use prometheus::{Opts, Registry, TextEncoder};
 use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api::conditions::Condition;
 use tidegate_api::skew::{ComponentInfo, max_clock_skew, versions};
 use tidegate_api::{Readiness, ServerLine};
 use tidegate_controller::{Model, StoreState};
@@ -63,7 +64,7 @@ pub(crate) struct ScrapeInputs<'a> {
     pub(crate) servers: &'a [ServerLine],
     /// All live servers and probers.
     pub(crate) components: &'a [ComponentInfo],
-    pub(crate) cell_problems: &'a [Problem],
+    pub(crate) cell_problems: &'a [Condition],
     /// The DNS servers that are connected to any server.
     pub(crate) dns_servers: &'a [DnsConnection],
     pub(crate) failing_services: &'a [tidegate_api::ImpactLine],
@@ -177,9 +178,9 @@ impl Metrics {
         make.gauge("store_reserve_bytes", help, store.reserve_bytes)?;
         make.gauge("store_reserve_wanted_bytes", "Target size of the store's reserve in bytes.", store.reserve_wanted)?;
         let cell_problems = make.vec("cell_problems", "Active alarms about cells, by kind.", &["kind"])?;
-        for kind in ProblemKind::ALL {
-            let count = inputs.cell_problems.iter().filter(|problem| problem.alert == kind.alert()).count();
-            cell_problems.with_label_values(&[kind.label()]).set(int(count));
+        for (kind, label) in METRIC_LABELS {
+            let count = inputs.cell_problems.iter().filter(|problem| problem.kind == kind).count();
+            cell_problems.with_label_values(&[label]).set(int(count));
         }
         let help = "Members of this server's store, or of the global store, that are dead or cannot be used.";
         make.gauge("store_members_down", help, inputs.broken_store_members)?;
@@ -282,7 +283,7 @@ fn server_state(make: &MetricBuilder<'_>, model: &Model, has_store_alarm: bool) 
     let switches = &model.intents.automation;
     automation.with_label_values(&["safety"]).set(i64::from(switches.safety.is_on(wall)));
     automation.with_label_values(&["economic"]).set(i64::from(switches.economic.is_on(wall)));
-    let faults = crate::faults::problems(model).len();
+    let faults = crate::faults::conditions(model).len();
     make.gauge("configuration_faults", "Faults of the active configuration, for which a new one is refused.", faults)?;
     let alarms = make.vec("alarms", "Active alarms by kind.", &["kind"])?;
     for alarm in &model.alarms {

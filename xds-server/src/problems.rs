@@ -4,10 +4,10 @@
 //! processor time that it took, so that a large fleet cannot keep a core busy.
 
 use crate::runtime::lock;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use tidegate_api::CheckLine;
+use tidegate_api::conditions::Condition;
 use tidegate_api::problems::Problems;
+use tidegate_conditions::problems::Continuity;
 use tidegate_domain::{Millis, Mono, Revision};
 
 /// The rest after a round while an operator is looking, or something has happened.
@@ -44,7 +44,7 @@ pub(crate) struct SlowChecks {
     pub(crate) started: Mono,
     /// How the configuration directory differs from `revision`.
     pub(crate) directory: Option<String>,
-    pub(crate) lines: Vec<CheckLine>,
+    pub(crate) lines: Vec<Condition>,
 }
 
 #[derive(Default)]
@@ -52,6 +52,7 @@ pub(crate) struct CurrentProblems {
     /// Held during a round, so that many requests cause only one.
     pub(crate) round_lock: Arc<tokio::sync::Mutex<()>>,
     round: Mutex<Option<Round>>,
+    continuity: Mutex<Continuity>,
     slow_checks: Mutex<Option<SlowChecks>>,
     last_request: Mutex<Option<Mono>>,
 }
@@ -75,18 +76,9 @@ impl CurrentProblems {
         (now.since(round.ended) < rest).then(|| Arc::clone(&round.problems))
     }
 
-    /// Stores the result of a round that took `cost`. A problem that was there before keeps its start, because many
-    /// observations do not say when they began.
+    /// Stores the result of a round that took `cost`.
     pub(crate) fn publish(&self, mut problems: Problems, activity: Activity, cost: Millis, now: Mono) -> Arc<Problems> {
-        if let Some(earlier) = self.latest() {
-            let starts: BTreeMap<&str, i64> =
-                earlier.problems.iter().map(|problem| (problem.id.as_str(), problem.since_ms)).collect();
-            for problem in &mut problems.problems {
-                if let Some(start) = starts.get(problem.id.as_str()) {
-                    problem.since_ms = problem.since_ms.min(*start);
-                }
-            }
-        }
+        lock(&self.continuity).apply(&mut problems.problems, now);
         let problems = Arc::new(problems);
         *lock(&self.round) = Some(Round { problems: Arc::clone(&problems), activity, ended: now, cost });
         problems

@@ -183,7 +183,7 @@ fn spawn_subsystems(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<O
     let App { flags, model, inputs, store, .. } = &**app;
 
     let for_alerts = Arc::clone(app);
-    tasks.spawn(Arc::clone(&app.paging).run(model.clone(), move |model| for_alerts.problems(model)));
+    tasks.spawn(Arc::clone(&app.paging).run(model.clone(), move |model| for_alerts.conditions(model)));
 
     let dir = flags.databases.as_deref();
     tasks.spawn(databases::run_coordinators(dir, app.database_dependencies(), Arc::clone(&app.databases))?.map(Ok));

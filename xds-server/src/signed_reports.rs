@@ -1,7 +1,6 @@
 //! Reports which probers sign and when their certificates expire, for `check`, `status` and alerts.
 
-use crate::runtime::Problem;
-use tidegate_api::CheckLine;
+use tidegate_api::conditions::{Condition, Kind, State};
 use tidegate_detector::gossip::SignatureStatus;
 use tidegate_detector::gossip::task::Snapshot;
 use tidegate_domain::{Name, Wall};
@@ -41,34 +40,20 @@ impl SignedReports {
         self.is_required.then(|| format!("its reports have no valid signature: {problem}"))
     }
 
-    /// The checks of a server that has certificates.
-    pub(crate) fn checks(&self, now: Wall) -> Vec<CheckLine> {
-        let mut checks = vec![self.signature_check()];
-        if let Some(found) = self.expiring(WARN_SECONDS, now) {
-            checks.push(CheckLine {
-                name: "the probers' certificates last".to_owned(),
-                grade: "warning".to_owned(),
-                found,
-                hint: "run `tidegate pki rotate` where it was issued, then replace the old file".to_owned(),
-            });
-        }
-        checks
-    }
-
     /// Accepting unsigned reports is no warning, so that an upgrade does not change the result of `check`.
-    fn signature_check(&self) -> CheckLine {
+    pub(crate) fn signature_check(&self) -> Condition {
         let mut unsigned = Vec::new();
         for (vantage, status) in &self.reporting {
             if let Some(problem) = &status.problem {
                 unsigned.push(format!("{vantage} ({problem})"));
             }
         }
-        let mut grade = "ok";
+        let mut grade = State::Ok;
         let mut hint = "";
         let found = if self.is_required && unsigned.is_empty() {
             "required".to_owned()
         } else if self.is_required {
-            grade = "warning";
+            grade = State::Warning;
             hint = "run `tidegate explain runbook certificates`";
             format!("no vote without a valid signature: {}", unsigned.join(", "))
         } else if unsigned.is_empty() && self.silent.is_empty() {
@@ -77,22 +62,23 @@ impl SignedReports {
             unsigned.extend(self.silent.iter().map(|vantage| format!("{vantage} (it is silent)")));
             format!("not required; before you require them, fix {}", unsigned.join(", "))
         };
-        CheckLine { name: "reports are signed".to_owned(), grade: grade.to_owned(), found, hint: hint.to_owned() }
+        Condition::new(Kind::ReportsUnsigned, grade, found).with_fix(hint)
     }
 
     /// The problem of a certificate that expires within three weeks.
-    pub(crate) fn warning(&self, now: Wall) -> Option<Problem> {
+    pub(crate) fn warning(&self, now: Wall) -> Option<Condition> {
         let message = self.expiring(WARN_SECONDS, now)?;
-        Some(Problem { alert: "TidegateCertificateEnds", message })
+        let fix = "run `tidegate pki rotate` where it was issued, then replace the old file";
+        Some(Condition::warning(Kind::ProberCertificateEnds, message).with_fix(fix))
     }
 
     /// The problem of a vote that ends within three days.
-    pub(crate) fn alarm(&self, now: Wall) -> Option<Problem> {
+    pub(crate) fn alarm(&self, now: Wall) -> Option<Condition> {
         if !self.is_required {
             return None;
         }
         let message = self.expiring(ALARM_SECONDS, now)?;
-        Some(Problem { alert: "TidegateCertificateEndsNow", message })
+        Some(Condition::failed(Kind::CertificateEndsNow, message))
     }
 
     /// Names the probers whose certificates have expired, or expire within this many seconds.
@@ -140,15 +126,15 @@ mod tests {
     fn check_says_when_unsigned_reports_can_be_turned_off() {
         let unsigned = SignatureStatus { problem: Some("it does not sign".to_owned()), certificate_ends: None };
         for (is_required, b, grade, fragment) in [
-            (false, Some(signs()), "ok", "--require-signed-reports"),
-            (false, None, "ok", "fix b (it is silent)"),
-            (false, Some(unsigned.clone()), "ok", "fix b (it does not sign)"),
-            (true, Some(unsigned), "warning", "signature: b (it does not sign)"),
-            (true, Some(signs()), "ok", "required"),
+            (false, Some(signs()), State::Ok, "--require-signed-reports"),
+            (false, None, State::Ok, "fix b (it is silent)"),
+            (false, Some(unsigned.clone()), State::Ok, "fix b (it does not sign)"),
+            (true, Some(unsigned), State::Warning, "signature: b (it does not sign)"),
+            (true, Some(signs()), State::Ok, "required"),
         ] {
             let check = fleet(is_required, b).signature_check();
-            assert_eq!(check.grade, grade, "{check:?}");
-            assert!(check.found.contains(fragment), "{check:?}");
+            assert_eq!(check.state, grade, "{check:?}");
+            assert!(check.evidence.contains(fragment), "{check:?}");
         }
     }
 
@@ -170,7 +156,7 @@ mod tests {
         let alarm = fleet(true, Some(expired)).alarm(Wall(29 * DAY_SECONDS * 1_000)).unwrap();
         let expected = "a prober's vote has ended with its certificate: b on 1970-01-29 at 01:05 UTC; \
                         a prober's vote ends with its certificate: a on 1970-01-31 at 00:00 UTC";
-        assert_eq!(alarm.message, expected);
+        assert_eq!(alarm.evidence, expected);
     }
 
     #[test]
@@ -178,7 +164,7 @@ mod tests {
         let on_day = |day: i64| Wall(day * DAY_SECONDS * 1_000);
         let required = fleet(true, None);
         assert!(required.warning(on_day(9)).is_none());
-        assert!(required.checks(on_day(10))[1].found.ends_with("a on 1970-01-31 at 00:00 UTC"));
+        assert!(required.warning(on_day(10)).unwrap().evidence.ends_with("a on 1970-01-31 at 00:00 UTC"));
         assert!(required.alarm(on_day(27)).is_none());
         assert!(required.alarm(on_day(28)).is_some());
         assert!(fleet(false, None).alarm(on_day(28)).is_none(), "the vote goes on without a signature");

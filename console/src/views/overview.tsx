@@ -106,9 +106,10 @@ function Decision({ decision }: { decision: Api["DecisionLine"] }) {
 /** Pauses are left out, because each has a banner. */
 function Activity() {
   const { status } = useFleet();
-  const { freezes = [], overrides = [] } = status;
+  const { freezes = [], overrides = [], moves = [] } = status;
   const items = [
     status.decision && <Decision decision={status.decision} />,
+    ...moves.map((text) => <Message state="moving" text={text} />),
     ...freezes.map(({ until_ms, reason }) => (
       <Entry state="freeze" title={`Until ${dateTime(until_ms)}`} detail={reason} />
     )),

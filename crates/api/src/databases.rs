@@ -47,6 +47,9 @@ pub struct DatabaseLine {
     /// The smallest set of changes that would unblock promotion.
     #[serde(rename = "lifted_by")]
     pub remedies: Vec<String>,
+    /// The member that `remedies` concern. Only the server knows it.
+    #[serde(skip)]
+    pub nearest_member: Option<String>,
     /// Configured members.
     pub members: Vec<ReplicaLine>,
     /// Whether a primary is acknowledging writes.

@@ -162,3 +162,9 @@ impl<'a> AgentProblem<'a> {
         message.split_once(": ").map(|(problem, fix)| Self { problem, fix })
     }
 }
+
+/// The subject of an entry of the status, without the `place` with which a service in a region begins.
+#[must_use]
+pub fn unhealthy_subject(what: &str) -> &str {
+    what.strip_prefix("place ").unwrap_or(what)
+}

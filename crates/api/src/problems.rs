@@ -30,6 +30,9 @@ pub struct Problem {
     pub impact: ProblemImpact,
     /// What is wrong, in a sentence or two.
     pub cause: String,
+    /// Where the fault lies; absent while the observations do not show that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
     /// The observations that show it; at most 20.
     pub evidence: Vec<String>,
     /// The other things that are wrong because of it; at most 20 for each kind of subject, and a line for the rest.
@@ -41,6 +44,29 @@ pub struct Problem {
     pub runbook: String,
     /// The things that the cause concerns, the main one first; at most 20.
     pub references: Vec<Reference>,
+}
+
+/// Where a fault lies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Origin {
+    /// Nothing in a provider or region answers, not even its probers.
+    Cloud,
+    /// The application, or something that it depends on.
+    Application,
+    /// The path to endpoints that work for others.
+    Network,
+    /// A configuration, a rule or a move that Tidegate carried out.
+    OwnChange,
+    /// Tidegate cannot see. That says nothing about the things that it watches.
+    Blind,
+    /// An edge, its certificate or DNS.
+    Entry,
+    /// There is more load than capacity.
+    Capacity,
+    /// A value from a newer server.
+    #[serde(other)]
+    Unknown,
 }
 
 /// How urgent a problem is. The order is from best to worst.

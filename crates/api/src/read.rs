@@ -1,6 +1,6 @@
 //! Response types of the read-only endpoints.
 
-use crate::DrainState;
+use crate::{ClassShare, DrainState, EventLine, SplitLine, VoteLine};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -52,6 +52,9 @@ pub struct Status {
     /// Descriptions of active ramp pauses, ramp aborts and provider API overrides; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<String>,
+    /// Descriptions of the moves and failovers that are running; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub moves: Vec<String>,
     /// Conditions that the plan is waiting for.
     pub waits: Vec<String>,
     /// Active alarms.
@@ -120,21 +123,13 @@ pub struct FreezeState {
     pub until_ms: i64,
 }
 
-/// A class and a share.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ClassShare {
-    /// Class name, such as `payroll/open`.
-    pub class: String,
-    /// Client group.
-    pub group: String,
-    /// Share in basis points.
-    pub share_bps: u16,
-}
-
 /// An unhealthy subject.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = Unwell)]
 pub struct UnhealthySubject {
+    /// Only the server knows it.
+    #[serde(skip)]
+    pub kind: UnhealthyKind,
     /// The subject, such as `provider aws`.
     pub what: String,
     /// `down`, `degraded` or `unknown`; `in trouble` for a provider's API; `cut` for the gossip.
@@ -143,6 +138,24 @@ pub struct UnhealthySubject {
     pub for_ms: u64,
     /// Summary of the votes, such as `both probers (azure, gcp) see it failing`.
     pub evidence: String,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum UnhealthyKind {
+    Location(tidegate_domain::Subject),
+    /// All locations without a verdict.
+    NoQuorum,
+    /// A service in one region.
+    Site,
+    /// An endpoint that fails, but has no verdict.
+    UnconfirmedEndpoint,
+    Edge,
+    Path,
+    Api,
+    Gossip,
+    Service,
+    #[default]
+    Other,
 }
 
 /// State of one kind of automation.
@@ -247,23 +260,6 @@ pub struct VerdictLine {
     /// Individual votes, if recorded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub votes: Vec<VoteLine>,
-}
-
-/// One vote.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct VoteLine {
-    pub vantage: String,
-    /// The vantage's location.
-    #[serde(rename = "place")]
-    pub location: String,
-    /// `up`, `slow`, `user-path`, `down`, `unseen`, `stale`, `cut-off`, `self-doubt`, `other-revision`.
-    pub vote: String,
-    /// Failure reason reported by the vantage, such as `refused`, `time-out, no answer` or `503`. For a location, the
-    /// most common reason among its endpoints.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub why: Option<String>,
-    /// Age of its report in milliseconds.
-    pub age_ms: Option<u64>,
 }
 
 /// `GET /v1/members`.
@@ -396,30 +392,6 @@ pub struct Splits {
     pub generation: u64,
     /// One per class and group.
     pub splits: Vec<SplitLine>,
-}
-
-/// One split.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct SplitLine {
-    /// Class name, such as `payroll/eu`.
-    pub class: String,
-    /// Client group.
-    pub group: String,
-    /// `routed`, `wrong-jurisdiction` (451) or `no-place` (503).
-    pub serving: String,
-    /// Shed share in basis points.
-    pub shed_bps: u16,
-    /// Regions and their shares.
-    pub weights: Vec<RegionShare>,
-}
-
-/// A region and its share.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RegionShare {
-    /// Region name, such as `aws/us-east-1`.
-    pub region: String,
-    /// Share in basis points.
-    pub share_bps: u16,
 }
 
 /// `GET /v1/plan?lose=PLACE,PLACE&price=PLACE=3x`: the result of losing these locations together, at these prices.
@@ -568,29 +540,6 @@ pub struct Replay {
     /// and absent if it was not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub residency_violations: Option<Vec<String>>,
-}
-
-/// One line of `GET /v1/events` (newline-delimited JSON). `?follow=true` keeps the stream open; `?from=N` reads the
-/// journal after sequence N.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct EventLine {
-    /// Journal sequence.
-    pub sequence: u64,
-    /// Time of the event, in Unix milliseconds.
-    pub at_ms: i64,
-    /// The server host's monotonic clock in nanoseconds, for same-host measurements; 0 for events read from disk.
-    pub mono_ns: u64,
-    /// `verdict`, `finding`, `decision`, `acked`, `nacked`, `drain`, `restore`, `automation`, `ramp`, `config`, `join`,
-    /// `api`, `alarm`, `refused`, `edge`, `expiry`, `server`.
-    pub kind: String,
-    /// The decision that it belongs to, if any.
-    pub decision: Option<u64>,
-    /// The subject: a provider, region, class or edge.
-    pub about: String,
-    /// The operator, for operator actions.
-    pub by: Option<String>,
-    /// Description of the event.
-    pub text: String,
 }
 
 /// `GET /v1/audit`: one page of operator actions from the journal, oldest first. Hashes are verified starting from the

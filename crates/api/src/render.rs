@@ -6,6 +6,7 @@ pub mod readiness;
 pub mod requests;
 
 use crate::SwitchState;
+use crate::UnhealthyKind;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{
     Alarm, AutomationSwitch, ClassSplit, CycleReport, Disposition, EndpointIx, Finding, Fleet, Health, Intents, Mono,
@@ -48,7 +49,7 @@ pub fn plain_label(name: &str) -> &str {
         "silent" => "not running",
         "carries" => "serving",
         "stepping" => "lowering weights",
-        "acking" => "waiting for edges to acknowledge",
+        "acking" => "waiting for proxies to acknowledge",
         "emptying" => "waiting for open requests to end",
         "trying" => "canary starting",
         "watched" => "canary running",
@@ -407,6 +408,7 @@ pub fn unhealthy(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mo
     let mut bad: Vec<&Verdict> = shown().filter(|v| matches!(v.health, Health::Down | Health::Degraded)).collect();
     bad.sort_by_key(|v| matches!(v.subject, Subject::Region(_)));
     let line = |v: &&Verdict| crate::UnhealthySubject {
+        kind: UnhealthyKind::Location(v.subject),
         what: format!("{} {}", v.subject.kind(), fleet.subject_name(v.subject)),
         health: v.health.as_str().to_owned(),
         for_ms: now.since(v.since).0,
@@ -417,20 +419,32 @@ pub fn unhealthy(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mo
     let unknowns: Vec<&Verdict> = shown().filter(|v| v.health == Health::Unknown).collect();
     all.extend(unknown(&unknowns, now));
     let finding_line = |f: &Finding| crate::UnhealthySubject {
+        kind: finding_kind(f),
         what: format!("{} {}", f.kind, f.name),
         health: if f.kind == "path" { Health::Down.as_str() } else { f.status }.to_owned(),
         for_ms: now.since(f.since).0,
         evidence: f.evidence.clone(),
     };
-    all.extend(found.iter().filter(|f| matches!(f.kind, "path" | "api" | "gossip" | "service")).map(finding_line));
+    all.extend(found.iter().filter(|f| finding_kind(f) != UnhealthyKind::Other).map(finding_line));
     all.extend(found.iter().filter(|f| f.status == "held down").map(finding_line));
     all
+}
+
+fn finding_kind(finding: &Finding) -> UnhealthyKind {
+    match finding.kind {
+        "path" => UnhealthyKind::Path,
+        "api" => UnhealthyKind::Api,
+        "gossip" => UnhealthyKind::Gossip,
+        "service" => UnhealthyKind::Service,
+        _ => UnhealthyKind::Other,
+    }
 }
 
 /// Unhealthy services not covered by their region's entry: those with all endpoints down there, and those that edges
 /// report as failing or slow.
 fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -> Vec<crate::UnhealthySubject> {
     let entry = |name: &str, health: Health, since: Mono, evidence: String| crate::UnhealthySubject {
+        kind: UnhealthyKind::Site,
         what: format!("place {name}"),
         health: health.as_str().to_owned(),
         for_ms: now.since(since).0,
@@ -441,15 +455,12 @@ fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -
     for ((region, service), verdict) in lost_services(fleet, verdicts) {
         let name = format!("{} in {}", fleet.services[service.at()].name, fleet.regions[region.at()].name);
         all.push(entry(&name, Health::Down, verdict.since, verdict.evidence(fleet, found)));
-        listed_services.insert(name);
+        listed_services.insert((service, region));
     }
-    let listed_regions: BTreeSet<String> = regions_with(verdicts, &[Health::Down, Health::Degraded])
-        .iter()
-        .map(|r| fleet.regions[r.at()].name.to_string())
-        .collect();
-    for finding in found.iter().filter(|finding| finding.kind == "place") {
-        let region = finding.name.split_once(" in ").map_or("", |(_, region)| region);
-        if !listed_services.contains(&finding.name) && !listed_regions.contains(region) {
+    let listed_regions = regions_with(verdicts, &[Health::Down, Health::Degraded]);
+    for finding in found {
+        let Some((service, region)) = finding.site else { continue };
+        if !listed_services.contains(&(service, region)) && !listed_regions.contains(&region) {
             all.push(entry(&finding.name, Health::Degraded, finding.since, finding.evidence.clone()));
         }
     }
@@ -498,12 +509,12 @@ fn lost_services<'a>(fleet: &Fleet, verdicts: &'a [Verdict]) -> BTreeMap<(Region
 fn unknown(verdicts: &[&Verdict], now: Mono) -> Option<crate::UnhealthySubject> {
     let regions = verdicts.iter().filter(|v| matches!(v.subject, Subject::Region(_))).count();
     let (count, noun) = if regions > 0 { (regions, "region") } else { (verdicts.len(), "provider") };
-    let worst = verdicts.iter().min_by_key(|v| v.eligible)?;
     Some(crate::UnhealthySubject {
+        kind: UnhealthyKind::NoQuorum,
         what: counted(count, noun),
         health: Health::Unknown.as_str().to_owned(),
-        for_ms: verdicts.iter().map(|v| now.since(v.since).0).max().unwrap_or(0),
-        evidence: format!("no quorum: {} of {} probers can vote, and too few agree", worst.eligible, worst.voters),
+        for_ms: verdicts.iter().map(|v| now.since(v.since).0).max()?,
+        evidence: "no quorum: too few probers in other clouds agree".to_owned(),
     })
 }
 

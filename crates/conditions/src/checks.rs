@@ -1,25 +1,13 @@
-//! Graded checks for `tidegate check`, each with a hint. Computed only from the status and [`CheckInputs`], without I/O.
+//! The conditions of the fleet as a whole, which follow from its status and readiness, and the view for `check`.
 
 mod readiness;
 
-use crate::skew::{ComponentInfo, max_clock_skew, versions, versions_summary};
-use crate::{CheckLine, Dns, ItemKind, LeaderStatus, Readiness, ServerLine, Status, UnhealthySubject};
-use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-
-/// Maximum tolerated clock skew in milliseconds.
-pub const MAX_CLOCK_SKEW_MS: u64 = 500;
-
-/// `GET /v1/checks`: the results shown by `tidegate check`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Checks {
-    /// `tidegate/v1`.
-    pub api_version: String,
-    pub checks: Vec<CheckLine>,
-    /// The hosts and zones, for a client to check by DNS queries of its own; absent if the fleet has none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub dns: Option<Dns>,
-}
+use tidegate_api::checks::{MAX_CLOCK_SKEW_MS, UNDECLARED_CONTROL_PLANE};
+use tidegate_api::conditions::{Condition, Kind, State};
+use tidegate_api::skew::{ComponentInfo, max_clock_skew, versions, versions_summary};
+use tidegate_api::{
+    Checks, Dns, ItemKind, LeaderStatus, Readiness, ServerLine, Status, UnhealthyKind, UnhealthySubject,
+};
 
 /// An Alertmanager that the server sends alerts to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +27,8 @@ pub struct CheckInputs {
     /// Number of regions and providers that are down, and of regions and services in a region that are unreachable
     /// without a verdict. Services that are down in a region are listed in the status.
     pub locations_down: usize,
+    /// Number of endpoints that are down beside a working one.
+    pub endpoints_down: usize,
     /// Difference between the configuration directory and the active configuration.
     pub directory: Option<String>,
     /// Servers sharing the store; empty for a single server.
@@ -49,8 +39,6 @@ pub struct CheckInputs {
     pub certificate_days: Option<i64>,
     /// Alertmanagers that this server sends alerts to.
     pub alertmanagers: Vec<AlertmanagerStatus>,
-    /// Checks of feeds, prices, budgets and eviction notices, if any.
-    pub cost: Vec<CheckLine>,
     /// The losses of a provider or region that would not be detected, or would stop the control plane.
     pub unhandled_losses: Vec<String>,
     /// The prerequisites of each failover. It has no losses if they could not be assessed.
@@ -62,7 +50,7 @@ pub struct CheckInputs {
 }
 
 #[must_use]
-pub fn checks(status: &Status, inputs: &CheckInputs) -> Checks {
+pub fn of_fleet(status: &Status, inputs: &CheckInputs) -> Vec<Condition> {
     let mut checks = edges(status, inputs);
     checks.extend(fleet(status, inputs));
     checks.push(failover(inputs));
@@ -73,25 +61,32 @@ pub fn checks(status: &Status, inputs: &CheckInputs) -> Checks {
     checks.push(leader(status.leader.as_ref()));
     checks.push(servers(&inputs.servers));
     checks.extend(skew_checks(&inputs.components));
-    checks.extend(inputs.cost.iter().cloned());
     if let Some(dns) = &inputs.dns {
         checks.push(public_edges(&status.unhealthy));
         checks.extend(dns_servers(dns));
     }
-    Checks { api_version: crate::VERSION.to_owned(), checks, dns: inputs.dns.clone() }
+    checks
+}
+
+/// The response of `GET /v1/checks`.
+#[must_use]
+pub fn view(mut conditions: Vec<Condition>, dns: Option<Dns>) -> Checks {
+    conditions.sort_by_key(|condition| condition.kind);
+    let checks = conditions.iter().filter_map(Condition::check_line).collect();
+    Checks { api_version: tidegate_api::VERSION.to_owned(), checks, dns }
 }
 
 /// Checks that the probers see every edge healthy at each of its addresses.
-fn public_edges(unhealthy: &[UnhealthySubject]) -> CheckLine {
-    let edges = unhealthy.iter().filter(|subject| subject.what.starts_with("edge "));
+fn public_edges(unhealthy: &[UnhealthySubject]) -> Condition {
+    let edges = unhealthy.iter().filter(|subject| subject.kind == UnhealthyKind::Edge);
     let problems: Vec<String> = edges.map(|subject| format!("{} is {}", subject.what, subject.health)).collect();
     let found = if problems.is_empty() { "yes".to_owned() } else { problems.join(", ") };
     let hint = "`tidegate dns` shows the votes, and where each name leads";
-    line("edges are healthy at every address", graded(!problems.is_empty(), "warning"), found, hint)
+    line(Kind::EdgeUnhealthy, State::Warning.when(!problems.is_empty()), found, hint)
 }
 
 /// Checks that every DNS server has acknowledged its current table.
-fn dns_servers(dns: &Dns) -> Option<CheckLine> {
+fn dns_servers(dns: &Dns) -> Option<Condition> {
     let servers = dns.expected_servers();
     if servers.is_empty() {
         return None;
@@ -99,90 +94,82 @@ fn dns_servers(dns: &Dns) -> Option<CheckLine> {
     let behind = servers.iter().filter(|server| server.state != "synced");
     let behind: Vec<String> = behind.map(|server| format!("{} is {}", server.name, server.state)).collect();
     let is_rejected = servers.iter().any(|server| server.state == "nacked");
-    let grade = if is_rejected { "failed" } else { graded(!behind.is_empty(), "warning") };
+    let grade = if is_rejected { State::Failed } else { State::Warning.when(!behind.is_empty()) };
     let found = if behind.is_empty() { format!("{0} of {0}", servers.len()) } else { behind.join(", ") };
     let hint = "run `tidegate dns` for details; such a server answers from the last table that it accepted";
-    Some(line("DNS servers have the committed plan", grade, found, hint))
+    Some(line(Kind::DnsServerBehind, grade, found, hint))
 }
 
-fn line(name: &str, grade: &str, found: String, hint: &str) -> CheckLine {
-    let hint = if grade == "ok" { "" } else { hint };
-    CheckLine { name: name.to_owned(), grade: grade.to_owned(), found, hint: hint.to_owned() }
+fn line(kind: Kind, state: State, evidence: String, fix: &str) -> Condition {
+    Condition::new(kind, state, evidence).with_fix(fix)
 }
 
-/// Checks for findings other than Down: check name, prefix of the matching status entry, and hint.
-const FINDINGS: [(&str, &str, &str); 4] = [
-    ("every place is reached from everywhere", "path ", "run `tidegate verdicts` to see which paths fail"),
+/// Checks for findings other than Down: the kind of condition, the matching entries of the status, and hint.
+const FINDINGS: [(Kind, UnhealthyKind, &str); 4] = [
+    (Kind::AnyPathFailing, UnhealthyKind::Path, "run `tidegate verdicts` to see which paths fail"),
     (
-        "the providers' APIs answer",
-        "api ",
+        Kind::AnyApiImpaired,
+        UnhealthyKind::Api,
         "if the API is healthy, override with `tidegate provider api NAME --healthy --reason \"...\"`",
     ),
     (
-        "the gossip is whole",
-        "gossip ",
+        Kind::AnyPartition,
+        UnhealthyKind::Gossip,
         "run `tidegate members` to find unreachable members, then open the gossip port between them",
     ),
     (
-        "no problem follows the traffic",
-        "service ",
+        Kind::AnyServiceImpaired,
+        UnhealthyKind::Service,
         "check what all regions share: releases, databases, a particular kind of request",
     ),
 ];
 
 /// Checks for degraded locations and for findings other than Down.
-fn findings(unhealthy: &[UnhealthySubject]) -> Vec<CheckLine> {
+fn findings(unhealthy: &[UnhealthySubject]) -> Vec<Condition> {
     let degraded = unhealthy.iter().filter(|u| u.health == "degraded").count();
     let hint = "run `tidegate verdicts` to see the votes; traffic moves away in steps";
-    let gray = line("no place is gray", graded(degraded > 0, "warning"), format!("{degraded} degraded"), hint);
-    let check = |(name, prefix, hint): (&str, &str, &str)| {
-        let mut found = unhealthy.iter().filter(|u| u.what.starts_with(prefix));
+    let gray = line(Kind::SomethingDegraded, State::Warning.when(degraded > 0), format!("{degraded} degraded"), hint);
+    let check = |(kind, listed, hint): (Kind, UnhealthyKind, &str)| {
+        let mut found = unhealthy.iter().filter(|u| u.kind == listed);
         match found.next() {
-            None => line(name, "ok", "yes".to_owned(), hint),
-            Some(u) => line(name, "warning", format!("{}: {}", u.what, u.evidence), hint),
+            None => line(kind, State::Ok, "yes".to_owned(), hint),
+            Some(u) => line(kind, State::Warning, format!("{}: {}", u.what, u.evidence), hint),
         }
     };
     std::iter::once(gray).chain(FINDINGS.map(check)).collect()
 }
 
-/// The warning for a fleet without a `ControlPlane` document, and its hint.
-pub const UNDECLARED_CONTROL_PLANE: (&str, &str) = (
-    "the fleet does not say where its servers and store run, so a loss may take them with it",
-    "add a document of kind ControlPlane",
-);
-
 /// Checks that the loss of any one provider or region would be noticed and acted on.
-fn failover(inputs: &CheckInputs) -> CheckLine {
-    let name = "every single loss would be detected";
+fn failover(inputs: &CheckInputs) -> Condition {
     let (undeclared, declare) = UNDECLARED_CONTROL_PLANE;
     if let Some(loss) = inputs.unhandled_losses.first() {
-        return line(name, "failed", loss.clone(), "`tidegate config check DIR` lists every loss");
+        return line(Kind::LossUnhandled, State::Failed, loss.clone(), "`tidegate config check DIR` lists every loss");
     }
     if let Some(loss) = readiness::first_failure(&inputs.readiness, ItemKind::Probers) {
         // A prober that died with its cloud belongs to an outage, for which `check` only warns.
         let is_part_of_outage = inputs.locations_down > 0 && !readiness::has_plan_without_probers(&inputs.readiness);
-        let grade = if is_part_of_outage { "warning" } else { "failed" };
-        return line(name, grade, loss, "run `tidegate members`, then repair those probers");
+        let grade = if is_part_of_outage { State::Warning } else { State::Failed };
+        return line(Kind::LossUndetected, grade, loss, "run `tidegate members`, then repair those probers");
     }
     if !inputs.control_plane_declared {
-        return line(name, "warning", undeclared.to_owned(), declare);
+        return line(Kind::ControlPlaneUndeclared, State::Warning, undeclared.to_owned(), declare);
     }
-    readiness::unless_unverified(name, &inputs.readiness, ItemKind::Probers)
+    readiness::unless_unverified(Kind::LossUndetected, &inputs.readiness, ItemKind::Probers)
 }
 
 /// Checks that servers sharing a store have a leader.
-fn leader(leader: Option<&LeaderStatus>) -> CheckLine {
+fn leader(leader: Option<&LeaderStatus>) -> Condition {
     let found = match leader {
         None => "single server".to_owned(),
         Some(leader) if leader.is_vacant() => "no leader: no decisions are being made".to_owned(),
         Some(leader) => leader.name.clone(),
     };
     let hint = "check the store, then the server logs; a new server on the same --store will take over";
-    line("one server drives", graded(leader.is_some_and(LeaderStatus::is_vacant), "failed"), found, hint)
+    line(Kind::LeaderUnseen, State::Failed.when(leader.is_some_and(LeaderStatus::is_vacant)), found, hint)
 }
 
 /// Checks that the servers can reach each other.
-fn servers(all: &[ServerLine]) -> CheckLine {
+fn servers(all: &[ServerLine]) -> Condition {
     let unreachable: Vec<&str> = all.iter().filter(|s| s.state == "unheard").map(|s| s.name.as_str()).collect();
     let found = if all.is_empty() {
         "single server".to_owned()
@@ -192,11 +179,11 @@ fn servers(all: &[ServerLine]) -> CheckLine {
         format!("cannot reach {}", unreachable.join(" and "))
     };
     let hint = "run `tidegate members` for the cause, then open the gRPC port between the servers";
-    line("the servers hear each other", graded(!unreachable.is_empty(), "warning"), found, hint)
+    line(Kind::ServersUnreachable, State::Warning.when(!unreachable.is_empty()), found, hint)
 }
 
 /// Checks clock skew and version skew across servers and probers.
-fn skew_checks(all: &[ComponentInfo]) -> [CheckLine; 2] {
+fn skew_checks(all: &[ComponentInfo]) -> [Condition; 2] {
     let skew = max_clock_skew(all);
     let skewed = skew.ms > MAX_CLOCK_SKEW_MS;
     let found = if skewed {
@@ -206,52 +193,47 @@ fn skew_checks(all: &[ComponentInfo]) -> [CheckLine; 2] {
     };
     let fix_clock = "run `tidegate members` to find the outlier, then check time synchronization on that host";
     let upgrade = "run `tidegate version` to find the older ones, then upgrade them, the leader last";
-    let mixed = graded(versions(all).len() > 1, "warning");
+    let mixed = State::Warning.when(versions(all).len() > 1);
     [
-        line("the clocks agree", graded(skewed, "warning"), found, fix_clock),
-        line("servers and probers are of one version", mixed, versions_summary(all), upgrade),
+        line(Kind::ClockSkew, State::Warning.when(skewed), found, fix_clock),
+        line(Kind::MixedVersions, mixed, versions_summary(all), upgrade),
     ]
 }
 
-/// The grade of a check: `ok`, unless it has found a problem.
-fn graded(has_problem: bool, problem_grade: &'static str) -> &'static str {
-    if has_problem { problem_grade } else { "ok" }
-}
-
 /// Checks the plan, the vantages and the edges.
-fn edges(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
+fn edges(status: &Status, inputs: &CheckInputs) -> Vec<Condition> {
     let nacked = inputs.edges_rejecting;
     let has_unwatched_loss = readiness::first_failure(&inputs.readiness, ItemKind::Probers).is_some();
     let lacks_voters = has_unwatched_loss && status.vantages_eligible < status.vantages_configured;
     let most_cannot_vote = status.vantages_eligible * 2 < status.vantages_configured;
     vec![
         line(
-            "a plan is committed",
-            graded(!inputs.planned, "failed"),
+            Kind::NoPlan,
+            State::Failed.when(!inputs.planned),
             format!("generation {}", status.generation),
             "check the server log",
         ),
         line(
-            "vantages vote",
-            if most_cannot_vote { "failed" } else { graded(lacks_voters, "warning") },
+            Kind::TooFewVoters,
+            if most_cannot_vote { State::Failed } else { State::Warning.when(lacks_voters) },
             format!("{} of {}", status.vantages_eligible, status.vantages_configured),
-            "run `tidegate members` to see why each vantage is ineligible",
+            "run `tidegate members` to see why each prober cannot vote",
         ),
         line(
-            "edges are connected",
-            graded(status.edges == 0, "warning"),
+            Kind::NoProxies,
+            State::Warning.when(status.edges == 0),
             status.edges.to_string(),
-            "start an edge; `tidegate bootstrap envoy --node NODE --group GROUP --xds HOST:PORT` generates an Envoy bootstrap file",
+            "start a proxy; `tidegate bootstrap envoy --node NODE --group GROUP --xds HOST:PORT` generates an Envoy bootstrap file",
         ),
         line(
-            "edges hold the committed plan",
-            graded(status.edges_acked < status.edges, "warning"),
+            Kind::ProxiesBehind,
+            State::Warning.when(status.edges_acked < status.edges),
             format!("{} of {}", status.edges_acked, status.edges),
-            "run `tidegate edges` to see which edges are behind",
+            "run `tidegate edges` to see which proxies are behind",
         ),
         line(
-            "no edge refuses a resource",
-            graded(nacked > 0, "failed"),
+            Kind::ProxiesRejecting,
+            State::Failed.when(nacked > 0),
             format!("{nacked} rejecting"),
             "run `tidegate edges` to see their errors",
         ),
@@ -259,40 +241,40 @@ fn edges(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
 }
 
 /// Checks for providers and regions that are down, and for services that are down in an otherwise healthy region.
-fn down(locations: usize, unhealthy: &[UnhealthySubject]) -> CheckLine {
-    let is_lost = |u: &&UnhealthySubject| u.what.starts_with("place ") && u.health == "down";
-    let down = locations + unhealthy.iter().filter(is_lost).count();
-    let found = format!("{down} down (providers, regions, or services in a region)");
-    line("nothing is down", graded(down > 0, "warning"), found, "`tidegate verdicts` shows the evidence")
+fn down(elsewhere: usize, unhealthy: &[UnhealthySubject]) -> Condition {
+    let is_lost = |u: &&UnhealthySubject| u.kind == UnhealthyKind::Site && u.health == "down";
+    let down = elsewhere + unhealthy.iter().filter(is_lost).count();
+    let found = format!("{down} down (providers, regions, services in a region, or endpoints)");
+    line(Kind::SomethingDown, State::Warning.when(down > 0), found, "`tidegate verdicts` shows the evidence")
 }
 
 /// Checks the fleet's current state and its risks.
-fn fleet(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
+fn fleet(status: &Status, inputs: &CheckInputs) -> Vec<Condition> {
     let differs = &inputs.directory;
     vec![
-        down(inputs.locations_down, &status.unhealthy),
+        down(inputs.locations_down + inputs.endpoints_down, &status.unhealthy),
         readiness::planned(&inputs.readiness),
         line(
-            "automation acts",
-            graded(!status.automation_safety.on, "warning"),
+            Kind::AutomationPaused,
+            State::Warning.when(!status.automation_safety.on),
             if status.automation_safety.on { "on" } else { "paused" }.to_owned(),
             "run `tidegate automation resume --reason \"...\"`",
         ),
         line(
-            "the store keeps writes",
-            graded(status.store != "ok", "failed"),
+            Kind::StoreUnwritable,
+            State::Failed.when(status.store != "ok"),
             status.store.clone(),
             "if FULL, free up space; if it does not answer, run `tidegate explain runbook store-away`; if OLDER, run `tidegate explain runbook restore`",
         ),
         line(
-            "no alarm stands",
-            graded(!status.alarms.is_empty(), "failed"),
+            Kind::AnyAlarm,
+            State::Failed.when(!status.alarms.is_empty()),
             status.alarms.first().cloned().unwrap_or_else(|| "none".to_owned()),
             "`tidegate status -o json` lists all alarms",
         ),
         line(
-            "the configuration directory is what runs",
-            graded(differs.is_some(), "warning"),
+            Kind::DirectoryDiffers,
+            State::Warning.when(differs.is_some()),
             differs.clone().unwrap_or_else(|| "yes".to_owned()),
             "if `tidegate config history` shows that the active configuration is newer, copy its files to the directory; otherwise run `tidegate config reload --reason \"...\"`",
         ),
@@ -303,42 +285,42 @@ fn fleet(status: &Status, inputs: &CheckInputs) -> Vec<CheckLine> {
 const CERTIFICATE_DAYS: i64 = 21;
 
 /// Checks that the server's certificate is valid for at least three more weeks.
-fn certificate(days: Option<i64>) -> CheckLine {
+fn certificate(days: Option<i64>) -> Condition {
     let (grade, found) = match days {
-        None => ("ok", "no certificate: the server uses plaintext".to_owned()),
-        Some(..0) => ("failed", "expired: new connections fail".to_owned()),
-        Some(days) => (graded(days < CERTIFICATE_DAYS, "warning"), format!("{days} days")),
+        None => (State::Ok, "no certificate: the server uses plaintext".to_owned()),
+        Some(..0) => (State::Failed, "expired: new connections fail".to_owned()),
+        Some(days) => (State::Warning.when(days < CERTIFICATE_DAYS), format!("{days} days")),
     };
     let hint = "run `tidegate pki rotate` where the certificate was issued, then replace the old file";
-    line("the server's certificate lasts", grade, found, hint)
+    line(Kind::OwnCertificateEnds, grade, found, hint)
 }
 
 /// Checks that alerts reach an Alertmanager even if Prometheus is down.
-fn paging(pagers: &[AlertmanagerStatus]) -> CheckLine {
+fn paging(pagers: &[AlertmanagerStatus]) -> Condition {
     let failing: Vec<String> =
         pagers.iter().filter_map(|p| Some(format!("cannot deliver to {}: {}", p.address, p.error.as_ref()?))).collect();
-    let worst = if failing.len() == pagers.len() { "failed" } else { "warning" };
+    let worst = if failing.len() == pagers.len() { State::Failed } else { State::Warning };
     let found = match (pagers.len(), failing.first()) {
         (0, _) => "none configured: only Prometheus sends alerts".to_owned(),
         (_, Some(first)) => first.clone(),
         (count, None) => format!("{count} of {count} accept alerts"),
     };
     let hint = "check that Alertmanager is running, and that this server's --alertmanager flag names it";
-    line("alerts reach the Alertmanagers", graded(!failing.is_empty(), worst), found, hint)
+    line(Kind::AlertsUndelivered, worst.when(!failing.is_empty()), found, hint)
 }
 
 #[cfg(test)]
 mod tests {
+    use super::readiness::tests::readiness as readiness_of;
     use super::*;
-    use crate::render::readiness::fixtures::readiness as readiness_of;
-    use crate::{DnsServerLine, ReadinessItem};
+    use tidegate_api::{DnsServerLine, ReadinessItem};
 
     fn server(name: &str, state: &str) -> ServerLine {
         ServerLine { name: name.to_owned(), state: state.to_owned(), ..Default::default() }
     }
 
-    fn subject(what: &str, health: &str) -> UnhealthySubject {
-        UnhealthySubject { what: what.into(), health: health.into(), for_ms: 1, evidence: "the evidence".into() }
+    fn subject(kind: UnhealthyKind, what: &str, health: &str) -> UnhealthySubject {
+        UnhealthySubject { kind, what: what.into(), health: health.into(), for_ms: 1, evidence: "the evidence".into() }
     }
 
     #[test]
@@ -348,12 +330,12 @@ mod tests {
             version: version.to_owned(),
             ahead: Some((ahead, if ahead == 0 { 0 } else { 20 })),
         };
-        let grades = |all: &[ComponentInfo]| skew_checks(all).map(|c| c.grade);
+        let grades = |all: &[ComponentInfo]| skew_checks(all).map(|c| c.state);
         let mut all = vec![component("server-1", "0.1.0", 0), component("aws-1", "0.1.0", 520)];
-        assert_eq!(grades(&all), ["ok", "ok"]);
+        assert_eq!(grades(&all), [State::Ok, State::Ok]);
         all[1] = component("aws-1", "0.2.0", 521);
-        assert_eq!(grades(&all), ["warning", "warning"]);
-        let found = skew_checks(&all).map(|c| c.found);
+        assert_eq!(grades(&all), [State::Warning, State::Warning]);
+        let found = skew_checks(&all).map(|c| c.evidence);
         assert_eq!(found[0], "aws-1 is at least 501 ms ahead of server-1");
         assert_eq!(found[1], "0.1.0 (server-1), 0.2.0 (aws-1)");
     }
@@ -365,9 +347,12 @@ mod tests {
             let probers = ReadinessItem::verified(ItemKind::Probers, "quorum", "3 of 3 vote", 0);
             let readiness = readiness_of([("aws", vec![probers])]);
             failover(&CheckInputs { unhandled_losses, readiness, control_plane_declared, ..CheckInputs::default() })
-                .grade
+                .state
         };
-        assert_eq!([grade(&[], true), grade(&[], false), grade(&["if aws fails"], false)], ["ok", "warning", "failed"]);
+        assert_eq!(
+            [grade(&[], true), grade(&[], false), grade(&["if aws fails"], false)],
+            [State::Ok, State::Warning, State::Failed]
+        );
     }
 
     #[test]
@@ -376,73 +361,81 @@ mod tests {
         let no_plan = ReadinessItem::failed(ItemKind::Plan, "plan", "no region is left", "add one");
         let grade = |items, locations_down| {
             let readiness = readiness_of([("aws", items)]);
-            failover(&CheckInputs { locations_down, readiness, ..CheckInputs::default() }).grade
+            failover(&CheckInputs { locations_down, readiness, ..CheckInputs::default() }).state
         };
-        assert_eq!(grade(vec![probers.clone()], 1), "failed");
-        assert_eq!(grade(vec![probers.clone(), no_plan.clone()], 0), "failed");
-        assert_eq!(grade(vec![probers, no_plan], 1), "warning");
+        assert_eq!(grade(vec![probers.clone()], 1), State::Failed);
+        assert_eq!(grade(vec![probers.clone(), no_plan.clone()], 0), State::Failed);
+        assert_eq!(grade(vec![probers, no_plan], 1), State::Warning);
     }
 
     #[test]
     fn leader_check_fails_without_a_leader() {
         let elected = |here: bool, name: &str| LeaderStatus { here, name: name.to_owned(), api: String::new() };
         for (status, grade, found) in [
-            (None, "ok", "single server"),
-            (Some(elected(true, "server-1")), "ok", "server-1"),
-            (Some(elected(false, "server-2")), "ok", "server-2"),
-            (Some(elected(false, "")), "failed", "no leader"),
+            (None, State::Ok, "single server"),
+            (Some(elected(true, "server-1")), State::Ok, "server-1"),
+            (Some(elected(false, "server-2")), State::Ok, "server-2"),
+            (Some(elected(false, "")), State::Failed, "no leader"),
         ] {
             let line = leader(status.as_ref());
-            assert!(line.grade == grade && line.found.starts_with(found), "{line:?}");
+            assert!(line.state == grade && line.evidence.starts_with(found), "{line:?}");
         }
     }
 
     #[test]
     fn service_down_in_one_region_is_counted() {
         let count = |health: &str, locations_down| {
-            let unhealthy =
-                [subject("place payroll in aws/us-east-1", health), subject("region aws/us-east-1", "down")];
+            let unhealthy = [
+                subject(UnhealthyKind::Site, "place payroll in aws/us-east-1", health),
+                subject(UnhealthyKind::Other, "region aws/us-east-1", "down"),
+            ];
             let line = down(locations_down, &unhealthy);
-            (line.grade, line.found.split(' ').next().map(str::to_owned))
+            (line.state, line.evidence.split(' ').next().map(str::to_owned))
         };
-        assert_eq!(count("down", 1), ("warning".to_owned(), Some("2".to_owned())));
-        assert_eq!(count("down", 0), ("warning".to_owned(), Some("1".to_owned())));
-        assert_eq!(count("degraded", 0), ("ok".to_owned(), Some("0".to_owned())));
+        assert_eq!(count("down", 1), (State::Warning, Some("2".to_owned())));
+        assert_eq!(count("down", 0), (State::Warning, Some("1".to_owned())));
+        assert_eq!(count("degraded", 0), (State::Ok, Some("0".to_owned())));
     }
 
     #[test]
     fn dns_server_that_is_behind_warns_and_one_that_rejects_fails() {
         let grade = |state: &str| {
             let server = DnsServerLine { state: state.to_owned(), ..DnsServerLine::default() };
-            dns_servers(&Dns { servers: vec![server], ..Dns::default() }).map(|line| line.grade)
+            dns_servers(&Dns { servers: vec![server], ..Dns::default() }).map(|line| line.state)
         };
         let grades = ["synced", "stale", "disconnected", "nacked"].map(|state| grade(state).unwrap());
-        assert_eq!(grades, ["ok", "warning", "warning", "failed"]);
+        assert_eq!(grades, [State::Ok, State::Warning, State::Warning, State::Failed]);
         assert_eq!(grade(DnsServerLine::ELSEWHERE), None);
     }
 
     #[test]
     fn dead_address_of_an_edge_is_named() {
-        assert_eq!(public_edges(&[subject("region aws/us-east-1", "down")]).grade, "ok");
-        let line = public_edges(&[subject("edge edge-de at 192.0.2.10", "down")]);
-        assert_eq!((line.grade.as_str(), line.found.as_str()), ("warning", "edge edge-de at 192.0.2.10 is down"));
+        assert_eq!(public_edges(&[subject(UnhealthyKind::Other, "region aws/us-east-1", "down")]).state, State::Ok);
+        let line = public_edges(&[subject(UnhealthyKind::Edge, "edge edge-de at 192.0.2.10", "down")]);
+        assert_eq!((line.state, line.evidence.as_str()), (State::Warning, "edge edge-de at 192.0.2.10 is down"));
     }
 
     #[test]
     fn unreachable_server_is_named() {
-        assert_eq!(servers(&[]).found, "single server");
+        assert_eq!(servers(&[]).evidence, "single server");
         let unreachable = server("server-2", "unheard");
         let line = servers(&[server("server-1", "alive"), unreachable, server("server-3", "silent")]);
-        assert_eq!((line.grade.as_str(), line.found.as_str()), ("warning", "cannot reach server-2"));
+        assert_eq!((line.state, line.evidence.as_str()), (State::Warning, "cannot reach server-2"));
     }
 
     #[test]
     fn certificate_check_warns_before_expiry() {
-        let cases = [(None, "ok"), (Some(21), "ok"), (Some(20), "warning"), (Some(0), "warning"), (Some(-1), "failed")];
+        let cases = [
+            (None, State::Ok),
+            (Some(21), State::Ok),
+            (Some(20), State::Warning),
+            (Some(0), State::Warning),
+            (Some(-1), State::Failed),
+        ];
         for (days, grade) in cases {
             let line = certificate(days);
-            assert_eq!(line.grade, grade, "{days:?}");
-            assert_eq!(line.hint.is_empty(), grade == "ok", "{days:?}");
+            assert_eq!(line.state, grade, "{days:?}");
+            assert_eq!(line.fix.is_empty(), grade == State::Ok, "{days:?}");
         }
     }
 
@@ -452,25 +445,25 @@ mod tests {
         let pager = |error: Option<&str>| AlertmanagerStatus { address: address.into(), error: error.map(Into::into) };
         let (healthy, hangs) = (pager(None), pager(Some("no answer, for 3 min")));
         for (pagers, grade, found) in [
-            (vec![], "ok", "none configured"),
-            (vec![healthy.clone()], "ok", "1 of 1"),
-            (vec![healthy, hangs.clone()], "warning", "cannot deliver to http://a:9093: no answer, for 3 min"),
-            (vec![hangs.clone(), hangs], "failed", "cannot deliver to http://a:9093"),
+            (vec![], State::Ok, "none configured"),
+            (vec![healthy.clone()], State::Ok, "1 of 1"),
+            (vec![healthy, hangs.clone()], State::Warning, "cannot deliver to http://a:9093: no answer, for 3 min"),
+            (vec![hangs.clone(), hangs], State::Failed, "cannot deliver to http://a:9093"),
         ] {
             let line = paging(&pagers);
-            assert!(line.grade == grade && line.found.starts_with(found), "{line:?}");
+            assert!(line.state == grade && line.evidence.starts_with(found), "{line:?}");
         }
     }
 
     #[test]
     fn each_finding_has_a_check_and_a_hint() {
-        assert!(findings(&[]).iter().all(|c| c.grade == "ok" && c.hint.is_empty()));
-        for (name, prefix, hint) in FINDINGS {
-            let lines = findings(&[subject(&format!("{prefix}x"), "down")]);
-            let bad: Vec<&CheckLine> = lines.iter().filter(|c| c.grade != "ok").collect();
-            assert_eq!(bad.len(), 1, "{name}");
-            assert_eq!((bad[0].name.as_str(), bad[0].hint.as_str()), (name, hint));
-            assert_eq!(bad[0].found, format!("{prefix}x: the evidence"));
+        assert!(findings(&[]).iter().all(|c| c.state == State::Ok && c.fix.is_empty()));
+        for (kind, listed, hint) in FINDINGS {
+            let lines = findings(&[subject(listed, "x", "down")]);
+            let bad: Vec<&Condition> = lines.iter().filter(|c| c.state != State::Ok).collect();
+            assert_eq!(bad.len(), 1, "{kind:?}");
+            assert_eq!((bad[0].kind, bad[0].fix.as_str()), (kind, hint));
+            assert_eq!(bad[0].evidence, "x: the evidence");
         }
     }
 }

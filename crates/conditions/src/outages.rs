@@ -1,9 +1,9 @@
-//! Failures that have no Down verdict because too few probers can vote. `status`, `check` and the alerts share
-//! these definitions.
+//! Failures that no verdict on a location shows: single endpoints, and those on which too few probers can vote.
 
 use std::collections::BTreeSet;
-use tidegate_api::UnhealthySubject;
 use tidegate_api::render::counted;
+use tidegate_api::render::readiness::abridged;
+use tidegate_api::{UnhealthyKind, UnhealthySubject};
 use tidegate_controller::Model;
 use tidegate_domain::{EndpointIx, Health, Mono, RegionIx, ServiceIx, Subject};
 use tidegate_planner::health::Failures;
@@ -11,13 +11,15 @@ use tidegate_planner::health::Failures;
 /// Maximum endpoints that `status` names. The rest are counted.
 const NAMED_MAX: usize = 10;
 
-pub(crate) fn region_health(model: &Model, region: RegionIx) -> Health {
+#[must_use]
+pub fn region_health(model: &Model, region: RegionIx) -> Health {
     model.state.regions.get(region.at()).map_or(Health::Unknown, |(health, _)| *health)
 }
 
 /// The services and regions that have a path failure and an Unknown endpoint, but no endpoint known to be alive. Regions
 /// that are Down are omitted.
-pub(crate) fn unreachable_services(model: &Model) -> BTreeSet<(RegionIx, ServiceIx)> {
+#[must_use]
+pub fn unreachable_services(model: &Model) -> BTreeSet<(RegionIx, ServiceIx)> {
     let paths: BTreeSet<_> = model.state.paths.iter().map(|path| (path.to, path.service)).collect();
     let mut unknown = BTreeSet::new();
     let mut alive = BTreeSet::new();
@@ -36,7 +38,8 @@ pub(crate) fn unreachable_services(model: &Model) -> BTreeSet<(RegionIx, Service
 
 /// The regions with an unreachable service and no endpoint known to be alive. Matches the rule
 /// `TidegateRegionUnreachable`.
-pub(crate) fn unreachable_regions(model: &Model) -> BTreeSet<RegionIx> {
+#[must_use]
+pub fn unreachable_regions(model: &Model) -> BTreeSet<RegionIx> {
     let mut regions: BTreeSet<RegionIx> = unreachable_services(model).into_iter().map(|(r, _)| r).collect();
     for (e, verdict) in model.fleet.endpoints.iter().zip(&model.state.endpoints) {
         if matches!(verdict.health, Health::Healthy | Health::Degraded) {
@@ -48,7 +51,8 @@ pub(crate) fn unreachable_regions(model: &Model) -> BTreeSet<RegionIx> {
 
 /// Status entries for the endpoints that stay in routing although every reporting prober sees them failing. A region that
 /// is Unknown or Down has its own entry.
-pub(crate) fn failing_endpoints(model: &Model, now: Mono) -> Vec<UnhealthySubject> {
+#[must_use]
+pub fn failing_endpoints(model: &Model, now: Mono) -> Vec<UnhealthySubject> {
     let fleet = &model.fleet;
     let failures = Failures::of(fleet, &model.state, &model.reports, model.cycled);
     let excluded: BTreeSet<&EndpointIx> = model.plan.iter().flat_map(|plan| &plan.excluded_endpoints).collect();
@@ -58,6 +62,7 @@ pub(crate) fn failing_endpoints(model: &Model, now: Mono) -> Vec<UnhealthySubjec
     };
     let failing: BTreeSet<EndpointIx> = failures.unconfirmed().filter(is_routed).collect();
     let entry = |what: String, since: Mono| UnhealthySubject {
+        kind: UnhealthyKind::UnconfirmedEndpoint,
         what,
         health: Health::Unknown.as_str().to_owned(),
         for_ms: now.since(since).0,
@@ -69,4 +74,50 @@ pub(crate) fn failing_endpoints(model: &Model, now: Mono) -> Vec<UnhealthySubjec
     let others_since = verdicts.skip(NAMED_MAX).map(|v| v.since).min();
     let others = others_since.map(|since| entry(counted(failing.len() - NAMED_MAX, "more endpoint"), since));
     named.chain(others).collect()
+}
+
+/// The endpoints that are down beside a working one of their service and region, each with the time it went down.
+#[must_use]
+pub fn down_endpoints(model: &Model) -> Vec<(EndpointIx, Mono)> {
+    let fleet = &model.fleet;
+    let mut down = Vec::new();
+    for verdict in model.verdicts.iter().filter(|verdict| verdict.health == Health::Down) {
+        if let Subject::Endpoint(endpoint) = verdict.subject {
+            down.push((endpoint, verdict.since));
+        }
+    }
+    // The endpoints of a workload stand for whichever pods it has, and it may rightly have none.
+    down.retain(|(endpoint, _)| !fleet.endpoints[endpoint.at()].host.is_empty());
+    if down.is_empty() {
+        return down;
+    }
+    let mut working = BTreeSet::new();
+    for verdict in model.verdicts.iter().filter(|verdict| matches!(verdict.health, Health::Healthy | Health::Degraded))
+    {
+        if let Subject::Endpoint(endpoint) = verdict.subject {
+            working.insert(site_of(model, endpoint));
+        }
+    }
+    down.retain(|(endpoint, _)| working.contains(&site_of(model, *endpoint)));
+    down
+}
+
+pub(crate) fn site_of(model: &Model, endpoint: EndpointIx) -> (ServiceIx, RegionIx) {
+    let endpoint = &model.fleet.endpoints[endpoint.at()];
+    (endpoint.service, endpoint.region)
+}
+
+/// One entry of the status for all of [`down_endpoints`].
+pub(crate) fn down_endpoints_entry(model: &Model, now: Mono) -> Option<UnhealthySubject> {
+    let endpoints = &model.fleet.endpoints;
+    let down = down_endpoints(model);
+    let since = down.iter().map(|(_, since)| *since).min()?;
+    let names: Vec<&str> = down.iter().map(|(endpoint, _)| endpoints[endpoint.at()].name.as_str()).collect();
+    Some(UnhealthySubject {
+        kind: UnhealthyKind::Other,
+        what: format!("{} of {} endpoints", down.len(), endpoints.len()),
+        health: Health::Down.as_str().to_owned(),
+        for_ms: now.since(since).0,
+        evidence: abridged(&names, ", "),
+    })
 }

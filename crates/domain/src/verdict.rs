@@ -367,6 +367,8 @@ pub struct Finding {
     pub kind: &'static str,
     /// The affected object, such as the prober `aws-1`.
     pub name: String,
+    /// The service and region of a `place`.
+    pub site: Option<(ServiceIx, RegionIx)>,
     /// A label such as `cut off`. The labels are values in the API, and must not change.
     pub status: &'static str,
     pub since: Mono,
@@ -404,23 +406,18 @@ impl Verdict {
 
     /// Describes the passive failures in the subject's location, and the ejection of the subject itself.
     fn evidence_from_edges(&self, fleet: &Fleet, found: &[Finding]) -> Vec<String> {
-        let enclosing = match self.subject {
-            Subject::Endpoint(e) => Subject::Region(fleet.endpoints[e.at()].region),
-            location => location,
-        };
-        let name = fleet.subject_name(enclosing);
-        let is_here = |location: &str| match enclosing {
-            Subject::Provider(_) => location.split_once('/').is_some_and(|(provider, _)| provider == name),
-            Subject::Region(_) | Subject::Endpoint(_) => location == name,
-        };
-        // Failures of another service in the same region are not evidence about this endpoint.
-        let is_own_service = |service: &str| match self.subject {
-            Subject::Endpoint(e) => fleet.services[fleet.endpoints[e.at()].service.at()].name.as_str() == service,
-            Subject::Region(_) | Subject::Provider(_) => true,
-        };
-        let failures = found.iter().filter(|f| f.kind == "place").filter_map(|f| {
-            let (service, location) = f.name.split_once(" in ")?;
-            (is_here(location) && is_own_service(service)).then(|| format!("{service} is {}: {}", f.status, f.evidence))
+        let failures = found.iter().filter_map(|f| {
+            let (service, region) = f.site?;
+            let is_here = match self.subject {
+                Subject::Provider(provider) => fleet.provider_of(region) == provider,
+                Subject::Region(own) => region == own,
+                // Failures of another service in the same region are not evidence about this endpoint.
+                Subject::Endpoint(e) => {
+                    let endpoint = &fleet.endpoints[e.at()];
+                    endpoint.region == region && endpoint.service == service
+                }
+            };
+            is_here.then(|| format!("{} is {}: {}", fleet.services[service.at()].name, f.status, f.evidence))
         });
         let is_own_ejection = |f: &&Finding| match self.subject {
             Subject::Endpoint(e) => f.kind == "endpoint" && f.name == fleet.endpoints[e.at()].name.as_str(),

@@ -144,7 +144,7 @@ pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
         let usual = fleet.rules.up_after;
         let evidence =
             format!("it failed again soon after recovering, so it must pass checks for {delay}, not {usual}");
-        Finding { kind, name, status: "held down", since: health.since, evidence }
+        Finding { kind, site: None, name, status: "held down", since: health.since, evidence }
     };
     let mut found = Vec::new();
     let mut regions = BTreeMap::new();

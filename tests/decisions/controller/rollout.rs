@@ -328,7 +328,7 @@ fn canary_exercises_the_change_or_the_reply_warns() {
         (("127.0.12.11,", "127.0.12.99,"), "edge-us-1", "edge-de-1", "the endpoints of payroll in aws/us-east-1"),
     ] {
         let reply = reply_to_edit(edit, None);
-        assert_eq!(reply[0], format!("edge {edge} tries it first"), "{what}");
+        assert_eq!(reply[0], format!("proxy {edge} tries it first"), "{what}");
         assert!(!reply.iter().any(|s| s.starts_with("not tried")), "{reply:?}");
         let reply = reply_to_edit(edit, Some(other));
         assert!(reply.contains(&format!("not tried: edge {other} has too few requests for {what}")), "{reply:?}");

@@ -1,18 +1,19 @@
 //! Alertmanager flags, delivery and delivery status. Each Alertmanager has its own task, so one that hangs does not
 //! delay the others.
 
-use crate::alerting::active::active_alerts;
 use crate::alerting::rules;
 use crate::alerting::tracker::{Alert, AlertTracker};
 use crate::runtime::outbound::{self, ProxySettings};
-use crate::runtime::{ModelWatch, Problem, lock};
+use crate::runtime::{ModelWatch, lock};
 use anyhow::{Context, Result, ensure};
 use backon::BackoffBuilder;
 use reqwest::Url;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tidegate_api::checks::AlertmanagerStatus;
+use tidegate_api::conditions::Condition;
+use tidegate_conditions::alerts::active_alerts;
+use tidegate_conditions::checks::AlertmanagerStatus;
 use tidegate_controller::{Model, Now};
 use tidegate_domain::Mono;
 use tidegate_process::secret;
@@ -151,18 +152,17 @@ impl Paging {
         )
     }
 
-    /// Sends the active alerts to every Alertmanager until the program exits. `problems` returns those of the
-    /// server's subsystems under a snapshot.
+    /// Sends the active alerts to every Alertmanager until the program exits.
     pub(crate) async fn run(
         self: Arc<Self>,
         models: ModelWatch,
-        problems: impl Fn(&Model) -> Vec<Problem>,
+        conditions: impl Fn(&Model) -> Vec<Condition>,
     ) -> Result<()> {
         if self.targets.is_empty() {
             // There is nothing to send, but returning would stop the server.
             return std::future::pending().await;
         }
-        let mut tracker = AlertTracker::new(self.server.clone(), rules::shipped()?);
+        let mut tracker = AlertTracker::new(self.server.clone(), rules::of_catalogue()?);
         let (out, alerts) = watch::channel(Vec::new());
         let mut deliveries = JoinSet::new();
         for at in 0..self.targets.len() {
@@ -174,7 +174,7 @@ impl Paging {
             ticks.tick().await;
             let now = (self.clock)();
             if let Some(model) = models.latest() {
-                tracker.update(active_alerts(&model, &problems(&model), now), now);
+                tracker.update(active_alerts(&conditions(&model)), now);
             }
             let next = tracker.alerts(now.mono);
             out.send_if_modified(|current| {

@@ -1,9 +1,10 @@
-//! Parses the shipped Prometheus alert rules, so that the server and Prometheus send alerts from one catalogue.
+//! The alerts' metadata. A test keeps the catalogue of conditions and the shipped Prometheus rules in agreement.
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use tidegate_api::conditions::Kind;
+use tidegate_api::problems::ProblemSeverity;
 use tidegate_domain::Millis;
 use tidegate_process::duration::parse_millis;
 
@@ -51,11 +52,22 @@ pub(crate) fn shipped() -> Result<BTreeMap<String, Rule>> {
     file.groups.into_iter().flat_map(|group| group.rules).map(rule).collect()
 }
 
-/// The shipped rule of an alert.
-pub(crate) fn rule_named(alert: &str) -> Option<&'static Rule> {
-    // The file is built in, and a test parses it.
-    static RULES: LazyLock<BTreeMap<String, Rule>> = LazyLock::new(|| shipped().unwrap_or_default());
-    RULES.get(alert)
+/// The rule of each alert in the catalogue. One that Prometheus does not know is sent at once.
+pub(crate) fn of_catalogue() -> Result<BTreeMap<String, Rule>> {
+    let shipped = shipped()?;
+    let mut all = BTreeMap::new();
+    for entry in Kind::ALL.iter().map(|kind| kind.entry()) {
+        let Some(alert) = entry.alert else { continue };
+        let known = shipped.get(alert.name);
+        let rule = Rule {
+            severity: if entry.severity >= ProblemSeverity::Major { "page" } else { "ticket" }.to_owned(),
+            delay: known.map_or(Millis(0), |rule| rule.delay),
+            description: known.map_or(entry.title, |rule| &rule.description).to_owned(),
+            runbook: format!("docs/runbooks/{}.md", entry.runbook),
+        };
+        all.insert(alert.name.to_owned(), rule);
+    }
+    Ok(all)
 }
 
 fn rule(raw: Raw) -> Result<(String, Rule)> {

@@ -1,7 +1,6 @@
 //! Tests of alert delays and limits, flag validation, and delivery to failing Alertmanagers.
 
-use crate::alerting::active::Key;
-use crate::alerting::rules::{Rule, shipped};
+use crate::alerting::rules::{Rule, of_catalogue, shipped};
 use crate::alerting::tracker::{Alert, AlertTracker, MAX_PER_RULE};
 use crate::alerting::{AlertmanagerFlags, Paging};
 use crate::runtime::ModelWatch;
@@ -10,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
+use tidegate_conditions::alerts::Key;
 use tidegate_controller::Now;
 use tidegate_domain::{Millis, Mono, Wall};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -40,25 +40,18 @@ fn update(tracker: &mut AlertTracker, classes: std::ops::Range<usize>, ms: u64) 
     tracker.alerts(at(ms).mono)
 }
 
-/// Every alert that the server sends has a rule of the same name, a description without templates, and a runbook.
+/// Every alert that the server sends agrees with its Prometheus rule, and has a description without templates, and a runbook.
 #[test]
 fn every_alert_has_its_rule_and_its_runbook() {
     let (rules, root) = (shipped().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
-    let sources = [
-        include_str!("active.rs"),
-        include_str!("../app.rs"),
-        include_str!("../databases/mod.rs"),
-        include_str!("../global/health.rs"),
-        include_str!("../http/problems.rs"),
-        include_str!("../opa/mod.rs"),
-        include_str!("../readiness/problems.rs"),
-        include_str!("../volumes/render.rs"),
-    ];
-    let sent: Vec<&str> =
-        sources.iter().flat_map(|source| source.split('"')).filter(|w| w.starts_with("Tidegate")).collect();
+    let sent = of_catalogue().unwrap();
     assert!(sent.len() > 10, "{sent:?}");
-    for name in sent {
-        let Rule { severity, description, runbook, .. } = rules.get(name).unwrap_or_else(|| panic!("no rule {name}"));
+    let released = include_str!("../../../crates/api/src/conditions/names-0.3.0.txt");
+    for (name, rule) in &sent {
+        if rules.contains_key(name) || released.lines().any(|line| line == name) {
+            assert_eq!(rules.get(name), Some(rule), "{name}");
+        }
+        let Rule { severity, description, runbook, .. } = rule;
         assert!(["page", "ticket"].contains(&severity.as_str()), "{name}: {severity}");
         assert!(!description.contains("{{") && root.join(runbook).is_file(), "{name}: {description} {runbook}");
     }

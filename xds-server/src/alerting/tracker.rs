@@ -3,10 +3,10 @@
 //!
 //! It holds current state rather than a queue, so an Alertmanager that reconnects simply receives the current alerts.
 
-use crate::alerting::active::Key;
 use crate::alerting::rules::Rule;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use tidegate_conditions::alerts::Key;
 use tidegate_controller::Now;
 use tidegate_domain::{Millis, Mono, Wall};
 use tidegate_process::terminal::escape;

@@ -2,68 +2,43 @@
 
 use super::Cells;
 use super::render::{self, Snapshot};
-use crate::runtime::{Problem, lock};
+use crate::runtime::lock;
 use std::collections::BTreeSet;
 use tidegate_api::QuotaLine;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_cells::{DRAINS_MAX, Phase};
 use tidegate_controller::{CELL_REACHABLE_WITHIN, Model};
 use tidegate_domain::{Backends, ClassIx, Drain, Fleet};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum ProblemKind {
-    Silent,
-    NotEnforced,
-    QuotaLent,
-    DrainConflict,
-    NotActive,
-}
-
-impl ProblemKind {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Silent, Self::NotEnforced, Self::QuotaLent, Self::DrainConflict, Self::NotActive];
-
-    /// The value of the metric's label `kind`.
-    pub(crate) fn label(self) -> &'static str {
-        match self {
-            Self::Silent => "silent",
-            Self::NotEnforced => "not_enforced",
-            Self::QuotaLent => "quota_lent",
-            Self::DrainConflict => "drain_conflict",
-            Self::NotActive => "not_active",
-        }
-    }
-
-    pub(crate) fn alert(self) -> &'static str {
-        match self {
-            Self::Silent => "TidegateCellSilent",
-            Self::NotEnforced => "TidegateNotEnforced",
-            Self::QuotaLent => "TidegateQuotaLent",
-            Self::DrainConflict => "TidegateDrainConflict",
-            Self::NotActive => "TidegateCellNotActive",
-        }
-    }
-}
+/// The kinds that this module reports, each with its value of the metric's label `kind`.
+pub(crate) const METRIC_LABELS: [(Kind, &str); 5] = [
+    (Kind::CellSilent, "silent"),
+    (Kind::NotEnforced, "not_enforced"),
+    (Kind::QuotaLent, "quota_lent"),
+    (Kind::DrainConflict, "drain_conflict"),
+    (Kind::CellNotActive, "not_active"),
+];
 
 impl Cells {
-    pub(crate) fn problems(&self, model: &Model) -> Vec<Problem> {
+    pub(crate) fn conditions(&self, model: &Model) -> Vec<Condition> {
         let mut problems = Vec::new();
-        let mut add = |kind: ProblemKind, message: String| problems.push(Problem { alert: kind.alert(), message });
+        let mut add = |kind: Kind, message: String| problems.push(Condition::failed(kind, message));
         if let Some(why) = lock(&self.unusable).as_ref() {
-            add(ProblemKind::NotActive, format!("this cell cannot follow the global store: {why}"));
+            add(Kind::CellNotActive, format!("this cell cannot follow the global store: {why}"));
         }
         let Some(snapshot) = Snapshot::of(model) else { return problems };
         let state = snapshot.state;
         if let Some(why) = not_active(&snapshot) {
-            add(ProblemKind::NotActive, why);
+            add(Kind::CellNotActive, why);
         }
         for (name, _) in state.others().filter(|(name, _)| snapshot.silence(name) >= CELL_REACHABLE_WITHIN) {
             let cause = self.link_error(&model.fleet, name).unwrap_or_default();
-            add(ProblemKind::Silent, format!("cell {name} is silent{cause}"));
+            add(Kind::CellSilent, format!("cell {name} is silent{cause}"));
         }
         for (name, report) in state.others() {
             if report.is_some_and(|report| report.head > state.head.sequence) {
                 let message = format!("cell {name} has a newer change than this cell has read in the global store");
-                add(ProblemKind::NotEnforced, message);
+                add(Kind::NotEnforced, message);
             }
         }
         if !state.may_publish() {
@@ -72,25 +47,25 @@ impl Cells {
         let own_store = self.agreement.announcement(state).store;
         for other in self.agreement.heard().iter().filter(|other| !own_store.is_empty() && other.store != own_store) {
             let (kind, effect) = if other.is_newcomer {
-                (ProblemKind::Silent, "it cannot join")
+                (Kind::CellSilent, "it cannot join")
             } else {
-                (ProblemKind::NotEnforced, "no change of the configuration reaches it")
+                (Kind::NotEnforced, "no change of the configuration reaches it")
             };
             add(kind, format!("cell {} uses another global store, so {effect}; compare --global-store", other.cell));
         }
         for message in unenforced(&snapshot, &model.fleet) {
-            add(ProblemKind::NotEnforced, message);
+            add(Kind::NotEnforced, message);
         }
         for message in loans(&snapshot) {
-            add(ProblemKind::QuotaLent, message);
+            add(Kind::QuotaLent, message);
         }
         for message in conflicts(&model.fleet, &model.intents.drains) {
-            add(ProblemKind::DrainConflict, message);
+            add(Kind::DrainConflict, message);
         }
         if model.intents.drains.len() >= DRAINS_MAX {
             let message =
                 format!("{DRAINS_MAX} drains are active; any more that other cells have made wait until one ends");
-            add(ProblemKind::DrainConflict, message);
+            add(Kind::DrainConflict, message);
         }
         problems
     }

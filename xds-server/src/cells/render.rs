@@ -179,7 +179,7 @@ impl Cells {
             quotas: snapshot.quotas(),
             denies: snapshot.denies(),
             limitations: snapshot.limitations(self.head_unreadable.load(Ordering::Relaxed) || is_global_store_failing),
-            problems: self.problems(model).into_iter().map(|problem| problem.message).collect(),
+            problems: self.conditions(model).into_iter().map(|problem| problem.evidence).collect(),
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use tidegate_domain::Mono;
 use tidegate_proto::v1::ServerHealth;
-use tidegate_readiness::control_plane::{Condition, Member, Server};
+use tidegate_readiness::control_plane::{ComponentHealth, Member, Server};
 
 /// Describes the server `name` at the gRPC URL `grpc`. `health` is `None` if it reports none.
-pub(super) fn server(name: &str, grpc: &str, health: Option<&ServerHealth>, condition: Condition) -> Server {
+pub(super) fn server(name: &str, grpc: &str, health: Option<&ServerHealth>, condition: ComponentHealth) -> Server {
     let address = grpc.split_once("://").map_or(grpc, |(_, address)| address).to_owned();
     Server {
         member: Member { name: name.to_owned(), address, condition },
@@ -17,27 +17,29 @@ pub(super) fn server(name: &str, grpc: &str, health: Option<&ServerHealth>, cond
 
 /// The condition of a running server. It is compared with `own`, this server's health, because a prober that no server
 /// hears is the prober's fault.
-pub(super) fn condition(health: Option<&ServerHealth>, own: &ServerHealth, now: Mono) -> Condition {
+pub(super) fn condition(health: Option<&ServerHealth>, own: &ServerHealth, now: Mono) -> ComponentHealth {
     let Some(health) = health else {
-        return Condition::Unknown("it reports no health, because it is starting or of an older version".to_owned());
+        return ComponentHealth::Unknown(
+            "it reports no health, because it is starting or of an older version".to_owned(),
+        );
     };
     if health.is_behind {
-        return Condition::broken("it cannot load the current plan", now);
+        return ComponentHealth::broken("it cannot load the current plan", now);
     }
     if health.probers_heard < own.probers_heard {
         let problem = format!("it hears only {} of {} probers", health.probers_heard, own.probers_heard);
         // With half of them or more it may still notice a loss, unless it hears only those that are lost.
         let is_blind = health.probers_heard.saturating_mul(2) < own.probers_heard;
-        return if is_blind { Condition::broken(problem, now) } else { Condition::Unknown(problem) };
+        return if is_blind { ComponentHealth::broken(problem, now) } else { ComponentHealth::Unknown(problem) };
     }
     if own.has_databases && !health.has_databases {
-        return Condition::Unknown("it runs without --databases, so it would fail no database over".to_owned());
+        return ComponentHealth::Unknown("it runs without --databases, so it would fail no database over".to_owned());
     }
     if !health.unlisted_store_members.is_empty() {
         let members = health.unlisted_store_members.join(", ");
-        return Condition::Unknown(format!("its --store does not list {members}, so it may lose the store"));
+        return ComponentHealth::Unknown(format!("its --store does not list {members}, so it may lose the store"));
     }
-    Condition::Working
+    ComponentHealth::Working
 }
 
 #[cfg(test)]
@@ -48,17 +50,17 @@ mod tests {
     fn server_could_lead_only_if_it_is_as_well_equipped_as_this_one() {
         let own = ServerHealth { probers_heard: 6, has_databases: true, ..ServerHealth::default() };
         let judge = |health: &ServerHealth| condition(Some(health), &own, Mono(0));
-        assert_eq!(judge(&own), Condition::Working);
-        assert!(matches!(judge(&ServerHealth { probers_heard: 3, ..own.clone() }), Condition::Unknown(_)));
+        assert_eq!(judge(&own), ComponentHealth::Working);
+        assert!(matches!(judge(&ServerHealth { probers_heard: 3, ..own.clone() }), ComponentHealth::Unknown(_)));
         for broken in
             [ServerHealth { probers_heard: 2, ..own.clone() }, ServerHealth { is_behind: true, ..own.clone() }]
         {
-            assert!(matches!(judge(&broken), Condition::Broken { .. }), "{broken:?}");
+            assert!(matches!(judge(&broken), ComponentHealth::Broken { .. }), "{broken:?}");
         }
         let without_databases = ServerHealth { has_databases: false, ..own.clone() };
         let with_one_member = ServerHealth { unlisted_store_members: vec!["m1".to_owned()], ..own.clone() };
         for unknown in [judge(&without_databases), judge(&with_one_member), condition(None, &own, Mono(0))] {
-            assert!(matches!(unknown, Condition::Unknown(_)), "{unknown:?}");
+            assert!(matches!(unknown, ComponentHealth::Unknown(_)), "{unknown:?}");
         }
     }
 }

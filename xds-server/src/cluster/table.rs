@@ -11,7 +11,7 @@ use tidegate_domain::{Millis, Mono, Wall};
 use tidegate_proto::v1::{
     PeerCertificate, PeerDnsServer, PeerEdge, PeerRoute, ServerHealth, ServerRow, UpdatesReply, UpdatesRequest,
 };
-use tidegate_readiness::control_plane::{Condition, Server};
+use tidegate_readiness::control_plane::{ComponentHealth, Server};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{NodeStatus, Progress, StreamSummary};
 
@@ -340,11 +340,11 @@ impl PeerTable {
             let condition = if peer.missed >= MISSED_POLLS_GONE {
                 // The list is read once a second, so the fault began `missed` seconds ago.
                 let since = Mono(now.0.saturating_sub(u64::from(peer.missed) * 1_000_000_000));
-                Condition::broken("it is down, or cannot write to the store", since)
+                ComponentHealth::broken("it is down, or cannot write to the store", since)
             } else if peer.is_reachable(now) {
                 fitness::condition(health, own, now)
             } else {
-                Condition::Unknown("this server cannot reach it".to_owned())
+                ComponentHealth::Unknown("this server cannot reach it".to_owned())
             };
             servers.push(fitness::server(name, &peer.row.grpc, health, condition));
         }

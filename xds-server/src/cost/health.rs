@@ -4,7 +4,8 @@
 use crate::cost::Market;
 use crate::cost::render::{is_blocked, micros, month};
 use crate::runtime::lock;
-use tidegate_api::{CheckLine, CostFeeds, FeedLine, NoticeLine, PoolLine, VERSION, render::counted};
+use tidegate_api::conditions::{Condition, Kind};
+use tidegate_api::{CostFeeds, FeedLine, NoticeLine, PoolLine, VERSION, render::counted};
 use tidegate_controller::Model;
 use tidegate_domain::{Bps, FeedFact, FeedReading, FeedValue, Fleet, InstancePool, ReadingRejection, Wall};
 use tidegate_feeds::{FeedStatus, History};
@@ -55,7 +56,7 @@ impl Market {
 
     /// Checks for `tidegate check`; empty if there are no prices, feeds or notices.
     #[must_use]
-    pub(crate) fn checks(&self, model: &Model) -> Vec<CheckLine> {
+    pub(crate) fn conditions(&self, model: &Model) -> Vec<Condition> {
         let CostFeeds { feeds, pools, notices, accepted, suspect_figures: suspect, persistence_errors, .. } =
             self.feeds(model);
         if model.fleet.economics.is_none() && feeds.is_empty() && notices.is_empty() {
@@ -68,23 +69,23 @@ impl Market {
             month(model).into_iter().filter(|s| s.over_budget).map(|s| format!("{} is over its budget", s.service));
         let evicted = notices.iter().map(|n| format!("{} is being evicted", n.endpoint));
         vec![
-            check("the feeds answer", failing.chain(warned), counted(feeds.len(), "feed"), "feeds"),
-            check("every price is fresh", stale, counted(pools.len(), "pool"), "feeds"),
-            check("readings are believed", suspect, format!("{accepted} accepted since startup"), "unbelieved"),
-            check("books and history are kept", persistence_errors, "no write errors".to_owned(), "books"),
-            check("budgets hold", over_budget, "none exceeded".to_owned(), "budget"),
-            check("no machine is being evicted", evicted, "no notices".to_owned(), "eviction"),
+            check(Kind::FeedFailing, failing.chain(warned), counted(feeds.len(), "feed")),
+            check(Kind::PriceStale, stale, counted(pools.len(), "pool")),
+            check(Kind::ReadingsRejected, suspect, format!("{accepted} accepted since startup")),
+            check(Kind::CostStateNotSaved, persistence_errors, "no write errors".to_owned()),
+            check(Kind::OverBudget, over_budget, "none exceeded".to_owned()),
+            check(Kind::Eviction, evicted, "no notices".to_owned()),
         ]
     }
 
-    /// The cost line of `tidegate status`; `None` if [`Self::checks`] is empty.
+    /// The cost line of `tidegate status`; `None` if [`Self::conditions`] is empty.
     #[must_use]
     pub(crate) fn status(&self, model: &Model) -> Option<String> {
-        let checks = self.checks(model);
+        let checks = self.conditions(model);
         if checks.is_empty() {
             return None;
         }
-        let mut parts: Vec<String> = checks.into_iter().filter(|c| c.grade != "ok").map(|c| c.found).collect();
+        let mut parts: Vec<String> = checks.into_iter().filter(Condition::is_active).map(|c| c.evidence).collect();
         if parts.is_empty() {
             parts.push(format!("{}, every price is fresh", counted(self.polled().len(), "feed")));
         }
@@ -97,17 +98,16 @@ impl Market {
 }
 
 /// A check that passes with `ok_message` if there are no `problems`, and otherwise warns of the first.
-fn check(name: &str, problems: impl IntoIterator<Item = String>, ok_message: String, runbook: &str) -> CheckLine {
-    let name = name.to_owned();
+fn check(kind: Kind, problems: impl IntoIterator<Item = String>, ok_message: String) -> Condition {
     let mut problems = problems.into_iter();
     let Some(first) = problems.next() else {
-        return CheckLine { name, grade: "ok".to_owned(), found: ok_message, hint: String::new() };
+        return Condition::ok(kind, ok_message);
     };
     let found = match problems.count() {
         0 => first,
         more => format!("{first} (and {more} more)"),
     };
-    CheckLine { name, grade: "warning".to_owned(), found, hint: format!("see docs/runbooks/{runbook}.md") }
+    Condition::warning(kind, found).with_fix(format!("see docs/runbooks/{}.md", kind.entry().runbook))
 }
 
 fn pools(model: &Model, now: Wall) -> Vec<PoolLine> {

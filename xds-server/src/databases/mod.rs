@@ -8,6 +8,7 @@
 //! An `external` database has no coordinator. Every server polls it, and the leader reports on it.
 
 mod commands;
+mod conditions;
 mod external;
 mod follow;
 mod group;
@@ -30,7 +31,7 @@ pub(crate) use locks::LOCK_PREFIX;
 pub(crate) use routes::{RouteExchange, Routes, forget_external_writers};
 
 use crate::runtime::clock::boot_time;
-use crate::runtime::{InputSender, ModelWatch, Problem, lock, require_leader};
+use crate::runtime::{InputSender, ModelWatch, lock, require_leader};
 use anyhow::{Result, ensure};
 use external::naming::WriterNaming;
 use external::status::ExternalStatus;
@@ -224,44 +225,6 @@ impl Databases {
         Ok(status.map(|status| WriterNaming { status, routes: Arc::clone(&self.routes) }))
     }
 
-    /// One problem per database that is not accepting writes, or that has a second writer.
-    pub(crate) fn problems(&self) -> Vec<Problem> {
-        let down = self.outages().into_iter().map(|message| Problem { alert: "TidegateDatabaseDown", message });
-        let split = self.second_writers().into_iter().map(|message| Problem { alert: "TidegateSecondWriter", message });
-        down.chain(split).collect()
-    }
-
-    fn second_writers(&self) -> Vec<String> {
-        let message =
-            |status: &ExternalStatus| Some(format!("database {}: {}", status.database().name, status.second_writer()?));
-        self.external().iter().filter_map(message).collect()
-    }
-
-    fn outages(&self) -> Vec<String> {
-        let mut all = Vec::new();
-        all.extend(self.snapshots().iter().filter_map(|(database, snapshot)| risks::outage(database, snapshot)));
-        all.extend(self.external().iter().filter_map(ExternalStatus::outage));
-        all
-    }
-
-    /// Messages for all outages and risks.
-    #[must_use]
-    pub(crate) fn alarms(&self, model: &Model) -> Vec<String> {
-        let mut all = self.outages();
-        all.extend(self.second_writers());
-        all.extend(self.routes.alarms(&model.fleet));
-        for (database, snapshot) in self.snapshots() {
-            all.extend(follow::colocation_alarm(&database, &snapshot, model));
-            let risks = [risks::risks(&database, &snapshot), risks::lost_writes(&database, &snapshot)].concat();
-            all.extend(risks.iter().map(|risk| format!("database {}: {risk}", database.name)));
-        }
-        for external in self.external() {
-            let messages = external.risks().into_iter().chain(external.distance_alarm(model));
-            all.extend(messages.map(|message| format!("database {}: {message}", external.database().name)));
-        }
-        all
-    }
-
     /// One message for each member that `fleet` would not permit.
     pub(crate) fn residency_warnings(&self, fleet: &Fleet) -> Vec<String> {
         let warnings = |database: Arc<Database>| {
@@ -278,34 +241,6 @@ impl Databases {
         let coordinated = self.snapshots().into_iter().map(|(database, _)| database);
         let external = self.external().into_iter().map(|status| status.snapshot.database);
         coordinated.chain(external).flat_map(warnings).collect()
-    }
-
-    /// The lines of `tidegate check`: one for each finding, or one that there is none.
-    pub(crate) fn checks(&self, model: &Model) -> Vec<api::CheckLine> {
-        let mut all: Vec<_> = lock(&self.ignored_changes)
-            .iter()
-            .map(|why| check_line("warning", why.clone(), IGNORED_FILE_FIX))
-            .collect();
-        if model.is_leader {
-            let (grade, hint) = match self.lock_error() {
-                Some(_) => ("failed", "run `tidegate explain runbook global-store-unreachable`"),
-                None => ("warning", "run this check against the owner of the lock"),
-            };
-            all.extend(self.elsewhere().into_values().map(|why| check_line(grade, why, hint)));
-        } else if self.is_any_configured() {
-            let found = "only the leader knows the databases".to_owned();
-            all.push(check_line("warning", found, "run this check against the leader"));
-        }
-        for (database, snapshot) in self.snapshots() {
-            all.extend(database_checks(&database, render::line(&database, &snapshot), &model.fleet));
-        }
-        for external in self.external() {
-            let lines = database_checks(external.database(), external.line_in(model, boot_time()), &model.fleet);
-            // The usual name says that a failover would work, which Tidegate cannot check here.
-            let renamed = |line| api::CheckLine { name: "external databases have one writer".to_owned(), ..line };
-            all.extend(lines.into_iter().map(renamed));
-        }
-        all
     }
 
     /// Renders the database metrics in Prometheus text format.
@@ -347,45 +282,6 @@ impl Databases {
     fn set(&self, all: Vec<DatabaseHandle>) {
         *lock(&self.handles) = all;
     }
-}
-
-const IGNORED_FILE_FIX: &str = "correct the files in --databases, or restart the server if the change needs that";
-
-fn check_line(grade: &str, found: String, hint: &str) -> api::CheckLine {
-    api::CheckLine { name: "databases can fail over".to_owned(), grade: grade.to_owned(), found, hint: hint.to_owned() }
-}
-
-/// The lines of `tidegate check` for one database.
-fn database_checks(database: &Database, status: api::DatabaseLine, fleet: &Fleet) -> Vec<api::CheckLine> {
-    let name = &database.name;
-    let mut all = Vec::new();
-    let explain = format!("run `tidegate explain database {name}`");
-    for risk in status.risks.iter().chain(&status.second_writer) {
-        all.push(check_line("failed", format!("database {name}: {risk}"), &explain));
-    }
-    if let Some(outage) = status.outage {
-        all.push(check_line("failed", outage, &explain));
-    }
-    for (what, hint) in database.residency_errors(fleet) {
-        all.push(check_line("failed", format!("database {name}: {what}"), hint));
-    }
-    for api::BlockerLine { member, why, remedy, .. } in status.outlook {
-        let member = member.unwrap_or_default();
-        if database.named(&member).is_some_and(|member| member.promote) {
-            let hint = format!("clears when: {remedy}");
-            all.push(check_line("warning", format!("database {name}: {member} {why}"), &hint));
-        }
-    }
-    for warning in status.warnings.iter().chain(&status.lost_writes) {
-        all.push(check_line("warning", format!("database {name}: {warning}"), ""));
-    }
-    if database.external.is_some() && status.phase == "unread" {
-        all.push(check_line("warning", format!("database {name} has not been polled yet"), "try again in a moment"));
-    }
-    if all.is_empty() {
-        all.push(check_line("ok", format!("database {name}"), ""));
-    }
-    all
 }
 
 /// The server components that managed databases depend on.

@@ -76,6 +76,7 @@ pub(crate) fn line(database: &Database, snapshot: &DatabaseSnapshot) -> api::Dat
             Some(line) => vec![line.remedy],
             None => blocker.map(|why| remedies(database, why)).unwrap_or_default(),
         },
+        nearest_member: blocker.and_then(nearest_candidate).map(|(id, _)| name(database, *id)),
         lost_writes: risks::lost_writes(database, snapshot),
         members: database.members.iter().map(member).collect(),
         serves,
@@ -115,16 +116,16 @@ pub(crate) fn promotion(database: &Database, choice: &PromotionDecision) -> api:
     }
 }
 
+/// The member that is nearest to a promotion: one that may be promoted at all, with the fewest rejections.
+fn nearest_candidate(why: &FailoverBlocker) -> Option<&(MemberId, Vec<CandidateRejection>)> {
+    let FailoverBlocker::NoCandidate(all) = why else { return None };
+    all.iter().min_by_key(|(_, rejections)| (rejections.contains(&CandidateRejection::NeverPromoted), rejections.len()))
+}
+
 pub(crate) fn remedies(database: &Database, why: &FailoverBlocker) -> Vec<String> {
-    let FailoverBlocker::NoCandidate(all) = why else {
+    let Some(nearest) = nearest_candidate(why) else {
         return why.remedies().iter().map(|fact| with_names(database, fact)).collect();
     };
-    // Name the remedies of the member that is nearest to a promotion: one that may be promoted at all, with the fewest
-    // rejections.
-    let nearest = all
-        .iter()
-        .min_by_key(|(_, rejections)| (rejections.contains(&CandidateRejection::NeverPromoted), rejections.len()));
-    let Some(nearest) = nearest else { return why.remedies() };
     let remedy = |line: api::BlockerLine| format!("{}: {}", line.member.unwrap_or_default(), line.remedy);
     refusals(database, std::slice::from_ref(nearest)).into_iter().map(remedy).collect()
 }

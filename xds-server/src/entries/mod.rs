@@ -2,18 +2,15 @@
 
 mod list;
 
-use crate::runtime::{InputSender, ModelWatch, Problem};
+use crate::runtime::{InputSender, ModelWatch};
 use crate::targets::authenticate;
 use tidegate_api::ImpactLine;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_controller::{EntryReport, Input, Model, NameReport, TargetReport};
 use tidegate_domain::EntryFinding;
 use tidegate_proto::v1;
 use tidegate_proto::v1::prober_entries_server::ProberEntries;
 use tonic::{Request, Response, Status};
-
-pub(crate) const CANNOT_SERVE: &str = "TidegateEdgeCannotServe";
-pub(crate) const USERS_MISSING: &str = "TidegateUsersMissing";
-pub(crate) const REQUESTS_FAIL: &str = "TidegateRequestsFail";
 
 pub(crate) struct EntryService {
     pub(crate) model: ModelWatch,
@@ -52,20 +49,18 @@ fn name_report(result: v1::EntryNameResult) -> NameReport {
 }
 
 /// The edges that cannot serve a name, and the moves whose users have not arrived.
-pub(crate) fn problems(model: &Model) -> Vec<Problem> {
+pub(crate) fn conditions(model: &Model) -> Vec<Condition> {
     let failures = model.entries.iter().flat_map(|(name, entry)| entry.failure_messages(name));
-    let mut all: Vec<Problem> = failures.map(|message| Problem { alert: CANNOT_SERVE, message }).collect();
-    all.extend(
-        model.missing_users.iter().map(|missing| Problem { alert: USERS_MISSING, message: missing.to_string() }),
-    );
+    let mut all: Vec<Condition> = failures.map(|message| Condition::failed(Kind::EdgeCannotServe, message)).collect();
+    all.extend(model.missing_users.iter().map(|missing| Condition::failed(Kind::UsersMissing, missing.to_string())));
     all
 }
 
 /// The alert on a service whose users see failures, whatever the cause.
-pub(crate) fn failing_service(service: &ImpactLine) -> Problem {
+pub(crate) fn failing_service(service: &ImpactLine) -> Condition {
     let message = format!(
         "{} of the last {} requests to {} failed",
         service.figures.failed, service.figures.requests, service.name
     );
-    Problem { alert: REQUESTS_FAIL, message }
+    Condition::failed(Kind::RequestsFail, message)
 }

@@ -1,9 +1,10 @@
 //! Finds out whether a separate global store can be used, for `status`, alerts and metrics.
 
-use crate::runtime::{Problem, lock};
+use crate::runtime::lock;
 use prometheus::IntGauge;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_global::GlobalStore;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,9 +23,9 @@ impl GlobalStoreHealth {
     }
 
     /// The alarm while the store cannot be used.
-    pub(crate) fn problem(&self) -> Option<Problem> {
+    pub(crate) fn problem(&self) -> Option<Condition> {
         let message = lock(&self.alarm).clone()?;
-        Some(Problem { alert: "TidegateGlobalStoreUnreachable", message })
+        Some(Condition::failed(Kind::GlobalStoreUnreachable, message))
     }
 
     /// Probes `store`. `lock_error` returns why the last call for a database's lock failed. Never returns.

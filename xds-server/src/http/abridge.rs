@@ -1,9 +1,9 @@
 //! Limits the lists in responses about a fleet with a sweep, where one outage can concern tens of thousands of
 //! endpoints and classes. A smaller fleet gets whole lists.
 
-use crate::outages;
 use std::collections::BTreeMap;
-use tidegate_api::UnhealthySubject;
+use tidegate_api::{UnhealthyKind, UnhealthySubject};
+use tidegate_conditions::outages;
 use tidegate_controller::Model;
 use tidegate_domain::{Finding, Fleet, Health, Subject, Verdict};
 
@@ -65,6 +65,11 @@ pub(super) fn findings(model: &Model) -> Vec<Finding> {
     all
 }
 
+/// The maximum of entries of one kind.
+pub(super) fn limit(fleet: &Fleet) -> usize {
+    if fleet.probing.has_sweep() { ENTRIES_MAX } else { usize::MAX }
+}
+
 /// The first messages, followed by one that counts the rest.
 pub(super) fn messages(fleet: &Fleet, mut all: Vec<String>) -> Vec<String> {
     if fleet.probing.has_sweep() && all.len() > ENTRIES_MAX {
@@ -82,11 +87,10 @@ pub(super) fn unhealthy(fleet: &Fleet, all: Vec<UnhealthySubject>) -> Vec<Unheal
         return all;
     }
     let mut listed = Vec::new();
-    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<UnhealthyKind, usize> = BTreeMap::new();
     let mut rest_by_health: BTreeMap<String, Vec<UnhealthySubject>> = BTreeMap::new();
     for subject in all {
-        let kind = subject.what.split(' ').next().unwrap_or_default().to_owned();
-        let count = counts.entry(kind).or_default();
+        let count = counts.entry(subject.kind).or_default();
         *count += 1;
         if *count <= ENTRIES_MAX {
             listed.push(subject);
@@ -96,6 +100,7 @@ pub(super) fn unhealthy(fleet: &Fleet, all: Vec<UnhealthySubject>) -> Vec<Unheal
     }
     for (health, rest) in rest_by_health {
         listed.push(UnhealthySubject {
+            kind: UnhealthyKind::Other,
             what: format!("{} more", rest.len()),
             health,
             for_ms: rest.iter().map(|subject| subject.for_ms).max().unwrap_or(0),
@@ -118,7 +123,7 @@ mod tests {
     fn many_failing_services_are_counted_and_hide_no_edge() {
         let down = |what: String| UnhealthySubject { what, health: "down".to_owned(), ..UnhealthySubject::default() };
         let mut all: Vec<_> = (0..250).map(|i| down(format!("place s{i} in aws/eu"))).collect();
-        all.push(down("edge de".to_owned()));
+        all.push(UnhealthySubject { kind: UnhealthyKind::Edge, ..down("edge de".to_owned()) });
         assert_eq!(unhealthy(&Fleet::default(), all.clone()), all);
         let listed = unhealthy(&fleet_with_sweep(), all);
         let last: Vec<&str> = listed[ENTRIES_MAX..].iter().map(|subject| subject.what.as_str()).collect();

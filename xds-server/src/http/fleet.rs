@@ -3,13 +3,13 @@
 use super::auth::Caller;
 use super::extract::{PathParams, QueryParams};
 use super::{HttpError, JsonResult, Shared};
-use crate::outages;
 use crate::runtime::clock;
 use crate::shares::Shares;
 use axum::Json;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api as api;
+use tidegate_conditions::outages;
 use tidegate_controller::Model;
 use tidegate_domain::{ClassIx, Fleet, Health, MoveKind, Permitted, RegionIx, Service};
 use utoipa::IntoParams;

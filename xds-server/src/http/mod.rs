@@ -341,7 +341,7 @@ async fn metrics(app: Shared) -> Result<String, HttpError> {
         readiness: &app.assessor.latest(),
         broken_store_members: app.broken_store_members().len(),
         has_store_alarm: model.is_some_and(|model| app.control_plane.problem(model).is_some()),
-        cell_problems: &model.map(|model| app.cells.problems(model)).unwrap_or_default(),
+        cell_problems: &model.map(|model| app.cells.conditions(model)).unwrap_or_default(),
     });
     let pages = [
         scraped.map_err(|error| ApiError::new(Code::Internal, error.to_string(), "report this as a bug"))?,

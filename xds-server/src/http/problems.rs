@@ -3,11 +3,11 @@
 use super::auth::Caller;
 use super::extract::PathParams;
 use super::forward::Incomplete;
-use super::{HttpError, JsonResult, Shared, abridge, checks, rejections, render, task_failed, tokens};
+use super::{HttpError, JsonResult, Shared, checks, render, task_failed, tokens};
 use crate::app::App;
-use crate::problems::{Activity, DatabaseState, Inputs, SlowChecks, find};
+use crate::problems::{Activity, SlowChecks};
 use crate::readiness::processor_time;
-use crate::runtime::{Problem as Alert, clock};
+use crate::runtime::clock;
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use tidegate_api::problems::Problems;
 use tidegate_api::render::requests;
 use tidegate_api::runbooks::{self, Runbook};
 use tidegate_api::{ApiError, FailingRequests};
+use tidegate_conditions::problems::{DatabaseState, Inputs, find};
 use tidegate_controller::Model;
 use tidegate_domain::{Millis, Mono};
 use tokio::task::spawn_blocking;
@@ -114,16 +115,12 @@ fn activity(app: &App, model: &Model) -> Activity {
 fn observe(app: &App, model: &Model) -> Problems {
     let now = clock::now();
     let readiness = app.assessor.latest();
-    let mut status = render::status(app, model, &readiness);
+    let mut conditions = render::conditions(app, model);
+    let status = render::status_with(app, model, &readiness, &conditions);
     let slow = app.problems.slow_checks(model.fleet.revision, now.mono).unwrap_or_default();
-    let checks = checks::all_checks(app, model, &status, &readiness, slow.directory, slow.lines);
-
-    let planner_alarms = abridge::messages(&model.fleet, model.alarms.iter().map(|line| line.text.clone()).collect());
-    status.alarms.retain(|alarm| !planner_alarms.contains(alarm));
-    let mut alerts = app.problems(model);
-    if !status.alarms.is_empty() {
-        alerts.extend(alarms_without_alerts(app, model));
-    }
+    let check_inputs = checks::inputs(app, model, &readiness, slow.directory);
+    conditions.extend(tidegate_conditions::checks::of_fleet(&status, &check_inputs));
+    conditions.extend(slow.lines);
     find(&Inputs {
         model,
         now,
@@ -131,35 +128,18 @@ fn observe(app: &App, model: &Model) -> Problems {
         failing: &app.impact.failing_services(now.mono),
         failing_tries: &failing_tries(model, now.mono),
         has_requests: app.impact.fleet_now(now.mono).requests > 0,
-        checks: &checks,
+        dns: check_inputs.dns.as_ref(),
         readiness: &readiness,
         control_plane: &app.control_plane.evidence(),
         databases: &databases(app, model),
         volumes: &app.volumes.lines(model),
-        alerts: &alerts,
+        conditions: &conditions,
     })
 }
 
 fn failing_tries(model: &Model, now: Mono) -> Vec<FailingRequests> {
     let by_service = model.loads.by_service(now);
     requests::failing(by_service.iter().map(|(name, sum)| requests::service(name, sum.issued, sum.errors)).collect())
-}
-
-/// The alarms of `status` that only Prometheus alerts on, each under its rule.
-fn alarms_without_alerts(app: &App, model: &Model) -> Vec<Alert> {
-    let mut edges = app.peers.edge_lines(model.generation);
-    edges.retain(|edge| !model.is_canary(&edge.node));
-    let by_rule = [
-        ("TidegatePlacesUnresolved", app.unresolved.load().to_vec()),
-        ("TidegateAddressRefused", app.misplaced.load().to_vec()),
-        ("TidegateDatabaseAtRisk", app.databases.alarms(model)),
-        ("TidegateNack", Vec::from_iter(rejections::alarm(&edges))),
-    ];
-    let mut alerts = Vec::new();
-    for (alert, messages) in by_rule {
-        alerts.extend(messages.into_iter().map(|message| Alert { alert, message }));
-    }
-    alerts
 }
 
 fn databases(app: &App, model: &Model) -> Vec<DatabaseState> {

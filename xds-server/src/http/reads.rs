@@ -171,7 +171,8 @@ async fn explain_subject(app: &Arc<App>, kind: &str, name: &str) -> JsonResult<a
     });
     // A location without endpoints has no verdict.
     let verdict = model.verdicts.iter().find(|v| v.subject == about);
-    let describe = |v: &Verdict| format!("it is {}: {}", v.health.as_str(), v.evidence(fleet, &model.findings()));
+    let note = tidegate_conditions::diagnosis::note(&model, about, now);
+    let describe = |v: &Verdict| format!("it is {}: {}{note}", v.health.as_str(), v.evidence(fleet, &model.findings()));
     let mut messages = vec![verdict.map_or_else(|| "it has no endpoints, so there is no verdict".to_owned(), describe)];
     let waits = match about {
         Subject::Endpoint(e) => model.waits_of(fleet.endpoints[e.at()].service),

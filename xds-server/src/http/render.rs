@@ -3,11 +3,12 @@
 use super::abridge;
 use crate::app::App;
 use crate::cells::render::Snapshot;
-use crate::outages;
 use crate::runtime::clock;
 use tidegate_api as api;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::render;
 use tidegate_api::tokens::hex;
+use tidegate_conditions::{outages, status};
 use tidegate_controller::{DrainPhase, DrainProgress, Model, StoreState};
 use tidegate_domain::{Drain, Health, Mono, Subject};
 
@@ -24,8 +25,7 @@ pub(super) fn store(state: &StoreState) -> String {
 pub(crate) fn unhealthy(app: &App, model: &Model) -> Vec<api::UnhealthySubject> {
     let fleet = &model.fleet;
     let now = clock::mono();
-    let mut all = render::unhealthy(fleet, &model.verdicts, &model.findings(), now);
-    all.extend(outages::failing_endpoints(model, now));
+    let mut all = status::unhealthy(model, now);
     all.extend(render::dns::unhealthy_edges(&super::dns::snapshot(app, model)));
     if let Some(plan) = &model.plan {
         all.extend(render::dns::dead_addresses(fleet, &plan.dns, &model.state.edges, now));
@@ -36,7 +36,32 @@ pub(crate) fn unhealthy(app: &App, model: &Model) -> Vec<api::UnhealthySubject> 
     all
 }
 
+/// All reported conditions. Unlike the alerts' frequent poll, this also reads every proxy's stream.
+pub(super) fn conditions(app: &App, model: &Model) -> Vec<Condition> {
+    let mut all = app.conditions(model);
+    let mut proxies = app.peers.edge_lines(model.generation);
+    // A rollout reports the rejections of its canary.
+    proxies.retain(|proxy| !model.is_canary(&proxy.node));
+    all.extend(super::rejections::alarm(&proxies).map(|alarm| Condition::failed(Kind::ConfigurationRejected, alarm)));
+    all
+}
+
+fn moves(app: &App, model: &Model) -> Vec<String> {
+    // Only the leader knows the databases.
+    let databases = app.databases.status(model, &[]).map(|status| status.databases).unwrap_or_default();
+    status::moves(model, databases.iter(), &app.volumes.lines(model))
+}
+
 pub(super) fn status(app: &App, model: &Model, readiness: &api::Readiness) -> api::Status {
+    status_with(app, model, readiness, &conditions(app, model))
+}
+
+pub(super) fn status_with(
+    app: &App,
+    model: &Model,
+    readiness: &api::Readiness,
+    conditions: &[Condition],
+) -> api::Status {
     let fleet = &model.fleet;
     let now = clock::mono();
     let wall = clock::wall();
@@ -44,7 +69,7 @@ pub(super) fn status(app: &App, model: &Model, readiness: &api::Readiness) -> ap
     let dns = super::dns::snapshot(app, model);
     let progress = app.peers.progress(model.generation);
     // DNS servers acknowledge plans too, but `dns` counts them.
-    let edges_behind = progress.outstanding.iter().filter(|name| !name.starts_with("dns-server ")).count();
+    let edges_behind = progress.proxies_behind();
     let edges = u32::try_from(progress.acked + edges_behind).unwrap_or(u32::MAX);
     let is_location_down =
         model.verdicts.iter().any(|v| !matches!(v.subject, Subject::Endpoint(_)) && v.health == Health::Down);
@@ -54,24 +79,7 @@ pub(super) fn status(app: &App, model: &Model, readiness: &api::Readiness) -> ap
     let is_service_down = failing.iter().any(render::requests::is_outage);
     let has_outage =
         is_service_down || is_location_down || is_edge_down || !outages::unreachable_regions(model).is_empty();
-    let unresolved = app.unresolved.load();
-    let mut alarms = abridge::messages(fleet, model.alarms.iter().map(|a| a.text.clone()).collect());
-    alarms.extend(unresolved.iter().cloned());
-    alarms.extend(app.misplaced.load().iter().cloned());
-    alarms.extend(crate::faults::problems(model).into_iter().map(|problem| problem.message));
-    alarms.extend(crate::entries::problems(model).into_iter().map(|problem| problem.message));
-    alarms.extend(app.global_health.problem().map(|problem| problem.message));
-    alarms.extend(clock::dispute().map(|problem| problem.message));
-    alarms.extend(app.databases.alarms(model));
-    alarms.extend(app.signed_reports(model).alarm(wall).map(|problem| problem.message));
-    alarms.extend(app.listener_certificates().alarm.map(|problem| problem.message));
-    alarms.extend(app.issuer_keys.problems().into_iter().map(|problem| problem.message));
-    let mut edge_lines = app.peers.edge_lines(model.generation);
-    // A rollout reports the rejections of its canary.
-    edge_lines.retain(|edge| !model.is_canary(&edge.node));
-    alarms.extend(super::rejections::alarm(&edge_lines));
-    let problems = [app.opa.problems(model), app.volumes.problems(model), app.cells.problems(model)];
-    alarms.extend(problems.into_iter().flatten().map(|problem| problem.message));
+    let alarms = status::alarms(conditions, abridge::limit(fleet));
     let leader_status = leader(app, model);
     let is_leaderless = leader_status.as_ref().is_some_and(api::LeaderStatus::is_vacant);
     let can_decide = app.control_plane.store_state(model) == StoreState::Healthy && !is_leaderless;
@@ -109,6 +117,7 @@ pub(super) fn status(app: &App, model: &Model, readiness: &api::Readiness) -> ap
         drains: model.intents.drains.iter().map(|d| drain(app, model, d)).collect(),
         freezes: render::freezes(fleet, wall),
         overrides: render::overrides(fleet, &model.intents, wall),
+        moves: moves(app, model),
         waits: abridge::messages(fleet, model.waits()),
         alarms,
         unprotected: render::readiness::loss_lines(readiness, api::Protection::Unprotected),

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use tidegate_api::servers::{FleetServer, Servers};
 use tidegate_controller::Model;
 use tidegate_domain::Fleet;
-use tidegate_readiness::control_plane::{Condition, Member, region_of};
+use tidegate_readiness::control_plane::{ComponentHealth, Member, region_of};
 
 /// Maximum origins in the console's content security policy, which is a response header.
 const ORIGINS_MAX: usize = 64;
@@ -79,7 +79,7 @@ fn servers_of_store(app: &App, model: &Model) -> Vec<FleetServer> {
 
 /// The region of the server `name`, whose gRPC port is at `address`.
 fn location(fleet: &Fleet, name: &str, address: &str) -> Option<String> {
-    let member = Member { address: address.to_owned(), ..Member::new(name, Condition::Working) };
+    let member = Member { address: address.to_owned(), ..Member::new(name, ComponentHealth::Working) };
     let region = region_of(fleet, &member)?;
     Some(fleet.regions.get(region.at())?.name.to_string())
 }

@@ -6,7 +6,7 @@ use crate::runtime::clock;
 use axum::Json;
 use tidegate_api::stores::{StoreLine, StoreMemberLine, Stores};
 use tidegate_domain::{Fleet, Mono};
-use tidegate_readiness::control_plane::{Condition, Member, StoreEvidence, region_of};
+use tidegate_readiness::control_plane::{ComponentHealth, Member, StoreEvidence, region_of};
 
 #[utoipa::path(get, path = "/v1/store/members", responses((status = 200, body = Stores)))]
 pub(super) async fn store_members(_: Caller, app: Shared) -> JsonResult<Stores> {
@@ -32,8 +32,8 @@ fn store_line(fleet: &Fleet, store: StoreEvidence, now: Mono) -> StoreLine {
 
 fn member_line(fleet: &Fleet, member: &Member, now: Mono) -> StoreMemberLine {
     let failed_for_ms = match &member.condition {
-        Condition::Broken { since, .. } => Some(now.since(*since).0),
-        Condition::Working | Condition::Unknown(_) => None,
+        ComponentHealth::Broken { since, .. } => Some(now.since(*since).0),
+        ComponentHealth::Working | ComponentHealth::Unknown(_) => None,
     };
     StoreMemberLine {
         name: member.name.clone(),
@@ -45,10 +45,10 @@ fn member_line(fleet: &Fleet, member: &Member, now: Mono) -> StoreMemberLine {
     }
 }
 
-fn state(condition: &Condition) -> &'static str {
+fn state(condition: &ComponentHealth) -> &'static str {
     match condition {
-        Condition::Working => "ok",
-        Condition::Broken { .. } => "failed",
-        Condition::Unknown(_) => "unknown",
+        ComponentHealth::Working => "ok",
+        ComponentHealth::Broken { .. } => "failed",
+        ComponentHealth::Unknown(_) => "unknown",
     }
 }

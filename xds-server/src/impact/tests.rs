@@ -211,7 +211,7 @@ fn outage_keeps_its_start_across_a_short_restart() -> Result<()> {
         what: "provider aws".to_owned(),
         health: "down".to_owned(),
         for_ms: 150_000,
-        evidence: String::new(),
+        ..UnhealthySubject::default()
     };
     Server::start(home.path(), at(0)).archive.save(Vec::new(), &[down], at(200));
 

@@ -19,11 +19,12 @@ pub(crate) use flags::Flags;
 pub(crate) use poller::{BundleApplier, Poller};
 pub(crate) use upload::export;
 
-use crate::runtime::{ModelWatch, Problem, Task, lock};
+use crate::runtime::{ModelWatch, Task, lock};
 use backon::BackoffBuilder;
 use futures::FutureExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::Model;
 use tidegate_domain::{Name, Revision, Wall};
@@ -127,15 +128,15 @@ impl Opa {
         tasks
     }
 
-    pub(crate) fn problems(&self, model: &Model) -> Vec<Problem> {
+    pub(crate) fn conditions(&self, model: &Model) -> Vec<Condition> {
         let alarms = self.alarms(model);
-        let by_alert = [
-            ("TidegateBundleFailing", alarms.bundle_failing),
-            ("TidegateBundleWaiting", alarms.bundle_waiting),
-            ("TidegateDecisionLogFailing", alarms.decision_log_failing),
-            ("TidegateEconomicsPolicyFailing", alarms.economics_failing),
+        let by_kind = [
+            (Kind::BundleFailing, alarms.bundle_failing),
+            (Kind::BundleWaiting, alarms.bundle_waiting),
+            (Kind::DecisionLogFailing, alarms.decision_log_failing),
+            (Kind::EconomicsPolicyFailing, alarms.economics_failing),
         ];
-        by_alert.into_iter().filter_map(|(alert, message)| Some(Problem { alert, message: message? })).collect()
+        by_kind.into_iter().filter_map(|(kind, message)| Some(Condition::failed(kind, message?))).collect()
     }
 
     fn alarms(&self, model: &Model) -> Alarms {

@@ -6,7 +6,7 @@
 
 mod problems;
 
-pub(crate) use problems::{CertificateProblems, certificate_problems, loss_problems};
+pub(crate) use problems::{certificate_problems, loss_problems};
 
 use crate::runtime::{clock, lock};
 use arc_swap::ArcSwapOption;

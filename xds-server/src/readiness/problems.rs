@@ -1,6 +1,6 @@
 //! The alerts that follow from readiness, and from the certificates of proxies' listeners.
 
-use crate::runtime::Problem;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::render::readiness::loss_lines;
 use tidegate_api::{LossReadiness, Protection, Readiness};
 use tidegate_domain::Wall;
@@ -14,26 +14,26 @@ const ALARM_SECONDS: i64 = 3 * DAY_SECONDS;
 
 /// One problem for each loss that is not protected. Only the leader's count: a follower cannot verify databases, and one
 /// that is cut off sees every loss fail. A fleet without a leader has an alert of its own.
-pub(crate) fn loss_problems(readiness: &Readiness, is_leader: bool) -> Vec<Problem> {
+pub(crate) fn loss_problems(readiness: &Readiness, is_leader: bool) -> Vec<Condition> {
     if !is_leader {
         return Vec::new();
     }
     let losses = readiness.losses.iter().map(LossReadiness::without_manual_items).collect();
     let repairable = Readiness { losses, ..Readiness::default() };
-    let problems = |protection, alert: &'static str| {
-        loss_lines(&repairable, protection).into_iter().map(move |message| Problem { alert, message })
+    let problems = |protection, kind: Kind| {
+        loss_lines(&repairable, protection).into_iter().map(move |message| Condition::failed(kind, message))
     };
-    let unprotected = problems(Protection::Unprotected, "TidegateLossUnprotected");
-    unprotected.chain(problems(Protection::Unverified, "TidegateLossUnverified")).collect()
+    let unprotected = problems(Protection::Unprotected, Kind::LossUnprotected);
+    unprotected.chain(problems(Protection::Unverified, Kind::LossUnverified)).collect()
 }
 
 /// The listeners' certificates that expire soon.
 #[derive(Debug, Default)]
 pub(crate) struct CertificateProblems {
     /// Within three weeks.
-    pub(crate) warning: Option<Problem>,
+    pub(crate) warning: Option<Condition>,
     /// Within three days, or already.
-    pub(crate) alarm: Option<Problem>,
+    pub(crate) alarm: Option<Condition>,
 }
 
 /// Names the proxy whose certificate expires first, and counts the others. Proxies usually share their certificates.
@@ -42,7 +42,7 @@ pub(crate) fn certificate_problems(certificates: &[PeerCertificate], now: Wall) 
     let Some(first) = certificates.iter().min_by_key(|certificate| certificate.ends) else {
         return CertificateProblems::default();
     };
-    let problem = |alert: &'static str, within: i64| {
+    let problem = |kind: Kind, within: i64| {
         let count = certificates.iter().filter(|certificate| certificate.ends < now_seconds + within).count();
         let others = match count.checked_sub(1)? {
             0 => String::new(),
@@ -52,11 +52,11 @@ pub(crate) fn certificate_problems(certificates: &[PeerCertificate], now: Wall) 
         let node = first.node.escape_debug();
         let day = tidegate_identity::day(first.ends);
         let message = format!("a listener's certificate on proxy {node} {verb} on {day}{others}: replace its file");
-        Some(Problem { alert, message })
+        Some(Condition::warning(kind, message).with_fix("the proxy reads the new file without a restart"))
     };
     CertificateProblems {
-        warning: problem("TidegateCertificateEnds", WARN_SECONDS),
-        alarm: problem("TidegateCertificateEndsNow", ALARM_SECONDS),
+        warning: problem(Kind::ListenerCertificateEnds, WARN_SECONDS),
+        alarm: problem(Kind::CertificateEndsNow, ALARM_SECONDS),
     }
 }
 
@@ -69,7 +69,7 @@ mod tests {
     fn manual_failover_raises_no_alert_and_hides_none() {
         let failed = ReadinessItem::failed(ItemKind::Backup, "ledger", "an admin must attest", "run csi-gate");
         let manual = ReadinessItem { is_manual: true, ..failed };
-        let alerts_with = |other: ReadinessItem| -> Vec<&'static str> {
+        let alerts_with = |other: ReadinessItem| -> Vec<Kind> {
             let items = vec![manual.clone(), other];
             let protection = Protection::of(&items);
             let loss = LossReadiness {
@@ -80,13 +80,13 @@ mod tests {
                 accepted_gaps: Vec::new(),
             };
             let readiness = Readiness { losses: vec![loss], ..Readiness::default() };
-            loss_problems(&readiness, true).iter().map(|problem| problem.alert).collect()
+            loss_problems(&readiness, true).iter().map(|problem| problem.kind).collect()
         };
         assert!(alerts_with(ReadinessItem::verified(ItemKind::Store, "etcd", "3 of 3 answer", 1)).is_empty());
         let unverified = ReadinessItem::unverified(ItemKind::Store, "etcd", "no member is declared");
-        assert_eq!(alerts_with(unverified), ["TidegateLossUnverified"]);
+        assert_eq!(alerts_with(unverified), [Kind::LossUnverified]);
         let broken = ReadinessItem::failed(ItemKind::Store, "etcd", "a member is dead", "replace it");
-        assert_eq!(alerts_with(broken), ["TidegateLossUnprotected"]);
+        assert_eq!(alerts_with(broken), [Kind::LossUnprotected]);
     }
 
     fn problems(days_left: &[i64]) -> CertificateProblems {
@@ -107,6 +107,6 @@ mod tests {
     #[test]
     fn first_certificate_to_expire_is_named() {
         let alarm = problems(&[2, -1, 30]).alarm.unwrap();
-        assert!(alarm.message.contains("edge--1 expired on 1970-04-10 (and 1 more"), "{}", alarm.message);
+        assert!(alarm.evidence.contains("edge--1 expired on 1970-04-10 (and 1 more"), "{}", alarm.evidence);
     }
 }

@@ -25,7 +25,7 @@ use prometheus::IntGauge;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tidegate_api::CheckLine;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_store::archive::Archive;
 use tidegate_store::{HealthMode, Store};
 use worker::{Step, Worker};
@@ -54,11 +54,9 @@ impl Retention {
     }
 
     /// The line for `tidegate check` while retention is failing.
-    pub(crate) fn warning(&self) -> Option<CheckLine> {
+    pub(crate) fn warning(&self) -> Option<Condition> {
         let hint = "the store grows until this is fixed, but failover works; see `tidegate explain runbook archive`";
-        let name = "history is archived and pruned".to_owned();
-        let grade = "warning".to_owned();
-        lock(&self.problem).clone().map(|found| CheckLine { name, grade, found, hint: hint.to_owned() })
+        lock(&self.problem).clone().map(|found| Condition::warning(Kind::RetentionFailing, found).with_fix(hint))
     }
 }
 

@@ -2,11 +2,12 @@
 //!
 //! The wall time is the system clock's, except while that is disputed; see [`TrustedTime`].
 
+use super::lock;
 use super::trusted_time::{Reading, TrustedTime};
-use super::{Problem, lock};
 use nix::time::{ClockId, clock_gettime};
 use std::sync::Mutex;
 use std::time::{SystemTime, UNIX_EPOCH};
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_controller::Now;
 use tidegate_domain::{Millis, Mono, Wall};
 
@@ -27,7 +28,7 @@ pub(crate) fn compare_with(others: &[Option<Wall>]) {
 }
 
 /// The alarm while the system clock is disputed.
-pub(crate) fn dispute() -> Option<Problem> {
+pub(crate) fn dispute() -> Option<Condition> {
     let mut trusted = lock(&TRUSTED);
     let ahead_ms = trusted.disputed_by(reading())?;
     let direction = if ahead_ms > 0 { "ahead" } else { "behind" };
@@ -36,7 +37,7 @@ pub(crate) fn dispute() -> Option<Problem> {
         "this server's clock is {seconds} s {direction} and is not trusted: drains and pauses expire by elapsed time, \
          and no history is pruned for its age"
     );
-    Some(Problem { alert: "TidegateClocksApart", message })
+    Some(Condition::failed(Kind::ClocksApart, message))
 }
 
 fn reading() -> Reading {

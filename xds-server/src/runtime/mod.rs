@@ -28,14 +28,6 @@ pub(crate) type InputSender = mpsc::Sender<Input>;
 /// A subsystem's background work. It must run until shutdown, because the server exits when any task returns.
 pub(crate) type Task = BoxFuture<'static, anyhow::Result<()>>;
 
-/// Something wrong in a subsystem, which the controller's snapshot does not show.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Problem {
-    /// The name of the rule in `deploy/prometheus/alerts.yml` under which it is sent to Alertmanagers.
-    pub(crate) alert: &'static str,
-    pub(crate) message: String,
-}
-
 /// Minimum time between checks of the edges' acknowledgements: 1 ms for every 50 streams. Each check visits every
 /// stream, so checking after each ACK would make a publication's cost quadratic.
 pub(crate) fn progress_interval(engine: &Engine) -> Duration {

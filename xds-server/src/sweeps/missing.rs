@@ -1,7 +1,7 @@
 //! Finds the probers whose sweeps do not reach this server, for `check` and the metrics.
 
 use super::SweepStreams;
-use tidegate_api::CheckLine;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_controller::Model;
 use tidegate_domain::{Mono, Name};
 
@@ -35,18 +35,17 @@ impl MissingSweeps {
     }
 
     /// `None` for a fleet without a sweep.
-    pub(crate) fn check(&self) -> Option<CheckLine> {
+    pub(crate) fn check(&self) -> Option<Condition> {
         if !self.fleet_has_sweep {
             return None;
         }
-        let name = "the probers' sweeps arrive".to_owned();
         if self.vantages.is_empty() {
             let found = "from every prober that reports".to_owned();
-            return Some(CheckLine { name, grade: "ok".to_owned(), found, hint: String::new() });
+            return Some(Condition::ok(Kind::SweepsMissing, found));
         }
         let names: Vec<&str> = self.vantages.iter().map(Name::as_str).collect();
         let found = format!("none from {}, so dead endpoints outside the sample may stay in use", names.join(", "));
         let hint = "give each prober a --server for this server, and let it reach the gRPC port".to_owned();
-        Some(CheckLine { name, grade: "warning".to_owned(), found, hint })
+        Some(Condition::warning(Kind::SweepsMissing, found).with_fix(hint))
     }
 }

@@ -1,16 +1,16 @@
 //! Tests of `status`, `check` and the alerts on two clouds with one prober each, where no quorum is possible.
 
 use super::TestServer;
-use crate::alerting::active_alerts;
 use crate::runtime::clock;
 use crate::start;
 use anyhow::{Context, Result, anyhow};
 use std::sync::Arc;
 use tidegate_api::{Checks, Status};
+use tidegate_conditions::alerts::active_alerts;
 use tidegate_controller::{IncomingReport, Input, persist};
 use tidegate_domain::TargetState::{self, Failing, Ok as Up};
 use tidegate_domain::{GroupIx, Mono, PathFailure, PathFrom, RegionIx, RttClass, ServiceIx, VantageHealth};
-use tidegate_readiness::control_plane::{Condition, ControlPlaneEvidence};
+use tidegate_readiness::control_plane::{ComponentHealth, ControlPlaneEvidence};
 
 const DOCUMENTS: [(&str, &str, &str); 9] = [
     ("Area", "eu", "{ rings: [[eu]] }"),
@@ -67,7 +67,7 @@ fn observe_probers(server: &TestServer) -> Result<()> {
     let model = server.app.model.latest().context("a snapshot")?;
     let mut evidence = ControlPlaneEvidence::from_model(&model, clock::mono());
     for prober in &mut evidence.probers {
-        if let Condition::Broken { since, .. } = &mut prober.condition {
+        if let ComponentHealth::Broken { since, .. } = &mut prober.condition {
             *since = Mono(0);
         }
     }
@@ -97,7 +97,7 @@ async fn unreachable_region_pages_unless_a_prober_sees_it_healthy() -> Result<()
             healthy: 0,
             elsewhere: 0,
         }];
-        let rules: Vec<&str> = active_alerts(&model, &[], clock::now()).into_keys().map(|key| key.rule).collect();
+        let rules: Vec<&str> = active_alerts(&server.app.conditions(&model)).into_keys().map(|key| key.rule).collect();
         assert!(rules.contains(&"TidegatePathFailing"), "{rules:?}");
         assert_eq!(rules.contains(&"TidegateRegionUnreachable"), is_lost, "{rules:?}");
         server.app.publish_model(Some(Arc::new(model)));

@@ -1,28 +1,32 @@
 //! Tests that each of five incidents is one problem with its impact, cause and next step, and tests of the routes that
 //! the console's views read.
 
+mod causes;
+
 use super::TestServer;
-use crate::problems::{DatabaseState, Inputs, find};
-use crate::runtime::{Problem as Alert, clock};
+use crate::runtime::clock;
 use crate::start;
 use anyhow::{Context, Result, anyhow};
 use axum::http::StatusCode;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::endpoints::Endpoints;
 use tidegate_api::problems::{Problem, ProblemSeverity, Problems, Reference, ReferenceKind};
 use tidegate_api::runbooks::{self, Runbook};
 use tidegate_api::stores::Stores;
 use tidegate_api::{
-    BlockerLine, CheckLine, Checks, DatabaseLine, Dns, FailingRequests, ImpactLine, ItemKind, LossReadiness,
-    Protection, PublicEdgeLine, Readiness, ReadinessItem, ReplicaLine, RequestFigures, Status,
+    BlockerLine, DatabaseLine, Dns, FailingRequests, ImpactLine, ItemKind, LossReadiness, Protection, PublicEdgeLine,
+    Readiness, ReadinessItem, ReplicaLine, RequestFigures, Status,
 };
+use tidegate_conditions::problems::{DatabaseState, Inputs, find};
 use tidegate_controller::{AlarmLine, Input, Model, Now, persist};
 use tidegate_domain::{
     Alarm, Bps, ClassIx, ClusterIx, ControlPlane, EndpointIx, GroupIx, Health, Millis, PoolIx, PoolProblem,
     ProblemKind, ProviderIx, RegionIx, ServiceIx, Subject, TrafficStats, Verdict, Weight,
 };
-use tidegate_readiness::control_plane::{Condition, ControlPlaneEvidence, Member, Server, StoreEvidence};
+use tidegate_domain::{ProbeFailure, TargetState, VantageReport};
+use tidegate_readiness::control_plane::{ComponentHealth, ControlPlaneEvidence, Member, Server, StoreEvidence};
 
 /// The providers in the order of their indexes. Each has one region, with the same index.
 const PROVIDERS: [&str; 3] = ["aws", "azure", "gcp"];
@@ -77,12 +81,12 @@ struct Scene {
     status: Status,
     failing: Vec<ImpactLine>,
     failing_tries: Vec<FailingRequests>,
-    checks: Checks,
+    dns: Option<Dns>,
     readiness: Readiness,
     control_plane: ControlPlaneEvidence,
     databases: Vec<DatabaseState>,
     volumes: Vec<tidegate_api::VolumeLine>,
-    alerts: Vec<Alert>,
+    conditions: Vec<Condition>,
 }
 
 impl Scene {
@@ -115,12 +119,12 @@ impl Scene {
             status,
             failing: Vec::new(),
             failing_tries: Vec::new(),
-            checks: Checks { api_version: String::new(), checks: Vec::new(), dns: None },
+            dns: None,
             readiness: Readiness::default(),
             control_plane: ControlPlaneEvidence::default(),
             databases: Vec::new(),
             volumes: Vec::new(),
-            alerts: Vec::new(),
+            conditions: Vec::new(),
         })
     }
 
@@ -132,12 +136,12 @@ impl Scene {
             failing: &self.failing,
             failing_tries: &self.failing_tries,
             has_requests: true,
-            checks: &self.checks,
+            dns: self.dns.as_ref(),
             readiness: &self.readiness,
             control_plane: &self.control_plane,
             databases: &self.databases,
             volumes: &self.volumes,
-            alerts: &self.alerts,
+            conditions: &self.conditions,
         });
         for problem in &found.problems {
             assert!(runbooks::find(&problem.runbook).is_some(), "{problem:#?}");
@@ -153,7 +157,7 @@ impl Scene {
     }
 
     fn broken(&self, name: &str) -> Member {
-        Member::new(name, Condition::broken("it does not answer", clock::earlier(self.now.mono, AGE)))
+        Member::new(name, ComponentHealth::broken("it does not answer", clock::earlier(self.now.mono, AGE)))
     }
 
     fn lose_aws(&mut self) -> Result<()> {
@@ -168,6 +172,8 @@ impl Scene {
                 verdict.health = Health::Down;
             }
         }
+        self.report(1, Some(ProbeFailure::NoConnection));
+        self.report(2, Some(ProbeFailure::NoConnection));
         self.route_to(GCP)
     }
 
@@ -209,14 +215,37 @@ impl Scene {
         });
     }
 
-    fn warn(&mut self, check: &str, found: &str) {
-        let grade = "warning".to_owned();
-        self.checks.checks.push(CheckLine {
-            name: check.to_owned(),
-            grade,
-            found: found.to_owned(),
-            hint: String::new(),
-        });
+    fn warn(&mut self, kind: Kind, found: &str) {
+        self.conditions.push(Condition::warning(kind, found));
+    }
+
+    /// Gives a prober a fresh report, in which the endpoints in aws fail in this way or work.
+    fn report(&mut self, prober: usize, failure: Option<ProbeFailure>) {
+        let fleet = &self.model.fleet;
+        let mut targets = vec![TargetState::Ok; fleet.endpoints.len()];
+        let mut causes = Vec::new();
+        for (index, endpoint) in fleet.endpoints.iter().enumerate() {
+            if let Some(failure) = failure
+                && endpoint.region == AWS
+            {
+                targets[index] = TargetState::Failing;
+                causes.push((index as u32, failure));
+            }
+        }
+        let report = VantageReport {
+            vantage: prober.into(),
+            incarnation: 1,
+            sequence: 1,
+            revision: fleet.revision,
+            arrived: self.now.mono,
+            local_health: Default::default(),
+            targets,
+            rtt: Vec::new(),
+            causes,
+        };
+        let reports = Arc::make_mut(&mut self.model.reports);
+        reports.resize(PROVIDERS.len(), None);
+        reports[prober] = Some(report);
     }
 
     fn unprotect(&mut self, location: &str, kind: ItemKind) {
@@ -230,11 +259,11 @@ impl Scene {
     }
 
     fn kill_store_member(&mut self) {
-        let working = |name: &str| Member::new(name, Condition::Working);
+        let working = |name: &str| Member::new(name, ComponentHealth::Working);
         let members = vec![self.broken("etcd-1"), working("etcd-2"), working("etcd-3")];
         self.control_plane.store = Some(StoreEvidence { members, ..StoreEvidence::default() });
-        self.alerts.push(Alert { alert: "TidegateStoreMemberDown", message: "store member etcd-1".to_owned() });
-        self.warn("every member of the store answers", "etcd-1: it does not answer");
+        self.conditions.push(Condition::failed(Kind::StoreMemberDown, "store member etcd-1".to_owned()));
+        self.warn(Kind::StoreMemberSilent, "etcd-1: it does not answer");
         self.unprotect("gcp", ItemKind::Store);
     }
 
@@ -288,19 +317,19 @@ async fn lost_cloud_is_one_problem_with_all_that_ran_there() -> Result<()> {
         health: "down".to_owned(),
         ..PublicEdgeLine::default()
     };
-    scene.checks.dns = Some(Dns { edges: vec![edge], ..Dns::default() });
+    scene.dns = Some(Dns { edges: vec![edge], ..Dns::default() });
     scene.add_database(DatabaseLine {
         serves: true,
         primary: Some("pg-b".to_owned()),
         risks: vec!["no standby could be promoted".to_owned()],
         ..DatabaseLine::default()
     });
-    scene.status.alarms.push("database orders: no standby could be promoted".to_owned());
+    scene.warn(Kind::DatabaseAtRisk, "database orders: no standby could be promoted");
     scene.raise(Alarm::ClusterUnreachable { cluster: ClusterIx(0), api_error: String::new() }, "its agent is silent");
     scene.unprotect("azure", ItemKind::Probers);
-    scene.warn("nothing is down", "2 down");
-    scene.warn("vantages vote", "2 of 3");
-    scene.warn("every server could lead", "only 2 of 3 declared servers are running");
+    scene.warn(Kind::SomethingDown, "2 down");
+    scene.warn(Kind::TooFewVoters, "2 of 3");
+    scene.warn(Kind::ServerUnfit, "only 2 of 3 declared servers are running");
 
     let problem = scene.only_problem();
     assert_eq!((problem.id.as_str(), problem.title.as_str()), ("provider:aws", "Provider aws is down"));
@@ -483,9 +512,7 @@ async fn blocked_failover_names_the_blocker_and_its_runbook() -> Result<()> {
         remedies: vec!["pg-b: an admin accepts the loss".to_owned()],
         ..DatabaseLine::default()
     });
-    scene.status.alarms.push(outage.clone());
-    scene.warn("databases can fail over", &outage);
-    scene.alerts.push(Alert { alert: "TidegateDatabaseDown", message: outage });
+    scene.conditions.push(Condition::failed(Kind::DatabaseDown, outage));
     scene.fail("shop", 30);
     scene.measure(RegionIx(1), 30);
     scene.measure(GCP, 30);
@@ -544,7 +571,7 @@ async fn refused_scale_up_explains_the_shedding() -> Result<()> {
     let problem = PoolProblem { kind: ProblemKind::Quota, message: refusal.to_owned() };
     scene.raise(Alarm::Workload { pool, problem }, refusal);
     scene.unprotect("aws", ItemKind::Capacity);
-    scene.warn("no alarm stands", "20 % is shed");
+    scene.warn(Kind::AnyAlarm, "20 % is shed");
 
     let problem = scene.only_problem();
     let cluster = &scene.model.fleet.cluster_of(pool).name;
@@ -562,7 +589,7 @@ async fn refused_scale_up_explains_the_shedding() -> Result<()> {
 async fn missing_control_plane_document_is_one_problem() -> Result<()> {
     let mut scene = Scene::of(three_clouds()?).await?;
     let (undeclared, declare) = tidegate_api::checks::UNDECLARED_CONTROL_PLANE;
-    scene.warn("every single loss would be detected", undeclared);
+    scene.warn(Kind::ControlPlaneUndeclared, undeclared);
     scene.readiness.losses.push(LossReadiness {
         location: "aws".to_owned(),
         protection: Protection::Unverified,
@@ -577,15 +604,16 @@ async fn missing_control_plane_document_is_one_problem() -> Result<()> {
 }
 
 #[tokio::test]
-async fn unknown_alarms_alerts_and_checks_are_not_lost() -> Result<()> {
+async fn every_kind_of_condition_is_shown_also_during_an_outage() -> Result<()> {
     let mut scene = Scene::of(three_clouds()?).await?;
     scene.lose_aws()?;
-    scene.status.alarms.push("a new alarm".to_owned());
-    scene.alerts.push(Alert { alert: "TidegateNew", message: "a new alert".to_owned() });
-    scene.warn("a new check", "its finding");
     scene.unprotect("gcp", ItemKind::Certificates);
-    let expected = ["provider:aws", "alert:TidegateNew", "alarms", "unprotected:certificates", "check:a-new-check"];
-    assert_eq!(ids(&scene.problems()), expected);
+    assert_eq!(ids(&scene.problems()), ["provider:aws", "unprotected:certificates"]);
+    for kind in Kind::ALL.iter().filter(|kind| !kind.entry().is_summary) {
+        scene.conditions = vec![Condition::warning(*kind, "its finding")];
+        let shown = format!("{:?}", scene.problems());
+        assert!(shown.contains("its finding") || shown.contains(kind.entry().title), "{kind:?}");
+    }
     Ok(())
 }
 
@@ -630,8 +658,8 @@ async fn endpoints_are_filtered_and_paged_with_the_worst_first() -> Result<()> {
 #[tokio::test]
 async fn store_members_are_listed_with_their_problems() -> Result<()> {
     let server = three_clouds()?;
-    let dead = Member::new("etcd-1", Condition::broken("refused", clock::mono()));
-    let members = vec![dead, Member::new("etcd-2", Condition::Working)];
+    let dead = Member::new("etcd-1", ComponentHealth::broken("refused", clock::mono()));
+    let members = vec![dead, Member::new("etcd-2", ComponentHealth::Working)];
     let store = Some(StoreEvidence { members, ..StoreEvidence::default() });
     server.app.control_plane.set_evidence(ControlPlaneEvidence { store, ..ControlPlaneEvidence::default() });
     let stores: Stores = server.get("/v1/store/members").await?;

@@ -8,7 +8,7 @@ mod fetch;
 mod stored;
 mod table;
 
-use crate::runtime::{InputSender, ModelWatch, Problem, Task, clock, lock};
+use crate::runtime::{InputSender, ModelWatch, Task, clock, lock};
 use anyhow::Result;
 use fetch::{Fetched, Source};
 use futures::{FutureExt, StreamExt};
@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use table::{Intervals, KeyTable};
-use tidegate_api::CheckLine;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_controller::Input;
 use tidegate_domain::access::Oidc;
 use tidegate_domain::{Fleet, Millis, RemoteKeys};
@@ -174,21 +174,12 @@ impl IssuerKeys {
         self.read_store(&sources).is_ok() && !self.has_changed()
     }
 
-    pub(crate) fn problems(&self) -> Vec<Problem> {
+    pub(crate) fn conditions(&self) -> Vec<Condition> {
         let table = lock(&self.table);
         let sources = table.published();
         let messages = sources.iter().filter_map(|source| table.failure(source));
-        messages.map(|message| Problem { alert: "TidegateTokenKeysFailing", message }).collect()
-    }
-
-    /// The line of `tidegate check`, if a fetch has failed.
-    pub(crate) fn check(&self) -> Option<CheckLine> {
-        Some(CheckLine {
-            name: "the token issuers' keys arrive".to_owned(),
-            grade: "failed".to_owned(),
-            found: self.problems().into_iter().next()?.message,
-            hint: "try the URL from this server's host; the server tries again every few seconds".to_owned(),
-        })
+        let fix = "try the URL from this server's host; the server tries again every few seconds";
+        messages.map(|message| Condition::failed(Kind::TokenKeysFailing, message).with_fix(fix)).collect()
     }
 
     /// Renders the metrics in Prometheus text format.
@@ -196,7 +187,7 @@ impl IssuerKeys {
         let gauge = |name: &str, help: &str, value: usize| {
             format!("# HELP tidegate_{name} {help}\n# TYPE tidegate_{name} gauge\ntidegate_{name} {value}\n")
         };
-        let failing = self.problems().len();
+        let failing = self.conditions().len();
         let missing = lock(&self.table).missing();
         [
             gauge("token_keys_failing", "Key sets of token issuers whose last fetch failed.", failing),

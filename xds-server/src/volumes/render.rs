@@ -2,11 +2,14 @@
 
 use super::Volumes;
 use super::outlook::{ATTESTATION_FIX, needs_attestation};
-use crate::runtime::{Problem, clock, lock};
+use crate::runtime::{clock, lock};
 use tidegate_api as api;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_controller::Model;
 use tidegate_domain::{Fencing, Fleet, Placement, RegionIx, VolumeSettings, Wall};
 use tidegate_volumes::{Claim, Facts, Migration, Outcome, Phase, VolumeRecord, closing_blocker, risks, stop_blocker};
+
+const SEE_VOLUMES: &str = "run `tidegate volumes`";
 
 impl Volumes {
     /// `GET /v1/volumes`.
@@ -95,17 +98,21 @@ impl Volumes {
     }
 
     /// The workloads that are blocked, followed by those at risk.
-    pub(crate) fn problems(&self, model: &Model) -> Vec<Problem> {
+    fn alarms(&self, model: &Model) -> Vec<Condition> {
         let mut blocked = Vec::new();
         let mut at_risk = Vec::new();
         for line in self.lines(model) {
             if let Some(why) = &line.blocked {
                 let message = format!("the volumes of {} are BLOCKED: {why}", line.name);
-                blocked.push(Problem { alert: "TidegateVolumeBlocked", message });
+                blocked.push(
+                    Condition::failed(Kind::VolumeBlocked, message).about("workload", &line.name).with_fix(SEE_VOLUMES),
+                );
             }
             for risk in &line.risks {
                 let message = format!("the volumes of {}: {risk}", line.name);
-                at_risk.push(Problem { alert: "TidegateVolumeAtRisk", message });
+                at_risk.push(
+                    Condition::failed(Kind::VolumeAtRisk, message).about("workload", &line.name).with_fix(SEE_VOLUMES),
+                );
             }
         }
         [blocked, at_risk].concat()
@@ -125,23 +132,21 @@ impl Volumes {
         all
     }
 
-    /// The lines of `tidegate check`.
-    pub(crate) fn checks(&self, model: &Model) -> Vec<api::CheckLine> {
-        let line = |grade: &str, found: String| api::CheckLine {
-            name: "volumes can fail over".to_owned(),
-            grade: grade.to_owned(),
-            found,
-            hint: if grade == "ok" { "" } else { "run `tidegate volumes`" }.to_owned(),
-        };
-        let mut all: Vec<_> = self.problems(model).into_iter().map(|problem| line("failed", problem.message)).collect();
+    pub(crate) fn conditions(&self, model: &Model) -> Vec<Condition> {
+        let mut all = self.alarms(model);
         let manual = self.manual_failovers(&model.fleet);
         let automatic = super::managed(&model.fleet).count().saturating_sub(manual.len());
         if all.is_empty() && automatic > 0 {
-            all.push(line("ok", api::render::counted(automatic, "workload")));
+            all.push(Condition::ok(Kind::VolumeHazard, api::render::counted(automatic, "workload")));
         }
-        let warning = |found| api::CheckLine { hint: ATTESTATION_FIX.to_owned(), ..line("warning", found) };
-        all.extend(manual.into_iter().map(warning));
-        all.extend(self.pinned(&model.fleet).into_iter().map(|found| line("warning", found)));
+        all.extend(
+            manual.into_iter().map(|found| Condition::warning(Kind::VolumeNeedsAdmin, found).with_fix(ATTESTATION_FIX)),
+        );
+        all.extend(
+            self.pinned(&model.fleet)
+                .into_iter()
+                .map(|found| Condition::warning(Kind::VolumeHazard, found).with_fix(SEE_VOLUMES)),
+        );
         all
     }
 }

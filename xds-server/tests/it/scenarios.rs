@@ -115,6 +115,7 @@ fn service_down_in_one_region_is_reported() {
     // The edges' finding on the other service is listed too, and this service is not repeated.
     let found = |service: &str, status| Finding {
         kind: "place",
+        site: fleet.service_named(service).map(|service| (service, target)),
         name: format!("{service} in aws/eu-central-1"),
         status,
         since: Mono(0),

@@ -222,6 +222,7 @@ fn agreeing_providers(fleet: &Fleet, verdict: &EdgeVerdict) -> u16 {
 pub fn unhealthy_edges(dns: &Dns) -> Vec<UnhealthySubject> {
     let is_unhealthy = |edge: &&PublicEdgeLine| edge.probe.is_some() && edge.health != Health::Healthy.as_str();
     let entry = |edge: &PublicEdgeLine| UnhealthySubject {
+        kind: crate::UnhealthyKind::Edge,
         what: format!("edge {}", edge.group),
         health: edge.health.clone(),
         for_ms: edge.for_ms,
@@ -237,6 +238,7 @@ pub fn dead_addresses(fleet: &Fleet, plan: &DnsPlan, state: &EdgeState, now: Mon
     let entry = |index: &u32| {
         let target = targets.get(*index as usize)?;
         Some(UnhealthySubject {
+            kind: crate::UnhealthyKind::Edge,
             what: format!("edge {} at {}", fleet.ingress.edges[target.edge.at()].group, target.host),
             health: Health::Down.as_str().to_owned(),
             for_ms: state.targets.get(*index as usize).map_or(0, |health| now.since(health.since).0),

@@ -2,9 +2,7 @@
 
 use super::board::Board;
 use super::inputs::Inputs;
-use super::remainder::alert_symptom;
 use super::symptom::{Symptom, Tag};
-use crate::alerting;
 use tidegate_api::ItemKind;
 use tidegate_api::problems::{ProblemSeverity, ReferenceKind};
 use tidegate_controller::AlarmLine;
@@ -25,8 +23,8 @@ pub(super) fn add(board: &mut Board, inputs: &Inputs<'_>) {
 
 fn symptom(inputs: &Inputs<'_>, line: &AlarmLine) -> Symptom {
     let fleet = &inputs.model.fleet;
-    let (rule, _) = alerting::alarm(fleet, &line.alarm);
-    let base = alert_symptom(rule, &line.text).since(line.since);
+    let condition = crate::controller::alarm(fleet, line);
+    let base = Symptom::of(&condition).covers(condition.kind).since(line.since);
     match &line.alarm {
         Alarm::AllDown { class } => about_class(base, fleet, *class)
             .title(format!("{} has no healthy region", fleet.class_name(*class)))
@@ -60,7 +58,7 @@ fn symptom(inputs: &Inputs<'_>, line: &AlarmLine) -> Symptom {
         }
         Alarm::LongUnknown { region } => base
             .about(ReferenceKind::Region, inputs.region_name(*region))
-            .caused_by([Tag::Lost(*region), Tag::runbook("long-unknown")]),
+            .caused_by([Tag::Unserved(*region), Tag::runbook("long-unknown")]),
         Alarm::CutOff { vantage } => {
             let name = &fleet.vantages[vantage.at()].name;
             base.about(ReferenceKind::Prober, name).caused_by([Tag::Finding("prober", name.to_string())])
@@ -194,7 +192,7 @@ fn workload(symptom: Symptom, fleet: &Fleet, pool: PoolIx, kind: ProblemKind) ->
         .caused_by([Tag::Lost(cluster.region), Tag::ClusterUnreachable(fleet.kubernetes.pools[pool.at()].cluster)])
         .explains([ItemKind::Capacity, ItemKind::Pods, ItemKind::Plan].into_iter().flat_map(Tag::weakens));
     if matches!(kind, ProblemKind::NotStarting | ProblemKind::Stalled | ProblemKind::NoneReady) {
-        symptom = symptom.caused_by(services().map(Tag::FailsEverywhere));
+        symptom = symptom.caused_by(services().map(Tag::FailsEverywhere)).caused_by([Tag::Unserved(cluster.region)]);
     }
     if placement.is_worker() { symptom } else { symptom.explains(services().map(Tag::LacksPods)) }
 }

@@ -4,10 +4,10 @@ use super::board::Board;
 use super::inputs::Inputs;
 use super::symptom::{Symptom, Tag};
 use tidegate_api::ItemKind;
-use tidegate_api::problems::{ProblemSeverity, ReferenceKind};
+use tidegate_api::problems::{Origin, ProblemSeverity, ReferenceKind};
 use tidegate_controller::StoreState;
 use tidegate_domain::RegionIx;
-use tidegate_readiness::control_plane::{Condition, Member, StoreEvidence, region_of};
+use tidegate_readiness::control_plane::{ComponentHealth, Member, StoreEvidence, region_of};
 
 /// The impact of a fault that stops decisions.
 const NO_DECISIONS: &str = "Proxies keep their routes, but Tidegate could not move traffic in an outage.";
@@ -43,9 +43,9 @@ fn add_store(board: &mut Board, inputs: &Inputs<'_>) {
     };
     let symptom = Symptom::new("store", ProblemSeverity::Major, runbook)
         .title(title)
-        .message(state)
+        .cause(state)
         .impact(impact)
-        .explains([Tag::Alert("TidegateStoreNotWell"), Tag::runbook("store-full")])
+        .explains([Tag::runbook("store-full")])
         .explains([ItemKind::Store, ItemKind::Servers].into_iter().flat_map(Tag::weakens));
     board.add(symptom);
 }
@@ -63,13 +63,13 @@ fn lost_regions(board: &Board, inputs: &Inputs<'_>, member: &Member, broken: usi
 }
 
 fn is_broken(member: &Member) -> bool {
-    matches!(member.condition, Condition::Broken { .. })
+    matches!(member.condition, ComponentHealth::Broken { .. })
 }
 
 fn add_store_members(board: &mut Board, inputs: &Inputs<'_>, noun: &str, store: &StoreEvidence, declared: &[RegionIx]) {
     let total = store.members.len();
     let broken = store.members.iter().filter(|member| is_broken(member)).count();
-    let working = store.members.iter().filter(|member| member.condition == Condition::Working).count();
+    let working = store.members.iter().filter(|member| member.condition == ComponentHealth::Working).count();
     let majority = total / 2 + 1;
     let (impact, response) = if working > majority {
         (
@@ -85,7 +85,7 @@ fn add_store_members(board: &mut Board, inputs: &Inputs<'_>, noun: &str, store: 
         ("The failovers that need this store may not work.", "Tidegate needs a majority of the members to write.")
     };
     for member in &store.members {
-        let Condition::Broken { problem, since } = &member.condition else { continue };
+        let ComponentHealth::Broken { problem, since } = &member.condition else { continue };
         let name = &member.name;
         // A restart is no incident.
         let has_failed = member.condition.has_failed(inputs.now.mono);
@@ -141,7 +141,7 @@ fn add_servers(board: &mut Board, inputs: &Inputs<'_>, declared: &[RegionIx]) {
     let members = || inputs.control_plane.servers.iter().map(|server| &server.member);
     let broken = members().filter(|member| is_broken(member)).count();
     for member in members() {
-        let Condition::Broken { problem, since } = &member.condition else { continue };
+        let ComponentHealth::Broken { problem, since } = &member.condition else { continue };
         let name = &member.name;
         let symptom = Symptom::new(format!("server:{name}"), ProblemSeverity::Warning, "server-unheard")
             .title(format!("The server {name} cannot act as the leader"))
@@ -160,15 +160,16 @@ fn add_servers(board: &mut Board, inputs: &Inputs<'_>, declared: &[RegionIx]) {
 fn add_probers(board: &mut Board, inputs: &Inputs<'_>) {
     let vantages = &inputs.model.fleet.vantages;
     for member in &inputs.control_plane.probers {
-        let Condition::Broken { problem, since } = &member.condition else { continue };
+        let ComponentHealth::Broken { problem, since } = &member.condition else { continue };
         let name = &member.name;
         let vantage = vantages.iter().find(|vantage| vantage.name.as_str() == name);
         let symptom = Symptom::new("probers", ProblemSeverity::Warning, "prober-not-eligible")
             .title("Not every prober can vote")
+            .origin(Origin::Blind)
             .cause(format!("prober {name} cannot vote: {problem}"))
             .since(*since)
             .about(ReferenceKind::Prober, name)
-            .response("Tidegate counts the votes of the other probers.")
+            .response("Tidegate counts the votes of the probers that are left. Silence moves no traffic.")
             .next_step("Check that each of these probers runs, and read its log.", "tidegate members")
             .caused_by(vantage.map(|vantage| Tag::Lost(vantage.region)))
             .explains([Tag::Finding("prober", name.clone())])

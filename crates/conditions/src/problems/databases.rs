@@ -3,6 +3,7 @@
 use super::board::Board;
 use super::inputs::{DatabaseState, Inputs};
 use super::symptom::{Symptom, Tag};
+use tidegate_api::conditions::Kind;
 use tidegate_api::problems::{Consequence, NextStep, ProblemSeverity, Reference, ReferenceKind};
 use tidegate_api::{BlockerLine, DatabaseLine, ItemKind};
 
@@ -30,7 +31,8 @@ pub(super) fn add(board: &mut Board, inputs: &Inputs<'_>) {
         if let Some(message) = &line.second_writer {
             let symptom = Symptom::new(format!("second-writer:{name}"), ProblemSeverity::Critical, "second-writer")
                 .title(format!("Database {name} has a second writer"))
-                .message(&format!("database {name}: {message}"))
+                .cause(format!("database {name}: {message}"))
+                .covers(Kind::SecondWriter)
                 .about(ReferenceKind::Database, name)
                 .next_step("Stop that member, or make it a standby.", format!("tidegate explain database {name}"));
             board.add(symptom);
@@ -38,7 +40,8 @@ pub(super) fn add(board: &mut Board, inputs: &Inputs<'_>) {
         for report in &line.lost_writes {
             let symptom = Symptom::new(format!("lost-writes:{name}"), ProblemSeverity::Warning, "lost-writes")
                 .title(format!("A failover of database {name} discarded writes"))
-                .message(&format!("database {name}: {report}"))
+                .cause(format!("database {name}: {report}"))
+                .covers(Kind::LostWrites)
                 .about(ReferenceKind::Database, name)
                 .next_step(
                     "Read the report, and repeat the writes that matter.",
@@ -49,7 +52,8 @@ pub(super) fn add(board: &mut Board, inputs: &Inputs<'_>) {
         for risk in &line.risks {
             let symptom = Symptom::new(format!("database:{name}"), ProblemSeverity::Warning, "database-at-risk")
                 .title(format!("Database {name} might not survive another failure"))
-                .message(&format!("database {name}: {risk}"))
+                .cause(format!("database {name}: {risk}"))
+                .covers(Kind::DatabaseAtRisk)
                 .about(ReferenceKind::Database, name)
                 .next_step("Repair its standbys.", format!("tidegate explain database {name}"))
                 .caused_by(lost.clone())
@@ -72,7 +76,7 @@ fn note_lost_members(board: &mut Board, inputs: &Inputs<'_>, line: &DatabaseLine
         }
         let subject = Some(Reference::new(ReferenceKind::Database, &line.name));
         outage.consequences.push(Consequence { text, subject });
-        board.extend(&lost, [Tag::runbook("database-at-risk"), Tag::Alert("TidegateDatabaseAtRisk")]);
+        board.extend(&lost, [Tag::runbook("database-at-risk"), Tag::Causes(Kind::DatabaseRouting)]);
         board.extend(&lost, Tag::weakens(ItemKind::Database));
     }
 }
@@ -91,7 +95,8 @@ fn no_writes(database: &DatabaseState, outage: &str) -> Symptom {
     };
     Symptom::new(format!("database:{name}"), ProblemSeverity::Critical, "database-down")
         .title(format!("Database {name} takes no writes"))
-        .message(outage)
+        .cause(outage)
+        .covers(Kind::DatabaseDown)
         .evidence(members)
         .about(ReferenceKind::Database, name)
         .impact(format!("Nothing can be written to database {name}."))
@@ -112,27 +117,16 @@ fn blocked(mut symptom: Symptom, line: &DatabaseLine, first: &BlockerLine) -> Sy
         None => blocker.why.clone(),
     };
     // The remedies are those of the member that is nearest to a promotion, so its runbook is the one to read.
-    let is_nearest = |blocker: &&BlockerLine| {
-        let member = blocker.member.as_deref().unwrap_or_default();
-        line.remedies.contains(&format!("{member}: {}", blocker.remedy))
-    };
-    let nearest = line.blockers.iter().find(is_nearest).unwrap_or(first);
+    let nearest = line.blockers.iter().find(|blocker| blocker.member == line.nearest_member).unwrap_or(first);
     if !nearest.runbook.is_empty() {
         symptom.problem.runbook.clone_from(&nearest.runbook);
     }
-    let new_blockers = line.blockers.iter().filter(|blocker| !repeats_health(line, blocker));
     symptom.problem.next_step = unblocking_step(line, nearest);
     symptom
         .title(format!("The failover of database {name} is blocked"))
         .cause(format!("Database {name} has no working primary, and none can be promoted: {}.", describe(nearest)))
-        .evidence(new_blockers.map(describe))
+        .evidence(line.blockers.iter().map(describe))
         .response("Tidegate promotes no standby while that is unsafe, and does so by itself once it is safe.")
-}
-
-/// Whether the blocker only gives the health of a member, which the evidence lists already.
-fn repeats_health(line: &DatabaseLine, blocker: &BlockerLine) -> bool {
-    let member = line.members.iter().find(|member| blocker.member.as_ref() == Some(&member.name));
-    member.is_some_and(|member| blocker.why.strip_prefix("is ") == Some(member.health.as_str()))
 }
 
 fn unblocking_step(line: &DatabaseLine, nearest: &BlockerLine) -> NextStep {

@@ -2,10 +2,9 @@
 
 use super::board::Board;
 use super::inputs::Inputs;
-use super::remainder::alert_symptom;
-use super::symptom::Tag;
-use crate::entries::{CANNOT_SERVE, USERS_MISSING};
+use super::symptom::{Symptom, Tag};
 use tidegate_api::ItemKind;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::problems::ReferenceKind;
 use tidegate_domain::EntryFinding;
 
@@ -14,7 +13,8 @@ pub(super) fn add(board: &mut Board, inputs: &Inputs<'_>) {
     for name in &fleet.ingress.names {
         for (group, edge) in inputs.model.entries.get(&name.name).into_iter().flat_map(|entry| &entry.edges) {
             let Some((failure, message)) = edge.failure.zip(edge.failure_message(group, &name.name)) else { continue };
-            let mut symptom = alert_symptom(CANNOT_SERVE, &message)
+            let mut symptom = Symptom::of(&Condition::failed(Kind::EdgeCannotServe, message))
+                .covers(Kind::EdgeCannotServe)
                 .title(format!("Edge {group} is alive but cannot serve"))
                 .about(ReferenceKind::Edge, group)
                 .about(ReferenceKind::DnsName, &name.name)
@@ -40,7 +40,8 @@ pub(super) fn add(board: &mut Board, inputs: &Inputs<'_>) {
     for missing in &inputs.model.missing_users {
         let next =
             "Check that the edge's firewall admits users. If it does not, restore the drained edge, or drain this one.";
-        let symptom = alert_symptom(USERS_MISSING, &missing.to_string())
+        let symptom = Symptom::of(&Condition::failed(Kind::UsersMissing, missing.to_string()))
+            .covers(Kind::UsersMissing)
             .about(ReferenceKind::DnsName, &missing.name)
             .impact("Users who are sent there may get no response. No proxy sees them, so no error is counted.")
             .response("Tidegate sends no more users there, and ends a drill.")

@@ -1,37 +1,36 @@
 //! The observations from which problems are derived.
 
-use crate::runtime::Problem as Alert;
-use tidegate_api::{Checks, DatabaseLine, FailingRequests, ImpactLine, Readiness, Status};
+use tidegate_api::conditions::Condition;
+use tidegate_api::{DatabaseLine, Dns, FailingRequests, ImpactLine, Readiness, Status};
 use tidegate_controller::{Model, Now};
 use tidegate_domain::{RegionIx, RegionName, ServiceIx};
 use tidegate_readiness::control_plane::ControlPlaneEvidence;
 
-pub(crate) struct Inputs<'a> {
-    pub(crate) model: &'a Model,
-    pub(crate) now: Now,
-    /// Its `alarms` leave out those of `model`, which are read from there.
-    pub(crate) status: &'a Status,
+#[derive(Debug)]
+pub struct Inputs<'a> {
+    pub model: &'a Model,
+    pub now: Now,
+    pub status: &'a Status,
     /// The services whose clients see failures now.
-    pub(crate) failing: &'a [ImpactLine],
+    pub failing: &'a [ImpactLine],
     /// The services whose endpoints fail tries in the latest load reports. Retries may hide that from clients.
-    pub(crate) failing_tries: &'a [FailingRequests],
+    pub failing_tries: &'a [FailingRequests],
     /// Whether the proxies report any requests.
-    pub(crate) has_requests: bool,
-    pub(crate) checks: &'a Checks,
-    pub(crate) readiness: &'a Readiness,
-    pub(crate) control_plane: &'a ControlPlaneEvidence,
+    pub has_requests: bool,
+    pub dns: Option<&'a Dns>,
+    pub readiness: &'a Readiness,
+    pub control_plane: &'a ControlPlaneEvidence,
     /// Empty on a follower, which does not know their state.
-    pub(crate) databases: &'a [DatabaseState],
-    pub(crate) volumes: &'a [tidegate_api::VolumeLine],
-    /// The alerts of the server's subsystems.
-    pub(crate) alerts: &'a [Alert],
+    pub databases: &'a [DatabaseState],
+    pub volumes: &'a [tidegate_api::VolumeLine],
+    pub conditions: &'a [Condition],
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct DatabaseState {
-    pub(crate) line: DatabaseLine,
+pub struct DatabaseState {
+    pub line: DatabaseLine,
     /// The service to which the database's class belongs.
-    pub(crate) service: Option<ServiceIx>,
+    pub service: Option<ServiceIx>,
 }
 
 impl Inputs<'_> {

@@ -1,16 +1,21 @@
 //! Problems of providers, regions, the paths to them, and the edges and DNS servers in them.
 
 use super::board::Board;
+use super::changes::with_recent_change;
 use super::inputs::Inputs;
 use super::symptom::{Symptom, Tag};
+use crate::diagnosis::{Diagnosis, LocalProbers, regions_of};
 use crate::outages::unreachable_regions;
-use std::collections::BTreeSet;
-use tidegate_api::ItemKind;
-use tidegate_api::problems::{Consequence, ProblemSeverity, Reference, ReferenceKind};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api::conditions::Kind;
+use tidegate_api::problems::{Consequence, Origin, ProblemSeverity, Reference, ReferenceKind};
 use tidegate_api::render::counted;
 use tidegate_api::render::readiness::abridged;
+use tidegate_api::{ItemKind, UnhealthyKind};
 use tidegate_controller::{Model, StoreState};
-use tidegate_domain::{Bps, EdgeIx, Finding, Fleet, Health, Millis, PathFrom, RegionIx, ServiceIx, Subject, Verdict};
+use tidegate_domain::{
+    Bps, EdgeIx, Finding, Fleet, Health, Millis, Mono, PathFrom, RegionIx, ServiceIx, Subject, Verdict,
+};
 
 /// The runbook of the check that nothing is down.
 pub(super) const DOWN_RUNBOOK: &str = "provider-down";
@@ -30,7 +35,8 @@ pub(super) fn add_lost(board: &mut Board, inputs: &Inputs<'_>, findings: &[Findi
     let providers: BTreeSet<_> = serving.iter().map(|region| fleet.provider_of(*region)).collect();
     if providers.len() > 1 && serving.is_subset(&lost) {
         let regions = Vec::from_iter(serving);
-        board.add(with_consequences(all_lost(&verdicts, inputs, findings), inputs, &regions));
+        let loss = Loss::of(inputs, &verdicts, regions);
+        board.add(with_consequences(all_lost(&loss, inputs, findings), inputs, &loss));
         return;
     }
 
@@ -42,10 +48,46 @@ pub(super) fn add_lost(board: &mut Board, inputs: &Inputs<'_>, findings: &[Findi
         subjects.insert(if is_whole_provider { Subject::Provider(provider) } else { Subject::Region(*region) });
     }
     for subject in subjects {
-        let regions = regions_of(fleet, subject);
-        let symptom = lost_location(subject, &verdicts, inputs, findings);
-        let symptom = with_response(symptom, inputs, subject, &regions);
-        board.add(with_consequences(symptom, inputs, &regions));
+        let loss = Loss::of(inputs, &verdicts, regions_of(fleet, subject));
+        let mut symptom =
+            with_response(lost_location(subject, &loss, inputs, findings), inputs, subject, &loss.regions);
+        // Tidegate itself may have stopped all that runs there, to move its volumes.
+        let stopped: Vec<Tag> = loss.diagnosis.services.iter().copied().map(Tag::FailsEverywhere).collect();
+        if !loss.may_be_whole() && stopped.iter().all(|tag| board.explains(tag)) {
+            symptom = symptom.caused_by(stopped);
+        }
+        board.add(with_consequences(symptom, inputs, &loss));
+    }
+}
+
+/// Regions whose endpoints fail.
+struct Loss<'a> {
+    regions: Vec<RegionIx>,
+    /// The verdicts on them. There are none without a quorum.
+    down: Vec<&'a Verdict>,
+    since: Mono,
+    diagnosis: Diagnosis,
+}
+
+impl<'a> Loss<'a> {
+    fn of(inputs: &Inputs<'_>, verdicts: &[&'a Verdict], regions: Vec<RegionIx>) -> Self {
+        let model = inputs.model;
+        let mut down = verdicts.to_vec();
+        down.retain(|verdict| verdict.health == Health::Down);
+        down.retain(|verdict| regions_of(&model.fleet, verdict.subject).iter().all(|region| regions.contains(region)));
+        let paths = model.state.paths.iter().filter(|path| regions.contains(&path.to));
+        let first_path = paths.map(|path| path.since).min();
+        let since = down.iter().map(|verdict| verdict.since).min().or(first_path).unwrap_or(inputs.now.mono);
+        let diagnosis = Diagnosis::of_regions(model, &regions, since, inputs.now.mono);
+        Self { regions, down, since, diagnosis }
+    }
+
+    /// Whether the probers, servers and databases there may have been lost with the endpoints.
+    fn may_be_whole(&self) -> bool {
+        let diagnosis = &self.diagnosis;
+        let is_alive =
+            diagnosis.local_probers == LocalProbers::Running || diagnosis.origin() == Some(Origin::Application);
+        diagnosis.is_recovering || !is_alive
     }
 }
 
@@ -55,15 +97,6 @@ fn location_verdicts(model: &Model) -> Vec<&Verdict> {
     let mut verdicts: Vec<&Verdict> = model.verdicts.iter().filter(is_location).collect();
     verdicts.sort_by_key(|verdict| matches!(verdict.subject, Subject::Region(_)));
     verdicts
-}
-
-fn regions_of(fleet: &Fleet, subject: Subject) -> Vec<RegionIx> {
-    let is_inside = |region: &RegionIx| match subject {
-        Subject::Provider(provider) => fleet.provider_of(*region) == provider,
-        Subject::Region(own) => *region == own,
-        Subject::Endpoint(_) => false,
-    };
-    (0..fleet.regions.len()).map(RegionIx::from).filter(is_inside).collect()
 }
 
 /// The symptom of a location. It has the same ID whether the location is degraded or down.
@@ -88,47 +121,60 @@ fn describe(verdict: &Verdict, fleet: &Fleet, findings: &[Finding]) -> String {
     format!("{name} is {}: {}", verdict.health.as_str(), verdict.evidence(fleet, findings))
 }
 
-fn lost_location(subject: Subject, verdicts: &[&Verdict], inputs: &Inputs<'_>, findings: &[Finding]) -> Symptom {
-    let model = inputs.model;
-    let fleet = &model.fleet;
-    let name = fleet.subject_name(subject);
-    let is_inside = |verdict: &Verdict| match verdict.subject {
-        Subject::Region(region) if Subject::Provider(fleet.provider_of(region)) == subject => true,
-        other => other == subject,
-    };
-    let mut down = verdicts.to_vec();
-    down.retain(|verdict| verdict.health == Health::Down && is_inside(verdict));
-    let Some(since) = down.iter().map(|verdict| verdict.since).min() else {
-        let regions = regions_of(fleet, subject);
-        let paths = model.state.paths.iter().filter(|path| regions.contains(&path.to));
-        return location(fleet, subject, "path-failure")
-            .title(location_title(fleet, subject, "is unreachable"))
-            .cause(format!("No prober reaches {name}. Too few probers are left to confirm that it is down."))
-            .since(paths.map(|path| path.since).min().unwrap_or(inputs.now.mono));
+fn lost_location(subject: Subject, loss: &Loss<'_>, inputs: &Inputs<'_>, findings: &[Finding]) -> Symptom {
+    let fleet = &inputs.model.fleet;
+    let origin = loss.diagnosis.origin();
+    let runbook = match (origin, subject) {
+        (Some(Origin::Application), _) => "lying-health-path",
+        (Some(Origin::Network), _) => "path-failure",
+        _ if loss.down.is_empty() => "path-failure",
+        (_, Subject::Provider(_)) => DOWN_RUNBOOK,
+        (_, Subject::Region(_) | Subject::Endpoint(_)) => "region-down",
     };
     // The status also knows of the time before this server restarted.
-    let what = format!("{} {name}", subject.kind());
-    let listed = inputs.status.unhealthy.iter().find(|listed| listed.what == what);
-    let runbook = if matches!(subject, Subject::Provider(_)) { DOWN_RUNBOOK } else { "region-down" };
-    location(fleet, subject, runbook)
+    let listed = inputs.status.unhealthy.iter().find(|listed| listed.kind == UnhealthyKind::Location(subject));
+    let symptom = location(fleet, subject, runbook)
+        .origin(origin)
+        .since(loss.since)
         .lasted(Millis(listed.map_or(0, |listed| listed.for_ms)))
-        .title(location_title(fleet, subject, "is down"))
-        .cause(format!("The {} {name} has an outage: its endpoints fail their health checks.", subject.kind()))
-        .evidence(down.iter().map(|verdict| describe(verdict, fleet, findings)))
-        .since(since)
+        .evidence(loss.down.iter().map(|verdict| describe(verdict, fleet, findings)));
+    let name = fleet.subject_name(subject);
+    if origin != Some(Origin::Cloud) {
+        let name = if let [region] = loss.regions[..] { inputs.region_name(region) } else { name };
+        let cause = format!("{}.", loss.diagnosis.describe(fleet, &name));
+        return with_recent_change(symptom.title(loss.diagnosis.observation(fleet, &name)).cause(cause), inputs);
+    }
+    let observed = format!("its endpoints fail their probes{}, and its probers are silent", loss.diagnosis.how());
+    if loss.down.is_empty() {
+        let cause =
+            format!("Nothing in {name} answers: {observed}. Too few probers are left to rule out the network between.");
+        return symptom.title(location_title(fleet, subject, "is unreachable")).cause(cause);
+    }
+    let cause = format!("The {} {name} has an outage: {observed}.", subject.kind());
+    symptom.title(location_title(fleet, subject, "is down")).cause(cause)
 }
 
 /// Several clouds hardly fail together. What they share is the application and its health check.
-fn all_lost(verdicts: &[&Verdict], inputs: &Inputs<'_>, findings: &[Finding]) -> Symptom {
+fn all_lost(loss: &Loss<'_>, inputs: &Inputs<'_>, findings: &[Finding]) -> Symptom {
     let fleet = &inputs.model.fleet;
-    let down = || verdicts.iter().filter(|verdict| verdict.health == Health::Down);
-    Symptom::new("all-regions", ProblemSeverity::Major, "all-down")
+    let mut cause = format!("{}{}.", loss.diagnosis.observation(fleet, "every region"), loss.diagnosis.how());
+    cause += if inputs.has_requests && inputs.failing.is_empty() {
+        " Requests are not seen to fail, so the health check itself may be wrong."
+    } else {
+        " The likely cause is a release, a shared dependency, or a change to the health check."
+    };
+    let symptom = Symptom::new("all-regions", ProblemSeverity::Major, "all-down")
         .title("Every region fails its health checks")
-        .cause("All providers fail at once, so the likely cause is a release, or a change to the health check.")
-        .evidence(down().map(|verdict| describe(verdict, fleet, findings)))
-        .since(down().map(|verdict| verdict.since).min().unwrap_or(inputs.now.mono))
+        .cause(cause)
+        .origin(loss.diagnosis.origin_within_region())
+        .evidence(loss.down.iter().map(|verdict| describe(verdict, fleet, findings)))
+        .since(loss.since)
         .response("Moving traffic does not help, because no region is healthy.")
-        .next_step("Roll back the latest release or configuration change.", "tidegate events --last 20")
+        .next_step(
+            "Roll back the latest release or configuration change, if there was one.",
+            "tidegate events --last 20",
+        );
+    with_recent_change(symptom, inputs)
 }
 
 /// Says whether the traffic has left, and what to do in each case.
@@ -158,9 +204,15 @@ fn with_response(symptom: Symptom, inputs: &Inputs<'_>, subject: Subject, region
         if !receivers.is_empty() {
             response += &format!(" Traffic goes to {}.", abridged(&receivers, ", "));
         }
+        let advice = match symptom.problem.origin {
+            Some(Origin::Cloud) => "Follow the provider's status page",
+            Some(Origin::Application) => "Check the application's logs and its latest release there",
+            Some(Origin::Network) => "Check the network and firewalls",
+            Some(_) | None => "Find out why the endpoints failed",
+        };
         let next = if inputs.status.shed.is_empty() {
             format!(
-                "No traffic is left to move. Follow the provider's status page. Traffic returns when {name} recovers. \
+                "No traffic is left to move. {advice}. Traffic returns when the endpoints in {name} recover. \
                  Until then there is less redundancy: `tidegate readiness` shows what another failure would do."
             )
         } else {
@@ -184,8 +236,9 @@ fn with_response(symptom: Symptom, inputs: &Inputs<'_>, subject: Subject, region
     }
 }
 
-/// Adds the regions and their endpoints, and claims all that runs in them.
-fn with_consequences(mut symptom: Symptom, inputs: &Inputs<'_>, regions: &[RegionIx]) -> Symptom {
+/// Adds the regions and their endpoints, and claims what else runs in them unless the cloud is seen to work.
+fn with_consequences(mut symptom: Symptom, inputs: &Inputs<'_>, loss: &Loss<'_>) -> Symptom {
+    let regions = &loss.regions;
     let fleet = &inputs.model.fleet;
     let mut endpoints = vec![0_usize; fleet.regions.len()];
     let mut services = BTreeSet::new();
@@ -197,21 +250,24 @@ fn with_consequences(mut symptom: Symptom, inputs: &Inputs<'_>, regions: &[Regio
         let name = inputs.region_name(*region);
         let count = endpoints[region.at()];
         if count > 0 {
-            let text = format!("{name} is lost, with its {}", counted(count, "endpoint"));
+            let text = format!("{name} counts as failed, with its {}", counted(count, "endpoint"));
             let subject = Some(Reference::new(ReferenceKind::Region, &name));
             symptom.problem.consequences.push(Consequence { text, subject });
         }
-        symptom.explains.extend([Tag::Lost(*region), Tag::Finding("region", name)]);
+        symptom.explains.extend([Tag::Unserved(*region), Tag::Finding("region", name)]);
+        if loss.may_be_whole() {
+            symptom.explains.push(Tag::Lost(*region));
+        }
     }
 
-    let has_any = |declared: &[RegionIx]| declared.iter().any(|region| regions.contains(region));
+    let has_any = |declared: &[RegionIx]| loss.may_be_whole() && declared.iter().any(|region| regions.contains(region));
     // The entry of a dead server is deleted after a minute, and only the declaration says that one is missing.
     if fleet.control_plane.as_ref().is_some_and(|declared| has_any(&declared.servers)) {
         symptom.explains.push(Tag::runbook("server-unheard"));
         symptom.explains.extend(Tag::weakens(ItemKind::Servers));
     }
     if fleet.cells.iter().any(|cell| has_any(&cell.regions)) {
-        symptom.explains.push(Tag::Alert("TidegateCellSilent"));
+        symptom.explains.push(Tag::Causes(Kind::CellSilent));
         symptom.explains.extend(Tag::weakens(ItemKind::Servers));
     }
     symptom
@@ -228,13 +284,20 @@ pub(super) fn add_degraded(board: &mut Board, inputs: &Inputs<'_>, findings: &[F
         let regions = regions_of(fleet, subject);
         let own_endpoints = fleet.endpoints.iter().filter(|endpoint| regions.contains(&endpoint.region));
         let services: BTreeSet<ServiceIx> = own_endpoints.map(|endpoint| endpoint.service).collect();
+        // Only its endpoints are observed, so the title does not blame the provider.
+        let names: Vec<String> = services.iter().map(|service| inputs.service_name(*service)).collect();
+        let title = format!(
+            "Endpoints of {} in {} are slow or partly failing",
+            abridged(&names, ", "),
+            fleet.subject_name(subject)
+        );
         let mut symptom = location(fleet, subject, "gray")
-            .title(location_title(fleet, subject, "is slow or partly failing"))
+            .title(title)
             .cause(describe(verdict, fleet, findings))
             .since(verdict.since)
             .response("Tidegate moves traffic away in steps, if the services are healthy elsewhere.")
             .next_step("See the evidence. Drain the location if it keeps its traffic.", explain_command(fleet, subject))
-            .caused_by(regions.iter().flat_map(|region| [Tag::Lost(*region), Tag::Degraded(*region)]))
+            .caused_by(regions.iter().flat_map(|region| [Tag::Unserved(*region), Tag::Degraded(*region)]))
             .explains(regions.iter().copied().map(Tag::Degraded))
             .explains(services.iter().copied().map(Tag::Disrupts))
             .explains([ItemKind::Plan, ItemKind::Receivers].into_iter().flat_map(Tag::weakens));
@@ -249,6 +312,7 @@ pub(super) fn add_degraded(board: &mut Board, inputs: &Inputs<'_>, findings: &[F
 /// Adds one problem for each region that some side cannot reach.
 pub(super) fn add_paths(board: &mut Board, inputs: &Inputs<'_>) {
     let fleet = &inputs.model.fleet;
+    let mut diagnoses = BTreeMap::new();
     // A path may be listed once for each service.
     for failures in inputs.model.state.paths.chunk_by(|a, b| (a.from, a.to) == (b.from, b.to)) {
         let path = &failures[0];
@@ -262,16 +326,26 @@ pub(super) fn add_paths(board: &mut Board, inputs: &Inputs<'_>) {
         } else {
             failures.iter().filter_map(|failure| failure.service).collect()
         };
+        let diagnosis = diagnoses
+            .entry(path.to)
+            .or_insert_with(|| Diagnosis::of_regions(inputs.model, &[path.to], path.since, inputs.now.mono));
+        let origin = diagnosis.origin_within_region();
+        let title = if origin == Some(Origin::Network) {
+            format!("{region} cannot be reached from everywhere")
+        } else {
+            diagnosis.observation(fleet, &region)
+        };
         let mut symptom = Symptom::new(format!("path:{region}"), ProblemSeverity::Major, "path-failure")
-            .title(format!("{region} cannot be reached from everywhere"))
-            .cause(format!("{region} is unreachable from {from}"))
+            .title(title)
+            .origin(origin)
+            .cause(format!("Probes from {from} to {region} have failed{}", diagnosis.how()))
             .since(path.since)
             .about(ReferenceKind::Region, &region)
             .response(
                 "Clients whose own probers cannot reach it are sent to another permitted region, if there is one.",
             )
-            .next_step("Check the network between the two.", explain_command(fleet, Subject::Region(path.to)))
-            .caused_by([Tag::Lost(path.to), Tag::Degraded(path.to)])
+            .next_step(format!("{}.", diagnosis.conclusion()), explain_command(fleet, Subject::Region(path.to)))
+            .caused_by([Tag::Unserved(path.to), Tag::Degraded(path.to)])
             .explains([Tag::Finding("path", format!("from {from} to {region}")), Tag::runbook(DOWN_RUNBOOK)])
             .explains(services.iter().copied().map(Tag::Disrupts))
             .explains([ItemKind::Plan, ItemKind::Receivers].into_iter().flat_map(Tag::weakens));
@@ -284,7 +358,7 @@ pub(super) fn add_paths(board: &mut Board, inputs: &Inputs<'_>) {
 
 /// Adds the public edges that are not healthy, and the DNS servers that lack the committed plan.
 pub(super) fn add_edges(board: &mut Board, inputs: &Inputs<'_>) {
-    let Some(dns) = &inputs.checks.dns else { return };
+    let Some(dns) = inputs.dns else { return };
     let lost = |region: Option<&str>| region.and_then(|name| inputs.region_named(name)).map(Tag::Lost);
     for line in dns.edges.iter().filter(|line| line.probe.is_some() && line.health != Health::Healthy.as_str()) {
         let group = &line.group;
@@ -297,11 +371,12 @@ pub(super) fn add_edges(board: &mut Board, inputs: &Inputs<'_>) {
             .next_step("Check its proxies, and the load balancer in front of them.", "tidegate dns")
             .caused_by(lost(line.region.as_deref()))
             .explains(index.map(|index| Tag::EdgeUnhealthy(EdgeIx::from(index))))
-            .explains([Tag::Message(format!("edge {group}"))])
             .explains([ItemKind::Edges, ItemKind::Proxies].into_iter().flat_map(Tag::weakens));
         if line.health == Health::Down.as_str() {
             symptom.problem.severity = ProblemSeverity::Major;
-            symptom = symptom.impact("Clients that still use its address cannot connect. No proxy counts those.");
+            symptom = symptom
+                .origin(Origin::Entry)
+                .impact("Clients that still use its address cannot connect. No proxy counts those.");
         } else if line.health == Health::Degraded.as_str() {
             symptom = symptom.explains([Tag::runbook("gray")]);
         }

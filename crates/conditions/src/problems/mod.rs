@@ -2,13 +2,15 @@
 //!
 //! [`find`] is a pure function. Each module adds the symptoms that it knows to a `Board`, causes before their effects.
 //! A symptom that an earlier one explains becomes a consequence of that problem, and any other becomes a problem of its
-//! own. The last step adds whatever `status` and `check` report and no module has covered, so nothing is left out.
+//! own. The last step adds the conditions that no module has covered, so nothing is left out.
 
 mod alarms;
 mod board;
+mod changes;
+mod continuity;
 mod control_plane;
-mod current;
 mod databases;
+mod endpoints;
 mod entries;
 mod inputs;
 mod locations;
@@ -18,34 +20,36 @@ mod services;
 mod symptom;
 mod volumes;
 
-pub(crate) use current::{Activity, CurrentProblems, SlowChecks};
-pub(crate) use inputs::{DatabaseState, Inputs};
+pub use continuity::Continuity;
+pub use inputs::{DatabaseState, Inputs};
 
 use board::Board;
 use tidegate_api::problems::Problems;
 
-pub(crate) fn find(inputs: &Inputs<'_>) -> Problems {
+#[must_use]
+pub fn find(inputs: &Inputs<'_>) -> Problems {
     let mut board = Board::default();
     let findings = inputs.model.findings();
     let sites = services::Sites::of(inputs);
 
+    volumes::add(&mut board, inputs);
     locations::add_lost(&mut board, inputs, &findings);
     control_plane::add(&mut board, inputs);
     databases::add(&mut board, inputs);
-    volumes::add(&mut board, inputs);
     entries::add(&mut board, inputs);
     services::add_failing_everywhere(&mut board, inputs, &sites);
     locations::add_degraded(&mut board, inputs, &findings);
     services::add_failing_sites(&mut board, inputs, &sites, &findings);
     locations::add_paths(&mut board, inputs);
     locations::add_edges(&mut board, inputs);
+    endpoints::add(&mut board, inputs);
     remainder::add_findings(&mut board, inputs, &findings);
     alarms::add(&mut board, inputs);
     services::add_impact(&mut board, inputs, &sites);
-    remainder::add_alerts(&mut board, inputs);
-    protection::add_undeclared_control_plane(&mut board, &inputs.checks.checks);
+    changes::add_rollback(&mut board, inputs);
+    protection::add_undeclared_control_plane(&mut board, inputs.conditions);
     protection::add(&mut board, inputs.readiness);
-    remainder::add_checks(&mut board, &inputs.checks.checks);
+    remainder::add_conditions(&mut board, inputs.conditions);
 
     board.finish(inputs.now, inputs.has_requests)
 }

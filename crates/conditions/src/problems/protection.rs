@@ -2,41 +2,40 @@
 
 use super::board::Board;
 use super::symptom::{Symptom, Tag};
-use tidegate_api::checks::UNDECLARED_CONTROL_PLANE;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::problems::{ProblemSeverity, ReferenceKind};
 use tidegate_api::render::readiness::{abridged, open_items};
-use tidegate_api::{CheckLine, ItemKind, ItemState, Readiness};
+use tidegate_api::{ItemKind, ItemState, Readiness};
 
 const RUNBOOK: &str = "not-protected";
 const COMMAND: &str = "tidegate readiness";
 
 /// Adds the lack of a `ControlPlane` document, which fails a check and leaves several prerequisites unverified.
-pub(super) fn add_undeclared_control_plane(board: &mut Board, checks: &[CheckLine]) {
-    let (undeclared, _) = UNDECLARED_CONTROL_PLANE;
-    if !checks.iter().any(|check| check.found == undeclared) {
+pub(super) fn add_undeclared_control_plane(board: &mut Board, conditions: &[Condition]) {
+    if !conditions.iter().any(|condition| condition.kind == Kind::ControlPlaneUndeclared) {
         return;
     }
     let symptom = Symptom::new("control-plane-undeclared", ProblemSeverity::Warning, RUNBOOK)
-        .title("The fleet does not say where its servers run")
+        .title(Kind::ControlPlaneUndeclared.entry().title)
         .cause("The configuration has no ControlPlane document.")
         .impact("None yet. It is not known whether Tidegate's servers and store would survive an outage.")
         .next_step("Add a ControlPlane document that says where the servers and the store run.", COMMAND)
-        .explains([Tag::Message(undeclared.to_owned())]);
+        .covers(Kind::ControlPlaneUndeclared)
+        .explains([Tag::Unverified(ItemKind::Servers), Tag::Unverified(ItemKind::Store)]);
     board.add(symptom);
 }
 
 pub(super) fn add(board: &mut Board, readiness: &Readiness) {
-    let (undeclared, declare) = UNDECLARED_CONTROL_PLANE;
     for open in open_items(&readiness.losses) {
         let kind = open.item.kind;
         let losses = abridged(&open.locations, " or ");
         let mut symptom = match &open.item.state {
-            ItemState::Failed { problem, fix } if open.item.is_manual => {
+            ItemState::Failed { fix, .. } if open.item.is_manual => {
                 Symptom::new(format!("manual:{}", kind.name()), ProblemSeverity::Notice, RUNBOOK)
                     .title("A failover would wait for an admin")
                     .impact(format!("None yet. If {losses} fails, the workload is down until an admin acts."))
                     .next_step(fix, COMMAND)
-                    .explains([Tag::Message(problem.clone())])
+                    .covers(Kind::VolumeNeedsAdmin)
             }
             ItemState::Failed { fix, .. } => {
                 Symptom::new(format!("unprotected:{}", kind.name()), ProblemSeverity::Warning, RUNBOOK)
@@ -45,23 +44,24 @@ pub(super) fn add(board: &mut Board, readiness: &Readiness) {
                     .next_step(fix, COMMAND)
                     .caused_by([Tag::Failed(kind)])
             }
-            ItemState::Unverified { reason } => {
-                let mut causes = vec![Tag::Unverified(kind)];
-                if reason.ends_with(declare) {
-                    causes.push(Tag::Message(undeclared.to_owned()));
-                }
+            ItemState::Unverified { .. } => {
                 Symptom::new(format!("unverified:{}", kind.name()), ProblemSeverity::Notice, RUNBOOK)
                     .title(format!("It is not verified that a failover would have {}", need(kind)))
                     .impact(format!("None yet. It is not known whether a failure of {losses} would be handled."))
                     .next_step("If this lasts longer than a restart, repair or add what the cause names.", COMMAND)
-                    .caused_by(causes)
+                    .caused_by([Tag::Unverified(kind)])
             }
             ItemState::Verified { .. } => continue,
         };
         for location in &open.locations {
             symptom = symptom.about(ReferenceKind::Loss, location);
         }
-        board.add(symptom.message(&open.describe()));
+        if kind == ItemKind::Plan {
+            symptom = symptom.covers(Kind::LossUnplanned);
+        } else if kind == ItemKind::Probers {
+            symptom = symptom.covers(Kind::LossUndetected);
+        }
+        board.add(symptom.cause(open.describe()));
     }
 }
 

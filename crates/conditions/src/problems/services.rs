@@ -1,14 +1,16 @@
 //! Problems of single services, and the attribution of failing requests to a problem.
 
 use super::board::Board;
+use super::changes::with_recent_change;
 use super::inputs::Inputs;
 use super::locations::DOWN_RUNBOOK;
 use super::symptom::{Symptom, Tag};
+use crate::diagnosis::Diagnosis;
 use std::collections::BTreeMap;
-use tidegate_api::problems::{AffectedService, ProblemSeverity, ReferenceKind};
+use tidegate_api::problems::{AffectedService, Origin, ProblemSeverity, ReferenceKind};
 use tidegate_api::render::readiness::abridged;
 use tidegate_api::{FailingRequests, ItemKind};
-use tidegate_domain::{Bps, Finding, Health, Mono, RegionIx, ServiceIx, Subject, TrafficStats, Verdict};
+use tidegate_domain::{Bps, EndpointIx, Finding, Health, Mono, RegionIx, ServiceIx, Subject, TrafficStats, Verdict};
 
 const SITE_RUNBOOK: &str = "lying-health-path";
 const MOVES_ON_EVIDENCE: &str = "Tidegate moves traffic once one region is shown to fail while another works.";
@@ -17,7 +19,7 @@ const MOVES_ON_EVIDENCE: &str = "Tidegate moves traffic once one region is shown
 #[derive(Debug, Default)]
 struct Site<'a> {
     endpoints: usize,
-    down: usize,
+    down: Vec<EndpointIx>,
     /// The verdict of the endpoint that went down last.
     last_down: Option<&'a Verdict>,
     requests: u64,
@@ -26,7 +28,7 @@ struct Site<'a> {
 
 impl Site<'_> {
     fn is_down(&self) -> bool {
-        self.down > 0 && self.down == self.endpoints
+        !self.down.is_empty() && self.down.len() == self.endpoints
     }
 
     fn error_rate(&self) -> Bps {
@@ -81,8 +83,8 @@ impl<'a> Sites<'a> {
             let Some(sites) = by_service.get_mut(&endpoint.service) else { continue };
             let site = sites.entry(endpoint.region).or_default();
             site.endpoints += 1;
-            if verdict.health == Health::Down {
-                site.down += 1;
+            if let (Health::Down, Subject::Endpoint(index)) = (verdict.health, verdict.subject) {
+                site.down.push(index);
                 if site.last_down.is_none_or(|last| last.since < verdict.since) {
                     site.last_down = Some(verdict);
                 }
@@ -102,7 +104,7 @@ impl<'a> Sites<'a> {
 pub(super) fn add_failing_everywhere(board: &mut Board, inputs: &Inputs<'_>, sites: &Sites<'_>) {
     let state = &inputs.model.state;
     for (service, by_region) in &sites.by_service {
-        let is_live = |region: RegionIx| !board.explains(&Tag::Lost(region));
+        let is_live = |region: RegionIx| !board.explains(&Tag::Unserved(region));
         let live: Vec<&Site<'_>> =
             by_region.iter().filter(|(region, _)| is_live(**region)).map(|(_, site)| site).collect();
         let with_errors = live.iter().filter(|site| site.has_errors()).count();
@@ -154,8 +156,18 @@ pub(super) fn add_failing_everywhere(board: &mut Board, inputs: &Inputs<'_>, sit
                 "If nobody has fixed it, check its latest release and its dependencies.".to_owned();
         }
         symptom.since = starts.into_iter().min();
-        board.add(symptom);
+        // Slowness everywhere may as well be a slow proxy.
+        if checks_fail || (requests_fail && !has_unreached_backends(inputs)) {
+            symptom = symptom.origin(Origin::Application);
+        }
+        board.add(with_recent_change(symptom, inputs));
     }
+}
+
+/// Whether an edge's own checks fail. Its errors then need not come from the application.
+fn has_unreached_backends(inputs: &Inputs<'_>) -> bool {
+    let edges = inputs.model.entries.values().flat_map(|entry| entry.edges.values());
+    edges.flat_map(|edge| edge.backends.values()).any(|finding| finding.is_failure())
 }
 
 /// The parts that all problems of an application itself share.
@@ -173,7 +185,7 @@ fn application_fault(inputs: &Inputs<'_>, service: ServiceIx, by_region: &SitesB
 }
 
 fn describe_site(region: &str, site: &Site<'_>) -> String {
-    let endpoints = format!("{} of {} endpoints are down", site.down, site.endpoints);
+    let endpoints = format!("{} of {} endpoints are down", site.down.len(), site.endpoints);
     if site.requests == 0 && site.errors == 0 {
         return format!("{region}: no requests are reported, and {endpoints}");
     }
@@ -187,12 +199,15 @@ pub(super) fn add_failing_sites(board: &mut Board, inputs: &Inputs<'_>, sites: &
         for (region, site) in by_region.iter().filter(|(_, site)| site.is_down()) {
             let Some(verdict) = site.last_down else { continue };
             // A lost region already counts its endpoints.
-            if !board.explains(&Tag::Lost(*region)) {
-                let symptom = site_symptom(inputs, *service, *region, "is down", SITE_RUNBOOK)
+            if !board.explains(&Tag::Unserved(*region)) {
+                let diagnosis = Diagnosis::of(model, &site.down, &[*region], verdict.since, inputs.now.mono);
+                let mut symptom = site_symptom(inputs, *service, *region, "is down", SITE_RUNBOOK)
+                    .origin(diagnosis.origin_within_region())
                     .evidence([verdict.evidence(&model.fleet, findings)])
                     .since(verdict.since)
                     .explains([Tag::runbook(DOWN_RUNBOOK)]);
-                board.add(symptom);
+                symptom.problem.cause += &diagnosis.how();
+                board.add(with_recent_change(symptom, inputs));
             }
         }
     }
@@ -220,7 +235,7 @@ fn site_symptom(inputs: &Inputs<'_>, service: ServiceIx, region: RegionIx, state
         .about(ReferenceKind::Region, &region_name)
         .response("Tidegate moves the service's traffic away, if it is healthy in another permitted region.")
         .next_step(next, format!("tidegate explain service {name}"))
-        .caused_by([Tag::Lost(region), Tag::FailsEverywhere(service), Tag::Degraded(region)])
+        .caused_by([Tag::Unserved(region), Tag::FailsEverywhere(service), Tag::Degraded(region)])
         .explains([Tag::FailsIn(service, region), Tag::Disrupts(service)])
         .explains([Tag::Finding("place", format!("{name} in {region_name}"))])
         .explains([ItemKind::Plan, ItemKind::Receivers].into_iter().flat_map(Tag::weakens))
@@ -238,7 +253,7 @@ pub(super) fn add_impact(board: &mut Board, inputs: &Inputs<'_>, sites: &Sites<'
             vec![Tag::LacksPods(*service), Tag::Disrupts(*service)]
         };
         if !tags.iter().any(|tag| board.explains(tag)) {
-            board.add(unexplained_errors(inputs, *service, by_region));
+            board.add(with_recent_change(unexplained_errors(inputs, *service, by_region), inputs));
         }
         board.add_impact(&tags, &AffectedService { service: inputs.service_name(*service), error_bps });
     }
@@ -270,7 +285,11 @@ fn unexplained_errors(inputs: &Inputs<'_>, service: ServiceIx, by_region: &Sites
     let location = if regions.is_empty() { String::new() } else { format!(" in {}", abridged(&regions, ", ")) };
     application_fault(inputs, service, by_region)
         .title(format!("Requests to {name} fail"))
-        .cause(format!("Requests to {name} fail{location}, and no outage is known. The cause may be a bad release."))
+        .cause(format!("Requests to {name} fail{location}, and the cause is not known."))
+        .next_step(
+            format!("Check the logs and the latest release of {name}."),
+            format!("tidegate explain service {name}"),
+        )
         .response(MOVES_ON_EVIDENCE)
         .explains([Tag::Disrupts(service)])
 }

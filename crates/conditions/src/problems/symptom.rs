@@ -2,13 +2,16 @@
 
 use std::fmt::Display;
 use tidegate_api::ItemKind;
-use tidegate_api::problems::{NextStep, Problem, ProblemSeverity, Reference, ReferenceKind};
+use tidegate_api::conditions::{Condition, Kind};
+use tidegate_api::problems::{NextStep, Origin, Problem, ProblemSeverity, Reference, ReferenceKind};
 use tidegate_domain::{ClusterIx, EdgeIx, Millis, Mono, RegionIx, ServiceIx};
 
 /// A fact that a problem accounts for. Tags are only compared, so no message is ever parsed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tag {
-    /// The region is down or unreachable.
+    /// The endpoints of the region fail, for whatever reason.
+    Unserved(RegionIx),
+    /// Nothing shows that anything else in that region works either.
     Lost(RegionIx),
     /// The region is degraded.
     Degraded(RegionIx),
@@ -28,12 +31,12 @@ pub(super) enum Tag {
     Unverified(ItemKind),
     /// The planner's finding of this kind and name.
     Finding(&'static str, String),
-    /// The alerts under this rule.
-    Alert(&'static str),
+    /// Conditions of this kind follow from the problem.
+    Causes(Kind),
     /// The subject of this runbook. Every symptom explains that of its own.
     Runbook(String),
-    /// Exactly this message, which `status` or `check` may repeat.
-    Message(String),
+    /// Each condition of this kind has a more detailed symptom.
+    Covers(Kind),
 }
 
 impl Tag {
@@ -83,6 +86,21 @@ impl Symptom {
         }
     }
 
+    /// A condition as the catalogue describes it.
+    pub(super) fn of(condition: &Condition) -> Self {
+        let entry = condition.kind.entry();
+        let id = match (entry.alert, entry.check) {
+            (Some(alert), _) => format!("alert:{}", alert.name),
+            (None, Some(check)) => format!("check:{}", check.name.replace(' ', "-")),
+            (None, None) => format!("{:?}", condition.kind).to_lowercase(),
+        };
+        let symptom = Self::new(id, entry.severity, entry.runbook)
+            .title(entry.title)
+            .cause(&condition.evidence)
+            .origin(entry.origin);
+        if condition.fix.is_empty() { symptom } else { symptom.next_step(&condition.fix, "tidegate check") }
+    }
+
     pub(super) fn title(mut self, title: impl Into<String>) -> Self {
         self.problem.title = title.into();
         self
@@ -93,9 +111,13 @@ impl Symptom {
         self
     }
 
-    /// Sets the cause to a message that `status` or `check` shows too, so that it is not listed a second time.
-    pub(super) fn message(self, message: &str) -> Self {
-        self.cause(message).explains([Tag::Message(message.to_owned())])
+    pub(super) fn covers(self, kind: Kind) -> Self {
+        self.explains([Tag::Covers(kind)])
+    }
+
+    pub(super) fn origin(mut self, origin: impl Into<Option<Origin>>) -> Self {
+        self.problem.origin = origin.into();
+        self
     }
 
     pub(super) fn since(mut self, since: Mono) -> Self {

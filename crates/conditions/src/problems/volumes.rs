@@ -4,7 +4,7 @@ use super::board::Board;
 use super::inputs::Inputs;
 use super::symptom::{Symptom, Tag};
 use tidegate_api::VolumeLine;
-use tidegate_api::problems::{ProblemSeverity, ReferenceKind};
+use tidegate_api::problems::{Origin, ProblemSeverity, ReferenceKind};
 use tidegate_domain::{Millis, Wall};
 
 /// The phases in which the workload has no pod that serves.
@@ -29,6 +29,7 @@ fn add_pauses(board: &mut Board, inputs: &Inputs<'_>) {
             .title(format!("{name} is stopped while its volumes move"))
             .cause(format!("The volumes of {name} are moving from {from} to {to} ({}).", migration.reason))
             .evidence(migration.progress.clone())
+            .origin(Origin::OwnChange)
             .about(ReferenceKind::Workload, name)
             .response("Tidegate starts the pods in the target once the copy is verified.")
             .next_step(next, "tidegate volumes")

@@ -126,7 +126,7 @@ pub(crate) fn request_reload(
     }
     let has_canary = !validated.row.edge.is_empty();
     if has_canary {
-        answer.messages.insert(0, format!("edge {} tries it first", validated.row.edge));
+        answer.messages.insert(0, format!("proxy {} tries it first", validated.row.edge));
         if edge.has_own_routes {
             answer
                 .messages

@@ -310,6 +310,7 @@ const LISTED_SERVICES_MAX: usize = 16;
 pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
     let finding = |name: String, since: Mono, evidence: &str| Finding {
         kind: "service",
+        site: None,
         name,
         status: "impaired everywhere",
         since,

@@ -210,7 +210,14 @@ pub fn findings(state: &PlannerState, fleet: &Fleet) -> Vec<Finding> {
 
 fn cut_off_finding(cut: &CutOffProber, fleet: &Fleet) -> Option<Finding> {
     let name = fleet.vantages.get(cut.vantage.at())?.name.to_string();
-    Some(Finding { kind: "prober", name, status: "cut off", since: cut.since, evidence: cut_off_message(cut) })
+    Some(Finding {
+        kind: "prober",
+        site: None,
+        name,
+        status: "cut off",
+        since: cut.since,
+        evidence: cut_off_message(cut),
+    })
 }
 
 fn partition_finding(partition: &Partition, fleet: &Fleet) -> Finding {
@@ -222,13 +229,20 @@ fn partition_finding(partition: &Partition, fleet: &Fleet) -> Finding {
         names.len(),
         names.join(", ")
     );
-    Finding { kind: "gossip", name: "of this server".to_owned(), status: "cut", since: partition.since, evidence }
+    Finding {
+        kind: "gossip",
+        site: None,
+        name: "of this server".to_owned(),
+        status: "cut",
+        since: partition.since,
+        evidence,
+    }
 }
 
 fn api_finding(impairment: &ApiImpairment, fleet: &Fleet) -> Option<Finding> {
     let name = fleet.providers.get(impairment.provider.at())?.name.to_string();
     let evidence = api_message(impairment);
-    Some(Finding { kind: "api", name, status: "in trouble", since: impairment.since, evidence })
+    Some(Finding { kind: "api", site: None, name, status: "in trouble", since: impairment.since, evidence })
 }
 
 fn passive_finding(failure: &PassiveFailure, fleet: &Fleet) -> Option<Finding> {
@@ -236,14 +250,21 @@ fn passive_finding(failure: &PassiveFailure, fleet: &Fleet) -> Option<Finding> {
     let region = fleet.regions.get(failure.region.at())?;
     let (status, evidence) = describe_passive_failure(failure)?;
     let name = format!("{} in {}", service.name, region.name);
-    Some(Finding { kind: "place", name, status, since: failure.since, evidence })
+    Some(Finding {
+        kind: "place",
+        site: Some((failure.service, failure.region)),
+        name,
+        status,
+        since: failure.since,
+        evidence,
+    })
 }
 
 fn outlier_finding(outlier: &Outlier, fleet: &Fleet) -> Option<Finding> {
     let (status, evidence) = describe_passive_failure(&outlier.failure)?;
     let name = fleet.endpoints.get(outlier.endpoint.at())?.name.to_string();
     let evidence = format!("{evidence}; its siblings are healthy, so only this endpoint is ejected");
-    Some(Finding { kind: "endpoint", name, status, since: outlier.failure.since, evidence })
+    Some(Finding { kind: "endpoint", site: None, name, status, since: outlier.failure.since, evidence })
 }
 
 /// Describes a path that `failing` of the `total` probers on `side` see failing, and `healthy` of those `elsewhere` do not.
@@ -271,6 +292,7 @@ fn path_finding(failures: &[PathFailure], fleet: &Fleet) -> Option<Finding> {
         if first.recoveries > 0 { format!("; held down until it has been reached for {delay}") } else { String::new() };
     Some(Finding {
         kind: "path",
+        site: None,
         name: format!("from {from} to {}", fleet.regions.get(first.to.at())?.name),
         status: "failing",
         since: first.since,
@@ -305,7 +327,14 @@ fn followed_finding(failure: &FollowedFailure, fleet: &Fleet) -> Option<Finding>
         format!("{before} of the requests failed in {from}, and {rate} in {to} since it took over the traffic")
     };
     let name = fleet.services.get(failure.service.at())?.name.to_string();
-    Some(Finding { kind: "service", name, status: "followed by its problem", since: failure.since, evidence })
+    Some(Finding {
+        kind: "service",
+        site: None,
+        name,
+        status: "followed by its problem",
+        since: failure.since,
+        evidence,
+    })
 }
 
 /// Describes a move, without a full stop: `payroll/eu for edge-de: 34 % moved (voluntary): drained by drain 7`.

@@ -4,7 +4,7 @@ use super::evidence::{ControlPlaneEvidence, GRACE, Member, StoreEvidence};
 use super::servers::RENEW;
 use super::store::{REPAIR_MEMBER, REPAIR_STORE};
 use super::survivors;
-use tidegate_api::CheckLine;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_domain::{Fleet, Mono};
 
 /// Warn when a certificate has fewer days left than this. Matches the alert `TidegateCertificateEnds`.
@@ -12,23 +12,23 @@ const CERTIFICATE_DAYS: i64 = 21;
 
 /// The lines for `tidegate check`. Each is `ok` or a warning, because the items decide whether a loss is unprotected.
 #[must_use]
-pub fn checks(fleet: &Fleet, evidence: &ControlPlaneEvidence, now: Mono) -> Vec<CheckLine> {
+pub fn checks(fleet: &Fleet, evidence: &ControlPlaneEvidence, now: Mono) -> Vec<Condition> {
     if evidence.observed.is_none() {
         return Vec::new();
     }
     let mut lines = server_checks(fleet, evidence);
     if let Some(store) = &evidence.store {
-        lines.extend(store_checks("store", store));
+        lines.extend(store_checks(&STORE, store));
     }
     if let Some(store) = &evidence.global_store {
-        lines.extend(store_checks("global store", store));
+        lines.extend(store_checks(&GLOBAL_STORE, store));
     }
     // A proxy that moves to another server, or a prober that moves to another address, is briefly listed twice.
     let lasting = evidence.duplicates.iter().filter(|duplicate| now.since(duplicate.since) >= GRACE);
     let duplicates: Vec<String> =
         lasting.map(|duplicate| format!("{} runs at {}", duplicate.name, duplicate.addresses.join(" and "))).collect();
     let hint = "stop the copy, or give it a name of its own";
-    lines.push(line("proxies, probers and servers have unique names", &duplicates, "yes", hint));
+    lines.push(line(Kind::DuplicateName, &duplicates, "yes", hint));
     lines
 }
 
@@ -45,7 +45,7 @@ pub fn broken_store_members(evidence: &ControlPlaneEvidence, now: Mono) -> Vec<S
 }
 
 /// A single server has no others to check, and `check` has a line for its own certificate.
-fn server_checks(fleet: &Fleet, evidence: &ControlPlaneEvidence) -> Vec<CheckLine> {
+fn server_checks(fleet: &Fleet, evidence: &ControlPlaneEvidence) -> Vec<Condition> {
     let servers = &evidence.servers;
     let mut problems: Vec<String> = servers.iter().filter_map(|server| server.member.problem()).collect();
     let declared = fleet.control_plane.as_ref().map(|declared| survivors::in_own_cell(fleet, &declared.servers));
@@ -59,7 +59,7 @@ fn server_checks(fleet: &Fleet, evidence: &ControlPlaneEvidence) -> Vec<CheckLin
         return Vec::new();
     }
     let all = format!("{0} of {0}", servers.len());
-    let mut lines = vec![line("every server could lead", &problems, &all, "`tidegate members` lists the servers")];
+    let mut lines = vec![line(Kind::ServerUnfit, &problems, &all, "`tidegate members` lists the servers")];
     if servers.iter().any(|server| server.certificate_days.is_some()) {
         let mut expiring = Vec::new();
         for server in servers {
@@ -70,31 +70,45 @@ fn server_checks(fleet: &Fleet, evidence: &ControlPlaneEvidence) -> Vec<CheckLin
                 Some(_) | None => {}
             }
         }
-        lines.push(line("every server's certificate lasts", &expiring, "yes", RENEW));
+        lines.push(line(Kind::ServerCertificateEnds, &expiring, "yes", RENEW));
     }
     lines
 }
 
-fn store_checks(name: &str, store: &StoreEvidence) -> Vec<CheckLine> {
+/// The kinds of condition that one of the two stores can have.
+struct StoreKinds {
+    alarm: Kind,
+    silent_member: Kind,
+    outdated: Kind,
+}
+
+const STORE: StoreKinds =
+    StoreKinds { alarm: Kind::StoreAlarm, silent_member: Kind::StoreMemberSilent, outdated: Kind::StoreOutdated };
+const GLOBAL_STORE: StoreKinds = StoreKinds {
+    alarm: Kind::GlobalStoreAlarm,
+    silent_member: Kind::GlobalStoreMemberSilent,
+    outdated: Kind::GlobalStoreOutdated,
+};
+
+fn store_checks(kinds: &StoreKinds, store: &StoreEvidence) -> Vec<Condition> {
     let mut lines = Vec::new();
     if let Some(problem) = store.condition.problem() {
-        lines.push(line(&format!("the {name} reports no problem"), &[problem.to_owned()], "", REPAIR_STORE));
+        lines.push(line(kinds.alarm, &[problem.to_owned()], "", REPAIR_STORE));
     }
     if store.members.is_empty() {
         return lines;
     }
     let problems: Vec<String> = store.members.iter().filter_map(Member::problem).collect();
     let all = format!("{0} of {0}", store.members.len());
-    lines.push(line(&format!("every member of the {name} answers"), &problems, &all, REPAIR_MEMBER));
+    lines.push(line(kinds.silent_member, &problems, &all, REPAIR_MEMBER));
     let upgrade = "upgrade the members one at a time";
-    lines.push(line(&format!("the {name}'s version is supported"), &store.outdated, "yes", upgrade));
+    lines.push(line(kinds.outdated, &store.outdated, "yes", upgrade));
     lines
 }
 
-fn line(name: &str, problems: &[String], otherwise: &str, hint: &str) -> CheckLine {
-    let name = name.to_owned();
+fn line(kind: Kind, problems: &[String], otherwise: &str, fix: &str) -> Condition {
     if problems.is_empty() {
-        return CheckLine { name, grade: "ok".to_owned(), found: otherwise.to_owned(), hint: String::new() };
+        return Condition::ok(kind, otherwise);
     }
-    CheckLine { name, grade: "warning".to_owned(), found: problems.join("; "), hint: hint.to_owned() }
+    Condition::warning(kind, problems.join("; ")).with_fix(fix)
 }

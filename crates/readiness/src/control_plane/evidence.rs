@@ -36,12 +36,12 @@ pub struct Member {
     pub name: String,
     /// `HOST:PORT`, or empty.
     pub address: String,
-    pub condition: Condition,
+    pub condition: ComponentHealth,
 }
 
 impl Member {
     #[must_use]
-    pub fn new(name: impl Into<String>, condition: Condition) -> Self {
+    pub fn new(name: impl Into<String>, condition: ComponentHealth) -> Self {
         Self { name: name.into(), address: String::new(), condition }
     }
 
@@ -53,7 +53,7 @@ impl Member {
 
 /// Whether a component could do its job in a failover.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Condition {
+pub enum ComponentHealth {
     #[default]
     Working,
     /// It could not be checked, for this reason.
@@ -64,7 +64,7 @@ pub enum Condition {
     },
 }
 
-impl Condition {
+impl ComponentHealth {
     #[must_use]
     pub fn broken(problem: impl Into<String>, since: Mono) -> Self {
         Self::Broken { problem: problem.into(), since }
@@ -105,7 +105,7 @@ pub struct Server {
 pub struct StoreEvidence {
     pub observed: Mono,
     /// Whether the store as a whole accepts writes.
-    pub condition: Condition,
+    pub condition: ComponentHealth,
     /// The voting members. The embedded store has none.
     pub members: Vec<Member>,
     /// Describes the members whose version is not supported.
@@ -128,16 +128,16 @@ impl ControlPlaneEvidence {
         let mut evidence = Self { observed: Some(now), ..Self::default() };
         for (index, vantage) in model.fleet.vantages.iter().enumerate() {
             let reason = model.ineligible_reason(index, now);
-            let condition = reason.map_or(Condition::Working, |reason| Condition::broken(reason, now));
+            let condition = reason.map_or(ComponentHealth::Working, |reason| ComponentHealth::broken(reason, now));
             evidence.probers.push(Member::new(vantage.name.as_str(), condition));
         }
         let Some(own) = &model.cell else { return evidence };
         for cell in model.fleet.cells.iter().filter(|cell| cell.name.as_str() != own.state.name) {
             let heard = own.heard.get(cell.name.as_str());
             let condition = if heard.is_some_and(|at| now.since(*at) < CELL_REACHABLE_WITHIN) {
-                Condition::Working
+                ComponentHealth::Working
             } else {
-                Condition::broken("it is unreachable, or has no leader or no store", now)
+                ComponentHealth::broken("it is unreachable, or has no leader or no store", now)
             };
             evidence.cells.push(Member::new(cell.name.as_str(), condition));
         }
@@ -166,8 +166,8 @@ impl FaultHistory {
         for duplicate in &mut evidence.duplicates {
             backdate(format!("duplicate {}", duplicate.name), &mut duplicate.since);
         }
-        let mut backdate_fault = |kind: &str, name: &str, condition: &mut Condition| {
-            if let Condition::Broken { since, .. } = condition {
+        let mut backdate_fault = |kind: &str, name: &str, condition: &mut ComponentHealth| {
+            if let ComponentHealth::Broken { since, .. } = condition {
                 backdate(format!("{kind} {name}"), since);
             }
         };
@@ -190,7 +190,7 @@ impl FaultHistory {
 
         // The entry of a dead server is deleted after a minute. That is no news, so broken servers are left out.
         let members = evidence.servers.iter().map(|server| &server.member);
-        let running = members.filter(|member| !matches!(member.condition, Condition::Broken { .. }));
+        let running = members.filter(|member| !matches!(member.condition, ComponentHealth::Broken { .. }));
         let running: BTreeSet<String> = running.map(|member| member.name.clone()).collect();
         if running != self.running_servers {
             self.running_servers = running;

@@ -11,7 +11,7 @@ mod tests;
 
 pub use checks::{broken_store_members, checks};
 pub use evidence::{
-    Condition, ControlPlaneEvidence, DuplicateName, FaultHistory, GRACE, Member, Server, StoreEvidence,
+    ComponentHealth, ControlPlaneEvidence, DuplicateName, FaultHistory, GRACE, Member, Server, StoreEvidence,
 };
 pub(crate) use probers::serving_regions;
 pub use survivors::region_of;
@@ -104,7 +104,7 @@ fn starts_pods_in(loss: &Loss<'_>, cell: &Cell) -> bool {
 }
 
 /// Checks another cell that the failover needs. Its servers and store members are not visible from here.
-fn other_cell(loss: &Loss<'_>, cell: &Cell, condition: &Condition, age_ms: u64, now: Mono) -> ReadinessItem {
+fn other_cell(loss: &Loss<'_>, cell: &Cell, condition: &ComponentHealth, age_ms: u64, now: Mono) -> ReadinessItem {
     let kind = ItemKind::Servers;
     let subject = format!("cell {}", cell.name);
     if let Some(problem) = condition.problem() {

@@ -1,7 +1,7 @@
 //! Checks that the probers that can vote would notice a loss, by the rules that `config check` applies to the
 //! configured ones.
 
-use super::evidence::{Condition, ControlPlaneEvidence, Member};
+use super::evidence::{ComponentHealth, ControlPlaneEvidence, Member};
 use crate::Loss;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::readiness::{ItemKind, ReadinessItem};
@@ -141,7 +141,7 @@ impl Check<'_> {
 }
 
 fn observed(evidence: &ControlPlaneEvidence, name: &str) -> Member {
-    let unknown = |reason: &str| Member::new(name, Condition::Unknown(reason.to_owned()));
+    let unknown = |reason: &str| Member::new(name, ComponentHealth::Unknown(reason.to_owned()));
     // Only the reports of the process that started last are used, and that one may run anywhere.
     if evidence.duplicates.iter().any(|duplicate| duplicate.name == name) {
         return unknown("several processes use its name");

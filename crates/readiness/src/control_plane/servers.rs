@@ -1,6 +1,6 @@
 //! Checks that a server with valid certificates could lead after a loss.
 
-use super::evidence::{Condition, ControlPlaneEvidence, GRACE, Member, Server};
+use super::evidence::{ComponentHealth, ControlPlaneEvidence, GRACE, Member, Server};
 use super::survivors::{self, Survivors};
 use crate::Loss;
 use tidegate_api::readiness::{ItemKind, ReadinessItem};
@@ -85,7 +85,7 @@ fn certificates(loss: &Loss<'_>, evidence: &ControlPlaneEvidence, age_ms: u64, n
         let mut member = server.member.clone();
         if has_expired(server) {
             // No restart looks like an expiry, so it gets no grace.
-            member.condition = Condition::broken("its certificate has expired", Mono(0));
+            member.condition = ComponentHealth::broken("its certificate has expired", Mono(0));
         }
         members.push(member);
     }

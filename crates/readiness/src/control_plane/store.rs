@@ -1,6 +1,6 @@
 //! Checks that a store keeps its quorum and accepts writes after a loss.
 
-use super::evidence::{Condition, ControlPlaneEvidence, MAX_AGE, Member, Server, StoreEvidence};
+use super::evidence::{ComponentHealth, ControlPlaneEvidence, MAX_AGE, Member, Server, StoreEvidence};
 use super::{servers, survivors};
 use crate::Loss;
 use tidegate_api::readiness::{ItemKind, ItemState, ReadinessItem};
@@ -28,7 +28,7 @@ pub(super) fn own_item(
         let mut candidate = server.member.clone();
         if candidate.condition.works() && !reaches_quorum(loss, server, store, declared, now) {
             let cause = format!("{} cannot reach {}", candidate.name, server.unreachable_store_members.join(", "));
-            candidate.condition = Condition::Unknown(cause.clone());
+            candidate.condition = ComponentHealth::Unknown(cause.clone());
             causes.push(cause);
         }
         candidates.push(candidate);
@@ -48,7 +48,7 @@ fn reaches_quorum(loss: &Loss<'_>, server: &Server, store: &StoreEvidence, decla
     let mut members = store.members.clone();
     for member in &mut members {
         if member.condition.works() && server.unreachable_store_members.contains(&member.name) {
-            member.condition = Condition::Unknown("unreachable".to_owned());
+            member.condition = ComponentHealth::Unknown("unreachable".to_owned());
         }
     }
     survivors::count(loss, &members, declared, 0, now).at_least > members.len() / 2

@@ -36,13 +36,17 @@ fn without_locations() -> Fleet {
 }
 
 fn healthy(fleet: &Fleet) -> ControlPlaneEvidence {
-    let members = PROVIDERS.map(|name| Member::new(name, Condition::Working));
+    let members = PROVIDERS.map(|name| Member::new(name, ComponentHealth::Working));
     let server = |member| Server { member, certificate_days: Some(90), ..Server::default() };
     ControlPlaneEvidence {
         observed: Some(NOW),
         servers: members.clone().map(server).to_vec(),
         store: Some(StoreEvidence { observed: NOW, members: members.to_vec(), ..StoreEvidence::default() }),
-        probers: fleet.vantages.iter().map(|vantage| Member::new(vantage.name.as_str(), Condition::Working)).collect(),
+        probers: fleet
+            .vantages
+            .iter()
+            .map(|vantage| Member::new(vantage.name.as_str(), ComponentHealth::Working))
+            .collect(),
         ..ControlPlaneEvidence::default()
     }
 }
@@ -60,8 +64,8 @@ fn protections(fleet: &Fleet, evidence: &ControlPlaneEvidence) -> [Protection; 3
 }
 
 fn warnings(fleet: &Fleet, evidence: &ControlPlaneEvidence) -> Vec<String> {
-    let lines = checks(fleet, evidence, NOW).into_iter().filter(|line| line.grade != "ok");
-    lines.map(|line| line.found).collect()
+    let lines = checks(fleet, evidence, NOW).into_iter().filter(|line| line.is_active());
+    lines.map(|line| line.evidence).collect()
 }
 
 fn store_of(evidence: &mut ControlPlaneEvidence) -> &mut StoreEvidence {
@@ -82,7 +86,7 @@ fn missing_stale_or_undeclared_evidence_is_unverified() {
     assert_eq!(protections(&fleet, &ControlPlaneEvidence::default()), [Unverified; 3]);
     let mut stale = healthy(&fleet);
     store_of(&mut stale).observed = LONG_AGO;
-    store_of(&mut stale).condition = Condition::broken("NOSPACE", LONG_AGO);
+    store_of(&mut stale).condition = ComponentHealth::broken("NOSPACE", LONG_AGO);
     assert_eq!(protections(&fleet, &stale), [Unverified; 3]);
     fleet.control_plane = None;
     assert_eq!(protections(&fleet, &healthy(&fleet)), [Unverified; 3]);
@@ -103,11 +107,11 @@ fn single_server_outside_the_fleet_needs_no_declaration() {
 fn dead_store_member_fails_the_losses_of_the_other_two_after_the_grace() {
     let fleet = fleet();
     let mut evidence = healthy(&fleet);
-    store_of(&mut evidence).members[0].condition = Condition::broken("no answer", NOW);
+    store_of(&mut evidence).members[0].condition = ComponentHealth::broken("no answer", NOW);
     assert_eq!(protections(&fleet, &evidence), [Protected, Unverified, Unverified]);
     assert!(broken_store_members(&evidence, NOW).is_empty());
 
-    store_of(&mut evidence).members[0].condition = Condition::broken("no answer", LONG_AGO);
+    store_of(&mut evidence).members[0].condition = ComponentHealth::broken("no answer", LONG_AGO);
     assert_eq!(protections(&fleet, &evidence), [Protected, Unprotected, Unprotected]);
     assert_eq!(protections(&without_locations(), &evidence), [Unverified; 3]);
     assert_eq!(broken_store_members(&evidence, NOW), ["store member aws: no answer"]);
@@ -129,7 +133,7 @@ fn global_store_is_judged_by_the_locations_of_its_members() {
 fn store_alarm_fails_every_loss() {
     let fleet = fleet();
     let mut evidence = healthy(&fleet);
-    store_of(&mut evidence).condition = Condition::broken("NOSPACE", LONG_AGO);
+    store_of(&mut evidence).condition = ComponentHealth::broken("NOSPACE", LONG_AGO);
     assert_eq!(protections(&fleet, &evidence), [Unprotected; 3]);
 }
 
@@ -151,7 +155,7 @@ fn loss_needs_one_server_that_both_works_and_has_a_valid_certificate() {
     evidence.servers[1].certificate_days = Some(-1);
     assert_eq!(protections(&fleet, &evidence), [Protected; 3]);
     assert_eq!(warnings(&fleet, &evidence), ["azure: expired"]);
-    evidence.servers[2].member.condition = Condition::broken("down", LONG_AGO);
+    evidence.servers[2].member.condition = ComponentHealth::broken("down", LONG_AGO);
     assert_eq!(protections(&fleet, &evidence), [Unprotected, Protected, Protected]);
 }
 
@@ -170,7 +174,7 @@ fn silent_probers_fail_the_loss_that_takes_the_remaining_ones() {
     for (since, expected) in [(NOW, Unverified), (LONG_AGO, Unprotected)] {
         for (vantage, prober) in fleet.vantages.iter().zip(&mut evidence.probers) {
             if Subject::Provider(fleet.provider_of(vantage.region)) != provider(&fleet, "aws") {
-                prober.condition = Condition::broken("never reported", since);
+                prober.condition = ComponentHealth::broken("never reported", since);
             }
         }
         assert_eq!(protections(&fleet, &evidence), [expected, Protected, Protected]);
@@ -193,7 +197,7 @@ fn fault_counts_from_its_first_observation_until_it_ends() {
     let mut history = FaultHistory::default();
     let mut has_failed = |is_broken: bool, after_ms: u64| {
         let now = NOW + Millis(after_ms);
-        let condition = if is_broken { Condition::broken("silent", now) } else { Condition::Working };
+        let condition = if is_broken { ComponentHealth::broken("silent", now) } else { ComponentHealth::Working };
         let mut evidence = ControlPlaneEvidence { probers: vec![Member::new("p", condition)], ..Default::default() };
         history.apply(&mut evidence, now);
         evidence.probers[0].condition.has_failed(now)
@@ -217,9 +221,9 @@ fn loss_of_this_cell_needs_the_other_cells_instead_of_its_own_servers() {
     let mut evidence = healthy(&fleet);
     evidence.servers.truncate(1);
     store_of(&mut evidence).members.truncate(1);
-    evidence.cells = vec![Member::new("azure", Condition::Working), Member::new("gcp", Condition::Working)];
+    evidence.cells = vec![Member::new("azure", ComponentHealth::Working), Member::new("gcp", ComponentHealth::Working)];
     assert_eq!(protections(&fleet, &evidence), [Protected; 3]);
-    evidence.cells[1].condition = Condition::broken("silent", LONG_AGO);
+    evidence.cells[1].condition = ComponentHealth::broken("silent", LONG_AGO);
     assert_eq!(protections(&fleet, &evidence), [Unprotected, Protected, Protected]);
 }
 
@@ -244,7 +248,7 @@ fn workers_need_probers_of_two_providers_although_one_moves_traffic() {
     assert_eq!(of_probers(&evidence), [Protected, Protected]);
     for (vantage, prober) in fleet.vantages.iter().zip(&mut evidence.probers) {
         if Subject::Provider(fleet.provider_of(vantage.region)) != provider(&fleet, "gcp") {
-            prober.condition = Condition::broken("never reported", LONG_AGO);
+            prober.condition = ComponentHealth::broken("never reported", LONG_AGO);
         }
     }
     assert_eq!(of_probers(&evidence), [Protected, Unprotected]);

@@ -5,7 +5,7 @@ use crate::world::World;
 use tidegate_controller::{Model, StoreState};
 use tidegate_domain::Mono;
 use tidegate_readiness::Evidence;
-use tidegate_readiness::control_plane::{Condition, Member, Server, StoreEvidence};
+use tidegate_readiness::control_plane::{ComponentHealth, Member, Server, StoreEvidence};
 use tidegate_readiness::traffic::{ProxyState, ProxyStream};
 
 impl World {
@@ -87,6 +87,6 @@ impl World {
     }
 }
 
-fn condition(works: bool, now: Mono) -> Condition {
-    if works { Condition::Working } else { Condition::broken("it does not answer", now) }
+fn condition(works: bool, now: Mono) -> ComponentHealth {
+    if works { ComponentHealth::Working } else { ComponentHealth::broken("it does not answer", now) }
 }

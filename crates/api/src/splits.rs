@@ -1,0 +1,39 @@
+//! Shares of traffic, which several responses list.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A class and a share.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ClassShare {
+    /// Class name, such as `payroll/open`.
+    pub class: String,
+    /// Client group.
+    pub group: String,
+    /// Share in basis points.
+    pub share_bps: u16,
+}
+
+/// One split.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SplitLine {
+    /// Class name, such as `payroll/eu`.
+    pub class: String,
+    /// Client group.
+    pub group: String,
+    /// `routed`, `wrong-jurisdiction` (451) or `no-place` (503).
+    pub serving: String,
+    /// Shed share in basis points.
+    pub shed_bps: u16,
+    /// Regions and their shares.
+    pub weights: Vec<RegionShare>,
+}
+
+/// A region and its share.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RegionShare {
+    /// Region name, such as `aws/us-east-1`.
+    pub region: String,
+    /// Share in basis points.
+    pub share_bps: u16,
+}

@@ -1,0 +1,47 @@
+//! Problems that Tidegate's own changes of the configuration have caused, or may have.
+
+use super::board::Board;
+use super::inputs::Inputs;
+use super::symptom::Symptom;
+use tidegate_api::problems::{Origin, ProblemSeverity};
+use tidegate_domain::{Millis, Revision, RolloutStage};
+
+/// A fault that begins this soon after a rollout may be its effect.
+const SOON_AFTER: Millis = Millis(30_000);
+/// A rollback is listed for this long.
+const ROLLBACK_SHOWN: Millis = Millis(60_000);
+
+/// Names a rollout that came just before the symptom. A wrong port or route looks like a failing application, so the
+/// symptom then claims no origin.
+pub(super) fn with_recent_change(mut symptom: Symptom, inputs: &Inputs<'_>) -> Symptom {
+    let Some(rollout) = &inputs.model.rollout else { return symptom };
+    let now = inputs.now;
+    let age = symptom.since.map_or(Millis(0), |since| now.mono.since(since));
+    let began_after = rollout.at + age <= now.wall;
+    let began_soon = rollout.ended.is_none_or(|ended| now.wall <= ended + SOON_AFTER + age);
+    let is_in_effect = rollout.from != Revision::default() && rollout.stage != RolloutStage::RolledBack;
+    if !(is_in_effect && began_after && began_soon) {
+        return symptom;
+    }
+    let observed = symptom.problem.cause.trim_end_matches('.');
+    let change = format!("rollout #{} by {} ({})", rollout.id, rollout.by.0, rollout.reason);
+    symptom.problem.cause = format!("{observed}. Tidegate's configuration had just changed, so check {change} too.");
+    symptom.origin(None)
+}
+
+/// Accounts for the errors that the users of a canary have just seen.
+pub(super) fn add_rollback(board: &mut Board, inputs: &Inputs<'_>) {
+    let Some(rollout) = &inputs.model.rollout else { return };
+    let is_recent = rollout.ended.is_some_and(|ended| inputs.now.wall < ended + ROLLBACK_SHOWN);
+    if rollout.stage != RolloutStage::RolledBack || !is_recent {
+        return;
+    }
+    let symptom = Symptom::new("rollback", ProblemSeverity::Notice, "bad-rollout")
+        .title(format!("Rollout #{} was rolled back", rollout.id))
+        .cause(&rollout.why)
+        .origin(Origin::OwnChange)
+        .impact(format!("Only the proxy {} was sent the change.", rollout.edge))
+        .response("Tidegate has sent that proxy the earlier configuration.")
+        .next_step("Correct the change, and apply it again.", "tidegate config history");
+    board.add(symptom);
+}

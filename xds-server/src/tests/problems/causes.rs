@@ -1,0 +1,78 @@
+//! Tests that a diagnosis claims only what the probes show.
+
+use super::*;
+use tidegate_api::Origin;
+use tidegate_conditions::status;
+use tidegate_domain::ProbeFailure::{NoConnection, Refused, Status};
+
+#[tokio::test]
+async fn failing_application_is_not_blamed_on_its_cloud() -> Result<()> {
+    let mut scene = Scene::of(three_clouds()?).await?;
+    scene.lose_aws()?;
+    assert_eq!(scene.only_problem().origin, Some(Origin::Cloud));
+    for (failure, how) in [(Status(503), "HTTP 503"), (Refused, "connection refused")] {
+        for prober in 0..3 {
+            scene.report(prober, Some(failure));
+        }
+        let problem = scene.only_problem();
+        assert_eq!(problem.origin, Some(Origin::Application));
+        assert!(problem.cause.starts_with(&format!("shop fails its health check in aws/eu ({how}).")), "{problem:#?}");
+        assert!(!problem.next_step.text.contains("status page"), "{problem:#?}");
+        assert!(status::unhealthy(&scene.model, scene.now.mono)[0].evidence.contains(how));
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn endpoints_that_work_from_inside_point_to_the_network() -> Result<()> {
+    let mut scene = Scene::of(three_clouds()?).await?;
+    scene.lose_aws()?;
+    scene.report(0, None);
+    assert_eq!(scene.only_problem().origin, Some(Origin::Network));
+    Ok(())
+}
+
+#[tokio::test]
+async fn ambiguous_observations_claim_no_origin() -> Result<()> {
+    let mut scene = Scene::of(three_clouds()?).await?;
+    scene.lose_aws()?;
+    scene.report(0, Some(NoConnection));
+    assert_eq!(scene.only_problem().origin, None, "dead hosts or a firewall");
+    Arc::make_mut(&mut scene.model.reports).fill(None);
+    assert_eq!(scene.only_problem().origin, None, "the server hears nobody");
+    scene.lose_aws()?;
+    Arc::make_mut(&mut scene.model.fleet).vantages[0].region = GCP;
+    assert_eq!(scene.only_problem().origin, None, "aws has no prober");
+    Ok(())
+}
+
+#[tokio::test]
+async fn one_dead_endpoint_is_a_warning() -> Result<()> {
+    let second = "endpoints: [{ name: second, region: aws/eu, host: 127.0.0.1, port: 7309 }, ";
+    let mut scene =
+        Scene::of(server_with(vec![("fleet.yaml".to_owned(), documents().replace("endpoints: [", second))])?).await?;
+    for verdict in Arc::make_mut(&mut scene.model.verdicts) {
+        if scene.model.fleet.subject_name(verdict.subject) == "second" {
+            verdict.health = Health::Down;
+        }
+    }
+    let problem = scene.only_problem();
+    assert_eq!((problem.title.as_str(), problem.severity), ("1 of 4 endpoints is down", ProblemSeverity::Warning));
+    assert_eq!(status::unhealthy(&scene.model, scene.now.mono)[0].what, "1 of 4 endpoints");
+    Ok(())
+}
+
+#[tokio::test]
+async fn running_failover_is_in_the_status() -> Result<()> {
+    let scene = Scene::of(three_clouds()?).await?;
+    let databases = ["steady", "fencing"].map(|phase| DatabaseLine {
+        name: "orders".into(),
+        phase: phase.into(),
+        ..Default::default()
+    });
+    assert_eq!(
+        status::moves(&scene.model, databases.iter(), &[]),
+        ["database orders is changing its primary: fencing"]
+    );
+    Ok(())
+}
