@@ -4,6 +4,9 @@
 //! `cargo xtask bench plan [FILTER] [--json FILE]` exits with 1 if a target in `targets.toml` is missed. With `FILTER`,
 //! it measures only the steps whose ID contains that text. Under `cargo test` each step runs once, so the benchmark
 //! keeps working.
+//!
+//! The generated fleets have 30 regions, and unless they are marked as sampled, they probe all their endpoints, which a
+//! real fleet with 1,000 services does not.
 
 #[path = "../tests/decisions/planner/support/mod.rs"]
 mod support;

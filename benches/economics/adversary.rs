@@ -1,5 +1,20 @@
 //! Tests the controller on 15 days of prices set by an adversary that sees where the load is, with 2, 3 and 9 sites
 //! and every migration cost.
+//!
+//! The adversaries are cruel, expensive after 30 min, break-even, near ties, and +35% for 8 h. The targets were set for
+//! adversaries that were trained on a model, which do less harm than those that watch the real controller. These are
+//! the cost ratios with seed 1:
+//!
+//! | Policy | All days, mean/p95/worst | Worst against each adversary |
+//! |---|---|---|
+//! | Target | | 3.63; 3.43; 2.94; 1.03; 1.76 |
+//! | Tidegate | 1.050/1.148/1.418 | 3.628; 3.11; 2.06; 1.02; 1.43 |
+//! | Tidegate, watched | | 4.66; 4.37; 2.39; 1.02; 1.54 |
+//! | `work-function` | 1.0594/1.179/1.843 | 4.23; 3.97; 2.69; 1.03; 1.58 |
+//! | `rent-or-buy` | 1.0579/1.161/1.418 | 5.49; 5.03; 3.06; 1.03; 1.68 |
+//! | `four-hour` | 1.203/1.948/3.154 | |
+//! | `greedy-20-dwell` | 1.702/4.313/12.371 | |
+//! | `greedy` | 3.387/12.251/34.336 | |
 
 use crate::gates::Gates;
 use crate::training_model::{Model, advice};

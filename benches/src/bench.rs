@@ -15,6 +15,19 @@
 //! - `cells`: partitions between cells, and the takeover of a lock.
 //! - `dns`: moving clients off a dead or drained edge, and `dns-server` compared with gdnsd.
 //! - `readiness`: predictions compared with the losses that they predict, a drill, and the residency report.
+//!
+//! `failover` compares Tidegate with a static Envoy. Only the two proxies with its location and classes are compared,
+//! and requests in flight at the fault are left out.
+//!
+//! `failover --tls` adds the TLS rows. Those use HTTPS, mTLS to the backends and the derived connect timeout, which is
+//! 250 ms here. With unoptimised programs, `--tls` saturates two cores: Envoy then falls seconds behind, and GETs fail.
+//!
+//! In the recorded runs of `stories`, no request reached a drained or forbidden region. With two providers dead, no
+//! top-priority GET failed, none failed after the ACK, and no limit was exceeded. The returning server sent nothing
+//! empty or older.
+//!
+//! `cargo xtask bench timings` judges ten times that end-to-end tests measure, such as a new leader's takeover and the
+//! response to a dead etcd member. It uses the development profile, and has no recorded result.
 
 mod cells;
 mod chaos;

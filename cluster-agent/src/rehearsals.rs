@@ -1,4 +1,12 @@
 //! Paces the dry runs of all workloads, and keeps their results for the reports.
+//!
+//! The agent makes a dry run for each scaled workload every 15 s, with the Cluster's `podsMax` as the count. If that is
+//! refused, it finds the highest count that is accepted, so a rule that caps replicas fails only the losses that need
+//! more. At most 16 workloads are rehearsed in a second, and none starts while a real write is in flight. No plan
+//! depends on their results.
+//!
+//! RBAC cannot tell a dry run of a pod from a real request, so the chart refuses `rehearsePods` without
+//! `admissionPolicy`.
 
 use crate::Key;
 use crate::desired::Desired;

@@ -1,6 +1,22 @@
 //! Decides the writes for one workload and detects conflicts. A pure state machine: no I/O, and time is an argument.
 //!
 //! `steps` finds the next write. This module holds it back while someone else's change must be respected.
+//!
+//! These cases are special:
+//!
+//! - Without a leader, no count is reduced. During `automation pause`, none is lowered, and no pod that was removed by
+//!   hand is restored, even in an outage.
+//! - An autoscaler's floor is the minimum that its owner last gave it. KEDA rejects 0 when its only triggers are CPU or
+//!   memory.
+//! - `tidegate/pause-scaling` raises an alarm, and a drain that needs more of that workload's pods is refused.
+//! - A minimum that is given back is not lowered during a pause or, with `nobody`, while a cluster of the workload is
+//!   down. A removed Placement is given back only by an agent that runs at the time.
+//! - An autoscaler that is pointed at another workload keeps its minimum, and `tidegate/original` has the owner's.
+//! - A Deployment that an operator, an Argo Rollout (`workloadRef`) or a Flagger Canary controls is not scaled, and
+//!   raises an alarm until it has `scaledBy: nobody`.
+//! - A canary Deployment behind the same Service gets traffic but is never scaled, so a drain leaves its pods running.
+//! - When a forbidden cluster is permitted again, the owner's KEDA pause returns. A Deployment's original pods do not,
+//!   and a warning says so.
 
 mod ownership;
 mod setup;

@@ -1,5 +1,10 @@
 //! The file shared by a database's agents and the servers: a single document of kind `Database`. It is kept outside the
 //! fleet's directory (`docs/how-to/databases.md`).
+//!
+//! If a database declares a `load`, every member needs a `capacity`, and one that is too small is not promoted. A
+//! standby whose region is not known to be healthy shows as `degraded`. It can be promoted, but an equally advanced
+//! healthy one is preferred. Servers and agents reread the file within two seconds, and ignore an invalid one with a
+//! warning.
 
 mod external;
 

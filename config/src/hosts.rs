@@ -2,6 +2,15 @@
 //!
 //! DNS sees only the host, and no port, header, token or path. A name may therefore lead only to edges that are
 //! permitted for all of these classes. The rules are those of the module `selection` in `tidegate-translate`.
+//!
+//! These classes count:
+//!
+//! - A class has `match: { host }` for it: that class, and each class of another selector that has the same countries
+//!   or fewer.
+//! - No class has: each class that is not selected by host, and the class of unmatched requests.
+//! - A route has a `backendRef`: also the other service's class of the same name.
+//! - Services on several listeners cover the host: those of each. A TCP service, or one without `domains`, covers every
+//!   host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::redirect::covers;

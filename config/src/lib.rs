@@ -3,6 +3,24 @@
 //! This crate defines the file format (`apiVersion: tidegate/v1`), validation, the revision hash, fleet comparison and
 //! the shipped examples. Unknown keys and values that would need rounding are rejected. Policy files are passed on
 //! without being evaluated.
+//!
+//! # Limits
+//!
+//! - Endpoints. A workload counts once for each permitted cluster: 120,000.
+//! - Targets at the full rate: provider APIs, edges' addresses, and all endpoints or their sample: 4,000.
+//! - Services: 20,000.
+//! - One configuration, policy or database file: 32 MiB.
+//! - All files that one command sends, as JSON: 32 MiB.
+//! - All files: 10,000 files and 1 GiB, in 8 levels.
+//! - One document: 2,000,000 keys and values, in 64 levels.
+//! - A secret, certificate, `Signals` or target list file: 16 MiB.
+//! - Providers, areas, regions, probers, references, client groups, clusters, DNS names and zones: 65,000 each.
+//! - Classes, a cluster's `podsMax`: 1,000,000 each.
+//! - Ranges in `addresses.allow` or `addresses.deny`: 1,000 each.
+//! - `Access`: entries in `roles`, and `oidc.scopes`: 1,000, and 32.
+//! - A route's `backendRefs`: 16.
+//! - Entries in a list of `cors`, or in `jwt.allowedOrigins`: 64.
+//! - A name: 63 characters, or 253 for a DNS name.
 
 // The fuzz target includes `tests/corpus/invariants.rs` too, so that file names this crate as an outsider would.
 #[cfg(test)]

@@ -1,6 +1,17 @@
 //! Separates a narrowing of residency from the rest of a configuration change, so that it can be committed first.
 //!
 //! Servers rebuild the fleet from its stored files, so the result is the old files with the narrowing written in.
+//!
+//! Each kind of narrowing applies this first:
+//!
+//! - A class's `permitted` loses a country: the countries that both configurations permit. If none of them has an
+//!   endpoint, the new list.
+//! - Requests get another class with fewer countries: the service's `classes` and `unmatched`, or the sidecar's
+//!   `outbound`.
+//! - The policy denies a move that it allowed: the whole new policy.
+//!
+//! The narrowing becomes a revision of its own, which stays if the rest fails. If it cannot be separated, failing
+//! probes are only warnings.
 
 use crate::bundle::is_bundle_file;
 use crate::compare::permitted_for_request;

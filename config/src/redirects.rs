@@ -1,4 +1,12 @@
 //! Finds the redirects that take a restricted class to a wider one, or out of the fleet.
+//!
+//! A redirect is refused if it can lead to a wider class, as when it loses the class's host, path prefix or token. With
+//! `jwt.from.queryParam`, every redirect counts as losing the token, because proxies never copy it into the new URL. A
+//! token's cookie is taken to arrive again at the same origin, so set it with `Path=/`. A `Location` header that the
+//! route sets counts as its URL. A redirect to a host outside the fleet gets a warning. The domain `*` counts as
+//! covering a host only if the fleet names another under the same second-level domain. If a stored revision has a
+//! redirect into a wider class, or the policy or a deny creates one, an alarm names it. A 307 or 308 then gets 451,
+//! because clients would send the body again.
 
 use tidegate_domain::redirect::is_below;
 use tidegate_domain::{ClassIx, ClassMatch, Fleet, Header, Permitted, RedirectOutcome, Service, ServiceIx};

@@ -1,5 +1,18 @@
 //! Parsers for values with units: `500ms`, `60 %`, `200 rps`, `$0.35`, `2026-12-24T00:00:00Z`. Values that would need
 //! rounding are rejected.
+//!
+//! The units have these limits:
+//!
+//! | Unit | Examples | Limits |
+//! |---|---|---|
+//! | Duration, also in flags | `500ms`, `1.5s`, `1h30m`, `7d`, `none` | Whole milliseconds, up to 3,660 days |
+//! | Share | `60 %` | Two decimals |
+//! | Load | `200 rps` | Three decimals, up to 10⁹ |
+//! | Cost | `$0.35` | Twelve decimals, up to $10⁹ |
+//! | Size | `4 KB`, `1.5 TB` | Up to 10,240 TB, in powers of 1,024, as providers bill |
+//! | Power, carbon | `120 W`, `350 g/kWh` | Up to 100,000 W and 2,500 g/kWh |
+//! | Time | `2026-12-24T00:00:00Z` | Needs a time of day and a zone |
+//! | Country | `DE` | ISO 3166-1 alpha-2, so not `UK` or `EU` |
 
 use tidegate_domain::{Bps, GB, MilliRps, Millis, PicoDollars, Wall};
 

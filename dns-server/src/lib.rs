@@ -2,6 +2,13 @@
 //!
 //! This crate holds the sockets, files and metrics. The decisions are in `tidegate-dns`, and the probes are those of
 //! `health-prober`.
+//!
+//! A deployment has these limits:
+//!
+//! - `--listen` refuses a wildcard, because a reply could then leave from another address than the query went to.
+//! - To probe a `hostname` group, a DNS server needs a working resolver on its host.
+//! - Several processes may share a name and an address if they list the same servers. One that has lost all of them
+//!   goes unnoticed in `tidegate dns` while another is connected, but raises `TidegateDnsServerNoLeader`.
 
 pub mod cli;
 mod feed;

@@ -1,4 +1,14 @@
 //! The start of a client's connection: the PROXY protocol header and the TLS handshake.
+//!
+//! Envoy differs in these cases:
+//!
+//! | Case | Envoy | `edge-proxy` |
+//! |---|---|---|
+//! | Its own certificate is expired | Loads it | Refuses the configuration, or keeps the previous file |
+//! | Its own certificate is not valid yet | Serves it | Refuses the configuration, or keeps the previous file |
+//! | A certificate is X.509 version 1 | Accepted | The handshake fails |
+//! | A client offers only `http/1.0` by ALPN | Served | The handshake fails |
+//! | A PROXY v2 header names no address family | Closed | Served, with the load balancer's address |
 
 use crate::client_certificate::ClientCertificate;
 use crate::model::ServiceListener;

@@ -1,4 +1,13 @@
 //! Verifies tokens against an issuer's public keys, by Envoy's rules.
+//!
+//! Envoy differs in these cases:
+//!
+//! | Case | Envoy | `edge-proxy` |
+//! |---|---|---|
+//! | A token has the wrong audience | 401 or 403 | 401 |
+//! | A token's audience is `https://shop/`, and `audiences` lists `shop` | Accepted | 401 |
+//! | A token's `jti` is not a string | 401 | Accepted |
+//! | Two spaces follow `Bearer` | Routes the request as one without a token | 401 |
 
 mod cache;
 mod presented;

@@ -3,6 +3,8 @@
 //! The file holds a magic line, the body's SHA-256 in hex, and the body. It is written to a temporary name, synced and
 //! renamed. A file with a wrong hash, format, client group or content is moved aside for inspection, and the edge
 //! starts empty.
+//!
+//! The state is saved in the background, with a pause between writes of about a second per 4 MiB, and at most 5 s.
 
 use crate::metrics::Metrics;
 use bytes::Bytes;

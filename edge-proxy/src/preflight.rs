@@ -3,6 +3,8 @@
 //!
 //! A server's first response is not checked. It is no change, and rejecting it would leave the edge with nothing. The
 //! edge then retries ports and files until they are usable.
+//!
+//! A canary refuses a wrong upstream name or CA at once. An Envoy is rolled back only through its failing requests.
 
 use crate::listen::Listeners;
 use crate::model::{self, InvalidResourceError, ListenerSpec};

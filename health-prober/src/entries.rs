@@ -2,6 +2,11 @@
 //!
 //! The results name certificates, DNS servers and regions, which do not fit in a gossiped report. So they go to every
 //! server over gRPC.
+//!
+//! A round takes the longest health check interval of the name's edges and services, and at least 1 s. DNS is probed in
+//! every fifth round, and the delegation in every thirtieth. Rounds slow down to fit in a tenth of `probeBudget`.
+//!
+//! For a wildcard, the probed host is `tidegate-probe` in place of `*`.
 
 mod certificate;
 mod dns;

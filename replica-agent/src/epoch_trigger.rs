@@ -3,6 +3,12 @@
 //!
 //! It protects work that spans a failover. It is not a fence, because a partitioned old primary knows only its own
 //! epoch.
+//!
+//! To install it, run `replica-agent epoch-trigger --dbname app --table salaries` on the primary. With the shipped
+//! units, add `--run /run/tidegate-database`.
+//!
+//! A long job reads `select epoch from tidegate.epoch` when it starts, and runs `set tidegate.epoch = 7` with that
+//! value on each connection. After a failover, its writes fail with SQLSTATE `TG001`.
 
 use crate::sql::Sql;
 use anyhow::anyhow;

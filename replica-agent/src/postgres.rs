@@ -1,4 +1,17 @@
 //! The PostgreSQL engine: wires up the event loop and the gate.
+//!
+//! The agent manages these settings:
+//!
+//! - `listen_addresses`, `port`, socket settings, `hot_standby`, `recovery_target*`, `primary_conninfo`,
+//!   `primary_slot_name`: pins them.
+//! - `synchronous_standby_names`, `wal_keep_size`, `wal_receiver_timeout`, `wal_retrieve_retry_interval`: sets them,
+//!   but `ALTER SYSTEM` and lines after its `include_if_exists` win.
+//! - `client_min_messages`: sets it to `notice`, because a warning tells the gate that a commit's wait was cancelled.
+//! - `max_connections`, `max_worker_processes`, `max_wal_senders`, `max_prepared_transactions`,
+//!   `max_locks_per_transaction`: restarts a standby with the primary's limit if its own is lower.
+//! - `max_standby_streaming_delay`: ends the readers that hold up replay during a failover.
+//!
+//! While the restore of a dump locks the schema `tidegate`, lag appears to grow and can block an asynchronous failover.
 
 use crate::agent::{self, AgentDeps, DataDir, RunningAgent};
 use crate::args::{BootstrapArgs, RunArgs};

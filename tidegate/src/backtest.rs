@@ -1,4 +1,8 @@
 //! Output and exit codes of `backtest`, `policy diff` and `policy test`. None needs a server.
+//!
+//! `backtest` exits with 4 if the policy is invalid or leaves a class without a region, and with 6 if Tidegate broke a
+//! rule. `policy diff` prints `INCONCLUSIVE` if only the texts differ. Without a fleet, rules that name the user's own
+//! classes have no effect.
 
 use crate::args::Output;
 use crate::args::backtest::{Backtest, PolicyDiff, PriceArgs, ReplayArgs};

@@ -1,4 +1,7 @@
 //! `check`: the server's own checks, and those of DNS and certificates that this command runs where the operator is.
+//!
+//! `tidegate check` exits with 1 if a check fails, or with 5 if one still fails after `--wait`. A missing proxy is only
+//! a warning, and a loss that is only unverified changes no exit code.
 
 mod delegation;
 mod findings;

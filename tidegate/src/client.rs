@@ -2,6 +2,9 @@
 //!
 //! It never sends a token in plaintext to another host unless told to, and never follows a redirect from TLS to
 //! plaintext.
+//!
+//! With several servers, a change goes only to one that has just answered `/healthz`. The client waits 3 s for each,
+//! and 10 s for the last, so a frozen server never receives the change.
 
 use crate::args::Global;
 use crate::failure::Failure;

@@ -1,4 +1,14 @@
 //! Named contexts: the `context` command, and the choice between a context and explicit settings.
+//!
+//! On an existing context, `context set` changes only what you give. To add a server, you must give the credentials and
+//! any `--insecure-plaintext` again.
+//!
+//! A flag or its environment variable overrides the context's setting, but `--context` ignores the variables for the
+//! token and TLS files. A session from `tidegate login` replaces the context's token file until `tidegate logout`, even
+//! after it has expired.
+//!
+//! Naming only a server uses no context. If `TIDEGATE_SERVER` conflicts with `--context`, the command fails, so that a
+//! forgotten variable cannot redirect a drain. `tidegate bootstrap` and `tidegate patroni` ignore contexts.
 
 pub(crate) mod file;
 pub(crate) mod session;

@@ -1,4 +1,17 @@
 //! `cost`: cost by region, spending, and the sources of the figures.
+//!
+//! In `cost explain`, `MAX SHARE` is the most that the region could take before `providerShareMax`, and an `x` marks
+//! one that cannot receive more traffic. The decision's cost of the move can be higher than the table's, because it
+//! counts the more expensive direction.
+//!
+//! The columns of `cost report` are:
+//!
+//! - `PAID`: running and moving costs, including priced carbon and latency.
+//! - `BEST`: the cheapest sequence of the evaluated placements, in hindsight. It obeys a carbon ceiling, so it can
+//!   exceed the cost of staying.
+//! - `BOUND`: the upper bound on `PAID`. It is loose in the first hours.
+//! - `FORGONE`: what blocked moves would have saved, not counting the cost of moving.
+//! - `THIS MONTH`: the costs that providers bill, compared with the service's budget.
 
 mod breakdown;
 mod export;

@@ -1,6 +1,12 @@
 //! `tidegate demo`: writes a fleet as `init` does, runs it as `dev` does, and disturbs it under load.
 //!
 //! Every figure comes from the demo's clients and backends. None comes from the server, which is what is being judged.
+//!
+//! The exit code is 0 if every check passed, and 130 after Ctrl-C. It is 1 if a check failed or the fleet could not
+//! start, and the directory then stays with the logs, if a process had started.
+//!
+//! After the kill, the proxy retries in another permitted region even before the probers have voted. The cost page
+//! shows a loss, because it compares with having stayed in the cloud that died.
 
 mod checks;
 mod load;

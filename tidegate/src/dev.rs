@@ -1,4 +1,20 @@
 //! `tidegate dev`: runs a whole fleet on one machine, as child processes on loopback.
+//!
+//! `tidegate dev DIR` starts a `dns-server` on a free loopback port for each server of the fleet's zones, and prints a
+//! `dig` command. Give each group its own loopback address, such as `addresses: [127.0.0.2]`, and its proxy listens
+//! there. To see a failover, freeze a proxy with `kill -STOP PID`, and resume it with `kill -CONT PID`. An installation
+//! from source needs `cargo xtask install dns-server` for that.
+//!
+//! `dev` looks for the programs beside `tidegate`, then on `PATH`, and they end with it. It restarts any that exits,
+//! except a backend.
+//!
+//! - Vantages must be on loopback.
+//! - The edge of the alphabetically first client group has the configured ports, and the others get free ones.
+//! - A loopback `Reference` at which nothing listens gets a stand-in, even with `--no-backends`, because probers vote
+//!   only while they reach their references.
+//! - An edit of the Signals file needs a restart, and an edit of a price file does not.
+//! - It applies the directory when it starts, also over a restored store.
+//! - It adds the context `dev` while it runs, which becomes current only if there is none.
 
 pub(crate) mod backend;
 pub(crate) mod children;

@@ -1,4 +1,11 @@
 //! `drill`: starts a drill and follows it to its report, and lists, stops and reports drills.
+//!
+//! The exit codes are:
+//!
+//! - 0: the drill was completed or, with `--no-wait`, has started.
+//! - 1: it ended early or is incomplete.
+//! - 3: the dry run would be accepted.
+//! - 6: it was refused: TG-2023 or TG-2001.
 
 mod text;
 

@@ -1,4 +1,7 @@
 //! `clusters`, `workloads` and `explain workload`.
+//!
+//! `SERVING` counts the pods needed for current traffic, `INCOMING` those for traffic waiting to move in, and `STANDBY`
+//! those kept for an outage.
 
 use crate::args::Output;
 use crate::client::Client;

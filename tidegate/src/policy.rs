@@ -1,5 +1,7 @@
 //! `policy check`: compiles the policy, runs its tests and lists every move that it denies. That includes moves which
 //! the configuration's permitted sets forbid anyway.
+//!
+//! `policy test` exits with 4 if a test fails or two share a name, and with 2 if there are none.
 
 use crate::args::{Output, PolicyVerb};
 use crate::config_files::load;

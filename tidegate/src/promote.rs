@@ -1,4 +1,16 @@
 //! `switchover` and `promote`: sends the command and waits until writes are served again.
+//!
+//! A refusal exits with 6, or with 4 for a forbidden region. A switchover is refused for up to 4 s after the store has
+//! answered the primary late, because the standbys have then promised not to take over.
+//!
+//! If the old primary needs more than about 5 s to stop and report its position, the database can be BLOCKED until it
+//! has. `switchover` prints the cause and keeps waiting. It exits with 6 if the database is still BLOCKED after
+//! `--timeout`.
+//!
+//! If the old primary dies or its agent falls silent before it has reported, the switchover becomes a failover to the
+//! most up-to-date eligible member. That can lose writes with asynchronous replication. The command exits with 6 if
+//! that failover may have lost writes, or if a member other than the target serves. It exits with 5 if `--timeout` ends
+//! without an outcome, or with no server answering.
 
 use crate::args::{DatabaseArgs, Output, Promote};
 use crate::client::Client;

@@ -1,4 +1,12 @@
 //! `replay`: reruns recorded decisions, and tells another release's decisions from altered ones.
+//!
+//! `replay all` counts identical decisions, those made by another release, and altered ones. A decision that differs is
+//! altered if this version made it, or if the hash chain is broken.
+//!
+//! If the bytes differ, the recorded plan's edges and regions are checked against the permitted countries and the
+//! policy of its time, and a violation gives exit code 1. The plan is read from the next decision's input. It cannot be
+//! checked if it went only to a canary, if the next decision has other classes, regions or client groups, or if it is
+//! an archive's last.
 
 use crate::args::Output;
 use crate::args::history::ArchiveArg;

@@ -1,4 +1,9 @@
 //! `config diff DIR`, `apply`, `history` and `rollback`: commands that work against the active configuration.
+//!
+//! The server chart runs `apply` in a hook Job. Helm 3.18 and later print its log, and Argo CD runs it in wave 1, once
+//! wave 0 is healthy. Each retry of a failed sync runs the canary again. A change by hand is not noticed until the next
+//! sync. The hook fails if a new server's address is not there within three quarters of `fleet.apply.timeoutSeconds`,
+//! and `helm upgrade --install` then repeats the installation.
 
 mod approval;
 

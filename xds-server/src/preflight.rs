@@ -5,6 +5,9 @@
 //! A target counts as changed if its address, health check, user path or TLS settings differ, and so does a provider's
 //! changed `apiStatus`. The results decide only whether the configuration is committed, and never affect a verdict. A
 //! dry run sends no probes. Of more than 4,000 changed targets, that many are probed, spread over all services.
+//!
+//! A failing probe is only a warning if that address was failing already. If no prober answers, that is only a warning
+//! too.
 
 use crate::runtime::{ModelWatch, clock, lock};
 use crate::targets::authenticate;

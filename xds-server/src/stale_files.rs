@@ -5,6 +5,10 @@
 //! edited in other places. So the server remembers what each source held when it was last read, and compares the reload
 //! with the revisions that were applied since. If it does not know the source, it compares with the whole history,
 //! and with the record of narrowings, which outlasts that.
+//!
+//! You need no flag to take back a narrowing that the same directory had when the server last started or reloaded it.
+//! With `--dir`, that holds for the files that your token last reloaded on the same running server. The store remembers
+//! narrowings after their history is pruned, unless they predate 0.3.0.
 
 mod narrowings;
 

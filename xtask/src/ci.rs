@@ -1,5 +1,18 @@
 //! `cargo xtask ci`: everything that must pass before a change lands. The quickest checks come first, so that a
 //! mistake is reported after minutes and not after the tests.
+//!
+//! These times are from 0.4.0, on two cores of a 2.0 GHz Xeon. The steps were timed with Automerge and redb
+//! unoptimised. The profile optimises both, which moves some time from the tests to the cached crates.
+//!
+//! | Step of `.ci/run` | Time |
+//! |---|---|
+//! | Third-party crates | 8.7 min |
+//! | The workspace and its tests, with Clippy | 44 CPU-min, so 22 min |
+//! | Setup | 2.8 CPU-min |
+//! | Examples in doc comments | 0.5 min |
+//! | The default tier | 15.5 min, with both cores busy throughout |
+//!
+//! With 0.3.0, `cargo xtask demo` took 2.2 min after its build, and 36 min with `--all`.
 
 mod cache;
 

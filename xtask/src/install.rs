@@ -2,6 +2,12 @@
 //!
 //! `cargo install` resolves the features of each program by itself, and so compiles most dependencies once per program.
 //! One build of all of them compiles each dependency once.
+//!
+//! Cargo does not record what `xtask` installs, so remove those programs by deleting them, or replace them with
+//! `cargo install --force`. The programs need no files from the checkout.
+//!
+//! `PROGRAM --write-manual ~/.local/share` writes man pages and completions. For zsh, add
+//! `~/.local/share/zsh/vendor-completions` to `fpath`.
 
 use crate::programs::PROGRAMS;
 use crate::setup;

@@ -1,4 +1,8 @@
 //! Builds the release packages: a tarball, a Debian package and an OCI image archive.
+//!
+//! Each package has all eight programs, and the first two add man pages and the deployment files. None needs Docker.
+//! `SOURCE_DATE_EPOCH` sets the time of the files, and `DEBFULLNAME` and `DEBEMAIL` set the maintainer. Even a purge
+//! keeps `/etc/tidegate` and `/var/lib/tidegate*`.
 
 mod deb;
 mod image;

@@ -1,4 +1,29 @@
 //! `bench chaos`: plays seeded rounds of random actions against each database engine, and counts lost rows.
+//!
+//! It kills, stops, freezes and partitions members, wipes, restores and fills their disks, purges their logs, kills the
+//! server, switches over, and accepts losses. Each round is one seed on a new database. PostgreSQL has
+//! `writesWaitFor: 1`.
+//!
+//! The rows count the following:
+//!
+//! - `mysql-rows-lost`, `postgresql-rows-lost`: acknowledged rows that a counted or writing member lacks. A row is
+//!   excused only if an operator had accepted the loss, every copy was on a destroyed disk or on a member that was
+//!   given up or could not be promoted, and a promotion stated a loss that covers it.
+//! - `two-writers`: writes that a member acknowledged although its successor had acknowledged one before they were
+//!   sent.
+//! - `ENGINE-rows-divergent`: rows, acknowledged or not, that only some counted members have. Each fails the run.
+//! - `ENGINE-rows-in-accepted-losses`: rows whose loss an operator accepted.
+//! - `ENGINE-actions`: actions played.
+//! - `ENGINE-rebuilds`: members that Tidegate would not let rejoin, and that the operator emptied.
+//! - `ENGINE-rounds-blocked`: rounds that ended BLOCKED, because the disk of every member that could be primary was
+//!   destroyed.
+//! - `ENGINE-rounds-stalled`: rounds that did not recover for another reason, or had a block or refusal that their
+//!   faults do not explain. Each fails the run.
+//!
+//! A failed round prints its seed and actions, and keeps its logs. `--engine mysql --seed N --duration 0s` plays the
+//! same actions again, although the processes' timing differs.
+//!
+//! The recorded runs played 125 actions against MySQL, and 350 against PostgreSQL.
 
 use super::{BenchOptions, BenchRunner, host_info, load_average, row};
 use crate::schema::BenchRow;

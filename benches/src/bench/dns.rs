@@ -1,5 +1,18 @@
 //! `bench dns`: how fast DNS moves clients off a dead edge, whether a drain loses requests, and the accuracy and cost
 //! of `dns-server`'s answers.
+//!
+//! The `xds-server` is outside the three clouds, and links add no latency. `--runs N` sets the number of outages and
+//! rounds (3), and `--only ROW` selects rows.
+//!
+//! Each resolver has eleven clients, which send five requests a second and never retry. A client keeps an answer for
+//! exactly its TTL. The clients start a second apart, so one of them gets the dead edge's address within about a second
+//! before the answers change. The worst possible age of an answer can add that second. Real clients that ignore TTLs or
+//! keep dead connections take longer.
+//!
+//! The standby is fixed endpoints that can carry 1.6 times the EU demand, so no pod has to start. An empty answer, or
+//! one that leads an EU name to a forbidden country, fails the benchmark.
+//!
+//! The DNS servers are asked every 20 ms.
 
 use super::entry::{self, EDGE_USELESS};
 use super::testbed::ratio_row;

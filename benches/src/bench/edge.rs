@@ -1,5 +1,15 @@
 //! `bench edge`: the CPU and memory of `edge-proxy` beside Envoy, nginx and haproxy, its changes under load, and its
 //! limits for one client.
+//!
+//! Each proxy has one worker and no access log, selects a class by header, and balances 64 concurrent requests over
+//! four endpoints that return 1 KiB.
+//!
+//! In a profile of `limits`, `edge-proxy` and nginx spend about the same time in the kernel. The difference is spread
+//! over allocations, header maps and copies, many of them in Pingora's HTTP/1 sessions.
+//!
+//! h2spec 2.2.1 is not part of the command. Of its 145 HTTP/2 conformance tests, `edge-proxy` passes 144, with and
+//! without TLS. It answers an invalid preface in HTTP/1.1 before it closes. Envoy 1.40 passes 134 and 133 on the same
+//! busy machine.
 
 mod changes;
 mod clients;

@@ -1,4 +1,6 @@
 //! The rows of `bench dns` and `bench readiness` that judge the way in by users behind a resolver.
+//!
+//! Twenty users a second resolve the host through one unbound, with a TTL of 10 s, and verify its certificate.
 
 use super::{BenchRow, BenchRunner, row};
 use anyhow::{Context, Result, bail, ensure};

@@ -1,4 +1,8 @@
 //! `bench kubernetes`: how fast pods and their traffic move, on real control planes with fake nodes.
+//!
+//! Both sides of `cold-overhead` vary from 9 to 11 s, which is more than its margin. Of `endpoint-change`, 0.82 s (p99)
+//! pass before Kubernetes changes an EndpointSlice. In both rows, the harness polls Tidegate or Envoy only after that
+//! change, so that it takes no processor time from Kubernetes.
 
 mod application;
 mod endpoints;

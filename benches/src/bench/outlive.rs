@@ -1,5 +1,9 @@
 //! `bench outlive`: three servers and three etcd members, one of each per provider. Measures four kinds of outage of
 //! the leader's provider, a leader crash, a rolling upgrade, and 1,000 subscribers moving to another server.
+//!
+//! The change of servers has a target for the bytes that servers send. There is no target for both directions, because
+//! delta xDS makes each subscriber list everything that it holds. In the test suite, a server with 1,000 proxies (two
+//! classes in three regions) sends each other server about 160 kB/s, plus 110 kB per generation.
 
 use super::{BenchOptions, BenchRunner, percent, row};
 use crate::schema::BenchRow;

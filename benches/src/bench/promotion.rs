@@ -1,5 +1,8 @@
 //! `bench promotion`: the impact of each database fault on writers, under Tidegate and under Patroni in turn, on one
 //! three-member etcd. The faults are injected in [`comparison`].
+//!
+//! Patroni 4.1.5 shares the etcd, with its shortest timers (`ttl` 20, `loop_wait` 1, `retry_timeout` 3), failsafe mode
+//! and quorum commit.
 
 mod comparison;
 

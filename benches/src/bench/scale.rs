@@ -1,4 +1,23 @@
 //! `bench scale`: a fleet of 100,000 endpoints, beside one of a tenth of that size.
+//!
+//! Every service sends traffic to one region in each of three providers, so a provider's loss changes all of them. An
+//! Envoy with one worker and few statistics, and an `edge-proxy`, take every service, and 200 synthetic subscribers
+//! take ten each. Six probers use the default HTTP check and a `probeBudget` of 400. The first sweep is still running
+//! during the measurements.
+//!
+//! The idle time begins just after the start. Most of the journal's bytes are the results that the first sweep has
+//! added since the previous decision.
+//!
+//! Each outage prints the times of its verdict, decision and acknowledgements. Afterwards, requests without retries
+//! check that both proxies avoid what died. `--only ROW` selects rows, `--runs N` sets the number of outages,
+//! `--endpoints N` tries another size without targets, and `--runs-dir DIR` keeps the logs. Only `xds-against-go` needs
+//! Go. Without it, that row is not measured and counts as missed.
+//!
+//! In `xds-against-go`, the peer serves copies of the same resources from go-control-plane's `LinearCache`, and neither
+//! plans nor stores.
+//!
+//! In `endpoint-lost`, the service gets 200 requests/s through each proxy. `journal-bytes` is the median, without the
+//! first loss after the start.
 
 mod go_peer;
 

@@ -1,4 +1,8 @@
 //! `bench xds`: the server's CPU and memory with many delta streams, beside an older server.
+//!
+//! It drains one of 100 clusters. CPU is the median of 21 drains, until 300 ms after the last delta stream has the
+//! update. Subscribers ping every 2 s, or every 60 s on both sides of the rows with 10,000 streams, because the machine
+//! could not keep 10,000 connected otherwise.
 
 use super::testbed::{BenchTestbed, GROUP, REGIONS, TIMEOUT, median_row, memory_mib, ratio_row};
 use super::{BenchOptions, BenchRunner};

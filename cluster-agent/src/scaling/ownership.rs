@@ -1,4 +1,11 @@
 //! Tells the owner's changes of one object's count from the agent's own.
+//!
+//! If a chart sets `replicas`, Helm 4 fails with a conflict once Tidegate has changed the count, and Helm 3 or
+//! `--force-conflicts` removes the added pods. A chart's autoscaler minimum is the floor unless the Placement has
+//! `minReplicas`, and six resets within 15 minutes are a conflict.
+//!
+//! Argo CD must ignore the fields by `jsonPointers` and not `managedFieldsManagers`, because the agent does not keep
+//! the ownership of a minimum. The agent cannot see this setting, and may still warn that a sync sets the field.
 
 use std::time::Instant;
 use tidegate_kubernetes::{LastWrite, Scalable};

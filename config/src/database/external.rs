@@ -1,4 +1,19 @@
 //! The keys of a database with `engine: external`, which its owner runs and the servers only poll.
+//!
+//! The optional keys are:
+//!
+//! - `poll.passwordFile` names a file that other users cannot read, and `poll.passwordEnv` a variable in the servers'
+//!   environment. By default there is no password.
+//! - `poll.caFile` holds the CAs of the members' certificates, or their self-signed certificates. For X.509 version 1,
+//!   it needs the direct issuer. It is required unless `poll.plaintext` turns TLS off.
+//! - `poll.sslMode` is `verify-full` by default, so a certificate must name the host in `writer`. With `verify-ca` it
+//!   need not.
+//! - `poll.splitDns` is for names that have other addresses for proxies than for servers.
+//! - `poll.database` defaults to `postgres`, and to none for MySQL.
+//! - `poll.interval` is from 200 ms to 1 min, and 1 s by default.
+//! - A member's `reader` is another address for the reader route, and defaults to `writer`.
+//!
+//! Changes to the file apply without a restart.
 
 use super::{DatabaseEngine, Spec};
 use crate::diagnostic::{Sink, Src};

@@ -1,4 +1,8 @@
 //! Converts DnsZone documents to the fleet's zones: their servers, mailbox and geography.
+//!
+//! A zone holds only its names, its servers' hosts and `edge.ZONE`. So a `host` in the zone must be the name itself, a
+//! server in the zone needs `addresses`, and zones cannot be nested. A name that lists a group with a `hostname`
+//! answers with a CNAME, and cannot be the zone's apex.
 
 use super::text::{country, dns_name, is_dns_name, public_addresses};
 use super::{Tables, name};

@@ -1,4 +1,7 @@
 //! Validates Economics, Pool, Workload and Budget documents, including their consistency with the rest of the fleet.
+//!
+//! For a class whose pods Tidegate scales, `overlap` defaults to `startTime` plus `scaleDownAfter`. `oneSite` cannot be
+//! combined with `providerShareMax` or with `minRegionsOn` above 1.
 
 use super::tariffs::{self, TariffRow};
 use super::text::unit;

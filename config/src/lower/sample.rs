@@ -2,6 +2,10 @@
 //!
 //! The sample is part of the revision, because reports are indexed by it. Servers rebuild a fleet from its stored
 //! files, so a change to these rules changes the revision of every large fleet.
+//!
+//! The sample has every workload, and 16 listed endpoints of each region, spread over services and hosts. It prefers
+//! fast health checks. If it would take more than half of the budget or exceed 4,000 targets, it shrinks to as few as 5
+//! for each region. A budget that then leaves nothing for the sweep is an error.
 
 use super::{PartialFleet, last_of};
 use crate::diagnostic::{Severity, Sink};

@@ -2,6 +2,9 @@
 //!
 //! Each problem is reported to the `sink` with its line, and a default takes the value's place so that the remaining
 //! checks still run. An [`At`] is a value with the line on which it was written.
+//!
+//! A health check's `interval` ranges from 50 ms to 10 min, and `timeout` from 10 ms to 1 min and at most twice the
+//! interval. Probers add time for network distance themselves.
 
 use super::text::{country, is_domain, is_host, port, unit};
 use super::{

@@ -1,4 +1,9 @@
 //! Sidecars: their ports, identities and Envoy filters.
+//!
+//! If the service has a class that is not permitted everywhere, only filters that cannot reroute, mirror or call out
+//! are accepted: `adaptive_concurrency`, `admission_control`, `bandwidth_limit`, `basic_auth`, `buffer`, `compressor`,
+//! `csrf`, `decompressor`, `fault`, `grpc_stats`, `local_ratelimit` and `rbac`. Envoy ignores unknown fields in their
+//! settings without `--reject-unknown-dynamic-fields`.
 
 use super::listener::{ca_file, file, ip_address, key_pair};
 use super::text::port;

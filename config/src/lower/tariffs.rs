@@ -1,5 +1,10 @@
 //! Merges the built-in tariff table with a fleet's own rows. Sources and dates are informational and not part of the
 //! revision.
+//!
+//! A region takes each row from your Tariff for the region, or else yours for the provider, or else the shipped ones in
+//! that order. The shipped rows of a provider are those of the US and Europe, and `tidegate config check` warns of a
+//! pool elsewhere that has no row of its own. Shipped `toRegion` rows, such as Google's to Asia, apply unless your
+//! Tariff has its own or sets `sameArea`.
 
 use super::Tables;
 use super::economics::SpecReader;

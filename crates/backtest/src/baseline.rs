@@ -2,6 +2,23 @@
 //!
 //! A *layout* is a placement of the load, given as an index into [`Game::layouts`]. A *row* holds the cost of one tick
 //! in each layout. A *flap* is a move back to a region that was left within the last four hours.
+//!
+//! Each policy of the report moves as follows:
+//!
+//! - `static-home`: never.
+//! - `static-best`: once, to the site that is cheapest in hindsight.
+//! - `greedy`, `greedy-20`: to the cheapest site; `greedy-20` only if that saves 20%.
+//! - `greedy-20-dwell`: like `greedy-20`, but respects `minDwell` and freezes.
+//! - `four-hour`: when four hours at current prices pay for the move; respects `minDwell` and freezes.
+//! - `rent-or-buy`, `work-function`: when regret reaches the move's cost, or when the plain work-function algorithm
+//!   would move. Both obey all rules.
+//! - `optimum`: with full knowledge of the future and no `minDwell`. Ratios are relative to this.
+//! - `optimum-same-rules`, `-free-moves`, `-no-compliance`: the optimum with `minDwell` and freezes, with free moves,
+//!   or with every region permitted.
+//!
+//! Baselines and optima move in one step, may use stale prices, and have all capacity to themselves. They ignore
+//! evictions, budgets, `minRegionsOn` and `rttMeanMax`. The optimum is exact only when a class runs in one site at a
+//! time. Otherwise it chooses among the 24 splits that were cheapest most often.
 
 use crate::oracle::{Game, Hindsight, Hop, Oracle, Route, UNREACHABLE_COST};
 use tidegate_domain::Millis;

@@ -2,6 +2,16 @@
 //!
 //! A *player* is the controller, a baseline policy or an oracle. Its *path* is the sequence of weights that it chose,
 //! each with the time from which it applied. A *case* is the fleet and the period that are replayed.
+//!
+//! The report uses these terms and methods:
+//!
+//! - A violation disqualifies a policy. It is traffic in a region that `--policy` or the fleet forbids, or an economic
+//!   move within `minDwell` (`hasty` in JSON) or a freeze.
+//! - SLO minutes count each minute by the share of traffic that is refused or exceeds the class's round-trip limit
+//!   (100 ms by default).
+//! - The Pareto front compares dollars, carbon and SLO minutes.
+//! - Confidence intervals come from resampling three-day blocks.
+//! - Exported readings include neither round-trip times nor demand measured at the proxies.
 
 use crate::layouts::moving;
 use crate::market::{Changes, MoveUnit, Rate, position_at};

@@ -1,4 +1,7 @@
 //! Runs every player on every case.
+//!
+//! Without `--fleet`, the study has five synthetic services. Availability traces then add a synthetic world with all
+//! cost terms, in which carbon costs $200 a tonne and half of the services must stay in DE or NL.
 
 pub use crate::cell::{Cell, PRODUCT};
 

@@ -1,5 +1,8 @@
 //! The head: the one record on which all cells agree through the global store. It holds the decisions that cannot be
 //! merged afterwards: the configuration, the members, the regions' owners and the lifted denies.
+//!
+//! A *tenure* is one cell's unbroken ownership of a region, numbered by the version of the head at which it began. A
+//! cell's *incarnation* rises whenever it joins.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -19,6 +19,12 @@
 //! 4. what each cell needs if it is cut off;
 //! 5. what each cell needs after its worst loss of one provider;
 //! 6. the rest, evenly.
+//!
+//! Quota never expires. The scheme has these limits:
+//!
+//! - Quotas do not bound what a proxy spills by itself, and a falling quota moves no traffic while safety moves are
+//!   paused.
+//! - `plan --lose` uses the present quotas, without loans or new grants.
 
 use crate::rules::{Rule, Rules};
 use crate::version::Version;

@@ -3,6 +3,9 @@
 //! `entry/ID` adds an entry and `ended/ID` removes it, so a removal ends exactly the entries that its author saw.
 //! Automerge keeps all history, so the document would grow forever. To bound it, one cell starts a new document, in the
 //! next epoch, with only the live entries.
+//!
+//! Denies, drains and pauses share one document. Their history is compacted only when all cells agree, and at 1,000
+//! entries new drains and pauses are refused. Roles that are limited to services can use only the first 500.
 
 use crate::codec::digest;
 use crate::head::Author;

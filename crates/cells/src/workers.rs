@@ -3,6 +3,8 @@
 //!
 //! INVARIANT: the replicas that all clusters may be running never exceed the declared number, unless the worker is safe
 //! to run twice. Whatever the planner wants, a cluster's count rises only by what other clusters have provably stopped.
+//!
+//! Without the global store no worker moves, except that an owner empties a forbidden cluster.
 
 use crate::rules::{Rule, Rules};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,8 @@
 //! Locates a client with a file in the MaxMind DB format.
+//!
+//! The file is checked and read at start, so restart the servers one at a time to update it. A client is located by its
+//! resolver's EDNS Client Subnet option, or else by the resolver's address. Clients in no listed area get the plain
+//! weights.
 
 use maxminddb::{LookupResult, MaxMindDbError, PathElement, Reader, WithinOptions};
 use std::net::IpAddr;

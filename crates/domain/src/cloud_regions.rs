@@ -2,6 +2,9 @@
 //!
 //! The table finds declarations that are wrong, and nodes in places that the fleet does not declare. It never permits
 //! anything: that is for the fleet to say.
+//!
+//! If a region of `aws`, `azure` or `gcp` is declared in the wrong country, `init` refuses it, `config check` warns,
+//! and the residency report is `incomplete` while it is used.
 
 use crate::{Region, RegionName};
 use std::collections::BTreeMap;

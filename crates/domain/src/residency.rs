@@ -2,6 +2,8 @@
 //!
 //! The result is written into a copy of the fleet. The planner, the checker, xDS, pods, databases and backups all read
 //! that copy, so none of them can overlook one of the three sources.
+//!
+//! The class behind a `backendRef` loses the countries that the sender's class loses.
 
 use crate::fleet::{ClassMatch, Fleet, Permitted};
 use crate::ids::{ClassIx, Jurisdiction, PlacementIx, RegionIx, ServiceIx};

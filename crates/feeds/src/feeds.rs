@@ -1,4 +1,7 @@
 //! Feed pollers. Each subject has its own task, so one timeout does not delay the others.
+//!
+//! A failed poll is retried after 5 s, with backoff up to four intervals, and `Retry-After` pauses the feed for up to
+//! an hour. Notice and file feeds do not back off. A response may have 4 MiB (Google's catalog: 32 MiB) and 50 pages.
 
 use crate::clock;
 use crate::error::{FeedError, FeedErrorKind, lock};

@@ -1,4 +1,6 @@
 //! Cost records, and their columns in FOCUS 1.0 (FinOps Open Cost and Usage Specification).
+//!
+//! `PricingQuantity` is the period's hours, and a move is one `migration` record in the region that gained most.
 
 use crate::trace::cell;
 use crate::{clock, decimal};

@@ -1,4 +1,7 @@
 //! History of readings and costs, stored on disk or in Prometheus. Recording never blocks on either.
+//!
+//! While the history cannot be written, up to 500,000 records wait in memory, where a crash loses them. Further records
+//! are dropped and counted, as is a batch that the receiver rejects permanently.
 
 mod remote;
 mod ring;

@@ -1,4 +1,10 @@
 //! Turns a provider's value into a reading: checks plausibility and works out its timestamp and freshness. Does no I/O.
+//!
+//! Implausible values are rejected, such as a price outside $0.0001 to $1,000 an hour or carbon above 2,000 g/kWh, but
+//! a price that triples is accepted at once.
+//!
+//! A price is as old as the last response that confirmed it, by its `Date` and `Age` headers, so old prices served with
+//! a current `Date` cannot be detected. Other readings age from the time that they refer to.
 
 use crate::decimal::{self, ONE};
 use crate::error::{FeedError, FeedErrorKind};

@@ -1,4 +1,6 @@
 //! Waives and describes the hold-down of flapping endpoints. The delay itself is part of `transition`.
+//!
+//! One relapse is forgotten for every 16 times `upAfter` that the endpoint serves.
 
 use crate::transition::PRESUMED_HEALTHY;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,9 @@
 //! Reloads secret files at run time by polling their contents.
 //!
 //! An unusable file changes nothing: the previous contents stay in effect, and the error is logged once.
+//!
+//! A program keeps its old certificate if the new one is invalid. A server with `--tls-cert` also monitors the expiry
+//! of its `--store-cert`.
 
 use crate::IdentityError;
 use std::fmt::Display;

@@ -1,6 +1,9 @@
 //! An index of the journal's newest entries, so that a request reads only those that it shows.
 //!
 //! Its content depends only on the journal, and not on when this server started.
+//!
+//! Incidents come from the newest 200,000 journal entries that the store retains, not from the archive. At most 1,000
+//! are listed.
 
 use crate::lines::{Line, incident_in};
 use std::collections::{BTreeMap, VecDeque};

@@ -4,6 +4,14 @@
 //! in reverse. A problem therefore continues a related incident whose own problems have just disappeared.
 //!
 //! Followers run a recorder too and discard its records. A new leader thus knows what happened while nobody led.
+//!
+//! An incident ends at the time at which its problem disappeared. A cause that returns within 30 s stays one incident.
+//! If two incidents turn out to have one cause, they are merged, and both IDs lead to the result. An incident that ends
+//! more than 30 s before there is a leader again is not recorded. If it was already open, it ends when the new leader
+//! takes over.
+//!
+//! The impact adds up the failure rates that proxies report for at most 20 affected services, while at least 5 % of a
+//! service's requests fail. The figures of an open incident lag by up to a quarter of its age, and by at most 5 min.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,12 @@
 //! Chooses the journal entries of an incident's timeline, or of a chart's markers.
+//!
+//! A timeline runs from the first symptom until 5 min after the recovery. It has refused commands, requests for
+//! approval, and the verdicts, moves, acknowledgements and failovers of the affected subjects. Operators' actions are
+//! included from 15 min earlier.
+//!
+//! A timeline has at most 20 verdicts on endpoints, 200 each of rollouts, drains and other actions, and 60 entries of
+//! any other kind. It keeps the first and the last, and counts the rest. The same holds for markers. Old entries are
+//! matched against the current configuration, so a removed endpoint disappears from old timelines.
 
 use crate::index::Index;
 use crate::lines::{Line, Topic};

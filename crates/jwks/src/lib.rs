@@ -2,6 +2,11 @@
 //!
 //! A key is usable only if both proxies can verify tokens with it. Issuers publish other keys too, such as those for
 //! encryption, so these are skipped and do not spoil the set.
+//!
+//! Proxies use P-256, P-384 and Ed25519 keys, and RSA keys with 2,048 to 8,192 bits and an exponent of 65,537 or 3.
+//! Other keys, such as P-521 keys and those for encryption, are skipped: `config check` warns about pasted ones, and
+//! servers log fetched ones. A set is refused if it has no usable key, more than 100 keys, a private key or a shared
+//! secret.
 
 mod key;
 #[cfg(test)]

@@ -1,4 +1,14 @@
 //! A workload's use of spot nodes, from the labels that Karpenter, EKS, GKE and AKS put on nodes.
+//!
+//! These labels mark a spot node:
+//!
+//! - Karpenter: `karpenter.sh/capacity-type: spot`.
+//! - EKS: `eks.amazonaws.com/capacityType: SPOT`.
+//! - GKE: `cloud.google.com/gke-spot: "true"`, or its `gke-preemptible` or `gke-provisioning` equivalent.
+//! - AKS: `kubernetes.azure.com/scalesetpriority: spot`.
+//!
+//! Spot nodes are priced on demand until a feed reports their price. A pod's preferred affinity for the label only
+//! ranks existing nodes, which is why the autoscaler needs a priority too.
 
 use crate::capacity::{Node, Scheduling};
 use crate::object::Labels;

@@ -4,6 +4,13 @@
 //! of declared ones that nobody sends helps no one, so this step lowers the share that proxies shed as far as the
 //! measured load fits. Nor is a request refused for the sake of a guess, so limits that are marked as estimates do not
 //! count here. The step adds no region to a split, and later cycles do not read its result.
+//!
+//! Once all proxies of a client group have reported for 12 s, a class with requests is shed only as far as they do not
+//! fit in the regions that have its weight. The measured rate lags a surge, so a region can exceed its limit for those
+//! seconds before shedding begins. Pods are still planned for declared demand. If a higher priority declares all of a
+//! region's capacity, a lower one gets one pod there, and is shed beyond that pod's declared `perPod` although the
+//! region is idle. Lower the declared demand then. The declared demand applies again when reports stop, in
+//! `tidegate plan`, and for ten minutes after the store last listed a server older than 0.3.0.
 
 use crate::context::pods::{Counted, Load};
 use crate::context::supply::is_overload;

@@ -1,4 +1,29 @@
 //! Joins the items of every area into the readiness for one loss.
+//!
+//! Each kind of item is verified under these conditions:
+//!
+//! - `plan`: the planner, given the current drains, verdicts and demand, finds a plan that serves all demand and passes
+//!   the checker. Safety moves are not paused.
+//! - `receivers`: each service that moves passes its probes in every region that would serve it, and the sending groups
+//!   reach that region. If it has had requests, most recent ones succeeded, and so did one in the latest load report
+//!   that had any.
+//! - `probers`, `servers`, `store`, `certificates`: the control plane would notice the loss, keep a leader, and store
+//!   its decision.
+//! - `proxies`: each surviving client group whose routes would change has a connected proxy. All its connected proxies
+//!   have acknowledged the plan, and none reports an expired listener certificate. Where a group would inherit clients,
+//!   each class's rate limit covers the demand per proxy.
+//! - `edges`: each DNS name keeps a healthy, permitted edge whose `region` is declared, leads to no edge without a
+//!   verdict, and keeps its IP versions. Entry probes follow its host to the name, verify each remaining edge's
+//!   certificate, and learn that it reaches the receiving regions.
+//! - `dns-servers`: each zone keeps a server whose `region` is declared, that has acknowledged the plan, and that
+//!   answers probers at its public address.
+//! - `capacity`, `pods`: the receiving clusters accept the scale-up, have room for it, and can start the pods. Each
+//!   follower that Tidegate does not scale has a ready pod. An image whose tag or digest has differed from the lost
+//!   cluster's for ten minutes is *unverified*.
+//! - `database`: a database that loses a member would accept writes again without an operator.
+//! - `backup`: Volumes that lose their cluster have a backup within `lossMax`, in a bucket that survives and that a
+//!   receiving cluster can use. The checks of the receivers give no warning. Their classes are down until the restore
+//!   ends.
 
 use crate::capacity::{self, CapacityEvidence};
 use crate::control_plane::{self, ControlPlaneEvidence};

@@ -1,4 +1,6 @@
 //! Judges whether the clusters that take over after a loss can start the pods for it.
+//!
+//! The agent reads no Secrets, so the evidence that a pod can start is as old as the standby pod.
 
 mod evidence;
 mod pods;

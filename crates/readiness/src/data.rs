@@ -2,6 +2,13 @@
 //!
 //! The coordinators of databases and volumes know their own rules for a failover. The evidence is their prediction
 //! for each loss, so that readiness cannot disagree with what they would do.
+//!
+//! With `fencing: unmount`, the loss of the holder has a failed `backup` item with `is_manual`. A second item judges
+//! the failover that would follow the attestation.
+//!
+//! There is nothing to repair, so `check` only warns about the first item, and the alerts leave it out. They still fire
+//! for any other item of that loss. `tidegate_loss_protection` follows those other items, and says `manual` in place of
+//! `protected`.
 
 use crate::loss::Loss;
 use crate::observed::fresh_age;

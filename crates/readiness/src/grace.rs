@@ -2,6 +2,14 @@
 //!
 //! A proxy, backend or standby that restarts looks just like one that has died, until it is back. So an item is
 //! reported as failed only once it has failed for some time. Until then it is unverified, and never verified.
+//!
+//! The periods depend on the kind of item:
+//!
+//! | Kind | Counts as failed after |
+//! |---|---|
+//! | `proxies`, `edges`, `dns-servers`, `database` | 10 s |
+//! | `plan`, `receivers`, `capacity`, `backup` | 20 s |
+//! | `plan`, during a drain or pause, or for a gap in the configuration | at once |
 
 use crate::assessment::Evidence;
 use std::collections::BTreeMap;

@@ -1,4 +1,31 @@
 //! Collects what the evidence shows within the report's period, and turns it into the report.
+//!
+//! Missing evidence has one of these values as its `cause` in JSON:
+//!
+//! - `before_journal`: the period begins before the journal.
+//! - `after_archive`: the archive ends before the period does. A server has the rest.
+//! - `damaged`: entries are missing or were altered.
+//! - `restored`: the store was restored from a backup, and the entries after the backup are lost.
+//! - `no_leader`: a server restarted or the leader changed, or the fleet has no leader or writable store at present.
+//!   Proxies kept their routes, but nothing was recorded.
+//! - `silence`: the leader records what is in use on each change and every 30 minutes, and that record is overdue.
+//! - `not_recorded`: the leader was release 0.2.0 or older. Edges and requests are still known. The permitted countries
+//!   are the configured ones, without the policy's restrictions. Pods are known only at each decision, backups only as
+//!   configured, and databases not at all.
+//! - `unknown_plan`: a decision's input cannot be read, or its routes cannot be established.
+//! - `unknown_country`: a node has no known region label, an agent is silent, or a proxy has not acknowledged a
+//!   narrowing. A proxy that is absent counts for an hour after it was last connected, because it may be cut off and
+//!   still serving.
+//! - `unknown_country`: the fleet, or a group that declares demand, has no proxy. Or a gRPC client or an own Envoy has
+//!   not restarted since a narrowing.
+//! - `unknown_country`: a region in use is not in its declared country, or a restore is not confirmed.
+//! - `unknown_country`: jobs or other unmanaged pods run in a workload's namespace in a forbidden cluster. Tidegate
+//!   never stops them, and agents before 0.4.0 do not report them.
+//! - `refused_abroad`: an access log shows requests that a proxy in a forbidden country read, and then refused
+//!   with 451.
+//! - `clock`: a server's clock went back by more than a minute.
+//!
+//! Lines of access logs that cannot be read or checked are counted, and make the verdict `incomplete`.
 
 use crate::period::{Dated, LIST_MAX, Period, Timeline};
 use std::collections::{BTreeMap, BTreeSet};

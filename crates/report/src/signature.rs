@@ -1,4 +1,10 @@
 //! Detached signatures: ECDSA with P-256 and SHA-256 over a document's bytes, in DER, as `openssl dgst` reads them.
+//!
+//! `openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256` makes a usable key.
+//!
+//! Each report names the journal's *head*: the number and hash of the newest entry that it was made from. That hash
+//! depends on every earlier entry. It can be checked once the archive has caught up with it. To check that the signer
+//! did not edit a report, make it again from the archive.
 
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData, SigningKey, SubjectPublicKeyInfo};
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};

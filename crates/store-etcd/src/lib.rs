@@ -5,6 +5,8 @@
 //! blobs are cached.
 //!
 //! Keys under the prefix: `k/KEY`, `b/HASH` (blobs), `format`, and `fence`, which blocks late writes.
+//!
+//! Credentials are read again for each connection.
 
 mod blob_cache;
 mod connection;

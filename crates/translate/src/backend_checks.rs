@@ -2,6 +2,10 @@
 //!
 //! `edge-proxy` runs the checks that a route lists. Envoy gets a small cluster with an active health check for each, so
 //! the results neither eject a host of the real cluster nor appear in its load reports. `public_edge.lua` reads them.
+//!
+//! An edge checks two backends in each permitted region, on a new connection and with the service's health check path.
+//! Any response passes, because a backend's errors are not the edge's fault. The checks run on the edge's own timer, so
+//! a caller cannot send anything to a backend. They count as neither demand nor requests.
 
 use crate::values::{ads, list, millis, text, uint};
 use crate::{clusters, names};

@@ -3,6 +3,11 @@
 //! A request that is passed to another service belongs to that service's class of the same name. A weighted backend
 //! that is down, or cannot serve the client group, leaves its share to the others.
 //! A retry stays with the backend that was picked.
+//!
+//! A backend with weight 0 gets nothing. If all backends are down they keep their shares, and if none has a location
+//! the request is refused. The access log names the request's class, not the backend's. With session affinity, a
+//! session stays with one backend until the weights change. The route uses the affinity of the first backend that has
+//! one, so give all of them the same.
 
 use crate::values::uint;
 use crate::{RouteOutcome, actions, names, serving};

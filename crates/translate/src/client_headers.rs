@@ -1,4 +1,7 @@
 //! Envoy's handling of the headers that describe a client: its certificate, its forwarding headers and its upgrade offers.
+//!
+//! `X-Forwarded-Client-Cert` has the names of a verified client certificate. A name with `,`, `;`, `=`, `"` or `\` is
+//! quoted. A client's own header is removed, and on a listener that verifies certificates also its spellings with `_`.
 
 use crate::filters;
 use crate::frontends::Frontend;

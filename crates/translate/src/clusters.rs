@@ -3,6 +3,13 @@
 //!
 //! There are no active health checks: the servers' verdicts move weights, outlier detection covers the seconds before
 //! that, and a wrong check path would empty every cluster.
+//!
+//! Within a region, Envoy picks by least request (of four draws in 1.40, otherwise two), or by ring hash with session
+//! affinity.
+//!
+//! With session affinity no status counts towards an ejection, so that one user's errors move no other session.
+//! Sessions still leave a region whose load reports show it failing. The affinity cookie is `Secure` on an HTTPS
+//! listener, or if a trusted hop reports HTTPS.
 
 use crate::frontends::Profile;
 use crate::index::FleetIndex;

@@ -3,6 +3,12 @@
 //! Envoy's own CORS filter needs a route that forwards. But a preflight has no token or class header, so it often
 //! matches a refusal, and a page must be able to read refusals too. So the policy is found without the class: each
 //! virtual host has a table of its service's routes, which the script `cors.lua` and `edge-proxy` both evaluate.
+//!
+//! A preflight from an origin that is not allowed gets 200 without CORS headers. A preflight gets the policy of the
+//! route that the announced request would take: its method counts instead of `OPTIONS`, and a header of the route
+//! matches if the preflight names it. On routes without a policy, preflights are ordinary requests. Every other
+//! response gets `Vary: Origin`, and the CORS headers if the origin is allowed. That includes redirects and refusals
+//! such as 401.
 
 use crate::selection::Conditions;
 use crate::values::any;

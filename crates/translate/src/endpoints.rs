@@ -15,6 +15,10 @@
 //! The overprovisioning factor is Envoy's default of 140: a region keeps its full weight until 2/7 of its listed hosts
 //! are ejected, then loses it proportionally, and priority 0 spills by the same rule. The remaining hosts therefore
 //! carry at most 1.4 times their share until the servers' verdict takes over. No other health status is ever sent.
+//!
+//! In a fleet with more than 4,000 probe targets, only localities carry the country, and endpoints have no metadata. An
+//! `accessLog` on any listener or `Sidecar` brings it back, because Envoy can log only an endpoint's own metadata. That
+//! makes every assignment several times larger.
 
 use crate::values::{address, ip, lb_endpoint, text, tidegate, uint};
 use crate::{ResolvedHosts, TranslateError, names};

@@ -1,5 +1,8 @@
 //! Decides what each kind of subscriber gets: the ports or names at which it accepts requests, and the services behind
 //! them. Listeners and routes are built from these.
+//!
+//! A gRPC client can also dial a domain or a class's host, unless it has a wildcard or two services share it. A refused
+//! call fails with `UNAVAILABLE`.
 
 use crate::names;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,6 +2,23 @@
 //!
 //! They are direct responses, so they never reach a cluster: they are not shed, they appear in no load report, and they
 //! keep their last value while no server is reachable, unless no backend is either.
+//!
+//! Withdrawing an edge changes only its routes. Their names then start with `recycle:`, and a Lua filter ends the
+//! connections that use them. In a configuration dump, that filter is the first of two named
+//! `envoy.filters.http.router`, because older versions of `edge-proxy` reject other names.
+//!
+//! Both proxies follow these rules for the health URLs:
+//!
+//! - The responses carry `Cache-Control: no-store`, and keep their last value while no server is reachable. A proxy
+//!   that reaches neither a server nor any backend of a name fails that name's `serve` URL by itself. Envoy needs the
+//!   generated bootstrap's cluster `tidegate_ads` for that.
+//! - The requests need no class or token, although an invalid bearer token gets 401 at a host that verifies tokens.
+//!   HTTP/1.0 needs no `Host`.
+//! - They are never shed, and count neither as demand nor in `edge-proxy`'s request metrics. Access logs list them,
+//!   except on a `healthPort`.
+//! - A `healthPort` speaks plain HTTP without the PROXY protocol, and answers other paths with 404.
+//!
+//! Versions 0.1.0 and 0.2.0 of `edge-proxy` serve the health URLs only if the request has a host.
 
 use crate::frontends::Profile;
 use crate::values::{header, inline, text, tidegate};

@@ -6,6 +6,22 @@
 //!
 //! Envoy has no setting for a client's connections. So `edge-proxy` reads everything from the listener's metadata, which
 //! Envoy ignores. Releases that have no limits reject a listener with metadata.
+//!
+//! A request is checked in the order of these values of `x-tidegate-refusal`: `address`, `client-connections`,
+//! `client-rate` and `class-rate`. On a TCP listener, the first two close the connection, and rates are not allowed. A
+//! 429 has `Retry-After: 1`. The first three are checked before a token is verified. A class's rate covers all its
+//! routes, including redirects, and all their `backendRefs`. A request on a route with `backendRef` belongs to that
+//! service's class. Sidecars apply a class's rate on each outbound port. gRPC clients without a proxy ignore it.
+//!
+//! The client's entry in `X-Forwarded-For` may have a port: `192.0.2.1:4711` or `[2001:db8::1]:4711`. Without that
+//! header, the hop itself is the client. If that entry is no address, a listener with `addresses` refuses the request.
+//! Other listeners take the hop for the client. With `chainedHops`, Envoy finds no client if an earlier entry that it
+//! reads has a port. The lists use the whole address, whatever the `ipv6Prefix`. An IPv4-mapped address, such as
+//! `::ffff:10.0.0.1`, is its IPv4 address.
+//!
+//! Envoy counts each rate separately for each listener, and there for direct requests and those through trusted hops.
+//! Each count remembers 20,000 clients, and forgets the one not seen for longest. A change of the keys refills the
+//! listener's buckets.
 
 use crate::filters::http_filter;
 use crate::frontends::Frontend;

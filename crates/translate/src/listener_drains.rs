@@ -2,6 +2,16 @@
 //! service on the listener.
 //!
 //! This compares the listeners that Envoy would get, so it needs no list of the keys that affect them.
+//!
+//! These changes drain a listener:
+//!
+//! - its settings, including `clientLimits`, `addresses` and the list of certificates;
+//! - a service's `jwt` settings other than `allowedOrigins`, including the keys in `jwks`, and its first or last
+//!   `jwksUri` or `discovery`. While a listener has fetched keys, a change of keys, issuer, audience or `jwks` cuts
+//!   nothing;
+//! - a class's `rateLimit` or permitted countries, or adding or removing a restricted class;
+//! - its first or last route with `maxBodySize`, with `cors`, or with a redirect that sets `hostname` but no `scheme`
+//!   or `port`.
 
 use crate::frontends::Profile;
 use crate::index::FleetIndex;

@@ -2,6 +2,18 @@
 //!
 //! [`crate::selection`] decides the class, and [`crate::actions`] what happens to a request of that class. A class header
 //! is forwarded unless its name is reserved (`x-tidegate-*`) or it comes from an untrusted client.
+//!
+//! A route's keys have these details:
+//!
+//! - `queryParams` compares the first parameter of that name as the client sent it, without decoding: `a%20b` does not
+//!   match `a+b`. gRPC clients without a proxy skip such routes.
+//! - `timeout` runs from the end of the request to the end of the response. `idleTimeout` ends a request, stream or
+//!   WebSocket that passes no data in either direction. By default it never ends a request before its `timeout`.
+//! - A redirect keeps the parts that it does not set, except that a new `scheme` with a new `hostname` drops the port.
+//! - `retries` is at most 8. `edge-proxy` retries a 508 only if `retryStatuses` lists it, because that status reports a
+//!   forwarding loop.
+//! - Headers that proxies manage, such as `host`, cannot be matched or edited, and no route may rewrite a request into
+//!   another class.
 
 mod tokens;
 

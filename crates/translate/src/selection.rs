@@ -7,6 +7,15 @@
 //!
 //! A request that loses its selector leaves its countries if the fallback, or a class that it selects in another way,
 //! is wider. Such a service also refuses the requests that show signs of that.
+//!
+//! In such a service, proxies refuse a request with one of these signs:
+//!
+//! - `Connection` names the class header, or `Authorization` where tokens select classes. **Envoy cannot see this**,
+//!   except in a WebSocket upgrade, and serves the request as if it had no such header.
+//! - A request without a verified token has an `access_token` parameter, or the cookie that `jwt.cookie` names, and a
+//!   token could select a stricter class than its other selectors do. Cookies that `jwt` does not name are ignored.
+//!
+//! There is no implicit class for unmatched requests, because it would have no demand, priority or budget.
 
 mod claims;
 mod locations;

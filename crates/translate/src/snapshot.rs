@@ -1,6 +1,19 @@
 //! Publishes plans as xDS snapshots: one variant per client group and kind of subscriber, plus an optional canary for
 //! one edge. The other edges may be waiting for a failover, so a canary that cannot be published is left out instead of
 //! blocking them.
+//!
+//! An Envoy with its own clusters gets an empty assignment for a name that is not published, because it would ignore a
+//! removal.
+//!
+//! Each change sends these resources again:
+//!
+//! - A region gains or loses weight, or joins or leaves the spill rings: the assignments of the classes that it
+//!   affects, each with all its endpoints.
+//! - An endpoint is removed or restored: the assignments of its service.
+//! - A class loses its last region or regains one: its cluster and assignment, and its listener's whole route
+//!   configuration.
+//! - An issuer rotates its keys: the ECDS resource `envoy.filters.http.jwt_authn`, which all listeners with fetched
+//!   keys share.
 
 use crate::addresses::without_misplaced;
 use crate::connect_timeouts::ConnectTimeouts;

@@ -5,6 +5,9 @@
 //!
 //! A cluster like this serves nothing from hosts without the label, and `edge-proxy` rejects it. Only the versions of Envoy
 //! that are tested with it get it, as a variant of their own.
+//!
+//! The label is `s` under `envoy.lb`, and panic mode ignores weights while it lasts. Such a cluster, which only Envoy
+//! 1.40 gets, takes its endpoints as `SERVICE/CLASS/+labelled`. The plain name is still served.
 
 use crate::values::{in_key_order, uint};
 use envoy_types::pb::envoy::config::cluster::v3::Cluster;

@@ -6,6 +6,13 @@
 //! Envoy rejects a secret whose files are unusable, but still swaps in the listener or cluster that needs it. Each of
 //! those therefore has a second context that no connection matches and that names the files directly. Envoy then
 //! rejects the listener or cluster itself, and keeps the previous one.
+//!
+//! Listeners offer HTTP/2 and HTTP/1.1 by ALPN, and `redirectPort` answers plain HTTP with a 308.
+//!
+//! Envoy notices a link that `mv -T` swaps inside a certificate's directory. If a link to the directory itself is
+//! swapped, something must be moved into the directory to which it pointed when Envoy first read it, so that directory
+//! must stay. For certbot, the hook is
+//! `--deploy-hook 'cd "$RENEWED_LINEAGE" && touch .reload.new && mv .reload.new .reload'`.
 
 use crate::values::{ads, any, string_matcher};
 use envoy_types::pb::envoy::config::core::v3::{

@@ -1,6 +1,17 @@
 //! The configuration of the filters that find and verify tokens.
 //!
 //! Envoy has chosen a route before a token's claims are known, so these filters make it route the request again.
+//!
+//! Both proxies follow these rules:
+//!
+//! - Backends get each token where the client put it.
+//! - A token is accepted for 60 s after its expiry.
+//! - An `Authorization` header other than one `Bearer` token gets 451 or 401.
+//! - A request gets 401 if it has the cookie or parameter twice, or under a spelling that only a backend might read as
+//!   its name, such as `Session` or `access_token[]`.
+//! - Access logs have no query and no cookies.
+//! - A proxy's redirect drops the whole query of a request that has the parameter. On a `redirectPort`, such a request
+//!   gets 451 unless it is a GET or HEAD, because the client would send its body again without the token.
 
 use envoy_types::pb::envoy::config::core::v3::TypedExtensionConfig;
 use envoy_types::pb::google::protobuf::Any;

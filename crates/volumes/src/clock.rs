@@ -1,6 +1,10 @@
 //! Corrects the times that a server stored while its clock was ahead.
 //!
 //! Left as they are, they would pause backups and retries until that time comes, and understate a failover's loss.
+//!
+//! A failover's loss counts from the time of its backup. It is unknown if the leader's clock is set back to before the
+//! failover began. Running servers keep each backup's age across a smaller jump, but cannot see one that happens while
+//! they are all down.
 
 use crate::facts::Facts;
 use crate::record::VolumeRecord;

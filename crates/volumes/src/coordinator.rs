@@ -5,6 +5,13 @@
 //!
 //! A restore is verified if it completed without errors, and every claim of the backup is bound, was created by this
 //! restore, can be fenced, and has a completed download. A failed failover is repeated after `failoverAfter`.
+//!
+//! A failed automatic move is repeated after twice `readyTimeout`, and one for cost after at least `minDwell`. A
+//! restore fails if the target has not synced the backup within 3 minutes, or has begun no download after 5 because
+//! Velero's node agent is missing.
+//!
+//! Pods that an abandoned move had stopped get `readyTimeout` to return. While their agent reports, their failed probes
+//! count in no verdict for that long.
 
 use crate::adopt::adopt;
 use crate::checks::{self, Request};

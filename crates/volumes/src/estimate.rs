@@ -1,4 +1,9 @@
 //! Estimates a move or failover from the last backup's measured duration and size, or else from the claims' capacity.
+//!
+//! `migrate` estimates the loss from the newest backup, and warns if the target does not list that.
+//!
+//! The dry run estimates the time and the write pause from the last backup's duration and size, and from `copyRate` for
+//! the download.
 
 use crate::checks::expected_loss;
 use crate::facts::Facts;

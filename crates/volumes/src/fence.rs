@@ -4,6 +4,11 @@
 //! none may extend its lease if all of its witnesses confirm its epoch. To end such a lease, the coordinator raises the
 //! epoch, which stops the servers, and waits until one witness is sealed: it has stored the new epoch, and confirms no
 //! older one.
+//!
+//! Fencing by lease needs one of the two `csi-gate` processes. A frozen node that resumes may write for 50 ms, which no
+//! other cluster sees.
+//!
+//! After a node crashes, the next planned move pauses for one more `lease`, and until then no new witness counts.
 
 use crate::facts::Facts;
 use serde::{Deserialize, Serialize};

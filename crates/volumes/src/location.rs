@@ -3,6 +3,10 @@
 //! A bucket's name does not say where its data is: an Azure container's name is unique only within its storage account,
 //! and any S3 server can have a bucket of any name. If the configuration declares only the name, the record keeps the
 //! address that the holder had first. That one is enforced for backups, and a cluster that differs raises an alarm.
+//!
+//! If only the bucket is declared, the first backup waits until all clusters agree, and the holder must then keep that
+//! location. A cluster that differs later raises an alarm, but may still take over. If it does so by snapshots, only
+//! its URL may differ, or its backups are refused.
 
 use crate::facts::Facts;
 use crate::record::{Address, VolumeRecord};

@@ -1,4 +1,7 @@
 //! The labels and annotations of managed PersistentVolumeClaims and their volumes.
+//!
+//! Until the agent has marked a claim, a pod in another cluster can write a new, empty one. It gets no traffic and is
+//! never copied.
 
 /// A label that selects the claims of one workload. Its value is the workload's name.
 pub const WORKLOAD_LABEL: &str = "tidegate/workload";

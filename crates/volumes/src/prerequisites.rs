@@ -3,6 +3,28 @@
 //! A failover has no alternative, so only a [`target_problem`] refuses it: the restore would certainly fail, or leave
 //! the data unfenced. The other findings can pass or be mistaken. They hold back a planned move, and are warnings for a
 //! failover. What an older agent does not report is unknown, which holds back nothing.
+//!
+//! - A move and a failover are refused if the target lacks a StorageClass with a CSI provisioner, or cannot use the
+//!   bucket.
+//! - With `fencing: unmount`, both are refused if a cluster lacks the policy or the agent for it, a driver does not
+//!   attach, or a node that may have a claim mounted is lost. An attested failover is the exception.
+//! - A move is refused, and a failover warns, if the pods fit on no node and the Cluster has no `nodeAutoscaling`, if
+//!   taints or a missing Velero node agent leave no node for the restore, or if a `csi-gate` of the target reports a
+//!   wrong setup.
+//! - A move waits, and a failover warns, if the target's Velero has not found the recent backups, if no `csi-gate`
+//!   reports from one of the target's nodes although the source's does, or if the target still has pods of the
+//!   workload. The failover's restore waits for those pods too.
+//! - A move waits while another backup is in the source's Velero queue, or a Google disk has had its six snapshots of
+//!   the hour.
+//! - Both warn if a node has yet to be added, or the agent or `csi-gate` is too old to check.
+//!
+//! All checks are repeated after the first backup. A move waits in `copying`, with its writers running, and is
+//! abandoned after `backupEvery` and 3 minutes. A move out of a forbidden cluster is checked like a failover. A warning
+//! shows in `migrate --dry-run`, and leaves the readiness item `backup` unverified. So does a scheduled backup that the
+//! queue or Google's limit has held up for 3 minutes. An automatic failover prefers a cluster with no known fault.
+//!
+//! The checks do not see whether an autoscaler can add a node in a zone, snapshots that others take, or the pods'
+//! anti-affinity and spread constraints. They count on no preemption.
 
 use crate::facts::Facts;
 use crate::record::{Claim, Migration, VolumeRecord};

@@ -1,4 +1,12 @@
 //! Describes what endangers a workload's data, its failover or its residency, each with the fix.
+//!
+//! If the holder's Velero loses the newest backup, an alarm is raised and readiness is unverified until there is
+//! another. Tidegate takes that ahead of the schedule, but not twice in a row. The check begins a minute after each
+//! backup is complete.
+//!
+//! An alarm names the volumes and backups that remain in a forbidden location. Tidegate cannot see disks without a
+//! PersistentVolume, snapshots, clusters that the Placement no longer lists, or a bucket to which no location points
+//! any more.
 
 use crate::checks::failover_outlook;
 use crate::estimate::restore_time;

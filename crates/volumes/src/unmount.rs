@@ -3,6 +3,32 @@
 //! An admission policy refuses pods that mount the claims in every cluster but the running holder. A move closes the
 //! holder too, stops its pods, and waits until its agent proves that no node has a volume mounted. A source that is cut
 //! off can prove nothing, so an admin must attest that its nodes are off.
+//!
+//! A move has one more phase, `closing`, in which the holder is closed too and its API servers get one `lease` to see
+//! that. Writes continue meanwhile, but a deleted pod is not replaced.
+//!
+//! Once the pods have stopped, the agent must find no pod, then no VolumeAttachment, then no Node that has a volume in
+//! use. The node that last used each volume must be Ready, and must itself have reported the unmount. So a forced
+//! deletion, a forced detach or a deleted Node proves nothing, and the move is abandoned after `readyTimeout` and one
+//! `lease`. The write pause includes the kubelet's next status report, which it sends every 10 s by default, and the
+//! provider's detach.
+//!
+//! Fencing by unmount assumes that:
+//!
+//! - API servers see a change of a Namespace, and finish the requests that they admitted before, within `lease`;
+//! - attaching a `ReadWriteOnce` volume to a node ends the previous node's access, and nothing is attached for a
+//!   deleted pod;
+//! - a completed detach ends the access of a Node that was deleted before the agent saw it with the volume;
+//! - nobody removes the policy during a move, and the target of a failover has it;
+//! - an attestation is true, and stays true until the source is closed.
+//!
+//! The vendors' docs do not say that a managed cluster accepts its owner's ValidatingAdmissionPolicies, so the agent
+//! tests that in each cluster before a move. Automatic failover on EKS, GKE Standard or AKS means replacing the managed
+//! driver with your own, which Google and Microsoft do not support. Autopilot does not allow that.
+//!
+//! Readiness reports the loss of the holder as unprotected, because no failover is automatic. A change to
+//! `fencing: lease` takes effect once all of the holder's pods run under `csi-gate`. A server that predates this fence
+//! can read neither the key nor the workload's record.
 
 use crate::facts::{Cause, Facts};
 use crate::record::{Migration, Phase, VolumeRecord};

@@ -1,5 +1,12 @@
 //! Session affinity by weighted rendezvous hashing. Every edge picks the same endpoint for a key, the shares follow the
 //! weights, and a change moves only the keys that it has to.
+//!
+//! Envoy differs in these cases:
+//!
+//! - A request with session affinity gets a 5xx. Envoy: retries it among the regions that have weight. `edge-proxy`:
+//!   also retries it in a spill region.
+//! - The request that gets a new affinity cookie, on a route with `backendRefs`. Envoy: picks its backend at random, so
+//!   the session may change backends once. `edge-proxy`: picks by the new cookie.
 
 const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 

@@ -1,4 +1,7 @@
 //! Remembers verified tokens. A client sends the same one many times, and a signature costs more than a whole request.
+//!
+//! For each service, `edge-proxy` remembers up to 4,096 verified tokens of up to 4 KiB, and checks only their times
+//! again. It forgets them when the keys change. Envoy verifies the signature of every request.
 
 use super::Verified;
 use std::collections::VecDeque;

@@ -2,6 +2,16 @@
 //!
 //! The table has an entry only while its client has a connection. The limit on all connections therefore bounds it, and
 //! no count is ever evicted.
+//!
+//! `connections` does not count the connections of a trusted hop, or those for which a load balancer names no client. A
+//! client at its connection limit may open 8 more connections, for 2 s each. They get a health URL's response or a 429,
+//! and are then closed. Further ones are closed at once.
+//!
+//! `connections` applies separately to a listener's `redirectPort` and `healthPort`. The lists and rates do not apply
+//! there, because those ports forward nothing.
+//!
+//! When you add `connections`, `edge-proxy` closes the listener's HTTP connections after their current requests, and
+//! counts the new ones. Streams and TCP connections that were open before do not count.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -1,6 +1,14 @@
 //! Counts the requests and connections of each client, and the requests of each class.
 //!
 //! The counts belong to the process, so a new plan or listener resets none of them.
+//!
+//! A class's rate is counted once, and a client's for each listener, for up to 262,144 clients. A forgotten client
+//! starts again with its whole burst. A change of the keys refills only the buckets whose rate changed. It keeps open
+//! streams and TCP connections, also those of a newly denied client. Refusals are counted in
+//! `tidegate_edge_refusals_total`.
+//!
+//! An HTTP listener accepts a denied client's connection and refuses its requests, so that the health URLs stay
+//! reachable.
 
 mod buckets;
 mod connections;

@@ -2,6 +2,9 @@
 //!
 //! Anything unsupported or not permitted is rejected with a reason, which becomes the NACK message. Fields that affect
 //! routing are never guessed.
+//!
+//! The proxy applies the valid resources of a response. A field that it does not implement makes a resource invalid,
+//! but not all nested values are checked.
 
 mod assignment;
 mod backends;

@@ -2,6 +2,19 @@
 //!
 //! Pingora limits only each single read, so a client that sends a byte now and then could hold a connection for ever.
 //! Heads are therefore read here, and Pingora parses them once they are complete.
+//!
+//! Envoy differs in these cases:
+//!
+//! | Case | Envoy | `edge-proxy` |
+//! |---|---|---|
+//! | A withdrawn edge gets a request that matches no route | Keeps the connection | Ends it |
+//! | The proxy's own response to a gRPC call | A gRPC status | An HTTP status, which clients map to a gRPC status |
+//!
+//! - An HTTP/1 client closes its sending side after its request. Envoy sends no response, because it takes this for a
+//!   client that left, and has no setting for it. `edge-proxy`: responds, if the client closes within 250 ms of its
+//!   request. A later close cancels the request, as does one during a response on a route with `timeout: none`.
+//! - A response without a length to an HTTP/1.0 client is cut. Envoy: closes in order, so the body looks complete.
+//!   `edge-proxy`: resets the connection.
 
 use super::Client;
 use super::headers::FIELDS_MAX;

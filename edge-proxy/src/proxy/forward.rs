@@ -1,4 +1,13 @@
 //! Forwards one request: admits it, picks endpoints, and decides after each failed attempt whether to retry.
+//!
+//! Envoy differs in these cases:
+//!
+//! - A backend rejects an upload early and closes. Envoy: its response, or 503 if the close is noticed first.
+//!   `edge-proxy`: its response.
+//! - A backend stops reading an upload. Envoy: waits for up to 5 min. `edge-proxy`: 504 after the per-try timeout, or
+//!   else the route's timeout. Without either: 5 min for HTTP/1.1 backends, no limit for HTTP/2.
+//!
+//! A backend that closes the connection without responding causes a 502, where Envoy sends 503.
 
 use super::attempt::{Admission, Attempt, RetryPermit};
 use super::cors;

@@ -1,4 +1,19 @@
 //! Rewrites the headers of a routed request and of its response for the next hop.
+//!
+//! Forwarding loops are counted in `CDN-Loop`, and end with 508. A loop through a CDN or a second service is not
+//! detected.
+//!
+//! Envoy retries that 508 only if the endpoint drops its header `x-envoy-ratelimited`.
+//!
+//! Envoy differs in these cases:
+//!
+//! - A trusted hop states `X-Forwarded-Proto: http` on an HTTPS listener, and gets a redirect. Envoy: to `https`.
+//!   `edge-proxy`: to `http`.
+//! - A trusted hop's last entry in `X-Forwarded-For` has a port, or the header is empty. Envoy: backends get the bare
+//!   address, or `unknown`. `edge-proxy`: they get what the hop sent.
+//! - That entry has an IPv6 zone (`%1`), or an empty header line follows it. Envoy: it names the client. `edge-proxy`:
+//!   it names no address.
+//! - The client is 127.0.0.1. Envoy: `X-Forwarded-For` gets the host's own address. `edge-proxy`: it gets 127.0.0.1.
 
 use super::LocalReply;
 use crate::accept::Peer;

@@ -1,4 +1,18 @@
 //! Validates a request and normalises its host and path as Envoy does, so that routes see what a backend will.
+//!
+//! Envoy differs in these cases:
+//!
+//! | Case | Envoy | `edge-proxy` |
+//! |---|---|---|
+//! | A WebSocket upgrade without a token matches a refusal | Usually 403 | The refusal's status |
+//! | The class header is repeated with the same value | Served from version 1.39 on; 451 before | Served |
+//! | An absolute URL and `Host` disagree | Uses the URL | 400 |
+//! | HTTP/2 `:authority` and `host` disagree | Uses `:authority` | 400 |
+//! | Raw non-ASCII characters in an HTTP/1 URL | 400 | Passed on |
+//! | Characters such as `{` in a path | Percent-encoded before routing | Passed on |
+//! | A fragment (`#…`) in the URL | 400 | Removes it |
+//! | An HTTP/2 request has too many header fields | Resets the stream | 431 |
+//! | Raw `"`, `<`, `>` or a backtick in a query | Passed on as it is | Percent-encoded |
 
 use super::LocalReply;
 use crate::accept::Peer;

@@ -1,4 +1,11 @@
 //! Hands the two connections of an accepted WebSocket over from their HTTP sessions to a [`Pipe`].
+//!
+//! Envoy differs in these cases:
+//!
+//! | Case | Envoy | `edge-proxy` |
+//! |---|---|---|
+//! | One side of a WebSocket resets its connection | Closes the other in order | Resets the other |
+//! | A WebSocket is silent for its route's `idleTimeout` | Closes it up to about a second later | Closes it then |
 
 use super::attempt::{Admission, Attempt};
 use super::pipe::{Pipe, PipeEnd};

@@ -1,4 +1,7 @@
 //! Verifies an edge's certificate for a host, as a user's client does.
+//!
+//! Without `probe.caFile`, only a certificate's names and dates are checked. An unknown issuer fails only if
+//! `/etc/ssl/certs/ca-certificates.crt` has that of another edge.
 
 use crate::probe::AnyCertificate;
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};

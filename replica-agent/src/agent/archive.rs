@@ -5,6 +5,9 @@
 //!
 //! A promotion skips timeline numbers so that its timeline equals its epoch, and writes a placeholder history file for
 //! each number that it skips ([`DataDir::reserve_timelines`]).
+//!
+//! A gap remains if the primary is lost before it has archived the placeholders, and in archives written by version
+//! 0.1.0.
 
 use super::data_dir::{DataDir, remove};
 use crate::sql::{Sql, SqlConnection};

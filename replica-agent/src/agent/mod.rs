@@ -4,6 +4,14 @@
 //! following its primary, it does only what the state machine requests.
 //!
 //! A *stamp* is the store's incarnation and the database's epoch. [`tidegate_failover::core`] has the protocol's rules.
+//!
+//! With WAL archiving, PostgreSQL pads its last segment when it stops, so each standby must receive up to 16 MB. Once
+//! it can commit nothing more, it may go on sending beyond its lease: for up to 60 s, and only while a standby makes
+//! progress. A long shutdown checkpoint or a stuck logical subscriber ends that early, so run `CHECKPOINT` before you
+//! switch over a busy database.
+//!
+//! On SIGTERM, a primary's agent closes the writer gate and lets the WAL drain for up to 20 s. An ordinary failover
+//! follows.
 
 mod archive;
 mod audit;

@@ -2,6 +2,30 @@
 //!
 //! The checks read the disk while PostgreSQL is stopped. An old copy that ran as primary would write new WAL at
 //! positions that the database has already used, and would then look like the real data.
+//!
+//! The primary records its WAL position at each lease renewal, and disks are compared with it:
+//!
+//! - The primary or a candidate, with less WAL than recorded, no data or another database: it is not started, and a
+//!   standby takes over.
+//! - The primary, on a timeline that was started by hand: the same.
+//! - A restarted standby with less WAL than it last acknowledged or, if that was not recorded, than the primary had
+//!   recorded: its position proves nothing, so a synchronous failover that needs it is BLOCKED.
+//! - An old copy of a primary that returns as a standby: it is moved aside and copied again.
+//! - A member with writes that the primary lacks: they are saved, and it is rewound.
+//!
+//! The primary records a standby's last acknowledgement after it disconnects. One that lagged and crashed together with
+//! the primary has no such record, and looks like a restored one.
+//!
+//! The checks have these limits:
+//!
+//! - A backup that was taken after the primary's last renewal looks like a crash. That is half a second, or as long as
+//!   the store is unreachable. Nor is a primary's old copy recognised if it was run by hand until it passed the
+//!   recorded position.
+//! - Timelines are compared by number. After a store restore, a manually promoted standby can be mistaken for the
+//!   newest primary.
+//!
+//! On a standby, a file copy or snapshot of the primary is moved aside and copied again, unless you delete its
+//! `tidegate.led` and create `standby.signal` before it first starts.
 
 use super::control::ControlData;
 use super::data_dir::{DataDir, WAS_PRIMARY, remove};

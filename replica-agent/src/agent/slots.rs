@@ -3,6 +3,17 @@
 //! Every member has a slot for each of the others, so that a promotion need not wait to create them. A slot retains nothing
 //! until its standby first connects. The agent bounds its own slots itself, because `max_slot_wal_keep_size` would also
 //! invalidate the owner's.
+//!
+//! The primary keeps 4 GiB of WAL for each standby (`--wal-retention`), twice that while it is connected, and 1 GiB
+//! until it first connects. A delayed standby needs a larger `wal_keep_size`, because after a failover it receives no
+//! WAL until its replay has caught up.
+//!
+//! A standby's copy of a logical slot is usable once the consumer has advanced it. Until then, a switchover to that
+//! standby is refused, and a failover loses the slot.
+//!
+//! With `wal_level = logical`, the agent sets `sync_replication_slots`, and `synchronized_standby_slots` so that no
+//! subscriber gets ahead of a counted standby. It also turns on `hot_standby_feedback`, so a standby's queries or
+//! delayed replay can hold back vacuum.
 
 use super::AgentDeps;
 use crate::member::slot_name;

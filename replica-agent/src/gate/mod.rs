@@ -2,6 +2,31 @@
 //!
 //! It enforces connection limits and checks the agent's state ([`GateState`]) before forwarding each request and again
 //! before relaying each reply. It never inspects statements.
+//!
+//! The gate's ports are open at these times:
+//!
+//! | Port | Open |
+//! |---|---|
+//! | `--writer` | While the lease is valid |
+//! | `--replication` | While this member is primary in the newest epoch that it knows |
+//! | `--reader` | On a standby. On a primary, readers are treated as writers |
+//!
+//! Cancelling a commit's wait for standbys ends the session with SQLSTATE 08007 (outcome unknown).
+//!
+//! The gate applies the `host` lines of `pg_hba.conf`:
+//!
+//! - The first matching `host` line decides, from PostgreSQL's next reload. A client that matches none is refused,
+//!   unless the lines admit only loopback. Lines for `replication` count separately.
+//! - Host names and `samenet` admit nobody, and reject everybody. A `host` line's method and `clientcert` have no
+//!   effect.
+//! - Unless a line names it, the replication role is admitted from the members' addresses, and from elsewhere only at
+//!   the replication port.
+//! - The gate refuses remote clients that need no password, unless you pass `--insecure-trust`.
+//! - `sslnegotiation=direct` works. `channel_binding=require` needs a gate certificate signed by RSA or ECDSA, with
+//!   SHA-256, -384 or -512.
+//! - The agent logs each login. `RUST_LOG=info,gate_access=off` turns that off.
+//!
+//! A standby's writer port answers with SQLSTATE 57P03, so that a client tries its next host.
 
 mod feedback;
 #[cfg(any(test, feature = "fuzzing"))]

@@ -2,6 +2,10 @@
 //!
 //! The group elects its primary and a minority cannot commit, so there is no gate, watchdog or lease. The owner runs
 //! `mysqld`. Without the agent, a member keeps its role, but is neither opened for writes nor joined again.
+//!
+//! A new member with a binary log filter, or with a table that is not InnoDB, is refused. A failover to a member ends
+//! the session of a backup that holds a global read lock. The agent rereads `--mysql-password-file` for every
+//! connection. The tests use 9.6, and upgrade to it from 8.4 in place under write load.
 
 mod data;
 mod login;

@@ -3,6 +3,10 @@
 //! With `group_replication_member_expel_timeout` at 0, a member that stalls for 5 s is expelled, and then rejoins. The
 //! local address, seeds, communication stack and member weight always come from the database's file. The group name,
 //! `server_id`, XCom's allowlist and `max_connect_errors` are set only if the owner has not set them.
+//!
+//! Only the agent turns `super_read_only` off and joins a member, so that each is checked first. It raises `EVENTUAL`
+//! consistency to `BEFORE_ON_PRIMARY_FAILOVER`. It raises `max_connect_errors` because TCP health checks would
+//! otherwise get a proxy's address blocked.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;

@@ -1,5 +1,8 @@
 //! Measures the harness's own scheduling delay. On a machine that cannot run its processes in time, failed requests and
 //! missed deadlines say nothing about Tidegate.
+//!
+//! Starvation never excuses a residency violation, a repeated POST, a crash or a decision that does not replay, and is
+//! not measured in the database scenarios.
 
 use crate::clock::now_ns;
 use std::sync::Arc;

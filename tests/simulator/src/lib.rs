@@ -10,6 +10,9 @@
 //! - Proxies acknowledge after 40 ms, eject an endpoint for 5 s, and do not report open requests.
 //! - A single server's store answers after 8 ms. The simulated etcd elects a leader in 1 to 2 s, and its members fail
 //!   only with their region.
+//!
+//! Probes are not real TCP, and the simulated etcd has one copy of the data and never compacts. There are no operator
+//! commands, reloads, price feeds, graceful shutdowns or mixed versions, and proxies are not rebalanced.
 
 mod apis;
 mod bandwidth;

@@ -1,4 +1,38 @@
 //! `cargo xtask simulate`: runs scenarios over many seeds, or traces one seed.
+//!
+//! # Recorded results
+//!
+//! `fleets`, its variants, `many-services` and `shallow-check` ran with 0.3.0, and the others with 0.2.0 or earlier. N
+//! is in parentheses, and the command is `cargo xtask simulate --scenario NAME --seeds 0..N`, in virtual time. Rows
+//! without N come from `--scenario all --seeds 0..1000`, which passed every seed, but ran without the 2 s wait for a
+//! shared slowdown. Times are maxima unless marked.
+//!
+//! - `mesh-5` (376); `mesh-10` (76). Target: no live member declared down. Result: none in 2,005; 405 node-hours.
+//! - `mesh-killed` (100); `mesh-far` (76). Target: all see a death, p99: 5.5 s; 8 s. Result: 4,712 ms; 5,067 ms.
+//! - `mesh-split`; `split` (60). Target: converged in 10 s. Result: 9,750 ms; 9,100 ms.
+//! - `prober-faults` (1,000); `machine-stall` (100). Target: no wrong verdict or move. Result: none.
+//! - `provider-and-prober` (100); `two-providers`; `dead-and-cut`. Target: verdict, p99: 4 s. Result: 1,456 ms;
+//!   2,727 ms; 2,477 ms.
+//! - `clock-and-crash`; `service-down`. Target: verdict in 4 s. Result: 1,746 ms; 1,222 ms.
+//! - `far`; `scale` (1). Target: verdict in 5 s. Result: 3,873 ms; 1,233 ms.
+//! - `scale` (1). Target: 1.5 kB/s per member; 10 kB/s after a loss. Result: 1.07 kB/s; 7.6 kB/s.
+//! - `two-clouds` (30); `three-clouds` (30). Target: traffic has left in 4 s. Result: 1,449 ms; 1,419 ms.
+//! - `fleets` (30,000). Target: the same, and no failing seed. Result: no seed fails. Max 6,977 ms: a second outage or
+//!   weak evidence extends the deadline.
+//! - `many-services` (1): 10,000 services. Target: no violation. Result: none. Verdict in 941 ms.
+//! - `fleets-with-edges` (10,000). Target: no forbidden DNS answer, and none emptied by health. Result: none in
+//!   7,961,475 answers.
+//! - `fleets-readiness` (2,000). Target: no protected loss fails. Result: none of 815.
+//! - `path-failure`; `path-near`. Target: only that group moves, in 5 s. Result: 3,106 ms; 3,514 ms.
+//! - `api-trouble`. Target: detected in 20 s. Result: 18,375 ms.
+//! - `gray`; `gray-30`; `gray-45`; `slow-answers`. Target: less weight in 10 s. Result: 1,913; 2,144; 1,785; 4,690 ms.
+//! - `endpoint-lies`. Target: removed in 10 s. Result: 4,490 ms.
+//! - `shallow-check` (30). Target: less weight in 10 s; empty in 15 s. Result: 3,868 ms; every seed, also if 60% of a
+//!   provider's requests fail.
+//!
+//! In `fleets-with-edges`, a dead edge stayed in a name's answers for 1 s (median), and for 22 s at most.
+//!
+//! Some scenarios tolerate one or two false findings per seed, none of which moved any weight.
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;

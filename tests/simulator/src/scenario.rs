@@ -51,6 +51,8 @@
 //! | `falsePages` | Kinds of alarm that page without a failure in the last 15 s: `all_down` or `no_place` while a permitted endpoint works, `doubt` or `problem_followed` while the service's requests succeed, `long_unknown` for a working region, and any `plan_refused` |
 //! | `wrongPredictions` | Losses of a provider or region whose result after 6 s differs from what `status` or `config check` predicted just before: a gap or none, and the unserved share to within 2% of all demand |
 //! | `drivenWithin` | Time until there is a new leader, counted from when another server has been able to reach the store for a second |
+//!
+//! An expectation that no fault exercises is an error. The fault `down` also takes `of: group:NAME`.
 
 use crate::generated_fleet::FleetSize;
 use crate::units::{Drift, Length, Share, Span, some_whole, whole};

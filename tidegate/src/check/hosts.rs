@@ -2,6 +2,12 @@
 //!
 //! A weighted name gives one edge at a time, and a resolver repeats it until its TTL ends. So each name on the way is
 //! also queried many times at its authoritative servers. A record that they hold in reserve is still never seen.
+//!
+//! Each name is queried 48 times for each address type, so the authoritative servers must be reachable. The check also
+//! fails if the host has no address, or leads to a `hostname` that does not resolve.
+//!
+//! An alias record hides a load balancer's name, and its addresses can vary. So an unknown address is only a warning if
+//! the name lists a group with a `hostname`, and no forbidden group has one.
 
 use super::findings::{Findings, joined};
 use futures::future::join_all;

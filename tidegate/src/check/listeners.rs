@@ -2,6 +2,9 @@
 //!
 //! Envoy misses most ways of replacing a file, and tells the servers nothing about its certificates. Only a handshake
 //! on its own machine can show that a renewal has not reached it.
+//!
+//! The check does not cover CA bundles, certificates for backends, or a listener that refuses connections from its own
+//! host.
 
 use crate::client::Client;
 use futures::StreamExt;

@@ -1,4 +1,20 @@
 //! The contexts file. It holds the paths of secrets, never the secrets.
+//!
+//! Contexts are in `tidegate/contexts.yaml` below `$XDG_CONFIG_HOME` or `~/.config`, or in the file that
+//! `TIDEGATE_CONTEXTS_FILE` names.
+//!
+//! ```yaml
+//! current: prod
+//! contexts:
+//!   prod:
+//!     servers: [https://10.0.0.1:8400]
+//!     tokenFile: /home/anna/prod.token
+//!     tlsCa: ca.pem # relative to this file
+//! ```
+//!
+//! The other keys are `tlsCert`, `tlsKey`, `tlsRoles`, `insecurePlaintext` and `loggedIn`. Commands that change the
+//! file drop its comments. A context's session is a secret, in the file `NAME.session` of mode 0600 in the same
+//! directory.
 
 use crate::failure::Failure;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,13 @@
 //! Describes a running `dev` fleet: as JSON for scripts, and as a list of things to try.
+//!
+//! Once the fleet is ready, `dev.json` appears in the state directory, and `-o json` prints the same object. If `dev`
+//! is killed, the file stays.
+//!
+//! - `api`, `xds`, `console`: URLs. The console's contains the admin token.
+//! - `listeners`: addresses by client group and listener.
+//! - `admin_token_file`, `viewer_token_file`, `state_dir`: paths.
+//! - `context`, `pid`: the context and process of `dev`.
+//! - `processes`: each child's `role` (`server`, `prober`, `edge` or `backend`), `name`, `address`, `pid` and `log`.
 
 use super::Session;
 use super::children::{Children, ProcessLine, Role};

@@ -1,4 +1,8 @@
 //! `dns records`: the records and health checks that an operator creates at a DNS provider.
+//!
+//! Tidegate never calls a provider's API. There is one record for each address of a permitted edge, with a weight from
+//! 1 to 100. The health URL answers 200 while the edge has a share or is held in reserve, and otherwise 503, for any
+//! `Host`. Providers cannot check a private address, and Route 53 and Azure poll every 10 s at best.
 
 use crate::args::Output;
 use crate::config_files::{bundle, load};

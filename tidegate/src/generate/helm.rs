@@ -1,4 +1,23 @@
 //! `generate helm`: writes each cluster's values, its Secrets or Certificates, and the script that installs them.
+//!
+//! A script refuses a context whose nodes are in another cluster's region, or that has another installation's Secrets.
+//! It passes the fleet as `fleet.files`, which users of Argo CD or Flux must set themselves. Outside AWS, reserved IP
+//! addresses can replace the names. A cert-manager issuer must allow SPIFFE URIs and fill in `ca.crt`, as a CA issuer
+//! does.
+//!
+//! The releases behave as follows:
+//!
+//! - Their pods meet the `restricted` Pod Security Standard.
+//! - An edge is ready once it has routes, even if a name in `listeners` matches none of the fleet's. An old edge stops
+//!   only after a new one is ready. Its saved state survives only a restart of the container.
+//! - Disruption budgets let one server, prober and edge of a release go at a time. A single or unready pod never blocks
+//!   a node's drain.
+//! - If a prober's node is cut off from the API server but keeps running, its replacement gossips under the same name.
+//! - A DNS server's replicas share its name and address, and each saves its table on a volume of its own.
+//! - Metrics are on the pods' port `metrics`, and with HTTPS on the server's port `api`.
+//! - A new release with an uninstalled one's name resumes from the server's claim.
+//!
+//! Tests use Helm 4 and Kubernetes 1.34 on one node, and run the scripts on control planes without pods.
 
 use super::clusters::{self, ClusterPlan, gossip_host};
 use super::credentials::{self, Ca, SharedSecrets, TRUST_DOMAIN, component};

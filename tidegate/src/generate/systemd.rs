@@ -1,4 +1,7 @@
 //! `generate systemd`: writes a script for each machine, which holds its files and starts the shipped units.
+//!
+//! A script refuses a machine that has another installation's credentials. The service that etcd's package starts on
+//! loopback is not used, and may be disabled.
 
 use super::credentials::{Ca, SharedSecrets, TRUST_DOMAIN, component};
 use super::machines::{Machines, Prober};

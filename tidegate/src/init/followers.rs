@@ -1,4 +1,8 @@
 //! Chooses the workloads of a namespace that follow the first one, with their sizes and scalers.
+//!
+//! Followers keep their present ratios. A Deployment with one replica and no autoscaler gets `fixed: true`, because a
+//! second pod may be unsafe. StatefulSets, workloads with a volume claim, and the usual images and ports of databases
+//! and brokers are marked as holding data.
 
 use super::survey::Survey;
 use super::template::{Follower, FollowerSize, Target};

@@ -4,6 +4,19 @@
 //! node lacks them. `podsMax` is the nodes' allocatable pods. The port is the Service's port 80 or 443, or one with a
 //! well-known name; otherwise it is the one with the readiness probe, or the first. Proxies use that Service's load
 //! balancer, or else the ingress controller in front of it, or else the pods' addresses.
+//!
+//! The other settings have these sources:
+//!
+//! - Cluster names: the end of each context's name. Equal ends get the provider or region, as in `aws-prod`.
+//! - `nodeAutoscaling: true`: Karpenter's NodePools or node labels, or the Cluster Autoscaler's status. Tidegate may
+//!   then ask for more pods than today's nodes hold, so check `podsMax`.
+//! - The target and health check: the Deployment that an Ingress, an HTTPRoute or a load balancer exposes, or
+//!   `--workload`, and its readiness probe.
+//! - `domains` and `routes`: its Ingress and HTTPRoute objects. A pattern becomes the prefix `/`. Certificates, filters
+//!   and annotations are not copied.
+//! - The Cluster's `gateway`: the Service of the ingress controller, unless the workload has its own load balancer and
+//!   gets all routes. A cloud's HTTP load balancer has no Service and is bypassed.
+//! - `scaledBy`, with `--scale`: `hpa` or `keda` for a Deployment that has one, and otherwise `tidegate`.
 
 use super::ingress::{self, Rule};
 use super::prompt::Prompt;

@@ -1,4 +1,8 @@
 //! Writes the files that give a first fleet prices: its cost documents, a price file, and the feed that reads it.
+//!
+//! On loopback, three settings make a move take seconds. With `hour: 30s`, costs add up 120 times as fast. The Rules
+//! document lets moves be 5 s apart instead of 30 minutes, and their steps 2 s instead of 10. The class's `demand`
+//! prices it at 100 requests a second, even without traffic.
 
 use super::template::{Cents, Draft};
 use std::fmt::Display;

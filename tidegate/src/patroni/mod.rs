@@ -4,6 +4,13 @@
 //! standby has all of its WAL, and promote. Silence never counts as a fence, because there is no lease between two
 //! Patroni clusters. All state is in Patroni's own stores, so the next run finishes an interrupted one. See
 //! `docs/how-to/patroni.md`.
+//!
+//! A refusal changes nothing, and names its fix. The exit code is 4 for a forbidden region, which no flag overrides,
+//! and 6 otherwise. A dry run does not test the password, and client certificates are not supported.
+//!
+//! `--loss-bound` assumes that the local clock matches the old primary's. With `--fenced`, the result has
+//! `fence_proof: vouched` instead of `demoted`, and commits after its `safe_until_ms` may be lost. Tests use Patroni
+//! 4.1.5 and PostgreSQL 15.
 
 mod checks;
 pub(crate) mod command;

@@ -3,6 +3,10 @@
 //! Nobody reads the diff of a Helm hook, and a rollback runs it with old values. An approval therefore names the new
 //! revision, the new policy and the last applied rollout. The last part makes it single-use: an approval that is left in
 //! Git, or in an old release, cannot undo a later narrowing.
+//!
+//! The value of `--approve-widening` names the new revision, the new policy and the last applied rollout. With a second
+//! admin, the chart's hook instead fails with the ID of a request. The approval applies the change, and the next sync
+//! finds nothing to change.
 
 use crate::client::Client;
 use crate::diff::Diff;

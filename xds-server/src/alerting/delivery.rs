@@ -1,5 +1,8 @@
 //! Alertmanager flags, delivery and delivery status. Each Alertmanager has its own task, so one that hangs does not
 //! delay the others.
+//!
+//! For Mimir or Cortex, end the URL with `/alertmanager` and pass `--alertmanager-tenant`; this was tested only against
+//! a fake. `HTTPS_PROXY` and `NO_PROXY` apply to `https://` URLs.
 
 use crate::alerting::rules;
 use crate::alerting::tracker::{Alert, AlertTracker};

@@ -1,6 +1,19 @@
 //! Finds the countries in which each class has pods, database members and backups.
 //!
 //! Whatever cannot be observed is listed without a country, so that silence never reads as an empty country.
+//!
+//! The country depends on the kind of data:
+//!
+//! - Pods: that of their nodes' region label. For a workload that may run anywhere, that of the cluster. It is unknown
+//!   if the agent is silent, lacks a permission or predates 0.3.0, or the label names no region of the fleet.
+//! - Databases with a `class`: that of each configured member's region. It is unknown if the member names no region of
+//!   the fleet.
+//! - Backups of volumes: those of the `backupLocation`, or of the holder's snapshots. It is unknown if the backup is in
+//!   a bucket that is not the configured one.
+//!
+//! The leader writes each change, and everything at the start of its term and every 30 minutes. A new leader that had
+//! watched the previous one records when it last saw it. `tidegate events` shows these entries, and a server of 0.2.0
+//! shows them as findings.
 
 use crate::app::App;
 use crate::discovery::country_of_label;

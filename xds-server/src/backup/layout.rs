@@ -3,6 +3,10 @@
 //! A build also reads the previous layout, so servers can be upgraded one by one, and the last one migrates the store.
 //! Each batch of a step is conditional on the step's starting layout, so an interrupted migration resumes and
 //! concurrent ones apply it only once.
+//!
+//! An upgrade does not change the revision hash of a configuration that uses no newer key. A server before 0.3.0 cannot
+//! read a plan that sheds by measured load, nor the input of a decision that used it. In a fleet with Placements, it
+//! may also be unable to replay other decisions of 0.3.0, including those made mid-upgrade.
 
 use crate::backup::BackupOperationError;
 use std::fs::{self, File};

@@ -2,6 +2,13 @@
 //!
 //! A restore advances the counters past any value issued since the backup. It never overwrites existing data, and a
 //! partly restored store cannot be used.
+//!
+//! An old copy of the store has lower generations than the proxies hold. A server detects an old directory by the file
+//! `store.newest` beside it, but cannot detect a snapshot of the whole disk.
+//!
+//! Archive files are never changed or deleted. If an operator deletes old ones, `audit` and `replay` report those
+//! entries as missing. Files from after the backup record what a restore lost, and `tidegate audit --archive FILE`
+//! reads them.
 
 pub mod layout;
 pub(crate) mod residency;

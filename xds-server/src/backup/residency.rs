@@ -1,4 +1,15 @@
 //! Compares a restored configuration with a directory's, and stores the [`RestoreLimits`] that follow.
+//!
+//! Without `--config` on the restore, the first server to start uses its own files, which `config apply` does not
+//! update. `config reload` confirms residency too. Until the confirmation:
+//!
+//! - A class that the files lack, or have renamed, keeps the backup's countries.
+//! - If the files have moved a region to a forbidden country, its whole country in the backup is withheld.
+//! - `status` has an alarm for each difference, and the residency report is `incomplete`.
+//! - No pod is removed, and no primary or volume moves.
+//!
+//! `--confirm-residency` records any difference as a widening. Cells take their configuration from the global store,
+//! and are not compared.
 
 use anyhow::{Context, Result, anyhow};
 use std::path::Path;

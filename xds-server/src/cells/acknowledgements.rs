@@ -3,6 +3,13 @@
 //! A cell confirms a revision, a deny or a drain only then. An edge keeps routing when it loses its server, so an edge
 //! that is merely absent may still use the old routes, and the constants below say how long it is waited for. The DNS
 //! servers that follow this cell are treated like its edges.
+//!
+//! A proxy that disconnects without acknowledging delays the confirmation by 15 s and is then named, because it may
+//! still use its old routes.
+//!
+//! A cell waits for its DNS servers in the same way. If the change takes an edge from a DNS name, the cell then waits
+//! for that name's TTL, because resolvers may still hold the old answer. The proxies of a client group that is down,
+//! withdrawn from DNS and reports no load are named without the delay.
 
 use super::Cells;
 use crate::runtime::{clock, progress_interval};

@@ -1,5 +1,15 @@
 //! The I/O of a server that belongs to a cell: gossip, the global store, and its edges' acknowledgements. The controller
 //! makes every decision (`docs/concepts/cells.md`).
+//!
+//! After a restore of the global store, a cell with a newer configuration writes it back, and no change commits until
+//! every cell has reported. Only a new fleet fills an empty global store. Cells that already have a configuration
+//! refuse it, because a mistyped address looks the same. An etcd snapshot of a cell's own store is noticed only if the
+//! cell reaches another before it changes anything. On an empty store, a server with `--cell` refuses to start without
+//! `Cell` documents.
+//!
+//! A region's new owner grants quota after all cells have adopted the revision. The quotas in an evicted cell's regions
+//! stay, although `tidegate cells` omits them. `config apply` cannot see the versions of another cell's servers and
+//! probers.
 
 mod acknowledgements;
 mod gossip;

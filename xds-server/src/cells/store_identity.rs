@@ -4,6 +4,11 @@
 //! which no later change reaches. So each global store has a random identity, and cells announce it in their gossip. A
 //! *newcomer*, which is a cell without a head, writes no head and sends no state until the others agree with it. A
 //! cell that has a head remembers where that came from, and follows no other store.
+//!
+//! Backups of the global store keep its identity. A cell that has a head refuses an empty store, and a newcomer refuses
+//! one that belongs to another fleet. If newcomers disagree, only a store that has a head or that most cells name is
+//! used. Cells that started apart on different stores keep failing over, but raise an alarm and do not count each
+//! other's confirmations of a revision.
 
 use super::{CellDependencies, ConfigurationLoader};
 use crate::ownership::CellClaim;

@@ -1,4 +1,8 @@
 //! Judges from a server's member list entry whether it could take over as the leader.
+//!
+//! A leader hands over on shutdown, or to a better-connected server when it loses half of the probers. If one of its
+//! certificates expires, it hands over to a server with valid ones. Once its `--tls-cert` has expired, its `/readyz`
+//! fails too. A takeover restarts `settle` and `minDwell`.
 
 use tidegate_domain::Mono;
 use tidegate_proto::v1::ServerHealth;

@@ -1,5 +1,12 @@
 //! Confirms that this server is not behind before it changes an edge that came from another server
 //! (`docs/concepts/high-availability.md`).
+//!
+//! Envoy accepts whatever it is sent, so a stale server could roll back its routes. A server therefore confirms with
+//! the store that its plan is current before it changes a reconnecting Envoy, and sends its proxies elsewhere if it
+//! cannot. `edge-proxy` rejects older plans itself.
+//!
+//! There are two gaps. Addresses from host names can be 5 s out of date on a follower. A store that was rolled back
+//! goes unnoticed while every server that has seen a newer plan is unreachable.
 
 use crate::cluster::ServerContext;
 use std::sync::Arc;

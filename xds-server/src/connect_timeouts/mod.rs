@@ -2,6 +2,14 @@
 //!
 //! Envoy drains the connections of a cluster that changes. So only the leader measures, and it stores the result. Every
 //! server publishes what is stored, and neither a restart nor a proxy's move to another server changes a cluster.
+//!
+//! With TLS and no `connectTimeout`, the timeout follows the probes from each client group's area to the farthest
+//! region that the class may use. It is 250, 500, 750, 1,000 or 2,000 ms, and never less than without TLS. While a
+//! region is not measured from some area, it is at least three times the default without TLS.
+//!
+//! The value never changes during a region's outage. It can fall at once in the first five minutes. Later it rises
+//! after two minutes of slower probes, and falls after an hour of faster ones. The leader logs
+//! `connect timeouts with TLS changed`.
 
 mod measure;
 mod tracker;

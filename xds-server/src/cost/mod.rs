@@ -3,6 +3,14 @@
 //!
 //! Every server polls its own feeds and saves its own cost state, whether or not it leads. All of this runs outside the
 //! main loop, so that a slow provider or disk cannot delay a failover.
+//!
+//! The cost state is a local file because it changes on every tick. After a start, a server uses list prices until a
+//! feed answers, but waits for spot prices and price files. Replay proves that a plan followed the recorded evidence;
+//! only a backtest checks the evidence itself.
+//!
+//! The state is saved every five minutes by default and on SIGTERM. A crash also loses the current hour's cost records.
+//! While a price is stale, those records and the monthly total use the last known price, and `PAID` does not advance.
+//! The saving is that of the server that answers. A server without `books` takes the layout at its start as the home.
 
 mod cost_state;
 mod export;

@@ -1,4 +1,8 @@
 //! Eviction notices: authorization, journaling each notice once however often it is repeated, and withdrawals.
+//!
+//! A notice lasts until five minutes after the eviction, or until the provider withdraws it. One from
+//! `tidegate notice give` must also go to all servers. No watcher ends it, but it is lost when a server restarts. A
+//! watcher exits if every server rejects its token at startup.
 
 use crate::cost::Market;
 use crate::runtime::lock;

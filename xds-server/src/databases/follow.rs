@@ -3,6 +3,8 @@
 //!
 //! Only cost moves are followed. After an outage, failover chooses the primary, and a primary moved by an operator
 //! stays where it is.
+//!
+//! A new leader does not resume the switchover, and an alarm is raised while class and primary are apart.
 
 use crate::databases::commands::DatabaseHandle;
 use crate::databases::finding_input;

@@ -1,5 +1,7 @@
 //! Selects the journal entries that describe a failover: its steps and the related traffic moves. Keeps no state,
 //! because the journal is the only history across servers.
+//!
+//! The timeline is built from the server's last 4,096 events.
 
 use std::collections::BTreeSet;
 use tidegate_api::EventLine;

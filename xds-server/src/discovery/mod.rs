@@ -2,6 +2,18 @@
 //!
 //! Counts go on to the controller as observations. Addresses go from here straight to proxies and probers, so a pod
 //! change costs no configuration revision, journal entry or plan.
+//!
+//! All of a workload's pods in one cluster count as one endpoint, `NAMESPACE.DEPLOYMENT.CLUSTER`. Probes rotate over at
+//! most 32 of its addresses, with the service's first domain as `Host`. Within a region, gateways are weighted by their
+//! ready pods, and a listed endpoint counts as one pod. Pods that come and go cause no new revision or plan, unless a
+//! cluster gains its first ready pod or loses its last.
+//!
+//! When no pod is ready, the last addresses stay and probes decide. An address is withdrawn as soon as the agent sees
+//! that its pod is gone, that another pod has it, that its pod is ready but no longer selected, or that the gateway's
+//! Service gave it up. A workload without addresses fails its probes in that cluster, which counts against neither the
+//! region nor the provider.
+//!
+//! A workload can have 200,000 addresses per cluster. A server that starts while the agent is unreachable knows 3,000.
 
 mod desired;
 mod evidence;

@@ -2,6 +2,9 @@
 //!
 //! A label is matched against the names of the fleet's regions. An agent at one of the large providers also knows their
 //! regions, and is sent the permitted countries for those.
+//!
+//! With `reach: pods`, pods on a node in a forbidden country get no traffic. A missing or unknown label is a warning. A
+//! Region of that name with `vantageOnly: true` makes a label known.
 
 use std::collections::BTreeMap;
 use tidegate_domain::cloud_regions::KNOWN_PROVIDERS;

@@ -1,4 +1,8 @@
 //! Stores the report of each drill as JSON, under a key of its own.
+//!
+//! The store keeps the last 100 reports, and each location's last completed one. If the leader changes, the report says
+//! how much time was not measured. A drill of one service does not count as the location's last drill. After a drill
+//! that `errors` ended, the loss is at best unverified until another is completed.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

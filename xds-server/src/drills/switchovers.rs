@@ -1,4 +1,7 @@
 //! Moves the primaries out of a drilled location and back. Each move is an operator's switchover, with all its checks.
+//!
+//! The new primary is the database's first member outside the location that can take over. After an outage, primaries
+//! stay where they are. A refused switchover is tried again for two minutes.
 
 use crate::runtime::{ModelWatch, clock};
 use std::time::Duration;

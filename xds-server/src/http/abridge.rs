@@ -1,5 +1,9 @@
 //! Limits the lists in responses about a fleet with a sweep, where one outage can concern tens of thousands of
 //! endpoints and classes. A smaller fleet gets whole lists.
+//!
+//! `verdicts` and `explain` list at most 1,000 swept endpoints, and count the rest. If there are more, they list only
+//! those that fail in a region that is not down. `tidegate explain endpoint NAME` shows any endpoint. Findings, and the
+//! lists in `status`, end after 100 entries of a kind.
 
 use std::collections::BTreeMap;
 use tidegate_api::{UnhealthyKind, UnhealthySubject};

@@ -1,4 +1,14 @@
 //! Authenticates API requests: by the token file, an operator certificate, a stored token or an ID token.
+//!
+//! A change needs a credential that is still valid when the whole request has arrived. A stream of events sends nothing
+//! more once its credential has expired or is revoked.
+//!
+//! Drains, pauses and the records that cells share shorten a name of more than 64 bytes, and end it with `#` and a
+//! digest of the whole name.
+//!
+//! Deleting a line of the token file does not end an open event stream. `tidegate check` warns if the servers' files
+//! differ. A subject has 1 to 63 letters, digits, `-`, `_`, `.` or `@`. Names of components, such as `server` and
+//! `edge`, are reserved.
 
 use super::HttpError;
 use super::permission::{self, Scope};

@@ -1,4 +1,28 @@
 //! Serves the web console's embedded files. They hold no data, so they need no token.
+//!
+//! The console uses no cookies. Its Content-Security-Policy forbids inline scripts, framing, and hosts other than the
+//! servers and the identity provider. A link to another server passes the token in a browser message that only that
+//! server's origin can receive, and never in the address.
+//!
+//! Any page can offer the console a token, by opening it or with a `#token=` link. That never replaces or ends a
+//! working session. The console asks before it uses such a token, unless it comes from a server of the fleet, or in a
+//! link to a loopback address.
+//!
+//! A link that ends in `#token=TOKEN` signs in, unless the browser has a session already. "Continue on NAME" passes the
+//! session to another server if that uses HTTPS, or if the page was opened at its own server's plain-HTTP `--api-url`.
+//! Behind a load balancer, the new tab asks for confirmation. A token from a token file works only on servers that have
+//! it.
+//!
+//! The console's figures have these meanings:
+//!
+//! - The number beside Problems counts the urgent ones, which are those that are critical or major.
+//! - A banner's share of failing requests covers only the latest ones. The success rate covers up to a minute, so it
+//!   lags.
+//! - While 5 % or more of a selected service's requests fail, nothing on the map is green. Regions where they fail are
+//!   red, and those that only pass their probes are grey. A drained region is blue.
+//! - Shares are those of the plan, weighted by demand. Loads are what the proxies report, with retries.
+//! - The lowest possible emissions are a lower bound, which ignores limits that regions or classes share.
+//! - The tab's title shows an outage, though a browser may delay that in a background tab.
 
 use super::servers::{self, exact_origin};
 use crate::app::App;

@@ -1,4 +1,6 @@
 //! Serves the journal in its stored form, from the archive and the store, for clients that make reports from it.
+//!
+//! A client that verifies the hash chain itself must fetch every page.
 
 use super::auth::Caller;
 use super::extract::QueryParams;

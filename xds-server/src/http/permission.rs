@@ -1,4 +1,15 @@
 //! Decides whether a caller's roles allow an action, and words the refusal.
+//!
+//! A role can be limited to services. Its holder still reads everything, but may change only this:
+//!
+//! - drain and restore with `--service`, which also ends a colleague's drain of that service alone;
+//! - move the volumes of a workload, if all of its classes belong to those services;
+//! - create tokens that allow no more than their own role, and revoke those.
+//!
+//! A limited admin may also use break-glass for those drains and volumes, and attest their fence. Everything else needs
+//! a role for the whole fleet, and is refused with TG-1015. That includes **every change of the configuration**,
+//! eviction notices, which skip a drain's checks, and database commands, because Tidegate does not know which services
+//! use a database.
 
 use tidegate_api::access::{Principal, service_list};
 use tidegate_api::tokens::Role;

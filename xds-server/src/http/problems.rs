@@ -1,4 +1,12 @@
 //! `GET /v1/problems` and `GET /v1/runbooks/{name}`, and the task that keeps the problems current.
+//!
+//! An answer can be incomplete:
+//!
+//! - Each server answers from what it sees. Only the leader knows the state of databases, so a follower that has any
+//!   passes on the leader's answer. If that takes more than 2 s, or you authenticate by certificate, it gives its own
+//!   with a warning.
+//! - The configuration directory and the token files are compared once a minute, and only while problems are being
+//!   requested. The first answer after a pause lacks those results.
 
 use super::auth::Caller;
 use super::extract::PathParams;

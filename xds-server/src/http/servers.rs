@@ -1,4 +1,10 @@
 //! Lists the fleet's servers, so that a console whose own server fails can offer the others.
+//!
+//! `GET /v1/servers` lists the servers of all cells with their `--api-url`, and with their regions if the
+//! `ControlPlane` document has `locations`. The console uses it to offer another server when its own fails, and asks
+//! each one's `/healthz` whether it is alive. For that, the console's Content-Security-Policy names every server's
+//! origin, and anyone who can load the page can read it. A policy cannot name an IPv6 address, so use a host name in
+//! `--api-url`.
 
 use super::auth::Caller;
 use super::{JsonResult, Shared};

@@ -1,4 +1,17 @@
 //! Saves the charts and the starts of outages to this server's file, and restores them after a restart.
+//!
+//! The charts have these limits:
+//!
+//! - Requests of the fleet: 1,080 points of 10 s, which is three hours.
+//! - Requests of services: 100,000 points in all. Above 92 services, points get longer: 110 s with 1,000 services.
+//! - Shares and pods: the last 1,000 changes of each service, and 30,000 in all.
+//! - Writes: one append every 10 s, with the new points and up to 2,000 changes, or one for each service if there are
+//!   more.
+//! - File size: the file is rewritten from memory after a start, and when it has doubled and holds at least 1 MiB.
+//!
+//! A restart loses the last 10 s and each unfinished point. An outage keeps its start if the server was away for at
+//! most ten minutes and finds the same state within a minute. If the file cannot be written, `tidegate check` warns,
+//! and the server keeps its charts in memory.
 
 use super::file::{ChartFile, Record};
 use super::tracker::ImpactTracker;

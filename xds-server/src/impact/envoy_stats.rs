@@ -1,6 +1,10 @@
 //! Receives the request statistics that Envoy exports over OTLP. See [`tidegate_translate::request_stats`].
 //!
 //! An export has the changes since the previous one, and goes to any one server.
+//!
+//! Envoy reports a gRPC error with HTTP status 200 only among its tries. So while the tries of a class with HTTP/2
+//! endpoints are failing, and more of them than of its requests, they replace its figures. The charts lack these
+//! errors.
 
 use super::tracker::ImpactTracker;
 use std::sync::Arc;

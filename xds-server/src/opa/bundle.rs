@@ -1,4 +1,6 @@
 //! Turns a signed archive into configuration documents: the Rego modules, and one file with all data.
+//!
+//! The archive may have 4 MiB, packed or unpacked. Data files and the manifest's `roots` work as in OPA.
 
 use super::json::Json;
 use super::signature::{SIGNATURES, Verifier};

@@ -4,6 +4,14 @@
 //! No test runs OPA itself. In a separate run, OPA 1.17.0 loaded the same bundle and answered the example fleet's 75
 //! residency inputs, and `path`, `input`, `result` and `bundles` were equal in both decision logs. A residency answer
 //! differs from the rule's if the configuration overrules it, or if the class shares pods with a denied class.
+//!
+//! An event's labels are `app`, `id` (the server), `version`, `policy` (its hash) and `cell`. Events of a bundle also
+//! have `bundles.tidegate.revision`. Its `path` is one of these:
+//!
+//! - `tidegate/residency/decision`: the answer in force for each class, country and kind of move, whenever a
+//!   configuration becomes active.
+//! - `tidegate/economics/decision`: the answer of each evaluation of the economics rule, or an `error`.
+//! - `tidegate/plan`: the moves of a planner decision and their causes, with its ID in `input.decision`.
 
 use super::Opa;
 use super::bundle::{NAME, revision_in};

@@ -2,6 +2,16 @@
 //!
 //! A bundle is committed as part of the configuration, so the store keeps the last good one, and followers and other
 //! cells receive it like any other revision. Nothing here runs on the main loop, and no failure here ends a task.
+//!
+//! The leader applies a bundle as a change by `opa:bundle`, after any running canary. A new fleet uses its own policy
+//! until the first bundle arrives. The bundle outlasts `config apply` and the removal of `--bundle-url`.
+//! `config rollback` restores the earlier revision with its policy. With cells, the first leader to see a bundle
+//! commits it for all, and a lagging mirror can offer an older one.
+//!
+//! A change to the economics rule needs no approval, because that rule can only veto. An approval names a hash of the
+//! bundle, so it fails if another is offered by then. If the fleet requires a second admin, approving a bundle that
+//! widens residency only makes the request. Tidegate remembers that a bundle was active only while it retains that
+//! rollout.
 
 mod bundle;
 mod decision_log;

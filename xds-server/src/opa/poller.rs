@@ -3,6 +3,9 @@
 //!
 //! Requests carry `If-None-Match`, so an unchanged bundle is not downloaded again. After a failure, the delay starts at
 //! 0.5 s and doubles up to `--bundle-interval`, with jitter.
+//!
+//! Redirects are followed, except from HTTPS to HTTP, and `HTTPS_PROXY` and `NO_PROXY` apply. Long polling is not
+//! supported.
 
 use super::bundle::{SIZE_MAX, VerifiedBundle};
 use super::signature::Verifier;

@@ -1,4 +1,8 @@
 //! Verifies a bundle's `.signatures.json`: one JWT that lists the hash of every other file.
+//!
+//! `exclude_files` and signing plugins are not supported. Neither are ES512, RSA keys under 2,048 bits, and MD5, SHA-1
+//! or 224-bit file hashes. An HMAC secret includes any final newline of its file. The tests use bundles that OPA 1.17.0
+//! signed.
 
 use super::json::Json;
 use anyhow::{Context, Result, bail, ensure};

@@ -1,5 +1,9 @@
 //! Sends the leader's decisions to a decision-log service. It reads snapshots and the journal, so the controller never
 //! waits for it.
+//!
+//! While the service fails, up to 32 MiB of events wait in memory, and then the oldest are dropped. A restart loses
+//! them, and with a `tick` under 250 ms some economics answers are not exported. A new leader sends recent events
+//! again.
 
 use super::decision_log::{ActivePolicy, DecisionEvent};
 use super::{Basis, Opa, backoff};

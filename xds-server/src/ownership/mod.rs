@@ -1,6 +1,14 @@
 //! Keeps the servers of other fleets out of a store (`docs/concepts/high-availability.md`).
 //!
 //! [`admit`] judges a server before its first write. A [`Keeper`] then keeps the store's record current.
+//!
+//! The record has fingerprints of the gossip keys, CAs and configuration directories. A directory matches if it has an
+//! endpoint and a prober in common with the active configuration, of which one is more than a pool's name or a prober
+//! on loopback.
+//!
+//! The record is part of every backup, and running servers write it back into an emptied etcd. A store of an older
+//! version gains it when an upgraded server hears a prober. If that server's directory does not match, it must first
+//! lead for ten minutes. Until then the store admits any server.
 
 mod claimant;
 mod keeper;

@@ -3,6 +3,13 @@
 //! A round has two steps. Planning the losses takes a planning cycle for each, so its result is reused. Checking the
 //! plans against the evidence is cheaper, and is repeated every second. Both run off the control loop and the I/O
 //! threads, and each rests for a multiple of the time that it took, so that a large fleet cannot keep a core busy.
+//!
+//! A server plans the losses again when the plan or a verdict changes, and otherwise every five seconds. In a large
+//! fleet it does both less often, so that planning takes about a twentieth of a core and checking a tenth. An item's
+//! age includes that delay.
+//!
+//! Every server does this from its own evidence. Only the leader knows the databases, so `tidegate readiness` and the
+//! alerts use its answer.
 
 mod problems;
 

@@ -7,6 +7,11 @@
 //!
 //! Each step can be repeated after a crash, and the leader's writes are fenced by its term. None of them touches the
 //! journal's end, so they never conflict with a decision.
+//!
+//! The current plan, the active configuration and its rollback target, drains, pauses and database records are always
+//! kept, on top of the size limit.
+//!
+//! etcd needs a defragmentation only to return the space after a large backlog has been pruned.
 
 mod contents;
 mod garbage;

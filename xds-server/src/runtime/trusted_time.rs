@@ -3,6 +3,10 @@
 //! A clock that jumps ahead for a moment would end every drain and pause for good, and make all history look old. So the
 //! time follows the system clock only through small corrections. After a jump it advances by the elapsed time instead,
 //! until the clock returns, most servers agree on a time, or a server without peers has waited long enough.
+//!
+//! A server treats a change of more than 5 s as a jump. It takes the time on which most servers agree, counting those
+//! of other cells that it reaches. A lone server accepts a new time after ten minutes. A server that starts with a
+//! wrong clock believes it, unless most servers agree on another time.
 
 use tidegate_domain::{Millis, Mono, Wall};
 

@@ -6,6 +6,17 @@
 //!
 //! A server that is cut off from the store drops out of the member list, but still accepts what it has cached. So each
 //! server lists itself in the global store before it caches a token, and a revocation needs all that are listed.
+//!
+//! All servers that share the global store accept the same tokens, even those of different groups. A server that starts
+//! during its outage accepts no stored token until it has read the store.
+//!
+//! `--restore` and `--restore-global` suspend the tokens of the store that they fill, and of no other. Tokens created
+//! after the backup are lost, and the restored audit log lacks the later revocations.
+//!
+//! A server of 0.2.0 or earlier refuses stored tokens as unknown, so writes with them fail while it leads. So do the
+//! reads that only a leader answers, such as `tidegate databases`. `token create` names such servers. They have nothing
+//! to revoke, so they do not change the exit code of `token revoke`. Their token files are neither listed nor compared.
+//! The audit log gets the records of tokens when an upgraded server leads.
 
 mod files;
 mod service;

@@ -1,4 +1,7 @@
 //! Downloads an issuer's key set, from its URL or through OpenID Connect discovery.
+//!
+//! A discovered `jwks_uri` must be HTTPS, and `HTTPS_PROXY` and `NO_PROXY` apply. A fetch may take 5 s, including
+//! discovery, and follows no redirect. The response may have 1 MiB, of which 60 KiB are usable keys.
 
 use crate::runtime::outbound::{self, ProxySettings};
 use anyhow::{Context, Result, anyhow, bail, ensure};

@@ -3,6 +3,24 @@
 //! Every server fetches, so a rotation needs neither a leader nor the store. Servers share the newest set through the
 //! store, where a server that restarts or cannot fetch finds it. No decision depends on the keys, so they are not in
 //! the journal, and a rotation makes no revision and no generation.
+//!
+//! Every server fetches when it starts, when a configuration names a new source, and then every `refreshInterval`.
+//! After a failure it tries again every 5 s. Any 4xx that a proxy gives by itself brings the next fetch forward, to at
+//! most one every 10 s, and so does `tidegate config reload`. Envoy reports refusals every 5 s, and only with a
+//! bootstrap from 0.4.0 on.
+//!
+//! If `config apply` refuses a source without keys, a narrowing of residency in the same change is still applied. If
+//! the narrowing needs the other changes, all of them are applied, with a warning. A server also starts without keys.
+//! The issuer's tokens then get 401, and are never treated as absent.
+//!
+//! An older set never replaces a newer one in the store. Each cell fetches for itself, and backups leave the keys out.
+//! A server that has reached neither the store nor the issuer for 10 s turns away proxies that arrive with other keys,
+//! so that it cannot undo a revocation.
+//!
+//! A rotation closes no connection, and open connections use the new keys from their next request. A WebSocket is
+//! verified only when it opens. Envoy does drain a listener when it gets its first service with fetched keys, or loses
+//! its last. `edge-proxy` saves the keys with its last good state. An `edge-proxy` before 0.3.0 rejects a listener with
+//! fetched keys.
 
 mod fetch;
 mod stored;

@@ -1,4 +1,8 @@
 //! The container image: one layer with the programs, this machine's C libraries and the public CA certificates.
+//!
+//! The image has no shell, takes a program's name as its command, and runs as user 65532. Its root file system can be
+//! read-only, with a volume at `/var/lib/tidegate` for state. Rebuild it to update its C library and CA certificates.
+//! Without Rust, you can build it from the `Containerfile`, but that, Docker and Podman are untested.
 
 use super::{Staging, VERSION, file_names};
 use crate::programs::PROGRAMS;

@@ -2,6 +2,19 @@
 //!
 //! Placements that name one workload, and have a cluster in common, share it. It then holds the data of them all, so
 //! it runs only where all are permitted, and so do they. The same name in other clusters is another workload.
+//!
+//! If two Placements list the same workload or selector and have a cluster in common, it is one follower. It gets the
+//! sum of their needs, and must have the same `scaledBy` in both. Of their other settings, the larger floor and the
+//! longer times apply. A country that policy denies to one application is denied to all that share a follower with it.
+//! Removing a shared follower from one of the lists is a widening of residency if it may then run in a country that
+//! this list's class forbids. In a cluster that sharing takes away, the application's other workloads keep their
+//! replicas, and are no longer listed.
+//!
+//! A selector leaves out a Deployment that another Placement names, so the selector's application would not count
+//! towards its size or its residency. Where another application's selector runs in the same namespace, the pods may be
+//! that application's, so Tidegate neither watches nor removes a forbidden follower, and `tidegate config check` warns.
+//!
+//! A follower is named after its first Placement, as in `shop/eu+cart`, in commands, alerts and metrics.
 
 use super::followers::Follower;
 use super::placement::DeclaredPlacement;

@@ -1,4 +1,7 @@
 //! Reads `Placement` documents, and merges those that share a Deployment.
+//!
+//! Classes can share a Deployment only if they belong to one service, have the same settings and all permit its
+//! clusters.
 
 use super::super::economics::SpecReader;
 use super::super::{PartialFleet, Table, Tables, name};

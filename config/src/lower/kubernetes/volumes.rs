@@ -1,4 +1,7 @@
 //! Reads the keys for managed volumes, and checks that every copy of the data stays in a permitted country.
+//!
+//! A Placement with `volumes` needs `replicas` and `scaledBy: tidegate`, and takes no `standby`, `minReplicas` or
+//! `moveWithin`. Its class cannot have a `providerShareMax`, and `minRegionsOn` must be 1.
 
 use super::super::Tables;
 use super::super::economics::SpecReader;

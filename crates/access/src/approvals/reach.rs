@@ -3,6 +3,25 @@
 //! Each change is compared only with the one before it. That suffices if both sides are described by one rule, and if
 //! no limit can disappear unseen. So a class reaches only the countries that are known to be allowed, and the removal
 //! of a limit counts as a widening.
+//!
+//! Each change waits for approval under this condition:
+//!
+//! - `config apply`, `config reload`, `config rollback`, `bundle approve`: the diff has a `WIDENS` line, or requests
+//!   pass to a class that escapes the policy or a deny.
+//! - A new region, backup location or client group: it is the fleet's first in a country that an existing class may
+//!   then use, and the fleet has its own policy.
+//! - Returning to the built-in policy: a class permits a country that the fleet does not use.
+//! - Removing a service, class, domain or sidecar port, or taking a workload from its class: it has a residency limit,
+//!   because it could be added again without one. Moving a listener counts as removing its domains.
+//! - `deny --lift`: always.
+//! - `Access`: it turns approval off, adds or changes `oidc`, or gives a group more admin rights.
+//!
+//! A restart never waits, because a server starts with the committed configuration. Nor does the rollback or withdrawal
+//! of a canary, which only returns to the active one.
+//!
+//! A policy is asked only about the countries that the fleet uses. So with your own policy, every other country counts
+//! as closed, and every class counts as limited. With the built-in policy, a region in a new country waits only while a
+//! deny covers a class that permits `anywhere`.
 
 use std::collections::BTreeSet;
 use tidegate_config::{DEFAULT_POLICY, compare, removed_limits};

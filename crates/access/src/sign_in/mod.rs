@@ -2,6 +2,22 @@
 //!
 //! The ID token is the whole session. A server keeps nothing about it and never asks the provider during a request, so
 //! the token works on every server, and during an outage of the provider, until it expires.
+//!
+//! An ID token may have 32 KiB, and be signed with RSA, ECDSA (P-256 or P-384) or Ed25519. The first token with a new
+//! key causes a fetch, and such fetches are at least 10 s apart. Signing out only makes the browser or CLI forget the
+//! token. The audit log names the user as `oidc:anna@example.org`, which no token can be named. Anyone who can reach a
+//! server can read the display name, issuer, client ID and scopes at `GET /v1/sign-in`.
+//!
+//! The console may call only the servers, the issuer's origin, and the origin of the token endpoint. A server learns
+//! the last one from the provider, so if that is another host, the server must be able to reach the provider.
+//!
+//! These notes on providers come from the vendors' documentation:
+//!
+//! - Microsoft Entra ID has no scope `groups`. If its groups claim lists object IDs, `roles` must name those. It omits
+//!   the claim for a user in more than 200 groups.
+//! - Okta offers the device flow only to a Native Application. ID tokens of its org authorization server last 60
+//!   minutes, and a custom authorization server allows up to 24 hours.
+//! - With Dex, the scopes `email` and `groups` add both claims.
 
 mod id_token;
 mod refusal;

@@ -1,4 +1,11 @@
 //! Decides whether a caller may create a token, and what its record is.
+//!
+//! Any operator or admin may create a token, even if their role is limited to services. A token can name up to 50
+//! services. It never outlives the token that created it, but does outlive a sign-in. It counts as its creator also
+//! through a chain of tokens, and its name in the audit log owns its drains.
+//!
+//! Each user may have 50 active or suspended tokens, and there may be 1,000 in all. Revoked and expired tokens stay
+//! listed for 30 days or more, unless the limit is reached.
 
 use super::table::{Change, TOKENS_MAX, Table, USER_TOKENS_MAX};
 use super::token::{SECRET_PREFIX, StoredToken, hash};

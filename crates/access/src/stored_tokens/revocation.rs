@@ -1,4 +1,8 @@
 //! Decides which tokens a revocation ends, and which ones return after a restore.
+//!
+//! An admin may revoke any token, a user their own, and a stored token itself and those made with it. `--created-by`
+//! ignores case and the prefix `oidc:`. After `--forget-server`, a server is still named until it leaves the member
+//! list, a minute after its end. A server that is named by its URL must be started, or its URL removed from its `Cell`.
 
 use super::table::{Change, Table, USER_TOKENS_MAX};
 use super::token::{StoredToken, TokenState};

@@ -1,4 +1,8 @@
 //! Traces of how many spot instances were available.
+//!
+//! These traces have no prices, so their studies use synthetic ones. An on-demand instance costs $3.06 an hour, or your
+//! list price. Spot costs 30% of that in the first site, and up to 12% more in the others. `--sweep` adds other price
+//! models and short runs.
 
 use super::table::{Row, Table};
 use crate::{BacktestError, DAY, median};

@@ -3,6 +3,9 @@
 //! Of several files for one zone, the backtest uses the one that covers the AWS prices, then the year that most files
 //! share, then the latest year, then the one with the most hours. A single intensity column serves as both direct and
 //! life-cycle intensity.
+//!
+//! One file is used for each zone, and a missing hour repeats the previous one. With AWS prices, a region takes its
+//! country's grid, and US regions prefer `US-MIDA-PJM`, `US-CAL-CISO` or `US-NW-BPAT`.
 
 use super::table::{Row, Table, key};
 use crate::BacktestError;

@@ -1,4 +1,10 @@
 //! The output of `aws ec2 describe-spot-price-history`: one row for each change of a price, in any order.
+//!
+//! The replay starts once every zone has a price, waiting at most a week or half the period.
+//!
+//! With `--fleet`, select one instance type, and a pool with a `spotShare` pays the mean of its region's zones. Without
+//! it, a zone's list price is its median spot price divided by 0.3. Spot is always available, unless an availability
+//! trace has a column with the zone's name.
 
 use super::table::{Row, Table};
 use super::values::{self, ValueError};

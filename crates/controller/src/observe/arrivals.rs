@@ -2,6 +2,21 @@
 //!
 //! A user who is locked out reaches no proxy, so no error is ever counted. Only the sum of the edges' rates falls. That
 //! sum does not depend on when caches expire, or on how many users share a resolver, as each edge's own rate does.
+//!
+//! After each step, the sum is compared with the minute before. Users are missing if:
+//!
+//! - it has fallen by ten requests, and by four standard deviations, over 4, 10 or 30 s (three, while a drill's
+//!   receivers get nothing); and
+//! - the fall matches the load that left the source.
+//!
+//! A fall that chance may still explain delays the next step for up to two minutes.
+//!
+//! The hold has these limits:
+//!
+//! - With little traffic, steps that are smaller or quicker than the defaults may hold only at the second.
+//! - A real fall in demand during a step can look like missing users. Such a hold ends after two minutes, if the
+//!   receivers have their share.
+//! - Only the servers' memory has a hold. If all of them restart, the move takes its next step and is judged again.
 
 use crate::observe::edge_rates::{NameRates, RateHistory};
 use std::collections::{BTreeMap, BTreeSet};

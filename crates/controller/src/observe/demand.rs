@@ -4,6 +4,9 @@
 //! immediately, falls after a delay, and moves in steps.
 //!
 //! The *load* is smoothed in the same way, but is known below the declared demand too. It decides how much is shed.
+//!
+//! The rate is smoothed, and counts only when it is at least an eighth above the declared demand, so a rise changes
+//! weights after 5 to 12 s, or 10 s later if the class is so small that chance could explain it.
 
 use crate::observe::names::NameIndex;
 use crate::protocol::input::{ClassLoad, RegionLoad};

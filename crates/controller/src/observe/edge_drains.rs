@@ -2,6 +2,9 @@
 //!
 //! A drained group keeps serving, and its clients leave only when they resolve their name again. So after the names
 //! have stopped leading to it, the drain waits for one TTL and for its load to fall.
+//!
+//! The drain is `done` when proxies and DNS servers have acknowledged it, one TTL has passed, and the edge's load is
+//! below 1% of its peak during the drain. If `--grace` ends first, it is also `done`, and says what is left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{Bps, DnsNameIx, Drain, EdgeIx, EdgeStatus, Fleet, Millis, NamePlan, Plan, Scope};

@@ -1,6 +1,9 @@
 //! Everything observed of users' way in: the probers' entry reports, the verdicts on them, and arrivals after a move.
 //!
 //! It is all kept by name, so a change of the configuration loses no verdict.
+//!
+//! An edge that could not serve returns once it has worked for `upAfter`. If only its requests showed the fault, it is
+//! tried again after a minute. Each relapse within ten minutes doubles the wait, up to 32 times.
 
 use crate::observe::arrivals::Arrivals;
 use crate::observe::edge_rates::RateHistory;

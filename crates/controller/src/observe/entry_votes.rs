@@ -1,4 +1,10 @@
 //! Judges each step on the way to one DNS name, from the probers' reports and the edges' own requests.
+//!
+//! An edge cannot serve a name if either of these holds:
+//!
+//! - A majority of probers, and at least two, saw its listener or its backends fail in two rounds in a row.
+//! - A class that it served has nearly only failures there for 3 s, while the same region serves another edge. That
+//!   takes 15 requests at each.
 
 use crate::observe::edge_rates::RateHistory;
 use crate::protocol::entry::{ClassRate, NameReport};

@@ -1,6 +1,10 @@
 //! Compares a canary's redirects and client errors with those that the same proxy had before.
 //!
 //! Load reports count both as successes, so without this a change that turns every response into 404 would look healthy.
+//!
+//! A rise by a twentieth of the requests counts as worse. Envoy reports these statuses every five seconds, and only
+//! with a bootstrap from 0.4.0 on. An Envoy with listeners of its own becomes the canary only if no other proxy can. If
+//! most requests of a class failed before the change, only a 4xx for three quarters of them counts.
 
 use crate::protocol::input::ProxyStatuses;
 use std::collections::{BTreeMap, VecDeque};

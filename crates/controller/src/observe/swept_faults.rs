@@ -6,6 +6,10 @@
 //!
 //! A prober sends only changes, so nothing arrives for an endpoint that stays dead. Its fault counts again when the
 //! prober has had time to probe it again: as a suspect, or in a round of all its faults.
+//!
+//! While a region's sample fails for a prober, the region's swept endpoints count as failing for it too.
+//!
+//! A return with the region is no flap. Endpoints that failed before the outage stay down.
 
 use crate::observe::suspects::is_region_down;
 use std::collections::BTreeMap;

@@ -1,4 +1,15 @@
 //! The `drain` and `restore` commands. Each operator's drain is separate, and holds until it ends.
+//!
+//! A reason has at most 1,024 bytes. A drain lowers the weights (`stepping` in JSON), waits for proxies to acknowledge
+//! them (`acking`), and waits for open requests to end (`emptying`). A proxy that sends no load reports makes it take
+//! the whole `--grace`. `--wait` exits with 5 after `--timeout`, leaving the drain active, and with 1 if the drain is
+//! restored or expires first.
+//!
+//! A drain of a dead location is never refused. A location is dead if none of its endpoints is known to be alive and a
+//! prober sees them failing. Traffic that no other permitted region can take stays.
+//!
+//! `restore` ends an endpoint's drain only if it names the endpoint. Traffic returns only to a healthy region, and not
+//! during a freeze.
 
 use crate::protocol::effect::{CommandReply, Denial, DenialKind};
 use crate::protocol::input::{DrainCommand, DrainOwner, Now, RestoreCommand};

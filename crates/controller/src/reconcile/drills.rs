@@ -1,4 +1,23 @@
 //! Starts and ends drills. A drill is a drain with a mark and an end time, so any leader can end it.
+//!
+//! One drill runs at a time, for at most 24 hours. It ends with `errors` in these cases:
+//!
+//! - Over 5 s, a class's error rate was one percentage point above its rate before the drill, and more than chance
+//!   explains.
+//! - A region failed five requests of a class without serving most of them in between, even if proxies then avoided it.
+//! - An edge could not serve, or the users that left one edge did not arrive at another.
+//!
+//! Failed requests in the 10 s after a switchover is requested do not count. After `errors`, traffic returns in one
+//! step, provided that the location is healthy, permitted and not drained. Otherwise only load that would be shed
+//! returns at once. The rest returns in steps, which a pause or a freeze window holds. No return waits for `minDwell`.
+//!
+//! With `dns-server`, a name's first step is at most 10 %. Workers with `safeToRunTwice` start elsewhere too, and
+//! afterwards the most expensive replicas stop. Workers that Tidegate does not scale, and services with an accepted
+//! gap, stay and are listed as not drilled.
+//!
+//! With cells, every cell evacuates, can end the drill, and keeps a report on its own client groups. Only the databases
+//! of the cell that starts the drill are switched over. A cell with a server older than 0.3.0 takes no part. Servers
+//! older than 0.3.0 cannot read a running drill, or replay its decisions. Stop it before a downgrade.
 
 use crate::protocol::effect::{CommandReply, Denial, DenialKind};
 use crate::protocol::input::{DrillCommand, Now};

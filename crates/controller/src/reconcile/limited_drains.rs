@@ -1,4 +1,17 @@
 //! Further rules for a drain by an operator whose role is limited to services. They protect the other services.
+//!
+//! Services share each region's capacity. For a limited operator's drain, Tidegate guarantees this:
+//!
+//! - Traffic that leaves a region, provider or client group takes only free headroom, even with break-glass. It never
+//!   pushes out another service. A DNS name moves only if it serves no other service.
+//! - The drain of an endpoint is refused if it would move or shed another service's traffic at that moment.
+//! - It is refused once 50 drains are active, which keeps the other 50 for operators of the whole fleet.
+//! - While a cell is silent, it is refused once 500 of the 1,000 shared entries are used. A restore with `--service`
+//!   then still ends drains, but no longer skips the dwell time. Cells that cannot reach each other count separately.
+//!
+//! A limited drain has two more effects on others. A drill of its location still runs, but its report may lack the time
+//! that traffic took to return. The planner treats a region that the drain has emptied as one to refill for every
+//! service.
 
 use crate::protocol::effect::{Denial, DenialKind};
 use crate::state::intents::DRAINS_MAX;

@@ -1,4 +1,6 @@
 //! Commands that pause automation, hold ramps, and override the health of providers' APIs.
+//!
+//! A pause never shortens another operator's, and any operator's `resume` ends it.
 
 use crate::protocol::effect::{CommandReply, Denial, DenialKind};
 use crate::protocol::input::{Now, RampCommand};

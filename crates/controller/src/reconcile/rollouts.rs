@@ -2,6 +2,9 @@
 //!
 //! Tracks the running canary and the rollout history. A canary never delays other work: any other change to what edges
 //! are served ends it. Rolling back needs no store access.
+//!
+//! Stepped moves and cost moves wait until a canary ends. A rollback can name a revision, but that hash does not cover
+//! the policy. `config history` shortens each rollout's changes; `GET /v1/config/rollouts/ID/diff` has up to 2,000.
 
 use crate::observe::canary::{self, CanaryCooldown};
 use crate::observe::statuses::{StatusHistory, StatusWatch};

@@ -3,6 +3,8 @@
 //! Wraps foca and adds encryption, key rotation, replay protection and signed reports. No verdict is made here:
 //! `MemberDown` describes the path to a member, never a target. [`Node`] is the state machine; [`task`] gives it a socket
 //! and a clock.
+//!
+//! Members use UDP and TCP. A prober sends each report to every server, directly and through two random probers.
 
 mod address;
 mod chains;

@@ -1,4 +1,6 @@
 //! Signs a prober's digests and adds its certificate chain. See [`crate::gossip::signature`] for the format.
+//!
+//! A prober's certificate file may hold up to 7,000 bytes of certificates in DER.
 
 use crate::gossip::signature::{CHAIN_PART_BYTES, CHAIN_PARTS_MAX, chain_id, sha256, signature_field, signed_message};
 use prost::Message;

@@ -4,6 +4,10 @@
 //! Three rules stop replays. A digest must name this server's process, so none from before a restart counts. Its
 //! sequence must be above every earlier one of its incarnation. And after a silence its signed time must be near ours,
 //! which limits the age of a digest that was withheld from this server.
+//!
+//! A holder of the gossip key can withhold reports. It can also deliver a report late if the server has received no
+//! later one. After 30 seconds without reports from a prober, a server refuses those that were signed more than 15
+//! minutes ago.
 
 use crate::gossip::chains::Chains;
 use crate::gossip::peer_table::SKEW_MAX_MS;

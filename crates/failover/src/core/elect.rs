@@ -1,4 +1,11 @@
 //! Elects the next primary, and records why each other member was rejected.
+//!
+//! A switchover promotes its target only if that has all of the old primary's WAL. If the old primary is lost first,
+//! the eligible member with the most WAL is promoted, and the target only among equals. With asynchronous replication,
+//! the target of `promote --to` is preferred even if it is behind. After a failed promotion, the most WAL wins.
+//!
+//! An asynchronous failover records its possible loss as a time. It also records an estimate in bytes, which a
+//! last-moment burst can exceed.
 
 use super::facts::{AgentStatus, MemberFacts, PostgresState, ReplicaStatus};
 use super::{FailoverQuery, fence};

@@ -49,6 +49,10 @@
 //! 28. The primary records the last position that a disconnected standby acknowledged. No commit counts that standby
 //!     from before this is recorded until a renewal has withdrawn it.
 //! 29. An agent stores the primary's sign of life on disk before it confirms. Each step of a failover records the latest.
+//!
+//! The record holds the epoch, the lease's holder, the counted standbys and their quorum, the primary's position and
+//! last sign of life, what a departed standby acknowledged, the requested target and any break-glass. A store restore
+//! drops the last three. Waits and promises are only in memory, so a restart repeats them (rules 11 and 14).
 
 pub mod agent;
 pub mod coordinator;

@@ -1,4 +1,6 @@
 //! The failover transition table. No other transitions are possible.
+//!
+//! In ROUTING, proxies get up to 5 s to switch to the new primary.
 
 use tidegate_domain::FailoverPhase;
 

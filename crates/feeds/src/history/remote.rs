@@ -15,6 +15,9 @@
 //! |---|---|---|
 //! | `tidegate_history_reading`, `…_at_ms`, `…_fresh_until_ms` | `subject`, `signal` | Arrival |
 //! | `tidegate_history_cost_dollars`, `tidegate_history_cost_start_ms` | `service`, `class`, `region`, `term` | End of the period |
+//!
+//! The series are named `tidegate_history_*`. A server queries only its own records, for at most 400 days, and holds
+//! the result in memory.
 
 use super::Entry;
 use crate::error::{FeedError, FeedErrorKind, malformed};

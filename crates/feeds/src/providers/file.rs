@@ -3,6 +3,10 @@
 //! The file may be read while it is being written. It is JSON because a cut-off JSON list never parses, whereas a cut-off
 //! CSV or YAML file can turn $0.45 into $0.4. One error rejects the whole file, so that prices from two versions of it
 //! are never compared.
+//!
+//! A server that starts with a bad file takes the last good values from its history. If none are fresh, it moves
+//! nothing for cost there, and records costs at list prices. A price below a fiftieth or above ten times `listPrice` is
+//! rejected by itself.
 
 use super::{PollResult, ProviderClient};
 use crate::decimal;

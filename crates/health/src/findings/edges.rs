@@ -2,6 +2,15 @@
 //!
 //! Every prober probes every edge, and those outside the edge's region vote. Each address follows the quorum rule and
 //! the transitions of an endpoint, including the hold-down. An edge is Down when all its addresses are.
+//!
+//! An edge also fails its probes while the probers' resolvers say that its `hostname` does not exist.
+//!
+//! Where too few providers have probers for a quorum, two probers are enough, provided that no other still reaches the
+//! edge. So is one, if a prober in the edge's own region agrees, if that region's backends have failed too, or if the
+//! probers in the edge's provider have been silent for 1.5 s.
+//!
+//! Without a verdict the plan does not change, and an edge of unknown health gains clients only if no other can take
+//! them. While such an edge is in use, each `dns-server` fails over by its own probes, as it does without a leader.
 
 use crate::inputs::{Inputs, is_region_within};
 use crate::transition;

@@ -5,6 +5,9 @@
 //! (docs/concepts/detection.md).
 //!
 //! If every region appears unreachable from a group, nothing moves, because its probers are more likely at fault.
+//!
+//! With more than nine probers, a path failure needs two of the region's seven near the client group. Otherwise load
+//! reports move that traffic in steps.
 
 use crate::inputs::Inputs;
 use crate::transition::STABLE_FACTOR;

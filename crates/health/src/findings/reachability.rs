@@ -17,6 +17,9 @@
 //! | Succeed | Nothing moves |
 //!
 //! A finding ends when the probers have reached the endpoints for `upAfter`.
+//!
+//! The tenth applies to all suspected regions together, for each of the service's classes. A clear share is 2% of a
+//! load report's requests. A finding that covers a whole region pages after 10 s.
 
 use super::paths::unless_recovered;
 use crate::inputs::Inputs;

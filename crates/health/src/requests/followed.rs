@@ -4,6 +4,9 @@
 //! The *origin* is the region that the traffic left, and a *receiver* is one that took it over.
 //!
 //! This module moves nothing itself; the planner moves the traffic back.
+//!
+//! Two independent failures within a minute or two can look like one that follows the traffic. The second region then
+//! keeps its traffic until the first has been tried again.
 
 use super::passive::{OBSERVATION_TIME, hold};
 use super::stats::{ERRORS_MIN, EdgeStats, RegionStats};

@@ -7,6 +7,9 @@
 //! An endpoint is an outlier if its failure rate exceeds its siblings' by five standard deviations, or if most edges
 //! find it slow and it takes twice as long as its siblings. While the service is already Degraded in the region, the
 //! region is evaluated as a whole.
+//!
+//! At most half of a region's endpoints, 16 per service and region, and 256 in all are removed as single outliers.
+//! Beyond that, the region is evaluated as a whole.
 
 use super::passive::{aged, wake_to_age};
 use super::stats::{EdgeProblem, EdgeStats, EndpointStats, RegionStats};

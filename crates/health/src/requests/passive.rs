@@ -1,4 +1,14 @@
 //! Passive health checks: finds the services whose requests fail or are slow in one region, regardless of probes.
+//!
+//! A proxy that has ejected a region's endpoints sends fewer than the 20 requests that a finding needs. It still counts
+//! once all its requests there have failed for five seconds, if they are at least three, no proxy gets a success there,
+//! and another region is measured. If only some requests fail, a proxy's requests since the errors began are counted
+//! together, for up to 30 s.
+//!
+//! With one busy proxy, load reports alone degrade a region only if 90 % of its requests fail, and 20 retries in five
+//! seconds succeed elsewhere. With session affinity, 100 tries without any success replace those retries. Traffic then
+//! leaves in steps. This removes no single endpoint, and moves no application with local data. For a quicker response
+//! to 500s, set `ejection.any5xx`.
 
 use super::stats::{EdgeProblem, EdgeStats, OUTAGE_RATE, RegionStats, summed};
 use crate::inputs::Inputs;

@@ -1,4 +1,10 @@
 //! Sets aside the symptoms of services that are impaired everywhere.
+//!
+//! If probes time out in all regions together, endpoints stay unknown for up to 10 s before they go down.
+//!
+//! In a fleet with a sweep, more than 16 services that are impaired everywhere are listed as one finding. While a
+//! service is impaired everywhere, a region loses traffic only if 90% of its requests fail, or half of them after two
+//! minutes.
 
 use super::slowdown::{self, Extent, Probed};
 use super::stats::{ERRORS_MIN, EdgeStats, EndpointStats, RegionStats};

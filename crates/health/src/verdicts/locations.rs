@@ -1,6 +1,8 @@
 //! Verdicts on regions and providers, from the endpoints of the sample.
 //!
 //! Only current votes take a location down. Once it is Down, endpoints that are still recovering keep it so.
+//!
+//! A workload whose agent reports no address is not counted towards its region.
 
 use super::own::OwnEvidence;
 use crate::aggregate::{PROVIDER_FAILURE_SPREAD, RegionCounts, provider_health};

@@ -5,6 +5,14 @@
 //! edges whose requests still succeed. In a large fleet, every new Down also waits for reports from half of the
 //! vantages. Endpoints that only the edges report as Down are not held; they are treated as Degraded and drained in
 //! steps.
+//!
+//! A wrong check shows in one region after another. So an endpoint whose check answers 4xx, while no request to it
+//! fails, waits one more probe period for the others. With another kind of failure, traffic may leave the first region
+//! before the hold begins, and is shed if that exceeds the others' declared limits. If every endpoint fails its check
+//! within 2.5 s and no request had failed, the hold restores the earlier weights and endpoints. The weights also return
+//! when every permitted region of a class is down. If some endpoints there still pass their checks, only those are
+//! used. When endpoints begin to recover, the hold lasts for one more probe, so that the slowest do not go down just as
+//! they return.
 
 use super::locations::LocationHealth;
 use super::proposal::{Proposal, Proposed};

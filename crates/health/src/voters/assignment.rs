@@ -1,4 +1,10 @@
 //! Assigns probers to regions and provider APIs, and finds those near a client group.
+//!
+//! A prober is near a client group if it is in the group's area and country or, if fewer than two are, in its area.
+//!
+//! With up to nine probers, each probes everything. With more, seven probe each region. Those seven could be on the
+//! small side of a partition, so a verdict also waits for reports from half of all outside probers, which adds up to a
+//! second.
 
 use super::NEAR_MIN;
 use std::cmp::Reverse;

@@ -1,6 +1,8 @@
 //! Stage 1: decides which probers may vote.
 //!
 //! A prober votes on the regions that are assigned to it, while its report is fresh and its own network works.
+//!
+//! A prober tests its own network on the fleet's reference hosts, or else on another provider.
 
 pub(crate) mod assignment;
 mod cut_off;

@@ -1,4 +1,10 @@
 //! The quorum rule: what a set of votes amounts to.
+//!
+//! An endpoint is also down if every eligible prober agrees, including one in its own region, and they are at least two
+//! and half of its probers.
+//!
+//! A prober that sees the endpoint respond does not count towards the eligible half if its report is 1.5 s older than
+//! the newest.
 
 use crate::voters::eligibility::Voter;
 use tidegate_domain::{Health, TargetState};

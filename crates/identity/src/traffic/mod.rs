@@ -2,6 +2,20 @@
 //!
 //! The fleet's configuration names PEM files, and each host reads its own. Keys therefore never pass through the control
 //! plane. A handshake uses the latest usable content of the files, so a rotation needs no restart.
+//!
+//! `config check`, `edge-proxy` and the probers share one parser, which passes only what Envoy reads in the same way:
+//!
+//! - Text is PEM with LF or CRLF, and may have comments between blocks. DER, PKCS #7, UTF-16 and a byte order mark
+//!   before a block are refused, as are blocks that are cut, indented, or joined without a newline.
+//! - A key is PKCS #8, PKCS #1 or SEC 1. A client with an unsupported type of key, such as P-521, sends no certificate,
+//!   which leaves it unmatched if certificates are optional.
+//! - A chain must not have X.509 v1, `TRUSTED CERTIFICATE`, or an elliptic-curve key that may not sign. A server's must
+//!   have a name, and no must-staple.
+//! - A CA bundle may have any order, and expired CAs beside a valid one, but no `TRUSTED CERTIFICATE` or revocation
+//!   list.
+//!
+//! An `edge-proxy` or prober that starts with a refused file still uses it if it can read every certificate, and logs a
+//! warning. If the key is a separate file, the old pair serves until both new files match.
 
 mod client;
 mod files;

@@ -1,4 +1,18 @@
 //! Turns samples of a drill into its report. It has no I/O.
+//!
+//! The report's figures are defined as follows:
+//!
+//! - The time to evacuate is predicted from the drain's steps, `startRate`, `startTime` and the TTL. It ends when every
+//!   proxy has acknowledged a plan without the location, and reports no load there.
+//! - Pods started are predicted from the plan for the loss, and measured as the rise in ready pods elsewhere, standby
+//!   included.
+//! - Failed requests are the failed attempts and shed requests in load reports, until the traffic is back. An attempt
+//!   counts even if its retry succeeds.
+//! - The write pause is predicted from the last drill that moved the same databases. It runs from the request until the
+//!   new primary serves and has its routes, and so is an upper bound.
+//! - Cost is the moved demand at the receivers' prices, and not a bill.
+//!
+//! An edge counts as empty with up to 2 % of a name's requests, because some clients never resolve a name again.
 
 use crate::drills::record::DrillRecord;
 use crate::drills::sample::{PlanPrice, Sample};

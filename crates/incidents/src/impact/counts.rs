@@ -1,4 +1,18 @@
 //! Sums of requests, and the figures and states that the API makes of them.
+//!
+//! Requests are counted by these rules:
+//!
+//! - A request counts once, by its final response. One that succeeds on a retry is a success.
+//! - A status of 500 or more is a failure. That includes the proxy's own 503 or 504 when every endpoint is down, the
+//!   request is shed, or it times out. So is a gRPC status that corresponds to one, such as `UNAVAILABLE` or
+//!   `INTERNAL`.
+//! - A backend's 3xx or 4xx is a success. Their numbers are shown beside the success rate.
+//! - Redirects and 4xx refusals by the proxy do not count, but the fleet's refusals are shown too.
+//! - A request whose client leaves before any response does not count. A request that never reaches a proxy is not
+//!   seen.
+//! - Latency is the mean time to the end of a backend's response, with retries. Routes without a timeout are not timed.
+//! - A request belongs to the region of its last try. So a region whose failures are all retried elsewhere looks
+//!   healthy here. A note then names the services whose tries fail.
 
 use std::cmp::Reverse;
 use tidegate_api::render::requests as thresholds;

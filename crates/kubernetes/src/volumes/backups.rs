@@ -3,6 +3,17 @@
 //! A Backup's expiry is written into the bucket, and every cluster's Velero enforces it. So a standby would delete the
 //! last copy of a lost holder's data, and nothing could stop that. Backups are therefore created without a real expiry,
 //! and the holder's agent deletes them when it is ordered to. The other agents delete only failed ones.
+//!
+//! The holder deletes a backup once the newest is `keepFor` younger. So no usable backup is deleted while backups fail,
+//! the holder is down, or residency forbids the bucket. After a move, deletions wait until the new holder has three
+//! recovery points. An agent without the permission to delete lets backups expire after `keepFor`, which raises an
+//! alarm.
+//!
+//! The agent deletes only the backups that the workload's record ordered, which share the annotation `tidegate/series`.
+//! Those of another fleet stay, and so do those from before the global store was lost, or before a server of an earlier
+//! release last changed the record. Delete them with `velero backup delete`. If a cluster is lost for good during an
+//! upload, no Velero knows that backup, so delete `backups/NAME/` in the bucket. The claims that it had uploaded stay
+//! in the Kopia repository.
 
 use super::Context;
 use super::api::{Result, StepError};

@@ -5,6 +5,11 @@
 //!
 //! A cloud's disk can be attached to any node of its zone. So the download can use an untainted node, or a full one,
 //! and the workload's pod mounts the disk on another node later. An autoscaler adds that node once the pod is pending.
+//!
+//! That holds for disks of AWS, Google and Azure. A StatefulSet's replicas are spread over the zones of the nodes that
+//! qualify.
+//!
+//! Velero 1.18 finds a download's node by the label `kubernetes.io/hostname`, which must equal the node's name.
 
 use super::Context;
 use crate::capacity::{Candidate, Fit};

@@ -1,6 +1,17 @@
 //! Backups and restores by Velero's CSI data mover.
 //!
 //! Velero reports `Completed` even if it has copied no data, so each claim needs its own DataUpload or DataDownload.
+//!
+//! Sparse files stay sparse, and other blocks of zeros become holes too. A directory's modification time can change, as
+//! can a time far in the future, such as the year 2300.
+//!
+//! Other workloads' copies lengthen a move's write pause. So does a download of an abandoned move, which Velero can
+//! take an hour to cancel if its node is lost.
+//!
+//! Writes are paused until the target finds the backup. Velero looks at most once a minute, and with the default
+//! `backupSyncPeriod` it may skip a turn. If Velero restarts during a backup, its VolumeSnapshot stays until that
+//! failed backup is deleted. GKE Autopilot needs Velero 1.17 or later without host paths, and it is not known whether
+//! the node agent runs there.
 
 use super::api::{Api, Result, StepError, fail};
 use super::backups::{BACKUPS, NO_EXPIRY, SERIES, series};

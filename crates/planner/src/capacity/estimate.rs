@@ -1,4 +1,7 @@
 //! Estimates for a hypothetical outage: which pods would have to start, and when the last one would serve traffic.
+//!
+//! `moveWithin` is compared with detection time + pods ÷ `startRate` + `startTime`, which excludes the time to add
+//! nodes.
 
 use tidegate_domain::{
     ClusterObservation, CycleOutput, Fleet, Millis, Observations, Plan, PodPool, PodStart, PodView, PoolIx,

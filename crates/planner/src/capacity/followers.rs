@@ -1,4 +1,7 @@
 //! Computes the pods that a follower needs in each cluster: the sum of what its leaders need there.
+//!
+//! A `ratio` is rounded up. Without a minimum, a follower keeps its original replicas as the target does. It always
+//! keeps one pod while the target has any in that cluster.
 
 use crate::context::PlanningContext;
 use crate::context::followers::{Link, Proportion, leader_pools};

@@ -5,6 +5,17 @@
 //! started for it, and the real weights follow as they become ready. Pods are removed last, and slowly.
 //!
 //! Followers are sized for the same loads as their leaders, so all parts of an application start together.
+//!
+//! The nodes' free capacity is only an estimate: while requests are shed and no cluster seems to have room, the pods
+//! are requested anyway, so that the scheduler can preempt others. If a region's measured load exceeds by an eighth
+//! what its pods can take and no more can be started, the excess moves to regions with spare pods, or else raises an
+//! alarm.
+//!
+//! - A workload can take only idle replicas from lower-priority workloads.
+//! - The `unprotected` line of `tidegate status` ignores live quotas and nodes; `tidegate plan --lose aws` uses them.
+//! - Each workload that shares a ResourceQuota assumes that it can use all of the remainder.
+//! - Cost reports include standby pods, but not workers.
+//! - At Kubernetes' default rate, 12,000 pods take ten minutes to start.
 
 mod estimate;
 mod followers;

@@ -1,4 +1,16 @@
 //! Moves the desired replicas towards the need: up immediately and by priority, down after a delay and in steps (I17).
+//!
+//! After a surplus has lasted for `scaleDownAfter`, each `settle` period removes a quarter of the pods, but at least
+//! four. With `scaledBy: tidegate`, this respects PodDisruptionBudgets. Scaling down waits:
+//!
+//! - while a move needs pods elsewhere, even if their cluster stops reporting halfway, and during a freeze or pause;
+//! - while a proxy has not acknowledged the plan, or a client group with demand reports no load;
+//! - while no proxy sends requests to the workload, because its users may reach it another way;
+//! - for ten minutes after proxies disconnect, if they carried more than a ninth of their client group's load;
+//! - for up to five minutes while requests are unfinished.
+//!
+//! With `scaledBy: tidegate`, a count may rise again before the agent has reported a step down. If that happens within
+//! 3 s, the removed pods do not count as ready until the report arrives, for at most 3 s.
 
 use super::need::Needs;
 use crate::context::PlanningContext;

@@ -2,6 +2,14 @@
 //!
 //! A worker that is safe to run twice starts at its destination before it stops at its source. Any other stops first,
 //! and its replicas in an unreachable cluster are never replaced, because they may still be running.
+//!
+//! Workers have no standby. They move when prices are lower elsewhere by `economicMargin`, at most once per `minDwell`.
+//! With `safeToRunTwice`, replacements also start when a cluster's agent is silent and clients cannot reach its region,
+//! so two clouds are enough. Without it, nothing starts until every cluster has reported once.
+//!
+//! A worker's floor is its `replicas`. Pods that you add to a worker are removed at once if it lacks `safeToRunTwice`
+//! and should have none in that cluster, even during a pause. With cells, any pods that you add to a worker are removed
+//! at once, except during a pause.
 
 use crate::context::PlanningContext;
 use crate::context::pods::{Need, Supply, WorkloadStatus};

@@ -2,6 +2,11 @@
 //!
 //! A workload, the leader, calls its followers inside its own cluster. Each cluster therefore serves only as much as
 //! its scarcest part, and a follower with several leaders has only those pods for one that the others do not use.
+//!
+//! Weights are by region. Of two clusters in one region, one gets no traffic while a follower has no ready pod there.
+//! Otherwise it gets its share by the target's ready pods, even if a follower is scarcer. `limited by ready pods`
+//! counts only those of the target's pods that its followers support. If a follower is missing, never becomes ready,
+//! mounts a volume claim or belongs to another controller, the traffic stays where it is served.
 
 use super::PlanningContext;
 use super::pods::{Assume, Backing, Counted, LOAD_PER_MILLI_RPS, Load, Supply};

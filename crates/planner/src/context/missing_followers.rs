@@ -2,6 +2,9 @@
 //!
 //! They do while another cluster has that follower and can take the traffic. Otherwise a part of the application is better
 //! than none: the follower may be one that few requests need.
+//!
+//! If no usable cluster has that follower, or requests would otherwise be shed, a cluster without it serves them. Only
+//! a follower that Tidegate is starting from zero is waited for.
 
 use super::PlanningContext;
 use super::followers::{follower_pools, leader_pools};

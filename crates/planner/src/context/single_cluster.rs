@@ -3,6 +3,10 @@
 //! Its *home* is the region that the active plan uses. Every other region is planned as if it had no endpoint, so no
 //! weight, spill, retry or price reaches it. The home changes only when it fails, is drained or becomes forbidden. All
 //! traffic then leaves a region without endpoints, which takes one step.
+//!
+//! The first home is the nearest and cheapest region. A failure counts only if every client group sees it, and the new
+//! home must be healthy and have the follower with the data ready. A home that answers and reports no ready pod gets a
+//! minute to replace them first.
 
 use super::followers::follower_pools;
 use super::pauses::{has_break_glass, steps_paused};

@@ -2,6 +2,14 @@
 //! them that is on spot nodes.
 //!
 //! The size of a follower's pods is not known, so each counts as much as a pod of the workload that it follows.
+//!
+//! Agents report how many of each workload's pods are on spot nodes, and that share replaces the pool's `spotShare`.
+//! After a workload has left a cluster, its last share applies for a day, or until the agent restarts. `spotShare`
+//! applies where no share is known.
+//!
+//! Spot counts as unavailable in a region when a workload that uses spot nodes has had unschedulable pods for three
+//! minutes. The whole region is then priced on demand, until that workload gets a spot node or 30 minutes after its
+//! last such pod.
 
 use std::borrow::Cow;
 use tidegate_domain::{

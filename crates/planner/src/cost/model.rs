@@ -17,6 +17,15 @@
 //! | Latency | Requests × round-trip time × `latencyPrice` | |
 //!
 //! A GB is 2³⁰ bytes and a month is 730 hours.
+//!
+//! Without the client group's `region`, egress is charged once at the backend's price, and `config check` warns.
+//!
+//! For managed volumes, a move costs at least the egress of the claims' observed size, and running twice for three
+//! times the copy time. With Velero, that egress is from the bucket to the target, or from the source if the bucket has
+//! no tariff. Scheduled backups and Velero's temporary disks are not priced.
+//!
+//! A class that declares its peak demand is priced at its peak. Carbon uses the local grid's intensity. Round-trip
+//! times are measured in powers of two, so they can be off by half.
 
 use super::prices::InstancePrice;
 use tidegate_domain::{

@@ -2,6 +2,15 @@
 //!
 //! The *home* is the layout in which the subject was first seen. Both sides are priced on every tick, at the same
 //! prices and for the same load.
+//!
+//! The saving is the cost of running at home, less the actual running cost with egress, the moves and the standby.
+//!
+//! - Standby is every pod in a region that gets none of its workload's traffic. Pods that overlap during a move count
+//!   both here and in the move's cost, which understates the saving. Idle pods beside the load count on neither side.
+//! - Once the load has left, its home is priced at the mean spot share that it had there.
+//! - A tick in which the price at home or in a region in use is stale adds only its moves.
+//! - If a home region is removed or forbidden, the current layout becomes the home, and the totals stay. A class or
+//!   client group that leaves the fleet takes its saving out of the total.
 
 use super::CostContext;
 use super::feasible::CostSubject;

@@ -1,4 +1,10 @@
 //! One cost evaluation: updates every account, finds the moves that pay off, and applies the rules that restrict them.
+//!
+//! A free move only has to save `economicMargin`, and a layout that violates a limit of its class is left as soon as
+//! possible. Any other failback must pay for itself.
+//!
+//! A move proceeds in steps of at most `shareCap`, which shrink as the receiving regions fill. Classes are evaluated
+//! one after another, and none gives up capacity so that another can save.
 
 use super::account::{self, ObservedMove};
 use super::feasible::{BarReason, CostSubject, Feasible, LayoutProposal};

@@ -2,6 +2,25 @@
 //!
 //! When the clients of a class begin to move, the demand of each group is noted. From then on a group is planned for the
 //! part of its earlier demand that stays, plus its part of what the others lose. That counts each request once.
+//!
+//! A receiver is planned for its earlier demand plus what it inherits, or for its measured demand if that is more. An
+//! edge that still reports load keeps it. One that is down and silent keeps none, and does not block scale-down once it
+//! is withdrawn.
+//!
+//! Measurements lag, so they briefly count moving clients at both edges. If that would shed requests, the planner
+//! ignores them until 45 s after the TTL has passed, and removes no pods on that estimate.
+//!
+//! The estimate has these limits:
+//!
+//! - With `geography`, all of an edge's clients are assumed to be in its own area. They go to the other edges in use
+//!   there, or else to all that are in use.
+//! - All of a class's demand at an edge is assumed to follow DNS, including that of hosts which lead there directly.
+//! - The earlier demand is noted once. A long drain that starts at a peak keeps that peak's pods until it ends.
+//!
+//! An edge can lose all addresses of one IP version and keep its share. Other edges are planned for the clients that
+//! they get from it only once those are measured.
+//!
+//! A cell inherits only the declared demand of another cell's edge, and its steps wait only for its own pods.
 
 use super::flows::Flows;
 use super::shares::{Edges, home};

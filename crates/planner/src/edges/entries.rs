@@ -1,4 +1,6 @@
 //! Withdraws the edges that are alive but cannot serve a name, while another edge can.
+//!
+//! An edge with some working classes or addresses leaves only if nothing more would be shed.
 
 use super::demand::DemandModel;
 use super::shares::Edges;

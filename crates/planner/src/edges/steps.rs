@@ -1,5 +1,13 @@
 //! Paces drains, failback and changes of weight. A name takes one step of at most `shareCap`, and then waits for the
 //! settle time or its TTL, whichever is longer.
+//!
+//! A name that a DNS provider serves moves in one step, and a returning edge keeps its status until then. Steps wait
+//! for freeze windows, pauses and an impaired provider API, but failback has no dwell time. A step also waits until the
+//! receivers' pods are ready and nothing more would be shed. Tidegate starts those pods first. A move holds while the
+//! users of the last step are missing. A name's `providerDelay` is always added to its TTL.
+//!
+//! An edge that loses a share asks its clients to reconnect. It stops 45 s after the TTL has passed, unless it is
+//! withdrawn from all its names.
 
 use super::demand::DemandModel;
 use super::shares::{self, Edges};

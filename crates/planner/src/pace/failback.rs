@@ -2,6 +2,9 @@
 //! there.
 //!
 //! This module moves nothing itself; the paced tiers query it.
+//!
+//! After all regions were down, Tidegate waits up to twice `upAfter` for the others that respond, so that the first to
+//! recover does not receive everything.
 
 use crate::context::{LocationStatus, PlanningContext, SplitMode};
 use crate::draft::Draft;

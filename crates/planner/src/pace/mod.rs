@@ -5,6 +5,9 @@
 //!
 //! `goal` and `cost_goal` say where a split should end up, and `pid` sizes an economic step. `unsettled`, `reversals`
 //! and `follow` can each refuse a step, and `break_glass` bypasses them. `failback` remembers what has to move back.
+//!
+//! Economic moves also wait during a stall. When a service fails in a region, the headroom that it leaves is kept for
+//! it for `minDwell`, unless a cost decision or a failback needs it.
 
 mod break_glass;
 pub(crate) mod cost_goal;

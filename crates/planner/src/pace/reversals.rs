@@ -3,6 +3,8 @@
 //! A move is a reversal if it raises a weight that the split lowered within the window, since its previous reversal.
 //! Every oscillation consists of reversals, whatever causes it. Moves away from a region that is down, drained or
 //! returns errors are never counted or delayed.
+//!
+//! The window is 30 settle times, and allows four reversals. Restores are not counted either.
 
 use crate::context::PlanningContext;
 use crate::context::pauses::Blocker;

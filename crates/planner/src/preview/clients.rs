@@ -1,4 +1,7 @@
 //! Finds the clients that an outage would leave without a way in, however well the backends fail over.
+//!
+//! A loss is not survivable if it leaves a name without a live, permitted edge or without IPv4, a zone without a DNS
+//! server, or a group with clients that no name moves.
 
 use super::gap::{Gap, GapKind};
 use crate::health::{edge_healths, is_region_within};

@@ -1,4 +1,6 @@
 //! Contingency planning: computes and checks the plan for an outage before it happens.
+//!
+//! A loss includes the edges that declare a `region` there. Other edges are assumed to survive.
 
 use super::clients;
 use super::gap::{DeclaredGap, Gap, GapKind};

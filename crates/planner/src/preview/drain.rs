@@ -4,6 +4,9 @@
 //!
 //! A `split: usize` is the [`PlanningContext`]'s index of one class and client group. `cx.q` holds the planner's
 //! inputs.
+//!
+//! Unlike a failover, a drain moves no class out of another's way. Recent moves at the receiving regions can delay its
+//! start by three `settle` periods.
 
 mod dns;
 mod endpoint;

@@ -2,6 +2,15 @@
 //!
 //! Only a ready pod of the current template proves that. A dry run of a pod's creation can disprove it, but pulls no
 //! image and mounts no Secret.
+//!
+//! The item has one of three states:
+//!
+//! - Verified: a pod of the current template is ready, and the Service lists it.
+//! - Failed: pods have been unable to start, or to find a node, for 20 s; or a dry run of a pod is refused.
+//! - Unverified: the cluster runs no pod of the workload, or a rollout has none of the new template ready yet.
+//!
+//! The agent cannot read Secrets. The dry run of a pod comes from the agent's account. A rule that depends on who
+//! creates a pod may treat it differently.
 
 use super::evidence::{CapacityEvidence, PoolEvidence, Prerequisites};
 use super::receivers::Receiver;

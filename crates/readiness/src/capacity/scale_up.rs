@@ -1,4 +1,25 @@
 //! Judges whether a cluster accepts a workload's scale-up and has room for it.
+//!
+//! The item fails if:
+//!
+//! - RBAC, an admission policy or a webhook refuses the count that the loss needs, twice in a row;
+//! - a ResourceQuota is too small for one workload, or for all that move into the namespace;
+//! - the autoscaler's maximum is too low, or the ScaledObject is paused, is rejected by KEDA, or has
+//!   `idleReplicaCount`;
+//! - the pods do not fit on the nodes, by an estimate;
+//! - an object or a permission has been missing for 20 s.
+//!
+//! It is unverified if:
+//!
+//! - the dry run gets no answer, a webhook does not support dry runs, or there is no result for 3 minutes;
+//! - the ScaledObject is not `Ready` for another reason;
+//! - the pods fit only after `nodeAutoscaling` adds nodes, or each workload fits but all together may not;
+//! - a real write was refused, or another client keeps undoing the writes;
+//! - the agent has not reported for 5 s, or is version 0.2.0 or earlier.
+//!
+//! A failure is shown as unverified for its first 20 s, because a deploy takes up quota and nodes for a moment. If the
+//! ready pods can already take the load, the item needs only a current report. A worker that is not safe to run twice
+//! is never replaced in an outage, and has no item.
 
 use super::evidence::{Outcome, PoolEvidence, Prerequisites};
 use super::receivers::Receiver;

@@ -1,4 +1,7 @@
 //! Warnings about broken parts of the control plane, whether or not a failover depends on them yet.
+//!
+//! `tidegate check` also warns of faults that break no failover yet: a dead etcd member, an unsupported etcd version,
+//! any server's certificate that ends within three weeks, and a name that two proxies, probers or servers use.
 
 use super::evidence::{ControlPlaneEvidence, GRACE, Member, StoreEvidence};
 use super::servers::RENEW;

@@ -1,4 +1,22 @@
 //! The control plane after a loss: probers that notice it, a server that acts on it, and a store that records that.
+//!
+//! A fault makes an item *unverified* for 8 s, so that a restart fails nothing, and then *failed* for the losses whose
+//! failover it would break.
+//!
+//! An item is verified if this holds after the loss:
+//!
+//! - Probers: each region keeps a prober that can vote, or two for a lost region with a TCP service. Workers and
+//!   volumes move only on a verdict, which needs half of the outside probers, from two providers.
+//! - Servers: a server is left that writes to the store, lists all of its members, has the current plan, and hears as
+//!   many probers as this one. If this one has `--databases`, so must that one.
+//! - Certificates: such a server has valid certificates. No proxy, prober or cluster agent is connected to a lost
+//!   server with a certificate that has expired since.
+//! - Store: a majority of etcd's members answers this server and one that survives, and etcd has raised no alarm.
+//! - Global store: a majority of its members answers this server. Only a loss that moves a database or volumes needs
+//!   it. With Consul, the token needs `operator:read`.
+//!
+//! A cell checks its own servers and store. Of another cell it knows only whether that has a leader, so ask a server of
+//! each.
 
 mod checks;
 mod evidence;

@@ -2,6 +2,9 @@
 //!
 //! The planner does not know the limits, and refused requests are not demand. So nothing else would show the shortfall,
 //! before the failover or during it.
+//!
+//! Each group's demand after the loss is divided equally among its connected edge proxies. A result above `perSecond`
+//! fails a `proxies` item.
 
 use super::{ProxyStream, TrafficEvidence};
 use crate::loss::Loss;

@@ -2,6 +2,12 @@
 //!
 //! The planner sends traffic to a doubtful region if it has no better one, so a plan without gaps does not show that
 //! the receivers work.
+//!
+//! A receiver that passes its probes is *unverified* once a proxy reports only failures there, and no success follows
+//! within 2 s. It is *failed* after five such failures, and stays *unverified* after the traffic has left it. Repair
+//! it, then run a drill to send it requests again.
+//!
+//! A receiver's earlier failures are forgotten when a server restarts, or when its probes fail too.
 
 use super::TrafficEvidence;
 use super::regions::{RegionEvidence, Regions, severity};

@@ -2,6 +2,22 @@
 //!
 //! A chain of deltas begins with a checkpoint, which holds the whole value. Smaller fleets store whole values only,
 //! which earlier releases can read.
+//!
+//! A fleet with more than 4,000 targets is stored like this:
+//!
+//! - The fleet and the policy's answers: once for each configuration, in blobs of 512 KiB, which fit etcd's default
+//!   limits.
+//! - A decision's input and plan: as compressed deltas against those of the previous decision.
+//! - Checkpoints, which hold a whole input or plan: after 64 deltas (16 for a plan) or 2 MiB of them, and with the
+//!   first decision of a new configuration, leader or process.
+//! - Round trips, and request counts of services without a problem: left out if planning without them gives the same
+//!   output. A decision with over 32 moves keeps both, and a fleet with prices keeps its round trips.
+//! - Verdicts on endpoints: as events only for a problem that the endpoint's region does not have, and for its end.
+//!   Beyond 64 new ones in a cycle, or 2,048 at a time, one event counts the rest.
+//!
+//! A delta holds everything that changed since the previous decision. The first one after the probers' first sweep is
+//! therefore large. Retention keeps every checkpoint and delta that a retained decision needs, and each archive file
+//! has its own copy of them.
 
 use crate::record::blob::{BlobError, BlobHash, Chunked, DELTAS_MAX, DeltaLinks, chunk, delta};
 use crate::record::diff::diff;

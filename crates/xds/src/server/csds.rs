@@ -1,5 +1,10 @@
 //! Server for `envoy.service.status.v3.ClientStatusDiscoveryService` (CSDS): the status of every resource of every
 //! connected node. A caller sees a node only if admission would accept the caller as that node.
+//!
+//! Each resource is `SYNCED`, `STALE` (sent but unanswered), `NOT_SENT` or `ERROR` (rejected), and its version is a
+//! hash of its content. `node_matchers` supports `node_id`, with a regular expression of at most 1,024 bytes, but not
+//! `node_metadatas`. A response over about 4 MB fails, so select fewer nodes or exclude the contents. A server accepts
+//! 64 CSDS streams.
 
 use std::fmt;
 use std::pin::Pin;

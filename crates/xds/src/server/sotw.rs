@@ -9,6 +9,15 @@
 //! One `version_info` cannot say which resources a reconnecting client holds, so the client is sent everything again.
 //! After a NACK, the server assumes that the resources which it does not name were applied, although Envoy applies none
 //! if one fails schema validation.
+//!
+//! SotW has these limits:
+//!
+//! - Every response holds all clusters or listeners. Above about 4 MB, the stream ends with `RESOURCE_EXHAUSTED`.
+//! - A reconnecting proxy is sent everything again. Requests to a cluster that was removed meanwhile fail until the new
+//!   routes follow or, if the proxy rejects its replacement, until that is fixed.
+//! - Later responses repeat a rejected cluster or listener, so the proxy rejects those too, and other listeners may
+//!   wait, until it is fixed or rolled back.
+//! - A proxy that rejected its first response reconnects without a version, and may lose resources that it did apply.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,16 @@
 //! The scenario `edge-lost`: a cloud dies with its edge and its DNS server, and clients behind a real resolver move to
 //! another edge. Its summary is computed from the recorded answers and requests.
+//!
+//! Three clouds each have backends, a prober, an Envoy, an `edge-proxy` and a `dns-server`. Clients resolve their hosts
+//! through Debian's unbound, from a private root down, and keep each answer for its TTL of 10 s. The ten EU names list
+//! the edge in Germany, then the one in the US, then the one in the Netherlands. Every packet of the German edge's
+//! cloud is then dropped.
+//!
+//! The scenario records every answer and request. It fails if an EU name led to the US, a surviving DNS server gave an
+//! empty answer, a request was shed, or a client was not served again within 13 s. `--untimed` lifts the time limit.
+//!
+//! No query can leave its network namespaces, so it is skipped where they cannot be made. The first run unpacks unbound
+//! into `target/tools/dns`, without installing or starting a service.
 
 use super::DemoOptions;
 use crate::deployment::dns::{DYING_CLOUD, DnsDeployment, DnsOptions, PRIMARY, RESERVE, Traffic};

@@ -1,6 +1,20 @@
 //! An application of five Deployments in two clusters, whose frontend needs all four backends for every request.
 //!
 //! The scenario `application-move` loses a cloud under it and under its external database. The benchmark drains it.
+//!
+//! AWS and GCP each have a Kubernetes control plane with fake nodes, and a PostgreSQL server without an agent. AWS has
+//! the primary and all pods: a frontend, and four backends that follow it, two by name and two by label. A cluster's
+//! fake gateway fails every request while one backend has no ready pod, and still passes its health check. One backend
+//! takes 10 s to start. Envoy does not retry, and a client writes rows through its writer route.
+//!
+//! - AWS's cluster, probers and primary are killed. This step passes if GCP starts all five Deployments, and its
+//!   frontend is ready before the slow backend.
+//! - The owner calls `pg_promote()` in GCP. This step passes if the server was still a standby, the writer route
+//!   follows, and no acknowledged row is lost.
+//! - The slow backend becomes ready. This step passes if GCP gets all traffic, has failed no request of Envoy, and none
+//!   fails or is shed afterwards.
+//!
+//! GCP has no standby pods, so requests are not served until the slow backend has started.
 
 use crate::databases::{ExternalPostgres, PRIMARY, STANDBY, WriteLoad};
 use crate::deployment::{DeploymentOptions, TestDeployment};

@@ -1,4 +1,29 @@
 //! The kinds of broken prerequisite, each with what `status` must show for the loss of `aws`.
+//!
+//! The seed decides when the fault begins, and whether AWS is killed or frozen.
+//!
+//! A case fails if the healthy fleet is not protected, if `status` does not show the fault through an item of the right
+//! kind, or if a loss that was called protected does not fail over. It then prints every item with its evidence, and
+//! the logs. These are the fleets and their cases:
+//!
+//! - A server and an etcd member in each cloud, with mTLS: `etcd-member-dead`, `etcd-member-frozen`, `etcd-full`,
+//!   `etcd-corrupt`, `servers-dead`, `server-certificates-expired`, `probers-dead`, `prober-certificates-expired`,
+//!   `references-dead`, `proxy-dead`, `proxy-frozen`, `proxy-certificate-expired`, `automation-paused`,
+//!   `receiver-drained`, `receiver-dead`, `receiver-fails-requests`.
+//! - A standby cluster with a real control plane, fake nodes and `--rehearse-pods`: `scale-up-refused`,
+//!   `permission-removed`, `quota-exhausted`, `nodes-cordoned`, `nodes-tainted`, `nodes-full`, `node-pool-missing`,
+//!   `image-missing`, `service-account-missing`, `pod-security-tightened`, `deployment-deleted`, `cluster-agent-dead`,
+//!   `api-server-dead`.
+//! - PostgreSQL with two asynchronous standbys: `standbys-dead`, `standby-agents-dead`, `replication-stopped`.
+//! - That of `edge-lost`, as root: `permitted-edge-dead`, `dns-servers-dead`.
+//! - That of `volume-failover`, as root with cgroup v1: `backup-unreachable`. Without a standby pod this fleet is at
+//!   best unverified, so the case starts from a verified backup and cannot count as falsely protected.
+//!
+//! Other cases break nothing that the failover needs, so it must work: `healthy-servers`, `healthy-cluster`,
+//! `healthy-database`, `healthy-dns`, `healthy-volumes`, `one-server-dead` and `etcd-member-of-lost-cloud-dead`.
+//!
+//! `restarts-servers`, `restarts-cluster`, `restarts-database` and `restarts-dns` restart the parts of a healthy fleet
+//! one after another, and count every loss that a server calls unprotected meanwhile.
 
 use super::config::FleetKind::{self, Cluster, Database, Dns, Servers, Volumes};
 use super::faults::Fault::{self, Apply, ExpireCertificates, Freeze, Kill, KillMembers, Kubectl, Operator};

@@ -1,6 +1,19 @@
 //! A drill under real traffic, with Kubernetes and PostgreSQL: the row `drill-failed`, and the demo's scenario `drill`.
 //!
 //! What the drill did is read from the clusters, the database and the clients, and not from its own report.
+//!
+//! AWS and GCP each have a Kubernetes control plane with fake nodes, and a PostgreSQL member. AWS has all traffic and
+//! the primary, and GCP has one standby pod. Clients send 20 requests a second and write rows throughout.
+//!
+//! - GCP's cluster gets an admission rule that refuses updates of the Deployment. This step passes if the loss of AWS
+//!   becomes unprotected, and protected again once the rule is gone.
+//! - `tidegate drill aws --for 30s --databases`. This step passes if traffic, pods and the primary move, AWS keeps its
+//!   pods, traffic returns, and no request or acknowledged row is lost.
+//! - The drill's report and a residency report are signed. This step passes if `tidegate report verify` accepts both.
+//! - A country in the signed residency report is changed. This step passes if it refuses the report.
+//! - A file in a copy of the archive is cut in half. This step passes if the offline report says that the archive is
+//!   damaged.
+//! - GCP's node is labelled with a region in the US. This step passes if the report lists it as a violation.
 
 mod reports;
 

@@ -1,5 +1,22 @@
 //! Cases of volume moves that run only as tests. Each has its own deployment, and a client that writes throughout.
 //! None has a time target.
+//!
+//! - **With `csi-gate`.** A StatefulSet with two replicas and two claims each moves and moves back. Its cluster is then
+//!   cut off, and keeps running. Expected: a sparse file stays sparse. The preview names exactly the sample files that
+//!   were not preserved, one of each kind. It fails over by itself.
+//! - **Without `csi-gate`.** The same with `fencing: unmount`. The source is scaled up after the final backup, while
+//!   its agent is frozen. Expected: the same holds for the files. The admission policy refuses the pod. The failover
+//!   waits for `--fenced`, which is refused while the holder reports ready pods.
+//! - **Operations.** With two servers on etcd, a move is aborted, and the leader is killed in the next one. The
+//!   source's country is then forbidden. Expected: the other server finishes the move. An alarm names the old volume,
+//!   which stays until an operator deletes it.
+//! - **Retention.** The target's `csi-gate` has no watchdog at first. Later the holder is cut off, and a failover would
+//!   exceed `lossMax`. Expected: the gate raises an alarm and refuses a move. Old backups are deleted. The last one
+//!   outlives `keepFor`, and `--accept-loss` restores it.
+//! - **Cells.** The volume moves to the cluster of another cell, which is then cut off. Expected: it fails over by
+//!   itself.
+//! - **Contract.** Without Tidegate, backups are taken, synced, restored, canceled and deleted. Expected: Velero's
+//!   phases, labels, queue and treatment of the sample files are as Tidegate expects.
 
 mod operations;
 mod retention;

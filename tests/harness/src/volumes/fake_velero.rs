@@ -1,6 +1,8 @@
 //! A fake of Velero with its CSI data mover, for the claims of one namespace. It follows Velero's source in its phases,
 //! labels, queue and expiry, and keeps the data in a real bucket. Its timers are shortened by [`TIME_SCALE`], and it
 //! notices a finished transfer at once, where Velero polls every 10 s.
+//!
+//! It passes the same contract as the real one. Its handling of taints is taken from Velero's source.
 
 mod deletion;
 mod kopia;

@@ -1,4 +1,18 @@
 //! Times the steps of Velero and Kubernetes by watching their objects, so that it works with any Velero.
+//!
+//! The cases and `volume-move` print each move's write pause, divided by watching Kubernetes' objects. Only
+//! `volume-move` has a time target, and no test enforces it.
+//!
+//! - Velero: the final backup, the wait until the target finds it, and the restore from when its claims have nodes.
+//! - Kubernetes: from the last write until the pods have stopped and their volumes are detached, and from the first new
+//!   pod's creation until it is ready.
+//! - Tidegate: the rest.
+//!
+//! The kubelets check their node's status every second instead of every 10 s. With the default, each attach and each
+//! proof of an unmount can take up to 9 s longer.
+//!
+//! In the first move with `fencing: unmount`, the test holds back Velero's sync for a moment, which counts as Velero's
+//! time.
 
 use super::evidence::{StepKind, StepLog};
 use super::fake_storage::SELECTED_NODE;

@@ -1,4 +1,11 @@
 //! Runs the real Velero, snapshot controller and CSI sidecars as pods. Only the driver behind them is a fake.
+//!
+//! Velero runs as `velero install` sets it up, with its node agent and Kopia. It is built with `k8s.io/cli-runtime`
+//! v0.33.13 instead of v0.33.12, and looks for expired backups every 10 s instead of every hour. Its other timers have
+//! their defaults. The sidecars are `csi-snapshotter`, `csi-provisioner` and `node-driver-registrar`. The hostpath
+//! driver and `external-attacher` could not be obtained as Go modules, so the fake driver's volumes are directories and
+//! it has its own attacher. `csi-sanity` runs against that driver directly and through `csi-gate`, for a volume that
+//! Tidegate does not manage.
 
 use super::fake_csi::DRIVER_SOCKET;
 use super::fake_csi::registration::REGISTRY;

@@ -20,6 +20,13 @@
 //!
 //! The scenario `fleets-readiness` gives them three servers on a shared store. It breaks one prerequisite of a failover,
 //! reads the readiness model, plays a loss, and compares.
+//!
+//! `fleets` has one server, which no outage kills. `fleets-with-edges` lets it die, queries each DNS server for each
+//! name every second, and fails on a forbidden or empty answer. `fleets-readiness` breaks servers, a store member, the
+//! store, probers or a receiver. It fails if a protected loss leaves demand unserved, or if a healthy fleet was warned
+//! of a loss that it survives. Clusters, databases and certificates are broken only with real processes.
+//!
+//! To edit a case, save the configuration that `--trace` prints in a directory, and name that as a scenario's `fleet`.
 
 mod ingress;
 mod prerequisites;

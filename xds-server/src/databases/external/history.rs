@@ -2,6 +2,19 @@
 //!
 //! Being writable is not enough: so are a logical subscriber, and a replaced writer that returns with old data. The
 //! writer therefore changes only to a member that was seen to follow it, and then to be promoted.
+//!
+//! A member counts as promoted if it was seen to follow the writer, and is now writable and does not replicate. For a
+//! member that was already writable, pausing replication is only maintenance. Promote it with `DROP SUBSCRIPTION` or
+//! `ALTER SUBSCRIPTION … SET (slot_name = NONE)`, or in MySQL with `RESET REPLICA ALL`.
+//!
+//! After a change of writer, each other member follows only once it has the new writer's timeline. Without
+//! `pg_read_all_stats`, which also shows other sessions' queries, that can take minutes. It also follows once its
+//! position is within ten polls of the writer's, but a standby's position is not trusted while a replaced writer is
+//! writable. Until then it gets no route. Without `REPLICATION CLIENT`, a MySQL replica counts as promoted as soon as
+//! it is writable, and `tidegate databases` warns. Two addresses of one server count once, and a member that reports
+//! too many connections keeps its role.
+//!
+//! The history is stored, and each cell keeps its own. A restore of the store erases it.
 
 use super::answers::Roles;
 use tidegate_domain::{MemberId, MemberSet};

@@ -2,6 +2,10 @@
 //!
 //! Each poll opens a new connection. A managed service moves a host name to another machine in a failover, and a
 //! connection that stayed open would keep reporting on the old one.
+//!
+//! A PostgreSQL member is writable if it is not in recovery and `transaction_read_only` is off. A MySQL member is
+//! writable if `read_only` and `innodb_read_only` are off. A poll rereads the password and CA files, and may take 3 s.
+//! MySQL can block a host after `max_connect_errors` failed handshakes, so fix a wrong `caFile` promptly.
 
 use super::mysql_tls;
 use super::tls::Trust;

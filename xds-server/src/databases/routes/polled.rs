@@ -3,6 +3,23 @@
 //! There is no record and no coordinator: each server takes the same steps from the same answers. A step to another
 //! member first closes the route in a new epoch, and opens it once the proxies have ended their sessions. Edges refuse
 //! an older epoch, so each server adopts the newest target that another reports, or that is saved in the store.
+//!
+//! The writer route responds to the polls as follows:
+//!
+//! - The writer is silent or restarts: stays with it. After a restart, or a new address of a standby, it closes for a
+//!   moment.
+//! - A logical subscriber or a replica is writable: stays.
+//! - A member is promoted while the writer is silent or read-only, or another server has taken over the writer's
+//!   address: closes, which ends its sessions. It opens to the successor once the proxies confirm that, or after 5 s.
+//! - A member is promoted while the writer accepts writes: closes, until all but one are read-only, have refused
+//!   connections for 5 s, or are removed from the file.
+//! - Two members are promoted: closes, until one is read-only or removed, or an admin names the other.
+//!
+//! When a writer's name moves to another server, proxies get the polled address for a minute, because their resolvers
+//! may still have the old one. `poll.splitDns` turns that off.
+//!
+//! The reader route leads to the permitted standbys that have not failed their polls for 5 s, and otherwise to the
+//! writer. It stays open in a conflict. A standby that is behind and has replayed nothing for 10 s raises an alert.
 
 use super::target::{Target, WriterTarget};
 use super::{IDLE_INTERVAL, Routes, saved};

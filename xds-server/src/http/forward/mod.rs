@@ -3,6 +3,19 @@
 //! The follower repeats the caller's request with the caller's own token, and adds no identity. So the leader
 //! authenticates, authorises and audits it like any other request, and a leader of an earlier release needs nothing
 //! new. A certificate proves an identity only to the server that it was shown to, so its holder is redirected instead.
+//!
+//! Each server handles eviction notices and stored tokens itself. Other requests have these outcomes:
+//!
+//! - The leader answers: its response, with its name in the header `tidegate-answered-by`.
+//! - The caller authenticates by certificate, or sends the header `tidegate-no-forward`: TG-1007 with the leader's URL,
+//!   which the CLI follows.
+//! - The follower cannot connect within 2 s, or cannot protect the token: the same, with the reason.
+//! - Only the follower accepts the token: a change gets TG-1002, which names the leader. A read gets the follower's own
+//!   answer, or TG-1007.
+//! - No leader is known: TG-1007, which can be retried. The follower previews drains and restores from its own state,
+//!   and says so.
+//! - A change was sent, and no answer came: TG-2050. It may have been applied, so neither the follower nor the CLI
+//!   repeats it.
 
 mod leader;
 

@@ -1,4 +1,9 @@
 //! One endpoint flaps in virtual time, and both backends must stay within the size limit.
+//!
+//! The sizes in `docs/reference/benchmarks.md` come from flapping one endpoint for a virtual year, without hold-down
+//! and with etcd compacting every 10 s:
+//! `FLAP_SECONDS=1800 LIMIT_MIB=8 cargo test -p xds-server --lib for_a_year -- --ignored --nocapture`. For the etcd
+//! row, use `FLAP_SECONDS=7200 LIMIT_MIB=4`, with `target/tools` on `PATH`.
 
 use super::server::{Server, limit, stored_bytes};
 use anyhow::{Result, ensure};

@@ -2,6 +2,9 @@
 //!
 //! [`Sweeper`] runs beside [`Prober`](crate::probe::Prober), which probes the sample. [`SweepEncoder`] turns its
 //! results into updates, and a server applies those to its own [`SweepResults`].
+//!
+//! Only the sample decides on regions and providers. It travels by gossip, and so works while probers cannot reach a
+//! server's gRPC port.
 
 mod machine;
 mod queues;

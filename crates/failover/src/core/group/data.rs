@@ -3,6 +3,21 @@
 //! GTIDs describe only the changes since they were turned on, so two servers with equal sets can hold different rows.
 //! Each member therefore stores the *origin* of its data in a table that is not replicated, but is part of every clone
 //! and physical backup. Members with one origin and the same transactions have the same rows.
+//!
+//! Each start of the group commits an empty transaction whose GTID begins with `74696465-6761-7465`. It exposes a
+//! member that has other rows under GTIDs that the group has used again.
+//!
+//! - A `verified` member has the group's origin, or started with the same rows and GTIDs, compared up to 1 GiB. MySQL
+//!   clones it if the binary logs that it needs are purged.
+//! - An `empty` member has no user tables. One is cloned at a time, with the TLS settings of the group's recovery. On
+//!   another MySQL series, it needs a full dump of the primary instead.
+//! - A `different` member blocks the first start.
+//! - An `unverified` member was loaded from a dump, or was in the group before 0.3.0 recorded origins. It stays out if
+//!   it needs purged binary logs.
+//!
+//! Agents compare an unverified member's tables with the primary's in the background, which concludes when no client
+//! writes. A busy database, or one over 1 GiB, needs frozen writes for that. The comparison covers the rows of tables,
+//! and not accounts, views or routines.
 
 use super::{GroupState, GroupStatus, GroupView};
 use tidegate_domain::MemberId;

@@ -15,6 +15,21 @@
 //! Older servers must be able to read the record, so it uses PostgreSQL's rejections where they fit: `OtherSystem` for
 //! data of another origin, `OtherTimeline` for a member that has lost its data, and `Behind` for a group that lacks
 //! commits.
+//!
+//! With `promote: false`, a member votes but is in neither route. Events have these effects:
+//!
+//! - The primary dies or is cut off: the group elects another in about 7 s, which is opened once it has applied its
+//!   backlog. If it may not be primary or has no agent, the group elects again. Readers that hold up the backlog are
+//!   ended.
+//! - Switchover: it rolls back running transactions, and ends the old primary's sessions and the readers that hold up
+//!   the target. It is refused while the target's lag is over `lagMax` or unknown, the target has a global read lock,
+//!   DDL is running, or a member joins.
+//! - The disk of the primary's binary log is full: after 3 s, if the others still commit, the agent ends the waiting
+//!   commits, MySQL exits, and the group elects another. Any other stall is reported as an outage after 10 s.
+//! - A standby's disk is full: a warning names it. It keeps its vote, but leaves the reader route and is elected last.
+//!   If it is elected anyway, it leaves once the others are a majority.
+//! - Safety automation is paused: only `tidegate promote` opens a new primary, and no member rejoins.
+//! - The servers or the store are down: the primary keeps serving. No new primary is opened, and no member rejoins.
 
 mod data;
 mod gtid;

@@ -1,4 +1,12 @@
 //! Chooses the member from which a dissolved group is started again, and finds members that have lost their data.
+//!
+//! When the group loses its majority, the writer route closes. The group starts again once all members are running, or
+//! 10 s after a majority that includes the last primary is. A later member stays out if it has a write that the others
+//! never stored.
+//!
+//! If the last primary returns with a replaced or older disk, the database is BLOCKED until an admin accepts the loss.
+//! A restored disk is recognised by the primary's position, which a server records about twice a second. A snapshot
+//! that is newer than the last recorded position looks like a crash.
 
 use super::data::{DataReport, DataVerdict, OriginKind};
 use super::{GroupState, GroupStatus, GroupView, GtidSet};

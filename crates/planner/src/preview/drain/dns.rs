@@ -1,4 +1,9 @@
 //! The part of a drain that moves clients off the edges in it.
+//!
+//! With `dns-server`, each step moves at most `shareCap` of a name's answers, and waits for `settle` or the TTL,
+//! whichever is longer. A name at a DNS provider moves in one step. A name's last usable edge cannot be drained by
+//! itself. A drain of a provider or region includes the groups that declare a `region` there, but leaves such a last
+//! edge in DNS and says so. With `--service`, it moves only the names that serve no other service.
 
 use super::{DnsStep, DrainError};
 use crate::why::{moved_names, reason_message};

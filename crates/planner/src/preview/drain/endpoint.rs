@@ -1,4 +1,7 @@
 //! Drains of one endpoint. It leaves routing at once, and its region loses that part of its capacity.
+//!
+//! Any excess load moves to other regions in one step. That needs break-glass if it exceeds `shareCap` or falls in a
+//! freeze. `--wait` gives open requests the service's longest route timeout, up to `--grace`.
 
 use super::{DrainError, DrainPreview, DrainStep};
 use crate::context::pauses::steps_paused;
