@@ -9,7 +9,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::read::EventLine;
+use crate::evidence::EventLine;
 
 /// The thing that a finding in the journal is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
