@@ -121,7 +121,14 @@ fn help(check: &str) -> String {
         delegation::CHECK => return "docs/how-to/dns-server.md".to_owned(),
         EXTERNAL_DATABASE_CHECK => return "docs/how-to/external-databases.md".to_owned(),
         listeners::CHECK => "certificates",
-        other => Kind::of_check(other).map_or("README", |kind| kind.entry().runbook),
+        other => match Kind::of_check(other) {
+            // These are mistakes of set-up, which the manual explains better than a runbook.
+            Some(Kind::NoProxies) => return "docs/reference/envoy.md".to_owned(),
+            Some(Kind::HealthQueryFailing) => return "docs/concepts/detection.md".to_owned(),
+            Some(Kind::DuplicateName) => return "docs/concepts/high-availability.md".to_owned(),
+            Some(kind) => kind.entry().runbook,
+            None => "README",
+        },
     };
     format!("docs/runbooks/{runbook}.md")
 }

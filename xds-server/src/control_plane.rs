@@ -154,7 +154,7 @@ impl ControlPlaneMonitor {
                 match member.state {
                     MemberState::Unlisted(_) => unlisted_store_members.push(member.name.clone()),
                     MemberState::Down(_) => unreachable_store_members.push(member.name.clone()),
-                    MemberState::Up | ComponentHealth::Unknown(_) => {}
+                    MemberState::Up | MemberState::Unknown(_) => {}
                 }
             }
         }
@@ -233,7 +233,7 @@ fn store_evidence(surveyed: &Surveyed) -> StoreEvidence {
         let condition = match &member.state {
             MemberState::Up => ComponentHealth::Working,
             MemberState::Down(why) => ComponentHealth::broken(why.clone(), observed),
-            ComponentHealth::Unknown(why) | MemberState::Unlisted(why) => ComponentHealth::Unknown(why.clone()),
+            MemberState::Unknown(why) | MemberState::Unlisted(why) => ComponentHealth::Unknown(why.clone()),
         };
         store.members.push(Member { name: member.name.clone(), address: member.address.clone(), condition });
     }

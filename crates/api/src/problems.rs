@@ -33,6 +33,9 @@ pub struct Problem {
     /// Where the fault lies; absent while the observations do not show that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
+    /// Probes pass again, so they no longer show the cause. Only the server knows it.
+    #[serde(skip)]
+    pub is_recovering: bool,
     /// The observations that show it; at most 20.
     pub evidence: Vec<String>,
     /// The other things that are wrong because of it; at most 20 for each kind of subject, and a line for the rest.

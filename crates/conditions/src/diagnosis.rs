@@ -11,8 +11,8 @@ use tidegate_domain::{
     EndpointIx, Fleet, Millis, Mono, ProbeFailure, RegionIx, ServiceIx, Subject, TargetState, VantageReport,
 };
 
-/// A prober reports every second, and counts as silent after missing two reports.
-const SILENT_AFTER: Millis = Millis(2_500);
+/// A prober that fell silent this long before a failure was noticed did not die with the endpoints.
+const UNRELATED_SILENCE: Millis = Millis(30_000);
 /// A report that arrives sooner after a failure was noticed may have been sent before it.
 const IN_FLIGHT: Millis = Millis(500);
 
@@ -41,9 +41,14 @@ pub(crate) struct Diagnosis {
 
 impl Diagnosis {
     pub(crate) fn of_regions(model: &Model, regions: &[RegionIx], since: Mono, now: Mono) -> Self {
-        let all = (0..model.fleet.endpoints.len()).map(EndpointIx::from);
-        let own: Vec<EndpointIx> =
-            all.filter(|index| regions.contains(&model.fleet.endpoints[index.at()].region)).collect();
+        let fleet = &model.fleet;
+        // In a large fleet, the verdicts on regions rest on the sample alone.
+        let mut own = if fleet.probing.has_sweep() {
+            fleet.probing.sample.clone()
+        } else {
+            (0..fleet.endpoints.len()).map(EndpointIx::from).collect()
+        };
+        own.retain(|index| regions.contains(&fleet.endpoints[index.at()].region));
         Self::of(model, &own, regions, since, now)
     }
 
@@ -51,8 +56,10 @@ impl Diagnosis {
     pub(crate) fn of(model: &Model, endpoints: &[EndpointIx], regions: &[RegionIx], since: Mono, now: Mono) -> Self {
         let fleet = &model.fleet;
         let mut reports: Vec<&VantageReport> = model.reports.iter().flatten().collect();
-        reports.retain(|report| now.since(report.arrived) < SILENT_AFTER);
-        let local_probers = local_probers(fleet, &reports, regions, since);
+        reports.retain(|report| now.since(report.arrived) <= fleet.rules.report_max_age);
+        // A server that hears no prober at all learns nothing from the silence of these.
+        let local_probers =
+            if reports.is_empty() { LocalProbers::Awaited } else { local_probers(model, regions, since, now) };
         reports.retain(|report| report.revision == fleet.revision);
 
         let mut counts: BTreeMap<ProbeFailure, usize> = BTreeMap::new();
@@ -88,6 +95,7 @@ impl Diagnosis {
             _ if self.is_recovering => None,
             // A load balancer may answer for a cloud that has died behind it.
             (Some(Status(_) | NotServing | Tls), LocalProbers::Silent) => None,
+            (Some(Status(502..=504)), LocalProbers::None | LocalProbers::Awaited) => None,
             (Some(Status(_) | NotServing), _) => Some(Origin::Application),
             (Some(Refused | Unreachable | NoConnection), _) if self.works_for_others => Some(Origin::Network),
             _ if self.works_for_others => None,
@@ -148,19 +156,17 @@ impl Diagnosis {
     }
 }
 
-fn local_probers(fleet: &Fleet, fresh: &[&VantageReport], regions: &[RegionIx], since: Mono) -> LocalProbers {
-    if !fleet.vantages.iter().any(|vantage| regions.contains(&vantage.region)) {
+pub(crate) fn local_probers(model: &Model, regions: &[RegionIx], since: Mono, now: Mono) -> LocalProbers {
+    let vantages = &model.fleet.vantages;
+    if !vantages.iter().any(|vantage| regions.contains(&vantage.region)) {
         return LocalProbers::None;
     }
-    // A server that hears no prober at all learns nothing from the silence of these.
-    if fresh.is_empty() {
-        return LocalProbers::Awaited;
-    }
-    let local = fresh.iter().filter(|report| {
-        fleet.vantages.get(report.vantage.at()).is_some_and(|vantage| regions.contains(&vantage.region))
-    });
-    match local.map(|report| report.arrived).max() {
+    let local = vantages.iter().zip(model.reports.iter()).filter(|(vantage, _)| regions.contains(&vantage.region));
+    match local.filter_map(|(_, report)| Some(report.as_ref()?.arrived)).max() {
+        // This server may have started during the outage.
         None => LocalProbers::Silent,
+        Some(arrived) if arrived + UNRELATED_SILENCE < since => LocalProbers::None,
+        Some(arrived) if now.since(arrived) > model.fleet.rules.report_max_age => LocalProbers::Silent,
         Some(arrived) if arrived >= since + IN_FLIGHT => LocalProbers::Running,
         Some(_) => LocalProbers::Awaited,
     }

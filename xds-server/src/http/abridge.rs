@@ -5,7 +5,7 @@
 //! those that fail in a region that is not down. `tidegate explain endpoint NAME` shows any endpoint. Findings, and the
 //! lists in `status`, end after 100 entries of a kind.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use tidegate_api::{UnhealthyKind, UnhealthySubject};
 use tidegate_conditions::outages;
 use tidegate_controller::Model;
@@ -91,10 +91,10 @@ pub(super) fn unhealthy(fleet: &Fleet, all: Vec<UnhealthySubject>) -> Vec<Unheal
         return all;
     }
     let mut listed = Vec::new();
-    let mut counts: BTreeMap<UnhealthyKind, usize> = BTreeMap::new();
+    let mut counts: HashMap<_, usize> = HashMap::new();
     let mut rest_by_health: BTreeMap<String, Vec<UnhealthySubject>> = BTreeMap::new();
     for subject in all {
-        let count = counts.entry(subject.kind).or_default();
+        let count = counts.entry(std::mem::discriminant(&subject.kind)).or_default();
         *count += 1;
         if *count <= ENTRIES_MAX {
             listed.push(subject);

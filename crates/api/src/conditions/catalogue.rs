@@ -135,8 +135,7 @@ catalogue! {
     EdgeDown => entry("An edge is down", "edge-down")
         .page("TidegateEdgeDown")
         .per_subject()
-        .alarm()
-        .origin(Origin::Entry),
+        .alarm(),
     EdgeCannotServe => entry("An edge is alive but cannot serve", "edge-cannot-serve")
         .page("TidegateEdgeCannotServe")
         .alarm()
@@ -361,8 +360,7 @@ catalogue! {
     ConfigurationRejected => entry("A proxy keeps rejecting its configuration", "nack")
         .page("TidegateNack")
         .by_prometheus()
-        .alarm()
-        .origin(Origin::OwnChange),
+        .alarm(),
     ConfigurationFault => entry("The active configuration needs an admin's attention", "bad-rollout")
         .ticket("TidegateConfigurationFault")
         .alarm()

@@ -27,7 +27,10 @@ impl Continuity {
                 // Many observations do not say when they began.
                 problem.since_ms = problem.since_ms.min(earlier.problem.since_ms);
                 let has_changed = earlier.problem.origin.is_some() && earlier.problem.origin != problem.origin;
-                if has_changed && now.since(earlier.diagnosed) < DIAGNOSIS_HOLD {
+                if problem.is_recovering {
+                    problem.evidence.insert(0, problem.cause.clone());
+                    keep_diagnosis(problem, earlier.problem);
+                } else if has_changed && now.since(earlier.diagnosed) < DIAGNOSIS_HOLD {
                     diagnosed = earlier.diagnosed;
                     keep_diagnosis(problem, earlier.problem);
                 }

@@ -65,7 +65,7 @@ pub(super) fn add(board: &mut Board, inputs: &Inputs<'_>) {
 
 /// Lists each member in a lost region among the consequences of that outage.
 fn note_lost_members(board: &mut Board, inputs: &Inputs<'_>, line: &DatabaseLine) {
-    for member in &line.members {
+    for member in line.members.iter().filter(|member| member.health != tidegate_domain::Health::Healthy.as_str()) {
         let Some(lost) = inputs.region_named(&member.region).map(Tag::Lost) else { continue };
         let Some(outage) = board.problem(&lost) else { continue };
         let mut text = format!("database {} has lost its member {}", line.name, member.name);

@@ -4,7 +4,7 @@ use super::board::Board;
 use super::changes::with_recent_change;
 use super::inputs::Inputs;
 use super::symptom::{Symptom, Tag};
-use crate::diagnosis::{Diagnosis, LocalProbers, regions_of};
+use crate::diagnosis::{Diagnosis, LocalProbers, local_probers, regions_of};
 use crate::outages::unreachable_regions;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::conditions::Kind;
@@ -133,11 +133,12 @@ fn lost_location(subject: Subject, loss: &Loss<'_>, inputs: &Inputs<'_>, finding
     };
     // The status also knows of the time before this server restarted.
     let listed = inputs.status.unhealthy.iter().find(|listed| listed.kind == UnhealthyKind::Location(subject));
-    let symptom = location(fleet, subject, runbook)
+    let mut symptom = location(fleet, subject, runbook)
         .origin(origin)
         .since(loss.since)
         .lasted(Millis(listed.map_or(0, |listed| listed.for_ms)))
         .evidence(loss.down.iter().map(|verdict| describe(verdict, fleet, findings)));
+    symptom.problem.is_recovering = loss.diagnosis.is_recovering;
     let name = fleet.subject_name(subject);
     if origin != Some(Origin::Cloud) {
         let name = if let [region] = loss.regions[..] { inputs.region_name(region) } else { name };
@@ -374,9 +375,15 @@ pub(super) fn add_edges(board: &mut Board, inputs: &Inputs<'_>) {
             .explains([ItemKind::Edges, ItemKind::Proxies].into_iter().flat_map(Tag::weakens));
         if line.health == Health::Down.as_str() {
             symptom.problem.severity = ProblemSeverity::Major;
-            symptom = symptom
-                .origin(Origin::Entry)
-                .impact("Clients that still use its address cannot connect. No proxy counts those.");
+            // An edge may have died with a cloud that has no endpoints.
+            let region = line.region.as_deref().and_then(|name| inputs.region_named(name));
+            let since = index
+                .and_then(|index| inputs.model.edge_verdicts.iter().find(|verdict| verdict.edge.at() == index))
+                .map_or(inputs.now.mono, |verdict| verdict.since);
+            if local_probers(inputs.model, region.as_slice(), since, inputs.now.mono) == LocalProbers::Running {
+                symptom = symptom.origin(Origin::Entry);
+            }
+            symptom = symptom.impact("Clients that still use its address cannot connect. No proxy counts those.");
         } else if line.health == Health::Degraded.as_str() {
             symptom = symptom.explains([Tag::runbook("gray")]);
         }

@@ -157,7 +157,13 @@ pub(super) fn add_failing_everywhere(board: &mut Board, inputs: &Inputs<'_>, sit
         }
         symptom.since = starts.into_iter().min();
         // Slowness everywhere may as well be a slow proxy.
-        if checks_fail || (requests_fail && !has_unreached_backends(inputs)) {
+        if checks_fail {
+            let down: Vec<EndpointIx> = live.iter().flat_map(|site| &site.down).copied().collect();
+            let regions: Vec<RegionIx> = by_region.keys().copied().collect();
+            let now = inputs.now.mono;
+            let diagnosis = Diagnosis::of(inputs.model, &down, &regions, symptom.since.unwrap_or(now), now);
+            symptom = symptom.origin(diagnosis.origin_within_region());
+        } else if requests_fail && !has_unreached_backends(inputs) {
             symptom = symptom.origin(Origin::Application);
         }
         board.add(with_recent_change(symptom, inputs));

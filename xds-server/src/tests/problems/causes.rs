@@ -38,6 +38,10 @@ async fn ambiguous_observations_claim_no_origin() -> Result<()> {
     scene.lose_aws()?;
     scene.report(0, Some(NoConnection));
     assert_eq!(scene.only_problem().origin, None, "dead hosts or a firewall");
+    scene.now.mono = scene.now.mono + AGE;
+    Arc::make_mut(&mut scene.model.verdicts).iter_mut().for_each(|verdict| verdict.since = scene.now.mono);
+    scene.lose_aws()?;
+    assert_eq!(scene.only_problem().origin, None, "the prober died long before");
     Arc::make_mut(&mut scene.model.reports).fill(None);
     assert_eq!(scene.only_problem().origin, None, "the server hears nobody");
     scene.lose_aws()?;
