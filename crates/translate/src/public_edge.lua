@@ -24,32 +24,35 @@ local function backend_results(request)
   return table.concat(results, ",")
 end
 
--- Each attempt goes to the next server. Only Envoy itself responds with 5xx.
-local function reaches_server(request)
-  for _ = 1, 3 do
-    local response = call(request, "ADS_CLUSTER", 500)
-    if not response or tonumber(response[":status"]) < 500 then
-      return true
-    end
-  end
-  return false
-end
+-- Each attempt goes to the next server, and has longer than the bootstrap's connect timeout.
+local ATTEMPTS = 3
+local ATTEMPT_MS = 1200
 
--- Each worker thread tries the servers at most once a second, so callers cannot add load there.
-local servers = { are_reachable = true, tried_at = 0 }
+-- The count outlasts a caller that hangs up, which ends its script. Each worker thread has its own.
+local servers = { failures = 0, tried_at = 0 }
+
+local function try_servers(request)
+  repeat
+    local response = call(request, "ADS_CLUSTER", ATTEMPT_MS)
+    -- Only Envoy itself responds with 5xx.
+    local has_failed = response and tonumber(response[":status"]) >= 500
+    servers.failures = has_failed and servers.failures + 1 or 0
+  until not has_failed or servers.failures >= ATTEMPTS
+end
 
 local function is_isolated(request, ids)
   for id in ids:gmatch("%x+") do
     if check_result(request, id) ~= "0" then
-      servers.are_reachable = true
+      servers.failures = 0
       return false
     end
   end
+  -- At most once a second, so that callers cannot add load to the servers.
   if servers.tried_at ~= os.time() then
     servers.tried_at = os.time()
-    servers.are_reachable = reaches_server(request)
+    try_servers(request)
   end
-  return not servers.are_reachable
+  return servers.failures >= ATTEMPTS
 end
 
 function envoy_on_request(request)
