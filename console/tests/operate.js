@@ -242,7 +242,7 @@ async function outageIsPushedToThePage(page) {
 async function outageLeadsFromAnotherViewToItsRunbook(page) {
   await go(page, "Audit");
   await page.locator('.banners a[href^="#/problems?id="]').click();
-  await page.getByRole("heading", { level: 1, name: /^(Provider|Region) one.* is down$/ }).waitFor();
+  await page.getByRole("heading", { level: 1, name: /^shop fails its health check in one/ }).waitFor();
   await card(page, "Evidence").getByRole("listitem").first().waitFor();
   await card(page, "Summary").getByRole("link", { name: "Open the runbook" }).click();
   await page.getByRole("article").getByText("What to do.").waitFor();
