@@ -1,5 +1,6 @@
 //! Response types of the read-only endpoints.
 
+use crate::NameChange;
 use crate::{ClassShare, DrainState, EventLine, SplitLine, VoteLine};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -425,23 +426,6 @@ pub struct WhatIf {
     /// The prerequisites of this failover; absent if nothing is lost, or the plan was made from configuration files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub readiness: Option<crate::LossReadiness>,
-}
-
-/// How the answers for one name change.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct NameChange {
-    pub name: String,
-    pub before: Vec<GroupShare>,
-    /// Empty if the name would have no answer.
-    pub after: Vec<GroupShare>,
-}
-
-/// A client group and its share of a name's answers.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct GroupShare {
-    pub group: String,
-    /// Share in basis points.
-    pub share_bps: u16,
 }
 
 /// `GET /v1/explain/service/{name}`, `/v1/explain/provider/{name}`, `/v1/explain/region/{provider}/{region}`,

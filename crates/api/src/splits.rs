@@ -37,3 +37,20 @@ pub struct RegionShare {
     /// Share in basis points.
     pub share_bps: u16,
 }
+
+/// How the answers for one name change.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NameChange {
+    pub name: String,
+    pub before: Vec<GroupShare>,
+    /// Empty if the name would have no answer.
+    pub after: Vec<GroupShare>,
+}
+
+/// A client group and its share of a name's answers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GroupShare {
+    pub group: String,
+    /// Share in basis points.
+    pub share_bps: u16,
+}
