@@ -52,7 +52,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "Clock skew between two servers or probers is {{ $value }} ms"
-          description: Measured by {{ $labels.instance }}; `tidegate check` names them. Freeze windows and the expiry of drains and pauses follow the leader's clock.
+          description: Run `tidegate check` to see which clocks differ. Freeze windows and the expiry of drains and pauses follow the leader's clock.
           runbook: docs/runbooks/clock-skew.md
       - alert: TidegateVersionsMixed
         expr: tidegate_versions > 1

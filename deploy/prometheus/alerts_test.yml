@@ -310,7 +310,7 @@ tests:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
               summary: 'Clock skew between two servers or probers is 812 ms'
-              description: 'Measured by s1; `tidegate check` names them. Freeze windows and the expiry of drains and pauses follow the leader''s clock.'
+              description: 'Run `tidegate check` to see which clocks differ. Freeze windows and the expiry of drains and pauses follow the leader''s clock.'
               runbook: 'docs/runbooks/clock-skew.md'
   - name: TidegateVersionsMixed fires
     interval: 5s
