@@ -214,6 +214,7 @@ pub(crate) enum Verb {
     Drain(Drain),
     /// End your drains of a provider, region, endpoint or client group. Traffic returns in steps unless another drain
     /// remains.
+    #[command(alias = "undrain")]
     Restore(Restore),
     /// List active drains and their progress.
     Drains,

@@ -106,7 +106,7 @@ fn paragraph(check: &CheckLine) -> Paragraph {
     let reader = if runbooks::named(&page).is_some() { "tidegate explain " } else { "" };
     let found = format!("  found: {}", check.found);
     let fix = format!("  fix: {}", check.hint);
-    Paragraph { label, text: lines([title.to_owned(), found, fix, format!("  read more: {reader}{page}")]) }
+    Paragraph { label, text: lines([format!("expected: {title}"), found, fix, format!("  read more: {reader}{page}")]) }
 }
 
 /// The label of a check in the output. Its name in JSON output is fixed.

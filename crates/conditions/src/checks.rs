@@ -4,6 +4,7 @@ mod readiness;
 
 use tidegate_api::checks::{MAX_CLOCK_SKEW_MS, UNDECLARED_CONTROL_PLANE};
 use tidegate_api::conditions::{Condition, Kind, State};
+use tidegate_api::render::readiness::abridged;
 use tidegate_api::skew::{ComponentInfo, max_clock_skew, versions, versions_summary};
 use tidegate_api::{
     Checks, Dns, ItemKind, LeaderStatus, Readiness, ServerLine, Status, UnhealthyKind, UnhealthySubject,
@@ -244,8 +245,14 @@ fn edges(status: &Status, inputs: &CheckInputs) -> Vec<Condition> {
 fn down(elsewhere: usize, unhealthy: &[UnhealthySubject]) -> Condition {
     let is_lost = |u: &&UnhealthySubject| u.kind == UnhealthyKind::Site && u.health == "down";
     let down = elsewhere + unhealthy.iter().filter(is_lost).count();
-    let found = format!("{down} down (providers, regions, services in a region, or endpoints)");
-    line(Kind::SomethingDown, State::Warning.when(down > 0), found, "`tidegate verdicts` shows the evidence")
+    let listed = unhealthy.iter().filter(|subject| subject.health == "down");
+    let names: Vec<&str> = listed.map(|subject| subject.what.as_str()).collect();
+    let found = if down == 0 || names.is_empty() {
+        format!("{down} down")
+    } else {
+        format!("{down} down: {}", abridged(&names, ", "))
+    };
+    line(Kind::SomethingDown, State::Warning.when(down > 0), found, "`tidegate problems` shows the cause")
 }
 
 /// Checks the fleet's current state and its risks.
@@ -276,7 +283,7 @@ fn fleet(status: &Status, inputs: &CheckInputs) -> Vec<Condition> {
             Kind::DirectoryDiffers,
             State::Warning.when(differs.is_some()),
             differs.clone().unwrap_or_else(|| "yes".to_owned()),
-            "if `tidegate config history` shows that the active configuration is newer, copy its files to the directory; otherwise run `tidegate config reload --reason \"...\"`",
+            "if `tidegate config history` shows that the active configuration is newer, copy its files to the directory; otherwise run `tidegate config apply DIR --reason \"...\"`",
         ),
     ]
 }
@@ -443,7 +450,8 @@ mod tests {
     fn alert_delivery_failures_are_reported() {
         let address = "http://a:9093";
         let pager = |error: Option<&str>| AlertmanagerStatus { address: address.into(), error: error.map(Into::into) };
-        let (healthy, hangs) = (pager(None), pager(Some("no answer, for 3 min")));
+        let healthy = pager(None);
+        let hangs = pager(Some("no answer, for 3 min"));
         for (pagers, grade, found) in [
             (vec![], State::Ok, "none configured"),
             (vec![healthy.clone()], State::Ok, "1 of 1"),

@@ -1,13 +1,16 @@
 //! Failures that no verdict on a location shows: single endpoints, and those on which too few probers can vote.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::render::counted;
 use tidegate_api::render::readiness::abridged;
 use tidegate_api::{UnhealthyKind, UnhealthySubject};
 use tidegate_controller::Model;
-use tidegate_domain::{EndpointIx, Health, Mono, RegionIx, ServiceIx, Subject};
+use tidegate_domain::{Bps, EndpointIx, Health, Millis, Mono, RegionIx, ServiceIx, Subject};
 use tidegate_planner::health::Failures;
 
+/// Failures count as lasting from this number and this age on. Until then, probes or a verdict may still explain them.
+const LASTING_ERRORS: u64 = 5;
+const LASTING_AGE: Millis = Millis(10_000);
 /// Maximum endpoints that `status` names. The rest are counted.
 const NAMED_MAX: usize = 10;
 
@@ -120,4 +123,52 @@ pub(crate) fn down_endpoints_entry(model: &Model, now: Mono) -> Option<Unhealthy
         for_ms: now.since(since).0,
         evidence: abridged(&names, ", "),
     })
+}
+
+/// A region that keeps its planned traffic although its latest requests all failed. Proxies then eject its endpoints
+/// and use other regions by themselves, so neither a verdict nor the users' errors show it.
+#[derive(Debug)]
+pub(crate) struct BypassedSite {
+    pub(crate) service: ServiceIx,
+    pub(crate) region: RegionIx,
+    pub(crate) since: Mono,
+    pub(crate) evidence: String,
+}
+
+pub(crate) fn bypassed_sites(model: &Model, now: Mono) -> Vec<BypassedSite> {
+    let fleet = &model.fleet;
+    let lasting = model
+        .failing_sites
+        .iter()
+        .filter(|site| site.errors >= LASTING_ERRORS && now.since(site.first_error) >= LASTING_AGE);
+    let lasting: BTreeMap<_, _> = lasting.map(|site| ((site.class.clone(), site.region.clone()), site)).collect();
+    let Some(plan) = &model.plan else { return Vec::new() };
+    if lasting.is_empty() || plan.fleet != fleet.revision {
+        return Vec::new();
+    }
+    let mut planned = BTreeSet::new();
+    for split in &plan.splits {
+        let used = split.weights.iter().filter(|weight| weight.share > Bps::ZERO);
+        planned.extend(used.map(|weight| (split.class, weight.region)));
+    }
+    let mut all = Vec::new();
+    for (class, region) in planned {
+        let Some(site) = lasting.get(&(fleet.class_name(class), fleet.regions[region.at()].name.to_string())) else {
+            continue;
+        };
+        let evidence = format!(
+            "the last {} tries of {} in {} failed, the latest {} ago, although health checks pass",
+            site.errors,
+            site.class,
+            site.region,
+            now.since(site.last_error)
+        );
+        all.push(BypassedSite {
+            service: fleet.classes[class.at()].service,
+            region,
+            since: site.first_error,
+            evidence,
+        });
+    }
+    all
 }

@@ -45,6 +45,23 @@ pub fn unhealthy(model: &Model, now: Mono) -> Vec<UnhealthySubject> {
             }
         }
     }
+    let bypassed = outages::bypassed_sites(model, now);
+    let requests = if bypassed.is_empty() { BTreeMap::new() } else { model.loads.by_service(now) };
+    for site in bypassed {
+        let service = model.fleet.services[site.service.at()].name.as_str();
+        let what = format!("place {service} in {}", model.fleet.regions[site.region.at()].name);
+        // Without requests, nothing could show that the failures have ended.
+        let has_requests = requests.get(service).is_some_and(|sum| sum.issued > 0);
+        if has_requests && all.iter().all(|listed| listed.what != what) {
+            all.push(UnhealthySubject {
+                kind: UnhealthyKind::Site,
+                what,
+                health: Health::Degraded.as_str().to_owned(),
+                for_ms: now.since(site.since).0,
+                evidence: site.evidence,
+            });
+        }
+    }
     all.extend(outages::failing_endpoints(model, now));
     all.extend(outages::down_endpoints_entry(model, now));
     all

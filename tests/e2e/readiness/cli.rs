@@ -51,7 +51,7 @@ async fn undeclared_control_plane_is_unverified_everywhere(testbed: &Testbed) ->
         ensure!(loss.location == "one" && loss.protection.name() == "unverified", "{loss:?}");
     }
     let checked = testbed.tidegate(&["check"])?;
-    ensure!(checked.contains("! warning every single loss is protected"), "{checked}");
+    ensure!(checked.contains("! warning expected: every single loss is protected"), "{checked}");
     Ok(())
 }
 

@@ -87,7 +87,7 @@ impl Filter {
                 names.map(|name| name.provider.as_str() == location || name.to_string() == location).collect();
             if !filter.regions.contains(&true) {
                 let why = format!("the fleet has no provider or region `{location}`");
-                return Err(HttpError::not_found(why, "GET /v1/regions lists them"));
+                return Err(HttpError::not_found(why, "`tidegate regions` lists them"));
             }
         }
         Ok(filter)

@@ -103,7 +103,10 @@ fn selected_classes(fleet: &Fleet, traffic: &str) -> Result<Vec<ClassIx>, HttpEr
     let mut classes = service(fleet, name)?.classes.clone();
     classes.retain(|class| name == traffic || fleet.class_name(*class) == traffic);
     if classes.is_empty() {
-        return Err(HttpError::not_found(format!("the fleet has no class `{traffic}`"), "GET /v1/services lists them"));
+        return Err(HttpError::not_found(
+            format!("the fleet has no class `{traffic}`"),
+            "`tidegate services` lists them",
+        ));
     }
     Ok(classes)
 }

@@ -73,7 +73,7 @@ impl HttpError {
     }
 
     fn unknown_service(name: &str) -> Self {
-        Self::not_found(format!("the fleet has no service `{name}`"), "GET /v1/services lists them")
+        Self::not_found(format!("the fleet has no service `{name}`"), "`tidegate services` lists them")
     }
 }
 

@@ -85,9 +85,9 @@ catalogue! {
     SomethingDegraded => entry("Something is slow or partly failing", "gray")
         .check("no place is gray")
         .shown_as("no gray failure"),
-    AnyPathFailing => entry("A network path has failed", "path-failure")
+    AnyPathFailing => entry("Probes fail from some side", "path-failure")
         .check("every place is reached from everywhere")
-        .shown_as("no network path has failed"),
+        .shown_as("probes pass from every side"),
     AnyApiImpaired => entry("A provider's API is impaired", "api-trouble")
         .check("the providers' APIs answer"),
     AnyPartition => entry("The gossip is partitioned", "gossip-cut")

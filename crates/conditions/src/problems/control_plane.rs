@@ -159,11 +159,12 @@ fn add_servers(board: &mut Board, inputs: &Inputs<'_>, declared: &[RegionIx]) {
 /// The probers that no outage explains are one problem, because they usually share a cause.
 fn add_probers(board: &mut Board, inputs: &Inputs<'_>) {
     let vantages = &inputs.model.fleet.vantages;
+    let is_blind = inputs.control_plane.probers.iter().all(is_broken);
     for member in &inputs.control_plane.probers {
         let ComponentHealth::Broken { problem, since } = &member.condition else { continue };
         let name = &member.name;
         let vantage = vantages.iter().find(|vantage| vantage.name.as_str() == name);
-        let symptom = Symptom::new("probers", ProblemSeverity::Warning, "prober-not-eligible")
+        let mut symptom = Symptom::new("probers", ProblemSeverity::Warning, "prober-not-eligible")
             .title("Not every prober can vote")
             .origin(Origin::Blind)
             .cause(format!("prober {name} cannot vote: {problem}"))
@@ -174,6 +175,12 @@ fn add_probers(board: &mut Board, inputs: &Inputs<'_>) {
             .caused_by(vantage.map(|vantage| Tag::Lost(vantage.region)))
             .explains([Tag::Finding("prober", name.clone())])
             .explains(Tag::weakens(ItemKind::Probers));
+        if is_blind {
+            symptom = symptom
+                .title("No prober can vote")
+                .impact("Tidegate would not see an outage.")
+                .response("Silence moves no traffic.");
+        }
         board.add(symptom);
     }
 }

@@ -6,7 +6,7 @@ use super::inputs::Inputs;
 use super::symptom::{Symptom, Tag};
 use std::collections::BTreeMap;
 use tidegate_api::UnhealthyKind;
-use tidegate_api::conditions::Condition;
+use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::problems::{ProblemSeverity, ReferenceKind};
 use tidegate_api::render::plain_label;
 use tidegate_api::runbooks;
@@ -106,6 +106,9 @@ pub(super) fn add_conditions(board: &mut Board, conditions: &[Condition]) {
             continue;
         }
         let mut symptom = Symptom::of(condition).caused_by([Tag::Causes(condition.kind)]);
+        if condition.kind == Kind::NoProxies {
+            symptom = symptom.impact("If the proxies have stopped, every request fails, and nothing counts that.");
+        }
         if let (None, Some(check)) = (entry.alert, entry.check) {
             let text = format!("The check \"{}\" found: {}", check.label, condition.evidence);
             if !BROAD_RUNBOOKS.contains(&entry.runbook)

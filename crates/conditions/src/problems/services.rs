@@ -229,6 +229,16 @@ pub(super) fn add_failing_sites(board: &mut Board, inputs: &Inputs<'_>, sites: &
     }
 }
 
+pub(super) fn add_bypassed_sites(board: &mut Board, inputs: &Inputs<'_>) {
+    for site in crate::outages::bypassed_sites(inputs.model, inputs.now.mono) {
+        let mut symptom = site_symptom(inputs, site.service, site.region, "fails requests", SITE_RUNBOOK).cause(site.evidence).since(site.since)
+.response("The plan still uses the region. Proxies eject failing endpoints, and retry in other permitted regions.")
+.explains([Tag::runbook("gray")]);
+        symptom.problem.severity = ProblemSeverity::Warning;
+        board.add(symptom);
+    }
+}
+
 fn site_symptom(inputs: &Inputs<'_>, service: ServiceIx, region: RegionIx, state: &str, runbook: &str) -> Symptom {
     let name = inputs.service_name(service);
     let region_name = inputs.region_name(region);

@@ -80,3 +80,29 @@ async fn running_failover_is_in_the_status() -> Result<()> {
     );
     Ok(())
 }
+
+#[tokio::test]
+async fn planned_region_whose_requests_all_fail_is_named_although_retries_hide_it() -> Result<()> {
+    let mut scene = Scene::of(three_clouds()?).await?;
+    scene.model.failing_sites.push(tidegate_controller::FailingSite {
+        class: "shop/all".into(),
+        region: "aws/eu".into(),
+        errors: 6,
+        first_error: clock::earlier(scene.now.mono, AGE),
+        last_error: scene.now.mono,
+    });
+    scene.route_to(AWS)?;
+    assert_eq!(scene.only_problem().title, "shop fails requests in aws/eu");
+    scene.route_to(GCP)?;
+    assert!(scene.problems().is_empty());
+    Ok(())
+}
+
+#[tokio::test]
+async fn server_without_any_prober_says_that_it_is_blind() -> Result<()> {
+    let mut scene = Scene::of(three_clouds()?).await?;
+    scene.control_plane.probers = PROVIDERS.map(|name| scene.broken(name)).into();
+    let problem = scene.only_problem();
+    assert_eq!((problem.title.as_str(), problem.origin), ("No prober can vote", Some(Origin::Blind)));
+    Ok(())
+}
