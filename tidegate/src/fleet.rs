@@ -9,7 +9,7 @@ use crate::ui::{age, out, percent, request_rate, shares, show, state, table};
 use tidegate_api::endpoints::{EndpointLine, Endpoints};
 use tidegate_api::{RegionLine, Regions, ServiceLine, Services};
 
-/// Stands for a figure that is not known.
+/// Shown in place of a figure that is not known.
 const NO_VALUE: &str = "-";
 
 pub(crate) async fn services(client: &Client, out: Output, search: Option<&str>) -> Result<u8, Failure> {

@@ -23,7 +23,7 @@ pub struct Condition {
     /// Labels such as `region`. Empty if it concerns the server or the whole fleet.
     pub subject: BTreeMap<&'static str, String>,
     pub state: State,
-    /// The observation, for people.
+    /// The observation, as operators read it.
     pub evidence: String,
     /// The remedy that `check` shows, if the source knows one.
     pub fix: String,

@@ -33,7 +33,7 @@ pub struct Alert {
 pub struct Check {
     /// The name in JSON, which never changes.
     pub name: &'static str,
-    /// The name that people see.
+    /// The name that operators see.
     pub label: &'static str,
 }
 

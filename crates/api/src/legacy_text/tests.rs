@@ -62,7 +62,7 @@ fn only_a_change_to_down_declares_down() {
 }
 
 #[test]
-fn safety_decision_is_told_from_a_voluntary_one() {
+fn safety_decision_differs_from_a_voluntary_one() {
     let safety = "safety (NL is outside the class's permitted set): moves 40 % of shop/eu for edge-one";
     let voluntary = "voluntary (drained by drain 23): moves 26 % of shop/eu for edge-de";
     assert!(is_safety_decision(&event("decision", "generation 2", safety)));
@@ -84,7 +84,7 @@ fn accepted_losses_and_attestations_are_break_glass() {
 }
 
 #[test]
-fn restore_alarm_is_told_from_a_mention_of_the_restore() {
+fn restore_alarm_differs_from_a_mention_of_the_restore() {
     let alarm = "the store was restored from a backup; plan 1 is now generation 9; what was decided after the backup \
                  is not on record";
     assert!(is_restore_alarm(alarm));
@@ -117,7 +117,7 @@ fn active_configuration_is_recognised_in_the_words_of_every_release() {
 }
 
 #[test]
-fn unknown_path_is_told_from_a_missing_object() {
+fn unknown_path_differs_from_a_missing_object() {
     assert!(is_unknown_path("unknown path /v1/tokens/revoke", "/v1/tokens"));
     assert!(!is_unknown_path("unknown path /v1/drills", "/v1/tokens"));
     assert!(!is_unknown_path("there is no stored token `ci`", "/v1/tokens"));

@@ -31,7 +31,7 @@ impl Edge {
 pub enum EntryFault {
     BackendsDropped,
     BackendsReset,
-    /// It reaches no server either, so it cannot be told to leave DNS.
+    /// It reaches no server either, so no plan can withdraw it.
     EgressDropped,
     /// It reaches only the backends of the other cloud.
     OwnBackendsDropped,
