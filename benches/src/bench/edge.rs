@@ -1,5 +1,5 @@
-//! `bench edge`: the CPU and memory of `edge-proxy` beside Envoy, nginx and haproxy, its changes under load, and its
-//! limits for one client.
+//! `bench edge`: the CPU, latency and memory of `edge-proxy` beside Envoy, nginx and haproxy, its changes under load,
+//! and its limits for one client.
 //!
 //! Each proxy has one worker and no access log, selects a class by header, and balances 64 concurrent requests over
 //! four endpoints that return 1 KiB.
@@ -13,6 +13,7 @@
 
 mod changes;
 mod clients;
+mod latency;
 mod proxies;
 mod tokens;
 
@@ -29,12 +30,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The sections that can be run alone.
-pub(super) const PARTS: [&str; 11] = [
+pub(super) const PARTS: [&str; 12] = [
     "http1",
     "tls",
     "grpc",
     "limits",
     "jwt",
+    "p99",
     "idle-10000",
     "noisy-client",
     "many-clients",
@@ -43,6 +45,8 @@ pub(super) const PARTS: [&str; 11] = [
     "restart",
 ];
 const IDLE_CONNECTIONS: usize = 10_000;
+const ROUND_SECONDS: u32 = 2;
+const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nhost: localhost\r\nx-class: eu\r\n\r\n";
 
 pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Result<Vec<BenchRow>> {
     // When a listener closes, its queued connections move to the other listener on the same port.
@@ -64,6 +68,7 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Res
         };
         let setup = Setup::start(runner, part, protocol, feature).await.context(part)?;
         let measured = match part {
+            "p99" => latency::p99(&setup, options.runs()).await,
             "reweights" => changes::reweights(&setup).await,
             "rotation" => changes::rotation(&setup).await,
             "restart" => changes::restart(&setup).await,
@@ -85,46 +90,52 @@ fn compare(part: &str, names: &[&str], samples: &[Vec<f64>], unit: &str) -> Vec<
     [median_row(format!("{part}.edge"), &samples[0], unit)].into_iter().chain(peers).collect()
 }
 
-/// The rows of a section that measures CPU. The one named like the section is the ratio to its main peer.
+/// The row that is named like its section: the ratio to the main peer.
+fn main_row(part: &str, ours: &[f64], peer: &str, theirs: &[f64]) -> BenchRow {
+    BenchRow { id: part.to_owned(), ..ratio_row(part, ours, peer, theirs) }
+}
+
+/// The rows of a section that measures CPU.
 async fn cpu_rows(setup: &Setup, part: &str, rounds: u32) -> Result<Vec<BenchRow>> {
     let names: &[&str] = match part {
         "limits" => &["edge", "nginx"],
         "jwt" => &["edge", "envoy"],
         _ => &PROXIES,
     };
-    let main_peer = match part {
-        "grpc" => None,
-        "jwt" => Some("envoy"),
-        _ => Some("nginx"),
-    };
+    let main_peer = if part == "jwt" { "envoy" } else { "nginx" };
     let samples = cpu_per_request(setup, names, rounds).await?;
     if part == "limits" {
         let log = std::fs::metadata(setup.testbed.paths.file(ACCESS_LOG)).context("the edge has no access log")?;
         ensure!(log.len() > 0, "the edge wrote nothing to its access log");
     }
-    let mut rows = compare(part, names, &samples, "µs");
-    if let Some(index) = names.iter().position(|name| Some(*name) == main_peer) {
-        let ratio = ratio_row(part, &samples[0], names[index], &samples[index]);
-        rows.insert(0, BenchRow { id: part.to_owned(), ..ratio });
-    }
+    let peer = names.iter().position(|name| *name == main_peer).context("the main peer was not measured")?;
+    let mut rows = vec![main_row(part, &samples[0], main_peer, &samples[peer])];
+    rows.extend(compare(part, names, &samples, "µs"));
     Ok(rows)
 }
 
-async fn cpu_per_request(setup: &Setup, names: &[&str], rounds: u32) -> Result<Samples> {
+async fn warm_proxies(setup: &Setup, names: &[&str]) -> Result<Vec<Proxy>> {
     let mut proxies = Vec::new();
-    let mut samples: Samples = vec![Vec::new(); names.len()];
     for name in names {
         let proxy = setup.proxy(name).await?;
         load(setup, &proxy, 1).await.context("warm-up")?;
         proxies.push(proxy);
     }
-    for round in 0..rounds as usize {
-        // Each round starts with another proxy.
-        for i in (0..names.len()).map(|i| (i + round) % names.len()) {
-            let before = proxies[i].process.cpu_seconds()?;
-            let requests = load(setup, &proxies[i], 2).await?;
-            samples[i].push((proxies[i].process.cpu_seconds()? - before) * 1e6 / requests as f64);
-        }
+    Ok(proxies)
+}
+
+/// The indices of the proxies in the order of their measurements. Each round starts with another proxy.
+fn interleaved(proxies: usize, rounds: u32) -> Vec<usize> {
+    (0..rounds as usize).flat_map(|round| (0..proxies).map(move |i| (i + round) % proxies)).collect()
+}
+
+async fn cpu_per_request(setup: &Setup, names: &[&str], rounds: u32) -> Result<Samples> {
+    let proxies = warm_proxies(setup, names).await?;
+    let mut samples: Samples = vec![Vec::new(); names.len()];
+    for i in interleaved(names.len(), rounds) {
+        let before = proxies[i].process.cpu_seconds()?;
+        let requests = load(setup, &proxies[i], ROUND_SECONDS).await?;
+        samples[i].push((proxies[i].process.cpu_seconds()? - before) * 1e6 / requests as f64);
     }
     Ok(samples)
 }
@@ -174,7 +185,7 @@ async fn idle_memory(setup: &Setup) -> Result<Samples> {
 
 async fn served_connection(proxy: &Proxy) -> Result<TcpStream> {
     let (mut socket, mut response) = (TcpStream::connect(proxy.address).await?, Vec::new());
-    socket.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\nx-class: eu\r\n\r\n").await?;
+    socket.write_all(REQUEST).await?;
     while !response.ends_with(&BODY) {
         let read = tokio::time::timeout(Duration::from_secs(30), socket.read_buf(&mut response)).await;
         ensure!(matches!(read, Ok(Ok(1..))), "incomplete response: {}", String::from_utf8_lossy(&response));
@@ -191,6 +202,11 @@ mod tests {
         let printed = "requests: 90 total, 154 started, 90 done, 90 succeeded, 0 failed, 0 errored, 0 timeout\n";
         assert_eq!(succeeded(printed), Some(90));
         assert_eq!(succeeded(&printed.replace("0 failed", "10 failed")), None);
+    }
+
+    #[test]
+    fn each_round_starts_with_another_proxy() {
+        assert_eq!(interleaved(3, 2), [0, 1, 2, 1, 2, 0]);
     }
 
     #[test]
