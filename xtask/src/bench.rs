@@ -1,11 +1,38 @@
 //! `cargo xtask bench`: installs what a benchmark needs, builds it with the right profile, and runs it.
 
-use crate::run::{BENCH_PATHS, absolute_paths, cargo, harness, target_dir};
+use crate::install::{STAGE, optimised_dir};
+use crate::programs::PROGRAMS;
+use crate::run::{BENCH_PATHS, absolute_paths, harness, target_dir};
 use crate::setup::{self, Purpose};
 use crate::shell::{output, root, run, succeeds};
 use crate::{prober, timings, upgrade};
 use anyhow::{Context, Result, bail};
 
+pub(crate) const NAMES: [&str; 23] = [
+    "failover",
+    "everyday",
+    "soak",
+    "stories",
+    "latency",
+    "outlive",
+    "cells",
+    "dns",
+    "readiness",
+    "promotion",
+    "mysql",
+    "chaos",
+    "detection",
+    "kubernetes",
+    "batch",
+    "edge",
+    "xds",
+    "scale",
+    "economics",
+    "plan",
+    "prober",
+    "timings",
+    "upgrade",
+];
 /// The commit whose server `bench xds` compares with.
 const XDS_BASELINE: &str = "3ed9be9f818d31b0e032eebdeb02c2acebe928bb";
 /// Keeps the benchmarks of libraries from building `tidegate-stage` and the harness.
@@ -31,7 +58,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
         "failover" | "latency" | "outlive" | "promotion" | "mysql" | "chaos" | "kubernetes" | "batch" | "cells" => {
             release_bench(name, &rest)
         }
-        "dns" | "everyday" => {
+        "dns" | "everyday" | "soak" => {
             setup::dns::unpack(setup::dns::FOR_BENCHMARK, false);
             release_bench(name, &rest)
         }
@@ -57,10 +84,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
         "prober" => prober::bench(&args),
         "timings" => timings::bench(&args),
         "upgrade" => upgrade::bench(&args),
-        other => {
-            let known = "`failover`, `everyday`, `stories`, `latency`, `outlive`, `cells`, `dns`, `readiness`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `batch`, `edge`, `xds`, `scale`, `economics`, `plan`, `prober`, `timings` and `upgrade`";
-            bail!("unknown benchmark `{other}`; choose one of {known}")
-        }
+        other => bail!("unknown benchmark `{other}`; choose one of {}", NAMES.join(", ")),
     }
 }
 
@@ -102,6 +126,7 @@ fn includes_row(args: &[&str], row: &str) -> bool {
 
 /// Runs a benchmark with optimized programs.
 fn release_bench(name: &str, args: &[&str]) -> Result<()> {
-    cargo("build", &["--release", "--bins"]).context("the programs do not build")?;
-    run(&format!("{}/release/tidegate-stage", target_dir()), &[&["bench", name], args].concat())
+    let programs = [PROGRAMS.as_slice(), &[STAGE]].concat();
+    let stage = optimised_dir(&programs)?.join(STAGE);
+    run(&stage.to_string_lossy(), &[&["bench", name], args].concat())
 }

@@ -1,7 +1,8 @@
 //! `cargo xtask install`: builds optimised programs together, and copies them to `~/.cargo/bin`.
 //!
 //! `cargo install` resolves the features of each program by itself, and so compiles most dependencies once per program.
-//! One build of all of them compiles each dependency once.
+//! One build of all of them compiles each dependency once. Only `edge-proxy` is built apart, with link-time
+//! optimisation. Packages and benchmarks get their programs from here too.
 //!
 //! Cargo does not record what `xtask` installs, so remove those programs by deleting them, or replace them with
 //! `cargo install --force`. The programs need no files from the checkout.
@@ -10,8 +11,9 @@
 //! `~/.local/share/zsh/vendor-completions` to `fpath`.
 
 use crate::programs::PROGRAMS;
+use crate::run::target_dir;
 use crate::setup;
-use crate::shell::command;
+use crate::shell::{command, root};
 use anyhow::{Context, Result, ensure};
 use clap::builder::PossibleValuesParser;
 use serde_json::Value;
@@ -21,6 +23,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 pub(crate) const TUTORIAL_PROGRAMS: [&str; 4] = ["tidegate", "xds-server", "health-prober", "edge-proxy"];
+/// The harness of the benchmarks. It is the only program here that is not named like its package.
+pub(crate) const STAGE: &str = "tidegate-stage";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
@@ -41,8 +45,7 @@ pub(crate) fn install(options: &Options) -> Result<()> {
     let bin = prefix.join("bin");
     check_writable(&bin).with_context(|| format!("cannot write to {}: choose another --root", bin.display()))?;
 
-    setup::compilers()?;
-    let programs = build("release", &options.programs)?;
+    let programs = build_optimised(&options.programs)?;
     copy_programs(&programs, &bin)?;
     println!("installed in {}: {}", bin.display(), Vec::from_iter(programs.into_keys()).join(", "));
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -52,12 +55,44 @@ pub(crate) fn install(options: &Options) -> Result<()> {
     Ok(())
 }
 
+/// Builds optimised programs, and returns a directory with all of them, where they can find each other.
+///
+/// It is not one of Cargo's directories. The programs there are hard links into its cache, and a build replaces them.
+pub(crate) fn optimised_dir(programs: &[&str]) -> Result<PathBuf> {
+    let files = build_optimised(programs)?;
+    let dir = root().join(target_dir()).join("optimised");
+    fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    copy_programs(&files, &dir)?;
+    Ok(dir)
+}
+
+fn build_optimised(programs: &[impl AsRef<str>]) -> Result<BTreeMap<String, PathBuf>> {
+    setup::compilers()?;
+    let mut files = BTreeMap::new();
+    for (profile, programs) in by_profile(programs) {
+        files.extend(build(profile, &programs)?);
+    }
+    Ok(files)
+}
+
+/// Groups programs by the Cargo profile that they are shipped with.
+fn by_profile(programs: &[impl AsRef<str>]) -> BTreeMap<&'static str, Vec<&str>> {
+    let mut groups: BTreeMap<&'static str, Vec<&str>> = BTreeMap::new();
+    for program in programs {
+        let program = program.as_ref();
+        let profile = if program == "edge-proxy" { "edge" } else { "release" };
+        groups.entry(profile).or_default().push(program);
+    }
+    groups
+}
+
 /// Builds the programs, and returns the file of each. Cargo reports the files, because its configuration can move them.
 pub(crate) fn build(profile: &str, programs: &[impl AsRef<str>]) -> Result<BTreeMap<String, PathBuf>> {
     let mut cargo =
         command("cargo", &["build", "--profile", profile, "--locked", "--message-format=json-render-diagnostics"]);
     for program in programs {
-        cargo.args(["--package", program.as_ref()]);
+        let package = if program.as_ref() == STAGE { "tidegate-benches" } else { program.as_ref() };
+        cargo.args(["--package", package]);
     }
     let built = cargo.stderr(Stdio::inherit()).output().context("`cargo` could not be started")?;
     ensure!(built.status.success(), "the programs do not build");
@@ -117,6 +152,15 @@ fn copy_programs(programs: &BTreeMap<String, PathBuf>, to: &Path) -> Result<()> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_program_is_built_once_and_no_build_is_empty() {
+        let groups = by_profile(&["tidegate", "edge-proxy", "xds-server"]);
+        assert_eq!(groups["edge"], ["edge-proxy"]);
+        assert_eq!(groups["release"], ["tidegate", "xds-server"]);
+        // Without a package, Cargo would build every default member of the workspace.
+        assert_eq!(by_profile(&["edge-proxy"]).len(), 1);
+    }
 
     #[test]
     fn programs_are_replaced_together_or_not_at_all() {

@@ -19,6 +19,7 @@ mod tidy;
 mod timings;
 mod upgrade;
 
+use clap::builder::PossibleValuesParser;
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 
@@ -52,8 +53,9 @@ enum Verb {
     Ci(ci::Options),
     /// Runs the repository checks: crate dependencies, import cycles, size limits, leftover macros, error pages and licences.
     Tidy,
-    /// Runs a benchmark: `failover`, `stories`, `latency`, `outlive`, `cells`, `dns`, `readiness`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`, `xds`, `scale`, `economics`, `plan`, `prober`, `timings`, `upgrade`. Arguments after the name go to it.
+    /// Runs a benchmark. Arguments after the name go to it.
     Bench {
+        #[arg(value_parser = PossibleValuesParser::new(bench::NAMES))]
         name: String,
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,

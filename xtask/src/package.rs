@@ -11,7 +11,7 @@ mod tarball;
 
 use crate::programs::PROGRAMS;
 use crate::shell::{output, root};
-use crate::{run, setup};
+use crate::{install, run, setup};
 use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -76,7 +76,10 @@ pub(crate) fn package(options: Options) -> Result<()> {
     formats.sort();
     formats.dedup();
     setup::debian_packages(&formats.iter().flat_map(|format| format.needs()).copied().collect::<Vec<_>>(), false)?;
-    let programs = options.programs.map_or_else(run::release_programs, |dir| Ok(std::path::absolute(dir)?))?;
+    let programs = match options.programs {
+        Some(dir) => std::path::absolute(dir)?,
+        None => install::optimised_dir(&PROGRAMS)?,
+    };
     PROGRAMS.iter().try_for_each(|name| check_version(&programs.join(name)))?;
     let out = std::path::absolute(options.out.unwrap_or_else(|| root().join(run::target_dir()).join("package")))?;
 

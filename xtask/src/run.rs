@@ -2,9 +2,9 @@
 
 use crate::programs::PROGRAMS;
 use crate::setup::{self, Purpose};
-use crate::shell::{root, run};
+use crate::shell::run;
 use anyhow::{Context, Result};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The whole workspace. All commands use the same features, because another set causes a rebuild.
 pub(crate) const ALL: &[&str] = &["--workspace", "--features", "xds-server/etcd,replica-agent/etcd"];
@@ -16,19 +16,9 @@ pub(crate) fn cargo(verb: &str, rest: &[&str]) -> Result<()> {
 
 /// Builds the programs that scenarios run, which excludes the simulator.
 fn build_programs() -> Result<()> {
-    build_with(&["--bin", "tidegate-stage"])
-}
-
-/// Builds the shipped programs with optimizations, and returns their directory.
-pub(crate) fn release_programs() -> Result<PathBuf> {
-    setup::compilers()?;
-    build_with(&["--release", "--locked"])?;
-    Ok(root().join(target_dir()).join("release"))
-}
-
-fn build_with(flags: &[&str]) -> Result<()> {
     let programs = PROGRAMS.map(|program| ["--bin", program]);
-    cargo("build", &[programs.as_flattened(), flags].concat()).context("the programs do not build")
+    cargo("build", &[programs.as_flattened(), &["--bin", "tidegate-stage"]].concat())
+        .context("the programs do not build")
 }
 
 pub(crate) fn target_dir() -> String {
