@@ -268,7 +268,8 @@ pub(super) fn named(name: &str) -> Result<&'static Suite> {
 
 /// The list of suites for `--help`.
 pub(super) fn help() -> String {
-    let lines: Vec<String> = SUITES.iter().map(|suite| format!("  {:<16}{}", suite.name, suite.about)).collect();
+    let width = SUITES.iter().map(|suite| suite.name.len()).max().unwrap_or_default();
+    let lines: Vec<String> = SUITES.iter().map(|suite| format!("  {:<width$}  {}", suite.name, suite.about)).collect();
     format!("Slow suites:\n{}", lines.join("\n"))
 }
 
