@@ -141,6 +141,11 @@ impl Economy {
         Ok(())
     }
 
+    /// Failovers and new workers use the intensities, and cannot wait for the next tick.
+    pub(crate) fn update_intensities(&mut self, fleet: &Fleet) {
+        self.evaluation.intensities = cost::known_intensities(fleet, &self.quotes);
+    }
+
     pub(crate) fn evicted(&self, fleet: &Fleet) -> Vec<EndpointIx> {
         let noticed = |name: &str| self.notices.contains_key(name);
         let all = fleet.endpoints.iter().enumerate().filter(|(_, e)| noticed(e.name.as_str()) || noticed(&e.host));
@@ -189,13 +194,11 @@ impl Economy {
         let policy = rule.as_ref().map(|rule| rule as &dyn MovePolicy);
         let input = CostInput { quotes: &self.quotes, writers: &self.writers, policy, ..input };
         let result = cost::evaluate(&input, Arc::make_mut(&mut self.cost_state), &self.solved.proposals, tick);
-        let intensities = cost::known_intensities(input.fleet, &self.quotes);
         self.policy_answers = Arc::new(rule.map(EconomicsRule::into_answers).unwrap_or_default());
         self.solved = Arc::new(self.solved.next(result.problems, self.evaluations));
         self.evaluation.decisions = Arc::new(result.decisions);
         self.evaluation.cheapest = result.cheapest;
         self.evaluation.workers = result.workers;
-        self.evaluation.intensities = intensities;
         self.instance_prices = result.instance_prices;
         self.evaluations += 1;
     }

@@ -67,6 +67,8 @@ impl Observers {
             self.economy = Arc::new(self.economy.reindexed(old, new));
             self.window.reindex(old, new);
             self.entries.arrivals.reindex(old, new);
+        } else {
+            Arc::make_mut(&mut self.economy).update_intensities(new);
         }
     }
 
@@ -199,6 +201,7 @@ impl Observers {
                 Err(why) => *economy.rejected.entry(why).or_default() += 1,
             }
         }
+        economy.update_intensities(fleet);
         // Prices wait for the next tick, but eviction notices apply immediately.
         economy.evaluation.evicted.len() != before
     }

@@ -150,6 +150,15 @@ fn failover_and_its_preview_prefer_the_ceiling_and_then_the_price() {
 }
 
 #[test]
+fn intensities_are_known_before_the_first_evaluation() {
+    let mut fixture = EconomyFixture::new(with_ceiling([100, 700, 50, 10]), CALM);
+    assert_eq!(fixture.controller.economy().evaluation.intensities[AZURE.at()].milligrams, 700_000);
+    fixture.quote(AZURE, FeedValue::Carbon(30_000, CarbonMethod::default()));
+    assert_eq!(fixture.controller.economy().evaluation.intensities[AZURE.at()].milligrams, 30_000);
+    assert_eq!(fixture.controller.economy().evaluations, 0);
+}
+
+#[test]
 fn failover_uses_a_stale_carbon_reading() {
     let mut fixture = after(with_ceiling([100, 50, 50, 10]), CALM, 5);
     fixture.quote(AZURE, FeedValue::Carbon(700_000, CarbonMethod::default()));
