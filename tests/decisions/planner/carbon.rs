@@ -59,19 +59,41 @@ fn pods(world: &World) -> PodView {
     PodView { clusters, pools: replicas(world).map(observe).into(), plan_acknowledged: true, ..PodView::default() }
 }
 
+/// Plans for 20 seconds without a cost evaluation, and returns the replicas.
+fn settled_replicas(world: &mut World) -> [u32; 3] {
+    for _ in 0..40 {
+        let pods = pods(world);
+        world.tick_with(500, |input| {
+            input.view.pods = pods;
+            input.view.cost.intensities = cost::known_intensities(&input.fleet, &[]);
+        });
+    }
+    replicas(world)
+}
+
 #[test]
 fn standby_pods_prefer_a_region_within_the_ceiling() {
-    for (grams, expected) in [([50, 700, 50], [10, 0, 10]), ([50, 700, 700], [10, 10, 0])] {
+    for (grams, expected) in [([50, 700, 50], [10, 0, 10]), ([50, 201, 50], [10, 0, 10]), ([50, 700, 700], [10, 10, 0])]
+    {
         let mut world = World::new(with_pods(fleet(grams), Bps::FULL));
-        for _ in 0..40 {
-            let pods = pods(&world);
-            world.tick_with(500, |input| {
-                input.view.pods = pods;
-                input.view.cost.intensities = cost::known_intensities(&input.fleet, &[]);
-            });
-        }
-        assert_eq!(replicas(&world), expected, "{grams:?}");
+        assert_eq!(settled_replicas(&mut world), expected, "{grams:?}");
     }
+}
+
+#[test]
+fn standby_pods_stay_in_a_region_that_hovers_around_the_ceiling() {
+    let mut world = World::new(with_pods(fleet([50; 3]), Bps::FULL));
+    for (grams_in_azure, pods_in_gcp) in [(199, 0), (201, 0), (199, 0), (220, 0), (221, 10)] {
+        world.fleet.economics.as_mut().unwrap().pools[1].carbon = Some(grams_in_azure * 1_000);
+        assert_eq!(settled_replicas(&mut world)[2], pods_in_gcp, "{grams_in_azure}");
+    }
+}
+
+#[test]
+fn new_worker_starts_within_the_ceiling_before_any_price_is_known() {
+    let mut fleet = with_worker(fleet([700, 700, 50]));
+    fleet.kubernetes.placements[0].role = WorkloadRole::Worker { replicas: 3, safe_to_run_twice: false };
+    assert_eq!(settled_replicas(&mut World::new(fleet)), [0, 0, 3]);
 }
 
 /// Vetoes every move to one region.
@@ -152,6 +174,17 @@ fn worker_avoids_and_leaves_regions_above_the_ceiling() {
         worker.economics().payback_window = Some(Millis::HOUR);
         worker.economics().pools[0].carbon = Some(700_000);
         assert_eq!(worker.run(), [0, 0, 3]);
+    }
+}
+
+#[test]
+fn worker_leaves_a_region_that_hovers_around_the_ceiling_once() {
+    for safe_to_run_twice in [true, false] {
+        let mut worker = WorkerWorld::new([199, 700, 195], safe_to_run_twice);
+        for (grams, expected) in [(201, [0, 0, 3]), (199, [0, 0, 3]), (181, [0, 0, 3]), (180, [3, 0, 0])] {
+            worker.economics().pools[0].carbon = Some(grams * 1_000);
+            assert_eq!(worker.run(), expected, "{grams}");
+        }
     }
 }
 

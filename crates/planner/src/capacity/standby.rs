@@ -31,6 +31,10 @@ pub(super) fn loads(cx: &PlanningContext, goal: &Plan, names: &[NamePlan]) -> St
     }
     let base = ledger::of_plan(cx, Some(goal)).ledger;
     let loads_before = covered_loads(cx, &base, &splits);
+    let mut orders = Vec::with_capacity(splits.len());
+    for (split, placement, _) in splits.iter().copied() {
+        orders.push(cx.standby_order(split, |region| exceeds_minimum(cx, placement, region)));
+    }
     let regions = || cx.all_regions();
     // Each outage is a provider, with the only region that it loses, or `None` if it loses all of them.
     let provider_outages = (0..fleet.providers.len()).map(|p| (p.into(), None));
@@ -44,10 +48,9 @@ pub(super) fn loads(cx: &PlanningContext, goal: &Plan, names: &[NamePlan]) -> St
             Some(moved_cx) => ledger::of_plan(moved_cx, Some(goal)).ledger,
             None => base.clone(),
         };
-        for (split, placement, _) in splits.iter().copied() {
+        for ((split, placement, _), order) in splits.iter().copied().zip(&orders) {
             let mut left: u16 = regions().filter(|r| lost(*r)).map(|r| base.get(split, r)).sum();
-            let order = cx.fill_order(split, MoveKind::Safety).iter().copied();
-            let survivors = order.filter(|r| !lost(*r) && receives(cx, split, *r, OUTAGE));
+            let survivors = order.iter().copied().filter(|r| !lost(*r) && receives(cx, split, *r, OUTAGE));
             if outage_cx.demand[split] > cx.demand[split] {
                 for region in regions().filter(|r| !lost(*r)) {
                     left += take_excess(outage_cx, &mut after, split, region);
@@ -75,6 +78,14 @@ pub(super) fn loads(cx: &PlanningContext, goal: &Plan, names: &[NamePlan]) -> St
         }
     }
     StandbyLoads { peak, short }
+}
+
+/// Whether the workload has more pods in `region` than it would keep there without load or standby.
+fn exceeds_minimum(cx: &PlanningContext, placement: PlacementIx, region: RegionIx) -> bool {
+    cx.serving_pools(placement, region).any(|pool| {
+        let observed = &cx.pods.supply[pool.at()].observed;
+        observed.replicas > cx.q.fleet.placement_of(pool).min_replicas.max(observed.kept_replicas)
+    })
 }
 
 /// Removes as much of the split from `region` as is over the region's limit, and returns that share.

@@ -2,6 +2,7 @@
 //! such a workload, because those follow the steps of a move.
 
 use crate::context::PlanningContext;
+use crate::context::carbon::{CarbonRank, ceiling_of};
 
 use crate::context::pauses::{drains_of_pool, steps_paused};
 
@@ -49,7 +50,11 @@ fn destination(cx: &PlanningContext, site: &VolumeSite, kind: MoveKind) -> Optio
             goal.filter(|region| is_due && *region != fleet.cluster_of(site.holder).region).collect()
         }
         (_, Some(group)) => cx.ranked_by_carbon(class.at() * cx.groups + group.at()).to_vec(),
-        (_, None) => cx.all_regions().collect(),
+        (_, None) => {
+            let mut regions: Vec<RegionIx> = cx.all_regions().collect();
+            regions.sort_by_key(|r| CarbonRank::of(&cx.q.view.cost.intensities, ceiling_of(fleet, class), *r));
+            regions
+        }
     };
     let is_usable = |pool: &PoolIx| {
         let supply = &cx.pods.supply[pool.at()];

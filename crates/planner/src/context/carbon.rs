@@ -25,6 +25,11 @@ impl CarbonRank {
     }
 }
 
+/// How far an intensity must pass `ceiling` before a move that could be undone by the next reading.
+pub(crate) fn dead_band(ceiling: u64) -> u64 {
+    ceiling / 10
+}
+
 /// The class's ceiling, in milligrams of CO₂e per kWh.
 pub(crate) fn ceiling_of(fleet: &Fleet, class: ClassIx) -> Option<u64> {
     fleet.economics.as_ref()?.workload(class)?.carbon_ceiling

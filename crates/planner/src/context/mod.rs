@@ -22,9 +22,10 @@ mod volumes;
 
 use crate::health::HealthAssessment;
 pub(crate) use crate::health::actions::{Action, LocationStatus};
-use carbon::{CarbonRank, ceiling_of};
+use carbon::{CarbonRank, ceiling_of, dead_band};
 use pods::{Assume, Load, Pods};
 pub(crate) use split_view::SplitView;
+use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 pub(crate) use tables::demand_table;
@@ -428,6 +429,21 @@ impl<'a> PlanningContext<'a> {
             return by_price;
         }
         self.ranked(split)
+    }
+    /// The order of a failover, except that a region that `has_pods` may be slightly above the carbon ceiling. A grid
+    /// that hovers around the ceiling would otherwise move the standby with every reading.
+    pub(crate) fn standby_order(&self, split: usize, has_pods: impl Fn(RegionIx) -> bool) -> Cow<'_, [RegionIx]> {
+        let intensities = &self.q.view.cost.intensities;
+        let Some(ceiling) = ceiling_of(self.q.fleet, self.class_of(split)).filter(|_| !intensities.is_empty()) else {
+            return Cow::Borrowed(self.fill_order(split, MoveKind::Safety));
+        };
+        let group = self.group_of(split);
+        let mut order = self.priced.get(group.at()).unwrap_or(&self.order[group.at()]).clone();
+        order.sort_by_cached_key(|region| {
+            let limit = if has_pods(*region) { ceiling.saturating_add(dead_band(ceiling)) } else { ceiling };
+            (self.ring(group, *region), CarbonRank::of(intensities, Some(limit), *region))
+        });
+        Cow::Owned(order)
     }
     pub(crate) fn is_cost_managed(&self, split: usize) -> bool {
         self.q.fleet.is_cost_managed(self.class_of(split))

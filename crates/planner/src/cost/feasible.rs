@@ -13,6 +13,7 @@ use super::model::RemoteDatabase;
 use super::moves::share;
 use super::prices::InstancePrice;
 use crate::context::LocationStatus;
+use crate::context::carbon::dead_band;
 use crate::context::pods::Load;
 use crate::draft::ledger::{FillPass, MIN_REGION_SHARE, Receivers, quantum, receives};
 use tidegate_domain::{Bps, ClassIx, CostTerm, CostTerms, GroupIx, Millis, MoveKind, PicoDollars, RegionIx, Weight};
@@ -121,7 +122,7 @@ impl CostSubject<'_> {
             // Nearer rings must be filled first, so a near region whose intensity hovers around the ceiling would pull
             // the load back each time it dips below. Until it is 10% below, it ranks no nearer than the regions in use,
             // and a return has to pay for itself.
-            if is_unused && intensity.is_none_or(|mg| mg > ceiling - ceiling / 10) {
+            if is_unused && intensity.is_none_or(|mg| mg > ceiling - dead_band(ceiling)) {
                 *ring = farthest_used.max(*ring);
             }
         }

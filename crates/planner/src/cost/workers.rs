@@ -6,6 +6,8 @@
 //! - A replica is priced as one instance or, in a region without a pool, as one request a second.
 //! - A move costs the class's `migrationCost`, and the time for which pods start or run twice.
 //! - The saving assumes that current prices last. Workers gather no regret.
+//! - Only a worker that is above its ceiling moves to a region less than 10% below it. A cheap region that hovers
+//!   around the ceiling would otherwise restart the worker after every `minDwell`.
 //! - The part of a move that no tick has seen before a reload or restart is not charged.
 
 use super::CostContext;
@@ -17,7 +19,7 @@ use super::veto::{ProposedMove, RegionFacts};
 use crate::capacity::workers::{
     Site, best_layout, by_site, decided_layout, fill, may_move_for_cost, ranked_sites, saves_margin,
 };
-use crate::context::carbon::ceiling_of;
+use crate::context::carbon::{ceiling_of, dead_band};
 use crate::draft::ledger::weights;
 use tidegate_domain::{
     CostDecision, Fleet, GroupIx, MilliRps, Millis, MonthlySpend, MoveBasis, MoveEvidence, PicoDollars, PlacementIx,
@@ -143,9 +145,10 @@ impl<'a> Worker<'a> {
     fn best_move(&self, committed: &MonthlySpend) -> Option<WorkerMove> {
         let is_known = |site: &Site| self.evaluator.intensity(site.region).is_some();
         let avoids_unknown = self.workload.carbon_ceiling.is_some() && self.sites.iter().any(is_known);
+        let is_compliant = self.above_ceiling(&self.layout) == 0;
         let mut open = self.sites.clone();
         for (site, count) in open.iter_mut().zip(&self.layout) {
-            if avoids_unknown && !is_known(site) {
+            if (avoids_unknown && !is_known(site)) || (is_compliant && self.lacks_carbon_margin(site)) {
                 site.limit = site.limit.min(Some(*count));
             }
         }
@@ -229,6 +232,12 @@ impl<'a> Worker<'a> {
 
     fn is_above_ceiling(&self, site: &Site) -> bool {
         self.evaluator.is_above_ceiling(&self.workload, site.region)
+    }
+
+    /// Whether the site is known to be above the ceiling, or only just below it.
+    fn lacks_carbon_margin(&self, site: &Site) -> bool {
+        let Some(ceiling) = self.workload.carbon_ceiling else { return false };
+        self.evaluator.intensity(site.region).is_some_and(|mg| mg > ceiling - dead_band(ceiling))
     }
 
     /// The replicas in regions that are known to be above the ceiling.
