@@ -1,4 +1,12 @@
 //! Measures what a payback window costs or saves, by replaying the same cases with and without one.
+//!
+//! These are the mean and worst ratios with seed 1, by the cost of one move. An on-demand instance costs $3.06 an hour.
+//!
+//! | `paybackWindow` | $0.10 | $0.50 | $2 | $8 | $24 |
+//! |---|---|---|---|---|---|
+//! | None | 1.030/1.16 | 1.045/1.16 | 1.058/1.26 | 1.052/1.33 | 1.065/1.42 |
+//! | `4h` | 1.031/1.14 | 1.044/1.16 | 1.057/1.29 | 1.211/2.27 | 1.245/2.76 |
+//! | `24h` | 1.048/1.22 | 1.048/1.18 | 1.056/1.26 | 1.050/1.35 | 1.060/1.42 |
 
 use std::sync::Arc;
 use tidegate_backtest::fleets::MIGRATIONS;

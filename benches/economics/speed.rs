@@ -1,4 +1,7 @@
 //! Times a large backtest and a single Rego evaluation.
+//!
+//! With 0.2.0 or earlier on an EPYC, 45 days of 200 services and 6 sites took 38.8 s. At p99, three residency decisions
+//! took 0.10 ms and an economics decision 0.04 ms. A loaded machine misses their target of 1 ms.
 
 use crate::gates::Gates;
 use std::time::Instant;

@@ -29,6 +29,12 @@
 //!
 //! `cargo xtask bench timings` judges ten times that end-to-end tests measure, such as a new leader's takeover and the
 //! response to a dead etcd member. It uses the development profile, and has no recorded result.
+//!
+//! `failover` runs two `edge-proxy` instances, Envoy and 200 synthetic subscribers in network namespaces, at 200
+//! requests/s per proxy and a probe every 500 ms. Backends refuse, hang, are black-holed or return errors.
+//!
+//! The recorded runs of `stories` had no path-failure, gray-failure or load-report detection, and other ejection
+//! settings. With the 2 s wait for a shared slowdown, `gray` and `shallow-check` lose all weight after 13.6 and 14.5 s.
 
 mod batch;
 mod cells;

@@ -24,6 +24,13 @@
 //! same actions again, although the processes' timing differs.
 //!
 //! The recorded runs played 125 actions against MySQL, and 350 against PostgreSQL.
+//!
+//! Each engine gets 30 minutes. MySQL wrote 92,456 rows from seed 2853272938, with 3,207 in accepted losses, and
+//! PostgreSQL 51,145 from seed 2611091691, with 450.
+//!
+//! Each `--kind` then gets 30 minutes, with store outages and restarts: `async-pair`, `async-trio`, `slow-link`
+//! (archiving at 25 Mbit/s) and `external`. `loss-understated` counts promotions that lost more than was stated, or
+//! more than `lagMax` without break-glass.
 
 use super::{BenchOptions, BenchRunner, host_info, load_average, row};
 use crate::schema::BenchRow;

@@ -6,6 +6,9 @@
 //! In a separate run with 200 ms probes, which the command does not offer, serf's memberlist took 1.6 s (p50, no loss)
 //! at 672 B/s and 0.49% of a core. No member here is a server; with three servers and 30 probers, each prober sends
 //! 1,080 B/s in the test suite.
+//!
+//! serf 0.9.4 has its default LAN profile. With 0.2.0 or earlier at 5% loss, a member sent 306 B/s for SWIM, 455 B/s
+//! encrypted, and 711 B/s with reports on 100 targets.
 
 mod cluster;
 mod plot;

@@ -13,6 +13,11 @@
 //! one that leads an EU name to a forbidden country, fails the benchmark.
 //!
 //! The DNS servers are asked every 20 ms.
+//!
+//! The fleet is that of the scenario `edge-lost`. A cloud is black-holed with its edge, backends, prober and DNS
+//! server, and clients resolve through unbound, BIND and Knot Resolver. `query-cpu` is the median ratio of whole
+//! processes under dnsperf at 20,000 UDP queries/s. `weight-error` compares 10,000 answers with weights of 50%, 30% and
+//! 20%. With 0.3.0, it was 1.14 points, and no request was shed after the outage.
 
 use super::entry::{self, EDGE_USELESS};
 use super::testbed::ratio_row;

@@ -10,6 +10,9 @@
 //! h2spec 2.2.1 is not part of the command. Of its 145 HTTP/2 conformance tests, `edge-proxy` passes 144, with and
 //! without TLS. It answers an invalid preface in HTTP/1.1 before it closes. Envoy 1.40 passes 134 and 133 on the same
 //! busy machine.
+//!
+//! Rounds last 2 s. In `limits`, the rate limit is never reached, and the JSON access log is buffered. With 0.3.0, no
+//! request failed during ten weight changes a second, five certificate rotations, or five restarts with `--reuse-port`.
 
 mod changes;
 mod clients;

@@ -1,6 +1,9 @@
 //! The rows of `bench dns` and `bench readiness` that judge the way in by users behind a resolver.
 //!
 //! Twenty users a second resolve the host through one unbound, with a TTL of 10 s, and verify its certificate.
+//!
+//! `init` writes the fleet, which runs with each proxy. Times run from the first failed request to the last, and the
+//! cached answer has a random age. With many resolvers, a drill's first steps would lock out fewer users.
 
 use super::{BenchRow, BenchRunner, row};
 use anyhow::{Context, Result, bail, ensure};

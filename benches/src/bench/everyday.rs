@@ -13,6 +13,17 @@
 //!
 //! Every fourth seed has a DNS name, and faults of edges, certificates and DNS servers. Its baseline is gdnsd, which
 //! checks the application's page through each HAProxy, without TLS.
+//!
+//! The figures above are from before those episodes, so seed 3000 does not repeat them exactly. Two episodes ran at a
+//! time, and none had a bad configuration, which the canary would undo.
+//!
+//! An episode has a fleet that `init` wrote, 1 to 200 requests/s, and one or two events. Each proxy has its own
+//! backends. An episode is worse than the baseline if it has more failures by over five requests and one second's
+//! traffic, also when replayed. It has not recovered if requests fail 15 s after the events. A move is needless during
+//! a healthy deploy. Only `wrong-cause` and `right-cause` read Tidegate's problems.
+//!
+//! `amplification` counts requests per GET at backends that all answer 503. Envoy has no budget for quick errors alone,
+//! and fewer retries would expose a cloud's death.
 
 use super::{BenchOptions, BenchRunner, host_info, load_average, percent, row};
 use crate::schema::BenchRow;

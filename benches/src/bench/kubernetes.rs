@@ -3,6 +3,13 @@
 //! Both sides of `cold-overhead` vary from 9 to 11 s, which is more than its margin. Of `endpoint-change`, 0.82 s (p99)
 //! pass before Kubernetes changes an EndpointSlice. In both rows, the harness polls Tidegate or Envoy only after that
 //! change, so that it takes no processor time from Kubernetes.
+//!
+//! Each proxy carries only 20 requests/s, and standby pods start without the scheduler. `cold-500` has Kubernetes'
+//! default rate limits, and `cold-overhead` 2,000/s. In the simulated `cold-12000`, pods serve after 604 s at 20
+//! pods/s, and after 34 s at 400.
+//!
+//! With an unoptimised 0.2.0 on an EPYC, ten Deployments requested 12,000 pods 0.17 s after the verdict. With 100,000
+//! endpoints and without watching pods, the agent peaked at 56 MiB and the server at 112 MiB.
 
 mod application;
 mod endpoints;
