@@ -24,6 +24,7 @@ use crate::problems::CurrentProblems;
 use crate::readiness::{self, Assessor, EvidenceSource};
 use crate::retention::{Retention, RetentionGauges, RetentionTask};
 use crate::runs::{RunDependencies, Runs};
+use crate::runtime::own_secrets::OwnSecrets;
 use crate::runtime::server_client::ServerDialer;
 use crate::runtime::{InputSender, ModelWatch, clock, lock};
 use crate::service_history::ServiceHistory;
@@ -243,8 +244,9 @@ impl App {
         }
     }
 
-    pub(crate) fn database_dependencies(&self) -> DatabaseDependencies {
+    pub(crate) fn database_dependencies(&self, own_secrets: Arc<OwnSecrets>) -> DatabaseDependencies {
         DatabaseDependencies {
+            own_secrets,
             store: Arc::clone(&self.store),
             global: Arc::clone(&self.global),
             is_global_separate: self.flags.global.is_given(),

@@ -1,6 +1,7 @@
 //! Command-line flags of the server.
 
 use crate::cluster::LocalServer;
+use crate::runtime::own_secrets::OwnSecrets;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Parser, Subcommand};
 use std::net::SocketAddr;
@@ -188,6 +189,20 @@ impl Serve {
         dir.unwrap_or_else(|| "/var/lib/tidegate/store-archive".into())
     }
 
+    /// The secrets that the flags name, and the `feed_keys`. A new flag for a secret belongs here.
+    pub(crate) fn own_secrets(&self, feed_keys: Vec<PathBuf>) -> OwnSecrets {
+        let Self { tls, store_access, paging, health_query, .. } = self;
+        let keys = [&self.tokens, &self.sign_in, &self.keyring, &tls.tls_cert, &tls.tls_key];
+        let store = [&self.store, &store_access.key, &store_access.user];
+        let mut private: Vec<PathBuf> = keys.into_iter().chain(store).flatten().cloned().collect();
+        private.push(self.archive_dir());
+        private.extend(self.store_backups.clone().or_else(|| self.beside_store("backups")));
+        private.extend(self.global.secret_files());
+        private.extend(self.opa.secret_files());
+        let monitoring = [&paging.alertmanager_user, &paging.alertmanager_token, &health_query.health_query_key];
+        OwnSecrets::new(private, monitoring.into_iter().flatten().cloned().chain(feed_keys).collect())
+    }
+
     /// This server's advertised addresses and identity.
     pub(crate) fn me(&self, identity: Option<Arc<Identity>>) -> LocalServer {
         let url = |configured: &Option<String>, at: SocketAddr, tls: bool| {
@@ -224,6 +239,41 @@ fn role_value(name: &'static str) -> clap::builder::PossibleValue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A new flag for a file fails this test until it is either protected or listed here.
+    #[test]
+    fn every_file_flag_is_protected_or_holds_no_credential() {
+        let harmless = ["signals", "store-cert", "global-store-cert", "backup-global", "restore-global"];
+        let command = <Cli as clap::CommandFactory>::command();
+        let mut args = vec!["xds-server".to_owned(), "--global-store=etcd://127.0.0.1:1/a".to_owned()];
+        args.extend(["bundle", "decision-log", "health-query"].map(|name| format!("--{name}-url=http://127.0.0.1:1")));
+        args.push("--health-query=up".to_owned());
+        let mut secret_files = Vec::new();
+        for arg in command.get_arguments() {
+            let names = arg.get_value_names().unwrap_or_default();
+            let flag = arg.get_long().unwrap_or_default();
+            let is_file =
+                names.iter().any(|name| name.as_str().ends_with("FILE")) || ["tokens", "keyring"].contains(&flag);
+            if is_file && !flag.ends_with("-ca") && !harmless.contains(&flag) {
+                secret_files.push((flag, tempfile::NamedTempFile::new().unwrap()));
+            }
+        }
+        assert!(secret_files.len() >= 16, "{secret_files:?}");
+        args.extend(
+            ["store-ca", "store-cert", "global-store-ca", "global-store-cert"].map(|flag| format!("--{flag}=a")),
+        );
+        // These two flags conflict.
+        for omitted in ["alertmanager-user", "alertmanager-token"] {
+            let given = secret_files.iter().filter(|(flag, _)| *flag != omitted);
+            let file_args = given.clone().map(|(flag, file)| format!("--{flag}={}", file.path().display()));
+            let serve = Cli::try_parse_from(args.iter().cloned().chain(file_args)).unwrap().serve;
+            let secrets = serve.own_secrets(Vec::new());
+            for (flag, file) in given {
+                let error = secrets.password_in_file(file.path()).expect_err(flag);
+                assert!(error.to_string().contains("a secret of the server"), "{flag}: {error}");
+            }
+        }
+    }
 
     #[test]
     fn last_store_flag_wins() {

@@ -23,7 +23,7 @@ pub(crate) struct HealthQueryFlags {
     health_query_url: Option<Url>,
     /// File with a bearer token or `USER:PASSWORD` for --health-query-url.
     #[arg(long, value_name = "FILE", requires = "health_query")]
-    health_query_key: Option<PathBuf>,
+    pub(crate) health_query_key: Option<PathBuf>,
 }
 
 impl HealthQueryFlags {

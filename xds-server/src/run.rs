@@ -198,8 +198,13 @@ fn spawn_subsystems(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<O
     let for_alerts = Arc::clone(app);
     tasks.spawn(Arc::clone(&app.paging).run(model.clone(), move |model| for_alerts.conditions(model)));
 
+    let mut signals = flags.market.settings()?;
+    let own_secrets = Arc::new(flags.own_secrets(signals.key_files()));
+    signals.guard_keys(Arc::clone(&own_secrets) as _);
+
     let dir = flags.databases.as_deref();
-    tasks.spawn(databases::run_coordinators(dir, app.database_dependencies(), Arc::clone(&app.databases))?.map(Ok));
+    let dependencies = app.database_dependencies(own_secrets);
+    tasks.spawn(databases::run_coordinators(dir, dependencies, Arc::clone(&app.databases))?.map(Ok));
 
     if flags.global.is_given() {
         let databases = Arc::clone(&app.databases);
@@ -261,7 +266,7 @@ fn spawn_subsystems(app: &Arc<App>, tasks: &mut JoinSet<Result<()>>) -> Result<O
     tasks.spawn(app.impact_task().run(move |model| http::unhealthy(&for_outages, model)));
 
     let store_dir = if store.is_shared() { None } else { flags.store.as_deref() };
-    let (cost_state, readings) = app.market.open(&flags.market, &flags.name, store_dir)?;
+    let (cost_state, readings) = app.market.open(&flags.market, signals, &flags.name, store_dir)?;
     tasks.spawn(Arc::clone(&app.market).run(readings, model.clone()).map(Ok));
     Ok(cost_state)
 }

@@ -38,7 +38,7 @@ impl HealthQuery {
     /// `key_file` holds a bearer token or `user:password`, and is read for each request.
     #[must_use]
     pub fn new(prometheus: &Url, query: &str, key_file: Option<PathBuf>) -> Self {
-        let access = ProviderAccess { key_file, tenant: None, timeout: TIMEOUT, per_minute: 60 };
+        let access = ProviderAccess { key_file, guard: None, tenant: None, timeout: TIMEOUT, per_minute: 60 };
         let client = RateLimitedClient::new(&access, BODY_MAX, PAUSE_MAX);
         Self { client, url: join_url(prometheus, "api/v1/query", &[("query", query)]) }
     }

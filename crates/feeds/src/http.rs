@@ -10,7 +10,7 @@ use reqwest::{Method, RequestBuilder, StatusCode, Url};
 use serde::Deserialize;
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_domain::{Millis, Wall};
 use tokio::time::Instant;
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 #[derive(Debug, Clone)]
 pub(crate) struct ProviderAccess {
     pub(crate) key_file: Option<PathBuf>,
+    pub(crate) guard: Option<Arc<dyn secret::KeyGuard>>,
     pub(crate) tenant: Option<String>,
     pub(crate) timeout: Duration,
     pub(crate) per_minute: u32,
@@ -99,7 +100,8 @@ impl RateLimitedClient {
     /// Reads the key. Empty if no key file is configured.
     pub(crate) async fn key(&self) -> Result<String, FeedError> {
         let Some(path) = self.access.key_file.clone() else { return Ok(String::new()) };
-        self.transport.run_blocking("the key file", move || secret::read(&path)).await?
+        let guard = self.access.guard.clone();
+        self.transport.run_blocking("the key file", move || secret::read(&path, guard.as_deref())).await?
     }
 
     /// Waits for the rate limiter before building the request, so that its signature is fresh when sent.

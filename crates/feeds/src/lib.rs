@@ -31,5 +31,6 @@ pub use health_query::{FailingSeries, HealthQuery};
 pub use history::{History, HistoryStatus, RingReader};
 pub use kind::{FeedKind, FileValue};
 pub use providers::file::{CheckedPriceFile, check_price_file};
+pub use secret::KeyGuard;
 pub use settings::{Feed, HistorySettings, Settings};
 pub use trace::write_trace;

@@ -7,7 +7,13 @@ use reqwest::header::HeaderValue;
 use std::path::Path;
 use tidegate_process::secret::{self, SecretError};
 
-pub(crate) fn read(path: &Path) -> Result<String, FeedError> {
+/// Knows the program's own secrets, which a feed must not send to its provider.
+pub trait KeyGuard: std::fmt::Debug + Send + Sync {
+    /// Whether `key`, which was just read from `path`, is such a secret. May block.
+    fn forbids(&self, path: &Path, key: &str) -> bool;
+}
+
+pub(crate) fn read(path: &Path, guard: Option<&dyn KeyGuard>) -> Result<String, FeedError> {
     let shown = path.display();
     // Opening a pipe would block until something writes to it.
     if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
@@ -25,6 +31,10 @@ pub(crate) fn read(path: &Path) -> Result<String, FeedError> {
     })?;
     match text.trim() {
         "" => Err(FeedErrorKind::Key.error(format!("{shown} is empty"), "put the key there")),
+        key if guard.is_some_and(|guard| guard.forbids(path, key)) => {
+            let fix = "give the feed a key and a `keyFile` of its own";
+            Err(FeedErrorKind::Key.error(format!("{shown} holds a secret of the server"), fix))
+        }
         key => Ok(key.to_owned()),
     }
 }

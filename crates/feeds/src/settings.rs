@@ -4,11 +4,13 @@ use crate::decimal;
 use crate::error::{InvalidSetting, SettingsError};
 use crate::http::{ProviderAccess, is_loopback};
 use crate::kind::{FeedDefaults, FeedKind, FileValue};
+use crate::secret::KeyGuard;
 use reqwest::Url;
 use serde::Deserialize;
 use serde_saphyr::Spanned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::{CarbonMethod, Name, RegionName};
 
@@ -93,6 +95,26 @@ impl Settings {
         let settings = check.all(&raw);
         if check.errors.is_empty() { Ok(settings) } else { Err(SettingsError(check.errors)) }
     }
+
+    /// The key files of the feeds and of the history.
+    #[must_use]
+    pub fn key_files(&self) -> Vec<PathBuf> {
+        let mut files: Vec<PathBuf> = self.feeds.iter().filter_map(|feed| feed.access.key_file.clone()).collect();
+        if let HistoryLocation::Prometheus(remote) = &self.history.0 {
+            files.extend(remote.access.key_file.clone());
+        }
+        files
+    }
+
+    /// Makes the feeds and the history ask `guard` each time that they read a key.
+    pub fn guard_keys(&mut self, guard: Arc<dyn KeyGuard>) {
+        for feed in &mut self.feeds {
+            feed.access.guard = Some(Arc::clone(&guard));
+        }
+        if let HistoryLocation::Prometheus(remote) = &mut self.history.0 {
+            remote.access.guard = Some(guard);
+        }
+    }
 }
 
 fn read_raw(file: &Path) -> Result<RawFile, InvalidSetting> {
@@ -135,7 +157,7 @@ impl Feed {
             zones: Vec::new(),
             size: [0; 2],
         };
-        let access = ProviderAccess { key_file: None, tenant: None, timeout, per_minute };
+        let access = ProviderAccess { key_file: None, guard: None, tenant: None, timeout, per_minute };
         Ok(Self {
             name: kind.as_str().into(),
             kind,
@@ -439,6 +461,7 @@ impl SettingsValidator<'_> {
         };
         let access = ProviderAccess {
             key_file: self.key_file(raw.key_file.as_ref()),
+            guard: None,
             tenant: self.take(&raw.tenant, "tenant", tenant),
             timeout: self.take(&raw.timeout, "timeout", parse_duration).unwrap_or(defaults.timeout),
             per_minute: self.take(&raw.requests_per_minute, "requestsPerMinute", count).unwrap_or(defaults.per_minute),
@@ -520,6 +543,7 @@ impl SettingsValidator<'_> {
         self.key_path.push_str("prometheus.");
         let access = ProviderAccess {
             key_file: self.key_file(remote.key_file.as_ref()),
+            guard: None,
             tenant: self.take(&remote.tenant, "tenant", tenant),
             timeout: Duration::from_secs(30),
             per_minute: 6000,

@@ -63,6 +63,13 @@ pub(crate) struct Flags {
     pub cost_dir: Option<PathBuf>,
 }
 
+impl Flags {
+    /// Reads the --signals file, if there is one.
+    pub(crate) fn settings(&self) -> Result<Settings> {
+        Ok(self.signals.as_deref().map(Settings::load).transpose()?.unwrap_or_default())
+    }
+}
+
 /// The data that one write covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Persist {
@@ -146,10 +153,10 @@ impl Market {
     pub(crate) fn open(
         &self,
         flags: &Flags,
+        settings: Settings,
         server: &str,
         store: Option<&Path>,
     ) -> Result<(Option<Input>, mpsc::Receiver<ReadingBatch>)> {
-        let settings = flags.signals.as_deref().map(Settings::load).transpose()?.unwrap_or_default();
         let dir = flags.cost_dir.clone().or_else(|| store.and_then(default_dir));
         ensure!(
             dir.is_some() || flags.signals.is_none(),

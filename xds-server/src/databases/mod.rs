@@ -31,6 +31,7 @@ pub(crate) use locks::LOCK_PREFIX;
 pub(crate) use routes::{RouteExchange, Routes, forget_external_writers};
 
 use crate::runtime::clock::boot_time;
+use crate::runtime::own_secrets::OwnSecrets;
 use crate::runtime::{InputSender, ModelWatch, lock, require_leader};
 use anyhow::{Result, ensure};
 use external::naming::WriterNaming;
@@ -299,6 +300,8 @@ impl Databases {
 /// The server components that managed databases depend on.
 #[derive(Debug, Clone)]
 pub(crate) struct DatabaseDependencies {
+    /// What a poll must not send as its password.
+    pub own_secrets: Arc<OwnSecrets>,
     /// The server's own store.
     pub store: Arc<dyn Store>,
     /// Holds the records.

@@ -40,6 +40,11 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
+    pub(crate) fn secret_files(&self) -> Vec<PathBuf> {
+        let files = [&self.global_store_key, &self.global_store_user, &self.global_store_token];
+        files.into_iter().flatten().cloned().collect()
+    }
+
     pub(crate) fn is_given(&self) -> bool {
         self.global_store.is_some()
     }

@@ -49,6 +49,11 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
+    pub(crate) fn secret_files(&self) -> Vec<PathBuf> {
+        let keys = self.bundle_key.iter().map(|key| &key.file);
+        keys.chain(&self.bundle_token).chain(&self.decision_log_token).cloned().collect()
+    }
+
     /// Validates the flags, without reading the files that they name.
     pub(crate) fn check(&self, insecure_plaintext: bool) -> Result<()> {
         for service in self.bundle_server().into_iter().chain(self.decision_log()) {

@@ -8,6 +8,7 @@ pub(crate) mod clock;
 pub(crate) mod lock_task;
 mod model;
 pub(crate) mod outbound;
+pub(crate) mod own_secrets;
 pub(crate) mod server_client;
 mod trusted_time;
 

@@ -2,10 +2,12 @@
 
 use crate::fixture::{FRESH, FeedFixture, REGION, TIMEOUT, each, expected_facts, facts, of_region, scaled, until};
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidegate_domain::{CarbonMethod, FeedFact, FeedValue, Millis, PicoDollars};
 use tidegate_feeds::fake::{Failure, FakeFeeds};
-use tidegate_feeds::{Feed, FeedErrorKind, FeedKind, Feeds};
+use tidegate_feeds::{Feed, FeedErrorKind, FeedKind, Feeds, KeyGuard, Settings};
 
 #[tokio::test]
 async fn values_are_exact_and_a_spike_is_accepted_immediately() {
@@ -84,6 +86,29 @@ async fn rotated_key_is_used_unless_readable_by_others() {
         },
     )
     .await;
+}
+
+#[derive(Debug)]
+struct ForbidAll;
+
+impl KeyGuard for ForbidAll {
+    fn forbids(&self, _: &Path, _: &str) -> bool {
+        true
+    }
+}
+
+#[tokio::test]
+async fn forbidden_key_never_reaches_the_provider() {
+    let kind = FeedKind::ElectricityMaps;
+    // Dropping the rest of the fixture stops its own feed before the first poll.
+    let FeedFixture { fake, directory, .. } = FeedFixture::new(kind, &[]).await;
+    let mut settings = Settings::load(&directory.path().join("signals.yaml")).unwrap();
+    assert_eq!(settings.key_files(), [directory.path().join("electricity-maps.key")]);
+    settings.guard_keys(Arc::new(ForbidAll));
+    let (feeds, _batches) = Feeds::start(&settings.feeds);
+    let (_, error) = until("the feed fails", async || feeds.status().remove(0).last_error).await;
+    assert!(error.what.contains("a secret of the server"), "{}", error.what);
+    assert_eq!(fake.requests(kind), 0);
 }
 
 #[tokio::test]

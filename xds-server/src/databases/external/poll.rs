@@ -9,6 +9,7 @@
 
 use super::mysql_tls;
 use super::tls::Trust;
+use crate::runtime::own_secrets::{OwnSecrets, password_in_variable};
 use crate::runtime::random_id;
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
@@ -17,6 +18,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 use tidegate_config::{DatabaseEngine, External, PasswordSource};
 use tidegate_failover::core::group::GtidSet;
@@ -138,8 +140,13 @@ struct Credentials {
 }
 
 /// Polls the member at `address`, which is `HOST:PORT`.
-pub(crate) async fn poll(protocol: DatabaseEngine, external: &External, address: &str) -> Result<Answer, PollError> {
-    let Ok(result) = tokio::time::timeout(TIMEOUT, query(protocol, external, address)).await else {
+pub(crate) async fn poll(
+    protocol: DatabaseEngine,
+    external: &External,
+    address: &str,
+    secrets: &Arc<OwnSecrets>,
+) -> Result<Answer, PollError> {
+    let Ok(result) = tokio::time::timeout(TIMEOUT, query(protocol, external, address, secrets)).await else {
         return Err(PollError { message: format!("no answer within {} s", TIMEOUT.as_secs()), cause: Cause::Unknown });
     };
     match result {
@@ -158,12 +165,18 @@ fn printable(text: &str) -> String {
     tidegate_process::terminal::escape(&start)
 }
 
-async fn query(protocol: DatabaseEngine, external: &External, address: &str) -> Result<Answer> {
+async fn query(
+    protocol: DatabaseEngine,
+    external: &External,
+    address: &str,
+    secrets: &Arc<OwnSecrets>,
+) -> Result<Answer> {
     let (host, port) = address.rsplit_once(':').context("the address has no port")?;
     let host = host.trim_matches(['[', ']']);
     let port: u16 = port.parse()?;
     let settings = external.clone();
-    let credentials = tokio::task::spawn_blocking(move || read_credentials(&settings)).await?;
+    let secrets = Arc::clone(secrets);
+    let credentials = tokio::task::spawn_blocking(move || read_credentials(&settings, &secrets)).await?;
     let credentials = credentials.map_err(UnusableCredentials)?;
     let Credentials { password, roots } = credentials;
     let trust = roots.map(|roots| Trust { roots, host: host.to_owned(), verifies_host: external.verifies_host });
@@ -200,24 +213,11 @@ async fn connect(address: SocketAddr) -> Result<TcpStream> {
 }
 
 /// Blocks.
-fn read_credentials(external: &External) -> Result<Credentials> {
+fn read_credentials(external: &External, secrets: &OwnSecrets) -> Result<Credentials> {
     let password = match &external.password {
         None => None,
-        Some(PasswordSource::File(path)) => {
-            let text = tidegate_process::secret::read(path).context("spec.poll.passwordFile")?;
-            // A database's author chooses both this file and the host that gets it, and could sign in as anyone with
-            // the session keys. The content is checked, because links and mounts give a file many paths.
-            ensure!(
-                !text.contains("sessionKeys"),
-                "spec.poll.passwordFile is a --sign-in file; name a password's file"
-            );
-            Some(text.trim_end_matches('\n').to_owned())
-        }
-        Some(PasswordSource::Environment(name)) => {
-            // The error of `var` is dropped, because it can quote the value.
-            let value = std::env::var(name).ok();
-            Some(value.context("spec.poll.passwordEnv: the server's environment has no such variable")?)
-        }
+        Some(PasswordSource::File(path)) => Some(secrets.password_in_file(path).context("spec.poll.passwordFile")?),
+        Some(PasswordSource::Environment(name)) => Some(password_in_variable(name).context("spec.poll.passwordEnv")?),
     };
     let Some(path) = &external.ca_file else { return Ok(Credentials { password, roots: None }) };
     let key = || format!("spec.poll.caFile: {}", path.display());
@@ -400,9 +400,10 @@ mod tests {
         let hanging_up = listener.local_addr()?.to_string();
         tokio::spawn(async move { while listener.accept().await.is_ok() {} });
         for protocol in [DatabaseEngine::Postgresql, DatabaseEngine::Mysql] {
-            let error = poll(protocol, &account(), &closed.local_addr()?.to_string()).await.unwrap_err();
+            let error =
+                poll(protocol, &account(), &closed.local_addr()?.to_string(), &Arc::default()).await.unwrap_err();
             assert_eq!(error.cause, Cause::Refused, "{protocol:?}: {error:?}");
-            let error = poll(protocol, &account(), &hanging_up).await.unwrap_err();
+            let error = poll(protocol, &account(), &hanging_up, &Arc::default()).await.unwrap_err();
             assert_eq!(error.cause, Cause::Unknown, "{protocol:?}: {error:?}");
         }
         Ok(())
@@ -417,13 +418,13 @@ mod tests {
         std::fs::write(&sign_in, "issuer: https://id.test\nsessionKeys: [ab]\n")?;
         let session_keys = PasswordSource::File(sign_in.path().to_owned());
         for (external, expected) in [
-            (External { password: Some(session_keys), ..account() }, "is a --sign-in file"),
+            (External { password: Some(session_keys), ..account() }, "holds a secret of the server"),
             (External { password: Some(missing), ..account() }, "spec.poll.passwordFile"),
             (External { password: Some(unset), ..account() }, "spec.poll.passwordEnv"),
             (External { ca_file: Some(empty.path().to_owned()), ..account() }, "has no PEM certificate"),
         ] {
-            let error = read_credentials(&external).err().context(expected)?;
-            assert!(error.to_string().contains(expected), "{error}");
+            let error = read_credentials(&external, &OwnSecrets::default()).err().context(expected)?;
+            assert!(format!("{error:#}").contains(expected), "{error:#}");
         }
         Ok(())
     }

@@ -186,7 +186,8 @@ impl Routes {
         let is_external = database.external.is_some();
         Ok(async move {
             if is_external {
-                tokio::join!(routes.poll_members(at), routes.follow_answers(at, &deps), routes.save(at, None, &deps));
+                let polls = routes.poll_members(at, &deps.own_secrets);
+                tokio::join!(polls, routes.follow_answers(at, &deps), routes.save(at, None, &deps));
             } else if deps.is_global_separate {
                 tokio::join!(routes.follow_record(at, &records, &deps), routes.save(at, Some(&records), &deps));
             } else {

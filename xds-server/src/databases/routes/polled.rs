@@ -28,6 +28,7 @@ use crate::databases::external::history::{History, Verdict};
 use crate::databases::external::poll::poll;
 use crate::databases::{DatabaseDependencies, finding_input, render};
 use crate::runtime::clock::boot_time;
+use crate::runtime::own_secrets::OwnSecrets;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_config::{Database, DatabaseMember};
@@ -183,10 +184,10 @@ impl Routes {
     }
 
     /// Polls the members of the database at this index for ever, and starts again whenever its file changes.
-    pub(super) async fn poll_members(&self, at: usize) {
+    pub(super) async fn poll_members(&self, at: usize, secrets: &Arc<OwnSecrets>) {
         loop {
             let database = self.database(at);
-            let polls = database.members.iter().map(|member| self.poll_member(at, &database, member));
+            let polls = database.members.iter().map(|member| self.poll_member(at, &database, member, secrets));
             let polls = futures::future::join_all(polls);
             let changed = async {
                 while self.database(at) == database {
@@ -213,12 +214,12 @@ impl Routes {
         Arc::clone(&self.all()[at].database)
     }
 
-    async fn poll_member(&self, at: usize, database: &Database, member: &DatabaseMember) {
+    async fn poll_member(&self, at: usize, database: &Database, member: &DatabaseMember, secrets: &Arc<OwnSecrets>) {
         let Some(external) = &database.external else { return };
         let mut was_failing = false;
         loop {
             let started = boot_time();
-            let result = poll(database.engine, external, &member.writer).await;
+            let result = poll(database.engine, external, &member.writer, secrets).await;
             if let Err(error) = &result
                 && !was_failing
             {
