@@ -113,6 +113,7 @@ async fn ring_trace_and_focus_match_golden_files() {
         assert_eq!(written, expected);
     }
     assert_eq!(stored_readings(&golden), all);
+    assert_eq!(RingReader::new(golden.as_path()).costs(Wall(T0), Wall(T0 + HOUR)).unwrap(), records);
 }
 
 #[tokio::test]

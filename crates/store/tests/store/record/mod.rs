@@ -165,6 +165,19 @@ fn golden_bytes() {
     assert!(lines == golden, "found:\n{lines}");
 }
 
+/// These two lines are unchanged since 0.1.0, whose backup fixture has neither kind of record.
+#[test]
+fn golden_database_and_cost_state_open_whole() {
+    let golden = |name: &str| {
+        let digits = include_str!("golden.txt").lines().find_map(|line| line.strip_prefix(name));
+        hex::decode(digits.unwrap()).unwrap()
+    };
+    let database = golden("database ");
+    assert_eq!(encode_database(&decode_database(&database).unwrap()), database);
+    let books = golden("books ");
+    assert_eq!(encode_cost_state(&decode_cost_state(&books).unwrap()), books);
+}
+
 /// A journal entry for a rolled-back canary.
 fn rolled_back() -> Entry {
     let (to, edge, message) = (Revision([7; 32]), "edge-1".to_owned(), "it refused it".to_owned());
