@@ -8,6 +8,11 @@ use tidegate_global::{GlobalStore, incarnation, incarnation_is};
 use tidegate_runs::{DecodeError, Record};
 use tidegate_store::{Condition, Op, Row, StoreError, Txn};
 
+/// Key prefix of the time at which a cell's leader last began to use a separate global store. Both stores have it.
+const LAST_USE: &str = "runs-last-use/";
+/// No store has this incarnation, so the next step treats a record that has it as restored.
+const OUTDATED: u64 = u64::MAX;
+
 /// It names the CronJob, so that renaming a Placement keeps its grants.
 pub(super) fn key(batch: &Batch) -> String {
     format!("{RUNS}{}/{}", batch.cron_job.namespace, batch.cron_job.name)
@@ -38,8 +43,7 @@ impl Records {
         record: &Record,
         guard: Option<&Guard>,
     ) -> Result<bool, StoreError> {
-        let unchanged = self.rows.get(key).map_or(Condition::Absent, |row| Condition::Modified(row.modified));
-        let mut txn = Txn::of(vec![Op::put(key, record.encode())]).when(key, unchanged).urgent();
+        let mut txn = Txn::of(vec![Op::put(key, record.encode())]).when(key, unchanged(self.rows.get(key))).urgent();
         txn.compares.push(incarnation_is(self.incarnation));
         if let Some(guard) = guard {
             txn = guard.apply(txn);
@@ -61,26 +65,71 @@ impl Records {
         }
         Ok(is_done)
     }
+
+    /// Makes the next step of every batch set a new mark. Returns whether all records are written.
+    fn outdate(&self, store: &dyn GlobalStore) -> Result<bool, StoreError> {
+        let mut is_done = true;
+        for key in self.rows.keys() {
+            if let Ok(Some(record)) = self.get(key) {
+                is_done &= self.write(store, key, &Record { incarnation: OUTDATED, ..record }, None)?;
+            }
+        }
+        Ok(is_done)
+    }
+
+    fn has_current(&self) -> bool {
+        self.rows.keys().any(|key| matches!(self.get(key), Ok(Some(record)) if record.incarnation != OUTDATED))
+    }
 }
 
-/// Gives all batches a new mark if the server's `own` store has granted runs since the separate `global` one did. Both
-/// stores' records are retired, because each lacks the other's grants. Returns whether that is done.
+fn unchanged(read: Option<&Row>) -> Condition {
+    read.map_or(Condition::Absent, |row| Condition::Modified(row.modified))
+}
+
+/// Zero if there is no row.
+fn time_in(row: Option<&Row>) -> i64 {
+    row.and_then(|row| row.value.as_slice().try_into().ok()).map_or(0, i64::from_be_bytes)
+}
+
+/// Gives all batches a new mark if the separate `global` store may lack grants, because this cell has since used its
+/// `own` store or another global one. Returns false if a concurrent write interfered.
 ///
-/// A return from one separate global store to an earlier one is not noticed. It needs a restore.
-pub(super) fn retire_after_switch(own: &dyn GlobalStore, global: &dyn GlobalStore) -> Result<bool, StoreError> {
+/// Each leader writes a later time to both stores, so a global store with an earlier time has missed a leader. Unlike
+/// an identity, that also tells a store from its copy. `cell` is empty in a fleet without cells.
+pub(super) fn check_for_switch(
+    own: &dyn GlobalStore,
+    global: &dyn GlobalStore,
+    cell: &str,
+    now_ms: i64,
+) -> Result<bool, StoreError> {
+    let key = format!("{LAST_USE}cell-{cell}");
+    let own_row = own.get(&key)?;
+    let global_row = global.get(&key)?;
+    let own_ms = time_in(own_row.as_ref());
+    let global_ms = time_in(global_row.as_ref());
     let left = Records::read(own)?;
-    let is_in_use = |key: &String| matches!(left.get(key), Ok(Some(record)) if !record.observing);
-    if !left.rows.keys().any(is_in_use) {
-        return Ok(true);
+    // The own store always goes last, so that a crash in between hides no switch and feigns none.
+    if global_ms < own_ms || left.has_current() {
+        let is_done = Records::read(global)?.outdate(global)? && left.outdate(own)?;
+        if !is_done {
+            return Ok(false);
+        }
     }
-    // The own store goes last, so that a crash in between repeats both.
-    Ok(Records::read(global)?.retire_removed(global, &[])? && left.retire_removed(own, &[])?)
+    let next_ms = now_ms.max(own_ms.max(global_ms).saturating_add(1));
+    let put = || Txn::of(vec![Op::put(key.as_str(), next_ms.to_be_bytes())]).urgent();
+    if !global.txn(put().when(key.as_str(), unchanged(global_row.as_ref())))?.succeeded {
+        return Ok(false);
+    }
+    let is_written = own.txn(put().when(key.as_str(), unchanged(own_row.as_ref())))?.succeeded;
+    // Both flags may name one store.
+    Ok(is_written || time_in(own.get(&key)?.as_ref()) == next_ms)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::sync::Arc;
+    use tidegate_runs::{Facts, step};
     use tidegate_store::Memory;
     use tidegate_store::record::INCARNATION;
 
@@ -100,20 +149,38 @@ mod tests {
         assert!(!write(&read));
     }
 
-    #[test]
-    fn switch_of_stores_retires_the_records_of_both_once() {
-        let own = tidegate_global::over(Arc::new(Memory::new(8)));
-        let global = tidegate_global::over(Arc::new(Memory::new(8)));
-        let adopt = |store: &dyn GlobalStore| store.txn(Txn::of(vec![Op::put(KEY, Record::default().encode())]));
-        let is_retired = |store: &dyn GlobalStore| Records::read(store).unwrap().get(KEY).unwrap().unwrap().observing;
-        adopt(&*global).unwrap();
-        adopt(&*own).unwrap();
-        assert!(retire_after_switch(&*own, &*global).unwrap());
-        assert!(is_retired(&*own) && is_retired(&*global));
+    fn empty() -> Arc<dyn GlobalStore> {
+        tidegate_global::over(Arc::new(Memory::new(8)))
+    }
 
-        adopt(&*global).unwrap();
-        assert!(retire_after_switch(&*own, &*global).unwrap());
-        assert!(!is_retired(&*global));
+    /// Stores a step at `now_ms`, and returns whether it set a new mark.
+    fn sets_mark(store: &dyn GlobalStore, now_ms: i64) -> bool {
+        let read = Records::read(store).unwrap();
+        let next = step(read.get(KEY).unwrap().as_ref(), &Facts { now_ms, ..Facts::default() });
+        assert!(read.write(store, KEY, &next, None).unwrap());
+        next.mark_ms > now_ms
+    }
+
+    #[test]
+    fn every_switch_of_stores_sets_a_new_mark_and_a_new_leader_does_not() {
+        const OWN: usize = 0;
+        let stores = [empty(), empty(), empty()];
+        let mut previous = None;
+        for (used, minute) in [1, 1, 2, 1, 1, OWN, 1, 2, 2, OWN].into_iter().zip(1_i64..) {
+            // The check must not depend on a clock that advances.
+            assert!(used == OWN || check_for_switch(&*stores[OWN], &*stores[used], "", 0).unwrap());
+            assert_eq!(sets_mark(&*stores[used], minute * 60_000), previous != Some(used), "minute {minute}");
+            previous = Some(used);
+        }
+    }
+
+    #[test]
+    fn cell_that_joins_sets_no_new_mark() {
+        let global = empty();
+        assert!(check_for_switch(&*empty(), &*global, "west", 0).unwrap());
+        assert!(sets_mark(&*global, 0));
+        assert!(check_for_switch(&*empty(), &*global, "east", 60_000).unwrap());
+        assert!(!sets_mark(&*global, 60_000));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::conditions::unseen_since;
 use super::facts::Sources;
 use super::journal::GrantJournal;
-use super::records::{Records, key, retire_after_switch};
+use super::records::{Records, check_for_switch, key};
 use super::{AttestRequest, BatchState, Orders, RunDependencies, Shared, Snapshot, wire};
 use crate::runtime::lock_task::{Contender, LockAttempt, LockUser};
 use crate::runtime::{clock, lock, require_leader};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api::{ApiError, Code};
 use tidegate_controller::{Input, Model};
-use tidegate_domain::{Batch, Mono};
+use tidegate_domain::{Batch, Incarnation, Mono};
 use tidegate_global::lock::Guard;
 use tidegate_runs::{Action, AttestError, Attestation, Facts, Record};
 use tidegate_store::StoreError;
@@ -36,8 +36,9 @@ pub(super) struct Worker {
     listening_since: Option<Mono>,
     /// The batches that were configured when this leader last retired the records of all others.
     retired_for: Option<Vec<Batch>>,
-    /// The term in which this leader last checked for a switch of stores.
-    checked_term: Option<u64>,
+    /// The term and incarnation in which this leader last checked for a switch of stores. A restore looks like a
+    /// switch, and must not leave a second new mark to the next leader.
+    checked: Option<(u64, Incarnation)>,
 }
 
 impl LockUser for Worker {
@@ -68,14 +69,7 @@ impl LockUser for Worker {
 
 impl Worker {
     pub(super) fn new(deps: RunDependencies, shared: Arc<Shared>) -> Self {
-        Self {
-            deps,
-            shared,
-            journal: GrantJournal::default(),
-            listening_since: None,
-            retired_for: None,
-            checked_term: None,
-        }
+        Self { deps, shared, journal: GrantJournal::default(), listening_since: None, retired_for: None, checked: None }
     }
 
     fn advance_all(&mut self, model: &Model, contender: &mut Contender) -> Snapshot {
@@ -104,16 +98,20 @@ impl Worker {
     }
 
     fn read(&mut self, model: &Model, contender: &mut Contender) -> anyhow::Result<(Role, Records)> {
+        let role = self.role(model, contender)?;
+        let mut records = Records::read(&*self.deps.global)?;
+        let current = Some((model.term, records.incarnation));
         if let Some(own) = &self.deps.own
             && may_write(model)
-            && self.checked_term != Some(model.term)
+            && self.checked != current
         {
-            let is_done = retire_after_switch(&**own, &*self.deps.global)?;
-            anyhow::ensure!(is_done, "a record changed during the switch to the global store");
-            self.checked_term = Some(model.term);
+            let cell = model.cell.as_ref().map_or("", |cell| cell.state.name.as_str());
+            let is_done = check_for_switch(&**own, &*self.deps.global, cell, clock::wall().0)?;
+            anyhow::ensure!(is_done, "a record changed during the check for a switch of the global store");
+            self.checked = current;
+            records = Records::read(&*self.deps.global)?;
         }
-        let role = self.role(model, contender)?;
-        Ok((role, Records::read(&*self.deps.global)?))
+        Ok((role, records))
     }
 
     fn role(&self, model: &Model, contender: &mut Contender) -> Result<Role, StoreError> {
