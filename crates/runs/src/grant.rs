@@ -1,6 +1,6 @@
 //! Decides one run's state, and whether it gets a grant.
 
-use crate::choice::{choose_among, has_better_silent};
+use crate::choice::{Choice, choose_among, has_better_silent};
 use crate::facts::{ClusterFacts, Facts};
 use crate::job::{Job, JobState, RunId};
 use crate::record::{Cause, Grant, Hold, Run, RunState, Wait};
@@ -14,6 +14,8 @@ const MANUAL_COPY_WAIT_MS: i64 = 1_500;
 pub(crate) struct Limits {
     pub(crate) mark_ms: i64,
     pub(crate) bad_input: bool,
+    /// A silent cluster may start its copy without a grant.
+    pub(crate) unchecked_cluster: bool,
     /// Another run is active under `Forbid`.
     pub(crate) other_run: bool,
     /// An earlier scheduled run waits for a better copy.
@@ -40,17 +42,37 @@ fn holder_state(run: &Run, holder: &Grant, facts: &Facts) -> RunState {
     let reports = cluster.is_some_and(|cluster| cluster.report.is_some());
     let is_missing = reports && cluster.and_then(|cluster| cluster.job(&holder.uid)).is_none();
     let is_reported_running = facts.jobs().any(|job| job.is_copy_of(&run.id) && job.state == JobState::Running);
+    // A silent cluster may have started the Job in time, unless it has reported otherwise.
+    let is_state_known = if reports { !is_missing } else { run.state == RunState::Held(Hold::PastDeadline) };
+    let has_missed_deadline = is_state_known && !run.uncertain && is_too_late(run, holder, facts);
     match holder.job {
         JobState::Succeeded => RunState::Succeeded,
         JobState::Failed => RunState::Failed,
         _ if holder.ended_ms.is_some() && run.copies.is_empty() => RunState::Deleted,
         JobState::Suspended => RunState::Held(Hold::Suspended),
+        JobState::Waiting if has_missed_deadline => RunState::Held(Hold::PastDeadline),
         _ if cluster.is_some_and(|cluster| cluster.down) && !is_reported_running => RunState::Held(Hold::ClusterDown),
         _ if is_missing || holder.ended_ms.is_some() => RunState::Held(Hold::JobMissing),
         JobState::Running => RunState::Running,
         _ if run.uncertain => RunState::Held(Hold::Skipped),
         _ => RunState::Starting,
     }
+}
+
+/// The last time at which `startingDeadlineSeconds` lets a run start.
+fn deadline_ms(run: &Run, facts: &Facts) -> Option<i64> {
+    let RunId::Scheduled(at_ms) = run.id else { return None };
+    let limit_ms = facts.permitted_cron_jobs().filter_map(|cron_job| cron_job.starting_deadline_ms).min()?;
+    Some(at_ms.saturating_add(limit_ms))
+}
+
+fn is_past_deadline(run: &Run, facts: &Facts) -> bool {
+    deadline_ms(run, facts).is_some_and(|last_ms| facts.now_ms > last_ms)
+}
+
+/// Whether the deadline forbids starting the Job of `grant` now (rule 11).
+pub(crate) fn is_too_late(run: &Run, grant: &Grant, facts: &Facts) -> bool {
+    matches!(grant.cause, Cause::First | Cause::NeverStarted) && is_past_deadline(run, facts)
 }
 
 fn grant_unheld(run: &mut Run, facts: &Facts, limits: &Limits) -> RunState {
@@ -78,9 +100,6 @@ fn blocker(run: &Run, facts: &Facts, limits: &Limits) -> Option<RunState> {
         RunId::Manual(_) => None,
     };
     let is_behind_mark = run.grants.is_empty() && scheduled_ms.is_some_and(|at_ms| at_ms <= limits.mark_ms);
-    let deadline_ms = facts.permitted_cron_jobs().filter_map(|cron_job| cron_job.starting_deadline_ms).min();
-    let is_past_deadline =
-        scheduled_ms.zip(deadline_ms).is_some_and(|(at, limit)| facts.now_ms > at.saturating_add(limit));
     let is_attested = run.attestation.is_some();
 
     Some(if run.grants.iter().any(|grant| grant.job == JobState::Succeeded) {
@@ -91,12 +110,14 @@ fn blocker(run: &Run, facts: &Facts, limits: &Limits) -> Option<RunState> {
         RunState::Waiting(Wait::Observing)
     } else if (run.uncertain || is_behind_mark) && !is_attested {
         RunState::Held(Hold::Skipped)
-    } else if is_past_deadline && !is_attested {
+    } else if is_past_deadline(run, facts) && !is_attested {
         RunState::Held(Hold::PastDeadline)
     } else if scheduled_ms.is_some_and(|at_ms| at_ms > facts.now_ms) {
         RunState::Waiting(Wait::Clock)
     } else if limits.bad_input {
         RunState::Waiting(Wait::BadInput)
+    } else if limits.unchecked_cluster && !is_attested {
+        RunState::Held(Hold::UncheckedCluster)
     } else if limits.other_run {
         RunState::Waiting(Wait::OtherRun)
     } else {
@@ -109,13 +130,22 @@ fn unused_copy<'a>(run: &Run, cluster: &'a ClusterFacts) -> Option<&'a Job> {
     waiting.find(|job| run.grant_of(&cluster.name, job).is_none())
 }
 
+/// The best cluster that has an unused copy of `run`.
+#[must_use]
+pub fn choose_copy(run: &Run, facts: &Facts) -> Option<Choice> {
+    choose_among(&facts.clusters, run.parallelism, |cluster| unused_copy(run, cluster).is_some())
+}
+
 fn best_grant(run: &Run, facts: &Facts, cause: Cause) -> Option<Grant> {
-    let choice = choose_among(&facts.clusters, run.parallelism, |cluster| unused_copy(run, cluster).is_some())?;
+    let choice = choose_copy(run, facts)?;
     let job = unused_copy(run, facts.cluster(&choice.cluster)?)?;
     Some(Grant::new(choice, job, cause, facts.now_ms))
 }
 
 fn expects_better_copy(run: &Run, facts: &Facts, grant: &Grant) -> bool {
+    if deadline_ms(run, facts).is_some_and(|last_ms| last_ms <= facts.now_ms + COPY_WAIT_MS) {
+        return false;
+    }
     if facts.just_started
         && let Some(chosen) = facts.cluster(&grant.choice.cluster)
         && has_better_silent(&facts.clusters, chosen, run.parallelism)

@@ -17,6 +17,10 @@ pub enum InputError {
     NoTimeZone,
     #[error("has a template that is not suspended, so its Jobs start without a grant")]
     TemplateNotSuspended,
+    #[error("has not been reported with a suspended template, so its Jobs may start without a grant")]
+    Unchecked,
+    #[error("has an `@every` schedule, which each cluster counts from a different moment")]
+    IntervalSchedule,
     #[error("has `concurrencyPolicy: Replace`, which cannot be enforced across clusters")]
     Replace,
     #[error("mounts a volume claim, whose data stays in one cluster")]
@@ -30,10 +34,13 @@ pub enum InputError {
 }
 
 impl InputError {
-    /// The other errors only take one cluster out of the choice.
+    /// The other errors only take one cluster out of the choice, or yield to an attestation.
     #[must_use]
     pub fn blocks_grants(&self) -> bool {
-        !matches!(self, Self::MissingCronJob | Self::CronJobSuspended | Self::LeftoverJob | Self::ForbiddenNode)
+        !matches!(
+            self,
+            Self::MissingCronJob | Self::CronJobSuspended | Self::LeftoverJob | Self::ForbiddenNode | Self::Unchecked
+        )
     }
 
     #[must_use]
@@ -44,7 +51,9 @@ impl InputError {
             Self::SchedulesDiffer { .. } => "Use the same `spec.schedule` and `spec.timeZone` in every cluster.",
             Self::LeftoverJob => "Delete the Job. The agent may delete only Jobs that never started.",
             Self::ForbiddenNode => "Remove the node, or correct its label `topology.kubernetes.io/region`.",
-            Self::NoTimeZone => "Set `spec.timeZone`, for example to `Etc/UTC`.",
+            Self::NoTimeZone => "Set `spec.timeZone`, for example to `Etc/UTC`, and name no zone in `spec.schedule`.",
+            Self::IntervalSchedule => "Give `spec.schedule` fixed times, such as `0 * * * *`.",
+            Self::Unchecked => "Connect the cluster's agent and let it list CronJobs and Jobs, or remove the cluster.",
             Self::TemplateNotSuspended => "Set `spec.jobTemplate.spec.suspend: true`.",
             Self::Replace => "Set `spec.concurrencyPolicy` to `Forbid` or `Allow`.",
             Self::VolumeClaims => "Remove the claim, and keep the data in a database or an object store.",
@@ -63,8 +72,12 @@ pub(crate) fn check<'a>(record: &Record, facts: &'a Facts) -> Vec<BadInput<'a>> 
     let mut found = Vec::new();
     for cluster in &facts.clusters {
         let mut add = |job, error| found.push(BadInput { cluster: &cluster.name, job, error });
-        if record.unsuspended.contains(&cluster.name) {
+        if cluster.report.is_some() && record.unsuspended.contains(&cluster.name) {
             add(None, InputError::TemplateNotSuspended);
+        }
+        // Agents need a moment to learn of a new batch.
+        if is_unchecked(record, cluster) && facts.now_ms > record.horizon_ms {
+            add(None, InputError::Unchecked);
         }
         for job in cluster.jobs().iter().filter(|job| job.state.may_run()) {
             if let Some(queue) = &job.queue {
@@ -84,6 +97,18 @@ pub(crate) fn check<'a>(record: &Record, facts: &'a Facts) -> Vec<BadInput<'a>> 
     found
 }
 
+fn is_unchecked(record: &Record, cluster: &ClusterFacts) -> bool {
+    let is_unreported = cluster.permitted && record.unreported.contains(&cluster.name);
+    cluster.report.is_none() && (is_unreported || record.unsuspended.contains(&cluster.name))
+}
+
+/// A cluster because of which each new run needs an attestation (rule 10).
+#[must_use]
+pub fn unchecked_cluster<'a>(record: &Record, facts: &'a Facts) -> Option<&'a ClusterFacts> {
+    let may_run_twice = |cluster: &ClusterFacts| facts.safe_to_run_twice && cluster.down;
+    facts.clusters.iter().find(|cluster| is_unchecked(record, cluster) && !may_run_twice(cluster))
+}
+
 /// Whether a leftover Job blocks every permitted CronJob that is known to create Jobs. No run then appears, so none
 /// becomes late.
 pub(crate) fn is_blocked_everywhere(found: &[BadInput<'_>], facts: &Facts) -> bool {
@@ -100,6 +125,7 @@ fn check_cron_job(cluster: &ClusterFacts, facts: &Facts) -> Vec<InputError> {
     let errors = [
         cron_job.suspended.then_some(InputError::CronJobSuspended),
         cron_job.time_zone.is_none().then_some(InputError::NoTimeZone),
+        cron_job.schedule.contains("@every").then_some(InputError::IntervalSchedule),
         (cron_job.concurrency == Concurrency::Replace).then_some(InputError::Replace),
         cron_job.has_volume_claims.then_some(InputError::VolumeClaims),
         cron_job.queue.clone().map(InputError::OtherQueue),

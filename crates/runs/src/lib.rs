@@ -21,6 +21,10 @@
 //! 7. A copy that starts without a grant is recorded as if it had one, and pages.
 //! 8. Unstarted copies are deleted when the run finishes. A run that is held keeps them, and pages.
 //! 9. Cost and drains move no grant. A Job in a forbidden cluster, or with a revoked grant, is suspended.
+//! 10. A silent cluster may start its copy by itself if it last reported an unsuspended template, or has not reported
+//!     since the hand-over. A grant then needs an attestation, or `safeToRunTwice` and that cluster down. The silence
+//!     of any other cluster holds no run.
+//! 11. After `startingDeadlineSeconds`, only a rerun or an attestation starts a Job, even if it has a grant.
 //!
 //! # Limits
 //!
@@ -30,6 +34,8 @@
 //! - A manual Job that is created after the record has lost or forgotten its name is a new run.
 //! - A record holds 32 open runs, and up to 32 ended ones as its size allows.
 //! - A Job that someone else starts blocks a grant only once it is reported.
+//! - A cluster that was not permitted at the hand-over is assumed to start no Jobs until it reports.
+//! - An order that is under way at the deadline still starts its Job.
 
 // The fuzz target includes a file of the tests, which must therefore name this crate.
 #[cfg(test)]
@@ -51,7 +57,8 @@ mod tests;
 pub use attestation::{AttestError, attest};
 pub use choice::{Choice, Reason, Rejected, Rejection, choose, exclusion};
 pub use facts::{ClusterFacts, Facts, Rates};
-pub use input::InputError;
+pub use grant::choose_copy;
+pub use input::{InputError, unchecked_cluster};
 pub use job::{Concurrency, CronJob, Job, JobState, Report, RunId};
 pub use order::{Action, Order, orders};
 pub use problem::{LATE_AFTER_MS, Problem, ProblemKind, problems};

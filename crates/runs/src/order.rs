@@ -1,6 +1,7 @@
 //! The changes that agents must make to Jobs.
 
 use crate::facts::{ClusterFacts, Facts};
+use crate::grant::is_too_late;
 use crate::job::{Job, JobState};
 use crate::record::{Grant, Record, Run};
 
@@ -42,7 +43,7 @@ pub fn orders(committed: &Record, facts: &Facts) -> Vec<Order> {
     }
     for cluster in &facts.clusters {
         for job in cluster.jobs().iter().filter(|job| job.queue.is_none()) {
-            let action = committed.run_of(job).and_then(|run| action(run, cluster, job));
+            let action = committed.run_of(job).and_then(|run| action(run, cluster, job, facts));
             if let Some(action) = action.filter(|action| action.applies_to(job.state)) {
                 orders.push(Order {
                     cluster: cluster.name.clone(),
@@ -56,7 +57,7 @@ pub fn orders(committed: &Record, facts: &Facts) -> Vec<Order> {
     orders
 }
 
-fn action(run: &Run, cluster: &ClusterFacts, job: &Job) -> Option<Action> {
+fn action(run: &Run, cluster: &ClusterFacts, job: &Job, facts: &Facts) -> Option<Action> {
     if run.has_finished() && !job.state.has_started() {
         return (!run.is_name_reused_by(job)).then_some(Action::Delete);
     }
@@ -66,5 +67,6 @@ fn action(run: &Run, cluster: &ClusterFacts, job: &Job) -> Option<Action> {
     if grant.revoked || !cluster.permitted || (is_unstarted && run.grants.iter().any(preempts)) {
         return Some(Action::Suspend);
     }
-    (is_unstarted && !run.uncertain && !cluster.denied_by_policy).then_some(Action::Start)
+    let is_held = run.uncertain || cluster.denied_by_policy || is_too_late(run, grant, facts);
+    (is_unstarted && !is_held).then_some(Action::Start)
 }

@@ -19,6 +19,9 @@ pub struct Record {
     pub horizon_ms: i64,
     /// Clusters whose CronJob, when last reported, started its Jobs by itself.
     pub unsuspended: BTreeSet<String>,
+    /// Clusters that were permitted at the hand-over, and have not reported since.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unreported: BTreeSet<String>,
     /// In the order in which they were first seen.
     pub runs: Vec<Run>,
 }
@@ -81,6 +84,8 @@ pub enum Hold {
     /// The run is behind the mark, or was open when the store was restored.
     Skipped,
     PastDeadline,
+    /// A silent cluster may start its copy without a grant.
+    UncheckedCluster,
     ClusterDown,
     /// The granted Job is gone, and its outcome unknown.
     JobMissing,
@@ -280,6 +285,7 @@ impl fmt::Display for Hold {
         f.write_str(match self {
             Self::Skipped => "it dates from before adoption, a store restore or a later run, and may already have run",
             Self::PastDeadline => "`startingDeadlineSeconds` has passed",
+            Self::UncheckedCluster => "a silent cluster is not known to suspend its Jobs, and may be running it",
             Self::ClusterDown => "its cluster is down, and may still be running it",
             Self::JobMissing => "its Job is gone, and the outcome is unknown",
             Self::Suspended => {

@@ -20,6 +20,10 @@ pub(crate) const MAX_BYTES: usize = 56 * 1024;
 #[must_use]
 pub fn step(stored: Option<&Record>, facts: &Facts) -> Record {
     let mut record = stored.cloned().unwrap_or_default();
+    if stored.is_none() || (record.observing && !facts.observing) {
+        let permitted = facts.clusters.iter().filter(|cluster| cluster.permitted);
+        record.unreported = permitted.map(|cluster| cluster.name.clone()).collect();
+    }
     if stored.is_none() || record.incarnation != facts.incarnation || record.observing != facts.observing {
         adopt(&mut record, facts);
     }
@@ -48,6 +52,7 @@ fn adopt(record: &mut Record, facts: &Facts) {
 
 /// A cluster that starts Jobs by itself still does so when it is cut off, so the record remembers it.
 fn note_templates(record: &mut Record, facts: &Facts) {
+    record.unreported.retain(|name| facts.cluster(name).is_some_and(|cluster| cluster.report.is_none()));
     let starts_jobs = |cluster: &&ClusterFacts| match cluster.report {
         Some(_) => cluster.cron_job().is_some_and(|cron_job| !cron_job.suspended && !cron_job.template_suspended),
         None => record.unsuspended.contains(&cluster.name),
@@ -136,6 +141,7 @@ fn observe_grant(grant: &mut Grant, facts: &Facts) {
 
 fn decide(record: &mut Record, facts: &Facts) {
     let bad_input = input::check(record, facts).iter().any(|found| found.error.blocks_grants());
+    let unchecked_cluster = input::unchecked_cluster(record, facts).is_some();
     let forbid = facts.permitted_cron_jobs().any(|cron_job| cron_job.concurrency == Concurrency::Forbid);
     // Earlier runs go first, or the mark would pass them.
     let mut indexes: Vec<usize> = (0..record.runs.len()).collect();
@@ -146,7 +152,7 @@ fn decide(record: &mut Record, facts: &Facts) {
     let mut earlier_run_waits = false;
     for index in indexes {
         let other_run = forbid && is_other_run_active(record, facts, &record.runs[index].id);
-        let limits = Limits { mark_ms: record.mark_ms, bad_input, other_run, earlier_run_waits };
+        let limits = Limits { mark_ms: record.mark_ms, bad_input, unchecked_cluster, other_run, earlier_run_waits };
         let run = &mut record.runs[index];
         run.state = grant::advance(run, facts, &limits);
         run.ended_ms = run.state.has_ended().then_some(run.ended_ms.unwrap_or(facts.now_ms));

@@ -78,7 +78,7 @@ fn state_of(run: &Run) -> api::RunState {
         RunState::Starting | RunState::Running if is_silent => api::RunState::Stalled,
         RunState::Starting => api::RunState::Granted,
         RunState::Running => api::RunState::Running,
-        RunState::Held(Hold::Skipped | Hold::PastDeadline) => api::RunState::Skipped,
+        RunState::Held(Hold::Skipped | Hold::PastDeadline | Hold::UncheckedCluster) => api::RunState::Skipped,
         RunState::Held(Hold::ClusterDown | Hold::JobMissing | Hold::Suspended) => api::RunState::Stalled,
         RunState::Succeeded => api::RunState::Succeeded,
         RunState::Failed => api::RunState::Failed,

@@ -75,7 +75,9 @@ fn kind(problem: &ProblemKind) -> Kind {
         ProblemKind::Late(_) | ProblemKind::NotStarted | ProblemKind::TooManyRuns | ProblemKind::Blocked => {
             Kind::RunLate
         }
-        ProblemKind::Held(Hold::Skipped | Hold::PastDeadline) | ProblemKind::NameReused => Kind::RunSkipped,
+        ProblemKind::Held(Hold::Skipped | Hold::PastDeadline | Hold::UncheckedCluster) | ProblemKind::NameReused => {
+            Kind::RunSkipped
+        }
         ProblemKind::Held(_) | ProblemKind::Silent => Kind::RunStranded,
         ProblemKind::Ungranted => Kind::RunUngranted,
         ProblemKind::Failed | ProblemKind::Deleted => Kind::RunFailed,

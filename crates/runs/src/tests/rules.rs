@@ -415,6 +415,15 @@ fn bad_input_blocks_the_grant_and_names_the_object_and_the_fix() {
     check(|spec| spec.queue = Some("team".into()), "queue-name");
 }
 
+/// Kubernetes counts from each CronJob's creation (`pkg/controller/cronjob/utils.go`), so no two Jobs would be copies.
+#[test]
+fn interval_schedule_is_refused_even_if_all_clusters_have_it() {
+    let mut batch = Batch::due();
+    (0..3).for_each(|cluster| batch.cron_job(cluster).schedule = "@every 1h".into());
+    batch.expect(&[]);
+    assert_eq!(problems(&batch.record, &batch.facts)[0].kind, ProblemKind::Input(InputError::IntervalSchedule));
+}
+
 #[test]
 fn unsuspended_template_blocks_grants_while_its_cluster_is_silent() {
     let mut batch = Batch::adopted();
@@ -423,6 +432,90 @@ fn unsuspended_template_blocks_grants_while_its_cluster_is_silent() {
     batch.lose(1);
     batch.create("run", false);
     batch.expect(&[]);
+    batch.attest().unwrap();
+    batch.expect(&[("a", Start)]);
+}
+
+fn adopted_without_b() -> Batch {
+    let mut facts = facts(3);
+    facts.clusters[1].report = None;
+    Batch { record: step(None, &facts), facts: Facts { now_ms: DUE_MS, ..facts } }
+}
+
+#[test]
+fn cluster_that_never_reported_is_named_early_and_holds_a_run_until_attested() {
+    let mut batch = adopted_without_b();
+    assert_eq!(problems(&batch.record, &batch.facts)[0].kind, ProblemKind::Input(InputError::Unchecked));
+    batch.lose(1);
+    batch.create("run", false);
+    batch.expect(&[]);
+    assert_eq!(batch.pages(), [ProblemKind::Held(Hold::UncheckedCluster)]);
+    batch.attest().unwrap();
+    batch.expect(&[("a", Start)]);
+}
+
+#[test]
+fn cluster_that_never_reported_holds_a_safe_run_only_until_it_is_down() {
+    let mut batch = adopted_without_b();
+    batch.facts.safe_to_run_twice = true;
+    batch.create("run", false);
+    batch.expect(&[]);
+    batch.lose(1);
+    batch.expect(&[("a", Start)]);
+}
+
+#[test]
+fn dead_cluster_that_reported_once_holds_no_run_even_after_a_restore() {
+    let mut batch = adopted_without_b();
+    batch.facts.clusters[1] = cluster(1);
+    batch.expect(&[]);
+    batch.lose(1);
+    batch.facts.incarnation += 1;
+    batch.expect(&[]);
+    batch.facts.now_ms += 60_000;
+    batch.create("run", false);
+    batch.expect(&[("a", Start)]);
+}
+
+fn granted_with_deadline() -> Batch {
+    let mut batch = Batch::due();
+    batch.facts.safe_to_run_twice = true;
+    batch.cron_job(1).starting_deadline_ms = Some(10_000);
+    batch.expect(&[("a", Start)]);
+    batch
+}
+
+#[test]
+fn grant_that_is_unused_at_the_deadline_starts_only_on_an_attestation() {
+    let mut batch = granted_with_deadline();
+    batch.facts.now_ms += 10_001;
+    assert_eq!(orders(&batch.record, &batch.facts), []);
+    batch.expect(&[]);
+    assert_eq!(batch.pages(), [ProblemKind::Held(Hold::PastDeadline)]);
+    let healthy = batch.facts.clone();
+    batch.lose(0);
+    batch.expect(&[]);
+    batch.facts = healthy;
+    batch.attest().unwrap();
+    batch.expect(&[("a", Start)]);
+}
+
+#[test]
+fn deadline_stops_no_rerun() {
+    let mut batch = granted_with_deadline();
+    batch.set(0, JobState::Running);
+    batch.facts.now_ms += 10_001;
+    batch.expect(&[]);
+    batch.lose(0);
+    batch.expect(&[("b", Start)]);
+}
+
+#[test]
+fn run_near_its_deadline_waits_for_no_better_copy() {
+    let mut batch = Batch::due();
+    batch.cron_job(1).starting_deadline_ms = Some(COPY_WAIT_MS);
+    batch.report(0).jobs.clear();
+    batch.expect(&[("b", Start)]);
 }
 
 #[test]
