@@ -11,9 +11,11 @@ pub(crate) use outlook::{add_to_preview, predictions};
 use crate::runs::Snapshot;
 use std::collections::BTreeSet;
 use tidegate_domain::{Drain, Fleet, RegionIx};
-use tidegate_runs::{Facts, JobState, Record};
+use tidegate_runs::{Cause, Facts, JobState, Record};
 
 const UNREAD: &str = "this server has no current record of its runs";
+/// Longer than the pause between two samples of the countries in use.
+const NEWLY_FOUND_MS: i64 = 30_000;
 
 /// A Job that may have pods, now or without a further decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +58,20 @@ pub(crate) fn live_jobs<'a>(record: &'a Record, facts: &'a Facts) -> BTreeSet<Li
         }
     }
     live
+}
+
+/// The Jobs that were just found to have started without a grant. One that was short, or that ran while its cluster
+/// was silent, is never seen running.
+pub(crate) fn newly_ungranted_jobs(record: &Record, now_ms: i64) -> Vec<LiveJob<'_>> {
+    let mut found = Vec::new();
+    for run in &record.runs {
+        for grant in &run.grants {
+            if grant.cause == Cause::Ungranted && now_ms < grant.granted_ms + NEWLY_FOUND_MS {
+                found.push(LiveJob { cluster: &grant.choice.cluster, name: &run.name, evidence: JobEvidence::Running });
+            }
+        }
+    }
+    found
 }
 
 pub(crate) fn region_of(fleet: &Fleet, cluster: &str) -> Option<RegionIx> {

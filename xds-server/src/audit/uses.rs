@@ -7,7 +7,8 @@
 //! - Pods: that of their nodes' region label. For a workload that may run anywhere, that of the cluster. It is unknown
 //!   if the agent is silent, lacks a permission or predates 0.3.0, or the label names no region of the fleet.
 //! - Jobs of a managed CronJob: that of their cluster, because agents do not report their nodes. A Job counts until its
-//!   cluster reports that it has stopped. If that cluster is silent and forbidden, the country is unknown.
+//!   cluster reports that it has stopped. If that cluster is silent and forbidden, the country is unknown. A Job
+//!   without a grant counts when it is first reported, even if it has finished.
 //! - Databases with a `class`: that of each configured member's region. It is unknown if the member names no region of
 //!   the fleet.
 //! - Backups of volumes: those of the `backupLocation`, or of the holder's snapshots. It is unknown if the backup is in
@@ -19,7 +20,7 @@
 
 use crate::app::App;
 use crate::discovery::country_of_label;
-use crate::run_views::{JobEvidence, LiveJob, live_jobs, region_of};
+use crate::run_views::{JobEvidence, LiveJob, live_jobs, newly_ungranted_jobs, region_of};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_config::Database;
 use tidegate_controller::Model;
@@ -68,7 +69,9 @@ pub(crate) fn observe(app: &App, model: &Model) -> Uses {
             found.add(&[batch.class], &[used(UseKind::Pods, None, &doubt)]);
         }
         let Some(state) = state else { continue };
-        for job in live_jobs(&state.record, &state.facts) {
+        let mut jobs = live_jobs(&state.record, &state.facts);
+        jobs.extend(newly_ungranted_jobs(&state.record, state.facts.now_ms));
+        for job in jobs {
             found.add(&[batch.class], &job_pods(fleet, batch, job));
         }
     }

@@ -8,11 +8,14 @@ use crate::runs::Snapshot;
 use tidegate_api::WhatIf;
 use tidegate_domain::{Fleet, Mono, RegionIx};
 use tidegate_readiness::data::{Outcome, Prediction};
-use tidegate_runs::{Facts, ProblemKind, Record, Rejection, choose, exclusion, problems};
+use tidegate_runs::{
+    Facts, InputError, ProblemKind, Record, Rejection, choose, choose_copy, exclusion, problems, unchecked_cluster,
+};
 
 const CLUSTER_FIX: &str = "deploy the CronJob to another permitted cluster, and keep that one healthy and undrained";
 const ATTESTATION_FIX: &str = "after such a loss, make sure that the run has stopped, and use \
      `tidegate rerun PLACEMENT JOB --stopped-in CLUSTER --reason WHY`";
+const HAND_OVER_FIX: &str = "set `spec.jobTemplate.spec.suspend: true` there, and let its agent report the CronJob";
 const STORE_FIX: &str = "`tidegate problems` shows the state of the store";
 
 /// The effect of a loss on each CronJob that has a cluster there, unless its service accepts the loss.
@@ -52,9 +55,7 @@ fn outcome(cron_job: &str, record: &Record, facts: &Facts, is_lost: &dyn Fn(&str
     for run in record.runs.iter().filter(|run| !run.state.has_ended()) {
         let Some(grant) = run.holder().filter(|grant| is_lost(&grant.choice.cluster)) else { continue };
         let job = &run.name;
-        let mut with_copy = after.clusters.clone();
-        with_copy.retain(|cluster| run.copies.contains(&cluster.name));
-        let Some(choice) = choose(&with_copy, run.parallelism) else {
+        let Some(choice) = choose_copy(run, &after) else {
             let problem = format!("no other cluster could take the run {job} of {cron_job}");
             return manual(problem, "create a Job of the same name from the CronJob in another cluster", outcome);
         };
@@ -78,10 +79,24 @@ fn next_run(cron_job: &str, record: &Record, after: &Facts, now: Mono) -> Outcom
     {
         return stops(cron_job, &problem.message(cron_job), problem.fix());
     }
+    if let Some(cluster) = unchecked_cluster(record, after) {
+        let why = format!("cluster {} has not reported a suspended template", cluster.name);
+        return stops(cron_job, &why, HAND_OVER_FIX);
+    }
+    let leftovers =
+        Vec::from_iter(found.iter().filter(|problem| problem.kind == ProblemKind::Input(InputError::LeftoverJob)));
+    let mut unblocked = after.clusters.clone();
+    unblocked.retain(|cluster| leftovers.iter().all(|problem| problem.cluster.as_ref() != Some(&cluster.name)));
     let pods = record.runs.last().map_or(1, |run| run.parallelism);
-    if let Some(choice) = choose(&after.clusters, pods) {
-        let how = format!("new runs of {cron_job} would go to {} ({})", choice.cluster, choice.reason);
+    if let Some(choice) = choose(&unblocked, pods) {
+        let mut how = format!("new runs of {cron_job} would go to {} ({})", choice.cluster, choice.reason);
+        if choice.pods < pods {
+            how = format!("{how}, which has room for {} of {pods} pods", choice.pods);
+        }
         return Outcome::Recovers { how, observed_at: now };
+    }
+    if let Some(problem) = leftovers.first() {
+        return stops(cron_job, &problem.message(cron_job), problem.fix());
     }
     match after.clusters.iter().find(|cluster| exclusion(cluster) == Some(Rejection::Silent)) {
         Some(silent) => Outcome::Unknown { reason: format!("cluster {} is not reporting {cron_job}", silent.name) },

@@ -6,7 +6,7 @@ use crate::runs::changes::{dependent_cron_jobs, suspension_warnings};
 use tidegate_api::WhatIf;
 use tidegate_api::runs::RunState;
 use tidegate_domain::{Batch, ClassIx, ClusterIx, DeploymentName, Millis, Mono, Name, Principal, Scope, Wall};
-use tidegate_runs::{ClusterFacts, CronJob, Job, Rates, Report, step};
+use tidegate_runs::{ClusterFacts, Concurrency, CronJob, Job, Rates, Report, step};
 
 const FLEET: &str = include_str!("../../../tests/simulator/scenarios/fleets/kubernetes/fleet.yaml");
 const SCHEDULED_MS: i64 = 60_000;
@@ -168,6 +168,40 @@ fn loss_is_a_gap_if_the_remaining_cluster_is_drained_or_its_cron_job_is_refused(
     assert!(case.lose(CHEAP).gaps[0].contains("no remaining cluster"));
     case.facts.clusters[CHEAP].report.as_mut().unwrap().cron_job.as_mut().unwrap().time_zone = None;
     assert!(case.lose(OTHER).gaps[0].contains("time zone"));
+}
+
+#[test]
+fn loss_is_a_gap_if_a_leftover_job_blocks_the_remaining_cluster() {
+    let mut case = Case::running(true);
+    case.report(JobState::Succeeded);
+    case.facts.clusters[OTHER].room = Some(4);
+    assert!(case.lose(CHEAP).runs[0].contains("4 of 10 pods"));
+    let report = case.facts.clusters[OTHER].report.as_mut().unwrap();
+    report.cron_job.as_mut().unwrap().concurrency = Concurrency::Forbid;
+    report.jobs[0].state = JobState::Suspended;
+    assert!(case.lose(CHEAP).gaps[0].contains("left suspended"));
+}
+
+#[test]
+fn loss_is_a_gap_if_the_other_copy_cannot_start_or_the_lost_cluster_starts_its_own() {
+    let mut case = Case::running(true);
+    case.facts.clusters[OTHER].report.as_mut().unwrap().jobs[0].state = JobState::Suspended;
+    assert!(case.lose(CHEAP).gaps[0].contains("no other cluster"));
+
+    let mut case = Case::running(false);
+    case.facts.clusters[OTHER].report.as_mut().unwrap().cron_job = Some(CronJob::default());
+    case.advance();
+    assert!(case.lose(OTHER).gaps[0].contains("suspended template"));
+}
+
+#[test]
+fn ungranted_job_that_was_never_seen_running_still_counts_for_residency() {
+    let mut case = Case::running(false);
+    assert!(newly_ungranted_jobs(&case.record, SCHEDULED_MS).is_empty());
+    case.facts.clusters[OTHER].report.as_mut().unwrap().jobs[0].state = JobState::Succeeded;
+    case.advance();
+    assert_eq!(newly_ungranted_jobs(&case.record, SCHEDULED_MS)[0].cluster, case.facts.clusters[OTHER].name);
+    assert!(newly_ungranted_jobs(&case.record, SCHEDULED_MS + NEWLY_FOUND_MS).is_empty());
 }
 
 #[test]
