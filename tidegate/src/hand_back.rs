@@ -58,7 +58,8 @@ pub(crate) async fn hand_back(client: &Client, out: Output, args: &HandBack) -> 
     for cron_job in &cron_jobs {
         eprintln!(
             "warning: without agents, nothing starts the suspended Jobs of the CronJob {cron_job}. Keep it in one \
-             cluster only, and remove `jobTemplate.spec.suspend` there: see docs/how-to/batch.md#take-it-back"
+             cluster only. There, delete its suspended Jobs, and then remove `jobTemplate.spec.suspend`: see \
+             docs/how-to/batch.md#take-it-back"
         );
     }
     let clusters = clusters::connect(&args.kube_context, &known).await?;

@@ -19,7 +19,7 @@ const STEPS: &str = "\
 To let Tidegate start each run of a CronJob in one cluster, install it in a mode that acts. Then, between two runs:
   1. Add the Placement under `placements`, generate and install the Helm values again, and wait until
      `tidegate runs` lists it.
-  2. Apply the patches, in Git if it owns the CronJob.
+  2. Apply the patches, in Git if it owns the CronJob. Check that `tidegate runs` then shows no warning.
 See docs/how-to/batch.md.";
 
 /// A CronJob as one cluster has it.
@@ -55,6 +55,10 @@ impl Deployed<'_> {
             Some("another queue manages its Jobs; remove Kueue's label and `managedBy`")
         } else if self.spec.concurrency_policy.as_deref() == Some("Replace") {
             Some("its `concurrencyPolicy` is Replace; use Forbid or Allow")
+        } else if self.spec.schedule.contains("@every") {
+            Some("its `@every` schedule counts from a different moment in each cluster; use fixed times")
+        } else if self.spec.schedule.contains("TZ") {
+            Some("its `schedule` names a time zone; move that to `timeZone`")
         } else if volumes.iter().any(|volume| volume.persistent_volume_claim.is_some()) {
             Some("it mounts a volume claim; keep its data where every cluster reaches it")
         } else {
@@ -199,6 +203,16 @@ mod tests {
         let found = printed_patches(&text(&paused, &paused));
         assert_eq!(found.len(), 2);
         assert!(found.iter().all(|patch| patch["spec"]["suspend"].is_null()));
+    }
+
+    /// `validateScheduleFormat` in Kubernetes refuses a `timeZone` beside a schedule that contains `TZ`.
+    #[test]
+    fn schedule_with_an_interval_or_a_zone_gets_no_patch() {
+        for (schedule, expected) in [("@every 1h", "use fixed times"), ("CRON_TZ=UTC 0 2 * * *", "move that")] {
+            let keys = json!({ "schedule": schedule });
+            let text = text(&keys, &keys);
+            assert!(text.contains(expected) && printed_patches(&text).is_empty(), "{text}");
+        }
     }
 
     #[test]

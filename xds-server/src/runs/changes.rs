@@ -47,7 +47,7 @@ pub(crate) fn suspension_warnings(active: &Fleet, new: &Fleet, snapshot: &Snapsh
             for job in jobs.filter(|job| job.state == JobState::Running) {
                 warnings.push(format!(
                     "suspends the running Job {} of CronJob {cron_job}, because cluster {} is no longer permitted. \
-                     The run then waits for `tidegate rerun PLACEMENT JOB --reason WHY`",
+                     The run then waits for `tidegate rerun PLACEMENT JOB --stopped-in CLUSTER --reason WHY`",
                     job.name, cluster.name
                 ));
             }

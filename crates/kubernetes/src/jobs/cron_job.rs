@@ -1,7 +1,7 @@
 //! The cached form of a CronJob.
 
 use super::job::{is_suspended, other_queue, parallelism};
-use crate::object::{Entry, Kind, Projection, text};
+use crate::object::{Entry, Kind, Projection, items, text};
 use crate::scalable::{Template, entry};
 use kube::ResourceExt;
 use kube::core::DynamicObject;
@@ -22,6 +22,9 @@ impl Projection for CronJob {
         let fields = &raw.data["spec"];
         let job = &fields["jobTemplate"];
         let pod = Template::of(&job["spec"]["template"]);
+        // An `ephemeral` volume has a claim too, but it ends with its pod.
+        let mut volumes = items(&job["spec"]["template"]["spec"]["volumes"]);
+        let has_volume_claims = volumes.any(|volume| volume["persistentVolumeClaim"].is_object());
         let concurrency = match fields["concurrencyPolicy"].as_str() {
             Some("Forbid") => Concurrency::Forbid,
             Some("Replace") => Concurrency::Replace,
@@ -35,7 +38,7 @@ impl Projection for CronJob {
             is_suspended: is_suspended(&raw.data),
             is_template_suspended: is_suspended(job),
             other_queue: other_queue(job),
-            has_volume_claims: pod.has_volume_claims,
+            has_volume_claims,
             parallelism: parallelism(job),
             cpu_millis: pod.scheduling.requests.cpu,
             memory_bytes: pod.scheduling.requests.memory / 1000,
@@ -49,6 +52,15 @@ mod tests {
     use super::*;
     use crate::object::project;
     use serde_json::json;
+
+    #[test]
+    fn scratch_volume_is_not_a_claim() {
+        for (source, expected) in [("ephemeral", false), ("persistentVolumeClaim", true)] {
+            let job = json!({"spec": {"template": {"spec": {"volumes": [{source: {}}]}}}});
+            let found = project::<CronJob>(json!({"metadata": {"name": "pay"}, "spec": {"jobTemplate": job}}));
+            assert_eq!(found.value.spec.has_volume_claims, expected);
+        }
+    }
 
     #[test]
     fn spec_is_read_from_the_cron_job_and_both_templates() {
