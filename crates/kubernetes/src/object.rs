@@ -53,6 +53,11 @@ pub(crate) trait Projection: Debug + PartialEq + Send + Sync + Sized + 'static {
     const FIELD_SELECTOR: Option<&'static str> = None;
 
     fn project(raw: Self::Raw) -> Entry<Self>;
+
+    /// Whether a change of this object starts a pass of the agent. If not, the next periodic pass sees it.
+    fn is_urgent(_: &Entry<Self>) -> bool {
+        true
+    }
 }
 
 /// A projected object and its position in a store.

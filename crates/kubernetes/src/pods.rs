@@ -160,6 +160,12 @@ impl Projection for Pod {
         let group = workload_group(&metadata);
         metadata.entry(group, pod)
     }
+
+    /// A pod of no workload, such as a Job's, only takes capacity until it has an address that another may have had.
+    fn is_urgent(entry: &Entry<Self>) -> bool {
+        let has_workload = !entry.group.ends_with('/');
+        has_workload || !entry.value.ips.is_empty()
+    }
 }
 
 /// The pods of one workload.
@@ -203,6 +209,17 @@ mod tests {
     use crate::object::project;
     use crate::store::Store;
     use serde_json::json;
+
+    #[test]
+    fn pod_of_a_job_is_urgent_only_once_it_has_an_address() {
+        for (kind, addresses, expected) in
+            [("Job", json!([]), false), ("Job", json!([{"ip": "10.0.0.1"}]), true), ("StatefulSet", json!([]), true)]
+        {
+            let metadata = json!({"name": "a", "namespace": "pay", "ownerReferences": [{"kind": kind, "name": "b"}]});
+            let entry = project::<Pod>(json!({"metadata": metadata, "spec": {}, "status": {"podIPs": addresses}}));
+            assert_eq!(Pod::is_urgent(&entry), expected, "{entry:?}");
+        }
+    }
 
     #[test]
     fn pods_are_counted_for_their_own_deployment_only() {

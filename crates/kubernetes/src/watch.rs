@@ -50,6 +50,7 @@ pub(crate) struct Source<Raw, T> {
     pub(crate) field_selector: Option<&'static str>,
     pub(crate) label_selector: Option<String>,
     project: Box<dyn Fn(Raw) -> Entry<T> + Send + Sync>,
+    is_urgent: fn(&Entry<T>) -> bool,
     /// Gets the last state of a deleted object, before it leaves the store. A broken watch misses deletions.
     pub(crate) on_delete: Option<Box<dyn Fn(T) + Send + Sync>>,
 }
@@ -68,6 +69,7 @@ impl<Raw, T> Source<Raw, T> {
             field_selector: None,
             label_selector: None,
             project: Box::new(project),
+            is_urgent: |_| true,
             on_delete: None,
         }
     }
@@ -77,6 +79,7 @@ impl<T: Projection> Watch<T> {
     pub(crate) fn start(client: kube::Client, namespace: Option<&str>, changed: Arc<Notify>) -> Self {
         let mut source = Source::new(T::KIND, namespace, T::project);
         source.page = T::PAGE;
+        source.is_urgent = T::is_urgent;
         source.field_selector = T::FIELD_SELECTOR;
         Self::start_from(client, source, changed)
     }
@@ -244,22 +247,24 @@ impl<Raw: DeserializeOwned + Clone + Send + 'static, T: PartialEq> Watcher<Raw, 
 
     /// Returns the version from which to resume.
     fn apply(&self, event: WatchEvent<Raw>) -> Result<String, WatchError> {
-        let (version, changed) = match event {
+        let (version, needs_pass) = match event {
             WatchEvent::Added(raw) | WatchEvent::Modified(raw) => {
                 let entry = (self.source.project)(raw);
-                (entry.resource_version.clone(), self.store.insert(entry))
+                let is_urgent = (self.source.is_urgent)(&entry);
+                (entry.resource_version.clone(), self.store.insert(entry) && is_urgent)
             }
             WatchEvent::Deleted(raw) => {
                 let entry = (self.source.project)(raw);
+                let is_urgent = (self.source.is_urgent)(&entry);
                 if let Some(on_delete) = &self.source.on_delete {
                     on_delete(entry.value);
                 }
-                (entry.resource_version, self.store.remove(&entry.key))
+                (entry.resource_version, self.store.remove(&entry.key) && is_urgent)
             }
             WatchEvent::Bookmark(bookmark) => (bookmark.metadata.resource_version, false),
             WatchEvent::Error(status) => return Err(WatchError::Api("watch", status)),
         };
-        if changed {
+        if needs_pass {
             self.changed.notify_one();
         }
         Ok(version)
