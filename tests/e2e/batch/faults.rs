@@ -3,7 +3,7 @@
 use super::{AWS, GCP, await_single_run, check_pods, play};
 use anyhow::{Result, ensure};
 use tidegate_api::runs::RunState;
-use tidegate_harness::batch::{BatchPlan, BatchTestbed, EEMSHAVEN, FRANKFURT, LEAP_DAY, Setup, TIMEOUT};
+use tidegate_harness::batch::{BatchPlan, BatchTestbed, EEMSHAVEN, FRANKFURT, LEAP_DAY, Setup, Store, TIMEOUT};
 use tidegate_harness::until;
 
 /// The other copy appears only after the start, because a busy machine could otherwise make it the winner.
@@ -53,6 +53,36 @@ async fn lost_cloud_moves_a_safe_run_by_itself_and_another_on_attestation() -> R
         testbed.await_suspended(&reports, AWS).await?;
         testbed.await_suspended(&payments, AWS).await?;
         testbed.finish(&payments, GCP).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn grants_outlive_the_cloud_of_the_leader_with_etcd() -> Result<()> {
+    grants_outlive_a_cloud(Store::Etcd).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn grants_outlive_the_cloud_of_a_cell() -> Result<()> {
+    grants_outlive_a_cloud(Store::Cells).await
+}
+
+/// The cloud takes a server and a member of etcd with it.
+async fn grants_outlive_a_cloud(store: Store) -> Result<()> {
+    let batches = vec![BatchPlan::new("reports", LEAP_DAY).safe_to_run_twice(), BatchPlan::new("payments", LEAP_DAY)];
+    play(&Setup { store, batches, ..Setup::default() }, async |testbed| {
+        let reports = start_in_aws(testbed, "reports").await?;
+        let payments = start_in_aws(testbed, "payments").await?;
+
+        testbed.lose_cloud(AWS).await?;
+        testbed.await_start_in(&reports, GCP).await?;
+        testbed.await_run(&payments, |line| line.state == RunState::Stalled).await?;
+
+        // The dead cloud holds no new run, whose start also shows that the old one had time to start again.
+        let next = testbed.next_run("payments").await?;
+        testbed.create_copy(&next, GCP).await?;
+        testbed.await_start_in(&next.job, GCP).await?;
+        check_pods(testbed, &payments, &[AWS])
     })
     .await
 }

@@ -11,11 +11,12 @@ impl BatchTestbed {
         provider_of(&self.clusters[cluster].region).to_owned()
     }
 
-    /// Kills the backends, probers, agents and API servers of the cluster's provider.
+    /// Kills the backends, probers, agents and API servers of the cluster's provider, and any server or etcd there.
     pub async fn lose_cloud(&mut self, cluster: usize) -> Result<()> {
         let provider = self.provider(cluster);
         let processes = self.tidegate.processes_at(&provider);
         self.tidegate.kill(&processes).await;
+        self.tidegate.query_live_server(&[], &processes);
         for lost in self.clusters.iter_mut().filter(|other| is_within(&other.region, &provider)) {
             lost.control_plane.kill_api_server().await;
         }
