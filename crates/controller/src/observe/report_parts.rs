@@ -19,6 +19,13 @@ pub(crate) const SWEEP_TTL: Millis = Millis(10_000);
 /// Round trips, causes and the first results of healthy endpoints are merged after this long at the latest.
 pub(crate) const BATCH_DELAY: Millis = Millis(5_000);
 
+/// When the changes that can wait are merged. The time is the same for all vantages, so the endpoints that they found
+/// become Healthy in one cycle. The next decision then stores one time for all of them, which compresses better.
+fn next_batch(now: Mono) -> Mono {
+    let batches = now.since(Mono(0)).0 / BATCH_DELAY.0;
+    Mono(0) + Millis((batches + 1) * BATCH_DELAY.0)
+}
+
 /// The contents of a gossiped report. Each list is sorted by the fleet's target index.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct SampleResults {
@@ -90,7 +97,7 @@ impl ReportParts {
     pub(crate) fn replace_sample(&mut self, sample: SampleResults, now: Mono) -> bool {
         let has_new_states = sample.states != self.sample.states;
         if sample != self.sample {
-            self.merge_by(now + BATCH_DELAY);
+            self.merge_by(next_batch(now));
         }
         self.sample = sample;
         has_new_states
@@ -130,7 +137,7 @@ impl ReportParts {
             }
             // An unseen endpoint already has its traffic.
             let can_wait = before == state || (before == TargetState::Unseen && state == TargetState::Ok);
-            self.merge_by(if can_wait { now + BATCH_DELAY } else { now });
+            self.merge_by(if can_wait { next_batch(now) } else { now });
         }
         if sweep.is_complete {
             self.faults.keep_only(&self.swept.states);

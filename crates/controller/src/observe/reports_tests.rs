@@ -150,6 +150,18 @@ fn repeats_round_trips_and_first_results_are_batched() {
 }
 
 #[test]
+fn batch_ends_at_the_same_time_whenever_its_first_result_arrived() {
+    for arrived in [0, 100, BATCH_DELAY.0 - 1] {
+        let mut server = Fixture::new();
+        server.sweep(0, true, &[]);
+        server.gossip(0, |_| {});
+        server.sweep(arrived, false, &[(0, HEALTHY)]);
+        assert_eq!(server.planned(BATCH_DELAY.0 - 1).targets[0], Unseen);
+        assert_eq!(server.planned(BATCH_DELAY.0).targets[0], HEALTHY);
+    }
+}
+
+#[test]
 fn swept_failure_needs_a_cycle_unless_its_region_is_down() {
     let mut server = Fixture::new();
     server.gossip(0, |_| {});
