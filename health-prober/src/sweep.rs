@@ -26,7 +26,7 @@ use tidegate_detector::probe::{
     ProbeKind, ProbeList, SWEEP_CONNECTIONS_MAX, SkipReason, SweepAnswer, SweepEncoder, SweepProbe, Sweeper, Target,
     Trust, Tuning,
 };
-use tidegate_domain::{Mono, Name};
+use tidegate_domain::{Millis, Mono, Name};
 use tidegate_identity::traffic::{BackendSettings, BackendTls};
 use tidegate_proto::v1::Suspects;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -37,6 +37,9 @@ use tokio::time::sleep;
 const SUSPECT_MESSAGES_MAX: usize = 64;
 /// The tick interval after the fleet has lost its sweep.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_millis(250);
+/// The first results of healthy endpoints are collected for this long. They move no traffic, and during the first sweep
+/// every tick has some.
+const HEALTHY_BATCH_TIME: Millis = Millis(500);
 
 /// A prober's sweep, and its streams to the servers.
 pub(crate) struct SweepService {
@@ -77,6 +80,7 @@ impl SweepService {
             trust: self.trust,
             suspects,
             snapshots,
+            published_at: Mono(0),
             metrics: self.metrics,
             tls: connectors()?,
             verifying_clients: BTreeMap::new(),
@@ -119,6 +123,7 @@ struct SweepLoop {
     trust: watch::Receiver<Trust>,
     suspects: mpsc::Receiver<Suspects>,
     snapshots: watch::Sender<Option<Arc<stream::Snapshot>>>,
+    published_at: Mono,
     metrics: Arc<Metrics>,
     tls: Connectors,
     /// TLS clients that verify an endpoint's certificate. `None` records that the settings are unusable.
@@ -143,7 +148,7 @@ impl SweepLoop {
             for planned in self.sweeper.tick(now) {
                 self.start(planned);
             }
-            self.publish();
+            self.publish(now);
             let now = self.clock.now();
             let until = |deadline: Mono| Duration::from_nanos(deadline.0.saturating_sub(now.0));
             // Even a loop that is behind must let its probes run.
@@ -208,14 +213,28 @@ impl SweepLoop {
         });
     }
 
-    /// Hands the results to the streams if they have changed.
-    fn publish(&self) {
+    /// Whether the results have changes that the streams should get now.
+    fn is_publication_due(&self, now: Mono) -> bool {
+        let revision = self.sweeper.revision();
+        let published = self.snapshots.borrow().clone();
+        let Some(published) = published else { return revision.is_some() };
+        if revision != Some(published.revision) {
+            return true;
+        }
         let results = self.sweeper.results();
-        let current = self.sweeper.revision().map(|revision| (revision, results.digest()));
-        let published = self.snapshots.borrow().as_ref().map(|last| (last.revision, last.results.digest()));
-        if current == published {
+        if results.digest() == published.results.digest() {
+            return false;
+        }
+        now.since(self.published_at) >= HEALTHY_BATCH_TIME || !results.adds_only_healthy_to(&published.results)
+    }
+
+    /// Hands the results to the streams if that is due.
+    fn publish(&mut self, now: Mono) {
+        if !self.is_publication_due(now) {
             return;
         }
+        self.published_at = now;
+        let results = self.sweeper.results();
         let snapshot = self.sweeper.revision().map(|revision| stream::Snapshot { revision, results: results.clone() });
         self.snapshots.send_replace(snapshot.map(Arc::new));
     }

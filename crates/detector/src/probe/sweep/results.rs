@@ -101,6 +101,14 @@ impl SweepResults {
         self.digest
     }
 
+    /// Whether every change since `earlier` is the first result of a healthy endpoint.
+    #[must_use]
+    pub fn adds_only_healthy_to(&self, earlier: &Self) -> bool {
+        self.changes_since(earlier)
+            .into_iter()
+            .all(|(endpoint, code)| code.state() == TargetState::Ok && earlier.code(endpoint) == Code::UNSEEN)
+    }
+
     /// Sets one endpoint's result. Returns whether that changed it.
     pub fn set(&mut self, endpoint: u32, state: TargetState, cause: Option<ProbeFailure>) -> bool {
         self.set_code(endpoint, Code::new(state, cause))

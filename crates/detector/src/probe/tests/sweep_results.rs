@@ -66,3 +66,15 @@ fn rejected_update_changes_nothing() {
     let beyond = SweepError::Endpoint { endpoint: 1_000, endpoints: ENDPOINTS };
     assert_eq!(rejected(|update| update.results[0].endpoints.push(1_000)), beyond);
 }
+
+#[test]
+fn failures_recoveries_and_lost_results_differ_from_first_healthy_ones() {
+    let earlier = healthy([1]);
+    assert!(healthy([1, 2, 700]).adds_only_healthy_to(&earlier));
+    assert!(!healthy([2]).adds_only_healthy_to(&earlier), "a result was lost");
+
+    let mut failed = healthy([1, 2]);
+    failed.set(700, TargetState::Failing, None);
+    assert!(!failed.adds_only_healthy_to(&earlier));
+    assert!(!healthy([1, 2, 700]).adds_only_healthy_to(&failed), "an endpoint recovered");
+}
