@@ -64,7 +64,7 @@ pub use cycle::cycle;
 pub use edges::outlook::{demand_after_loss, planned_demand};
 pub use layout::start_from_pods;
 pub use preview::contingency::{
-    Contingency, contingencies, declared_gaps, gaps, simulate_cycle, single_losses, what_if,
+    Contingency, contingencies, declared_gaps, gaps, simulate_cycle, single_losses, what_if, what_if_each,
 };
 pub use preview::drain::{DnsStep, DrainError, DrainPreview, DrainStep, drain_check};
 pub use preview::gap::{DeclaredGap, Gap, GapKind};

@@ -356,6 +356,14 @@ fn contingencies_cover_every_single_loss() {
     assert!(found[0].starts_with("if aws fails, "), "{}", found[0]);
 }
 
+#[test]
+fn losses_planned_together_equal_those_planned_alone() {
+    let input = World::settled(payroll()).input();
+    let losses = single_losses(&input.fleet);
+    let alone: Vec<Contingency> = losses.iter().map(|lost| what_if(&input, lost)).collect();
+    assert_eq!(what_if_each(&input, &losses).collect::<Vec<_>>(), alone);
+}
+
 /// A what-if prediction matches the real outcome of the loss, starting from a state that is not the steady one.
 #[test]
 fn what_if_predicts_the_actual_plan() {

@@ -85,7 +85,9 @@ impl Model {
     /// Returns what [`Self::what_if`] finds for each of these losses, in their order.
     pub fn what_if_each(&self, losses: &[Vec<Subject>], now: Now) -> Result<Vec<WhatIf>, Denial> {
         let input = self.outage_input(now);
-        losses.iter().map(|lost| self.immediate_effect(&input, lost)).collect()
+        let before = self.plan_before(&input)?;
+        let planned = tidegate_planner::what_if_each(&input, losses);
+        Ok(planned.map(|contingency| self.effect_of(&input, Arc::clone(&before), contingency)).collect())
     }
 
     /// Like `what_if`, with price changes (either list may be empty), and with the next day's economic moves that the
@@ -165,15 +167,24 @@ impl Model {
     }
 
     fn immediate_effect(&self, input: &CycleInput, lost: &[Subject]) -> Result<WhatIf, Denial> {
+        let before = self.plan_before(input)?;
+        Ok(self.effect_of(input, before, tidegate_planner::what_if(input, lost)))
+    }
+
+    /// The plan with which a prediction is compared.
+    fn plan_before(&self, input: &CycleInput) -> Result<Arc<Plan>, Denial> {
         let Some(before) = self.plan.clone() else {
             let remedy = "the first plan comes with the first cycle; try again in a moment";
             return Err(Denial::new(DenialKind::NotReady, "no plan is committed yet", remedy));
         };
-        let before = match &input.state.plan {
-            Some(measured) if self.fleet.is_observing() => Arc::new(measured.clone()),
-            Some(_) | None => before,
-        };
-        let Contingency { plan, report, mut gaps, starts, .. } = tidegate_planner::what_if(input, lost);
+        match &input.state.plan {
+            Some(measured) if self.fleet.is_observing() => Ok(Arc::new(measured.clone())),
+            Some(_) | None => Ok(before),
+        }
+    }
+
+    fn effect_of(&self, input: &CycleInput, before: Arc<Plan>, contingency: Contingency) -> WhatIf {
+        let Contingency { lost, plan, report, mut gaps, starts } = contingency;
         let notes = intents::drain_notes(&report.alarms, &self.fleet, &input.view.intents.drains);
         for (alarm, note) in report.alarms.into_iter().zip(notes).filter(|(_, note)| !note.is_empty()) {
             let kind = GapKind::Alarm(alarm);
@@ -195,7 +206,7 @@ impl Model {
             let message = format!("safety automation is paused, so the traffic would stay there; {remedy}");
             gaps.push(Gap { kind: GapKind::AutomationPaused, message });
         }
-        Ok(WhatIf { before, after: plan, gaps, starts })
+        WhatIf { before, after: plan, gaps, starts }
     }
 
     /// Returns the quotes with these price changes applied.

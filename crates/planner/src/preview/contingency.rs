@@ -92,6 +92,12 @@ pub fn what_if(input: &CycleInput, lost: &[Subject]) -> Contingency {
     contingency(input, assessment, lost)
 }
 
+/// The result of [`what_if`] for each of these losses, in their order. Health is evaluated once for all of them.
+pub fn what_if_each(input: &CycleInput, losses: &[Vec<Subject>]) -> impl Iterator<Item = Contingency> {
+    let assessment = health::evaluate(&input.fleet, &input.mask, &input.view, &input.state, input.now);
+    losses.iter().map(move |lost| contingency(input, assessment.clone().with_down(&input.fleet, lost, input.now), lost))
+}
+
 /// Runs a hypothetical cycle in which `lost` are down and all other verdicts stay as in `input.state`. The result must
 /// never be acted on.
 #[must_use]
