@@ -23,6 +23,9 @@ pub fn region_health(model: &Model, region: RegionIx) -> Health {
 /// that are Down are omitted.
 #[must_use]
 pub fn unreachable_services(model: &Model) -> BTreeSet<(RegionIx, ServiceIx)> {
+    if model.state.paths.is_empty() {
+        return BTreeSet::new();
+    }
     let paths: BTreeSet<_> = model.state.paths.iter().map(|path| (path.to, path.service)).collect();
     let mut unknown = BTreeSet::new();
     let mut alive = BTreeSet::new();
@@ -44,6 +47,9 @@ pub fn unreachable_services(model: &Model) -> BTreeSet<(RegionIx, ServiceIx)> {
 #[must_use]
 pub fn unreachable_regions(model: &Model) -> BTreeSet<RegionIx> {
     let mut regions: BTreeSet<RegionIx> = unreachable_services(model).into_iter().map(|(r, _)| r).collect();
+    if regions.is_empty() {
+        return regions;
+    }
     for (e, verdict) in model.fleet.endpoints.iter().zip(&model.state.endpoints) {
         if matches!(verdict.health, Health::Healthy | Health::Degraded) {
             regions.remove(&e.region);
@@ -64,6 +70,9 @@ pub fn failing_endpoints(model: &Model, now: Mono) -> Vec<UnhealthySubject> {
         matches!(region, Health::Healthy | Health::Degraded) && !excluded.contains(endpoint)
     };
     let failing: BTreeSet<EndpointIx> = failures.unconfirmed().filter(is_routed).collect();
+    if failing.is_empty() {
+        return Vec::new();
+    }
     let entry = |what: String, since: Mono| UnhealthySubject {
         kind: UnhealthyKind::UnconfirmedEndpoint,
         what,

@@ -54,9 +54,9 @@ pub(crate) fn discard(
     for (endpoint, sum) in endpoint_stats {
         sum.is_excused = fleet.endpoints.get(endpoint.at()).is_some_and(|e| active(e.service).is_some());
     }
-    for (_, count) in fleet.endpoints.iter().zip(counts).filter(|(e, _)| active(e.service).is_some()) {
+    for (endpoint, count) in fleet.endpoints.iter().zip(counts) {
         for outcome in [&mut count.outside_region, &mut count.outside_provider] {
-            if *outcome == VoteOutcome::Slow {
+            if *outcome == VoteOutcome::Slow && active(endpoint.service).is_some() {
                 *outcome = VoteOutcome::Healthy;
             }
         }

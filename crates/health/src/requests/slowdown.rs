@@ -249,6 +249,11 @@ struct Responses {
 }
 
 impl Responses {
+    fn include(&mut self, other: Self) {
+        self.slow += other.slow;
+        self.all += other.all;
+    }
+
     fn are_slow(self) -> bool {
         self.slow > 0 && self.slow * SLOW_ONE_IN >= self.all
     }
@@ -263,31 +268,47 @@ fn is_affected(domain: usize, by_prober: &BTreeMap<usize, Responses>) -> bool {
     without_worst.are_slow() || by_prober.get(&domain).is_some_and(|own| own.are_slow())
 }
 
+/// By the region of the `endpoints`: the responses that each of the `probers` got.
+fn responses_by_region(
+    fleet: &Fleet,
+    endpoints: &[usize],
+    probers: &[Prober<'_>],
+) -> BTreeMap<RegionIx, Vec<Responses>> {
+    let mut by_region: BTreeMap<RegionIx, Vec<Responses>> = BTreeMap::new();
+    for &endpoint in endpoints {
+        let region = fleet.endpoints[endpoint].region;
+        let by_prober = by_region.entry(region).or_insert_with(|| vec![Responses::default(); probers.len()]);
+        for ((_, report), responses) in probers.iter().zip(by_prober) {
+            responses.slow += match report.targets.get(endpoint) {
+                Some(TargetState::Slow) => 1,
+                Some(TargetState::Failing) if times_out(report, endpoint) => 1,
+                Some(TargetState::Ok | TargetState::UserPath) => 0,
+                Some(TargetState::Failing | TargetState::Unseen) | None => continue,
+            };
+            responses.all += 1;
+        }
+    }
+    by_region
+}
+
 /// The domains are the providers, or the regions of a service that responds in only one provider.
 ///
 /// INVARIANT: the probers of one domain alone never show that another is affected, since the problem could be their own
 /// (test `slow_provider_is_left_although_its_probers_see_everything_slow`).
 fn extent(fleet: &Fleet, endpoints: &[usize], probers: &[Prober<'_>]) -> Extent {
-    let providers: BTreeSet<_> = endpoints.iter().map(|e| fleet.provider_of(fleet.endpoints[*e].region)).collect();
+    let by_region = responses_by_region(fleet, endpoints, probers);
+    let providers: BTreeSet<_> = by_region.keys().map(|region| fleet.provider_of(*region)).collect();
     let domain = |region: RegionIx| if providers.len() > 1 { fleet.provider_of(region).at() } else { region.at() };
     // By the endpoints' domain and the probers'.
     let mut counts: BTreeMap<usize, BTreeMap<usize, Responses>> = BTreeMap::new();
-    // By region: slow responses, less the others.
-    let mut balance: BTreeMap<RegionIx, i64> = BTreeMap::new();
-    for e in endpoints {
-        for (region, report) in probers {
-            let slow = match report.targets.get(*e) {
-                Some(TargetState::Slow) => 1,
-                Some(TargetState::Failing) if times_out(report, *e) => 1,
-                Some(TargetState::Ok | TargetState::UserPath) => 0,
-                Some(TargetState::Failing | TargetState::Unseen) | None => continue,
-            };
-            *balance.entry(fleet.endpoints[*e].region).or_default() += if slow > 0 { 1 } else { -1 };
-            let by_prober = counts.entry(domain(fleet.endpoints[*e].region)).or_default();
-            let count = by_prober.entry(domain(*region)).or_default();
-            count.slow += slow;
-            count.all += 1;
+    let mut is_every_region_half_slow = true;
+    for (region, by_prober) in &by_region {
+        let mut total = Responses::default();
+        for ((from, _), responses) in probers.iter().zip(by_prober).filter(|(_, responses)| responses.all > 0) {
+            counts.entry(domain(*region)).or_default().entry(domain(*from)).or_default().include(*responses);
+            total.include(*responses);
         }
+        is_every_region_half_slow &= total.slow * 2 >= total.all;
     }
 
     let slow_domains = counts.values().filter(|by_prober| by_prober.values().any(|responses| responses.slow > 0));
@@ -295,7 +316,7 @@ fn extent(fleet: &Fleet, endpoints: &[usize], probers: &[Prober<'_>]) -> Extent 
         Extent::Local
     } else if !counts.iter().all(|(domain, by_prober)| is_affected(*domain, by_prober)) {
         Extent::Partial
-    } else if balance.values().all(|balance| *balance >= 0) {
+    } else if is_every_region_half_slow {
         Extent::Stalled
     } else {
         Extent::Everywhere

@@ -8,6 +8,27 @@ use crate::voters::eligibility::Voter;
 use std::collections::BTreeMap;
 use tidegate_domain::{EndpointIx, Health, RegionIx, TargetState, Vote, VoteKind};
 
+/// The bits of one [`TargetState`] in a [`Combination`].
+const STATE_BITS: usize = 3;
+
+/// Everything about an endpoint that its votes depend on: whether it is swept, and its state for each voter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Combination(u128);
+
+impl Combination {
+    /// `None` if the states of so many voters do not fit.
+    fn of(voters: &[Voter<'_>], endpoint: EndpointIx, is_swept: bool) -> Option<Self> {
+        if voters.len() * STATE_BITS >= u128::BITS as usize {
+            return None;
+        }
+        let mut bits = u128::from(is_swept);
+        for voter in voters {
+            bits = (bits << STATE_BITS) | (voter.sees(endpoint) as u128);
+        }
+        Some(Self(bits))
+    }
+}
+
 /// The vantages that probe one region: first those outside its provider, then those in the provider's other regions,
 /// then those inside it.
 #[derive(Debug, Clone)]
@@ -28,9 +49,7 @@ pub(crate) struct RegionVoters<'a> {
     /// The counts if they all see it failing.
     all_failing: EndpointVotes,
     /// The counts for each other combination of states that was met. A large fleet has few different ones.
-    known: BTreeMap<Vec<u8>, EndpointVotes>,
-    /// The members' states for the endpoint that is being counted.
-    states: Vec<u8>,
+    known: BTreeMap<Combination, EndpointVotes>,
     /// Positions in `members`, sorted by vantage.
     by_vantage: Vec<usize>,
 }
@@ -65,7 +84,6 @@ impl<'a> RegionVoters<'a> {
             all_healthy,
             all_failing,
             known: BTreeMap::new(),
-            states: Vec::new(),
             by_vantage,
         }
     }
@@ -81,29 +99,28 @@ impl<'a> RegionVoters<'a> {
         if !is_presumed_failing && self.reports.iter().all(|report| report.get(index) == Some(&TargetState::Ok)) {
             return self.all_healthy;
         }
+        let Some(combination) = Combination::of(&self.members, endpoint, is_swept) else {
+            return self.count_anew(endpoint, is_swept, rule);
+        };
+        if let Some(votes) = self.known.get(&combination) {
+            return *votes;
+        }
+        let votes = self.count_anew(endpoint, is_swept, rule);
+        self.known.insert(combination, votes);
+        votes
+    }
+    fn count_anew(&self, endpoint: EndpointIx, is_swept: bool, rule: &Quorum) -> EndpointVotes {
         let sees_failure = |member: &usize| self.members[*member].sees(endpoint) == TargetState::Failing;
         if !self.all_failing.uses_inside && self.has_quorum() && self.eligible.iter().all(sees_failure) {
             return EndpointVotes { all_healthy: false, ..self.all_failing };
         }
-        let votes = self.count_mixed(endpoint, rule);
-        // Probers reach a swept endpoint at different times, so a missing result is no cause for suspicion.
-        let is_unsuspected = |state: &u8| *state == TargetState::Ok as u8 || *state == TargetState::Unseen as u8;
-        let all_healthy = is_swept && self.states.iter().all(is_unsuspected);
-        let has_no_own_complaint =
-            |(member, state): (&Voter<'_>, &u8)| member.presumes_failure() || is_unsuspected(state);
-        let is_only_presumed_failing =
-            all_healthy || (is_swept && self.members.iter().zip(&self.states).all(has_no_own_complaint));
-        EndpointVotes { all_healthy, is_only_presumed_failing, ..votes }
-    }
-    fn count_mixed(&mut self, endpoint: EndpointIx, rule: &Quorum) -> EndpointVotes {
-        self.states.clear();
-        self.states.extend(self.members.iter().map(|member| member.sees(endpoint) as u8));
-        if let Some(votes) = self.known.get(&self.states) {
-            return *votes;
-        }
         let votes = EndpointVotes::of(&self.members, self.foreign, self.outside, rule, |voter| voter.sees(endpoint));
-        self.known.insert(self.states.clone(), votes);
-        votes
+        // Probers reach a swept endpoint at different times, so a missing result is no cause for suspicion.
+        let sees_no_fault = |member: &Voter<'_>| matches!(member.sees(endpoint), TargetState::Ok | TargetState::Unseen);
+        let all_healthy = is_swept && self.members.iter().all(sees_no_fault);
+        let has_no_own_complaint = |member: &Voter<'_>| member.presumes_failure() || sees_no_fault(member);
+        let is_only_presumed_failing = is_swept && self.members.iter().all(has_no_own_complaint);
+        EndpointVotes { all_healthy, is_only_presumed_failing, ..votes }
     }
     /// The members that count: those outside the region and, if `uses_inside`, the rest.
     pub(crate) fn counted(&self, uses_inside: bool) -> &[Voter<'a>] {
