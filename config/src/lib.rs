@@ -62,7 +62,7 @@ pub use facts::money as exact_dollars;
 pub use faults::{Fault, faults, policy_faults, policy_warnings};
 pub use lower::{TARIFF_EDITION, TariffRow, check_country, shipped_tariffs};
 pub use narrowing::{Narrowing, restore_limits};
-pub use read::load_dir;
+pub use read::{ConfigFiles, load_dir};
 pub use schema::json_schema;
 pub use signals::is_signals_file;
 

@@ -2,6 +2,7 @@
 
 use crate::diagnostic::{Diagnostics, Sink};
 use crate::{FILE_MAX_BYTES, Loaded, load_documents, signals};
+use ring::digest::{Context, SHA256};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use tidegate_process::text;
@@ -14,37 +15,74 @@ const DEPTH_MAX: usize = 8;
 /// Reads and validates the YAML, JSON and Rego files under `path`, or the single file `path`, reporting all
 /// diagnostics. Other files get a warning.
 pub fn load_dir(path: &Path) -> Result<Loaded, Diagnostics> {
-    let mut sink = Sink::default();
-    let mut documents = Vec::new();
-    let mut signals_files = Vec::new();
-    match path.file_name() {
-        Some(name) if path.is_file() => {
-            let name = name.to_string_lossy().into_owned();
-            documents.extend(read(path, &name, &mut sink).map(|text| (name, text)));
-        }
-        _ => {
-            walk(path, "", 0, &mut documents, &mut sink);
-            signals_files = set_signals_aside(path, &mut documents, &mut sink);
-        }
-    }
-    // A file that is too large or unreadable has its own error, and may well be the configuration.
-    let has_refused_file = path.exists() && sink.has_errors();
-    if documents.is_empty() && !has_refused_file {
-        let hint = "use a directory with .yaml files; `tidegate init DIR` writes one";
-        sink.file(&path.display().to_string(), "there is no configuration here", hint);
-    }
-    // An unreadable file must not hide errors in the others.
-    let loaded = (!documents.is_empty()).then(|| load_documents(documents));
-    match (sink.finish(), loaded) {
-        (Ok(skipped), Some(Ok(loaded))) => {
-            Ok(Loaded { warnings: [skipped.clone(), loaded.warnings].concat(), skipped, signals_files, ..loaded })
-        }
-        // Reading or validation failed. The diagnostics about files come first, and then those about their content.
-        (Ok(mut diagnostics) | Err(Diagnostics { mut diagnostics }), loaded) => {
-            if let Some(Err(invalid)) = loaded {
-                diagnostics.extend(invalid.diagnostics);
+    ConfigFiles::read(path).load()
+}
+
+/// The files of a configuration, read but not yet parsed.
+#[derive(Debug)]
+pub struct ConfigFiles {
+    /// As (path, text).
+    documents: Vec<(String, String)>,
+    signals_files: Vec<PathBuf>,
+    sink: Sink,
+}
+
+impl ConfigFiles {
+    /// Reads the same files as [`load_dir`]. [`Self::load`] reports any errors.
+    #[must_use]
+    pub fn read(path: &Path) -> Self {
+        let mut sink = Sink::default();
+        let mut documents = Vec::new();
+        let mut signals_files = Vec::new();
+        match path.file_name() {
+            Some(name) if path.is_file() => {
+                let name = name.to_string_lossy().into_owned();
+                documents.extend(read(path, &name, &mut sink).map(|text| (name, text)));
             }
-            Err(Diagnostics { diagnostics })
+            _ => {
+                walk(path, "", 0, &mut documents, &mut sink);
+                signals_files = set_signals_aside(path, &mut documents, &mut sink);
+            }
+        }
+        // A file that is too large or unreadable has its own error, and may well be the configuration.
+        let has_refused_file = path.exists() && sink.has_errors();
+        if documents.is_empty() && !has_refused_file {
+            let hint = "use a directory with .yaml files; `tidegate init DIR` writes one";
+            sink.file(&path.display().to_string(), "there is no configuration here", hint);
+        }
+        Self { documents, signals_files, sink }
+    }
+
+    /// A hash of the documents' paths and texts. `None` if reading them failed.
+    #[must_use]
+    pub fn digest(&self) -> Option<[u8; 32]> {
+        if self.sink.has_errors() {
+            return None;
+        }
+        let mut context = Context::new(&SHA256);
+        for part in self.documents.iter().flat_map(|(path, text)| [path, text]) {
+            context.update(&part.len().to_le_bytes());
+            context.update(part.as_bytes());
+        }
+        context.finish().as_ref().try_into().ok()
+    }
+
+    /// Parses and validates the documents.
+    pub fn load(self) -> Result<Loaded, Diagnostics> {
+        let Self { documents, signals_files, sink } = self;
+        // An unreadable file must not hide errors in the others.
+        let loaded = (!documents.is_empty()).then(|| load_documents(documents));
+        match (sink.finish(), loaded) {
+            (Ok(skipped), Some(Ok(loaded))) => {
+                Ok(Loaded { warnings: [skipped.clone(), loaded.warnings].concat(), skipped, signals_files, ..loaded })
+            }
+            // Reading or validation failed. The diagnostics about files come first, and then those about their content.
+            (Ok(mut diagnostics) | Err(Diagnostics { mut diagnostics }), loaded) => {
+                if let Some(Err(invalid)) = loaded {
+                    diagnostics.extend(invalid.diagnostics);
+                }
+                Err(Diagnostics { diagnostics })
+            }
         }
     }
 }

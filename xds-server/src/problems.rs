@@ -47,8 +47,40 @@ pub(crate) struct SlowChecks {
     pub(crate) lines: Vec<Condition>,
 }
 
+/// Everything on which a comparison of the configuration directory depends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Compared {
+    pub(crate) files: [u8; 32],
+    pub(crate) active_revision: Revision,
+    pub(crate) active_policy: [u8; 32],
+}
+
+/// The last comparison of the configuration directory. Parsing a large one takes seconds.
+#[derive(Default)]
+pub(crate) struct LastComparison(Mutex<Option<(Compared, Option<Revision>)>>);
+
+impl LastComparison {
+    /// Calls `compare` unless its result is known. An error is not kept, because the policy may only have timed out.
+    pub(crate) fn reuse_or(
+        &self,
+        compared: Compared,
+        compare: impl FnOnce() -> Result<Option<Revision>, String>,
+    ) -> Result<Option<Revision>, String> {
+        let last = *lock(&self.0);
+        if let Some((known, other)) = last
+            && known == compared
+        {
+            return Ok(other);
+        }
+        let other = compare()?;
+        *lock(&self.0) = Some((compared, other));
+        Ok(other)
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct CurrentProblems {
+    pub(crate) last_comparison: LastComparison,
     /// Held during a round, so that many requests cause only one.
     pub(crate) round_lock: Arc<tokio::sync::Mutex<()>>,
     round: Mutex<Option<Round>>,
@@ -131,6 +163,18 @@ mod tests {
         assert_eq!(starts(&["a", "b"], 2), [1, 2]);
         assert_eq!(starts(&["b"], 3), [2]);
         assert_eq!(starts(&["a", "b"], 4), [4, 2]);
+    }
+
+    #[test]
+    fn directory_is_compared_again_only_after_a_change_or_an_error() {
+        let last = LastComparison::default();
+        let compared = Compared { files: [1; 32], active_revision: Revision::default(), active_policy: [1; 32] };
+        let fail = || Err("compared".to_owned());
+        assert!(last.reuse_or(compared, fail).is_err());
+        assert_eq!(last.reuse_or(compared, || Ok(None)), Ok(None));
+        assert_eq!(last.reuse_or(compared, fail), Ok(None));
+        assert!(last.reuse_or(Compared { files: [2; 32], ..compared }, fail).is_err());
+        assert!(last.reuse_or(Compared { active_policy: [2; 32], ..compared }, fail).is_err());
     }
 
     #[test]

@@ -249,11 +249,28 @@ pub(crate) fn differs(
     active_revision: Revision,
     active_policy: &Bundle,
 ) -> Option<String> {
-    let dir = dir.display();
-    let other = match from_dir {
+    describe_difference(dir, compare(from_dir, active_revision, active_policy), active_revision)
+}
+
+/// Like [`other_revision`], for files that may not have loaded.
+pub(crate) fn compare(
+    from_dir: Result<Loaded, impl Display>,
+    active_revision: Revision,
+    active_policy: &Bundle,
+) -> Result<Option<Revision>, String> {
+    match from_dir {
         Ok(from_dir) => other_revision(from_dir, active_revision, active_policy),
         Err(errors) => Err(errors.to_string().trim_end().replace('\n', ", ")),
-    };
+    }
+}
+
+/// Puts the result of [`compare`] into words.
+pub(crate) fn describe_difference(
+    dir: &Path,
+    other: Result<Option<Revision>, String>,
+    active_revision: Revision,
+) -> Option<String> {
+    let dir = dir.display();
     match other {
         Ok(None) => None,
         Ok(Some(revision)) => {

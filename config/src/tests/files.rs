@@ -115,3 +115,13 @@ fn refused_file_is_not_reported_as_a_missing_configuration() {
         assert!(errors.to_string().contains("too large"), "{errors}");
     }
 }
+
+#[test]
+fn digest_follows_the_names_and_texts_of_readable_files() {
+    let digest = |name: &str, bytes: &[u8]| crate::ConfigFiles::read(directory(&[(name, bytes)]).path()).digest();
+    let first = digest("a.yaml", b"# one").unwrap();
+    assert_eq!(digest("a.yaml", b"# one").unwrap(), first);
+    assert_ne!(digest("a.yaml", b"# two").unwrap(), first);
+    assert_ne!(digest("b.yaml", b"# one").unwrap(), first);
+    assert_eq!(digest("a.yaml", &[0xff]), None);
+}

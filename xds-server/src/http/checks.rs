@@ -3,11 +3,14 @@
 use super::auth::Caller;
 use super::{JsonResult, Shared, render, tokens};
 use crate::app::App;
+use crate::problems::Compared;
 use crate::start;
 use axum::Json;
+use std::sync::Arc;
 use tidegate_api as api;
 use tidegate_conditions::checks::{CheckInputs, of_fleet, view};
 use tidegate_conditions::outages;
+use tidegate_config::ConfigFiles;
 use tidegate_controller::Model;
 use tidegate_domain::{Health, Subject};
 use tidegate_planner::health::unhandled_losses;
@@ -53,12 +56,19 @@ pub(super) fn inputs(app: &App, model: &Model, readiness: &api::Readiness, direc
     }
 }
 
-/// Compares the configuration directory with the active configuration. Runs on each request because either may have
-/// changed.
+/// Compares the configuration directory with the active configuration. Each call reads the files, but parses them only
+/// if either side has changed.
 pub(super) async fn directory(app: &App, model: &Model) -> Option<String> {
     let dir = app.flags.config.clone()?;
     let revision = model.fleet.revision;
     let policy = model.bundle.clone();
-    let compare = move || start::differs(&dir, tidegate_config::load_dir(&dir), revision, &policy);
+    let problems = Arc::clone(&app.problems);
+    let compare = move || {
+        let files = ConfigFiles::read(&dir);
+        let Some(digest) = files.digest() else { return start::differs(&dir, files.load(), revision, &policy) };
+        let compared = Compared { files: digest, active_revision: revision, active_policy: policy.hash() };
+        let other = problems.last_comparison.reuse_or(compared, || start::compare(files.load(), revision, &policy));
+        start::describe_difference(&dir, other, revision)
+    };
     tokio::task::spawn_blocking(compare).await.unwrap_or_else(|error| Some(format!("comparison failed: {error}")))
 }
