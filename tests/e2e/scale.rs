@@ -40,7 +40,10 @@ async fn start_and_run(test: impl AsyncFnOnce(&mut LargeFleet) -> Result<()>) ->
 #[test]
 fn lost_provider_fails_over_and_returns_and_its_decisions_replay() -> Result<()> {
     with_fleet(async |fleet: &mut LargeFleet| -> Result<()> {
+        let before = fleet.envoy_work().await?;
         let failover = fleet.lose_provider(0).await?;
+        let after = fleet.envoy_work().await?;
+        ensure!(after.assignments >= before.assignments + SIZE.services, "Envoy went from {before:?} to {after:?}");
         fleet.restore_provider(0).await?;
         let replayed = fleet.replay_decisions().await?;
         ensure!(replayed.contains(&failover.generation), "{failover} is not among {replayed:?}");

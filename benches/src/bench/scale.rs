@@ -5,8 +5,13 @@
 //! take ten each. Six probers use the default HTTP check and a `probeBudget` of 400. The first sweep is still running
 //! during the measurements.
 //!
-//! The idle time begins just after the start. Most of the journal's bytes are the results that the first sweep has
-//! added since the previous decision.
+//! The idle time begins soon after the start. Readiness runs, and a client makes the requests of a console that shows
+//! the overview.
+//!
+//! `provider-lost.envoy` is Envoy's share: from the plan's first delivery until Envoy's acknowledgement.
+//! `provider-lost.without-envoy` ends when all others have acknowledged.
+//!
+//! Most of the journal's bytes are the results that the first sweep has added since the previous decision.
 //!
 //! Each outage prints the times of its verdict, decision and acknowledgements. Afterwards, requests without retries
 //! check that both proxies avoid what died. `--only ROW` selects rows, `--runs N` sets the number of outages,
@@ -54,7 +59,10 @@ const GROWTH: usize = 10;
 const PROBE_BUDGET: u32 = 400;
 /// The default of a health check.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-const IDLE_TIME: Duration = Duration::from_secs(15);
+/// Long enough to include the checks that run once a minute.
+const IDLE_TIME: Duration = Duration::from_secs(60);
+/// The first request for problems makes the server parse its configuration directory, once. This time is not measured.
+const CONSOLE_WARM_UP: Duration = Duration::from_secs(15);
 /// Time for the server to store the events that follow a decision, such as its acknowledgement.
 const JOURNAL_DELAY: Duration = Duration::from_secs(1);
 const CONFIG_CHECK_ROUNDS: usize = 3;
@@ -107,6 +115,8 @@ fn label(size: FleetSize) -> String {
 #[derive(Default)]
 struct Samples {
     provider_lost_ms: Vec<f64>,
+    envoy_share_ms: Vec<f64>,
+    without_envoy_ms: Vec<f64>,
     endpoint_lost_ms: Vec<f64>,
     /// After each step.
     memory_mib: Vec<f64>,
@@ -118,14 +128,16 @@ impl Samples {
     /// The selected rows that need no second fleet, with `suffix` after each ID.
     fn rows(&self, options: &BenchOptions, suffix: &str) -> Vec<BenchRow> {
         let mut rows = Vec::new();
-        for (id, samples, unit) in [
-            (PROVIDER_LOST, &self.provider_lost_ms, "ms"),
-            (ENDPOINT_LOST, &self.endpoint_lost_ms, "ms"),
-            (SERVER_MEMORY, &self.memory_mib, "MiB"),
-            (SERVER_IDLE_CPU, &self.idle_percent, "%"),
+        for (id, part, samples, unit) in [
+            (PROVIDER_LOST, "", &self.provider_lost_ms, "ms"),
+            (PROVIDER_LOST, ".envoy", &self.envoy_share_ms, "ms"),
+            (PROVIDER_LOST, ".without-envoy", &self.without_envoy_ms, "ms"),
+            (ENDPOINT_LOST, "", &self.endpoint_lost_ms, "ms"),
+            (SERVER_MEMORY, "", &self.memory_mib, "MiB"),
+            (SERVER_IDLE_CPU, "", &self.idle_percent, "%"),
         ] {
             if options.includes(id) {
-                rows.push(row(format!("{id}{suffix}"), samples.clone(), unit, None));
+                rows.push(row(format!("{id}{part}{suffix}"), samples.clone(), unit, None));
             }
         }
         rows
@@ -203,9 +215,11 @@ impl FleetRun<'_> {
     }
 
     async fn idle(&mut self) -> Result<()> {
+        self.fleet.show_console(CONSOLE_WARM_UP).await?;
+        self.timeline.always("  measuring the idle server");
         let begun = Instant::now();
         let before = self.fleet.server.cpu_seconds()?;
-        sleep(IDLE_TIME).await;
+        self.fleet.show_console(IDLE_TIME).await?;
         let percent = (self.fleet.server.cpu_seconds()? - before) / begun.elapsed().as_secs_f64() * 100.0;
         self.timeline.always(&format!("  idle, the server takes {percent:.1}% of a core"));
         self.samples.idle_percent.push(percent);
@@ -239,9 +253,19 @@ impl FleetRun<'_> {
         self.fleet.settle().await?;
         for run in 0..runs {
             let provider = run % PROVIDERS.len();
+            let before = self.fleet.envoy_work().await?;
             let times = self.fleet.lose_provider(provider).await?;
             self.timeline.always(&format!("  provider {} lost: {times}", PROVIDERS[provider]));
+            let after = self.fleet.envoy_work().await?;
+            self.timeline.always(&format!(
+                "    Envoy applied {} assignments, received {} bytes and used {:.2} s of CPU",
+                after.assignments - before.assignments,
+                after.xds_bytes - before.xds_bytes,
+                after.cpu_seconds - before.cpu_seconds
+            ));
             self.samples.provider_lost_ms.push(times.all_acked_ms as f64);
+            self.samples.envoy_share_ms.push(times.envoy_share_ms() as f64);
+            self.samples.without_envoy_ms.push(times.without_envoy_ms() as f64);
             self.record_memory()?;
             if run + 1 < runs {
                 self.fleet.restore_provider(provider).await?;

@@ -3,6 +3,7 @@
 
 mod assignments;
 mod backends;
+mod console;
 mod layout;
 mod processes;
 mod requests;
@@ -60,6 +61,16 @@ impl Endpoint {
     }
 }
 
+/// The work that Envoy has done since its start.
+#[derive(Debug, Clone, Copy)]
+pub struct EnvoyWork {
+    pub cpu_seconds: f64,
+    /// The endpoint assignments that it has applied.
+    pub assignments: usize,
+    /// The bytes that it has received over xDS.
+    pub xds_bytes: usize,
+}
+
 /// A running fleet. Its providers are numbered from 0 to 2, and its services from 0.
 #[derive(Debug)]
 pub struct LargeFleet {
@@ -67,7 +78,8 @@ pub struct LargeFleet {
     pub api: ApiClient,
     /// The running probers, by name.
     probers: BTreeMap<String, Process>,
-    proxies: Vec<Process>,
+    /// The edge and Envoy.
+    proxies: [Process; 2],
     subscribers: Subscribers,
     backends: Backends,
     client: Client,
@@ -99,7 +111,7 @@ impl LargeFleet {
         let events = Arc::new(EventLog::create(&paths.file("server.jsonl"), Vec::new())?);
         let mut event_stream = JoinSet::new();
         event_stream.spawn(api.clone().follow(Arc::clone(&events)));
-        let proxies = vec![testbed.spawn(&processes::edge(paths, &layout)?)?, testbed.spawn(&envoy)?];
+        let proxies = [testbed.spawn(&processes::edge(paths, &layout)?)?, testbed.spawn(&envoy)?];
 
         let mut fleet = Self {
             server,
@@ -148,6 +160,20 @@ impl LargeFleet {
         ensure!(acked == expected, "{acked} of {expected} proxies and subscribers have the plan");
         ensure!(status.generation == earlier_generation, "the plan still changes: {:?}", status.decision);
         self.check_providers_in_use().await
+    }
+
+    /// Makes the requests of an open console for `duration`. The fleet follows the event stream in any case.
+    pub async fn show_console(&self, duration: Duration) -> Result<()> {
+        console::show_overview(&self.api, duration).await
+    }
+
+    pub async fn envoy_work(&self) -> Result<EnvoyWork> {
+        let [_, envoy] = &self.proxies;
+        Ok(EnvoyWork {
+            cpu_seconds: envoy.cpu_seconds()?,
+            assignments: self.client.envoy_sum(self.layout.envoy, processes::ASSIGNMENTS_APPLIED).await?,
+            xds_bytes: self.client.envoy_sum(self.layout.envoy, processes::XDS_BYTES).await?,
+        })
     }
 
     fn log_tails(&self) -> String {

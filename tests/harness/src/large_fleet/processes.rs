@@ -8,6 +8,10 @@ use anyhow::{Context, Result};
 use serde_json::json;
 use std::net::SocketAddr;
 
+/// The ends of the names of Envoy's statistics.
+pub(super) const ASSIGNMENTS_APPLIED: &str = "/all.update_success";
+pub(super) const XDS_BYTES: &str = "tidegate_ads.upstream_cx_rx_bytes_total";
+
 /// A prober that fetches its targets from `server`.
 pub(super) fn prober(paths: &Paths, secrets: &Secrets, prober: &Prober, server: SocketAddr) -> Result<ProcessSpec> {
     let args = vec![
@@ -49,6 +53,8 @@ pub(super) async fn envoy(paths: &Paths, layout: &Layout) -> Result<ProcessSpec>
     // Those of its managers stay, because Envoy reads some of them itself.
     let kept = json!({"inclusion_list": {"patterns": [
         {"suffix": "membership_total"},
+        {"suffix": ASSIGNMENTS_APPLIED},
+        {"suffix": XDS_BYTES},
         {"prefix": "cluster_manager."},
         {"prefix": "listener_manager."},
         {"prefix": "server."},

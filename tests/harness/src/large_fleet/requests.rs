@@ -1,7 +1,7 @@
 //! Requests through a large fleet's real proxies.
 
 use super::layout::{self, Proxy};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -62,9 +62,19 @@ impl Client {
 
     /// The number of endpoints that Envoy has for a service, including those that it has ejected.
     pub(super) async fn envoy_hosts(&self, envoy: Proxy, service: usize) -> Result<usize> {
-        let url = format!("http://{}/stats?filter={}.membership_total", envoy.admin, layout::cluster(service));
-        let line = self.http.get(url).send().await?.text().await?;
-        let (_, count) = line.trim().rsplit_once(' ').context("Envoy does not have the service")?;
-        Ok(count.parse()?)
+        self.envoy_sum(envoy, &format!("{}.membership_total", layout::cluster(service))).await
+    }
+
+    /// The sum of Envoy's statistics whose names contain `name`. Fails if there is none.
+    pub(super) async fn envoy_sum(&self, envoy: Proxy, name: &str) -> Result<usize> {
+        let url = format!("http://{}/stats?filter={name}", envoy.admin);
+        let page = self.http.get(url).send().await?.text().await?;
+        ensure!(!page.trim().is_empty(), "Envoy has no statistic {name}");
+        let mut sum = 0;
+        for line in page.trim().lines() {
+            let (_, value) = line.rsplit_once(' ').with_context(|| format!("`{line}` is not a statistic"))?;
+            sum += value.parse::<usize>()?;
+        }
+        Ok(sum)
     }
 }

@@ -35,6 +35,20 @@ pub struct FailoverTimes {
     pub all_acked_ms: i64,
 }
 
+impl FailoverTimes {
+    /// The time from the generation's first delivery until Envoy's acknowledgement.
+    #[must_use]
+    pub fn envoy_share_ms(&self) -> i64 {
+        (self.envoy_ms - self.published_ms).max(0)
+    }
+
+    /// The time at which the edge and every subscriber had acknowledged.
+    #[must_use]
+    pub fn without_envoy_ms(&self) -> i64 {
+        self.edge_ms.max(self.subscribers_ms)
+    }
+}
+
 impl fmt::Display for FailoverTimes {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.verdict_ms {
