@@ -16,6 +16,7 @@
 //! - `cells`: partitions between cells, and the takeover of a lock.
 //! - `dns`: moving clients off a dead or drained edge, and `dns-server` compared with gdnsd.
 //! - `readiness`: predictions compared with the losses that they predict, a drill, and the residency report.
+//! - `soak`: growth of memory and descriptors in 90 minutes of load and everyday trouble.
 //!
 //! `failover` compares Tidegate with a static Envoy. Only the two proxies with its location and classes are compared,
 //! and requests in flight at the fault are left out.
@@ -51,6 +52,7 @@ mod outlive;
 mod promotion;
 mod readiness;
 mod scale;
+mod soak;
 mod testbed;
 mod xds;
 
@@ -82,7 +84,7 @@ const BENCH_SCENARIOS: [&str; 6] =
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct BenchOptions {
     /// `failover`, `stories`, `latency`, `outlive`, `promotion`, `mysql`, `chaos`, `detection`, `kubernetes`, `edge`,
-    /// `xds`, `scale`, `cells`, `dns`, `readiness`, `batch` or `everyday`.
+    /// `xds`, `scale`, `cells`, `dns`, `readiness`, `batch`, `everyday` or `soak`.
     name: String,
     /// Number of repetitions. `failover` and `stories`: runs per scenario (default 20 and 3). `detection`: kills per
     /// loss rate (12). `outlive`: provider outages, rotating through four failure modes (20). `promotion`: instance
@@ -95,7 +97,8 @@ pub(crate) struct BenchOptions {
     runs: Option<u32>,
     /// Keep each run's raw files in a subdirectory of this one, for `verify-run`. `chaos` keeps the logs of failed
     /// rounds here, or else in the temporary directory. `scale` keeps its fleets and the processes' logs here.
-    /// `everyday` keeps its episodes here, and does not play those again that it finds.
+    /// `everyday` keeps its episodes here, and does not play those again that it finds. `soak` keeps its samples
+    /// and logs here, or else in the temporary directory.
     #[arg(long)]
     runs_dir: Option<PathBuf>,
     /// Write the results to this file as JSON.
@@ -171,19 +174,25 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
     let has_scale_flags = options.endpoints.is_some() || options.go_peer.is_some();
     ensure!(!has_scale_flags || options.name == "scale", "`--endpoints` and `--go-peer` only apply to `bench scale`");
     let is_chaos = options.name == "chaos";
-    ensure!(!options.chaos.are_set() || is_chaos, "`--duration` and `--engine` only apply to `bench chaos`");
+    ensure!(!options.chaos.are_set() || is_chaos, "`--engine` and `--kind` only apply to `bench chaos`");
+    let is_timed = is_chaos || options.name == "soak";
+    ensure!(options.chaos.duration.is_none() || is_timed, "`--duration` only applies to `bench chaos` and `soak`");
     let is_readiness = options.name == "readiness";
-    let is_seeded = is_chaos || is_readiness || options.name == "everyday";
+    let is_seeded = is_timed || is_readiness || options.name == "everyday";
     ensure!(
         options.chaos.seed.is_none() || is_seeded,
-        "`--seed` only applies to `bench chaos`, `readiness` and `everyday`"
+        "`--seed` only applies to `bench chaos`, `soak`, `readiness` and `everyday`"
     );
     ensure!(options.report_times.is_none() || is_readiness, "`--report-times` only applies to `bench readiness`");
     ensure!(options.runs.is_none() || !is_readiness, "`--runs` does not apply to `bench readiness`: use `--seed`");
     let readiness_parts = readiness::parts();
     let everyday_parts = everyday::parts();
     let everyday_parts: Vec<&str> = everyday_parts.iter().map(String::as_str).collect();
-    ensure!(options.runs.is_none() || !is_chaos, "`--runs` does not apply to `bench chaos`: use `--duration`");
+    ensure!(
+        options.runs.is_none() || !is_timed,
+        "`--runs` does not apply to `bench {}`: use `--duration`",
+        options.name
+    );
     for part in &options.parts {
         let known: &[&str] = match options.name.as_str() {
             "outlive" => &outlive::PARTS,
@@ -205,7 +214,10 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
         return detection::bench(&options).await;
     }
     let is_resized = options.endpoints.is_some_and(|count| count != scale::ENDPOINTS);
-    let targets = if is_resized { BTreeMap::new() } else { read_targets(&options.targets, &options.name)? };
+    let mut targets = if is_resized { BTreeMap::new() } else { read_targets(&options.targets, &options.name)? };
+    if options.name == "soak" {
+        targets.retain(|id, _| soak::is_judged(id, &options));
+    }
     let mut runner = BenchRunner::new(&options);
     let measured = match options.name.as_str() {
         "failover" => {
@@ -234,6 +246,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
         "edge" => edge::run(&mut runner, &options).await?,
         "xds" => xds::run(&mut runner, &options).await?,
         "scale" => scale::run(&mut runner, &options).await?,
+        "soak" => Box::pin(soak::run(&mut runner, &options)).await?,
         "cells" => cells::run(&mut runner, &options).await?,
         "dns" => dns::run(&mut runner, &options).await?,
         "readiness" => readiness::run(&mut runner, &options).await?,

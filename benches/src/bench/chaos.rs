@@ -48,12 +48,13 @@ const EPISODES: usize = 3;
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct ChaosOptions {
     /// Seed of the first round of `chaos` or episode of `everyday`. Each further one takes the next number. Also the
-    /// seed of `readiness`. Random by default.
+    /// seed of `readiness` and `soak`. Random by default.
     #[arg(long)]
     pub(super) seed: Option<u64>,
-    /// How long `chaos` starts new rounds on each engine and kind (default 30m). With `0s`, it plays one.
+    /// How long `chaos` starts new rounds on each engine and kind (default 30m). With `0s`, it plays one. Also the
+    /// length of `soak` (default 90m, at least 4m).
     #[arg(long, value_parser = tidegate_process::duration::parse)]
-    duration: Option<Duration>,
+    pub(super) duration: Option<Duration>,
     /// Run `chaos` on this engine only.
     #[arg(long)]
     engine: Option<Engine>,
@@ -65,7 +66,7 @@ pub(super) struct ChaosOptions {
 impl ChaosOptions {
     /// Whether a flag is set that no other benchmark takes.
     pub(super) fn are_set(&self) -> bool {
-        self.duration.is_some() || self.engine.is_some() || self.kind.is_some()
+        self.engine.is_some() || self.kind.is_some()
     }
 }
 

@@ -44,6 +44,12 @@ impl BaseTestbed {
         Ok(Self { network: Arc::new(network), loopback_reason, slot: Arc::new(slot), paths })
     }
 
+    /// A testbed on the same network, with another working directory.
+    pub(crate) fn share(&self, paths: Paths) -> Self {
+        let loopback_reason = self.loopback_reason.clone();
+        Self { network: Arc::clone(&self.network), loopback_reason, slot: Arc::clone(&self.slot), paths }
+    }
+
     /// Starts a process at its site.
     pub fn spawn(&self, spec: &ProcessSpec) -> Result<Process> {
         spec.start(&self.network, &self.slot)

@@ -122,6 +122,11 @@ impl Member {
         processes(&self.data())
     }
 
+    /// Its agent and its watchdog, if they were started.
+    pub(crate) fn agent_processes(&self) -> impl Iterator<Item = &Process> {
+        self.agent_process.iter().chain(&self.watchdog_process)
+    }
+
     /// Connects as superuser to PostgreSQL's socket, bypassing the gate.
     pub async fn superuser(&self) -> Result<Client> {
         connect(Config::new().host_path(self.file("run"))).await

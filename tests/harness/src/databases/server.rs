@@ -24,7 +24,7 @@ pub struct Server {
     /// More flags, applied at the next start.
     pub flags: Vec<String>,
     /// Value of `--store`, applied at the next start.
-    pub(super) store: String,
+    pub(crate) store: String,
     gossip: SocketAddr,
     secrets: Secrets,
     process: Option<Process>,
@@ -65,7 +65,16 @@ impl Server {
         self.process.iter().for_each(|process| process.signal_if_running(signal));
     }
 
-    pub(super) fn coordinator_flags(&self) -> Vec<String> {
+    /// Moves a new certificate into place, and returns its PEM.
+    pub(crate) async fn renew_certificate(&self) -> Result<String> {
+        let new = self.testbed.paths.file(&format!("{}.new", self.name));
+        certificate(&self.testbed, "server", &self.name, Host::Control, &new).await?;
+        let pem = std::fs::read_to_string(&new)?;
+        std::fs::rename(&new, new.with_extension("pem"))?;
+        Ok(pem)
+    }
+
+    pub(crate) fn coordinator_flags(&self) -> Vec<String> {
         let paths = &self.testbed.paths;
         let mut all = flags(&[
             ("--databases", &paths.work.display()),

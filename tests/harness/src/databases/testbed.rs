@@ -46,7 +46,7 @@ impl Host {
     }
 
     /// The host's namespace and the last octet of its address.
-    pub(super) fn site(self) -> (String, u8) {
+    pub(crate) fn site(self) -> (String, u8) {
         match self {
             Self::Member(i) => (format!("member-{i}"), 10 + i as u8),
             Self::Store(i) => (format!("store-{i}"), 20 + i as u8),
@@ -93,13 +93,28 @@ impl DatabaseTestbed {
         Self::open(Interconnect::Relay { delays, loss_bps: 0, seed: 0 })
     }
 
+    /// Creates a testbed on the network of `other`, which must have [`Self::sites`].
+    pub(crate) fn beside(other: &BaseTestbed) -> Result<Arc<Self>> {
+        Ok(Self::around(other.share(Self::temporary_paths()?)))
+    }
+
+    pub(crate) fn sites() -> Vec<Site> {
+        Host::all().map(Host::site).map(|(name, octet)| (name, vec![octet])).collect()
+    }
+
     fn open(interconnect: Interconnect) -> Result<Arc<Self>> {
-        let sites: Vec<Site> = Host::all().map(Host::site).map(|(name, octet)| (name, vec![octet])).collect();
+        BaseTestbed::open_in(Self::temporary_paths()?, &Self::sites(), interconnect).map(Self::around)
+    }
+
+    fn around(testbed: BaseTestbed) -> Arc<Self> {
+        Arc::new(Self { testbed, next_port: AtomicU16::new(PORTS.start) })
+    }
+
+    fn temporary_paths() -> Result<Paths> {
         // Avoid TMPDIR, which may be inaccessible to the PostgreSQL user or too long for a socket path.
         let folder = tempfile::Builder::new().prefix("tidegate-").tempdir_in("/tmp")?;
         chown_to_postgres(folder.path())?;
-        let testbed = BaseTestbed::open_in(Paths::temporary(folder)?, &sites, interconnect)?;
-        Ok(Arc::new(Self { testbed, next_port: AtomicU16::new(PORTS.start) }))
+        Paths::temporary(folder)
     }
 
     /// The working directory, writable by the PostgreSQL user.

@@ -10,6 +10,7 @@ mod episodes;
 mod faults;
 mod fleet;
 mod processes;
+pub mod soak;
 mod users;
 
 pub use cases::{LossOutcome, drill_lockout, false_alarms, lose_cloud_after, useless_edge};

@@ -171,7 +171,7 @@ impl EventKind {
     }
 
     /// How long it may last. For an event that takes its own time, this only bounds the start of the second event.
-    fn seconds(self) -> RangeInclusive<u64> {
+    pub(super) fn seconds(self) -> RangeInclusive<u64> {
         match self {
             Self::StalledProxy | Self::ProxyRestart => 1..=3,
             Self::Blip | Self::BlipEverywhere | Self::ServerRestart | Self::AgentRestart => 1..=10,

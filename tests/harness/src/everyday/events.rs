@@ -42,13 +42,13 @@ async fn play_event(side: &Side<'_>, event: &Event) -> Result<()> {
         EventKind::BlueGreen => blue_green(side).await?,
         EventKind::ReplacedPod => match &side.namespace {
             Some(namespace) => namespace.evict_pods().await?,
-            None => replace(side, first_backend(side)?, duration.saturating_sub(LAME_DUCK)).await,
+            None => replace(&side.application, first_backend(side)?, duration.saturating_sub(LAME_DUCK)).await,
         },
         EventKind::BrokenSideService => {
             side.namespace.as_ref().context("only pods have side services")?.break_ads().await?
         }
         EventKind::HungBackend => inject(Scope::Backend(first_backend(side)?.address), &[Symptom::Hangs]),
-        EventKind::CrashLoop => crash_loop(side, first_backend(side)?, end).await,
+        EventKind::CrashLoop => crash_loop(&side.application, first_backend(side)?, end).await,
         EventKind::StalledProxy => side.stall_proxy(duration).await?,
         EventKind::BadConfiguration => misconfigure(side, duration).await?,
         EventKind::Drain => match &side.balancer {
@@ -95,10 +95,10 @@ fn first_backend(side: &Side<'_>) -> Result<Backend> {
 }
 
 /// Stops a backend gracefully, and starts its successor at the same address after `downtime`.
-async fn replace(side: &Side<'_>, backend: Backend, downtime: Duration) {
-    let _leaving = side.application.inject(Scope::Backend(backend.address), UNHEALTHY);
+pub(super) async fn replace(application: &Application, backend: Backend, downtime: Duration) {
+    let _leaving = application.inject(Scope::Backend(backend.address), UNHEALTHY);
     sleep(LAME_DUCK).await;
-    let _stopped = side.application.inject(Scope::Backend(backend.address), Symptom::Refuses);
+    let _stopped = application.inject(Scope::Backend(backend.address), Symptom::Refuses);
     sleep(downtime).await;
 }
 
@@ -106,18 +106,23 @@ async fn rolling_deploy(side: &Side<'_>) -> Result<()> {
     if let Some(namespace) = &side.namespace {
         return namespace.roll().await;
     }
-    for (i, backend) in side.application.backends_in(Cloud::Preferred).into_iter().enumerate() {
-        if i > 0 {
-            sleep(PAUSE).await;
-        }
-        replace(side, backend, RESTART).await;
-    }
+    replace_each(&side.application).await;
     Ok(())
 }
 
-async fn crash_loop(side: &Side<'_>, backend: Backend, end: Instant) {
+/// Replaces the preferred cloud's backends in turn.
+pub(super) async fn replace_each(application: &Application) {
+    for (i, backend) in application.backends_in(Cloud::Preferred).into_iter().enumerate() {
+        if i > 0 {
+            sleep(PAUSE).await;
+        }
+        replace(application, backend, RESTART).await;
+    }
+}
+
+pub(super) async fn crash_loop(application: &Application, backend: Backend, end: Instant) {
     while Instant::now() + RESTART <= end {
-        let crashed = side.application.inject(Scope::Backend(backend.address), Symptom::Refuses);
+        let crashed = application.inject(Scope::Backend(backend.address), Symptom::Refuses);
         sleep(RESTART).await;
         drop(crashed);
         sleep_until(end.min(Instant::now() + PAUSE)).await;

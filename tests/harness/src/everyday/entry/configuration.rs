@@ -1,5 +1,6 @@
 //! The fleet's addresses and files: what `tidegate init` writes, with the edges and the name of the DNS guide.
 
+use crate::databases::{DatabaseTestbed, Host};
 use crate::dns::{DnsProgram, ZONE, hierarchy, host_of, name_of};
 use crate::everyday::application::Backend;
 use crate::everyday::episode::{Cloud, Proxy};
@@ -20,6 +21,9 @@ pub(super) const PLAIN_PORT: u16 = 8080;
 pub(super) const GOSSIP_PORT: u16 = 7946;
 pub(super) const CA_FILE: &str = "users-ca.pem";
 pub(super) const CERTIFICATE_FILE: &str = "edge.pem";
+/// Last octets of addresses. Those of a database's hosts are lower.
+const FIRST_EDGE: u8 = 110;
+const FIRST_PROBER: u8 = 120;
 /// The third site has no backends.
 pub(super) const OUTSIDE: Cloud = Cloud::Forbidden;
 pub(super) const CLOUDS: [Cloud; 3] = [Cloud::Preferred, Cloud::Standby, OUTSIDE];
@@ -42,6 +46,8 @@ pub enum Setup {
     AcceptedGap,
     /// The fleet starts with the programs of an earlier release, from this directory.
     Released(PathBuf),
+    /// Three servers, room for a database, and two edges in use, of which the second is an Envoy. Only the soak starts it.
+    Soak,
 }
 
 #[derive(Debug, Clone)]
@@ -64,15 +70,29 @@ impl EntryOptions {
         self.proxy == Proxy::Haproxy || self.setup == Setup::PollingProvider
     }
 
+    pub(super) fn proxy_in(&self, cloud: Cloud) -> Proxy {
+        if self.setup == Setup::Soak && cloud == Cloud::Standby { Proxy::Envoy } else { self.proxy }
+    }
+
     /// With cells, the first is that of the preferred cloud.
     pub(super) fn servers(&self, network: &Network) -> Vec<ServerAddresses> {
-        let count = if self.setup == Setup::Cells { 2 } else { 1 };
+        let count = match self.setup {
+            Setup::Soak => 3,
+            Setup::Cells => 2,
+            _ => 1,
+        };
+        let (site, octet) = match self.setup {
+            // The database issues the servers' certificates for this host.
+            Setup::Soak => Host::Control.site(),
+            _ => (OUTSIDE.provider().to_owned(), FIRST_PROBER + OUTSIDE as u8),
+        };
+        let address = |port: u16| SocketAddr::from((network.address(octet), port));
         let server = |number: u16| ServerAddresses {
             name: format!("server-{number}"),
-            site: OUTSIDE.provider().to_owned(),
-            api: prober_address(network, OUTSIDE, 8400 + 10 * number),
-            ads: prober_address(network, OUTSIDE, 8401 + 10 * number),
-            gossip: prober_address(network, OUTSIDE, 8402 + 10 * number),
+            site: site.clone(),
+            api: address(8400 + 10 * number),
+            ads: address(8401 + 10 * number),
+            gossip: address(8402 + 10 * number),
         };
         (0..count).map(server).collect()
     }
@@ -86,19 +106,22 @@ pub(super) fn edge_site(cloud: Cloud) -> String {
     format!("{}/edge", cloud.provider())
 }
 
-pub(super) fn sites() -> Vec<Site> {
+pub(super) fn sites(setup: &Setup) -> Vec<Site> {
     let mut sites = hierarchy::sites();
-    sites.extend(CLOUDS.map(|cloud| (cloud.provider().to_owned(), vec![20 + cloud as u8])));
-    sites.extend(Cloud::PERMITTED.map(|cloud| (edge_site(cloud), vec![10 + cloud as u8])));
+    sites.extend(CLOUDS.map(|cloud| (cloud.provider().to_owned(), vec![FIRST_PROBER + cloud as u8])));
+    sites.extend(Cloud::PERMITTED.map(|cloud| (edge_site(cloud), vec![FIRST_EDGE + cloud as u8])));
+    if *setup == Setup::Soak {
+        sites.extend(DatabaseTestbed::sites());
+    }
     sites
 }
 
 pub(super) fn edge_address(network: &Network, cloud: Cloud, port: u16) -> SocketAddr {
-    (network.address(10 + cloud as u8), port).into()
+    (network.address(FIRST_EDGE + cloud as u8), port).into()
 }
 
 pub(super) fn prober_address(network: &Network, cloud: Cloud, port: u16) -> SocketAddr {
-    (network.address(20 + cloud as u8), port).into()
+    (network.address(FIRST_PROBER + cloud as u8), port).into()
 }
 
 pub(super) fn name_servers(network: &Network) -> Vec<hierarchy::NameServer> {
@@ -154,8 +177,11 @@ pub(super) async fn write(
     Ok(std::fs::write(paths.file(&name), text)?)
 }
 
+pub(super) fn endpoint(backend: &Backend) -> Value {
+    json!({"region": backend.cloud.region(), "host": backend.address.ip(), "port": backend.address.port()})
+}
+
 fn edit_service(service: &mut Value, testbed: &BaseTestbed, options: &EntryOptions, backends: &[Backend]) {
-    let endpoint = |backend: &Backend| json!({"region": backend.cloud.region(), "host": backend.address.ip(), "port": backend.address.port()});
     service["endpoints"] = backends.iter().map(endpoint).collect();
     service["domains"] = json!([host_of(LABEL)]);
     // All edges get the same path, and each runs in a directory of its own.
@@ -182,7 +208,7 @@ fn other_documents(testbed: &BaseTestbed, options: &EntryOptions) -> Result<Vec<
     let network = &testbed.network;
     let [first, second] = Cloud::PERMITTED.map(group);
     let groups = match options.setup {
-        Setup::BothActive => json!([{ &first: 1, &second: 1 }]),
+        Setup::BothActive | Setup::Soak => json!([{ &first: 1, &second: 1 }]),
         _ => json!([{ &first: 1 }, { &second: 1 }]),
     };
     let mut name = json!({"host": host_of(LABEL), "ttl": format!("{}s", options.ttl.as_secs()), "groups": groups});
@@ -208,7 +234,12 @@ fn other_documents(testbed: &BaseTestbed, options: &EntryOptions) -> Result<Vec<
         documents.push(document("Rules", "default", &json!({ "settle": format!("{}s", settle.as_secs()) })));
     }
     if options.setup != Setup::Cells {
-        documents.push(document("ControlPlane", "control-plane", &json!({ "servers": [OUTSIDE.region()] })));
+        let regions = vec![OUTSIDE.region(); options.servers(network).len()];
+        let mut spec = json!({ "servers": regions });
+        if options.setup == Setup::Soak {
+            spec["store"] = json!([OUTSIDE.region()]);
+        }
+        documents.push(document("ControlPlane", "control-plane", &spec));
         return Ok(documents);
     }
     for (server, clouds) in options.servers(network).iter().zip([&CLOUDS[..1], &CLOUDS[1..]]) {

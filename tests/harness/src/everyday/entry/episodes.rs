@@ -53,7 +53,7 @@ async fn play_side(fleet: &EntryFleet, episode: &Episode, began: Instant, dir: &
     Ok(outcome)
 }
 
-async fn play_event(fleet: &EntryFleet, event: &Event) -> Result<()> {
+pub(super) async fn play_event(fleet: &EntryFleet, event: &Event) -> Result<()> {
     let cloud = Cloud::Preferred;
     let network = &fleet.testbed.network;
     let end = Instant::now() + Duration::from_secs(event.seconds);

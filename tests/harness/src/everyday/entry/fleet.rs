@@ -32,6 +32,8 @@ pub struct EntryFleet {
     pub(super) backends: Vec<Backend>,
     pub(super) options: EntryOptions,
     pub(super) servers: Vec<ServerAddresses>,
+    /// More flags for each server, by its name.
+    pub(super) server_flags: BTreeMap<String, Vec<String>>,
     pub(super) secrets: Secrets,
     pub(super) authority: Authority,
     pub(super) testbed: BaseTestbed,
@@ -45,14 +47,25 @@ impl EntryFleet {
 
     /// Returns once every edge is healthy. The logs are in `dir`.
     pub async fn start(options: EntryOptions, dir: &Path) -> Result<Self> {
-        let testbed =
-            BaseTestbed::open_in(Paths::create(dir.to_owned())?, &configuration::sites(), Interconnect::Bridge)?;
+        let fleet = Self::prepare(options, dir)?;
+        fleet.explain(fleet.start_all().await).await?;
+        if fleet.options.proxy != Proxy::Haproxy {
+            fleet.explain(fleet.await_health().await).await?;
+        }
+        Ok(fleet)
+    }
+
+    /// Sets up the network, the backends and the certificates, without starting any process.
+    pub(super) fn prepare(options: EntryOptions, dir: &Path) -> Result<Self> {
+        let sites = configuration::sites(&options.setup);
+        let testbed = BaseTestbed::open_in(Paths::create(dir.to_owned())?, &sites, Interconnect::Bridge)?;
         ensure!(testbed.loopback_reason.is_none(), "DNS queries must stay in network namespaces, which need root");
         let fleet = Self {
             processes: Mutex::default(),
             application: Application::default(),
             backends: configuration::backends(&testbed.network)?,
             servers: options.servers(&testbed.network),
+            server_flags: BTreeMap::new(),
             options,
             secrets: programs::secrets(&testbed.paths)?,
             authority: Authority::root("users")?,
@@ -62,10 +75,6 @@ impl EntryFleet {
         std::fs::write(fleet.testbed.paths.file(CA_FILE), fleet.authority.pem())?;
         for cloud in Cloud::PERMITTED {
             fleet.write_certificate(cloud, &fleet.authority.issue(&host_of(LABEL), None)?)?;
-        }
-        fleet.explain(fleet.start_all().await).await?;
-        if fleet.options.proxy != Proxy::Haproxy {
-            fleet.explain(fleet.await_health().await).await?;
         }
         Ok(fleet)
     }

@@ -24,6 +24,10 @@ pub(super) fn ipv4(address: SocketAddr) -> Result<Ipv4Addr> {
     Ok(address.ip().to_string().parse()?)
 }
 
+pub(super) fn prober_name(cloud: Cloud) -> String {
+    format!("prober-{}", cloud as u8 + 1)
+}
+
 impl EntryFleet {
     fn program(&self, name: &str) -> Result<PathBuf> {
         match &self.options.setup {
@@ -43,8 +47,11 @@ impl EntryFleet {
         lock(&self.processes).remove(name);
     }
 
-    fn server_of(&self, cloud: Cloud) -> SocketAddr {
-        self.servers[(cloud as usize).min(self.servers.len() - 1)].ads
+    fn servers_of(&self, cloud: Cloud) -> Vec<SocketAddr> {
+        if self.options.setup == Setup::Cells {
+            return vec![self.servers[(cloud as usize).min(self.servers.len() - 1)].ads];
+        }
+        self.servers.iter().map(|server| server.ads).collect()
     }
 
     fn component(
@@ -56,7 +63,7 @@ impl EntryFleet {
         mut flags: Vec<String>,
     ) -> Result<ProcessSpec> {
         let paths = &self.testbed.paths;
-        flags.push(format!("--server=http://{}", self.server_of(cloud)));
+        flags.extend(self.servers_of(cloud).iter().map(|server| format!("--server=http://{server}")));
         flags.push(format!("--state-dir={}", paths.file(name).display()));
         flags.push("--insecure-plaintext".to_owned());
         Ok(paths.process(name, site, self.program(program)?, flags).without_colour())
@@ -94,10 +101,11 @@ impl EntryFleet {
             etcd.leader().await?;
             global_store = Some(etcd.store_url_preferring(0, "/global"));
         }
-        for (server, cloud) in self.servers.iter().zip(Cloud::PERMITTED) {
+        for (server, cloud) in self.servers.iter().zip(CLOUDS) {
             let store = paths.file(&server.name).display().to_string();
             let mut spec = programs::server(paths, &self.secrets, server, Some(store))?;
             spec.program = self.program("xds-server")?;
+            spec.args.extend(self.server_flags.get(&server.name).cloned().unwrap_or_default());
             if let Some(url) = &global_store {
                 spec.args.extend([format!("--cell={}", cloud.provider()), format!("--global-store={url}")]);
             }
@@ -108,7 +116,7 @@ impl EntryFleet {
     }
 
     pub(super) fn start_prober(&self, cloud: Cloud) -> Result<()> {
-        let name = format!("prober-{}", cloud as u8 + 1);
+        let name = prober_name(cloud);
         let flags = vec![
             format!("--name={name}"),
             format!("--gossip={}", prober_address(&self.testbed.network, cloud, GOSSIP_PORT)),
@@ -125,16 +133,12 @@ impl EntryFleet {
         let flags =
             vec![format!("--node={name}"), format!("--group={name}"), format!("--admin=127.0.0.1:{ADMIN_PORT}")];
         let haproxy = Haproxy::at(address(ADMIN_PORT), false);
-        let inner = match self.options.proxy {
+        let inner = match self.options.proxy_in(cloud) {
             Proxy::EdgeProxy => self.component("edge-proxy", &name, &site, cloud, flags)?,
             Proxy::Envoy => {
                 let mut command = tokio::process::Command::new(self.program("tidegate")?);
-                command.args([
-                    "bootstrap",
-                    "envoy",
-                    "--insecure-plaintext",
-                    &format!("--xds={}", self.server_of(cloud)),
-                ]);
+                command.args(["bootstrap", "envoy", "--insecure-plaintext"]);
+                command.args(self.servers_of(cloud).iter().map(|server| format!("--xds={server}")));
                 let bootstrap = paths.file(&format!("{name}.yaml"));
                 std::fs::write(&bootstrap, output(command.args(flags)).await?)?;
                 let program = envoy::find().context("no Envoy: run `cargo xtask setup`")?;

@@ -5,7 +5,7 @@ use super::faults::Edge;
 use super::fleet::{EntryFleet, TIMEOUT};
 use crate::dns::{DnsProgram, hierarchy, host_of, query};
 use crate::everyday::clients::{self, ClientRequest, Clients};
-use crate::everyday::episode::{Episode, FleetKind};
+use crate::everyday::episode::{Cloud, Episode, FleetKind};
 use crate::until_every;
 use anyhow::{Result, ensure};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
@@ -51,22 +51,32 @@ impl Users {
     }
 }
 
-fn origin() -> String {
+pub(super) fn origin() -> String {
     format!("https://{}:{USERS_PORT}", host_of(LABEL))
+}
+
+/// For a client that trusts only the CA in this PEM.
+pub(super) fn trusting(ca: &str) -> Result<reqwest::ClientBuilder> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(ca.as_bytes())?)?;
+    let tls = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let mut tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
+    // A resumed session is shown no certificate.
+    tls.resumption = rustls::client::Resumption::disabled();
+    let builder = reqwest::Client::builder().no_proxy().timeout(clients::TIMEOUT).http1_only();
+    Ok(builder.tls_backend_preconfigured(tls))
 }
 
 impl EntryFleet {
     fn browser(&self) -> Result<reqwest::Client> {
         let resolver = hierarchy::resolver_address(&self.testbed.network, DnsProgram::Unbound)?;
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(self.authority.pem().as_bytes())?)?;
-        let tls = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
-        let mut tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
-        // A resumed session is shown no certificate.
-        tls.resumption = rustls::client::Resumption::disabled();
-        let builder =
-            reqwest::Client::builder().no_proxy().timeout(clients::TIMEOUT).http1_only().pool_max_idle_per_host(0);
-        Ok(builder.dns_resolver(Unbound(resolver)).tls_backend_preconfigured(tls).build()?)
+        Ok(trusting(&self.authority.pem())?.pool_max_idle_per_host(0).dns_resolver(Unbound(resolver)).build()?)
+    }
+
+    /// For a client that stays with the edge in `cloud`, whatever DNS says.
+    pub(super) fn client_of_edge(&self, cloud: Cloud) -> Result<reqwest::ClientBuilder> {
+        Ok(trusting(&self.authority.pem())?
+            .resolve(&host_of(LABEL), edge_address(&self.testbed.network, cloud, USERS_PORT)))
     }
 
     /// One request of a new user.
