@@ -70,8 +70,13 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::time::Duration;
 use tidegate_api::tokens;
 use tidegate_domain::Millis;
+
+/// An idle thread for blocking work ends after this long, which frees the memory that the allocator keeps for it. The
+/// threads take turns, so with Tokio's ten seconds the periodic tasks would keep all those of a burst alive.
+const IDLE_THREAD_TTL: Duration = Duration::from_millis(250);
 
 /// Parses the command line and runs the program.
 pub fn main() -> Result<()> {
@@ -103,7 +108,8 @@ pub fn main() -> Result<()> {
             if cli.serve.global.run_command(cli.serve.insecure_plaintext)? {
                 return Ok(());
             }
-            let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+            let runtime =
+                tokio::runtime::Builder::new_multi_thread().thread_keep_alive(IDLE_THREAD_TTL).enable_all().build()?;
             match cli.serve.restore.clone() {
                 Some(backup) => runtime.block_on(start::restore(cli.serve, backup))?,
                 None => runtime.block_on(run::serve(cli.serve))?,
