@@ -204,7 +204,8 @@ pub struct GridIntensity {
 pub struct CostEvaluation {
     /// Sorted by class and group.
     pub decisions: Arc<Vec<CostDecision>>,
-    /// Regions, cheapest first. Cost-managed classes that are forced to move use this order.
+    /// Regions, cheapest first. Cost-managed classes that are forced to move use this order. With standby pods and a
+    /// price feed, differences below the economic margin do not change it.
     pub cheapest: Vec<RegionIx>,
     /// Endpoints with an eviction notice, sorted.
     pub evicted: Vec<EndpointIx>,
@@ -212,6 +213,8 @@ pub struct CostEvaluation {
     pub intensities: Vec<GridIntensity>,
     /// Sorted by placement. Only the workers to which a ceiling, payback window, budget or economics policy applies.
     pub workers: Vec<WorkerDecision>,
+    /// Managed volumes use `cheapest` too. Not set without such volumes, without a price feed, or before 0.4.0.
+    pub volumes_follow_prices: bool,
 }
 impl CostEvaluation {
     #[must_use]

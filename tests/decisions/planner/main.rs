@@ -15,6 +15,7 @@ mod pacing;
 mod partition;
 mod paths;
 mod planner;
+mod prices;
 mod quorum;
 mod recovery;
 mod shedding;

@@ -198,6 +198,7 @@ impl Economy {
         self.solved = Arc::new(self.solved.next(result.problems, self.evaluations));
         self.evaluation.decisions = Arc::new(result.decisions);
         self.evaluation.cheapest = result.cheapest;
+        self.evaluation.volumes_follow_prices = result.volumes_follow_prices;
         self.evaluation.workers = result.workers;
         self.instance_prices = result.instance_prices;
         self.evaluations += 1;

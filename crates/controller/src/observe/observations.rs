@@ -290,6 +290,7 @@ impl Observers {
         if self.has_server_before_0_4(now) {
             evaluation.intensities.clear();
             evaluation.workers.clear();
+            evaluation.volumes_follow_prices = false;
         }
         evaluation
     }

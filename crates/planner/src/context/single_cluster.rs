@@ -76,7 +76,7 @@ impl Application<'_> {
             // The first home must not depend on which cluster happens to report first.
             return candidates.min_by_key(|region| self.location(*region).drain.is_some());
         };
-        let preferred = self.cx.ranked_by_carbon(self.splits[0]).iter().copied().filter(is_candidate);
+        let preferred = self.cx.fill_order(self.splits[0], MoveKind::Safety).iter().copied().filter(is_candidate);
         let mut receivers = preferred.filter(|region| *region != current && self.can_replace(current, *region));
         let next = if self.has_failed(current) {
             receivers.min_by_key(|region| !self.has_room(*region))

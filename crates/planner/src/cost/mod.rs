@@ -23,6 +23,7 @@ mod limits;
 mod model;
 mod moves;
 mod padding;
+mod price_order;
 mod prices;
 mod savings;
 #[cfg(test)]
@@ -81,6 +82,8 @@ pub struct CostOutput {
     pub decisions: Vec<CostDecision>,
     /// For [`tidegate_domain::CostEvaluation::cheapest`].
     pub cheapest: Vec<RegionIx>,
+    /// For [`tidegate_domain::CostEvaluation::volumes_follow_prices`].
+    pub volumes_follow_prices: bool,
     /// For [`tidegate_domain::CostEvaluation::workers`].
     pub workers: Vec<WorkerDecision>,
     /// For [`tidegate_domain::PodView::prices`].

@@ -14,7 +14,7 @@ use super::model::TONNE;
 use super::moves::{MoveCosts, flap_time_left, gains, one_way, share};
 use super::veto::veto;
 use super::work_function::{AccountTick, BestMove, HEAD_START, LayoutTick};
-use super::{CostContext, CostOutput, InstancePrice, limits, savings, workers};
+use super::{CostContext, CostOutput, InstancePrice, limits, price_order, savings, workers};
 use crate::context::pauses::{paused, step_blocker};
 use crate::context::previous::{is_displaced, is_ramping};
 use crate::context::{LocationStatus, SplitMode};
@@ -89,7 +89,8 @@ pub(super) fn run(
     learn_spot_availability(evaluator, costs, span);
     let subjects: Vec<CostSubject> = evaluator.economics.workloads.iter().flat_map(|w| evaluator.subjects(w)).collect();
     let output = CostOutput {
-        cheapest: cheapest(evaluator, &subjects),
+        cheapest: price_order::cheapest(evaluator, &subjects),
+        volumes_follow_prices: price_order::applies_to_volumes(evaluator),
         instance_prices: instance_prices(evaluator),
         ..CostOutput::default()
     };
@@ -485,19 +486,6 @@ fn stay_reason(
         return Some(StayReason::Held(reason_message(&reason, cx.q.fleet)));
     }
     limits::budget(evaluator.economics, cx.service_of(first), spent, cost)
-}
-
-/// Regions sorted by what the busiest subject would cost there, with stale ones last.
-fn cheapest(evaluator: &CostContext, subjects: &[CostSubject]) -> Vec<RegionIx> {
-    let Some(busiest) = subjects.iter().max_by_key(|subject| subject.model.demand) else {
-        return Vec::new();
-    };
-    let mut order: Vec<RegionIx> = evaluator.cx.all_regions().collect();
-    order.sort_by_cached_key(|r| {
-        let stale = evaluator.fresh_until(*r) <= evaluator.cx.q.view.wall;
-        (stale, busiest.hourly(*r, evaluator.price(busiest, *r).as_ref(), None).total())
-    });
-    order
 }
 
 /// Year × 12 + month − 1, by the Gregorian calendar in UTC.
