@@ -2,6 +2,7 @@
 
 mod cron_job;
 mod job;
+mod pod;
 mod write;
 
 pub use job::{Job, JobChange};
@@ -15,7 +16,9 @@ use crate::store::ListState;
 use crate::watch::{Source, Watch};
 use cron_job::CronJob;
 use dashmap::DashMap;
+use pod::JobPod;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tidegate_proto::v1::job_report::Phase;
@@ -101,6 +104,7 @@ pub struct CronJobTracker {
     name: String,
     cron_jobs: Arc<Watch<CronJob>>,
     jobs: Arc<JobWatch>,
+    pods: Arc<Watch<JobPod>>,
     quotas: Arc<Watch<Quota>>,
     access: Option<Arc<PatchAccess>>,
 }
@@ -113,15 +117,16 @@ impl CronJobTracker {
             name: name.to_owned(),
             cron_jobs: cluster.watch(namespace),
             jobs: JobWatch::shared(cluster, namespace),
+            pods: cluster.share(namespace, || pod::watch(cluster, namespace)),
             quotas: cluster.watch(namespace),
             access: None,
         }
     }
 
-    /// `None` until CronJobs and Jobs have been listed, or found forbidden.
+    /// `None` until CronJobs, Jobs and pods have been listed, or found forbidden.
     pub fn observe(&mut self, cluster: &Cluster, read_only: bool) -> Option<CronJobObservation> {
         let states = [self.cron_jobs.state(), self.jobs.live.state()];
-        if states.contains(&ListState::Pending) {
+        if states.contains(&ListState::Pending) || self.pods.state() == ListState::Pending {
             return None;
         }
         let cron_job = self.cron_jobs.first(&self.name);
@@ -134,12 +139,34 @@ impl CronJobTracker {
             name: self.name.clone(),
             is_current: states.iter().all(|state| *state == ListState::Current),
             spec: cron_job.as_ref().map(|cron_job| cron_job.spec.clone()),
-            jobs: bounded(jobs.iter().map(|job| job.report.clone()).collect()),
+            jobs: bounded(jobs.iter().map(|job| self.job_report(job)).collect()),
             headroom: cron_job.and_then(|cron_job| self.headroom(cluster, &cron_job.pod)),
             access_error: self.access_error().unwrap_or_default(),
             write_error: String::new(),
+            deleted_with_pods: self.deleted_with_pods(),
         };
         Some(CronJobObservation { report, jobs })
+    }
+
+    fn job_report(&self, job: &Job) -> JobReport {
+        let sees_pods = self.pods.state() == ListState::Current && !job.has_manual_selector;
+        let is_working = self.pods.read(&job.report.uid, |pods| pods.items.values().any(|pod| pod.is_working));
+        let is_idle = job.report.phase() == Phase::Running && sees_pods && !is_working;
+        JobReport { is_idle, ..job.report.clone() }
+    }
+
+    fn deleted_with_pods(&self) -> Vec<String> {
+        let mut existing = BTreeSet::new();
+        self.jobs.live.for_each(|job| {
+            existing.insert(job.report.uid.clone());
+        });
+        let mut names = BTreeSet::new();
+        self.pods.for_each(|pod| {
+            if !existing.contains(&pod.job_uid) {
+                names.insert(pod.job_name.clone());
+            }
+        });
+        names.into_iter().take(REPORTED_JOBS_MAX).collect()
     }
 
     fn headroom(&self, cluster: &Cluster, pod: &Template) -> Option<u32> {

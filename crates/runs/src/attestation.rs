@@ -18,6 +18,12 @@ pub enum AttestError {
     NotNeeded,
     #[error("cluster {0} reports that the Job is running or still has pods; let it finish, or suspend it and wait")]
     StillRunning(String),
+    #[error("cluster {0} still has pods of the deleted Job; wait for them to end, or delete them")]
+    PodsRemain(String),
+    #[error(
+        "no permitted cluster has an unstarted, unedited Job of this run; delete its Jobs, and create one with a new name from the CronJob"
+    )]
+    NoCopy,
 }
 
 /// The record with the run's grants revoked. Once it is stored, the next step grants the run again.
@@ -36,9 +42,18 @@ pub fn attest(record: &Record, facts: &Facts, run_name: &str, attestation: Attes
     if let Some(cluster) = facts.clusters.iter().find(runs_it) {
         return Err(AttestError::StillRunning(cluster.name.clone()));
     }
+    if let Some(cluster) = facts.clusters.iter().find(|cluster| cluster.deleted_with_pods.contains(&run.name)) {
+        return Err(AttestError::PodsRemain(cluster.name.clone()));
+    }
     let is_silent = run.holder().is_some_and(|grant| grant.silent_since_ms.is_some());
     if !is_silent && !matches!(run.state, RunState::Held(_)) {
         return Err(AttestError::NotNeeded);
+    }
+    let may_have_copy = |cluster: &ClusterFacts| {
+        cluster.report.is_none() || cluster.copies(&run.id).any(|job| job.state == JobState::Waiting)
+    };
+    if !facts.clusters.iter().filter(|cluster| cluster.permitted).any(may_have_copy) {
+        return Err(AttestError::NoCopy);
     }
 
     run.uncertain = false;

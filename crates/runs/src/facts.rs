@@ -37,6 +37,8 @@ pub struct ClusterFacts {
     pub room: Option<u32>,
     pub over_carbon_ceiling: bool,
     pub rates: Rates,
+    /// The names of deleted Jobs that still have unfinished pods.
+    pub deleted_with_pods: Vec<String>,
     /// `None` while the agent is silent, or cannot read its cluster.
     pub report: Option<Report>,
 }

@@ -1,6 +1,6 @@
 //! Decides one run's state, and whether it gets a grant.
 
-use crate::choice::{Choice, choose_among, has_better_silent};
+use crate::choice::{Choice, Rejection, choose_among, has_better_silent};
 use crate::facts::{ClusterFacts, Facts};
 use crate::job::{Job, JobState, RunId};
 use crate::record::{Cause, Grant, Hold, Run, RunState, Wait};
@@ -9,6 +9,8 @@ use crate::record::{Cause, Grant, Hold, Run, RunState, Wait};
 pub(crate) const COPY_WAIT_MS: i64 = 5_000;
 /// A manual run often has only one copy, and then waits all of this.
 const MANUAL_COPY_WAIT_MS: i64 = 1_500;
+/// How long any run waits for the copy of a cluster where more of its pods fit. It ends before the run is late.
+pub(crate) const ROOM_WAIT_MS: i64 = 45_000;
 
 /// The limits that the rest of the batch puts on a run.
 pub(crate) struct Limits {
@@ -49,10 +51,12 @@ fn holder_state(run: &Run, holder: &Grant, facts: &Facts) -> RunState {
         JobState::Succeeded => RunState::Succeeded,
         JobState::Failed => RunState::Failed,
         _ if holder.ended_ms.is_some() && run.copies.is_empty() => RunState::Deleted,
+        JobState::Suspended if holder.cause == Cause::Edited => RunState::Held(Hold::Edited),
         JobState::Suspended => RunState::Held(Hold::Suspended),
         JobState::Waiting if has_missed_deadline => RunState::Held(Hold::PastDeadline),
         _ if cluster.is_some_and(|cluster| cluster.down) && !is_reported_running => RunState::Held(Hold::ClusterDown),
         _ if is_missing || holder.ended_ms.is_some() => RunState::Held(Hold::JobMissing),
+        JobState::Running if reports && holder.stall_ms(facts.now_ms).is_some() => RunState::Held(Hold::Stalled),
         JobState::Running => RunState::Running,
         _ if run.uncertain => RunState::Held(Hold::Skipped),
         _ => RunState::Starting,
@@ -84,9 +88,16 @@ fn grant_unheld(run: &mut Run, facts: &Facts, limits: &Limits) -> RunState {
         None if run.grants.is_empty() => Cause::First,
         None => Cause::NeverStarted,
     };
-    let Some(grant) = best_grant(run, facts, cause) else { return RunState::Waiting(Wait::NoCandidate) };
+    let Some(mut grant) = best_grant(run, facts, cause) else { return RunState::Waiting(Wait::NoCandidate) };
     if grant.cause == Cause::First && (limits.earlier_run_waits || expects_better_copy(run, facts, &grant)) {
         return RunState::Waiting(Wait::BetterCopy);
+    }
+    // The best cluster does not wait for the others' copies, but it was compared with those clusters too.
+    if grant.cause == Cause::First
+        && let Some(best) = choose_expected(run, facts)
+        && best.cluster == grant.choice.cluster
+    {
+        grant.choice = best;
     }
     run.attestation = None;
     run.grants.push(grant);
@@ -152,10 +163,19 @@ fn expects_better_copy(run: &Run, facts: &Facts, grant: &Grant) -> bool {
     {
         return true;
     }
-    let is_manual = matches!(run.id, RunId::Manual(_));
-    let wait_ms = if is_manual { MANUAL_COPY_WAIT_MS } else { COPY_WAIT_MS };
-    let may_get_copy = |cluster: &ClusterFacts| cluster.cron_job().is_some_and(|spec| is_manual || !spec.suspended);
+    let Some(best) = choose_expected(run, facts) else { return false };
+    let Some(loser) = best.rejected.iter().find(|loser| loser.cluster == grant.choice.cluster) else { return false };
+    let wait_ms = match run.id {
+        _ if loser.why == Rejection::LessRoom => ROOM_WAIT_MS,
+        RunId::Manual(_) => MANUAL_COPY_WAIT_MS,
+        RunId::Scheduled(_) => COPY_WAIT_MS,
+    };
     facts.now_ms < run.seen_ms + wait_ms
-        && choose_among(&facts.clusters, run.parallelism, may_get_copy)
-            .is_some_and(|best| best.cluster != grant.choice.cluster)
+}
+
+/// The best cluster that has a copy of `run`, or may get one.
+fn choose_expected(run: &Run, facts: &Facts) -> Option<Choice> {
+    let is_manual = matches!(run.id, RunId::Manual(_));
+    let may_get_copy = |cluster: &ClusterFacts| cluster.cron_job().is_some_and(|spec| is_manual || !spec.suspended);
+    choose_among(&facts.clusters, run.parallelism, may_get_copy)
 }

@@ -56,6 +56,10 @@ pub struct Job {
     pub scheduled_ms: Option<i64>,
     pub created_ms: i64,
     pub state: JobState,
+    /// It is `Running`, but none of its pods is.
+    pub is_idle: bool,
+    /// It is `Suspended`, and a change of its spec is the only sign of a start.
+    pub is_only_edited: bool,
     /// The pods that run at once.
     pub parallelism: u32,
     /// Another queue that manages the Job.

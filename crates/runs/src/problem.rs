@@ -97,7 +97,12 @@ fn state_problem(run: &Run, now_ms: i64) -> Option<ProblemKind> {
         RunState::Held(hold) => Some(ProblemKind::Held(hold)),
         RunState::Succeeded => None,
         RunState::Failed => Some(ProblemKind::Failed),
-        RunState::Deleted => Some(ProblemKind::Deleted),
+        RunState::Deleted => {
+            // A run that went so long without a grant has paged, and its deletion is the operator's answer.
+            let was_dropped =
+                run.grants.is_empty() && run.ended_ms.is_some_and(|ended_ms| ended_ms > run.seen_ms + LATE_AFTER_MS);
+            (!was_dropped).then_some(ProblemKind::Deleted)
+        }
     }
 }
 
@@ -124,8 +129,8 @@ impl Problem {
     }
 
     #[must_use]
-    pub fn fix(&self) -> &'static str {
-        match &self.kind {
+    pub fn fix(&self, placement: &str) -> String {
+        let fix = match &self.kind {
             ProblemKind::Input(error) => error.fix(),
             ProblemKind::Late(Wait::OtherRun) => "Wait for the other run, or delete its Jobs.",
             ProblemKind::Late(Wait::BadInput) => "Correct the CronJob as `tidegate runs` says.",
@@ -138,12 +143,10 @@ impl Problem {
             ProblemKind::NotStarted => {
                 "Check that the cluster's agent is connected and may patch Jobs, and that policy allows its country."
             }
-            ProblemKind::Held(_) | ProblemKind::Silent if self.cluster.is_some() => {
-                "Make sure that no cluster runs it, then start it with `tidegate rerun PLACEMENT JOB --stopped-in CLUSTER --reason WHY`. To drop it, delete its Jobs."
+            ProblemKind::Held(Hold::Stalled) => {
+                "Remove the cause that the events of the Job and its pods name. To move the run, suspend the Job first."
             }
-            ProblemKind::Held(_) | ProblemKind::Silent => {
-                "Make sure that no cluster runs it, then start it with `tidegate rerun PLACEMENT JOB --reason WHY`. To drop it, delete its Jobs."
-            }
+            ProblemKind::Held(_) | ProblemKind::Silent => return self.rerun_fix(placement),
             ProblemKind::Ungranted => "Check that only one cluster runs it, and that every template is suspended.",
             ProblemKind::Failed | ProblemKind::Deleted => {
                 "Check how much work was done. To repeat it, create a Job with a new name from the CronJob."
@@ -151,7 +154,15 @@ impl Problem {
             ProblemKind::NameReused => "Delete the Job, and create it under a new name.",
             ProblemKind::TooManyRuns => "Delete the Jobs of the runs that are no longer needed.",
             ProblemKind::Blocked => "Delete the suspended Jobs that `tidegate runs` names.",
-        }
+        };
+        fix.to_owned()
+    }
+
+    fn rerun_fix(&self, placement: &str) -> String {
+        let job = self.run.as_deref().unwrap_or("JOB");
+        let flag = self.cluster.as_ref().map(|cluster| format!(" --stopped-in {cluster}")).unwrap_or_default();
+        let command = format!("tidegate rerun {placement} {job}{flag} --reason WHY");
+        format!("Make sure that no cluster runs it, then start it with `{command}`. To drop it, delete its Jobs.")
     }
 }
 
@@ -162,10 +173,10 @@ mod tests {
     #[test]
     fn held_run_names_its_cause_and_the_flags_that_it_needs() {
         let kind = ProblemKind::Held(Hold::Suspended);
-        let granted = Problem { kind, cluster: Some("eks".into()), run: None, pages: true };
+        let granted = Problem { kind, cluster: Some("eks".into()), run: Some("may".into()), pages: true };
         assert!(granted.message("pay/monthly").contains("residency"));
-        assert!(granted.fix().contains("--stopped-in"));
+        assert!(granted.fix("pay").contains("rerun pay may --stopped-in eks"));
         let skipped = Problem { kind: ProblemKind::Held(Hold::Skipped), cluster: None, ..granted };
-        assert!(!skipped.fix().contains("--stopped-in"));
+        assert!(!skipped.fix("pay").contains("--stopped-in"));
     }
 }

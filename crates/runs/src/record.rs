@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 const FORMAT: u32 = 1;
+/// How long a started Job may have no running pod. A cluster needs time to add nodes and pull images.
+pub(crate) const STALLED_AFTER_MS: i64 = 4 * 60_000;
 const HOUR_MS: u128 = 3_600_000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -91,6 +93,10 @@ pub enum Hold {
     JobMissing,
     /// A narrowing of residency or an operator suspended the granted Job.
     Suspended,
+    /// The granted Job has long had no running pod.
+    Stalled,
+    /// A waiting Job was edited, so nothing proves that it never started.
+    Edited,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -105,6 +111,12 @@ pub struct Grant {
     pub ended_ms: Option<i64>,
     /// Since when the cluster has not reported, if the Job may be running.
     pub silent_since_ms: Option<i64>,
+    /// Since when the started Job has had no running pod.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_since_ms: Option<i64>,
+    /// The total length of its past stalls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stalled_ms: Option<i64>,
     /// The Job's last reported state.
     pub job: JobState,
     /// Whether the Job must be suspended when its cluster reports.
@@ -124,6 +136,8 @@ pub enum Cause {
     Found,
     /// Someone else started the Job.
     Ungranted,
+    /// The Job was edited while it waited, and may have started unseen.
+    Edited,
 }
 
 /// An admin's statement that no copy of the run is running, and that it may start from the beginning.
@@ -183,7 +197,8 @@ impl Run {
     #[must_use]
     pub fn holder(&self) -> Option<&Grant> {
         let in_force = self.grants.iter().filter(|grant| grant.is_in_force());
-        in_force.max_by_key(|grant| (grant.job.may_run(), grant.job == JobState::Succeeded))
+        in_force
+            .max_by_key(|grant| (grant.job.may_run(), grant.job == JobState::Succeeded, grant.cause != Cause::Edited))
     }
 
     /// Whether a `safeToRunTwice` run still has its one automatic rerun.
@@ -224,6 +239,8 @@ impl Grant {
             started_ms: None,
             ended_ms: None,
             silent_since_ms: None,
+            idle_since_ms: None,
+            stalled_ms: None,
             job: JobState::Waiting,
             revoked: false,
         }
@@ -238,12 +255,19 @@ impl Grant {
         self.ended_ms.get_or_insert(now_ms);
     }
 
-    /// Cost and carbon so far, at the rates of the time of the grant, as if all its pods ran throughout.
+    /// The length of the present stall, if there is one.
+    pub(crate) fn stall_ms(&self, now_ms: i64) -> Option<i64> {
+        let idle_ms = self.ended_ms.unwrap_or(now_ms).saturating_sub(self.idle_since_ms?);
+        (idle_ms >= STALLED_AFTER_MS).then_some(idle_ms)
+    }
+
+    /// Cost and carbon so far, at the rates of the time of the grant, as if all its pods ran except in stalls.
     #[must_use]
     pub fn estimate(&self, now_ms: i64) -> Estimate {
         let until_ms = self.ended_ms.unwrap_or(now_ms);
         let elapsed_ms = self.started_ms.map_or(0, |started_ms| until_ms.saturating_sub(started_ms));
-        let pod_ms = u128::try_from(elapsed_ms).unwrap_or(0) * u128::from(self.choice.pods);
+        let stalled_ms = self.stalled_ms.unwrap_or(0).saturating_add(self.stall_ms(now_ms).unwrap_or(0));
+        let pod_ms = u128::try_from(elapsed_ms.saturating_sub(stalled_ms)).unwrap_or(0) * u128::from(self.choice.pods);
         let total = |rate: u64| u64::try_from(pod_ms.saturating_mul(rate.into()) / HOUR_MS).unwrap_or(u64::MAX);
         Estimate {
             microdollars: self.choice.rates.microdollars_per_pod_hour.map(total),
@@ -287,6 +311,8 @@ impl fmt::Display for Hold {
             Self::PastDeadline => "`startingDeadlineSeconds` has passed",
             Self::UncheckedCluster => "a silent cluster is not known to suspend its Jobs, and may be running it",
             Self::ClusterDown => "its cluster is down, and may still be running it",
+            Self::Stalled => "its Job was started, but has no running pod",
+            Self::Edited => "its Job was edited while it waited, so nothing proves that it never started",
             Self::JobMissing => "its Job is gone, and the outcome is unknown",
             Self::Suspended => {
                 "its Job was suspended after it started, by hand or because residency forbade its cluster"
@@ -302,6 +328,7 @@ impl fmt::Display for Cause {
             Self::NeverStarted => "the previous Job never started",
             Self::Rerun => "rerun, because the previous cluster was down",
             Self::Attested(attestation) => return write!(f, "attested by {}", attestation.by),
+            Self::Edited => "its Job was edited, and counts as used",
             Self::Found => "no grant on record",
             Self::Ungranted => "started without a grant",
         })

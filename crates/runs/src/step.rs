@@ -96,8 +96,23 @@ fn observe(run: &mut Run, facts: &Facts) {
             if job.state.may_run() || job.state == JobState::Suspended {
                 run.copies.insert(cluster.name.clone());
             }
+            if job.state.has_started() && !job.is_only_edited {
+                // An edited Job that starts after all is recorded anew.
+                run.grants.retain(|old| {
+                    old.cause != Cause::Edited
+                        || old.revoked
+                        || old.uid != job.uid
+                        || old.choice.cluster != cluster.name
+                });
+            }
             if job.state.has_started() && run.grant_of(&cluster.name, job).is_none() {
-                let cause = if run.uncertain || facts.observing { Cause::Found } else { Cause::Ungranted };
+                let cause = if job.is_only_edited {
+                    Cause::Edited
+                } else if run.uncertain || facts.observing {
+                    Cause::Found
+                } else {
+                    Cause::Ungranted
+                };
                 // A name that is used again and again must not grow the record.
                 run.grants.retain(|old| old.cause != cause || !has_expired(old, cluster));
                 run.grants.push(Grant::new(Choice::found_in(cluster, job.parallelism), job, cause, facts.now_ms));
@@ -122,6 +137,7 @@ fn observe_grant(grant: &mut Grant, facts: &Facts) {
         return;
     };
     grant.silent_since_ms = None;
+    observe_pods(grant, cluster, facts.now_ms);
     let reported = cluster.job(&grant.uid).map(|job| job.state);
     grant.job = match reported {
         // A new leader's report can be older than the record.
@@ -137,6 +153,17 @@ fn observe_grant(grant: &mut Grant, facts: &Facts) {
     } else {
         grant.ended_ms.get_or_insert(facts.now_ms);
     }
+}
+
+fn observe_pods(grant: &mut Grant, cluster: &ClusterFacts, now_ms: i64) {
+    if cluster.job(&grant.uid).is_some_and(|job| job.is_idle) {
+        grant.idle_since_ms.get_or_insert(now_ms);
+        return;
+    }
+    if let Some(stall_ms) = grant.stall_ms(now_ms) {
+        grant.stalled_ms = Some(stall_ms.saturating_add(grant.stalled_ms.unwrap_or(0)));
+    }
+    grant.idle_since_ms = None;
 }
 
 fn decide(record: &mut Record, facts: &Facts) {
@@ -166,8 +193,10 @@ fn decide(record: &mut Record, facts: &Facts) {
 }
 
 fn is_other_run_active(record: &Record, facts: &Facts, id: &RunId) -> bool {
+    let has_left_pods = |run: &Run| facts.clusters.iter().any(|cluster| cluster.deleted_with_pods.contains(&run.name));
     let mut others = record.runs.iter().filter(|run| run.id != *id && !run.state.has_ended());
     others.any(|run| run.holder().is_some_and(|grant| grant.job.may_run()))
+        || record.runs.iter().any(has_left_pods)
         || facts.jobs().any(|job| job.state == JobState::Running && !job.is_copy_of(id))
 }
 

@@ -46,7 +46,7 @@ fn job(name: &str, at_ms: i64, is_manual: bool) -> Job {
         created_ms: at_ms,
         state: JobState::Waiting,
         parallelism: 10,
-        queue: None,
+        ..Job::default()
     }
 }
 

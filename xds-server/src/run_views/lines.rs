@@ -20,7 +20,7 @@ pub(crate) fn status(fleet: &Fleet, snapshot: &Snapshot) -> api::Runs {
             line.mark_ms = Some(state.record.mark_ms).filter(|mark_ms| *mark_ms > 0);
             line.problems.extend(state.store_error.clone());
             for problem in &state.problems {
-                line.problems.push(format!("{}. {}", problem.message(&line.cron_job), problem.fix()));
+                line.problems.push(format!("{}. {}", problem.message(&line.cron_job), problem.fix(&line.name)));
             }
         } else {
             line.problems.push(UNREAD.to_owned());
@@ -79,7 +79,9 @@ fn state_of(run: &Run) -> api::RunState {
         RunState::Starting => api::RunState::Granted,
         RunState::Running => api::RunState::Running,
         RunState::Held(Hold::Skipped | Hold::PastDeadline | Hold::UncheckedCluster) => api::RunState::Skipped,
-        RunState::Held(Hold::ClusterDown | Hold::JobMissing | Hold::Suspended) => api::RunState::Stalled,
+        RunState::Held(Hold::ClusterDown | Hold::JobMissing | Hold::Suspended | Hold::Stalled | Hold::Edited) => {
+            api::RunState::Stalled
+        }
         RunState::Succeeded => api::RunState::Succeeded,
         RunState::Failed => api::RunState::Failed,
         RunState::Deleted => api::RunState::Deleted,
@@ -90,7 +92,7 @@ fn grant_line(grant: &Grant, now_ms: i64) -> RunGrant {
     let mut line = choice_line(&grant.choice, grant.granted_ms);
     match &grant.cause {
         Cause::First => {}
-        Cause::Found | Cause::Ungranted => line.reason = grant.cause.to_string(),
+        Cause::Found | Cause::Ungranted | Cause::Edited => line.reason = grant.cause.to_string(),
         Cause::NeverStarted | Cause::Rerun | Cause::Attested(_) => {
             line.reason = format!("{}; {}", grant.cause, line.reason);
         }

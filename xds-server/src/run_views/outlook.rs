@@ -14,7 +14,7 @@ use tidegate_runs::{
 
 const CLUSTER_FIX: &str = "deploy the CronJob to another permitted cluster, and keep that one healthy and undrained";
 const ATTESTATION_FIX: &str = "after such a loss, make sure that the run has stopped, and use \
-     `tidegate rerun PLACEMENT JOB --stopped-in CLUSTER --reason WHY`";
+     the `tidegate rerun` command that `tidegate runs` then prints";
 const HAND_OVER_FIX: &str = "set `spec.jobTemplate.spec.suspend: true` there, and let its agent report the CronJob";
 const STORE_FIX: &str = "`tidegate problems` shows the state of the store";
 
@@ -74,10 +74,12 @@ fn outcome(cron_job: &str, record: &Record, facts: &Facts, is_lost: &dyn Fn(&str
 /// The next run is taken to be as large as the last.
 fn next_run(cron_job: &str, record: &Record, after: &Facts, now: Mono) -> Outcome {
     let found = problems(record, after);
-    if let Some(problem) =
-        found.iter().find(|problem| matches!(&problem.kind, ProblemKind::Input(error) if error.blocks_grants()))
-    {
-        return stops(cron_job, &problem.message(cron_job), problem.fix());
+    for problem in &found {
+        if let ProblemKind::Input(error) = &problem.kind
+            && error.blocks_grants()
+        {
+            return stops(cron_job, &problem.message(cron_job), error.fix());
+        }
     }
     if let Some(cluster) = unchecked_cluster(record, after) {
         let why = format!("cluster {} has not reported a suspended template", cluster.name);
@@ -96,7 +98,7 @@ fn next_run(cron_job: &str, record: &Record, after: &Facts, now: Mono) -> Outcom
         return Outcome::Recovers { how, observed_at: now };
     }
     if let Some(problem) = leftovers.first() {
-        return stops(cron_job, &problem.message(cron_job), problem.fix());
+        return stops(cron_job, &problem.message(cron_job), InputError::LeftoverJob.fix());
     }
     match after.clusters.iter().find(|cluster| exclusion(cluster) == Some(Rejection::Silent)) {
         Some(silent) => Outcome::Unknown { reason: format!("cluster {} is not reporting {cron_job}", silent.name) },

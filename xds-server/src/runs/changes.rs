@@ -46,9 +46,12 @@ pub(crate) fn suspension_warnings(active: &Fleet, new: &Fleet, snapshot: &Snapsh
             let jobs = cluster.report.iter().flat_map(|report| &report.jobs);
             for job in jobs.filter(|job| job.state == JobState::Running) {
                 warnings.push(format!(
-                    "suspends the running Job {} of CronJob {cron_job}, because cluster {} is no longer permitted. \
-                     The run then waits for `tidegate rerun PLACEMENT JOB --stopped-in CLUSTER --reason WHY`",
-                    job.name, cluster.name
+                    "suspends the running Job {job} of CronJob {cron_job}, because cluster {cluster} is no longer \
+                     permitted. The run then waits for \
+                     `tidegate rerun {placement} {job} --stopped-in {cluster} --reason WHY`",
+                    placement = next.name,
+                    job = job.name,
+                    cluster = cluster.name
                 ));
             }
         }

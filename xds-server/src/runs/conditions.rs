@@ -30,7 +30,7 @@ impl Runs {
             let is_raised = |problem: &&Problem| problem.pages || !state.facts.observing;
             for problem in state.problems.iter().filter(is_raised) {
                 let message = problem.message(&batch.cron_job.to_string());
-                found.push(Condition::failed(kind(&problem.kind), message).with_fix(problem.fix()));
+                found.push(Condition::failed(kind(&problem.kind), message).with_fix(problem.fix(batch.name.as_str())));
             }
             found.extend(self.agent_conditions(model, batch, state));
             all.extend(found.into_iter().map(|condition| condition.about("batch", &batch.name)));

@@ -69,6 +69,7 @@ impl Sources<'_> {
             room: agent.map(|agent| self.room(batch, index, agent)),
             over_carbon_ceiling: self.may_exceed_ceiling(batch, region),
             rates: self.rates(region),
+            deleted_with_pods: report.map(|report| report.deleted_with_pods.clone()).unwrap_or_default(),
             report: report.filter(|report| report.is_current).map(wire::report),
         }
     }

@@ -70,7 +70,7 @@ fn grants(model: &Model, batch: &Batch, run: &Run) -> Vec<RunGrant> {
     for (grant, attempt) in run.grants.iter().zip(1..) {
         let why = match &grant.cause {
             Cause::First => grant.choice.reason.to_string(),
-            Cause::Found | Cause::Ungranted => grant.cause.to_string(),
+            Cause::Found | Cause::Ungranted | Cause::Edited => grant.cause.to_string(),
             Cause::NeverStarted | Cause::Rerun | Cause::Attested(_) => {
                 format!("{}; {}", grant.cause, grant.choice.reason)
             }

@@ -43,6 +43,8 @@ fn job(report: &JobReport) -> Job {
             Phase::Failed => JobState::Failed,
         },
         parallelism: report.parallelism,
+        is_idle: report.is_idle,
+        is_only_edited: report.is_only_edited,
         queue: non_empty(&report.other_queue),
     }
 }

@@ -42,6 +42,7 @@ pub struct Job {
     pub(super) cron_job: String,
     /// The term of the agent's last write, or 0.
     pub(super) term: u64,
+    pub(super) has_manual_selector: bool,
     /// The value of [`RUN`].
     mark: String,
     is_suspended: bool,
@@ -64,12 +65,15 @@ impl Job {
             finished_ms: end.and_then(|end| unix_ms(&end["lastTransitionTime"])),
             other_queue: other_queue(raw),
             parallelism: parallelism(raw),
+            is_idle: false,
+            is_only_edited: phase(raw) == Phase::Suspended && !has_sign_of_start(raw),
         };
         Self {
             namespace: text(&metadata["namespace"]),
             report,
             cron_job: text(owner.map_or(&annotations[CRON_JOB], |owner| &owner["name"])),
             term: text(&annotations[TERM]).parse().unwrap_or(0),
+            has_manual_selector: raw["spec"]["manualSelector"].as_bool().unwrap_or(false),
             mark: text(&annotations[RUN]),
             is_suspended: is_suspended(raw),
             is_deleted: metadata["deletionTimestamp"].is_string(),
@@ -146,13 +150,18 @@ fn phase(job: &Value) -> Phase {
         Phase::Failed
     } else if !is_suspended(job) || has_pods(job) {
         Phase::Running
-    } else if !has_first_spec || *mark == STARTED || job["status"]["startTime"].is_string() {
+    } else if !has_first_spec || has_sign_of_start(job) {
         Phase::Suspended
     } else if is_deleted || *mark == REVOKED {
         Phase::Withdrawn
     } else {
         Phase::Unstarted
     }
+}
+
+fn has_sign_of_start(job: &Value) -> bool {
+    let has_ended_pods = ["succeeded", "failed"].into_iter().any(|field| job["status"][field].as_u64() > Some(0));
+    has_ended_pods || job["metadata"]["annotations"][RUN] == STARTED || job["status"]["startTime"].is_string()
 }
 
 /// A pod leaves `active` as soon as it is deleted, but may work until its grace period ends.
@@ -248,6 +257,12 @@ mod tests {
         assert_eq!(job(&annotated(&annotations)).report.scheduled_ms, Some(60_000));
         annotations[INSTANTIATE] = json!("manual");
         assert_eq!(job(&annotated(&annotations)).report.scheduled_ms, None);
+    }
+
+    #[test]
+    fn edit_is_told_from_a_known_start() {
+        assert!(job(&json!({"metadata": {"generation": 2}})).report.is_only_edited);
+        assert!(!job(&json!({"metadata": {"generation": 3}, "status": {"failed": 1}})).report.is_only_edited);
     }
 
     #[test]

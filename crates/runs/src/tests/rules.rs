@@ -2,7 +2,8 @@
 
 use super::{DUE_MS, attestation, cluster, facts, job};
 use crate::Action::{Delete, Start, Suspend};
-use crate::grant::COPY_WAIT_MS;
+use crate::grant::{COPY_WAIT_MS, ROOM_WAIT_MS};
+use crate::record::STALLED_AFTER_MS;
 use crate::step::{MAX_BYTES, MAX_ENDED_RUNS, MAX_OPEN_RUNS};
 use crate::*;
 
@@ -402,7 +403,7 @@ fn bad_input_blocks_the_grant_and_names_the_object_and_the_fix() {
         let problems = problems(&batch.record, &batch.facts);
         assert_eq!(problems.len(), 1);
         assert!(problems[0].message("hr/payroll").starts_with("CronJob hr/payroll in cluster b "));
-        assert!(problems[0].fix().contains(field), "{problems:?}");
+        assert!(problems[0].fix("pay").contains(field), "{problems:?}");
         batch.facts.now_ms += LATE_AFTER_MS;
         assert_eq!(batch.pages(), [ProblemKind::Late(Wait::BadInput)]);
     };
@@ -516,6 +517,72 @@ fn run_near_its_deadline_waits_for_no_better_copy() {
     batch.cron_job(1).starting_deadline_ms = Some(COPY_WAIT_MS);
     batch.report(0).jobs.clear();
     batch.expect(&[("b", Start)]);
+}
+
+#[test]
+fn job_without_running_pods_pages_and_costs_nothing_until_one_runs() {
+    let mut batch = Batch::running();
+    batch.report(0).jobs[0].is_idle = true;
+    batch.expect(&[]);
+    assert_eq!(batch.pages(), []);
+    batch.facts.now_ms += STALLED_AFTER_MS;
+    for (is_idle, pages) in [(true, vec![ProblemKind::Held(Hold::Stalled)]), (false, vec![])] {
+        batch.report(0).jobs[0].is_idle = is_idle;
+        batch.expect(&[]);
+        assert_eq!(batch.pages(), pages);
+        assert_eq!(batch.record.runs[0].grants[0].estimate(batch.facts.now_ms).microdollars, Some(0));
+    }
+}
+
+#[test]
+fn pods_of_a_deleted_job_refute_an_attestation() {
+    let mut batch = Batch::running();
+    batch.report(0).jobs.clear();
+    batch.facts.clusters[0].deleted_with_pods.push("run".into());
+    assert_eq!(batch.attest(), Err(AttestError::PodsRemain("a".into())));
+    batch.facts.clusters[0].deleted_with_pods.clear();
+    batch.attest().unwrap();
+    batch.expect(&[("b", Start)]);
+}
+
+#[test]
+fn first_copy_without_room_waits_for_a_cluster_with_room() {
+    let mut batch = Batch::adopted();
+    batch.facts.clusters[0].room = Some(0);
+    batch.report(0).jobs.push(job("run", DUE_MS, true));
+    batch.expect(&[]);
+    batch.facts.now_ms += ROOM_WAIT_MS - 1;
+    batch.expect(&[]);
+    batch.report(1).jobs.push(job("run", DUE_MS, true));
+    batch.expect(&[("b", Start)]);
+    assert_eq!(batch.record.runs[0].grants[0].choice.reason, Reason::Cheapest);
+}
+
+#[test]
+fn edited_copies_are_named_as_such_and_cannot_be_rerun() {
+    let mut batch = Batch::due();
+    for cluster in 0..3 {
+        batch.set(cluster, JobState::Suspended);
+        batch.report(cluster).jobs[0].is_only_edited = true;
+    }
+    batch.expect(&[]);
+    assert_eq!(batch.pages(), [ProblemKind::Held(Hold::Edited)]);
+    assert_eq!(batch.attest(), Err(AttestError::NoCopy));
+    batch.set(0, JobState::Running);
+    batch.report(0).jobs[0].is_only_edited = false;
+    batch.expect(&[]);
+    assert_eq!(batch.pages(), [ProblemKind::Ungranted]);
+}
+
+#[test]
+fn dropping_a_skipped_run_ends_its_page() {
+    let mut batch = Batch::due();
+    batch.record = step(None, &batch.facts);
+    batch.facts.now_ms += LATE_AFTER_MS + 1;
+    assert_eq!(batch.pages(), [ProblemKind::Held(Hold::Skipped)]);
+    batch.delete_jobs();
+    batch.expect(&[]);
+    assert_eq!(batch.pages(), []);
 }
 
 #[test]
