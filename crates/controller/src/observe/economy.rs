@@ -224,6 +224,7 @@ impl Economy {
             demand.insert((class, group), *reading);
         }
         let intensities = cost::known_intensities(new, &quotes);
+        let cheapest = remap_order(old, &self.evaluation.cheapest, new);
         // The policy is not known here. If any worker needed a decision before, all wait for the next tick.
         let workers = cost::undecided_workers(new, !self.evaluation.workers.is_empty());
         Self {
@@ -231,6 +232,8 @@ impl Economy {
             cost_state: Arc::new(tidegate_planner::remap_cost_state(old, &self.cost_state, new)),
             evaluation: CostEvaluation {
                 evicted: self.evicted(new),
+                volumes_follow_prices: self.evaluation.volumes_follow_prices && !cheapest.is_empty(),
+                cheapest,
                 intensities,
                 workers,
                 ..CostEvaluation::default()
@@ -250,4 +253,17 @@ impl Economy {
         self.next = if is_on_schedule { due + tick } else { now.mono + tick };
         self.evaluate(input, bundle, tick);
     }
+}
+
+/// The same price order in the indexes of `new`. Added regions come last until a tick prices them.
+fn remap_order(old: &Fleet, order: &[RegionIx], new: &Fleet) -> Vec<RegionIx> {
+    if order.is_empty() || new.economics.is_none() {
+        return Vec::new();
+    }
+    let mut regions: Vec<RegionIx> = (0..new.regions.len()).map(RegionIx::from).collect();
+    regions.sort_by_cached_key(|region| {
+        let before = old.region(&new.regions[region.at()].name);
+        order.iter().position(|other| Some(*other) == before).unwrap_or(usize::MAX)
+    });
+    regions
 }

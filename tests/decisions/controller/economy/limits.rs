@@ -159,6 +159,18 @@ fn intensities_are_known_before_the_first_evaluation() {
 }
 
 #[test]
+fn reload_keeps_the_price_order_and_the_intensities() {
+    let mut fixture = after(with_ceiling([100, 50, 50, 10]), [90, 150, 100, 10], 5);
+    fixture.quote(AZURE, FeedValue::Carbon(700_000, CarbonMethod::default()));
+    let before = fixture.controller.economy().evaluation.cheapest.clone();
+    assert_eq!(before.len(), 4);
+    fixture.reload();
+    let recorded = fixture.input.unwrap().view.cost;
+    assert_eq!(recorded.cheapest, before);
+    assert_eq!(recorded.intensities[AZURE.at()].milligrams, 700_000);
+}
+
+#[test]
 fn failover_uses_a_stale_carbon_reading() {
     let mut fixture = after(with_ceiling([100, 50, 50, 10]), CALM, 5);
     fixture.quote(AZURE, FeedValue::Carbon(700_000, CarbonMethod::default()));
