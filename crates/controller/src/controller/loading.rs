@@ -45,6 +45,8 @@ impl Controller {
         // Another leader may have pruned the values that this server stored last.
         self.decisions.recorder = Recorder::default();
         let LoadedState { committed, committed_fleet, decision, decision_sequence, rollout, canary, .. } = loaded;
+        let known_id = self.decisions.last_decision.as_ref().map(|last| last.id);
+        let is_known_decision = decision.as_ref().is_some_and(|stored| Some(stored.id) == known_id);
         let canary_decision =
             recovery::restore_decision(&mut self.decisions, decision, decision_sequence, rollout.as_ref());
         self.rollouts.newest = rollout;
@@ -66,6 +68,9 @@ impl Controller {
         if !unchanged {
             let gaps = Arc::new(tidegate_planner::declared_gaps(&whole, &mask));
             self.switch_config(&ActiveConfig { fleet: Arc::clone(&fleet), whole, bundle, mask, gaps });
+        }
+        if !is_known_decision && let Some(input) = &loaded.decision_input {
+            Arc::make_mut(&mut self.observed.economy).recall(&fleet, input);
         }
         let has_plan = committed.is_some();
         let generation = self.decisions.generation;

@@ -11,8 +11,8 @@ use crate::protocol::input::Now;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::{
-    AvailableReading, ClassIx, CostEvaluation, CostState, EndpointIx, FeedFact, Fleet, GroupIx, MilliRps, Millis, Mono,
-    PicoDollars, Quote, ReadingRejection, RegionIx, Wall,
+    AcceptedValue, AvailableReading, ClassIx, CostEvaluation, CostState, CycleInput, EndpointIx, FeedFact, Fleet,
+    GridIntensity, GroupIx, MilliRps, Millis, Mono, PicoDollars, Quote, ReadingRejection, RegionIx, Wall,
 };
 use tidegate_planner::cost;
 use tidegate_planner::cost::{CostInput, LayoutProblem, LayoutProposal, MovePolicy};
@@ -95,6 +95,8 @@ pub struct Economy {
     /// Cost evaluations since startup.
     pub evaluations: u64,
     demand: BTreeMap<(ClassIx, GroupIx), DemandReading>,
+    /// Carbon readings from a stored decision. Their age is unknown, so they stay out of `quotes`, which cost moves use.
+    recalled: Vec<GridIntensity>,
     solved: Arc<SolvedLayouts>,
     /// When the next cost evaluation is due.
     pub(crate) next: Mono,
@@ -143,7 +145,19 @@ impl Economy {
 
     /// Failovers and new workers use the intensities, and cannot wait for the next tick.
     pub(crate) fn update_intensities(&mut self, fleet: &Fleet) {
-        self.evaluation.intensities = cost::known_intensities(fleet, &self.quotes);
+        self.evaluation.intensities = last_intensities(fleet, &self.quotes, &self.recalled);
+    }
+
+    /// Takes over the price order and carbon readings of a stored decision. This server's own readings take precedence.
+    pub(crate) fn recall(&mut self, fleet: &Fleet, input: &CycleInput) {
+        let stored = &input.view.cost;
+        let cheapest = remap_order(&input.fleet, &stored.cheapest, fleet);
+        if !cheapest.is_empty() {
+            self.evaluation.cheapest = cheapest;
+            self.evaluation.volumes_follow_prices = stored.volumes_follow_prices;
+        }
+        self.recalled = remap_readings(&input.fleet, &stored.intensities, fleet);
+        self.update_intensities(fleet);
     }
 
     pub(crate) fn evicted(&self, fleet: &Fleet) -> Vec<EndpointIx> {
@@ -223,7 +237,8 @@ impl Economy {
             let Some(group) = new.group(&old.groups[group.at()].name) else { continue };
             demand.insert((class, group), *reading);
         }
-        let intensities = cost::known_intensities(new, &quotes);
+        let recalled = remap_readings(old, &self.recalled, new);
+        let intensities = last_intensities(new, &quotes, &recalled);
         let cheapest = remap_order(old, &self.evaluation.cheapest, new);
         // The policy is not known here. If any worker needed a decision before, all wait for the next tick.
         let workers = cost::undecided_workers(new, !self.evaluation.workers.is_empty());
@@ -239,6 +254,7 @@ impl Economy {
                 ..CostEvaluation::default()
             },
             demand,
+            recalled,
             solved: Arc::default(),
             instance_prices: Vec::new(),
             ..self.clone()
@@ -253,6 +269,32 @@ impl Economy {
         self.next = if is_on_schedule { due + tick } else { now.mono + tick };
         self.evaluate(input, bundle, tick);
     }
+}
+
+/// Each region's reading, or else its recalled reading, or else its pool's value.
+fn last_intensities(fleet: &Fleet, quotes: &[Quote], recalled: &[GridIntensity]) -> Vec<GridIntensity> {
+    let mut quotes = quotes.to_vec();
+    quotes.resize(fleet.regions.len(), Quote::default());
+    for grid in recalled {
+        let stale = AcceptedValue { value: grid.milligrams, at: Wall(0), fresh_until: Wall(0) };
+        let quote = &mut quotes[grid.region.at()];
+        quote.carbon = quote.carbon.or(Some(stale));
+    }
+    cost::known_intensities(fleet, &quotes)
+}
+
+/// The intensities in the indexes of `new`. Changing the method or a pool's declared value discards what was recalled.
+fn remap_readings(old: &Fleet, intensities: &[GridIntensity], new: &Fleet) -> Vec<GridIntensity> {
+    let (Some(before), Some(after)) = (&old.economics, &new.economics) else { return Vec::new() };
+    if before.carbon_method != after.carbon_method {
+        return Vec::new();
+    }
+    let remap = |grid: &GridIntensity| {
+        let region = new.region(&old.regions.get(grid.region.at())?.name)?;
+        let is_unchanged = before.pool(grid.region)?.carbon == after.pool(region)?.carbon;
+        is_unchanged.then_some(GridIntensity { region, milligrams: grid.milligrams })
+    };
+    intensities.iter().filter_map(remap).collect()
 }
 
 /// The same price order in the indexes of `new`. Added regions come last until a tick prices them.

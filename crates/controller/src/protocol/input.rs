@@ -673,6 +673,8 @@ pub struct LoadedState {
     /// Journal sequence of the plan's decision, or 0 if there is none.
     pub decision_sequence: u64,
     pub decision: Option<Decision>,
+    /// That decision's input, for its carbon readings and price order. Read only for a fleet with economics.
+    pub decision_input: Option<Box<tidegate_domain::CycleInput>>,
     pub intents: Option<NamedIntents>,
     /// The most recent rollout, if any is recorded.
     pub rollout: Option<Rollout>,

@@ -11,11 +11,11 @@ use std::fmt::Display;
 use std::iter;
 use std::net::IpAddr;
 use tidegate_cells::{CellState, codec};
-use tidegate_domain::Fleet;
+use tidegate_domain::{CycleInput, Fleet};
 use tidegate_store::record::{
     BlobError, BlobHash, CommittedPlan, Decision, INCARNATION, LeaderRow, Rollout, assemble, base_of, chunk,
     decode_committed_plan, decode_fleet, decode_leader_row, decode_named_intents, decode_rollout, encode_leader_row,
-    parts_of,
+    parts_of, read_input,
 };
 use tidegate_store::{Condition, Op, Row, Store, StoreError, Txn, Urgency};
 
@@ -397,7 +397,17 @@ pub fn save_pool(store: &dyn Store, key: &str, value: Option<Vec<u8>>, term: u64
 
 /// Loads the controller's initial state. `version` is the software version.
 pub fn load(store: &dyn Store, candidate: Candidate, version: &str) -> Result<LoadedState, JournalReadError> {
-    load_of(store, &HeadSnapshot::read(store)?, candidate, version)
+    let mut loaded = load_of(store, &HeadSnapshot::read(store)?, candidate, version)?;
+    if loaded.decision_input.is_none() {
+        loaded.decision_input = input_of(store, loaded.decision.as_ref(), &loaded.candidate.fleet);
+    }
+    Ok(loaded)
+}
+
+/// For [`LoadedState::decision_input`]. It only ranks regions, so an unreadable input must not stop a server.
+fn input_of(store: &dyn Store, decision: Option<&Decision>, fleet: &Fleet) -> Option<Box<CycleInput>> {
+    let decision = decision.filter(|_| fleet.economics.is_some())?;
+    read_input(decision.input, |hash| store.get_blob(hash).ok().flatten()).ok().map(Box::new)
 }
 
 /// Like [`load`], from head keys that were already read.
@@ -433,6 +443,8 @@ pub fn load_of(
     let canary_plan = root.map(|root| plan(store, root)).transpose()?;
     let canary_fleet = canary_plan.as_ref().map(|plan| fleet_of(store, plan)).transpose()?;
     let version = version.to_owned();
+    // The input contains the fleet, so a large one is read only at startup.
+    let decision_input = if can_use_candidate { None } else { input_of(store, decision.as_ref(), fleet) };
     Ok(LoadedState {
         end_revision,
         end,
@@ -441,6 +453,7 @@ pub fn load_of(
         committed_fleet,
         decision_sequence,
         decision,
+        decision_input,
         intents,
         rollout,
         canary: canary_plan.zip(canary_fleet),

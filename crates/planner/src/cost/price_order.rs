@@ -2,7 +2,7 @@
 //!
 //! Standby pods wait where a failover would go, so two prices that keep crossing would restart them at every tick. In a
 //! fleet with standby pods and a price feed, the order therefore changes only to save `economicMargin`. Failovers use
-//! the same order, and so find the pods. A restart forgets it.
+//! the same order, and so find the pods. A restart resumes from the last decision's order.
 
 use super::CostContext;
 use super::feasible::CostSubject;

@@ -135,6 +135,11 @@ impl EconomyFixture {
     pub(crate) fn command(&mut self, command: OperatorCommand) {
         self.send(command_input(self.second, command));
     }
+    /// Stored state that holds only the input of a decision.
+    pub(crate) fn loaded_with(&self, input: CycleInput) -> Box<LoadedState> {
+        let decision_input = Some(Box::new(input));
+        Box::new(LoadedState { decision_input, ..LoadedState::empty(self.candidate.clone(), "") })
+    }
     /// Reloads the same fleet under another revision.
     pub(crate) fn reload(&mut self) {
         let (from, fleet) =

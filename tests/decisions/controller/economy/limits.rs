@@ -171,6 +171,22 @@ fn reload_keeps_the_price_order_and_the_intensities() {
 }
 
 #[test]
+fn restart_recalls_the_last_decision_without_making_its_readings_fresh() {
+    let mut first = after(with_ceiling([100, 50, 50, 10]), CALM, 5);
+    first.quote(AZURE, FeedValue::Carbon(700_000, CarbonMethod::default()));
+    first.reload();
+    let input = first.input.unwrap();
+    let mut fixture = EconomyFixture::new(with_ceiling([100, 50, 50, 10]), CALM);
+    fixture.controller = tidegate_controller::Controller::default();
+    fixture.send(tidegate_controller::Input::Loaded(fixture.loaded_with(input.clone())));
+    assert_eq!(fixture.controller.economy().evaluation.cheapest, input.view.cost.cheapest);
+    fixture.minutes(5);
+    fixture.reload();
+    assert!(fixture.controller.economy().quotes.iter().all(|quote| quote.carbon.is_none()));
+    assert_eq!(after_losing_aws(fixture), [0, 0, 100, 0]);
+}
+
+#[test]
 fn failover_uses_a_stale_carbon_reading() {
     let mut fixture = after(with_ceiling([100, 50, 50, 10]), CALM, 5);
     fixture.quote(AZURE, FeedValue::Carbon(700_000, CarbonMethod::default()));
