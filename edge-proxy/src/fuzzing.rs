@@ -107,7 +107,8 @@ fn picks_are_permitted(name: &str, permitted: Option<BTreeSet<String>>, assignme
 struct SampleRequest;
 
 impl RequestHeaders for SampleRequest {
-    fn any_value(&self, name: &str, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
+    fn any_value(&self, name: &model::FieldName, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
+        let name = name.as_str();
         match name {
             ":method" => Some(predicate(b"GET")),
             ":path" => Some(predicate(b"/a?b")),

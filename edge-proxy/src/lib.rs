@@ -7,6 +7,7 @@
 
 mod accept;
 mod access_log;
+mod added_headers;
 mod admin;
 mod ads;
 mod backend_checks;

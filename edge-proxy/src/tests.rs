@@ -63,7 +63,8 @@ fn eject(cluster: &Cluster, fits: impl Fn(u16) -> bool) {
 struct TestRequest(Vec<(&'static str, &'static str)>);
 
 impl RequestHeaders for TestRequest {
-    fn any_value(&self, name: &str, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
+    fn any_value(&self, name: &model::FieldName, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
+        let name = name.as_str();
         let mut values = self.0.iter().filter(|(n, _)| *n == name).map(|(_, v)| v.as_bytes()).peekable();
         values.peek()?;
         Some(values.any(predicate))

@@ -2,6 +2,7 @@
 
 mod http1;
 
+use crate::added_headers::AddedHeaders;
 use crate::balance::{Cluster, Host};
 use crate::pool::{self, Multiplexed};
 use crate::transport::Transport;
@@ -97,11 +98,17 @@ impl Upstream {
     }
 
     /// Sends the request line and headers. `head` must have an origin-form target and a `Host` header.
-    pub(crate) async fn send_head(&mut self, head: &RequestHeader, has_body: bool, uses_tls: bool) -> Result<()> {
+    pub(crate) async fn send_head(
+        &mut self,
+        head: &RequestHeader,
+        added: &AddedHeaders,
+        has_body: bool,
+        uses_tls: bool,
+    ) -> Result<()> {
         match &mut self.session {
-            Session::Http1(request) => request.send_head(head, has_body).await,
+            Session::Http1(request) => request.send_head(head, added, has_body).await,
             Session::Http2(connection, stream) => {
-                let request = http2_request(head, uses_tls)
+                let request = http2_request(head, added, uses_tls)
                     .or_err(ErrorType::InvalidHTTPHeader, "the request has no HTTP/2 form")?;
                 let sent = connection.sender.send_request(request, !has_body);
                 let (response, writer) = sent.or_err(REFUSED, "the connection is closing")?;
@@ -189,9 +196,12 @@ fn http2_error(error: h2::Error) -> Box<Error> {
     Error::because(if is_refused { REFUSED } else { ErrorType::H2Error }, "cannot read the response", error)
 }
 
-fn http2_request(head: &RequestHeader, uses_tls: bool) -> http::Result<Request<()>> {
+fn http2_request(head: &RequestHeader, added: &AddedHeaders, uses_tls: bool) -> http::Result<Request<()>> {
     let mut headers = head.headers.clone();
     let host = headers.remove(header::HOST);
+    for (name, value) in added.fields() {
+        headers.append(name, value.clone());
+    }
     let uri = Uri::builder().scheme(if uses_tls { "https" } else { "http" });
     let uri = uri.authority(host.as_ref().map_or(&[][..], |host| host.as_bytes()));
     let uri = uri.path_and_query(head.uri.path_and_query().map_or("/", |target| target.as_str())).build()?;

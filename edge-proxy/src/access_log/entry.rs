@@ -2,6 +2,7 @@
 
 use super::writer::AccessLogs;
 use crate::accept::Peer;
+use crate::added_headers::{AddedHeaders, REQUEST_ID};
 use crate::balance::{Cluster, Host};
 use crate::finished_requests::FinishedRequests;
 use crate::model::ServiceListener;
@@ -15,7 +16,6 @@ use time::OffsetDateTime;
 
 /// Enough for a typical line, so that its buffer does not grow.
 const LINE_CAPACITY: usize = 640;
-static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 /// Where a request or session was last sent.
@@ -45,6 +45,7 @@ pub(crate) struct Entry<'a> {
     pub(crate) reason: Option<&'a str>,
     pub(crate) bytes_received: u64,
     pub(crate) bytes_sent: u64,
+    pub(crate) added_headers: Option<&'a AddedHeaders>,
     /// `None` for a TCP session.
     pub(crate) http: Option<HttpFields<'a>>,
 }
@@ -70,6 +71,7 @@ impl<'a> Entry<'a> {
             reason: None,
             bytes_received: 0,
             bytes_sent: 0,
+            added_headers: None,
             http: None,
         }
     }
@@ -105,7 +107,8 @@ impl<'a> Entry<'a> {
             line.text("path", head.map(|head| head.uri.path()));
             line.number("status", Some(status.into()));
             line.number("grpc_status", grpc_status.map(u64::from));
-            line.header("request_id", value(&REQUEST_ID));
+            let own_id = self.added_headers.and_then(|added| added.get(REQUEST_ID.as_str()));
+            line.header("request_id", own_id.or_else(|| value(&REQUEST_ID)));
             line.header("traceparent", value(&TRACEPARENT));
         }
         line.finish()

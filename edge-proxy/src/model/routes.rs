@@ -7,6 +7,7 @@
 use super::backends::{self, WeightedCluster};
 use super::cors::CorsTable;
 use super::edits::{self, Affinity, HeaderEdits, PathEdit, Redirect};
+use super::field_name::{self, FieldName};
 use super::metadata_match::MetadataMatch;
 use super::query::QueryParam;
 use super::{InvalidResourceError, decode, duration, only_fields, refused, text};
@@ -129,7 +130,7 @@ enum Pattern {
 
 #[derive(Debug, Clone)]
 struct Matcher {
-    name: String,
+    name: FieldName,
     pattern: Pattern,
     ignore_case: bool,
     invert: bool,
@@ -156,7 +157,7 @@ struct Route {
 pub(crate) trait RequestHeaders {
     /// Tests each value of a header, or of `:method`, `:path` or `:authority`, stopping at the first match.
     /// Returns whether any matched, or `None` if the header is absent.
-    fn any_value(&self, name: &str, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool>;
+    fn any_value(&self, name: &FieldName, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool>;
 
     /// The request's verified tokens.
     fn tokens(&self) -> Option<&Tokens> {
@@ -253,7 +254,7 @@ impl Route {
             (Path::Exact(whole), false) => path.eq_ignore_ascii_case(whole),
         };
         let has_param =
-            |param: &QueryParam| request.any_value(":path", &mut |target| param.is_in(target)) == Some(true);
+            |param: &QueryParam| request.any_value(&field_name::PATH, &mut |target| param.is_in(target)) == Some(true);
         fits && self.metadata.iter().all(|m| m.matches(request.tokens()))
             && self.matchers.iter().all(|m| m.matches(request))
             && self.query.iter().all(has_param)
@@ -544,7 +545,7 @@ fn matcher(
         Some(_) => return refused(format!("the matcher for header `{}` is not supported", header.name)),
     };
     Ok(Matcher {
-        name: header.name.to_ascii_lowercase(),
+        name: FieldName::new(header.name.to_ascii_lowercase()),
         pattern,
         ignore_case,
         invert,

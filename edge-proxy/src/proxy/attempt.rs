@@ -74,7 +74,7 @@ pub(crate) struct Attempt {
     pub(crate) host: Arc<Host>,
     permit: Option<RetryPermit>,
     stream: bool,
-    began_ms: u64,
+    pub(crate) began_ms: u64,
     /// When the request was fully sent.
     sent_ms: Option<u64>,
     /// Time from `sent_ms` to the response headers. `None` if either did not happen, or this process stalled.

@@ -16,13 +16,14 @@
 //! - A response without a length to an HTTP/1.0 client is cut. Envoy: closes in order, so the body looks complete.
 //!   `edge-proxy`: resets the connection.
 
-use super::Client;
 use super::headers::FIELDS_MAX;
+use super::{Client, on_heap};
 use crate::access_log::{Entry, HttpFields};
 use crate::model::{HttpSettings, ServiceListener};
 use crate::transport::{Transport, read_more};
 use bytes::{Buf, BytesMut};
 use http::{StatusCode, header};
+use memchr::{memchr, memchr_iter};
 use pingora::apps::ServerApp;
 use pingora::protocols::Stream;
 use pingora::protocols::http::{ReusableHttpStream, ServerSession};
@@ -104,7 +105,7 @@ pub(crate) async fn serve(client: Client, mut transport: Box<Transport>, drain: 
                 () = &mut idle => return,
             }
         }
-        let Some(reusable) = Box::pin(serve_http1(&client, stream, buffer, &stopping)).await else { return };
+        let Some(reusable) = on_heap(|| serve_http1(&client, stream, buffer, &stopping)).await else { return };
         let (next, pipelined) = reusable.into_parts();
         stream = next;
         buffer = pipelined.unwrap_or_default();
@@ -179,7 +180,7 @@ async fn read_head(stream: &mut Stream, buffer: &mut BytesMut, settings: &HttpSe
 fn has_whole_head(buffer: &[u8], from: usize, bytes_max: usize) -> Result<bool, StatusCode> {
     match head_length(buffer, from) {
         Some(length) if length <= bytes_max => {
-            let lines = buffer[..length].iter().filter(|byte| **byte == b'\n').count();
+            let lines = memchr_iter(b'\n', &buffer[..length]).count();
             // The request line and the empty line are no fields.
             if lines > FIELDS_MAX + 2 { Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE) } else { Ok(true) }
         }
@@ -191,7 +192,8 @@ fn has_whole_head(buffer: &[u8], from: usize, bytes_max: usize) -> Result<bool, 
 
 /// The length up to and including the first empty line, searching from the offset `from`.
 fn head_length(buffer: &[u8], from: usize) -> Option<usize> {
-    (from..buffer.len()).find_map(|at| match buffer[at..] {
+    let mut line_ends = memchr_iter(b'\n', &buffer[from..]).map(|offset| from + offset);
+    line_ends.find_map(|at| match buffer[at..] {
         [b'\n', b'\n', ..] => Some(at + 2),
         [b'\n', b'\r', b'\n', ..] => Some(at + 3),
         _ => None,
@@ -208,7 +210,7 @@ fn may_be_http(buffer: &[u8]) -> bool {
 /// Percent-encodes the characters that some clients leave raw in a URL and that Pingora's parser rejects.
 fn escape_target(buffer: BytesMut) -> BytesMut {
     let needs_escape = |byte: &u8| matches!(byte, b'"' | b'<' | b'>' | b'`');
-    let (line, rest) = buffer.split_at(buffer.iter().position(|byte| *byte == b'\n').unwrap_or(0));
+    let (line, rest) = buffer.split_at(memchr(b'\n', &buffer).unwrap_or(0));
     if !line.iter().any(needs_escape) {
         return buffer;
     }

@@ -3,6 +3,7 @@
 
 use super::attempt::{Attempt, RESIDENCY_CHECK_INTERVAL};
 use super::{headers, http1_write, record};
+use crate::added_headers::AddedHeaders;
 use crate::model::Forward;
 use crate::retry::Failure;
 use crate::shared::Shared;
@@ -122,6 +123,7 @@ impl<'a> Exchange<'a> {
     /// `whole_body` is the request's body, if that has already been read.
     pub(super) async fn send_request(
         &mut self,
+        added: &AddedHeaders,
         whole_body: Option<Bytes>,
     ) -> Result<(Box<ResponseHeader>, bool), Stop> {
         let has_body = !self.session.is_body_empty();
@@ -129,7 +131,7 @@ impl<'a> Exchange<'a> {
         let limit = self.stall_limit();
         // Unlike Tokio's `timeout`, this makes a timer only if the write has to wait.
         let in_time =
-            tokio_timeout(limit, self.upstream.send_head(self.session.req_header(), has_body, uses_tls)).await;
+            tokio_timeout(limit, self.upstream.send_head(self.session.req_header(), added, has_body, uses_tls)).await;
         match in_time {
             Ok(sent) => sent.map_err(|error| backend_failure(&error))?,
             Err(_) => return Err(Stop::Backend(Failure::PerTryTimeout)),

@@ -77,8 +77,12 @@ impl<'a, 'r> Forwarding<'a, 'r> {
     }
 
     pub(super) async fn run(&mut self, session: &mut ServerSession) -> Result<Ending, LocalReply> {
-        let expects_continue = headers::prepare_request(session, self.route, &self.client.peer, self.context.trusted)?;
-        self.session_key = self.route.affinity.as_ref().and_then(|by| headers::session_key(session.req_header(), by));
+        let added = &mut self.context.request_headers;
+        let expects_continue =
+            headers::prepare_request(session, added, self.route, &self.client.peer, self.context.trusted)?;
+        if let Some(affinity) = &self.route.affinity {
+            self.session_key = headers::session_key(session.req_header(), added, affinity);
+        }
         self.cluster_name = pick_cluster(self.route, self.session_key.as_ref().map(|key| key.value.as_slice()));
         let body_max = self.route.body_max;
         let declared_length = if body_max.is_some() { content_length(session) } else { None };
@@ -153,11 +157,11 @@ impl<'a, 'r> Forwarding<'a, 'r> {
     async fn attempt(&mut self, session: &mut ServerSession, attempt: &mut Attempt) -> Result<Step, LocalReply> {
         let shared = &self.client.shared;
         self.context.destination = Some(attempt.destination());
-        let Some(upstream) = Upstream::connect(&attempt.cluster, &attempt.host, shared.now_ms()).await else {
+        let Some(upstream) = Upstream::connect(&attempt.cluster, &attempt.host, attempt.began_ms).await else {
             return self.retry_or_fail(session, attempt, Failure::Connect);
         };
         let mut exchange = Exchange::new(shared, self.route, session, attempt, upstream, self.deadline);
-        let head = exchange.send_request(self.whole_body.clone()).await;
+        let head = exchange.send_request(&self.context.request_headers, self.whole_body.clone()).await;
         self.deadline = exchange.deadline;
         let (mut head, end) = match head {
             Ok(response) => response,

@@ -17,6 +17,7 @@
 
 use super::LocalReply;
 use crate::accept::Peer;
+use crate::added_headers::{AddedHeaders, FORWARDED_FOR, FORWARDED_PROTO, REQUEST_ID};
 use crate::balance::random;
 use crate::model::{Affinity, Forward, Redirect};
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -24,15 +25,12 @@ use http::{StatusCode, Version};
 use ipnet::IpNet;
 use pingora::http::{RequestHeader, ResponseHeader};
 use pingora::protocols::http::ServerSession;
+use pingora::{ErrorType, OrErr};
 use std::net::IpAddr;
 use tidegate_proto::reason;
-use tidegate_proto::request::RESERVED_HEADER_PREFIXES;
+use tidegate_proto::request::{LOOP_HEADER, RESERVED_HEADER_PREFIXES};
 
-// These are inserted as `&'static str`, because Pingora copies a name that it gets as a `HeaderName`.
-static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 static CLIENT_CERTIFICATE: HeaderName = HeaderName::from_static("x-forwarded-client-cert");
-static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// Most header fields in a request. This is Envoy's default.
 pub(super) const FIELDS_MAX: usize = 100;
 /// The method, scheme, authority and path of an HTTP/2 request, which count as fields.
@@ -71,9 +69,11 @@ pub(super) fn remove_forwarding(head: &mut RequestHeader, names: &[HeaderName]) 
     }
 }
 
-/// Turns the session's request head into the one that backends get. Returns whether the client waits for 100 Continue.
+/// Edits the session's request head and fills `added`, which together are what backends get. Returns whether the client
+/// waits for 100 Continue.
 pub(super) fn prepare_request(
     session: &mut ServerSession,
+    added: &mut AddedHeaders,
     route: &Forward,
     peer: &Peer,
     trusted: bool,
@@ -90,10 +90,13 @@ pub(super) fn prepare_request(
     if is_websocket && (!route.websocket || has_body) {
         return Err(LocalReply::refusal(403, "upgrade", "this path does not allow WebSockets"));
     }
-    let expects_continue = lists(&head.headers, &header::EXPECT, "100-continue") && head.version != Version::HTTP_10;
-    let rewritten = remove_hop_by_hop(head, is_websocket).and_then(|()| add_forwarding(head, peer, trusted));
-    rewritten.and_then(|()| apply_route(head, route)).map_err(|_| LocalReply::malformed("a header is malformed"))?;
-    Ok(expects_continue && has_body)
+    let expects_continue =
+        has_body && head.version != Version::HTTP_10 && lists(&head.headers, &header::EXPECT, "100-continue");
+    let malformed = |_| LocalReply::malformed("a header is malformed");
+    remove_hop_by_hop(head, is_websocket).map_err(malformed)?;
+    add_forwarding(head, added, peer, trusted).map_err(malformed)?;
+    apply_route(head, added, route).map_err(malformed)?;
+    Ok(expects_continue)
 }
 
 /// Whether a request offers an upgrade to a WebSocket. An offer of any other protocol is ignored, as is one that the
@@ -135,19 +138,29 @@ fn remove_hop_by_hop(head: &mut RequestHeader, is_websocket: bool) -> pingora::R
     Ok(())
 }
 
-fn add_forwarding(head: &mut RequestHeader, peer: &Peer, trusted: bool) -> pingora::Result<()> {
+fn add_forwarding(
+    head: &mut RequestHeader,
+    added: &mut AddedHeaders,
+    peer: &Peer,
+    trusted: bool,
+) -> pingora::Result<()> {
     if head.headers.contains_key(&FORWARDED_FOR) {
         let all = head.headers.get_all(&FORWARDED_FOR).iter().chain([&peer.address_text]).map(HeaderValue::as_bytes);
         head.insert_header(FORWARDED_FOR.as_str(), all.collect::<Vec<_>>().join(&b", "[..]))?;
     } else {
-        head.insert_header(FORWARDED_FOR.as_str(), peer.address_text.clone())?;
+        added.push(&FORWARDED_FOR, peer.address_text.clone());
     }
-    head.insert_header(FORWARDED_PROTO.as_str(), HeaderValue::from_static(scheme(head, peer, trusted)))?;
+    added.push(&FORWARDED_PROTO, HeaderValue::from_static(scheme(head, peer, trusted)));
+    head.remove_header(&FORWARDED_PROTO);
     if !head.headers.contains_key(&REQUEST_ID) {
-        head.insert_header(REQUEST_ID.as_str(), &new_request_id()[..])?;
+        let mut id =
+            HeaderValue::from_bytes(&new_request_id()).or_err(ErrorType::InternalError, "invalid request id")?;
+        // This keeps it out of HTTP/2's compression table, where it would only displace values that do repeat.
+        id.set_sensitive(true);
+        added.push(&REQUEST_ID, id);
     }
     if let Some(certificate) = &peer.certificate {
-        head.insert_header(CLIENT_CERTIFICATE.as_str(), certificate.header.clone())?;
+        added.push(&CLIENT_CERTIFICATE, certificate.header.clone());
     }
     Ok(())
 }
@@ -211,10 +224,18 @@ fn entry_address(entry: &str) -> Option<IpAddr> {
     }
 }
 
-fn apply_route(head: &mut RequestHeader, route: &Forward) -> pingora::Result<()> {
-    route.request_headers.remove.iter().for_each(|name| drop(head.remove_header(name)));
+fn apply_route(head: &mut RequestHeader, added: &mut AddedHeaders, route: &Forward) -> pingora::Result<()> {
+    for name in &route.request_headers.remove {
+        head.remove_header(name);
+        added.remove(name);
+    }
     for (name, value) in &route.request_headers.add {
-        head.append_header(name.clone(), value)?;
+        // The lines of one header must stay in order. Other headers go into the head, where Pingora sees them.
+        if name.as_str() == LOOP_HEADER || added.get(name.as_str()).is_some() {
+            added.push(name, value.clone());
+        } else {
+            head.append_header(name.clone(), value)?;
+        }
     }
     if let Some(host) = &route.new_host {
         head.insert_header(header::HOST, host)?;
@@ -270,10 +291,13 @@ pub(super) struct SessionKey {
     pub(super) new_cookie: Option<String>,
 }
 
-pub(super) fn session_key(head: &RequestHeader, affinity: &Affinity) -> Option<SessionKey> {
+pub(super) fn session_key(head: &RequestHeader, added: &AddedHeaders, affinity: &Affinity) -> Option<SessionKey> {
     let existing = |value: &[u8]| SessionKey { value: value.to_vec(), new_cookie: None };
     let (name, lifetime, secure) = match affinity {
-        Affinity::Header(name) => return head.headers.get(name).map(|value| existing(value.as_bytes())),
+        Affinity::Header(name) => {
+            let value = head.headers.get(name).or_else(|| added.get(name))?;
+            return Some(existing(value.as_bytes()));
+        }
         Affinity::Cookie { name, lifetime, secure } => (name, lifetime, *secure),
     };
     if let Some(value) = cookie_value(head, name) {
@@ -331,6 +355,15 @@ mod tests {
         for value in ["", "unknown", "192.0.2.1,", "192.0.2.1:", "192.0.2.1:x", "[192.0.2.1]:1", "[::1"] {
             assert_eq!(client(value.as_bytes()), ForwardedClient::Unnamed, "{value}");
         }
+    }
+
+    #[test]
+    fn session_can_follow_a_header_that_the_edge_adds() {
+        let head = RequestHeader::build("GET", b"/", None).unwrap();
+        let mut added = AddedHeaders::default();
+        added.push(&FORWARDED_FOR, HeaderValue::from_static("192.0.2.1"));
+        let key = session_key(&head, &added, &Affinity::Header("X-Forwarded-For".into())).unwrap();
+        assert_eq!(key.value, b"192.0.2.1");
     }
 
     #[test]

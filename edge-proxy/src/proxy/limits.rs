@@ -2,7 +2,7 @@
 //! a cluster, so load reports show it neither as demand nor as a failure.
 
 use super::{Client, LocalReply, RequestContext, request};
-use crate::model::{Action, RequestHeaders, RouteTable};
+use crate::model::{Action, FieldName, RequestHeaders, RouteTable};
 use http::{HeaderValue, header};
 use pingora::protocols::http::ServerSession;
 use tidegate_proto::limits::{ADDRESS, CLASS_RATE, CLIENT_CONNECTIONS, CLIENT_RATE, RETRY_AFTER_SECONDS};
@@ -73,7 +73,7 @@ fn is_health_check(session: &ServerSession, routes: &RouteTable) -> bool {
 struct NoHeaders;
 
 impl RequestHeaders for NoHeaders {
-    fn any_value(&self, _name: &str, _predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
+    fn any_value(&self, _name: &FieldName, _predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
         None
     }
 }

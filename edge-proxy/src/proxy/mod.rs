@@ -22,6 +22,7 @@ pub(crate) use reply::LocalReply;
 
 use crate::accept::Peer;
 use crate::access_log::Destination;
+use crate::added_headers::AddedHeaders;
 use crate::backend_checks::{CheckedHosts, FindHosts};
 use crate::model::{Action, DirectResponse, HttpSettings, Protocol, Redirect, ServiceListener};
 use crate::shared::Shared;
@@ -36,6 +37,7 @@ use pingora::http::ResponseHeader;
 use pingora::protocols::http::v2::server::{H2Options, default_h2_options};
 use pingora::protocols::http::{ReusableHttpStream, ServerSession};
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -72,6 +74,7 @@ struct RequestContext<'a> {
     is_client_unnamed: bool,
     /// When the head had been read.
     began: Instant,
+    request_headers: AddedHeaders,
     /// Added to the response, whether a backend or the edge sends it.
     response_headers: Vec<(HeaderName, HeaderValue)>,
     /// Whether the request's route has a CORS policy.
@@ -141,6 +144,7 @@ impl Client {
             client_address,
             is_client_unnamed: forwarded_client == ForwardedClient::Unnamed,
             began: Instant::now(),
+            request_headers: AddedHeaders::default(),
             response_headers: Vec::new(),
             has_cors_policy: false,
             destination: None,
@@ -326,6 +330,12 @@ impl Client {
     }
 }
 
+/// Builds a large future in its allocation. `Box::pin` would build it on the stack, and copy all its kilobytes.
+fn on_heap<F: Future>(start: impl FnOnce() -> F) -> Pin<Box<F>> {
+    let space = Box::new_uninit();
+    Box::into_pin(Box::write(space, start()))
+}
+
 /// Pingora calls this for each stream of an HTTP/2 connection.
 #[async_trait]
 impl HttpServerApp for Client {
@@ -335,7 +345,7 @@ impl HttpServerApp for Client {
         _stopping: &watch::Receiver<bool>,
     ) -> Option<ReusedHttpStream> {
         let (listener, settings) = self.settings();
-        self.serve_request(session, &listener, &settings).await;
+        on_heap(|| self.serve_request(session, &listener, &settings)).await;
         None
     }
 

@@ -3,9 +3,11 @@
 use super::{Client, Ending, RequestContext};
 use crate::access_log::{Destination, Entry, HttpFields};
 use crate::model::Action;
-use http::{HeaderMap, header};
+use http::{HeaderMap, HeaderName, header};
 use pingora::http::RequestHeader;
 use pingora::protocols::http::ServerSession;
+
+static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 impl Client {
     pub(super) fn count(&self, session: &ServerSession, action: Option<&Action>, context: &RequestContext<'_>) {
@@ -92,6 +94,7 @@ impl Client {
             reason: None,
             bytes_received: 0,
             bytes_sent: 0,
+            added_headers: Some(&context.request_headers),
             http: Some(http),
         }
     }
@@ -108,7 +111,7 @@ fn is_grpc(head: &RequestHeader) -> bool {
 }
 
 pub(super) fn grpc_status(headers: &HeaderMap) -> Option<u32> {
-    headers.get("grpc-status")?.to_str().ok()?.parse().ok()
+    headers.get(&GRPC_STATUS)?.to_str().ok()?.parse().ok()
 }
 
 /// A call that fails at once has its status in the headers, and no trailers.

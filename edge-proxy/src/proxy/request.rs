@@ -17,7 +17,7 @@
 use super::LocalReply;
 use crate::accept::Peer;
 use crate::jwt::{TokenVerifier, Tokens};
-use crate::model::RequestHeaders;
+use crate::model::{FieldName, RequestHeaders};
 use http::uri::Authority;
 use http::{HeaderValue, Method, Version, header};
 use pingora::http::RequestHeader;
@@ -146,25 +146,24 @@ pub(super) fn tokens(head: &RequestHeader, verifier: Option<&TokenVerifier>) -> 
 }
 
 impl RequestHeaders for View<'_> {
-    fn any_value(&self, name: &str, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
-        match name {
+    fn any_value(&self, name: &FieldName, predicate: &mut dyn FnMut(&[u8]) -> bool) -> Option<bool> {
+        match name.as_str() {
             ":method" => Some(predicate(self.head.method.as_str().as_bytes())),
             ":path" => Some(predicate(self.head.raw_path())),
             ":authority" => Some(predicate(host(self.head).as_bytes())),
             CLIENT_NAMES_HEADER => Some(predicate(self.peer.names.as_bytes())),
             // The edge verifies tokens before it selects a route, so the routes that wait for a filter never apply.
             FILTERS_HEADER => None,
-            _ if name.starts_with(':') => None,
-            // Envoy joins the lines of these, so that one acceptable line cannot hide another.
-            "authorization" | "origin" | LOOP_HEADER if self.head.headers.get_all(name).iter().nth(1).is_some() => {
-                let lines: Vec<&[u8]> = self.head.headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
-                Some(predicate(&lines.join(&b',')))
-            }
-            _ => {
-                let mut values = self.head.headers.get_all(name).iter().peekable();
+            text => {
+                let lines = self.head.headers.get_all(name.header()?);
                 // An absent header gives `None`, not `Some(false)`.
-                values.peek()?;
-                Some(values.any(|v| predicate(v.as_bytes())))
+                lines.iter().next()?;
+                // Envoy joins the lines of these, so that one acceptable line cannot hide another.
+                if matches!(text, "authorization" | "origin" | LOOP_HEADER) && lines.iter().nth(1).is_some() {
+                    let lines: Vec<&[u8]> = lines.iter().map(HeaderValue::as_bytes).collect();
+                    return Some(predicate(&lines.join(&b',')));
+                }
+                Some(lines.iter().any(|line| predicate(line.as_bytes())))
             }
         }
     }

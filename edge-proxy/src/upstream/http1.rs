@@ -3,6 +3,7 @@
 //! Pingora's session takes a copy of the request head, and holds a read buffer while it waits. Most requests need it
 //! only to parse the response. Their head is written here, and the session starts when the backend has responded.
 
+use crate::added_headers::AddedHeaders;
 use crate::transport;
 use http::{Method, Version, header};
 use pingora::http::RequestHeader;
@@ -11,6 +12,8 @@ use pingora::protocols::http::HttpTask;
 use pingora::protocols::http::v1::client::{HttpSession, http_req_header_to_wire};
 use pingora::{Error, ErrorType, OrErr, Result};
 use tokio::io::AsyncWriteExt;
+
+const LINE_END: &[u8] = b"\r\n";
 
 pub(super) struct Http1Request {
     /// The connection, until the session takes it.
@@ -40,14 +43,17 @@ impl Http1Request {
         self.session.as_ref().is_some_and(|session| session.was_upgraded())
     }
 
-    pub(super) async fn send_head(&mut self, head: &RequestHeader, has_body: bool) -> Result<()> {
+    pub(super) async fn send_head(&mut self, head: &RequestHeader, added: &AddedHeaders, has_body: bool) -> Result<()> {
         if !session_needs_head(head, has_body)
             && let Some(stream) = &mut self.stream
         {
-            return write_head(stream, head).await;
+            return write_head(stream, head, added).await;
         }
         let mut head = Box::new(head.clone());
         head.set_version(Version::HTTP_11);
+        for (name, value) in added.fields() {
+            head.append_header(name, value)?;
+        }
         if has_body && !head.headers.contains_key(header::CONTENT_LENGTH) {
             head.insert_header(header::TRANSFER_ENCODING, "chunked")?;
         }
@@ -75,10 +81,19 @@ fn session_needs_head(head: &RequestHeader, has_body: bool) -> bool {
         || head.headers.contains_key(header::CONNECTION)
 }
 
-async fn write_head(stream: &mut Stream, head: &RequestHeader) -> Result<()> {
-    let Some(bytes) = http_req_header_to_wire(head) else {
+async fn write_head(stream: &mut Stream, head: &RequestHeader, added: &AddedHeaders) -> Result<()> {
+    let Some(mut bytes) = http_req_header_to_wire(head) else {
         return Error::e_explain(ErrorType::InvalidHTTPHeader, "the request target has a forbidden byte");
     };
+    // The added fields go before the empty line that ends the head.
+    bytes.truncate(bytes.len() - LINE_END.len());
+    for (name, value) in added.fields() {
+        bytes.extend_from_slice(name.as_ref());
+        bytes.extend_from_slice(b": ");
+        bytes.extend_from_slice(value.as_bytes());
+        bytes.extend_from_slice(LINE_END);
+    }
+    bytes.extend_from_slice(LINE_END);
     stream.write_all(&bytes).await.or_err(ErrorType::WriteError, "cannot send the request head")?;
     stream.flush().await.or_err(ErrorType::WriteError, "cannot send the request head")
 }
