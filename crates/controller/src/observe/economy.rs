@@ -278,7 +278,8 @@ fn last_intensities(fleet: &Fleet, quotes: &[Quote], recalled: &[GridIntensity])
     for grid in recalled {
         let stale = AcceptedValue { value: grid.milligrams, at: Wall(0), fresh_until: Wall(0) };
         let quote = &mut quotes[grid.region.at()];
-        quote.carbon = quote.carbon.or(Some(stale));
+        // A value that was never fresh is the pool's own, standing in for a file that has not been read.
+        quote.carbon = quote.carbon.filter(|own| own.fresh_until > own.at).or(Some(stale));
     }
     cost::known_intensities(fleet, &quotes)
 }

@@ -183,6 +183,11 @@ fn restart_recalls_the_last_decision_without_making_its_readings_fresh() {
     fixture.minutes(5);
     fixture.reload();
     assert!(fixture.controller.economy().quotes.iter().all(|quote| quote.carbon.is_none()));
+    let at = fixture.now().wall;
+    let declared = FeedValue::Carbon(50_000, CarbonMethod::default());
+    let fact = FeedFact::Region(fixture.fleet.regions[AZURE.at()].name.clone(), declared);
+    let unread = FeedReading { fact, at, available_at: at, fresh_until: at };
+    fixture.send(tidegate_controller::Input::Readings(vec![unread.arrive(at).unwrap()]));
     assert_eq!(after_losing_aws(fixture), [0, 0, 100, 0]);
 }
 
