@@ -50,7 +50,7 @@ pub(crate) struct Source<Raw, T> {
     pub(crate) field_selector: Option<&'static str>,
     pub(crate) label_selector: Option<String>,
     project: Box<dyn Fn(Raw) -> Entry<T> + Send + Sync>,
-    is_urgent: fn(&Entry<T>) -> bool,
+    pub(crate) is_urgent: fn(&Entry<T>) -> bool,
     /// Gets the last state of a deleted object, before it leaves the store. A broken watch misses deletions.
     pub(crate) on_delete: Option<Box<dyn Fn(T) + Send + Sync>>,
 }

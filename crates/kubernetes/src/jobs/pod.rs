@@ -25,6 +25,8 @@ pub(super) fn watch(cluster: &Cluster, namespace: &str) -> Watch<JobPod> {
     let mut source = Source::new(Pod::KIND, Some(namespace), |raw: Value| project(&raw));
     source.field_selector = Pod::FIELD_SELECTOR;
     source.label_selector = Some(JOB_UID.to_owned());
+    // A large run changes thousands of pods. The periodic pass is soon enough, and a change of the Job starts one.
+    source.is_urgent = |_| false;
     Watch::start_from(cluster.client.kube.clone(), source, Arc::clone(&cluster.changed))
 }
 
