@@ -142,6 +142,8 @@ impl Line {
         self.0.push(separator);
     }
 
+    // Inlined, the copies have constant lengths.
+    #[inline(always)]
     fn key(&mut self, key: &str) {
         self.0.extend_from_slice(b",\"");
         self.0.extend_from_slice(key.as_bytes());
@@ -150,7 +152,22 @@ impl Line {
 
     fn text(&mut self, key: &str, value: Option<&str>) {
         self.key(key);
-        let _ = serde_json::to_writer(&mut self.0, &value);
+        self.string(value.map(str::as_bytes));
+    }
+
+    fn string(&mut self, value: Option<&[u8]>) {
+        let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\');
+        match value {
+            Some(bytes) if bytes.iter().all(is_plain) => {
+                self.0.push(b'"');
+                self.0.extend_from_slice(bytes);
+                self.0.push(b'"');
+            }
+            Some(bytes) => {
+                let _ = serde_json::to_writer(&mut self.0, &String::from_utf8_lossy(bytes));
+            }
+            None => self.0.extend_from_slice(b"null"),
+        }
     }
 
     fn number(&mut self, key: &str, value: Option<u64>) {
@@ -159,7 +176,8 @@ impl Line {
     }
 
     fn header(&mut self, key: &str, value: Option<&HeaderValue>) {
-        self.text(key, value.map(|value| String::from_utf8_lossy(value.as_bytes())).as_deref());
+        self.key(key);
+        self.string(value.map(HeaderValue::as_bytes));
     }
 
     /// An address has no character that needs escaping.

@@ -110,10 +110,13 @@ impl<'a, 'r> Forwarding<'a, 'r> {
             }
             _ => session.enable_retry_buffering(),
         }
+        // The rules may have changed while the client's body was awaited.
+        let has_waited = expects_continue || self.whole_body.is_some();
+        let mut cluster = if has_waited { self.cluster()? } else { Arc::clone(&admission.cluster) };
         loop {
-            let mut attempt = self.pick()?;
+            let mut attempt = self.pick(cluster)?;
             match self.attempt(session, &mut attempt).await? {
-                Step::Retry => {}
+                Step::Retry => cluster = self.cluster()?,
                 Step::Finished(ending) => return Ok(ending),
                 Step::Upgraded(backend, early_bytes) => {
                     let idle_timeout = self.route.idle_timeout;
@@ -131,9 +134,8 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         })
     }
 
-    fn pick(&mut self) -> Result<Attempt, LocalReply> {
+    fn pick(&mut self, cluster: Arc<Cluster>) -> Result<Attempt, LocalReply> {
         let shared = &self.client.shared;
-        let cluster = self.cluster()?;
         let is_first_attempt = self.tried.hosts.is_empty();
         let sticky = match &self.session_key {
             Some(key) if is_first_attempt => cluster.pick_for_session(&key.value, shared.now_ms()),

@@ -108,8 +108,6 @@ fn offers_websocket(head: &RequestHeader) -> bool {
 }
 
 fn remove_hop_by_hop(head: &mut RequestHeader, is_websocket: bool) -> pingora::Result<()> {
-    // gRPC servers refuse a request without this.
-    let accepts_trailers = lists(&head.headers, &header::TE, "trailers");
     let has_connection = head.headers.contains_key(header::CONNECTION);
     let is_removed = |name: &&HeaderName| {
         // A client must not be able to remove these by naming them in `Connection`.
@@ -120,7 +118,10 @@ fn remove_hop_by_hop(head: &mut RequestHeader, is_websocket: bool) -> pingora::R
             || RESERVED_HEADER_PREFIXES.iter().any(|prefix| name.as_str().starts_with(prefix))
             || (has_connection && !is_protected && lists(&head.headers, &header::CONNECTION, name.as_str()))
     };
-    for name in head.headers.keys().filter(is_removed).cloned().collect::<Vec<_>>() {
+    let removed: Vec<HeaderName> = head.headers.keys().filter(is_removed).cloned().collect();
+    // gRPC servers refuse a request without this.
+    let accepts_trailers = removed.contains(&header::TE) && lists(&head.headers, &header::TE, "trailers");
+    for name in removed {
         head.remove_header(&name);
     }
     if is_websocket {
@@ -128,7 +129,7 @@ fn remove_hop_by_hop(head: &mut RequestHeader, is_websocket: bool) -> pingora::R
         head.insert_header(header::UPGRADE, "websocket")?;
     }
     if accepts_trailers {
-        head.insert_header(header::TE, "trailers")?;
+        head.insert_header("te", HeaderValue::from_static("trailers"))?;
     }
     // HTTP/2 clients send each cookie as its own header, which HTTP/1.1 does not allow.
     if head.headers.get_all(header::COOKIE).iter().nth(1).is_some() {
