@@ -163,7 +163,7 @@ fn reload_keeps_the_price_order_and_the_intensities() {
     let mut fixture = after(with_ceiling([100, 50, 50, 10]), [90, 150, 100, 10], 5);
     fixture.quote(AZURE, FeedValue::Carbon(700_000, CarbonMethod::default()));
     let before = fixture.controller.economy().evaluation.cheapest.clone();
-    assert_eq!(before.len(), 4);
+    assert_eq!(before.len(), fixture.fleet.regions.len());
     fixture.reload();
     let recorded = fixture.input.unwrap().view.cost;
     assert_eq!(recorded.cheapest, before);
