@@ -18,7 +18,7 @@ pub enum AttestError {
     NotNeeded,
     #[error("cluster {0} reports that the Job is running or still has pods; let it finish, or suspend it and wait")]
     StillRunning(String),
-    #[error("cluster {0} still has pods of the deleted Job; wait for them to end, or delete them")]
+    #[error("cluster {0} last reported pods of the deleted Job; end them, and check that its agent is connected")]
     PodsRemain(String),
     #[error(
         "no permitted cluster has an unstarted, unedited Job of this run; delete its Jobs, and create one with a new name from the CronJob"
@@ -42,8 +42,8 @@ pub fn attest(record: &Record, facts: &Facts, run_name: &str, attestation: Attes
     if let Some(cluster) = facts.clusters.iter().find(runs_it) {
         return Err(AttestError::StillRunning(cluster.name.clone()));
     }
-    if let Some(cluster) = facts.clusters.iter().find(|cluster| cluster.deleted_with_pods.contains(&run.name)) {
-        return Err(AttestError::PodsRemain(cluster.name.clone()));
+    if let Some(cluster) = run.leftover_pods.first() {
+        return Err(AttestError::PodsRemain(cluster.clone()));
     }
     let is_silent = run.holder().is_some_and(|grant| grant.silent_since_ms.is_some());
     if !is_silent && !matches!(run.state, RunState::Held(_)) {

@@ -30,6 +30,8 @@ pub enum ProblemKind {
     /// The run's cluster does not report, but is not known to be down.
     Silent,
     Ungranted,
+    /// A cluster has pods of a run that another cluster holds.
+    LeftoverPods,
     Failed,
     Deleted,
     NameReused,
@@ -78,6 +80,11 @@ pub fn problems(committed: &Record, facts: &Facts) -> Vec<Problem> {
         if let Some(kind) = state_problem(run, facts.now_ms) {
             add(kind, run.holder().map(|grant| grant.choice.cluster.as_str()), Some(&run.name));
         }
+        if let Some(holder) = run.holder() {
+            for cluster in run.leftover_pods.iter().filter(|cluster| **cluster != holder.choice.cluster) {
+                add(ProblemKind::LeftoverPods, Some(cluster), Some(&run.name));
+            }
+        }
         let mut running = run.grants.iter().filter(|grant| grant.is_in_force() && grant.job == JobState::Running);
         let second_running = running.nth(1);
         let ungranted = run.grants.iter().find(|grant| grant.cause == Cause::Ungranted);
@@ -120,6 +127,7 @@ impl Problem {
             ProblemKind::Held(hold) => format!("{subject} is held: {hold}"),
             ProblemKind::Silent => format!("{subject} was running when its agent stopped reporting"),
             ProblemKind::Ungranted => format!("{subject} started without a grant"),
+            ProblemKind::LeftoverPods => format!("{subject} still has pods, although the run has moved"),
             ProblemKind::Failed => format!("{subject} failed"),
             ProblemKind::Deleted => format!("{subject} was deleted before it was reported finished"),
             ProblemKind::NameReused => format!("{subject} has the name of a finished run, and will not start"),
@@ -132,7 +140,9 @@ impl Problem {
     pub fn fix(&self, placement: &str) -> String {
         let fix = match &self.kind {
             ProblemKind::Input(error) => error.fix(),
-            ProblemKind::Late(Wait::OtherRun) => "Wait for the other run, or delete its Jobs.",
+            ProblemKind::Late(Wait::OtherRun) => {
+                "Wait for the other run, or delete its Jobs and pods. Its cluster's agent must be connected."
+            }
             ProblemKind::Late(Wait::BadInput) => "Correct the CronJob as `tidegate runs` says.",
             ProblemKind::Late(Wait::Unrecorded) => "Check that there is a leader, and that it can write to the store.",
             ProblemKind::Late(Wait::Clock) => "Synchronise the clocks of the servers and the clusters.",
@@ -146,6 +156,10 @@ impl Problem {
             ProblemKind::Held(Hold::Stalled) => {
                 "Remove the cause that the events of the Job and its pods name. To move the run, suspend the Job first."
             }
+            ProblemKind::Held(Hold::Edited) => {
+                "Make sure that it never ran. Then delete its Jobs, and create one with a new name from the CronJob."
+            }
+            ProblemKind::LeftoverPods => "Delete those pods, and check for work that was done twice.",
             ProblemKind::Held(_) | ProblemKind::Silent => return self.rerun_fix(placement),
             ProblemKind::Ungranted => "Check that only one cluster runs it, and that every template is suspended.",
             ProblemKind::Failed | ProblemKind::Deleted => {

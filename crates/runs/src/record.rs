@@ -41,6 +41,10 @@ pub struct Run {
     pub uncertain: bool,
     /// Clusters that had an unfinished copy when they last reported.
     pub copies: BTreeSet<String>,
+    /// Clusters that had pods of its deleted Job when they last reported. One that is silent and down is forgotten, so
+    /// that a lost cloud cannot hold every later run.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub leftover_pods: BTreeSet<String>,
     /// Oldest first.
     pub grants: Vec<Grant>,
     /// An attestation that no grant has used yet.

@@ -78,6 +78,7 @@ fn add_runs(record: &mut Record, facts: &Facts) {
             ended_ms: None,
             uncertain,
             copies: BTreeSet::new(),
+            leftover_pods: BTreeSet::new(),
             grants: Vec::new(),
             attestation: None,
             would_choose: if facts.observing { choose(&facts.clusters, job.parallelism) } else { None },
@@ -91,13 +92,18 @@ pub(crate) fn is_full(record: &Record) -> bool {
 
 fn observe(run: &mut Run, facts: &Facts) {
     run.copies.retain(|name| facts.cluster(name).is_some_and(|cluster| cluster.report.is_none()));
+    let is_only_silent = |cluster: &ClusterFacts| cluster.report.is_none() && !cluster.down;
+    run.leftover_pods.retain(|name| facts.cluster(name).is_some_and(is_only_silent));
     for cluster in &facts.clusters {
+        if cluster.deleted_with_pods.contains(&run.name) {
+            run.leftover_pods.insert(cluster.name.clone());
+        }
         for job in cluster.copies(&run.id) {
             if job.state.may_run() || job.state == JobState::Suspended {
                 run.copies.insert(cluster.name.clone());
             }
             if job.state.has_started() && !job.is_only_edited {
-                // An edited Job that starts after all is recorded anew.
+                // An edited Job that starts after all is recorded again.
                 run.grants.retain(|old| {
                     old.cause != Cause::Edited
                         || old.revoked
@@ -193,10 +199,9 @@ fn decide(record: &mut Record, facts: &Facts) {
 }
 
 fn is_other_run_active(record: &Record, facts: &Facts, id: &RunId) -> bool {
-    let has_left_pods = |run: &Run| facts.clusters.iter().any(|cluster| cluster.deleted_with_pods.contains(&run.name));
     let mut others = record.runs.iter().filter(|run| run.id != *id && !run.state.has_ended());
     others.any(|run| run.holder().is_some_and(|grant| grant.job.may_run()))
-        || record.runs.iter().any(has_left_pods)
+        || record.runs.iter().any(|run| !run.leftover_pods.is_empty())
         || facts.jobs().any(|job| job.state == JobState::Running && !job.is_copy_of(id))
 }
 

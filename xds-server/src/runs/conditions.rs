@@ -79,7 +79,7 @@ fn kind(problem: &ProblemKind) -> Kind {
             Kind::RunSkipped
         }
         ProblemKind::Held(_) | ProblemKind::Silent => Kind::RunStranded,
-        ProblemKind::Ungranted => Kind::RunUngranted,
+        ProblemKind::Ungranted | ProblemKind::LeftoverPods => Kind::RunUngranted,
         ProblemKind::Failed | ProblemKind::Deleted => Kind::RunFailed,
     }
 }

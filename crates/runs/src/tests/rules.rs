@@ -545,6 +545,48 @@ fn pods_of_a_deleted_job_refute_an_attestation() {
     batch.expect(&[("b", Start)]);
 }
 
+/// A run whose Job was deleted from the first cluster, which reported its pods and then fell silent.
+fn silent_with_leftover_pods() -> (Batch, Option<Report>) {
+    let mut batch = Batch::running();
+    batch.report(0).jobs.clear();
+    batch.facts.clusters[0].deleted_with_pods.push("run".into());
+    batch.expect(&[]);
+    batch.facts.clusters[0].deleted_with_pods.clear();
+    let report = batch.facts.clusters[0].report.take();
+    (batch, report)
+}
+
+#[test]
+fn leftover_pods_count_until_their_cluster_is_down_and_page_if_it_returns() {
+    let (mut batch, report) = silent_with_leftover_pods();
+    assert_eq!(batch.attest(), Err(AttestError::PodsRemain("a".into())));
+    batch.lose(0);
+    batch.attest().unwrap();
+    batch.expect(&[("b", Start)]);
+    batch.set(1, JobState::Running);
+
+    batch.facts.clusters[0].report = report;
+    batch.facts.clusters[0].deleted_with_pods.push("run".into());
+    batch.expect(&[]);
+    assert_eq!(batch.pages(), [ProblemKind::LeftoverPods]);
+}
+
+#[test]
+fn leftover_pods_of_a_silent_cluster_hold_the_next_run_under_forbid() {
+    let (mut batch, report) = silent_with_leftover_pods();
+    batch.cron_job(1).concurrency = Concurrency::Forbid;
+    batch.report(1).jobs.clear();
+    batch.report(2).jobs.clear();
+    batch.facts.now_ms += 60_000;
+    batch.create("next", false);
+    batch.expect(&[]);
+    assert_eq!(batch.record.runs[1].state, RunState::Waiting(Wait::OtherRun));
+
+    batch.facts.clusters[0].report = report;
+    batch.facts.now_ms += 60_000;
+    batch.expect(&[("b", Start)]);
+}
+
 #[test]
 fn first_copy_without_room_waits_for_a_cluster_with_room() {
     let mut batch = Batch::adopted();
