@@ -19,7 +19,7 @@ const STEPS: &str = "\
 To let Tidegate start each run of a CronJob in one cluster, install it in a mode that acts. Then, between two runs:
   1. Add the Placement under `placements`, generate and install the Helm values again, and wait until
      `tidegate runs` lists it.
-  2. Apply the patches, in Git if it owns the CronJob. Check that `tidegate runs` then shows no warning.
+  2. Apply the patches, in Git if it owns the CronJob. Check that `tidegate runs` then shows no problem.
 See docs/how-to/batch.md.";
 
 /// A CronJob as one cluster has it.

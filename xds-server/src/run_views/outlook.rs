@@ -14,7 +14,7 @@ use tidegate_runs::{
 
 const CLUSTER_FIX: &str = "deploy the CronJob to another permitted cluster, and keep that one healthy and undrained";
 const ATTESTATION_FIX: &str = "after such a loss, make sure that the run has stopped, and use \
-     the `tidegate rerun` command that `tidegate runs` then prints";
+     the `rerun` command that `tidegate runs` then prints";
 const HAND_OVER_FIX: &str = "set `spec.jobTemplate.spec.suspend: true` there, and let its agent report the CronJob";
 const STORE_FIX: &str = "`tidegate problems` shows the state of the store";
 
