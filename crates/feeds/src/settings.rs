@@ -188,6 +188,13 @@ impl Feed {
         self.values.contains(&value) && self.subjects.iter().any(|subject| subject.name == region)
     }
 
+    /// Whether this feed reports the carbon intensity of `region`.
+    #[must_use]
+    pub fn reads_carbon(&self, region: &RegionName) -> bool {
+        let region = region.to_string();
+        self.provides().any(|figure| figure == CARBON) && self.subjects.iter().any(|subject| subject.name == region)
+    }
+
     /// How long the figures of a price file stay fresh. `None` for other kinds of feed.
     #[must_use]
     pub fn file_fresh_for(&self) -> Option<Duration> {

@@ -193,13 +193,14 @@ impl Market {
 
     /// Forwards readings and persists cost state and cost records. Never returns.
     pub(crate) async fn run(self: Arc<Self>, batches: mpsc::Receiver<ReadingBatch>, models: ModelWatch) {
-        tokio::join!(self.receive_batches(batches, &models), self.follow_model(&models), self.restore_file_figures());
+        tokio::join!(self.receive_batches(batches, &models), self.follow_model(&models), self.restore_figures());
     }
 
-    /// Takes from the history the figures that price files gave before a restart, in case a file is bad now.
-    async fn restore_file_figures(&self) {
+    /// Takes from the history what price files and carbon feeds gave before a restart, in case they fail now.
+    async fn restore_figures(&self) {
         let (Some(opened), Some(history)) = (self.opened.get(), self.history.get()) else { return };
         let mut readings = unread::last_good(&opened.declared, history, opened.started).await;
+        readings.extend(unread::last_carbon(&opened.declared, history, opened.started).await);
         readings.retain(|reading| {
             let Some(key) = figure(&reading.fact) else { return false };
             *lock(&self.newest).entry(key).or_insert_with(|| reading.clone()) == *reading
