@@ -4,7 +4,7 @@ use std::time::Duration;
 
 const ON_DEMAND_PRICE: &str = "the on-demand price";
 const SPOT_PRICE: &str = "the spot price";
-const CARBON: &str = "the carbon";
+pub(crate) const CARBON: &str = "the carbon";
 
 /// The provider API or file that a feed polls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -3,7 +3,7 @@
 use crate::decimal;
 use crate::error::{InvalidSetting, SettingsError};
 use crate::http::{ProviderAccess, is_loopback};
-use crate::kind::{FeedDefaults, FeedKind, FileValue};
+use crate::kind::{CARBON, FeedDefaults, FeedKind, FileValue};
 use crate::secret::KeyGuard;
 use reqwest::Url;
 use serde::Deserialize;
