@@ -4,8 +4,10 @@
 //! Each proxy has one worker and no access log, selects a class by header, and balances 64 concurrent requests over
 //! four endpoints that return 1 KiB.
 //!
-//! In a profile of `limits`, `edge-proxy` and nginx spend about the same time in the kernel. The difference is spread
-//! over allocations, header maps and copies, many of them in Pingora's HTTP/1 sessions.
+//! By `perf`, `edge-proxy` and nginx spend the same time in the kernel on an HTTP/1 request, which is 60% of nginx's
+//! total. By Callgrind, a request of `limits` takes about 54,000 instructions outside it. Nearly half are in Pingora's
+//! sessions: 7,200 to read the request, 12,700 to read the response and 5,100 to write it. The access log takes 4,600,
+//! and routing with the rate limit 4,000. No function of the edge takes 3% of the time by itself.
 //!
 //! h2spec 2.2.1 is not part of the command. Of its 145 HTTP/2 conformance tests, `edge-proxy` passes 144, with and
 //! without TLS. It answers an invalid preface in HTTP/1.1 before it closes. Envoy 1.40 passes 134 and 133 on the same
