@@ -110,9 +110,9 @@ fn register_runs(registry: &Registry, jobs: &[Arc<Job>]) -> prometheus::Result<(
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
     for job in jobs {
         let run = job.run_name();
-        if job.is_waiting() {
+        if job.is_pending() {
             waiting.with_label_values(&[run.as_str()]).set((now_ms - job.report.created_ms).max(0) / 1000);
-        } else if job.has_started() {
+        } else if job.has_run() {
             started.with_label_values(&[run.as_str()]).set(1);
         }
     }

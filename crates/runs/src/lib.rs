@@ -19,11 +19,12 @@
 //!    runs then start no copy without an attestation, because their later grants may be lost.
 //! 6. A run that leaves the history advances its mark.
 //! 7. A copy that starts without a grant is recorded as if it had one, and pages.
-//! 8. Unstarted copies are deleted when the run finishes. A run that is held keeps them, and pages.
+//! 8. Unstarted copies are deleted when the run finishes. A run that is held keeps them, and pages. Withdrawn copies
+//!    are deleted however it ends, because under `Forbid` they keep their cluster from creating Jobs.
 //! 9. Cost and drains move no grant. A Job in a forbidden cluster, or with a revoked grant, is suspended.
 //! 10. A silent cluster may start its copy by itself if it last reported an unsuspended template, or has not reported
-//!     since the hand-over. A grant then needs an attestation, or `safeToRunTwice` and that cluster down. The silence
-//!     of any other cluster holds no run.
+//!     since the hand-over. A grant then needs an attestation, or `safeToRunTwice` and that cluster down. A held run
+//!     stays held if the cluster returns without its copy. The silence of any other cluster holds no run.
 //! 11. After `startingDeadlineSeconds`, only a rerun or an attestation starts a Job, even if it has a grant.
 //!
 //! # Limits

@@ -61,6 +61,9 @@ fn action(run: &Run, cluster: &ClusterFacts, job: &Job, facts: &Facts) -> Option
     if run.has_finished() && !job.state.has_started() {
         return (!run.is_name_reused_by(job)).then_some(Action::Delete);
     }
+    if run.state.has_ended() && job.state == JobState::Withdrawn {
+        return Some(Action::Delete);
+    }
     let grant = run.grant_of(&cluster.name, job)?;
     let is_unstarted = grant.job == JobState::Waiting;
     let preempts = |other: &Grant| other.is_in_force() && other.job.has_started();

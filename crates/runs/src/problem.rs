@@ -74,7 +74,7 @@ pub fn problems(committed: &Record, facts: &Facts) -> Vec<Problem> {
                 add(ProblemKind::NameReused, Some(&cluster.name), Some(&run.name));
             }
         }
-        if run.ended_ms.is_some_and(|ended_ms| facts.now_ms > ended_ms + NOTICE_MS) {
+        if run.settled_ms().is_some_and(|settled_ms| facts.now_ms > settled_ms + NOTICE_MS) {
             continue;
         }
         if let Some(kind) = state_problem(run, facts.now_ms) {

@@ -87,7 +87,7 @@ pub enum Wait {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hold {
-    /// The run is behind the mark, or was open when the store was restored.
+    /// The run is behind the mark, was open when the store was restored, or may have run in an unchecked cluster.
     Skipped,
     PastDeadline,
     /// A silent cluster may start its copy without a grant.
@@ -211,6 +211,13 @@ impl Run {
         !self.uncertain && self.grants.iter().all(|grant| grant.cause != Cause::Rerun)
     }
 
+    /// When it ended, or when a further copy was found to have started, if that was later. `None` while it is open.
+    #[must_use]
+    pub fn settled_ms(&self) -> Option<i64> {
+        let granted_ms = self.grants.iter().map(|grant| grant.granted_ms);
+        Some(granted_ms.fold(self.ended_ms?, i64::max))
+    }
+
     pub(crate) fn grant_of(&self, cluster: &str, job: &Job) -> Option<&Grant> {
         self.grants.iter().find(|grant| grant.uid == job.uid && grant.choice.cluster == cluster)
     }
@@ -311,7 +318,10 @@ impl fmt::Display for Wait {
 impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Skipped => "it dates from before adoption, a store restore or a later run, and may already have run",
+            Self::Skipped => {
+                "it dates from before adoption, a store restore, a later run or a cluster's first report, and may \
+                 already have run"
+            }
             Self::PastDeadline => "`startingDeadlineSeconds` has passed",
             Self::UncheckedCluster => "a silent cluster is not known to suspend its Jobs, and may be running it",
             Self::ClusterDown => "its cluster is down, and may still be running it",

@@ -5,7 +5,7 @@ use crate::facts::{ClusterFacts, Facts};
 use crate::grant::{self, Limits};
 use crate::input;
 use crate::job::{Concurrency, Job, JobState, RunId};
-use crate::record::{Cause, Grant, Record, Run, RunState, Wait};
+use crate::record::{Cause, Grant, Hold, Record, Run, RunState, Wait};
 use std::collections::BTreeSet;
 
 /// The largest difference between the clocks of servers and clusters for which a store restore is safe.
@@ -27,6 +27,7 @@ pub fn step(stored: Option<&Record>, facts: &Facts) -> Record {
     if stored.is_none() || record.incarnation != facts.incarnation || record.observing != facts.observing {
         adopt(&mut record, facts);
     }
+    doubt_held_runs(&mut record, facts);
     note_templates(&mut record, facts);
     add_runs(&mut record, facts);
     for run in &mut record.runs {
@@ -47,6 +48,24 @@ fn adopt(record: &mut Record, facts: &Facts) {
     for run in &mut record.runs {
         run.uncertain = true;
         run.attestation = None;
+    }
+}
+
+/// Rule 10. A cluster that returns without its copy of a held run may have run it, and removed the finished Job.
+fn doubt_held_runs(record: &mut Record, facts: &Facts) {
+    if facts.safe_to_run_twice {
+        return;
+    }
+    for cluster in facts.clusters.iter().filter(|cluster| cluster.report.is_some()) {
+        if !record.unreported.contains(&cluster.name) && !record.unsuspended.contains(&cluster.name) {
+            continue;
+        }
+        for run in &mut record.runs {
+            let is_held = run.state == RunState::Held(Hold::UncheckedCluster) && run.attestation.is_none();
+            if is_held && cluster.copies(&run.id).next().is_none() {
+                run.uncertain = true;
+            }
+        }
     }
 }
 

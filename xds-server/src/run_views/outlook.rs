@@ -9,7 +9,8 @@ use tidegate_api::WhatIf;
 use tidegate_domain::{Fleet, Mono, RegionIx};
 use tidegate_readiness::data::{Outcome, Prediction};
 use tidegate_runs::{
-    Facts, InputError, ProblemKind, Record, Rejection, choose, choose_copy, exclusion, problems, unchecked_cluster,
+    Facts, InputError, ProblemKind, Record, Rejection, RunId, choose, choose_copy, exclusion, problems,
+    unchecked_cluster,
 };
 
 const CLUSTER_FIX: &str = "deploy the CronJob to another permitted cluster, and keep that one healthy and undrained";
@@ -57,9 +58,14 @@ fn outcome(cron_job: &str, record: &Record, facts: &Facts, is_lost: &dyn Fn(&str
         let job = &run.name;
         let Some(choice) = choose_copy(run, &after) else {
             let problem = format!("no other cluster could take the run {job} of {cron_job}");
-            return manual(problem, "create a Job of the same name from the CronJob in another cluster", outcome);
+            // A Job that an operator creates is never a copy of a scheduled run, so it would do the work a second time.
+            let fix = match run.id {
+                RunId::Manual(_) => "create a Job of the same name from the CronJob in another cluster",
+                RunId::Scheduled(_) => CLUSTER_FIX,
+            };
+            return manual(problem, fix, outcome);
         };
-        if !facts.safe_to_run_twice || !run.may_rerun() {
+        if !facts.safe_to_run_twice || !run.may_rerun() || !grant.job.may_run() {
             let holder = &grant.choice.cluster;
             let problem = format!("the run {job} of {cron_job} leaves {holder} only on an admin's attestation");
             return manual(problem, ATTESTATION_FIX, outcome);

@@ -6,6 +6,7 @@ use crate::runs::changes::{dependent_cron_jobs, suspension_warnings};
 use tidegate_api::WhatIf;
 use tidegate_api::runs::RunState;
 use tidegate_domain::{Batch, ClassIx, ClusterIx, DeploymentName, Millis, Mono, Name, Principal, Scope, Wall};
+use tidegate_readiness::data::Outcome;
 use tidegate_runs::{ClusterFacts, Concurrency, CronJob, Job, Rates, Report, step};
 
 const FLEET: &str = include_str!("../../../tests/simulator/scenarios/fleets/kubernetes/fleet.yaml");
@@ -158,6 +159,23 @@ fn loss_needs_an_admin_only_for_an_interrupted_run_that_is_unsafe_to_repeat() {
     assert!(case.lose(OTHER).gaps.is_empty());
     case.report(JobState::Succeeded);
     assert!(case.lose(CHEAP).gaps.is_empty());
+}
+
+#[test]
+fn loss_promises_no_rerun_of_a_suspended_job() {
+    let mut case = Case::running(true);
+    case.report(JobState::Suspended);
+    assert!(case.lose(CHEAP).gaps[0].contains("attestation"));
+}
+
+#[test]
+fn scheduled_run_without_a_second_copy_is_not_fixed_by_a_manual_job() {
+    let mut case = Case::running(true);
+    case.facts.clusters[OTHER].report.as_mut().unwrap().jobs.clear();
+    let holder = case.fleet.kubernetes.clusters[CHEAP].region;
+    let predicted = super::outlook::predictions(&case.fleet, &case.snapshot(), &|region| region == holder, Mono(0));
+    let Outcome::Manual { fix, .. } = &predicted[0].outcome else { panic!("{predicted:?}") };
+    assert!(fix.starts_with("deploy the CronJob"), "{fix}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use tidegate_domain::Batch;
 use tidegate_runs::{Cause, Choice, Run};
 use tidegate_store::record::RunGrant;
 
-/// A run is recent until this long after its end.
+/// A run is recent until this long after it has settled.
 const RECENT_MS: i64 = 600_000;
 
 /// Identifies a grant that the controller was sent. It loses events when its term ends or its queue overflows.
@@ -34,7 +34,7 @@ impl GrantJournal {
         let mut new = Vec::new();
         for batch in &model.fleet.kubernetes.batches {
             let Some(state) = snapshot.get(batch.name.as_str()) else { continue };
-            let is_recent = |run: &&Run| run.ended_ms.is_none_or(|at_ms| at_ms > state.facts.now_ms - RECENT_MS);
+            let is_recent = |run: &&Run| run.settled_ms().is_none_or(|at_ms| at_ms > state.facts.now_ms - RECENT_MS);
             for grant in state.record.runs.iter().filter(is_recent).flat_map(|run| grants(model, batch, run)) {
                 let sent = Sent {
                     term: model.term,

@@ -98,6 +98,18 @@ impl Job {
         self.needs(JobChange::Start) && self.mark != ELSEWHERE
     }
 
+    /// Whether the run would be late without another copy. Unlike [`Self::is_waiting`], it includes an edited Job.
+    #[must_use]
+    pub fn is_pending(&self) -> bool {
+        self.is_waiting() || (self.report.is_only_edited && self.mark != ELSEWHERE)
+    }
+
+    /// Whether more than an edit shows that it started.
+    #[must_use]
+    pub fn has_run(&self) -> bool {
+        self.has_started() && !self.report.is_only_edited
+    }
+
     /// Whether the change is permitted, and has not been made yet. The model check of `tidegate-runs` assumes that this
     /// permits no more than its `Action::applies_to`.
     #[must_use]
@@ -263,6 +275,16 @@ mod tests {
     fn edit_is_told_from_a_known_start() {
         assert!(job(&json!({"metadata": {"generation": 2}})).report.is_only_edited);
         assert!(!job(&json!({"metadata": {"generation": 3}, "status": {"failed": 1}})).report.is_only_edited);
+    }
+
+    #[test]
+    fn edited_job_is_still_pending_and_has_not_run() {
+        let edited = job(&json!({"metadata": {"generation": 2}}));
+        assert!(edited.is_pending() && !edited.has_run());
+        let elsewhere = job(&json!({"metadata": {"generation": 2, "annotations": {RUN: ELSEWHERE}}}));
+        assert!(!elsewhere.is_pending() && !elsewhere.has_run());
+        let stopped = job(&json!({"metadata": {"generation": 3}, "status": {"failed": 1}}));
+        assert!(!stopped.is_pending() && stopped.has_run());
     }
 
     #[test]

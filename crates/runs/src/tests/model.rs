@@ -384,7 +384,7 @@ fn rerun_always_suspends_the_old_copy() {
 #[test]
 #[ignore = "takes up to a minute: run it when the rules change"]
 fn run_starts_once_or_pages_with_all_faults_together() {
-    for scenario in [RESTORED, MANUAL_RESTORED, Scenario { safe_to_run_twice: true, ..PLAIN }] {
+    for scenario in [RESTORED, MANUAL_RESTORED, Scenario { safe_to_run_twice: true, ..RESTORED }] {
         assert_eq!(explore(Scenario { recreates: true, ..scenario }).err(), None);
     }
 }

@@ -466,6 +466,60 @@ fn cluster_that_never_reported_holds_a_safe_run_only_until_it_is_down() {
 }
 
 #[test]
+fn held_run_starts_only_if_the_unchecked_cluster_returns_with_its_copy() {
+    let after_return = |jobs: Vec<Job>| {
+        let mut batch = adopted_without_b();
+        batch.create("run", false);
+        batch.expect(&[]);
+        batch.facts.clusters[1] = cluster(1);
+        batch.report(1).jobs = jobs;
+        batch
+    };
+    after_return(vec![job("run", DUE_MS, false)]).expect(&[("a", Start)]);
+    let mut batch = after_return(Vec::new());
+    batch.expect(&[]);
+    assert_eq!(batch.pages(), [ProblemKind::Held(Hold::Skipped)]);
+    batch.attest().unwrap();
+    batch.expect(&[("a", Start)]);
+}
+
+#[test]
+fn server_that_has_just_started_waits_for_every_cluster_if_the_run_is_late() {
+    let mut batch = Batch::due();
+    batch.facts.now_ms += LATE_AFTER_MS;
+    batch.facts.just_started = true;
+    let report = batch.facts.clusters[1].report.take();
+    batch.expect(&[]);
+    batch.facts.clusters[1].report = report;
+    batch.set(1, JobState::Running);
+    batch.expect(&[]);
+}
+
+#[test]
+fn withdrawn_copy_is_deleted_when_its_run_is_dropped() {
+    let mut batch = Batch::due();
+    batch.expect(&[("a", Start)]);
+    batch.set(0, JobState::Withdrawn);
+    batch.report(1).jobs.clear();
+    batch.report(2).jobs.clear();
+    batch.expect(&[("a", Delete)]);
+    assert_eq!(batch.record.runs[0].state, RunState::Deleted);
+}
+
+#[test]
+fn second_copy_pages_however_late_it_is_reported() {
+    let mut batch = Batch::running();
+    let report = batch.lose(1);
+    batch.set(0, JobState::Succeeded);
+    batch.expect(&[("c", Delete)]);
+    batch.facts.now_ms += 86_400_000;
+    batch.facts.clusters[1].report = report;
+    batch.set(1, JobState::Succeeded);
+    batch.expect(&[("c", Delete)]);
+    assert_eq!(batch.pages(), [ProblemKind::Ungranted]);
+}
+
+#[test]
 fn dead_cluster_that_reported_once_holds_no_run_even_after_a_restore() {
     let mut batch = adopted_without_b();
     batch.facts.clusters[1] = cluster(1);
