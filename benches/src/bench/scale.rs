@@ -24,7 +24,7 @@
 //! In `endpoint-lost`, the service gets 200 requests/s through each proxy. `journal-bytes` is the median, without the
 //! first loss after the start.
 //!
-//! In `provider-lost`, a provider refuses connections and its probers die. `server-idle-cpu` covers 15 s without faults
+//! In `provider-lost`, a provider refuses connections and its probers die. `server-idle-cpu` covers a minute without faults
 //! or requests.
 
 mod go_peer;
