@@ -213,8 +213,8 @@ pub struct CostEvaluation {
     pub intensities: Vec<GridIntensity>,
     /// Sorted by placement. Only the workers to which a ceiling, payback window, budget or economics policy applies.
     pub workers: Vec<WorkerDecision>,
-    /// Managed volumes use `cheapest` too. Not set without such volumes, without a price feed, or before 0.4.0.
-    pub volumes_follow_prices: bool,
+    /// `cheapest` comes from a price feed, so volumes and displaced load follow it too. Never set before 0.4.0.
+    pub has_price_feed: bool,
 }
 impl CostEvaluation {
     #[must_use]

@@ -1,6 +1,5 @@
 //! Carbon and cost in the placement of pods.
 
-use crate::cells::with_worker;
 use crate::edges::with_pods;
 use crate::support::*;
 use crate::world::World;

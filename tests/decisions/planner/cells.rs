@@ -304,43 +304,6 @@ fn loss_takes_only_the_servers_of_its_own_cell() {
     );
 }
 
-/// Adds a worker of three replicas, with a cluster in each region.
-pub(crate) fn with_worker(mut fleet: Fleet) -> Fleet {
-    for at in 0..3 {
-        let (name, region) = (name(&format!("k{at}")), RegionIx(at));
-        let cluster = Cluster {
-            name,
-            region,
-            pods_max: 9,
-            start_rate: 9,
-            reach: Reach::Pods,
-            node_autoscaling: true,
-            storage: Default::default(),
-        };
-        fleet.kubernetes.clusters.push(cluster);
-        fleet.kubernetes.pools.push(PodPool { placement: PlacementIx(0), cluster: ClusterIx(at), endpoint: None });
-    }
-    fleet.kubernetes.placements.push(Placement {
-        name: "batch".to_owned(),
-        classes: vec![ClassIx(0)],
-        deployment: DeploymentName { namespace: "default".to_owned(), name: "batch".to_owned() },
-        role: WorkloadRole::Worker { replicas: 3, safe_to_run_twice: true },
-        scaled_by: Scaler::Tidegate,
-        min_replicas: 0,
-        zero_minimum: false,
-        is_estimated: false,
-        is_optional: false,
-        has_local_data: false,
-        move_within: None,
-        start_time: Millis(1_000),
-        ready_timeout: Millis(60_000),
-        scale_down_after: Millis(1_000),
-        stateful_set: false,
-        volumes: None,
-    });
-    fleet
-}
-
 #[test]
 fn only_the_lock_holder_places_workers_even_if_it_has_no_client_groups() {
     for cloud in ["aws", "azure"] {

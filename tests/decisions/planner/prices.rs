@@ -15,8 +15,8 @@ fn cents(cents: u64) -> PicoDollars {
 }
 
 /// A class for Germany without a ceiling. By `costPerMillion` and by list price, the order is AWS, Azure, GCP.
-fn fleet(client_country: &str, standby: Bps) -> Fleet {
-    let mut fleet = three_areas()
+fn shop(client_country: &str) -> FleetBuilder {
+    three_areas()
         .region("aws/a", "DE", "europe", 800, 100)
         .region("azure/a", "DE", "europe", 800, 110)
         .region("gcp/a", "DE", "europe", 800, 120)
@@ -28,7 +28,9 @@ fn fleet(client_country: &str, standby: Bps) -> Fleet {
         .service("shop")
         .class("eu", only(&["DE"]), 0, &[("clients", 100)])
         .endpoints_everywhere(1)
-        .build();
+}
+
+fn economics() -> Economics {
     let pool = |index: usize| InstancePool {
         region: index.into(),
         list_price: cents([40, 100, 101][index]),
@@ -38,8 +40,11 @@ fn fleet(client_country: &str, standby: Bps) -> Fleet {
         carbon: Some(50_000),
     };
     let workloads = vec![Workload::compute_only(ClassIx(0), rps(100))];
-    fleet.economics = Some(Economics { pools: (0..3).map(pool).collect(), workloads, ..Economics::default() });
-    with_pods(fleet, standby)
+    Economics { pools: (0..3).map(pool).collect(), workloads, ..Economics::default() }
+}
+
+fn fleet(client_country: &str, standby: Bps) -> Fleet {
+    with_pods(Fleet { economics: Some(economics()), ..shop(client_country).build() }, standby)
 }
 
 /// Pods start at once, AWS holds any volumes, and traffic gets no cost decisions.
@@ -126,7 +131,7 @@ impl Market {
             };
             let output = cost::evaluate(&input, &mut CostState::default(), &[], Millis(500));
             self.evaluation.cheapest = output.cheapest;
-            self.evaluation.volumes_follow_prices = output.volumes_follow_prices;
+            self.evaluation.has_price_feed = output.has_price_feed;
             self.evaluation.intensities = cost::known_intensities(&fleet, &self.quotes);
             let recorded = encode_view(&Observations { cost: self.evaluation.clone(), ..Observations::default() });
             self.world.tick_with(500, |input| {
@@ -180,12 +185,11 @@ fn order_has_a_margin_only_with_a_standby_and_a_price_feed() {
         market.run();
         let order = market.evaluation.cheapest.iter().map(|region| region.at());
         assert_eq!(order.filter(|region| *region <= GCP).nth(1), Some(second), "{standby:?} {has_feed}");
-        assert!(!market.evaluation.volumes_follow_prices);
+        assert_eq!(market.evaluation.has_price_feed, has_feed);
     }
 }
 
-#[test]
-fn single_cluster_application_fails_over_by_current_prices() {
+fn with_local_data() -> Fleet {
     let mut fleet = fleet("DE", Bps::ZERO);
     let kubernetes = &mut fleet.kubernetes;
     kubernetes.placements[0].min_replicas = 10;
@@ -202,12 +206,52 @@ fn single_cluster_application_fails_over_by_current_prices() {
     for cluster in 0..3 {
         kubernetes.pools.push(PodPool { placement: PlacementIx(1), cluster: ClusterIx(cluster), endpoint: None });
     }
+    fleet
+}
+
+#[test]
+fn first_home_of_a_single_cluster_application_is_within_the_ceiling() {
+    let mut market = Market::new(with_local_data());
+    market.economics().workloads[0].carbon_ceiling = Some(200_000);
+    market.economics().pools[0].carbon = Some(700_000);
+    market.run();
+    assert_eq!(market.world.plan().splits[0].share(AZURE.into()), Bps::FULL);
+}
+
+#[test]
+fn single_cluster_application_fails_over_by_current_prices() {
     for (prices, expected) in [([40, 100, 150], AZURE), ([40, 150, 100], GCP)] {
-        let mut market = Market::new(fleet.clone());
+        let mut market = Market::new(with_local_data());
         market.quote(prices);
         market.lose_aws();
         assert_eq!(market.world.plan().splits[0].share(expected.into()), Bps::FULL, "{prices:?}");
     }
+}
+
+/// The region that takes the shop from a dead AWS, when a class of lower priority fills every region.
+fn receiver_after_preemption(ceiling: Option<u64>, evaluation: &CostEvaluation) -> Option<usize> {
+    let builder = shop("DE").service("reports").class("eu", only(&["DE"]), 1, &[("clients", 5_000)]);
+    let mut economics = economics();
+    economics.workloads[0].carbon_ceiling = ceiling;
+    let mut world = World::new(Fleet { economics: Some(economics), ..builder.endpoints_everywhere(1).build() });
+    for step in 0..120 {
+        if step == 60 {
+            world.kill("aws");
+        }
+        world.tick_with(500, |input| input.view.cost = evaluation.clone());
+    }
+    (0..3).find(|region| world.plan().splits[0].share((*region).into()) == Bps::FULL)
+}
+
+#[test]
+fn preemption_follows_the_ceiling_and_current_prices_except_in_earlier_decisions() {
+    let cheapest = [0, GCP, AZURE, 3, 4].map(RegionIx::from).to_vec();
+    let earlier = CostEvaluation { cheapest, ..CostEvaluation::default() };
+    assert_eq!(receiver_after_preemption(None, &earlier), Some(AZURE));
+    assert_eq!(receiver_after_preemption(None, &CostEvaluation { has_price_feed: true, ..earlier }), Some(GCP));
+    let grid = |region: usize| GridIntensity { region: region.into(), milligrams: [50_000, 700_000, 50_000][region] };
+    let dirty_azure = CostEvaluation { intensities: (0..3).map(grid).collect(), ..CostEvaluation::default() };
+    assert_eq!(receiver_after_preemption(Some(200_000), &dirty_azure), Some(GCP));
 }
 
 #[test]
@@ -217,7 +261,7 @@ fn volumes_fail_over_by_current_prices_except_in_earlier_decisions() {
     market.lose_aws();
     assert_eq!(next_holder(market.world.report()), Some(GCP));
     let (mut earlier, _) = market.world.last.unwrap();
-    earlier.view.cost.volumes_follow_prices = false;
+    earlier.view.cost.has_price_feed = false;
     assert_eq!(next_holder(&tidegate_planner::cycle(&earlier).report), Some(AZURE));
 }
 
@@ -226,7 +270,7 @@ fn volumes_keep_the_declared_order_without_a_price_feed() {
     let mut market = Market::with_volumes("DE");
     market.economics().pools[AZURE].list_price = cents(150);
     market.lose_aws();
-    assert!(!market.evaluation.volumes_follow_prices);
+    assert!(!market.evaluation.has_price_feed);
     assert_eq!(next_holder(market.world.report()), Some(AZURE));
 }
 

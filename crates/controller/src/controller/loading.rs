@@ -70,7 +70,7 @@ impl Controller {
             self.switch_config(&ActiveConfig { fleet: Arc::clone(&fleet), whole, bundle, mask, gaps });
         }
         if !is_known_decision && let Some(input) = &loaded.decision_input {
-            Arc::make_mut(&mut self.observed.economy).recall(&fleet, input);
+            Arc::make_mut(&mut self.observed.economy).recall(&fleet, input, now.wall);
         }
         let has_plan = committed.is_some();
         let generation = self.decisions.generation;
@@ -125,7 +125,7 @@ impl Controller {
         self.out.push(Effect::Targets(new.probed_fleet()));
         self.schedule.set_fleet_size(new.fleet.endpoints.len());
         let old = self.current.live.replace(new.clone());
-        self.observed.reindex(old.as_ref().map(|old| &*old.fleet), &new.fleet);
+        self.observed.reindex(old.as_ref().map(|old| &*old.fleet), &new.fleet, &new.bundle);
         if let Some(old) = old {
             self.findings.reindex(&old.fleet, &new.fleet);
         }

@@ -19,6 +19,9 @@ use tidegate_planner::cost::{CostInput, LayoutProblem, LayoutProposal, MovePolic
 
 /// Maximum lifetime of an eviction notice or demand reading. After that, probes and edges are more accurate.
 const FRESH_MAX: Millis = Millis::HOUR;
+/// How long the figures of a stored decision stand in for feeds that have not answered since a restart. The feeds may
+/// have been removed, and every new decision records the figures again, so they would otherwise never expire.
+const RECALL_TTL: Millis = Millis(24 * Millis::HOUR.0);
 /// Maximum linear programs solved per evaluation. They are solved in the control loop, so a safety move has to wait for
 /// them. If there are more, they take turns, and each keeps its last solution until its turn comes.
 const PROGRAMS_MAX: usize = 1_000;
@@ -97,6 +100,8 @@ pub struct Economy {
     demand: BTreeMap<(ClassIx, GroupIx), DemandReading>,
     /// Carbon readings from a stored decision. Their age is unknown, so they stay out of `quotes`, which cost moves use.
     recalled: Vec<GridIntensity>,
+    /// When the recalled carbon readings and price order expire.
+    recalled_until: Wall,
     solved: Arc<SolvedLayouts>,
     /// When the next cost evaluation is due.
     pub(crate) next: Mono,
@@ -149,14 +154,15 @@ impl Economy {
     }
 
     /// Takes over the price order and carbon readings of a stored decision. This server's own readings take precedence.
-    pub(crate) fn recall(&mut self, fleet: &Fleet, input: &CycleInput) {
+    pub(crate) fn recall(&mut self, fleet: &Fleet, input: &CycleInput, now: Wall) {
         let stored = &input.view.cost;
         let cheapest = remap_order(&input.fleet, &stored.cheapest, fleet);
         if !cheapest.is_empty() {
             self.evaluation.cheapest = cheapest;
-            self.evaluation.volumes_follow_prices = stored.volumes_follow_prices;
+            self.evaluation.has_price_feed = stored.has_price_feed;
         }
         self.recalled = remap_readings(&input.fleet, &stored.intensities, fleet);
+        self.recalled_until = now + RECALL_TTL;
         self.update_intensities(fleet);
     }
 
@@ -204,6 +210,11 @@ impl Economy {
     pub(crate) fn evaluate(&mut self, input: CostInput, bundle: &Bundle, tick: Millis) {
         self.policy_hash = bundle.hash();
         self.evaluated_at = input.view.wall;
+        let is_recall_valid = input.view.wall < self.recalled_until;
+        if !is_recall_valid && !self.recalled.is_empty() {
+            self.recalled.clear();
+            self.update_intensities(input.fleet);
+        }
         let rule = EconomicsRule::of(bundle);
         let policy = rule.as_ref().map(|rule| rule as &dyn MovePolicy);
         let input = CostInput { quotes: &self.quotes, writers: &self.writers, policy, ..input };
@@ -211,15 +222,19 @@ impl Economy {
         self.policy_answers = Arc::new(rule.map(EconomicsRule::into_answers).unwrap_or_default());
         self.solved = Arc::new(self.solved.next(result.problems, self.evaluations));
         self.evaluation.decisions = Arc::new(result.decisions);
-        self.evaluation.cheapest = result.cheapest;
-        self.evaluation.volumes_follow_prices = result.volumes_follow_prices;
+        // Until a feed answers, the result is ordered by list prices. The standby would move there and back.
+        let awaits_prices = is_recall_valid && self.evaluation.has_price_feed && !result.has_price_feed;
+        if !awaits_prices {
+            self.evaluation.cheapest = result.cheapest;
+            self.evaluation.has_price_feed = result.has_price_feed;
+        }
         self.evaluation.workers = result.workers;
         self.instance_prices = result.instance_prices;
         self.evaluations += 1;
     }
 
     /// Reindexes for a new fleet or policy. Cost decisions are dropped and recomputed under the new rules.
-    pub(crate) fn reindexed(&self, old: &Fleet, new: &Fleet) -> Self {
+    pub(crate) fn reindexed(&self, old: &Fleet, new: &Fleet, bundle: &Bundle) -> Self {
         let method = |f: &Fleet| f.economics.as_ref().map(|e| e.carbon_method);
         let mut quotes = Vec::new();
         for region in &new.regions {
@@ -240,14 +255,13 @@ impl Economy {
         let recalled = remap_readings(old, &self.recalled, new);
         let intensities = last_intensities(new, &quotes, &recalled);
         let cheapest = remap_order(old, &self.evaluation.cheapest, new);
-        // The policy is not known here. If any worker needed a decision before, all wait for the next tick.
-        let workers = cost::undecided_workers(new, !self.evaluation.workers.is_empty());
+        let workers = cost::undecided_workers(new, bundle.has_economics());
         Self {
             quotes,
             cost_state: Arc::new(tidegate_planner::remap_cost_state(old, &self.cost_state, new)),
             evaluation: CostEvaluation {
                 evicted: self.evicted(new),
-                volumes_follow_prices: self.evaluation.volumes_follow_prices && !cheapest.is_empty(),
+                has_price_feed: self.evaluation.has_price_feed && !cheapest.is_empty(),
                 cheapest,
                 intensities,
                 workers,

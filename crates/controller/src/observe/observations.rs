@@ -15,6 +15,7 @@ use crate::observe::resolver_caches::ResolverCaches;
 use crate::observe::signals::Signals;
 use crate::observe::suspects::{self, Suspects};
 use crate::observe::window::TrafficWindow;
+use crate::policy::Bundle;
 use crate::protocol::input::{ClassLoad, IncomingSweep, Now};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,7 +57,7 @@ pub(crate) struct Observers {
 
 impl Observers {
     /// Re-indexes everything for a new fleet.
-    pub(crate) fn reindex(&mut self, old: Option<&Fleet>, new: &Fleet) {
+    pub(crate) fn reindex(&mut self, old: Option<&Fleet>, new: &Fleet, bundle: &Bundle) {
         self.names = NameIndex::of(new);
         self.reports.reindex(old, new);
         self.suspects.reindex(old, new);
@@ -64,7 +65,7 @@ impl Observers {
         self.resolver_caches.switch_fleet(old, new);
         if let Some(old) = old {
             self.demand.reindex(old, new);
-            self.economy = Arc::new(self.economy.reindexed(old, new));
+            self.economy = Arc::new(self.economy.reindexed(old, new, bundle));
             self.window.reindex(old, new);
             self.entries.arrivals.reindex(old, new);
         } else {
@@ -290,7 +291,7 @@ impl Observers {
         if self.has_server_before_0_4(now) {
             evaluation.intensities.clear();
             evaluation.workers.clear();
-            evaluation.volumes_follow_prices = false;
+            evaluation.has_price_feed = false;
         }
         evaluation
     }

@@ -63,7 +63,7 @@ impl Context<'_> {
                 view.reports = self.observed.reports.reindexed(&old.fleet, &new.fleet);
                 let mut demand = self.observed.demand.clone();
                 demand.reindex(&old.fleet, &new.fleet);
-                let economy = self.observed.economy.reindexed(&old.fleet, &new.fleet);
+                let economy = self.observed.economy.reindexed(&old.fleet, &new.fleet, &new.bundle);
                 view.measured_demand = economy.with_demand(demand.measured(), now.wall);
                 view.measured_load = economy.with_load(demand.loads(&new.fleet, now.mono), now.wall);
                 view.cost = self.observed.cost_view(&economy, now.mono);

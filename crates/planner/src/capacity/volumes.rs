@@ -42,7 +42,6 @@ fn destination(cx: &PlanningContext, site: &VolumeSite, kind: MoveKind) -> Optio
     let groups = (0..cx.groups).map(GroupIx::from).filter(|group| fleet.permits_group(class, *group));
     // `max_by_key` returns the last of equals, so reversing makes the first group win a tie.
     let busiest = groups.rev().max_by_key(|group| cx.demand[class.at() * cx.groups + group.at()]);
-    let follows_prices = cx.q.view.cost.volumes_follow_prices && fleet.is_cost_managed(class);
     let regions: Vec<RegionIx> = match (kind, busiest) {
         (MoveKind::Economic, _) => {
             let decision = cx.q.view.cost.decision(class, busiest?)?;
@@ -50,11 +49,10 @@ fn destination(cx: &PlanningContext, site: &VolumeSite, kind: MoveKind) -> Optio
             let goal = decision.goal.iter().map(|weight| weight.region);
             goal.filter(|region| is_due && *region != fleet.cluster_of(site.holder).region).collect()
         }
-        (_, Some(group)) if follows_prices => cx.fill_order(class.at() * cx.groups + group.at(), kind).to_vec(),
-        (_, Some(group)) => cx.ranked_by_carbon(class.at() * cx.groups + group.at()).to_vec(),
+        (_, Some(group)) => cx.displacement_order(class.at() * cx.groups + group.at()).to_vec(),
         (_, None) => {
             let mut regions: Vec<RegionIx> = cx.all_regions().collect();
-            if follows_prices {
+            if cx.q.view.cost.has_price_feed && fleet.is_cost_managed(class) {
                 regions.sort_by_key(|region| cx.q.view.cost.cheapest.iter().position(|other| other == region));
             }
             regions.sort_by_key(|r| CarbonRank::of(&cx.q.view.cost.intensities, ceiling_of(fleet, class), *r));

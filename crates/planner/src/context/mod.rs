@@ -406,6 +406,14 @@ impl<'a> PlanningContext<'a> {
     pub(crate) fn ranked_by_carbon(&self, split: usize) -> &[RegionIx] {
         self.carbon_order(split).unwrap_or_else(|| self.ranked(split))
     }
+    /// The order of a failover for volumes, and for load that must displace other load. Releases before 0.4.0 ignored
+    /// current prices here, and their decisions must replay unchanged.
+    pub(crate) fn displacement_order(&self, split: usize) -> &[RegionIx] {
+        if self.q.view.cost.has_price_feed {
+            return self.fill_order(split, MoveKind::Safety);
+        }
+        self.ranked_by_carbon(split)
+    }
     fn carbon_order(&self, split: usize) -> Option<&[RegionIx]> {
         let ceiling = ceiling_of(self.q.fleet, self.class_of(split))?;
         self.by_carbon.get(&(ceiling, self.group_of(split))).map(Vec::as_slice)

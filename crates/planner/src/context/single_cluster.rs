@@ -67,14 +67,14 @@ impl Application<'_> {
     fn home(&self) -> Option<RegionIx> {
         let ranked = self.cx.ranked(self.splits[0]).iter().copied();
         let is_candidate = |region: &RegionIx| self.splits.iter().all(|split| self.cx.is_candidate(*split, *region));
-        let candidates = ranked.filter(is_candidate);
-        let Some(current) = candidates
-            .clone()
+        let Some(current) = ranked
+            .filter(is_candidate)
             .filter(|region| self.weight_in(*region) > 0)
             .min_by_key(|region| Reverse(self.weight_in(*region)))
         else {
             // The first home must not depend on which cluster happens to report first.
-            return candidates.min_by_key(|region| self.location(*region).drain.is_some());
+            let by_carbon = self.cx.ranked_by_carbon(self.splits[0]).iter().copied().filter(is_candidate);
+            return by_carbon.min_by_key(|region| self.location(*region).drain.is_some());
         };
         let preferred = self.cx.fill_order(self.splits[0], MoveKind::Safety).iter().copied().filter(is_candidate);
         let mut receivers = preferred.filter(|region| *region != current && self.can_replace(current, *region));

@@ -82,8 +82,8 @@ pub struct CostOutput {
     pub decisions: Vec<CostDecision>,
     /// For [`tidegate_domain::CostEvaluation::cheapest`].
     pub cheapest: Vec<RegionIx>,
-    /// For [`tidegate_domain::CostEvaluation::volumes_follow_prices`].
-    pub volumes_follow_prices: bool,
+    /// For [`tidegate_domain::CostEvaluation::has_price_feed`].
+    pub has_price_feed: bool,
     /// For [`tidegate_domain::CostEvaluation::workers`].
     pub workers: Vec<WorkerDecision>,
     /// For [`tidegate_domain::PodView::prices`].

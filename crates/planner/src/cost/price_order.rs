@@ -58,12 +58,7 @@ fn promote_cheaper(offers: &mut [Offer], margin: Bps) {
     }
 }
 
-pub(super) fn applies_to_volumes(evaluator: &CostContext) -> bool {
-    let placements = &evaluator.cx.q.fleet.kubernetes.placements;
-    has_price_feed(evaluator) && placements.iter().any(|placement| placement.volumes.is_some())
-}
-
-fn has_price_feed(evaluator: &CostContext) -> bool {
+pub(super) fn has_price_feed(evaluator: &CostContext) -> bool {
     evaluator.quotes.iter().any(|quote| quote.on_demand.is_some() || quote.spot.is_some())
 }
 

@@ -90,7 +90,7 @@ pub(super) fn run(
     let subjects: Vec<CostSubject> = evaluator.economics.workloads.iter().flat_map(|w| evaluator.subjects(w)).collect();
     let output = CostOutput {
         cheapest: price_order::cheapest(evaluator, &subjects),
-        volumes_follow_prices: price_order::applies_to_volumes(evaluator),
+        has_price_feed: price_order::has_price_feed(evaluator),
         instance_prices: instance_prices(evaluator),
         ..CostOutput::default()
     };

@@ -320,7 +320,7 @@ fn preempt(
         victims.key = key(split);
         victims.load.fill(None);
     }
-    for region in cx.ranked(split) {
+    for region in cx.displacement_order(split) {
         let location = cx.location(split, *region);
         let fit = location.status.permits(Action::Receive) && location.drain.is_none();
         let open = !cx.q.view.held_receivers.contains(region);

@@ -140,7 +140,7 @@ fn search(cx: &PlanningContext, now: &Ledger, split: usize, least: Load, capped:
     let mut visited = BTreeSet::new();
     let mut lowest: Option<(u8, ChainEnd)> = None;
     let fits = |l: &Link| quantum(cx, l.split) * Load::from(l.headroom(cx, now, capped)) >= least;
-    for region in cx.ranked_by_carbon(split).iter().copied().filter(|r| receives(cx, split, *r, PASS)) {
+    for region in cx.displacement_order(split).iter().copied().filter(|r| receives(cx, split, *r, PASS)) {
         visited.insert(bottleneck(cx, now, split, region, least));
         links.push(Link { split, from: None, region, before: None });
     }
@@ -161,7 +161,7 @@ fn search(cx: &PlanningContext, now: &Ledger, split: usize, least: Load, capped:
             if priority > cx.priority(split) && lowest.is_none_or(|(p, _)| priority > p) {
                 lowest = Some((priority, ChainEnd::Shed { link: at, victim: other }));
             }
-            for to in cx.ranked_by_carbon(other).iter().copied() {
+            for to in cx.displacement_order(other).iter().copied() {
                 let next = Link { split: other, from: Some(link.region), region: to, before: Some(at) };
                 if to == link.region || !receives(cx, other, to, PASS) {
                     continue;

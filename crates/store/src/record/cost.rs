@@ -35,7 +35,7 @@ mirror! {
     Budget => w::Budget { service, moves, total }
     MoveEvidence => w::MoveEvidence { basis, accumulated, required, regret, cost, saving, horizon }
     CostDecision => w::CostDecision { class, group, goal, evidence, stay, until }
-    CostEvaluation => w::CostEvaluation { decisions, cheapest, evicted, intensities, workers, volumes_follow_prices }
+    CostEvaluation => w::CostEvaluation { decisions, cheapest, evicted, intensities, workers, has_price_feed }
     WorkerDecision => w::WorkerDecision { placement, charged, goal; outcome }
     GridIntensity => w::GridIntensity { region, milligrams }
     CostState => w::CostState { clock, month, spent, spot_history, pooled, accounts }

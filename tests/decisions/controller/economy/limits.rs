@@ -1,6 +1,7 @@
 //! Tests what restricts or proposes economic moves: the payback window, the economics policy and the carbon ceiling.
 
 use crate::economy::fixture::*;
+use crate::economy::support::with_worker;
 use crate::economy::{CALM, SPIKE, after};
 use tidegate_controller::policy::{Bundle, PolicyError};
 use tidegate_domain::*;
@@ -171,6 +172,15 @@ fn reload_keeps_the_price_order_and_the_intensities() {
 }
 
 #[test]
+fn worker_waits_after_a_reload_until_the_economics_policy_has_been_asked() {
+    for (policy, waiting) in [(Some(DENY), 1), (None, 0)] {
+        let mut fixture = EconomyFixture::with_policy(with_worker(fleet(1)), CALM, policy);
+        fixture.reload();
+        assert_eq!(fixture.input.unwrap().view.cost.workers.len(), waiting);
+    }
+}
+
+#[test]
 fn restart_recalls_the_last_decision_without_making_its_readings_fresh() {
     let mut first = after(with_ceiling([100, 50, 50, 10]), CALM, 5);
     first.quote(AZURE, FeedValue::Carbon(700_000, CarbonMethod::default()));
@@ -189,6 +199,25 @@ fn restart_recalls_the_last_decision_without_making_its_readings_fresh() {
     let unread = FeedReading { fact, at, available_at: at, fresh_until: at };
     fixture.send(tidegate_controller::Input::Readings(vec![unread.arrive(at).unwrap()]));
     assert_eq!(after_losing_aws(fixture), [0, 0, 100, 0]);
+}
+
+#[test]
+fn recalled_figures_outlast_silent_feeds_for_a_day() {
+    let mut first = after(with_ceiling([100, 50, 50, 10]), [90, 150, 100, 10], 5);
+    first.quote(AZURE, FeedValue::Carbon(700_000, CarbonMethod::default()));
+    first.reload();
+    let input = first.input.unwrap();
+    let mut fixture = EconomyFixture::new(with_ceiling([100, 50, 50, 10]), [0; 4]);
+    fixture.controller = tidegate_controller::Controller::default();
+    fixture.send(tidegate_controller::Input::Loaded(fixture.loaded_with(input.clone())));
+    fixture.minutes(60);
+    let evaluation = &fixture.controller.economy().evaluation;
+    assert_eq!(evaluation.cheapest, input.view.cost.cheapest);
+    assert_eq!(evaluation.intensities[AZURE.at()].milligrams, 700_000);
+    fixture.minutes(24 * 60);
+    let evaluation = &fixture.controller.economy().evaluation;
+    assert_ne!(evaluation.cheapest, input.view.cost.cheapest);
+    assert_eq!(evaluation.intensities[AZURE.at()].milligrams, 50_000);
 }
 
 #[test]
