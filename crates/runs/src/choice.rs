@@ -128,12 +128,6 @@ pub(crate) fn choose_among(
     Some(Choice { reason, rejected, ..Choice::found_in(winner, fitting) })
 }
 
-/// Whether a cluster that lacks only a report could beat `chosen`.
-pub(crate) fn has_better_silent(clusters: &[ClusterFacts], chosen: &ClusterFacts, pods: u32) -> bool {
-    let mut silent = clusters.iter().filter(|cluster| exclusion(cluster) == Some(Rejection::Silent));
-    silent.any(|cluster| rank(cluster, pods) < rank(chosen, pods))
-}
-
 fn disadvantage(loser: &Rank<'_>, winner: &Rank<'_>) -> Rejection {
     if loser.pods_without_room != winner.pods_without_room {
         Rejection::LessRoom

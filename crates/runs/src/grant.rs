@@ -1,9 +1,8 @@
 //! Decides one run's state, and whether it gets a grant.
 
-use crate::choice::{Choice, Rejection, choose_among, has_better_silent};
+use crate::choice::{Choice, Rejection, choose_among};
 use crate::facts::{ClusterFacts, Facts};
 use crate::job::{Job, JobState, RunId};
-use crate::problem::LATE_AFTER_MS;
 use crate::record::{Cause, Grant, Hold, Run, RunState, Wait};
 
 /// How long a scheduled run waits for a better cluster's copy.
@@ -155,17 +154,12 @@ fn best_grant(run: &Run, facts: &Facts, cause: Cause) -> Option<Grant> {
 }
 
 fn expects_better_copy(run: &Run, facts: &Facts, grant: &Grant) -> bool {
+    // While no server ran, an operator may have started the copy of any cluster, so all get time to reconnect.
+    if facts.just_started && facts.clusters.iter().any(|cluster| cluster.permitted && cluster.report.is_none()) {
+        return true;
+    }
     if deadline_ms(run, facts).is_some_and(|last_ms| last_ms <= facts.now_ms + COPY_WAIT_MS) {
         return false;
-    }
-    if facts.just_started && may_have_started_by_hand(run, facts) {
-        return true;
-    }
-    if facts.just_started
-        && let Some(chosen) = facts.cluster(&grant.choice.cluster)
-        && has_better_silent(&facts.clusters, chosen, run.parallelism)
-    {
-        return true;
     }
     let Some(best) = choose_expected(run, facts) else { return false };
     let Some(loser) = best.rejected.iter().find(|loser| loser.cluster == grant.choice.cluster) else { return false };
@@ -175,12 +169,6 @@ fn expects_better_copy(run: &Run, facts: &Facts, grant: &Grant) -> bool {
         RunId::Scheduled(_) => COPY_WAIT_MS,
     };
     facts.now_ms < run.seen_ms + wait_ms
-}
-
-/// Whether the run became late while no server ran, and a cluster has yet to report what an operator did about it.
-fn may_have_started_by_hand(run: &Run, facts: &Facts) -> bool {
-    let is_late = matches!(run.id, RunId::Scheduled(at_ms) if at_ms + LATE_AFTER_MS <= facts.now_ms);
-    is_late && facts.clusters.iter().any(|cluster| cluster.permitted && cluster.report.is_none())
 }
 
 /// The best cluster that has a copy of `run`, or may get one.

@@ -71,7 +71,7 @@ pub enum RunState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Wait {
-    /// A better cluster has yet to create its copy.
+    /// A better cluster has yet to create its copy, or any has yet to reconnect to a new server.
     BetterCopy,
     NoCandidate,
     /// `concurrencyPolicy: Forbid`.
@@ -304,7 +304,7 @@ impl fmt::Display for RunState {
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::BetterCopy => "a better cluster has yet to create its Job",
+            Self::BetterCopy => "another cluster has yet to report its Job",
             Self::NoCandidate => "no permitted, healthy and undrained cluster has an unstarted Job",
             Self::OtherRun => "another run is active, and `concurrencyPolicy` is `Forbid`",
             Self::BadInput => "the CronJob cannot be used as it is",

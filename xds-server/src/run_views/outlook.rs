@@ -113,7 +113,7 @@ fn next_run(cron_job: &str, record: &Record, after: &Facts, now: Mono) -> Outcom
 }
 
 fn stops(cron_job: &str, why: &str, fix: &str) -> Outcome {
-    Outcome::Stops { problem: format!("no run of {cron_job} would start: {why}"), fix: fix.to_owned() }
+    Outcome::Stops { problem: format!("Tidegate would start no run of {cron_job}: {why}"), fix: fix.to_owned() }
 }
 
 fn manual(problem: String, fix: &str, afterwards: Outcome) -> Outcome {

@@ -237,6 +237,16 @@ fn cron_job_depends_on_tidegate_while_a_template_is_suspended_or_unknown() {
 }
 
 #[test]
+fn change_warns_of_the_job_of_a_silent_cluster() {
+    let mut case = Case::running(false);
+    case.facts.clusters[CHEAP].report = None;
+    case.advance();
+    let mut new = case.fleet.clone();
+    new.kubernetes.batches[0].clusters = vec![ClusterIx::from(OTHER)];
+    assert!(suspension_warnings(&case.fleet, &new, &case.snapshot())[0].contains("running Job monthly-1"));
+}
+
+#[test]
 fn change_warns_of_the_jobs_that_it_suspends_or_abandons() {
     let case = Case::running(false);
     let warnings = |new: &Fleet| suspension_warnings(&case.fleet, new, &case.snapshot()).join("; ");

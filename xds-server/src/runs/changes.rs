@@ -2,7 +2,7 @@
 
 use super::Snapshot;
 use tidegate_domain::{Batch, Fleet};
-use tidegate_runs::{ClusterFacts, JobState};
+use tidegate_runs::{ClusterFacts, Grant, JobState};
 
 const TAKE_BACK: &str = "docs/how-to/batch.md#take-it-back";
 
@@ -43,20 +43,30 @@ pub(crate) fn suspension_warnings(active: &Fleet, new: &Fleet, snapshot: &Snapsh
             if new.is_observing() || !is_forbidden(new, next, &cluster.name) {
                 continue;
             }
-            let jobs = cluster.report.iter().flat_map(|report| &report.jobs);
-            for job in jobs.filter(|job| job.state == JobState::Running) {
+            for job in running_jobs(batch, cluster, snapshot) {
                 warnings.push(format!(
                     "suspends the running Job {job} of CronJob {cron_job}, because cluster {cluster} is no longer \
                      permitted. The run then waits for \
                      `tidegate rerun {placement} {job} --stopped-in {cluster} --reason WHY`",
                     placement = next.name,
-                    job = job.name,
                     cluster = cluster.name
                 ));
             }
         }
     }
     warnings
+}
+
+/// The names of the Jobs that run in `cluster`. If it is silent, those that it was last granted.
+fn running_jobs<'a>(batch: &Batch, cluster: &'a ClusterFacts, snapshot: &'a Snapshot) -> Vec<&'a str> {
+    if let Some(report) = &cluster.report {
+        let running = report.jobs.iter().filter(|job| job.state == JobState::Running);
+        return running.map(|job| job.name.as_str()).collect();
+    }
+    let runs_here = |grant: &Grant| grant.choice.cluster == cluster.name && grant.job.may_run();
+    let runs = snapshot.get(batch.name.as_str()).into_iter().flat_map(|state| &state.record.runs);
+    let held = runs.filter(|run| !run.state.has_ended() && run.holder().is_some_and(runs_here));
+    held.map(|run| run.name.as_str()).collect()
 }
 
 fn successor<'a>(batch: &Batch, new: &'a Fleet) -> Option<&'a Batch> {

@@ -94,8 +94,9 @@ fn unrecorded_conditions(batch: &Batch, state: &BatchState) -> Vec<Condition> {
         found.push(Condition::failed(Kind::CronJobUnusable, message).with_fix(fix));
     }
     if state.unseen_since_ms.is_some_and(|since_ms| state.facts.now_ms - since_ms >= UNSEEN_AFTER_MS) {
-        let message = format!("no permitted cluster reports CronJob {cron_job}, so a run may be late unnoticed");
-        let fix = "Check that it exists, and that the agents are connected and may list CronJobs and Jobs.";
+        let message =
+            format!("no permitted cluster reports CronJob {cron_job} as active, so a run may be late unnoticed");
+        let fix = "Check that it exists without `spec.suspend`, and that the agents are connected and may list it.";
         found.push(Condition::failed(Kind::RunLate, message).with_fix(fix));
     }
     found
@@ -104,7 +105,10 @@ fn unrecorded_conditions(batch: &Batch, state: &BatchState) -> Vec<Condition> {
 /// The next value of [`BatchState::unseen_since_ms`].
 pub(super) fn unseen_since(previous: Option<&BatchState>, facts: &Facts) -> Option<i64> {
     let permitted = facts.clusters.iter().filter(|cluster| cluster.permitted);
-    let is_seen = permitted.filter_map(|cluster| cluster.report.as_ref()).any(|report| report.cron_job.is_some());
+    let all_report = permitted.clone().all(|cluster| cluster.report.is_some());
+    let mut cron_jobs = permitted.filter_map(|cluster| cluster.report.as_ref()?.cron_job.as_ref());
+    // A CronJob that is suspended everywhere was paused on purpose. Otherwise a silent cluster may have the only runs.
+    let is_seen = cron_jobs.any(|cron_job| !cron_job.suspended || all_report);
     if is_seen || facts.observing {
         return None;
     }
@@ -126,6 +130,17 @@ fn metrics(conditions: &[Condition]) -> prometheus::Result<String> {
 mod tests {
     use super::*;
     use tidegate_runs::{ClusterFacts, CronJob, Report};
+
+    #[test]
+    fn suspended_cron_job_counts_as_seen_only_while_every_cluster_reports() {
+        let cron_job = Some(CronJob { suspended: true, ..CronJob::default() });
+        let report = Some(Report { cron_job, jobs: Vec::new() });
+        let cluster = ClusterFacts { permitted: true, report, ..ClusterFacts::default() };
+        let mut facts = Facts { now_ms: 9, clusters: vec![cluster; 2], ..Facts::default() };
+        assert_eq!(unseen_since(None, &facts), None);
+        facts.clusters[0].report = None;
+        assert_eq!(unseen_since(None, &facts), Some(9));
+    }
 
     #[test]
     fn cron_job_is_unseen_until_a_permitted_cluster_reports_it() {

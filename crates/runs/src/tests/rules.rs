@@ -215,14 +215,19 @@ fn forbidden_node_stops_only_new_grants() {
 }
 
 #[test]
-fn server_that_has_just_started_waits_only_for_a_better_cluster() {
+fn server_that_has_just_started_waits_for_every_cluster() {
     let without_report = |silent: usize| {
         let mut batch = Batch::due();
         batch.facts.just_started = true;
         batch.facts.clusters[silent].report = None;
         batch
     };
-    without_report(1).expect(&[("a", Start)]);
+    let mut started_by_hand = without_report(1);
+    started_by_hand.expect(&[]);
+    started_by_hand.facts.clusters[1] = cluster(1);
+    started_by_hand.report(1).jobs.push(Job { state: JobState::Running, ..job("run", DUE_MS, false) });
+    started_by_hand.expect(&[]);
+    assert_eq!(started_by_hand.pages(), [ProblemKind::Ungranted]);
     let mut batch = without_report(0);
     batch.expect(&[]);
     batch.facts.just_started = false;
@@ -481,18 +486,6 @@ fn held_run_starts_only_if_the_unchecked_cluster_returns_with_its_copy() {
     assert_eq!(batch.pages(), [ProblemKind::Held(Hold::Skipped)]);
     batch.attest().unwrap();
     batch.expect(&[("a", Start)]);
-}
-
-#[test]
-fn server_that_has_just_started_waits_for_every_cluster_if_the_run_is_late() {
-    let mut batch = Batch::due();
-    batch.facts.now_ms += LATE_AFTER_MS;
-    batch.facts.just_started = true;
-    let report = batch.facts.clusters[1].report.take();
-    batch.expect(&[]);
-    batch.facts.clusters[1].report = report;
-    batch.set(1, JobState::Running);
-    batch.expect(&[]);
 }
 
 #[test]
