@@ -29,6 +29,9 @@ pub(crate) fn offline(dir: &Path, lose: &[String], out: Output) -> Result<u8, Fa
     let loaded = load(dir)?;
     let fleet = &loaded.fleet;
     let lost = lose.iter().map(|l| find_location(fleet, l)).collect::<Result<Vec<_>, _>>()?;
+    if fleet.economics.is_some() && !lose.is_empty() {
+        eprintln!("note: this ignores prices and carbon, so a running server may choose another region");
+    }
     let mask = bundle(&loaded)?.mask(fleet, None).mask;
     let fleet = &fleet.restricted(&mask, &[]);
     // Two scenarios: one in which nothing is lost, and the requested one.

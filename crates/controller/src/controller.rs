@@ -362,12 +362,16 @@ impl Controller {
         (fleet.economics.is_some() && has_settled_plan).then_some(self.observed.economy.next)
     }
 
-    /// Expires eviction notices and evaluates cost if that is due.
+    /// Expires eviction notices and evaluates cost if that is due. Between ticks, it keeps the price order current.
     fn update_costs(&mut self, now: Now) {
         let Some(live) = self.current.live.clone() else { return };
         self.schedule.dirty |= self.observed.expire_notices(&live.fleet, now);
         let Some(economics) = &live.fleet.economics else { return };
-        let Some(due) = self.next_cost_evaluation().filter(|at| *at <= now.mono) else { return };
+        let Some(due) = self.next_cost_evaluation() else { return };
+        let is_due = due <= now.mono;
+        if !is_due && !self.observed.economy.is_order_outdated {
+            return;
+        }
         let view = self.context().view(&self.current.intents, now);
         let input = CostInput {
             fleet: &live.fleet,
@@ -380,8 +384,13 @@ impl Controller {
             policy: None,
             now: now.mono,
         };
-        Arc::make_mut(&mut self.observed.economy).tick(input, &live.bundle, due, economics.tick, now);
-        self.schedule.mark_dirty();
+        let economy = Arc::make_mut(&mut self.observed.economy);
+        if is_due {
+            economy.tick(input, &live.bundle, due, economics.tick, now);
+            self.schedule.mark_dirty();
+        } else if economy.update_order(input) {
+            self.schedule.mark_dirty();
+        }
     }
 
     /// Does the next piece of work. A follower only updates its verdicts. A leader waits for its write in flight, or

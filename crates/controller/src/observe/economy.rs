@@ -15,7 +15,7 @@ use tidegate_domain::{
     GridIntensity, GroupIx, MilliRps, Millis, Mono, PicoDollars, Quote, ReadingRejection, RegionIx, Wall,
 };
 use tidegate_planner::cost;
-use tidegate_planner::cost::{CostInput, LayoutProblem, LayoutProposal, MovePolicy};
+use tidegate_planner::cost::{CostInput, LayoutProblem, LayoutProposal, MovePolicy, PriceOrder};
 
 /// Maximum lifetime of an eviction notice or demand reading. After that, probes and edges are more accurate.
 const FRESH_MAX: Millis = Millis::HOUR;
@@ -103,6 +103,8 @@ pub struct Economy {
     /// When the recalled carbon readings and price order expire.
     recalled_until: Wall,
     solved: Arc<SolvedLayouts>,
+    /// A reading has arrived since the regions were last ordered by price.
+    pub(crate) is_order_outdated: bool,
     /// When the next cost evaluation is due.
     pub(crate) next: Mono,
 }
@@ -118,7 +120,10 @@ impl Economy {
         let reading = arrived.reading();
         let fresh_until = reading.fresh_until.min(now + FRESH_MAX);
         match &reading.fact {
-            FeedFact::Region(..) => cost::accept_reading(fleet, &mut self.quotes, arrived)?,
+            FeedFact::Region(..) => {
+                cost::accept_reading(fleet, &mut self.quotes, arrived)?;
+                self.is_order_outdated = true;
+            }
             FeedFact::Eviction { endpoint } => {
                 let is_named = |e: &tidegate_domain::Endpoint| e.name.as_str() == endpoint || e.host == *endpoint;
                 if !fleet.endpoints.iter().any(is_named) {
@@ -210,8 +215,7 @@ impl Economy {
     pub(crate) fn evaluate(&mut self, input: CostInput, bundle: &Bundle, tick: Millis) {
         self.policy_hash = bundle.hash();
         self.evaluated_at = input.view.wall;
-        let is_recall_valid = input.view.wall < self.recalled_until;
-        if !is_recall_valid && !self.recalled.is_empty() {
+        if self.evaluated_at >= self.recalled_until && !self.recalled.is_empty() {
             self.recalled.clear();
             self.update_intensities(input.fleet);
         }
@@ -222,15 +226,32 @@ impl Economy {
         self.policy_answers = Arc::new(rule.map(EconomicsRule::into_answers).unwrap_or_default());
         self.solved = Arc::new(self.solved.next(result.problems, self.evaluations));
         self.evaluation.decisions = Arc::new(result.decisions);
-        // Until a feed answers, the result is ordered by list prices. The standby would move there and back.
-        let awaits_prices = is_recall_valid && self.evaluation.has_price_feed && !result.has_price_feed;
-        if !awaits_prices {
-            self.evaluation.cheapest = result.cheapest;
-            self.evaluation.has_price_feed = result.has_price_feed;
-        }
+        self.set_order(
+            PriceOrder { cheapest: result.cheapest, has_price_feed: result.has_price_feed },
+            self.evaluated_at,
+        );
         self.evaluation.workers = result.workers;
         self.instance_prices = result.instance_prices;
         self.evaluations += 1;
+    }
+
+    /// Orders the regions by the latest prices, because a failover cannot wait for the next tick. Returns whether the
+    /// order has changed.
+    pub(crate) fn update_order(&mut self, input: CostInput) -> bool {
+        let order = cost::order_by_price(&CostInput { quotes: &self.quotes, writers: &self.writers, ..input });
+        let before = self.evaluation.cheapest.clone();
+        self.set_order(order, input.view.wall);
+        self.evaluation.cheapest != before
+    }
+
+    fn set_order(&mut self, order: PriceOrder, now: Wall) {
+        self.is_order_outdated = false;
+        // Until a feed answers, the order is that of the list prices. The standby would move there and back.
+        if now < self.recalled_until && self.evaluation.has_price_feed && !order.has_price_feed {
+            return;
+        }
+        self.evaluation.cheapest = order.cheapest;
+        self.evaluation.has_price_feed = order.has_price_feed;
     }
 
     /// Reindexes for a new fleet or policy. Cost decisions are dropped and recomputed under the new rules.

@@ -102,12 +102,10 @@ impl Model {
         let mut economy = self.economy.as_ref().clone();
         let before = hourly(&cost_breakdowns(&input, &economy));
         economy.quotes = self.repriced(economics, prices, now.wall)?;
-        // The immediate effect needs only the cheapest regions at the new prices. This evaluation gets a copy of the
-        // cost state, so that the forecast below starts from the real one.
-        let mut cost_state = economy.cost_state.as_ref().clone();
-        input.view.cost.cheapest =
-            cost::evaluate(&cost_input(&input, &economy.quotes, &economy.writers), &mut cost_state, &[], Millis(0))
-                .cheapest;
+        // The immediate effect needs only the cheapest regions at the new prices.
+        let order = cost::order_by_price(&cost_input(&input, &economy.quotes, &economy.writers));
+        input.view.cost.cheapest = order.cheapest;
+        input.view.cost.has_price_feed = order.has_price_feed;
         let immediate = self.immediate_effect(&input, &lost)?;
         input.state = tidegate_planner::simulate_cycle(&input, &lost).state;
         let at_once = hourly(&cost_breakdowns(&input, &economy));

@@ -92,12 +92,32 @@ pub struct CostOutput {
     pub problems: Vec<LayoutProblem>,
 }
 
+/// The fields of [`CostOutput`] with the same names.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PriceOrder {
+    pub cheapest: Vec<RegionIx>,
+    pub has_price_feed: bool,
+}
+
 /// Accounts for the `tick` (in real time) that begins now at current prices, and makes a decision for every
 /// cost-managed split. `proposals` must be sorted by [`LayoutProposal::of`], and `costs` must belong to the input's
 /// fleet.
 #[must_use]
 pub fn evaluate(input: &CostInput, costs: &mut CostState, proposals: &[LayoutProposal], tick: Millis) -> CostOutput {
     CostContext::with(input, |evaluator| tick::run(evaluator, costs, proposals, tick))
+}
+
+/// The part of [`evaluate`] that failovers use. It accounts for no time, so it may run whenever a price changes.
+#[must_use]
+pub fn order_by_price(input: &CostInput) -> PriceOrder {
+    CostContext::with(input, |evaluator| {
+        let workloads = evaluator.economics.workloads.iter();
+        let subjects: Vec<_> = workloads.flat_map(|workload| evaluator.subjects(workload)).collect();
+        PriceOrder {
+            cheapest: price_order::cheapest(evaluator, &subjects),
+            has_price_feed: price_order::has_price_feed(evaluator),
+        }
+    })
 }
 
 /// The tables used by one cost evaluation.

@@ -58,8 +58,10 @@ fn promote_cheaper(offers: &mut [Offer], margin: Bps) {
     }
 }
 
+/// Whether a feed has given any price. One that was never fresh only stands in for a file that has not been read.
 pub(super) fn has_price_feed(evaluator: &CostContext) -> bool {
-    evaluator.quotes.iter().any(|quote| quote.on_demand.is_some() || quote.spot.is_some())
+    let mut prices = evaluator.quotes.iter().flat_map(|quote| [quote.on_demand, quote.spot]).flatten();
+    prices.any(|price| price.fresh_until > price.at)
 }
 
 fn has_standby(fleet: &Fleet) -> bool {

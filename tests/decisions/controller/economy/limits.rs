@@ -151,6 +151,18 @@ fn failover_and_its_preview_prefer_the_ceiling_and_then_the_price() {
 }
 
 #[test]
+fn failover_follows_a_price_that_arrived_since_the_last_tick() {
+    let mut fixture = after(with_ceiling([100, 50, 50, 10]), [90, 100, 150, 10], 5);
+    let evaluations = fixture.controller.economy().evaluations;
+    fixture.spot = [90, 150, 100, 10];
+    fixture.advance(1);
+    fixture.dead = vec![AWS];
+    (0..20).for_each(|_| fixture.advance(1));
+    assert_eq!(fixture.controller.economy().evaluations, evaluations);
+    assert_eq!(fixture.shares(0), [0, 0, 100, 0]);
+}
+
+#[test]
 fn intensities_are_known_before_the_first_evaluation() {
     let mut fixture = EconomyFixture::new(with_ceiling([100, 700, 50, 10]), CALM);
     assert_eq!(fixture.controller.economy().evaluation.intensities[AZURE.at()].milligrams, 700_000);
