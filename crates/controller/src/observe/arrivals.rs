@@ -15,7 +15,8 @@
 //!
 //! - With little traffic, steps that are smaller or quicker than the defaults may hold only at the second.
 //! - A real fall in demand during a step can look like missing users. Such a hold ends after two minutes, if the
-//!   receivers have their share.
+//!   receivers have their share, if their own users left too, or if all requests are back and the receivers have gained.
+//!   The next step is then judged again.
 //! - Only the servers' memory has a hold. If all of them restart, the move takes its next step and is judged again.
 
 use crate::observe::edge_rates::{NameRates, RateHistory};
@@ -257,7 +258,7 @@ impl WatchedName {
         drop(falls);
         // Requests also recover when a shared resolver happens to draw the old edge, so only arrivals end a hold.
         let has_arrived = now >= moving.due && moving.has_arrived(since, is_over);
-        if has_arrived || (is_over && self.missing.is_none()) {
+        if has_arrived || (is_over && (self.missing.is_none() || moving.was_change_of_demand(since))) {
             self.moving = None;
             self.missing = None;
         }
@@ -289,6 +290,24 @@ impl Move {
         let is_nearly_all = missing >= left * 0.75 && missing >= before * 0.04;
         let is_large_part = missing >= left / 3.0 && missing >= before * 0.25;
         is_measured && left > 0.0 && (is_nearly_all || is_large_part)
+    }
+
+    /// Whether demand, and not the step, explains the fall. Clients that keep their connections never follow a step, so
+    /// the receivers may never get their share, and the hold would otherwise last for ever.
+    fn was_change_of_demand(&self, since: &[NameRates]) -> bool {
+        let Some(recent) = since.get(..WINDOWS[2]) else { return false };
+        let earlier = mean_at(&self.baseline, &self.receivers);
+        let current = mean_at(recent, &self.receivers);
+        let variance = earlier.max(current) * (1.0 / recent.len() as f64 + 1.0 / self.baseline.len() as f64);
+        if (current - earlier).abs() <= DEVIATIONS * variance.sqrt() {
+            return false;
+        }
+        let before = total(&self.baseline);
+        if current > earlier {
+            return total(recent) >= before - deviation(&self.baseline, recent);
+        }
+        // A receiver that has closed loses its users faster than the other edges do.
+        current / total(recent).max(f64::MIN_POSITIVE) >= 0.75 * earlier / before
     }
 
     /// Whether the receivers have most of the share that they were given. Once the baseline `is_old`, that is measured

@@ -38,6 +38,35 @@ fn drain_holds_until_its_users_arrive() {
     checks::all_invariants(&w).unwrap();
 }
 
+/// Starts a drain during a surge, which both edges feel. It then stands at the first step, for a fall of the requests.
+fn held_after_surge() -> World {
+    let mut w = World::settled(shop(&[("{ edge-de: 1, edge-nl: 1 }", "{ edge-de: 1 }, { edge-nl: 1 }")]));
+    report(&mut w, 60, &[("edge-de", 120), ("edge-nl", 80)]);
+    w.command(drain("group:edge-de")).unwrap();
+    report(&mut w, 60, &[("edge-de", 55), ("edge-nl", 45)]);
+    assert_eq!(w.model().missing_users.len(), 1);
+    w
+}
+
+#[test]
+fn hold_for_a_change_of_demand_ends_although_most_clients_keep_their_connections() {
+    for (source, receiver) in [(55, 45), (105, 95)] {
+        let mut w = held_after_surge();
+        report(&mut w, 150, &[("edge-de", source), ("edge-nl", receiver)]);
+        assert_eq!(share(&w, "edge-nl"), 10_000, "{source} and {receiver} requests a second");
+    }
+}
+
+#[test]
+fn hold_lasts_while_the_receiver_gains_nobody_or_loses_its_own_users() {
+    for (source, receiver) in [(90, 80), (90, 10)] {
+        let mut w = held_after_surge();
+        let held_at = share(&w, "edge-nl");
+        report(&mut w, 150, &[("edge-de", source), ("edge-nl", receiver)]);
+        assert_eq!(share(&w, "edge-nl"), held_at, "{source} and {receiver} requests a second");
+    }
+}
+
 #[test]
 fn break_glass_does_not_hold() {
     let mut w = with_reserve();
