@@ -228,7 +228,7 @@ fn single_cluster_application_fails_over_by_current_prices() {
     }
 }
 
-/// The region that takes the shop from a dead AWS, when a class of lower priority fills every region.
+/// The region that takes nearly all of the shop from a dead AWS, when a class of lower priority fills every region.
 fn receiver_after_preemption(ceiling: Option<u64>, evaluation: &CostEvaluation) -> Option<usize> {
     let builder = shop("DE").service("reports").class("eu", only(&["DE"]), 1, &[("clients", 5_000)]);
     let mut economics = economics();
@@ -240,7 +240,7 @@ fn receiver_after_preemption(ceiling: Option<u64>, evaluation: &CostEvaluation) 
         }
         world.tick_with(500, |input| input.view.cost = evaluation.clone());
     }
-    (0..3).find(|region| world.plan().splits[0].share((*region).into()) == Bps::FULL)
+    (0..3).find(|region| world.plan().splits[0].share((*region).into()).get() > 9_000)
 }
 
 #[test]

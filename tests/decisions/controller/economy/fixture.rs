@@ -60,6 +60,12 @@ pub(crate) fn economics_mut(fleet: &mut Fleet) -> &mut Economics {
     fleet.economics.as_mut().unwrap()
 }
 
+fn bundle(economics: Option<&str>) -> Arc<Bundle> {
+    let mut policy = vec![("residency.rego".to_owned(), tidegate_config::DEFAULT_POLICY.to_owned())];
+    policy.extend(economics.map(|rules| ("economics.rego".to_owned(), format!("package tidegate.economics\n{rules}"))));
+    Arc::new(Bundle::compile(policy).unwrap())
+}
+
 /// One step of a move, as its decision replays.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Step {
@@ -99,12 +105,7 @@ impl EconomyFixture {
     }
     pub(crate) fn with_policy(fleet: Fleet, spot: [u64; 4], economics: Option<&str>) -> Self {
         let fleet = Arc::new(fleet);
-        let mut policy = vec![("residency.rego".to_owned(), tidegate_config::DEFAULT_POLICY.to_owned())];
-        policy.extend(
-            economics.map(|rules| ("economics.rego".to_owned(), format!("package tidegate.economics\n{rules}"))),
-        );
-        let bundle = Arc::new(Bundle::compile(policy).unwrap());
-        let candidate = Candidate { fleet: Arc::clone(&fleet), bundle, sources: Vec::new() };
+        let candidate = Candidate { fleet: Arc::clone(&fleet), bundle: bundle(economics), sources: Vec::new() };
         let loaded = LoadedState::empty(candidate.clone(), "");
         let mut fixture =
             Self { fleet, candidate, start: START, spot, available: [true; 4], rtt: [4; 4], ..Self::default() };
@@ -139,6 +140,10 @@ impl EconomyFixture {
     pub(crate) fn loaded_with(&self, input: CycleInput) -> Box<LoadedState> {
         let decision_input = Some(Box::new(input));
         Box::new(LoadedState { decision_input, ..LoadedState::empty(self.candidate.clone(), "") })
+    }
+    pub(crate) fn reload_with_policy(&mut self, economics: Option<&str>) {
+        self.candidate.bundle = bundle(economics);
+        self.reload();
     }
     /// Reloads the same fleet under another revision.
     pub(crate) fn reload(&mut self) {

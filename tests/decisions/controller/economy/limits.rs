@@ -186,8 +186,8 @@ fn reload_keeps_the_price_order_and_the_intensities() {
 #[test]
 fn worker_waits_after_a_reload_until_the_economics_policy_has_been_asked() {
     for (policy, waiting) in [(Some(DENY), 1), (None, 0)] {
-        let mut fixture = EconomyFixture::with_policy(with_worker(fleet(1)), CALM, policy);
-        fixture.reload();
+        let mut fixture = after(with_worker(fleet(1)), CALM, 5);
+        fixture.reload_with_policy(policy);
         assert_eq!(fixture.input.unwrap().view.cost.workers.len(), waiting);
     }
 }
