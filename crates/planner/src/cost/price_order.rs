@@ -58,7 +58,7 @@ fn promote_cheaper(offers: &mut [Offer], margin: Bps) {
     }
 }
 
-/// Whether a feed has given any price. One that was never fresh only stands in for a file that has not been read.
+/// Whether a feed has given any price. One that was never fresh is a placeholder for a file that has not been read.
 pub(super) fn has_price_feed(evaluator: &CostContext) -> bool {
     let mut prices = evaluator.quotes.iter().flat_map(|quote| [quote.on_demand, quote.spot]).flatten();
     prices.any(|price| price.fresh_until > price.at)

@@ -38,7 +38,7 @@ fn drain_holds_until_its_users_arrive() {
     checks::all_invariants(&w).unwrap();
 }
 
-/// Starts a drain during a surge, which both edges feel. It then stands at the first step, for a fall of the requests.
+/// Starts a drain during a surge, which both edges feel. The surge ends, so the drain holds at its first step.
 fn held_after_surge() -> World {
     let mut w = World::settled(shop(&[("{ edge-de: 1, edge-nl: 1 }", "{ edge-de: 1 }, { edge-nl: 1 }")]));
     report(&mut w, 60, &[("edge-de", 120), ("edge-nl", 80)]);
