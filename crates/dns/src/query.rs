@@ -149,9 +149,11 @@ impl<'a> Query<'a> {
         reader.u8()?;
         let version = reader.u8()?;
         let flags = reader.u16()?;
+        let length = reader.u16()?;
         // It is recorded before the options are read. A FORMERR without it would mean that EDNS is not supported.
+        // It is not recorded any earlier, because the FORMERR would then be longer than the query.
         let edns = self.edns.insert(Edns { payload, version, flags, subnet: None });
-        let mut options = Reader(reader.data()?);
+        let mut options = Reader(reader.take(usize::from(length))?);
         while version == 0 && !options.0.is_empty() {
             let code = options.u16()?;
             let data = options.data()?;

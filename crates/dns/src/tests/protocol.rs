@@ -137,6 +137,17 @@ fn query_that_is_cut_short_gets_formerr_or_silence() {
 }
 
 #[test]
+fn response_to_a_query_that_is_cut_short_is_no_longer_than_the_query() {
+    let answers = encode(&fixtures::table(), None);
+    let whole = with_option(8, &[0, 1, 24, 0, 198, 51, 100]).to_vec().unwrap();
+    for length in 0..whole.len() {
+        let mut response = Vec::new();
+        answer(Some(&answers), &Request::udp(&whole[..length], RESOLVER, 0), &mut response);
+        assert!(response.len() <= length, "{length} bytes got {}", response.len());
+    }
+}
+
+#[test]
 fn malformed_client_subnet_gets_formerr_with_edns() {
     let subnets: [&[u8]; 5] = [
         &[0, 3, 8, 0, 10],
