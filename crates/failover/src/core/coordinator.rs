@@ -272,6 +272,7 @@ impl Coordinator {
             break_glass: None,
             paused: *paused,
             draining_at: self.draining_at,
+            last_primary,
         };
         let timer = self.timer.unwrap_or_else(|| StageTimer::begin(record, store, now));
         run(FailoverQuery::new(record, timer, &facts, &self.times, &self.limits, now))

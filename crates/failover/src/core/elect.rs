@@ -16,6 +16,8 @@ use tidegate_domain::{
 
 /// How long an old primary has to report where its WAL ends, once it has stopped sending it.
 const AFTER_DRAIN: Millis = Millis(3_000);
+/// How much longer than the other members the last primary has to report its position after a restore of the store.
+const AFTER_RESTORE: Millis = Millis(10_000);
 
 pub(crate) enum Election {
     Chosen(PromotionDecision),
@@ -77,6 +79,10 @@ pub(crate) fn elect(query: &FailoverQuery, candidates: Option<MemberSet>) -> Ele
     let evaluated: Vec<(MemberId, Vec<CandidateRejection>)> =
         query.facts.members.iter().map(|member| (member.id, rejections(query, member, furthest))).collect();
     let wanted = || evaluated.iter().filter(|(id, _)| candidates.is_none_or(|candidates| candidates.contains(*id)));
+    let recovery_deadline = deadline + AFTER_RESTORE;
+    if query.now < recovery_deadline && wanted().any(|(id, reasons)| is_recovering_primary(query, *id, reasons)) {
+        return Election::Wait(recovery_deadline);
+    }
     let unrejected = wanted().filter(|(_, reasons)| reasons.is_empty()).filter_map(|(id, _)| query.facts.member(*id));
     // An unbounded accepted loss also admits the members that are behind the furthest one.
     let lossless = furthest.is_some() && query.facts.loss_accepted(query.record.stamp) != Some(LossBound::Unbounded);
@@ -98,6 +104,17 @@ pub(crate) fn elect(query: &FailoverQuery, candidates: Option<MemberSet>) -> Ele
         return Election::Chosen(choice);
     }
     wait_or_block(FailoverBlocker::NoCandidate(wanted().cloned().collect()))
+}
+
+/// Whether this member was the primary before a restore of the store, and lacks only a position to be elected again.
+/// The restore has fenced it, so it is the only member that must first recover as from a crash. A restore should move
+/// no primary, so it is awaited.
+fn is_recovering_primary(query: &FailoverQuery, member: MemberId, reasons: &[CandidateRejection]) -> bool {
+    let was_primary = query.record.primary.is_none() && query.facts.last_primary == Some(member);
+    let is_temporary = |reason: &CandidateRejection| {
+        matches!(reason, CandidateRejection::Unresponsive | CandidateRejection::NoPosition)
+    };
+    was_primary && !query.record.tried.contains(member) && !reasons.is_empty() && reasons.iter().all(is_temporary)
 }
 
 /// The deadline for members to respond.

@@ -161,6 +161,8 @@ pub struct FailoverFacts<'a> {
     pub paused: bool,
     /// When the primary last reported that it is shutting down, and that its remaining WAL still reaches a standby.
     pub draining_at: Option<Mono>,
+    /// The last primary that a record named. After a restore of the store, the record names none.
+    pub last_primary: Option<MemberId>,
 }
 impl FailoverFacts<'_> {
     #[must_use]

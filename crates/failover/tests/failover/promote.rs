@@ -44,6 +44,7 @@ struct Case {
     break_glass: Option<BreakGlass>,
     paused: bool,
     draining_at: Option<Mono>,
+    last_primary: Option<MemberId>,
     since: Mono,
     now: Mono,
 }
@@ -113,6 +114,7 @@ impl Case {
             break_glass: None,
             paused: false,
             draining_at: None,
+            last_primary: None,
             since: BEGUN,
             now: LATER,
         }
@@ -154,6 +156,7 @@ impl Case {
             break_glass: self.break_glass,
             paused: self.paused,
             draining_at: self.draining_at,
+            last_primary: self.last_primary,
         };
         let timer = StageTimer::begin(&self.record, self.store, self.since);
         run(FailoverQuery::new(&self.record, timer, &facts, &LeaseTimes::DEFAULT, &FailoverLimits::DEFAULT, self.now))
@@ -278,6 +281,7 @@ fn timer_from_another_epoch_stage_or_store_is_ignored() {
         break_glass: None,
         paused: false,
         draining_at: None,
+        last_primary: None,
     };
     let old = DatabaseRecord { stamp: stamp(4), ..case.record.clone() };
     let steady = DatabaseRecord { phase: FailoverPhase::Steady, ..case.record.clone() };
@@ -596,6 +600,29 @@ fn after_a_restore_no_stop_proves_the_fence_and_all_are_sealed() {
         case.status(id).sent_at = case.now;
     }
     assert_eq!(case.step().record, None);
+}
+
+#[test]
+fn after_a_restore_the_last_primary_is_awaited_for_a_limited_time() {
+    let mut case = Case::fencing();
+    case.record.primary = None;
+    case.record.sync = SyncMode { quorum: 2, standbys: set(&[A, B, C]) };
+    case.last_primary = Some(A);
+    *case.facts(A) = member(A, 1100);
+    case.status(A).postgres = PostgresState::Stopped;
+    case.now = LATER + Millis(3_000);
+    assert_eq!(case.step().record, None, "it is still recovering");
+
+    case.facts(A).permitted = false;
+    assert_eq!(case.phase(), FailoverPhase::Promoting(B), "it could not be elected anyway");
+    case.facts(A).permitted = true;
+
+    case.now = LATER + Millis(20_000);
+    assert_eq!(case.phase(), FailoverPhase::Promoting(B), "it has not recovered in time");
+
+    case.now = LATER + Millis(3_000);
+    *case.facts(A) = member(A, 1100);
+    assert_eq!(case.phase(), FailoverPhase::Promoting(A));
 }
 
 fn wal_sample(system_id: u64, lsn: u64, taken_at_ms: i64) -> PrimarySample {

@@ -467,6 +467,7 @@ impl Bounds {
             break_glass: None,
             paused: false,
             draining_at: None,
+            last_primary: None,
         };
         let query = FailoverQuery::new(
             &world.record,
@@ -508,6 +509,7 @@ impl Bounds {
             break_glass: None,
             paused: false,
             draining_at: None,
+            last_primary: None,
         };
         let times = self.times();
         let timer = coordinator.timer.unwrap_or_else(|| StageTimer::begin(record, world.store, coordinator.now()));
