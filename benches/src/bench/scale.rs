@@ -11,6 +11,9 @@
 //! `provider-lost.envoy` is Envoy's share: from the plan's first delivery until Envoy's acknowledgement.
 //! `provider-lost.without-envoy` ends when all others have acknowledged.
 //!
+//! By `perf`, no function takes 7% of the server's time while providers fail and return. The planner takes 18%, health
+//! verdicts 16%, allocating and copying 13%, the kernel 11%, and hashing 4%.
+//!
 //! Most of the journal's bytes are the results that the first sweep has added since the previous decision.
 //!
 //! Each outage prints the times of its verdict, decision and acknowledgements. Afterwards, requests without retries
