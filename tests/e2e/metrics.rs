@@ -23,7 +23,8 @@ pub(crate) fn metrics_in_rules() -> Result<BTreeSet<String>> {
 
 /// Whether only a fleet with edges exports the metric. tests/e2e/dns/authoritative.rs checks those.
 pub(crate) fn is_about_dns(name: &str) -> bool {
-    name == "tidegate_group_health" || name.starts_with("tidegate_dns_")
+    let of_edges = ["tidegate_group_health", "tidegate_group_unserved_names", "tidegate_name_users_missing"];
+    of_edges.contains(&name) || name.starts_with("tidegate_dns_")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
