@@ -4,7 +4,7 @@
 //! update. Subscribers ping every 2 s, or every 60 s on both sides of the rows with 10,000 streams, because the machine
 //! could not keep 10,000 connected otherwise.
 //!
-//! With 1,000 streams, 41 MiB of the resident memory are pages of files, nearly all of the 69 MiB executable. The kernel
+//! With 1,000 streams, 41 MiB of the resident memory are pages of files, 40 MiB of them from the executable. The kernel
 //! can reclaim those. By heaptrack with the system allocator, the heap peaks at 50 MiB. Of that, the `h2` crate takes
 //! 28 MiB for its three fixed buffers per connection, and the subscriptions take 4 MiB. So the executable's pages and
 //! those buffers alone come to the target of 70 MiB, although a buffer is resident only as far as it has been used.
