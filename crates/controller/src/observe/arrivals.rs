@@ -14,9 +14,9 @@
 //! The hold has these limits:
 //!
 //! - With little traffic, steps that are smaller or quicker than the defaults may hold only at the second.
-//! - A real fall in demand during a step can look like missing users. Such a hold ends after two minutes, if the
-//!   receivers have their share, if their own users left too, or if all requests are back and the receivers have gained.
-//!   The next step is then judged again.
+//! - A real fall in demand during a step can look like missing users. Such a hold ends after two minutes if the
+//!   receivers have their share, or if a quarter of their own users left in that time too. The next step is then judged
+//!   again. A later change of demand ends no hold, because demand drifts all day, also during a real lockout.
 //! - Only the servers' memory has a hold. If all of them restart, the move takes its next step and is judged again.
 
 use crate::observe::edge_rates::{NameRates, RateHistory};
@@ -43,6 +43,8 @@ const SIGHTINGS_MIN: f64 = 3.0;
 const WATCH_TIME: Millis = Millis(120_000);
 /// A drill that has moved its users ends if no more than this part of them remains.
 const COLLAPSE: f64 = 0.25;
+/// Demand has fallen if the receivers keep no more than this part of their own requests.
+const LOWER_DEMAND: f64 = 0.75;
 
 /// A fall of a name's requests, which began when it was led to other edges.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,6 +79,17 @@ struct Move {
     due: Mono,
     /// Requests have fallen, although chance may still explain it.
     is_doubtful: bool,
+    /// The receivers' own users left while the move was watched. The step cannot have caused that.
+    has_demand_fallen: bool,
+}
+
+/// How the requests at a move's receivers differ from the baseline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Demand {
+    Lower,
+    /// All of the name's requests are back, and the receivers have gained.
+    Recovered,
+    Unclear,
 }
 
 /// A drill's wait for a name's users. It needs them to be seen, because too few or too uneven requests show no fall.
@@ -195,6 +208,7 @@ impl WatchedName {
             baseline: Vec::new(),
             age: 0,
             is_doubtful: false,
+            has_demand_fallen: false,
             due,
         };
         let mut is_forced = false;
@@ -247,6 +261,8 @@ impl WatchedName {
         moving.age += 1;
         let since = &history[..moving.age.min(history.len())];
         let is_over = now > moving.due + WATCH_TIME;
+        let demand = moving.demand(since);
+        moving.has_demand_fallen |= !is_over && demand == Demand::Lower;
         // A drill finds a lockout sooner by its next step, and then returns.
         moving.is_doubtful = self.drill_wait.is_none() && !is_over && moving.may_have_lost_users(since);
         let is_silent = self.drill_wait.is_some() && mean_at(since, &moving.receivers) <= 0.0;
@@ -258,7 +274,10 @@ impl WatchedName {
         drop(falls);
         // Requests also recover when a shared resolver happens to draw the old edge, so only arrivals end a hold.
         let has_arrived = now >= moving.due && moving.has_arrived(since, is_over);
-        if has_arrived || (is_over && (self.missing.is_none() || moving.was_change_of_demand(since))) {
+        // Clients that keep their connections never follow a step, so the receivers may never get their share. A hold
+        // that a fall in demand caused would then last for ever.
+        let was_demand = moving.has_demand_fallen && demand != Demand::Unclear;
+        if has_arrived || (is_over && (self.missing.is_none() || was_demand)) {
             self.moving = None;
             self.missing = None;
         }
@@ -283,31 +302,35 @@ impl Move {
 
     /// Whether the requests that are missing are those that left the sources: nearly all of them, or a large part.
     fn explains(&self, recent: &[NameRates]) -> bool {
-        let is_measured = recent.iter().all(|sample| self.receivers.iter().all(|edge| sample.contains_key(edge)));
         let before = total(&self.baseline);
         let missing = before - total(recent);
         let left = mean_at(&self.baseline, &self.sources) - mean_at(recent, &self.sources);
         let is_nearly_all = missing >= left * 0.75 && missing >= before * 0.04;
         let is_large_part = missing >= left / 3.0 && missing >= before * 0.25;
-        is_measured && left > 0.0 && (is_nearly_all || is_large_part)
+        self.is_measured(recent) && left > 0.0 && (is_nearly_all || is_large_part)
     }
 
-    /// Whether demand, and not the step, explains the fall. Clients that keep their connections never follow a step, so
-    /// the receivers may never get their share, and the hold would otherwise last for ever.
-    fn was_change_of_demand(&self, since: &[NameRates]) -> bool {
-        let Some(recent) = since.get(..WINDOWS[2]) else { return false };
+    /// A lost load report would look like a second without users.
+    fn is_measured(&self, samples: &[NameRates]) -> bool {
+        samples.iter().all(|sample| self.receivers.iter().all(|edge| sample.contains_key(edge)))
+    }
+
+    fn demand(&self, since: &[NameRates]) -> Demand {
+        let Some(recent) = since.get(..WINDOWS[2]) else { return Demand::Unclear };
         let earlier = mean_at(&self.baseline, &self.receivers);
         let current = mean_at(recent, &self.receivers);
         let variance = earlier.max(current) * (1.0 / recent.len() as f64 + 1.0 / self.baseline.len() as f64);
-        if (current - earlier).abs() <= DEVIATIONS * variance.sqrt() {
-            return false;
+        let may_be_chance = (current - earlier).abs() <= DEVIATIONS * variance.sqrt();
+        if may_be_chance || !self.is_measured(recent) {
+            return Demand::Unclear;
         }
         let before = total(&self.baseline);
-        if current > earlier {
-            return total(recent) >= before - deviation(&self.baseline, recent);
+        if current > earlier && total(recent) >= before - deviation(&self.baseline, recent) {
+            return Demand::Recovered;
         }
         // A receiver that has closed loses its users faster than the other edges do.
-        current / total(recent).max(f64::MIN_POSITIVE) >= 0.75 * earlier / before
+        let keeps_its_part = current / total(recent).max(f64::MIN_POSITIVE) >= 0.75 * earlier / before;
+        if keeps_its_part && current <= earlier * LOWER_DEMAND { Demand::Lower } else { Demand::Unclear }
     }
 
     /// Whether the receivers have most of the share that they were given. Once the baseline `is_old`, that is measured

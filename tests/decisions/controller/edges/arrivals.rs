@@ -67,6 +67,38 @@ fn hold_lasts_while_the_receiver_gains_nobody_or_loses_its_own_users() {
     }
 }
 
+/// Starts a drain whose receiver serves its own users, but none of those that are moved.
+fn held_by_lockout() -> World {
+    let mut w = World::settled(shop(&[("{ edge-de: 1, edge-nl: 1 }", "{ edge-de: 1 }, { edge-nl: 1 }")]));
+    report(&mut w, 60, &[("edge-de", 120), ("edge-nl", 80)]);
+    w.command(drain("group:edge-de")).unwrap();
+    report(&mut w, 60, &[("edge-de", 70), ("edge-nl", 80)]);
+    assert_eq!(w.model().missing_users.len(), 1);
+    w
+}
+
+#[test]
+fn lockout_stays_held_while_demand_drifts() {
+    for (source, receiver) in [(62, 71), (35, 40), (105, 120)] {
+        let mut w = held_by_lockout();
+        let held_at = share(&w, "edge-nl");
+        report(&mut w, 90, &[("edge-de", 62), ("edge-nl", 71)]);
+        report(&mut w, 90, &[("edge-de", source), ("edge-nl", receiver)]);
+        assert_eq!(share(&w, "edge-nl"), held_at, "{source} and {receiver} requests a second");
+    }
+}
+
+#[test]
+fn lockout_stays_held_while_load_reports_of_the_receiver_are_lost() {
+    let mut w = held_by_lockout();
+    let held_at = share(&w, "edge-nl");
+    for _ in 0..6 {
+        report(&mut w, 12, &[("edge-de", 70)]);
+        report(&mut w, 18, &[("edge-de", 70), ("edge-nl", 80)]);
+    }
+    assert_eq!(share(&w, "edge-nl"), held_at);
+}
+
 #[test]
 fn break_glass_does_not_hold() {
     let mut w = with_reserve();
