@@ -3,7 +3,7 @@
 //!
 //! - `memory-growth.PROGRAM`, `descriptor-growth.PROGRAM`: the last third's median as a multiple of the second's.
 //! - `memory-growth`, `descriptor-growth`: the largest of those. A shorter run reports them without a target.
-//! - `failed-at-rest`: requests and inserts that failed outside an event and its recovery.
+//! - `failed-at-rest`: requests, queries and inserts that failed outside an event and its recovery.
 
 use super::{BenchOptions, BenchRunner, host_info, load_average, row};
 use crate::schema::BenchRow;

@@ -4,8 +4,8 @@
 //!
 //! The fleet has three servers on one etcd member, `edge-proxy` and Envoy, two DNS servers, three probers, and a
 //! PostgreSQL primary with an asynchronous standby. Each second, 10 users resolve the host and open a TLS connection.
-//! Each proxy also gets 25 requests on kept connections, and 5 inserts on its database route. Every server's metrics
-//! and the console's views are read in turn.
+//! Each proxy also gets 25 requests on kept connections, and 5 inserts on its database route. Each DNS server gets 25
+//! queries. Every server's metrics and the console's views are read in turn.
 //!
 //! A round takes a minute: an event of `bench everyday`, that benchmark's 15 s of recovery, and a rest. Every third
 //! round begins with a change of leader, and every tenth with a switchover. The certificates of both proxies and one

@@ -1,9 +1,12 @@
-//! The requests and inserts. Nothing is sent twice, and connections outlast the rounds.
+//! The requests, DNS queries and inserts. Nothing is sent twice, and connections outlast the rounds.
 
 use super::fleet::SoakFleet;
 use crate::clock::ticks;
 use crate::databases::app;
+use crate::dns::hierarchy::NameServer;
+use crate::dns::{name_of, query};
 use crate::everyday::clients::{Clients, TIMEOUT};
+use crate::everyday::entry::configuration::{LABEL, name_servers};
 use crate::everyday::entry::users::origin;
 use crate::everyday::episode::{Cloud, Episode, FleetKind, Proxy};
 use anyhow::{Context, Result, ensure};
@@ -17,12 +20,13 @@ use tokio::time::{Instant, timeout};
 /// Requests per second.
 const NEW_USERS_RATE: u32 = 10;
 const RATE_PER_PROXY: u32 = 25;
+const QUERY_INTERVAL: Duration = Duration::from_millis(40);
 const INSERT_INTERVAL: Duration = Duration::from_millis(200);
 /// Shorter than the recovery, so that no connection that a fault broke unnoticed is first used at rest.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const IDS_PER_WRITER: i64 = 1_000_000_000;
 
-/// A request or an insert.
+/// A request, a query or an insert.
 pub(super) struct Attempt {
     /// When it was sent, since the round began.
     pub at: Duration,
@@ -95,9 +99,11 @@ impl<'a> Load<'a> {
             result
         };
         let writing = join_all(self.writers.iter_mut().map(|writer| writer.run(began, &has_ended)));
-        let (result, inserts) = tokio::join!(playing, writing);
+        let servers = name_servers(&self.fleet.entry.testbed.network);
+        let asking = join_all(servers.iter().map(|server| ask_directly(server, began, &has_ended)));
+        let (result, inserts, queries) = tokio::join!(playing, writing, asking);
 
-        let mut attempts: Vec<Attempt> = inserts.into_iter().flatten().collect();
+        let mut attempts: Vec<Attempt> = inserts.into_iter().chain(queries).flatten().collect();
         let finished = join_all(clients.into_iter().map(Clients::finish)).await;
         for (way, requests) in ways.iter().zip(finished) {
             for request in requests? {
@@ -120,6 +126,24 @@ impl<'a> Load<'a> {
         }
         Ok(())
     }
+}
+
+/// The users share a caching resolver, which asks once in each TTL. That is too rare to show a leak in a DNS server.
+async fn ask_directly(server: &NameServer, began: Instant, has_ended: &Cell<bool>) -> Vec<Attempt> {
+    let name = name_of(LABEL);
+    let mut attempts = Vec::new();
+    let mut ticks = ticks(QUERY_INTERVAL);
+    while !has_ended.get() {
+        ticks.tick().await;
+        let at = began.elapsed();
+        let error = match query::resolve(server.address, &name).await {
+            Ok(answer) if answer.addresses.is_empty() => Some(format!("Query to {}: no address", server.name)),
+            Ok(_) => None,
+            Err(error) => Some(format!("Query to {}: {error:#}", server.name)),
+        };
+        attempts.push(Attempt { at, error });
+    }
+    attempts
 }
 
 struct Writer {
