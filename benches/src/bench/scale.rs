@@ -28,7 +28,7 @@
 //! first loss after the start.
 //!
 //! In `provider-lost`, a provider refuses connections and its probers die. `server-idle-cpu` covers a minute without faults
-//! or requests.
+//! or requests to the proxies.
 
 mod go_peer;
 
