@@ -9,6 +9,9 @@
 //!
 //! - A trusted hop states `X-Forwarded-Proto: http` on an HTTPS listener, and gets a redirect. Envoy: to `https`.
 //!   `edge-proxy`: to `http`.
+//! - A trusted hop's `X-Forwarded-Proto` is empty. Envoy: 404. `edge-proxy`: serves the request.
+//! - A trusted hop states `https` on a plain listener. Envoy: an HTTP/2 backend gets that as `:scheme`. `edge-proxy`:
+//!   it gets `http`.
 //! - A trusted hop's last entry in `X-Forwarded-For` has a port, or the header is empty. Envoy: backends get the bare
 //!   address, or `unknown`. `edge-proxy`: they get what the hop sent.
 //! - That entry has an IPv6 zone (`%1`), or an empty header line follows it. Envoy: it names the client. `edge-proxy`:
@@ -153,6 +156,10 @@ fn add_forwarding(
     }
     added.push(&FORWARDED_PROTO, HeaderValue::from_static(scheme(head, peer, trusted)));
     head.remove_header(&FORWARDED_PROTO);
+    // With an empty ID, nobody could find the request in the logs of the proxy and the backend.
+    if head.headers.get(&REQUEST_ID).is_some_and(HeaderValue::is_empty) {
+        head.remove_header(&REQUEST_ID);
+    }
     if !head.headers.contains_key(&REQUEST_ID) {
         let mut id =
             HeaderValue::from_bytes(&new_request_id()).or_err(ErrorType::InternalError, "invalid request id")?;
@@ -356,6 +363,23 @@ mod tests {
         for value in ["", "unknown", "192.0.2.1,", "192.0.2.1:", "192.0.2.1:x", "[192.0.2.1]:1", "[::1"] {
             assert_eq!(client(value.as_bytes()), ForwardedClient::Unnamed, "{value}");
         }
+    }
+
+    #[test]
+    fn empty_request_id_is_replaced() {
+        let peer = Peer {
+            address: "192.0.2.1".parse().unwrap(),
+            address_text: HeaderValue::from_static("192.0.2.1"),
+            uses_tls: false,
+            names: String::new(),
+            certificate: None,
+        };
+        let mut head = RequestHeader::build("GET", b"/", None).unwrap();
+        head.insert_header(REQUEST_ID.as_str(), "").unwrap();
+        let mut added = AddedHeaders::default();
+        add_forwarding(&mut head, &mut added, &peer, false).unwrap();
+        assert!(!head.headers.contains_key(&REQUEST_ID));
+        assert_eq!(added.get(REQUEST_ID.as_str()).unwrap().len(), 32);
     }
 
     #[test]
