@@ -151,6 +151,14 @@ fn policy_only_change_persists_its_documents() {
 }
 
 #[test]
+fn policy_only_reload_does_not_say_that_a_revision_replaces_itself() {
+    let mut w = settled();
+    let revision = w.model().fleet.revision;
+    let reply = w.reload(&payroll(&[("default decision :=", "# a comment\ndefault decision :=")])).unwrap();
+    assert_eq!(reply.messages[0], format!("a new policy replaces the old one in revision {revision}"));
+}
+
+#[test]
 fn an_outage_is_recorded_as_a_safety_move_on_a_full_disk_and_a_drain_is_refused() {
     let mut w = settled();
     w.fault(StoreFault::Full);

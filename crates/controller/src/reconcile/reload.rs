@@ -328,7 +328,13 @@ pub(super) fn apply_config_change(
     let from = live.fleet.revision;
     let to = config_change.live.fleet.revision;
     let gaps: Vec<String> = config_change.live.gaps.iter().map(|gap| gap.message.clone()).collect();
-    let mut messages = vec![format!("revision {to} replaces {from}")];
+    // A revision does not cover the policy, so it stays the same when only the policy changes.
+    let headline = if to == from {
+        format!("a new policy replaces the old one in revision {to}")
+    } else {
+        format!("revision {to} replaces {from}")
+    };
+    let mut messages = vec![headline];
     messages.extend(gaps.iter().map(|f| format!("not protected: {f}")));
     let named = NamedIntents::of(&cx.current.intents, &live.fleet);
     let (intents, gone) = named.resolve(&config_change.live.fleet);
