@@ -3,11 +3,15 @@
 //! Proxies soon eject such a region and send it almost nothing, and a standby gets nothing at all. The traffic window
 //! then forgets the failures, although nothing has shown that they ended. This record lasts until a request succeeds,
 //! or until probes fail there too. It informs the readiness model, and moves no traffic.
+//!
+//! An outage's failures can be reported after its end: a request hangs until its timeout, or a proxy was cut off from
+//! the servers. So after an outage, failures count only once a proxy has sent a new request.
 
 use crate::observe::names::NameIndex;
-use crate::protocol::input::RegionLoad;
+use crate::observe::sample::Site;
+use crate::protocol::input::{ClassLoad, RegionLoad};
 use std::collections::BTreeMap;
-use tidegate_domain::{Fleet, Millis, Mono, RegionIx, ServiceIx, TargetState, VantageReport};
+use tidegate_domain::{Fleet, Millis, Mono, TargetState, VantageReport};
 
 /// A comparison with the probes visits every vote, so it is not made in every cycle.
 const COMPARE_INTERVAL: Millis = Millis(500);
@@ -26,6 +30,8 @@ pub struct FailingSite {
 #[derive(Debug, Default)]
 pub(crate) struct FailingSites {
     by_class: BTreeMap<String, Vec<FailingSite>>,
+    /// When probes last showed an outage, for each site that has got no request since.
+    outages: BTreeMap<Site, Mono>,
     compared_at: Mono,
 }
 
@@ -36,9 +42,29 @@ struct ProbeCounts {
     failing: u32,
 }
 
+impl ProbeCounts {
+    fn show_outage(self) -> bool {
+        self.failing > 0 && self.failing * 2 >= self.seen
+    }
+}
+
 impl FailingSites {
-    /// Takes in one row of a load report. The fleet must have the class and the region, which bounds the entries.
-    pub(crate) fn record(&mut self, class: &str, load: &RegionLoad, at: Mono) {
+    /// Takes in one row of `class`. The fleet must have the class and the region, which bounds the entries.
+    pub(crate) fn record(&mut self, names: &NameIndex, class: &ClassLoad, load: &RegionLoad, at: Mono) {
+        if !self.outages.is_empty()
+            && let Some(site) = site_of(names, &class.class, &load.region)
+            && let Some(outage_seen) = self.outages.get(&site)
+        {
+            let has_new_request = load.issued > 0 && at.since(*outage_seen) > class.interval;
+            if !has_new_request {
+                return;
+            }
+            self.outages.remove(&site);
+        }
+        self.count(&class.class, load, at);
+    }
+
+    fn count(&mut self, class: &str, load: &RegionLoad, at: Mono) {
         let successful = load.successful.unwrap_or(load.issued.saturating_sub(load.errors));
         if successful > 0 {
             if let Some(sites) = self.by_class.get_mut(class) {
@@ -61,23 +87,26 @@ impl FailingSites {
     }
 
     /// Forgets the failures that probes see too. Those are an outage, whose end the probes will show. The region may get
-    /// no request afterwards, and would otherwise be doubted for ever.
+    /// no request afterwards, and would otherwise be doubted for ever. `suspects` are the sites where any probe fails.
     pub(crate) fn forget_outages(
         &mut self,
         fleet: &Fleet,
         names: &NameIndex,
         reports: &[Option<VantageReport>],
+        suspects: impl Iterator<Item = Site>,
         now: Mono,
     ) {
-        if self.by_class.is_empty() || now.since(self.compared_at) < COMPARE_INTERVAL {
+        if now.since(self.compared_at) < COMPARE_INTERVAL {
             return;
         }
         self.compared_at = now;
-        let key_of = |site: &FailingSite| names.service_of(&site.class).zip(names.region(&site.region));
-        let probes = probe_counts(fleet, self.by_class.values().flatten().filter_map(key_of), reports, now);
-        let is_remembered = |site: &FailingSite| {
-            let Some(key) = key_of(site) else { return false };
-            probes.get(&key).is_none_or(|counts| counts.failing == 0 || counts.failing * 2 < counts.seen)
+        for (site, counts) in probe_counts(fleet, suspects, reports, now) {
+            if counts.show_outage() {
+                self.outages.insert(site, now);
+            }
+        }
+        let is_remembered = |failing: &FailingSite| {
+            site_of(names, &failing.class, &failing.region).is_some_and(|site| !self.outages.contains_key(&site))
         };
         self.by_class.retain(|_, sites| {
             sites.retain(is_remembered);
@@ -85,23 +114,35 @@ impl FailingSites {
         });
     }
 
+    /// Drops what holds indexes of the old fleet. Outages that go on are seen again at the next comparison.
+    pub(crate) fn reindex(&mut self) {
+        self.outages.clear();
+    }
+
     pub(crate) fn all(&self) -> Vec<FailingSite> {
         self.by_class.values().flatten().cloned().collect()
     }
 }
 
+fn site_of(names: &NameIndex, class: &str, region: &str) -> Option<Site> {
+    names.service_of(class).zip(names.region(region))
+}
+
 /// Counts the current probe results for each of `sites`.
 fn probe_counts(
     fleet: &Fleet,
-    sites: impl Iterator<Item = (ServiceIx, RegionIx)>,
+    sites: impl Iterator<Item = Site>,
     reports: &[Option<VantageReport>],
     now: Mono,
-) -> BTreeMap<(ServiceIx, RegionIx), ProbeCounts> {
+) -> BTreeMap<Site, ProbeCounts> {
     let is_current = |report: &&VantageReport| {
         report.revision == fleet.revision && now.since(report.arrived) <= fleet.rules.report_max_age
     };
     let current: Vec<&VantageReport> = reports.iter().flatten().filter(is_current).collect();
     let mut all = sites.map(|site| (site, ProbeCounts::default())).collect::<BTreeMap<_, _>>();
+    if all.is_empty() {
+        return all;
+    }
     for (index, endpoint) in fleet.endpoints.iter().enumerate() {
         let Some(counts) = all.get_mut(&(endpoint.service, endpoint.region)) else { continue };
         for state in current.iter().filter_map(|report| report.targets.get(index)) {
@@ -115,15 +156,24 @@ fn probe_counts(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::ops::Range;
     use tidegate_domain::{ClassIx, VantageHealth, VantageIx};
 
-    #[test]
-    fn failures_are_forgotten_only_if_probes_fail_too() {
-        let fleet = tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet;
-        let region = fleet.regions[fleet.endpoints[0].region.at()].name.to_string();
-        let load = RegionLoad { region, issued: 9, errors: 9, ..RegionLoad::default() };
-        let now = Mono(0) + COMPARE_INTERVAL;
-        for (state, remembered) in [(TargetState::Ok, 1), (TargetState::Unseen, 1), (TargetState::Failing, 0)] {
+    /// The first endpoint's site in an example fleet. Times are in seconds.
+    struct Scene {
+        fleet: Fleet,
+        sites: FailingSites,
+    }
+
+    impl Scene {
+        fn new() -> Self {
+            let fleet = tidegate_config::load_documents(tidegate_config::example_payroll()).unwrap().fleet;
+            Self { fleet, sites: FailingSites::default() }
+        }
+
+        fn probe(&mut self, state: TargetState, at: u64) {
+            let fleet = &self.fleet;
+            let now = Mono(0) + Millis(at * 1_000);
             let report = VantageReport {
                 vantage: VantageIx(0),
                 incarnation: 1,
@@ -135,18 +185,56 @@ mod tests {
                 rtt: Vec::new(),
                 causes: Vec::new(),
             };
-            let mut sites = FailingSites::default();
-            sites.record(&fleet.class_name(ClassIx(0)), &load, now);
-            sites.forget_outages(&fleet, &NameIndex::of(&fleet), &[Some(report)], now);
-            assert_eq!(sites.all().len(), remembered, "{state:?}");
+            let suspects = fleet.endpoints.iter().map(|endpoint| (endpoint.service, endpoint.region));
+            self.sites.forget_outages(fleet, &NameIndex::of(fleet), &[Some(report)], suspects, now);
         }
+
+        fn report(&mut self, seconds: Range<u64>, issued: u64, errors: u64) {
+            let fleet = &self.fleet;
+            let region = fleet.regions[fleet.endpoints[0].region.at()].name.to_string();
+            let load = RegionLoad { region, issued, errors, successful: Some(0), ..RegionLoad::default() };
+            let interval = Millis((seconds.end - seconds.start) * 1_000);
+            let class = ClassLoad { class: fleet.class_name(ClassIx(0)), interval, dropped: 0, regions: Vec::new() };
+            self.sites.record(&NameIndex::of(fleet), &class, &load, Mono(0) + Millis(seconds.end * 1_000));
+        }
+
+        fn errors(&self) -> u64 {
+            self.sites.all().iter().map(|site| site.errors).sum()
+        }
+    }
+
+    #[test]
+    fn failures_are_forgotten_only_if_probes_fail_too() {
+        for (state, remembered) in [(TargetState::Ok, 9), (TargetState::Unseen, 9), (TargetState::Failing, 0)] {
+            let mut scene = Scene::new();
+            scene.report(0..1, 9, 9);
+            scene.probe(state, 1);
+            assert_eq!(scene.errors(), remembered, "{state:?}");
+        }
+    }
+
+    #[test]
+    fn after_an_outage_only_failures_of_new_requests_count() {
+        let mut scene = Scene::new();
+        scene.probe(TargetState::Failing, 10);
+        scene.probe(TargetState::Ok, 11);
+
+        scene.report(8..14, 6, 5);
+        assert_eq!(scene.errors(), 0, "a proxy that was cut off has reported late");
+        scene.report(23..24, 0, 1);
+        assert_eq!(scene.errors(), 0, "a request has hung since the outage");
+
+        scene.report(30..31, 1, 0);
+        scene.report(31..32, 0, 1);
+        scene.probe(TargetState::Ok, 33);
+        assert_eq!(scene.errors(), 1, "a new request has failed");
     }
 
     fn report(sites: &mut FailingSites, errors: u64, successful: u64) -> Vec<u64> {
         let issued = errors + successful;
         let region = "gcp/a".to_owned();
         let load = RegionLoad { region, issued, errors, successful: Some(successful), ..RegionLoad::default() };
-        sites.record("shop/eu", &load, Mono(0));
+        sites.count("shop/eu", &load, Mono(0));
         sites.all().iter().map(|site| site.errors).collect()
     }
 

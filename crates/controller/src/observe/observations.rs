@@ -62,6 +62,7 @@ impl Observers {
         self.reports.reindex(old, new);
         self.suspects.reindex(old, new);
         self.signals = Signals::default();
+        self.failing_sites.reindex();
         self.resolver_caches.switch_fleet(old, new);
         if let Some(old) = old {
             self.demand.reindex(old, new);
@@ -182,14 +183,14 @@ impl Observers {
             self.errors.record(class, at);
             for region in class.regions.iter().filter(|region| self.names.region(&region.region).is_some()) {
                 self.errors.record_region(&class.class, region, at);
-                self.failing_sites.record(&class.class, region, at);
+                self.failing_sites.record(&self.names, class, region, at);
             }
         }
     }
 
     /// Leaves the failures that probes see too to the verdicts.
     pub(crate) fn forget_probed_failures(&mut self, fleet: &Fleet, now: Mono) {
-        self.failing_sites.forget_outages(fleet, &self.names, &self.reports.newest, now);
+        self.failing_sites.forget_outages(fleet, &self.names, &self.reports.newest, self.reports.failing_sites(), now);
     }
 
     /// Applies feed readings. Returns whether a cycle is needed at once.
