@@ -151,11 +151,19 @@ fn policy_only_change_persists_its_documents() {
 }
 
 #[test]
-fn policy_only_reload_does_not_say_that_a_revision_replaces_itself() {
+fn policy_only_reload_is_named_in_the_reply_the_journal_and_the_history() {
     let mut w = settled();
     let revision = w.model().fleet.revision;
     let reply = w.reload(&payroll(&[("default decision :=", "# a comment\ndefault decision :=")])).unwrap();
     assert_eq!(reply.messages[0], format!("a new policy replaces the old one in revision {revision}"));
+
+    let sentence = format!("replaced the policy of configuration {revision}");
+    let says_so =
+        |entry: &Entry| matches!(&entry.body, EntryBody::Event(event) if event.sentence().contains(&sentence));
+    assert!(checks::journal(&w.sim_store).unwrap().iter().any(says_so));
+
+    let rollout = persist::rollouts(&*w.sim_store.store).unwrap().pop().unwrap();
+    assert!(rollout.changes.iter().any(|change| change.starts_with("policy: ")), "{rollout:?}");
 }
 
 #[test]

@@ -106,7 +106,8 @@ pub(crate) fn request_reload(
     // A dry run applies nothing. The I/O task uses one to validate a change before it asks for a second admin.
     let approval =
         if dry_run { None } else { approval::check(&live.whole, rollouts, needing_approval, command.approval)? };
-    let changes = [widens.clone(), changes].concat();
+    let mut changes = [widens.clone(), changes].concat();
+    changes.extend(policy_change(&live.mask, &mask));
     let row = new_rollout(cx, live, &fleet.revision, &sources, requester, &changes, now)?;
     let row = Rollout { edge: edge.name, group: edge.group, ..row };
     let widenings = [command.widenings, lifted].concat();
@@ -273,6 +274,11 @@ fn has_no_proxies(cx: Context, fleet: &Fleet, now: Now) -> bool {
 fn unexercised<'a>(cx: Context, changed: &'a [ChangedItem], edge: &str, now: Now) -> Vec<&'a str> {
     let too_few = |which| cx.observed.window.issued(edge, which, now.mono) < MIN_EXERCISING_REQUESTS;
     changed.iter().filter(|c| c.exercised_by.is_none_or(too_few)).map(|c| c.what.as_str()).collect()
+}
+
+/// The history's line for a new policy, which a comparison of fleets does not show. It shortens hashes like revisions.
+fn policy_change(old: &PolicyMask, new: &PolicyMask) -> Option<String> {
+    (old.bundle != new.bundle).then(|| format!("policy: {} -> {}", Revision(old.bundle), Revision(new.bundle)))
 }
 
 /// The row of a rollout that goes to all edges at once.

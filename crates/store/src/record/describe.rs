@@ -174,7 +174,13 @@ impl Event {
             }
             EventKind::AutomationResumed { kind } => format!("{who} resumed {} moves", kind.as_str()),
             EventKind::ConfigReloaded { from, to, yes_remove, accept_gap, gaps } => {
-                format!("{who} replaced configuration {from} by {to}{}", overrides(*yes_remove, *accept_gap, gaps))
+                let overrides = overrides(*yes_remove, *accept_gap, gaps);
+                // A revision does not cover the policy.
+                if from == to {
+                    format!("{who} replaced the policy of configuration {to}{overrides}")
+                } else {
+                    format!("{who} replaced configuration {from} by {to}{overrides}")
+                }
             }
             EventKind::RolloutMoved { id, to, edge, stage, message } => rollout(who, *id, to, edge, *stage, message),
             EventKind::Refused { request, why } => {
