@@ -106,8 +106,8 @@ pub(crate) fn request_reload(
     // A dry run applies nothing. The I/O task uses one to validate a change before it asks for a second admin.
     let approval =
         if dry_run { None } else { approval::check(&live.whole, rollouts, needing_approval, command.approval)? };
-    let mut changes = [widens.clone(), changes].concat();
-    changes.extend(policy_change(&live.mask, &mask));
+    let new_policy = Vec::from_iter(policy_change(&live.mask, &mask));
+    let changes = [widens.clone(), new_policy, changes].concat();
     let row = new_rollout(cx, live, &fleet.revision, &sources, requester, &changes, now)?;
     let row = Rollout { edge: edge.name, group: edge.group, ..row };
     let widenings = [command.widenings, lifted].concat();
