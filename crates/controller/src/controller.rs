@@ -329,7 +329,7 @@ impl Controller {
             if self.observed.entries.is_cut_off(group) && self.rollouts.canary.is_none() {
                 return;
             }
-            self.observed.record_errors(classes, at);
+            self.observed.record_errors(classes, at, until);
             // A canary's errors may come from its configuration. They raise suspicion all the same, because only probes
             // can take a suspect down.
             let Observers { names, suspects, window, .. } = &mut self.observed;

@@ -5,7 +5,7 @@
 //! or until probes fail there too. It informs the readiness model, and moves no traffic.
 //!
 //! An outage's failures can be reported after its end: a request hangs until its timeout, or a proxy was cut off from
-//! the servers. So after an outage, failures count only once a proxy has sent a new request.
+//! the servers. Such failures are left out.
 
 use crate::observe::names::NameIndex;
 use crate::observe::sample::Site;
@@ -15,6 +15,8 @@ use tidegate_domain::{Fleet, Millis, Mono, TargetState, VantageReport};
 
 /// A comparison with the probes visits every vote, so it is not made in every cycle.
 const COMPARE_INTERVAL: Millis = Millis(500);
+/// How long a request may hang after an outage. This is twice the default timeout of a route.
+const HANG_MAX: Millis = Millis(30_000);
 
 /// The failures of a class in a region, at any proxy, since a request last succeeded there.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +32,7 @@ pub struct FailingSite {
 #[derive(Debug, Default)]
 pub(crate) struct FailingSites {
     by_class: BTreeMap<String, Vec<FailingSite>>,
-    /// When probes last showed an outage, for each site that has got no request since.
+    /// When probes last showed an outage, for each site that has had one.
     outages: BTreeMap<Site, Mono>,
     compared_at: Mono,
 }
@@ -49,19 +51,22 @@ impl ProbeCounts {
 }
 
 impl FailingSites {
-    /// Takes in one row of `class`. The fleet must have the class and the region, which bounds the entries.
-    pub(crate) fn record(&mut self, names: &NameIndex, class: &ClassLoad, load: &RegionLoad, at: Mono) {
-        if !self.outages.is_empty()
-            && let Some(site) = site_of(names, &class.class, &load.region)
-            && let Some(outage_seen) = self.outages.get(&site)
-        {
-            let has_new_request = load.issued > 0 && at.since(*outage_seen) > class.interval;
-            if !has_new_request {
-                return;
-            }
-            self.outages.remove(&site);
+    /// Takes in one row of `class`, whose interval ended at `until`. The fleet must have the class and the region, which
+    /// bounds the entries.
+    pub(crate) fn record(&mut self, names: &NameIndex, class: &ClassLoad, load: &RegionLoad, until: Mono) {
+        if load.errors == 0 || !self.belongs_to_outage(names, class, load, until) {
+            self.count(&class.class, load, until);
         }
-        self.count(&class.class, load, at);
+    }
+
+    fn belongs_to_outage(&self, names: &NameIndex, class: &ClassLoad, load: &RegionLoad, until: Mono) -> bool {
+        let site = site_of(names, &class.class, &load.region);
+        let Some(outage_seen) = site.and_then(|site| self.outages.get(&site)) else { return false };
+        let since_outage = until.since(*outage_seen);
+        let overlaps_outage = since_outage <= class.interval;
+        // Envoy also reports a failed connection as an error without a request, so this excuse must end.
+        let may_have_hung = load.issued == 0 && since_outage <= HANG_MAX;
+        overlaps_outage || may_have_hung
     }
 
     fn count(&mut self, class: &str, load: &RegionLoad, at: Mono) {
@@ -106,7 +111,7 @@ impl FailingSites {
             }
         }
         let is_remembered = |failing: &FailingSite| {
-            site_of(names, &failing.class, &failing.region).is_some_and(|site| !self.outages.contains_key(&site))
+            site_of(names, &failing.class, &failing.region).is_some_and(|site| self.outages.get(&site) != Some(&now))
         };
         self.by_class.retain(|_, sites| {
             sites.retain(is_remembered);
@@ -214,20 +219,31 @@ mod tests {
     }
 
     #[test]
-    fn after_an_outage_only_failures_of_new_requests_count() {
+    fn late_failures_of_an_outage_do_not_count() {
         let mut scene = Scene::new();
         scene.probe(TargetState::Failing, 10);
         scene.probe(TargetState::Ok, 11);
 
         scene.report(8..14, 6, 5);
         assert_eq!(scene.errors(), 0, "a proxy that was cut off has reported late");
+        scene.report(15..16, 1, 0);
         scene.report(23..24, 0, 1);
         assert_eq!(scene.errors(), 0, "a request has hung since the outage");
 
-        scene.report(30..31, 1, 0);
-        scene.report(31..32, 0, 1);
+        scene.report(30..31, 1, 1);
         scene.probe(TargetState::Ok, 33);
         assert_eq!(scene.errors(), 1, "a new request has failed");
+    }
+
+    #[test]
+    fn envoys_failed_connections_count_again_after_an_outage() {
+        let mut scene = Scene::new();
+        scene.probe(TargetState::Failing, 10);
+        scene.probe(TargetState::Ok, 11);
+
+        scene.report(40..41, 0, 4);
+        scene.probe(TargetState::Ok, 42);
+        assert_eq!(scene.errors(), 4);
     }
 
     fn report(sites: &mut FailingSites, errors: u64, successful: u64) -> Vec<u64> {

@@ -7,7 +7,8 @@
 //! within 2 s. It is *failed* after five such failures, and stays *unverified* after the traffic has left it. Repair
 //! it, then run a drill to send it requests again.
 //!
-//! A receiver's earlier failures are forgotten when a server restarts, or when its probes fail too.
+//! A receiver's earlier failures are forgotten when a server restarts, or when its probes fail too. For 30 s after such
+//! an outage, failures count only if the proxy has sent a new request.
 
 use super::TrafficEvidence;
 use super::regions::{RegionEvidence, Regions, severity};
