@@ -41,11 +41,20 @@ done
 mount --make-rshared /
 
 containerd --config containerd.toml >containerd.log 2>&1 &
+containerd=$!
 tar -C image/root -cf image/layer.tar .
 layer=$(sha256sum <image/layer.tar | cut -c1-64)
 sed -i "s/LAYER/$layer/" image/config.json
 tar -C image -cf image.tar manifest.json config.json layer.tar
-ctr --connect-timeout 60s -n k8s.io images import image.tar
+# ctr waits for a missing socket, but gives up at once on a socket that containerd has bound and does not listen on yet.
+until ctr version >/dev/null 2>&1; do
+  if ! kill -0 "$containerd" 2>/dev/null; then
+    cat containerd.log
+    exit 1
+  fi
+  sleep 0.2
+done
+ctr -n k8s.io images import image.tar
 [ ! -e extra-image.tar ] || ctr -n k8s.io images import extra-image.tar
 
 if [ -e kube-proxy.json ]; then
