@@ -2,13 +2,14 @@
 
 use super::configuration::{EntryOptions, Setup, group, name_servers};
 use super::faults::{Edge, EntryFault};
-use super::fleet::EntryFleet;
+use super::fleet::{EntryFleet, TIMEOUT};
 use crate::everyday::application::{Scope, Symptom};
 use crate::everyday::causes::ProblemPoller;
 use crate::everyday::episode::{Cloud, Episode, Event, EventKind, Proxy};
 use crate::everyday::outcome::{Outcome, RECOVERY_TIME, Records, SideOutcome};
 use crate::everyday::{FINAL_CHECK, events};
-use anyhow::{Context, Result};
+use crate::until;
+use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use std::path::Path;
 use std::time::Duration;
@@ -21,11 +22,25 @@ pub(in crate::everyday) async fn play(episode: &Episode, dir: &Path) -> Result<O
         anyhow::Ok(fleet)
     };
     let fleets = try_join_all(Proxy::ALL.map(start)).await?;
-    // All sides' cached answers then expire together, so that luck favours none.
-    try_join_all(fleets.iter().map(EntryFleet::restart_resolver)).await?;
+    align_caches(&fleets).await?;
     let began = Instant::now();
     let sides = try_join_all(fleets.iter().map(|fleet| play_side(fleet, episode, began, dir))).await?;
     Ok(Outcome { episode: episode.clone(), sides })
+}
+
+/// Makes all sides' cached answers expire together, so that luck favours none.
+///
+/// Only Tidegate's sides have probers, which fill an empty cache at once. So the resolvers are not restarted: the wait
+/// for them can last a query's whole timeout, in which those sides' answers would age.
+async fn align_caches(fleets: &[EntryFleet]) -> Result<()> {
+    until("the cached answers expire together", TIMEOUT, || async {
+        let ttls = try_join_all(fleets.iter().map(EntryFleet::refill_cache)).await?;
+        // A resolver counts whole seconds.
+        let is_new = |ttl: &Duration| *ttl + Duration::from_secs(1) >= fleets[0].options.ttl;
+        ensure!(ttls.iter().all(is_new), "their remaining TTLs are {ttls:?}");
+        Ok(())
+    })
+    .await
 }
 
 async fn play_side(fleet: &EntryFleet, episode: &Episode, began: Instant, dir: &Path) -> Result<SideOutcome> {

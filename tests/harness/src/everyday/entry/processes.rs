@@ -6,7 +6,7 @@ use super::configuration::{
 };
 use super::fleet::{EntryFleet, TIMEOUT};
 use crate::dns::gdnsd::{self, PolledGroup, PolledName, RoutingPolicy};
-use crate::dns::{DnsProgram, hierarchy, name_of, query::resolve};
+use crate::dns::{DnsProgram, hierarchy, host_of, name_of, query::resolve};
 use crate::everyday::application::READ_PATH;
 use crate::everyday::episode::{Cloud, Proxy};
 use crate::everyday::haproxy::Haproxy;
@@ -14,8 +14,10 @@ use crate::process::{ProcessSpec, output};
 use crate::wait::wait_for_listener;
 use crate::{envoy, lock, programs, until};
 use anyhow::{Context, Result, ensure};
+use nix::sys::signal::Signal;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 use tidegate_domain::SERVE_PATH;
 
 const ADMIN_PORT: u16 = 9901;
@@ -203,6 +205,13 @@ impl EntryFleet {
         let network = &self.testbed.network;
         self.spawn(&hierarchy::resolver(&self.testbed.paths, network, DnsProgram::Unbound)?)?;
         await_answer(hierarchy::resolver_address(network, DnsProgram::Unbound)?, hierarchy::PARENT_HOST).await
+    }
+
+    /// Empties the resolver's cache and asks it for the host. Returns the answer's remaining TTL.
+    pub(super) async fn refill_cache(&self) -> Result<Duration> {
+        lock(&self.processes)[DnsProgram::Unbound.package()].signal(Signal::SIGHUP)?;
+        let resolver = hierarchy::resolver_address(&self.testbed.network, DnsProgram::Unbound)?;
+        Ok(resolve(resolver, &host_of(LABEL)).await?.ttl)
     }
 }
 
