@@ -1,21 +1,24 @@
 //! `bench everyday`: plays a round of seeded episodes through Tidegate and HAProxy.
 //!
-//! With seed 3000 and a development build of 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy:
+//! With seed 4000 and an optimised build of 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy:
 //!
 //! | Failed requests in episodes with | Episodes | HAProxy | `edge-proxy` | Envoy |
 //! |---|---|---|---|---|
-//! | Any event | 30 | 4,795 | 4,237 | 4,464 |
-//! | A dependency that fails everywhere | 2 | 3,021 | 3,024 | 3,021 |
-//! | A restart of the proxy | 4 | 1,238 | 699 | 927 |
-//! | A blip in every cloud | 1 | 500 | 500 | 498 |
-//! | Failing writes | 4 | 26 | 25 | 27 |
-//! | A wrong health check | 4 | 1 | 2 | 4 |
+//! | A blip in every cloud | 3 | 810 | 810 | 808 |
+//! | A dependency that fails everywhere | 2 | 602 | 601 | 600 |
+//! | An expired certificate | 2 | 298 | 180 | 200 |
+//! | An edge that reaches no backend | 2 | 228 | 227 | 227 |
+//! | A blip in one cloud | 5 | 217 | 17 | 15 |
+//! | A restart of the proxy | 2 | 186 | 185 | 189 |
+//! | Failing writes | 3 | 128 | 9 | 8 |
+//! | A wrong health check | 2 | 0 | 8 | 8 |
+//!
+//! Two kinds of cause go unnamed. A proxy that is gone for seconds looks like one that reconnects. Errors that a fleet's
+//! only client group sees in every region may come from that group's network, so their problem has no origin.
 //!
 //! Every fourth seed has a DNS name, and faults of edges, certificates and DNS servers. Its baseline is gdnsd, which
-//! checks the application's page through each HAProxy, without TLS.
-//!
-//! The figures above are from before those episodes, so seed 3000 does not repeat them exactly. Two episodes ran at a
-//! time, and none had a bad configuration, which the canary would undo.
+//! checks the application's page through each HAProxy, without TLS. All sides' cached answers expire together. A side
+//! that detects a fault just after they are renewed loses a whole TTL more than one that detects it just before.
 //!
 //! An episode has a fleet that `init` wrote, 1 to 200 requests/s, and one or two events. Each proxy has its own
 //! backends. An episode is worse than the baseline if it has more failures by over five requests and one second's
