@@ -30,6 +30,7 @@ mod metrics;
 mod multi_server;
 mod outlier;
 mod outlive;
+mod own_network;
 mod package;
 mod paging;
 mod partitions;

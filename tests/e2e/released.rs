@@ -15,8 +15,8 @@ mod server;
 mod tokens;
 mod volumes;
 
+use crate::own_network::enter_own_network;
 use anyhow::{Context, Result, ensure};
-use nix::sched::{CloneFlags, unshare};
 use serde::de::DeserializeOwned;
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
@@ -26,7 +26,6 @@ use std::process::Command;
 use tempfile::TempDir;
 use tidegate_e2e::testbed::{LISTEN_IP, free};
 use tidegate_e2e::{Process, program};
-use tidegate_harness::paths::on_path;
 
 /// A release that has a directory of fixtures.
 #[derive(Debug, Clone, Copy)]
@@ -43,19 +42,6 @@ impl Release {
     fn fixture(self, name: &str) -> PathBuf {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(self.version).join(name)
     }
-}
-
-/// Moves the calling thread, and the programs that it starts later, into a new network namespace. Other threads stay
-/// outside, so the test must use a single-threaded runtime. Does nothing without `ip` or the privilege to do so.
-fn enter_own_network() -> Result<()> {
-    let Some(ip) = on_path("ip") else { return Ok(()) };
-    if let Err(error) = unshare(CloneFlags::CLONE_NEWNET) {
-        eprintln!("using the host's network, because no namespace can be created: {error}");
-        return Ok(());
-    }
-    let output = Command::new(ip).args(["link", "set", "lo", "up"]).output()?;
-    ensure!(output.status.success(), "the namespace has no loopback interface: {output:?}");
-    Ok(())
 }
 
 fn json_output<T: DeserializeOwned>(tidegate: &mut Command) -> Result<T> {

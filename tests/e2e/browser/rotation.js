@@ -52,9 +52,18 @@ async function until(what, read, expected) {
   }
 }
 
+/** The page cannot tell why a call was blocked. Calls whose body it does not read end as aborted. */
+function printFailure(request) {
+  const { errorText } = request.failure();
+  if (errorText !== "net::ERR_ABORTED") {
+    console.log(`${request.url()}: ${errorText}`);
+  }
+}
+
 /** Opens the application. Returns a function that calls one of its functions for a proxy. */
 async function openApp(context, origin) {
   const page = await context.newPage();
+  page.on("requestfailed", printFailure);
   await page.goto(origin);
   return (name, proxy, token) => {
     const host = `api.example.test:${proxy.port}`;

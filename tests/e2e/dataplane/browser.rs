@@ -4,6 +4,7 @@
 
 use super::certificates::Authority;
 use super::{Proxies, endpoints, with_files};
+use crate::own_network::enter_own_network;
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -78,13 +79,15 @@ fn describe((name, address): (&str, SocketAddr)) -> Value {
     json!({ "name": name, "ip": address.ip().to_string(), "port": address.port() })
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn page_on_another_origin_loses_no_request_while_its_provider_rotates_keys() -> Result<()> {
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("browser");
     let has_packages = scripts.join("node_modules").is_dir();
     let (Some(node), Some(chromium), true) = (find_program("node")?, find_program("chromium")?, has_packages) else {
         return skip("Node.js, Chromium or the npm packages in tests/e2e/browser are missing: run `cargo xtask setup`");
     };
+    // Chromium aborts its requests whenever the host gains or loses an address, as it does in other tests.
+    enter_own_network()?;
     let ca = Authority::new()?;
     ca.issue("site", &["localhost", "*.example.test"])?;
     let mut script = tokio::process::Command::new(node)
