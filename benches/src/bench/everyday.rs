@@ -1,6 +1,7 @@
 //! `bench everyday`: plays a round of seeded episodes through Tidegate and HAProxy.
 //!
-//! With seed 4000 and an optimised build of 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy:
+//! With seed 4000 and an optimised build of 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An
+//! episode with two events counts for both.
 //!
 //! | Failed requests in episodes with | Episodes | HAProxy | `edge-proxy` | Envoy |
 //! |---|---|---|---|---|
@@ -10,8 +11,6 @@
 //! | An edge that reaches no backend | 2 | 228 | 227 | 227 |
 //! | A blip in one cloud | 5 | 217 | 17 | 15 |
 //! | A restart of the proxy | 2 | 186 | 185 | 189 |
-//! | Failing writes | 3 | 128 | 9 | 8 |
-//! | A wrong health check | 2 | 0 | 8 | 8 |
 //!
 //! Two kinds of cause go unnamed. A proxy that is gone for seconds looks like one that reconnects. Errors that a fleet's
 //! only client group sees in every region may come from that group's network, so their problem has no origin.

@@ -8,7 +8,7 @@
 //! it, then run a drill to send it requests again.
 //!
 //! A receiver's earlier failures are forgotten when a server restarts, or when its probes fail too. For 30 s after such
-//! an outage, failures count only if the proxy has sent a new request.
+//! an outage, a load report's failures count only if it also has a new request. So a timeout may go unnoticed then.
 
 use super::TrafficEvidence;
 use super::regions::{RegionEvidence, Regions, severity};
