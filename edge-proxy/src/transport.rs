@@ -16,6 +16,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -57,28 +58,31 @@ pub(crate) struct Transport {
     has_yielded: bool,
     /// A flush before a read failed. That read does not report the error.
     has_failed_write: bool,
+    /// See [`Self::queue_writes`]. Pingora's session lends its stream only as a shared reference.
+    queues_writes: AtomicBool,
+    /// A write has been queued since the last complete flush.
+    has_queue: bool,
 }
 
 impl Transport {
     pub(crate) fn plain(socket: TcpStream) -> Self {
-        Self {
-            socket: Socket::Plain(socket),
-            collected: BytesMut::new(),
-            needs_flush: false,
-            http2_start: None,
-            has_yielded: false,
-            has_failed_write: false,
-        }
+        Self::new(Socket::Plain(socket))
     }
 
     pub(crate) fn tls(stream: impl Into<TlsStream<TcpStream>>) -> Self {
+        Self::new(Socket::Tls(Box::new(stream.into())))
+    }
+
+    fn new(socket: Socket) -> Self {
         Self {
-            socket: Socket::Tls(Box::new(stream.into())),
+            socket,
             collected: BytesMut::new(),
             needs_flush: false,
             http2_start: None,
             has_yielded: false,
             has_failed_write: false,
+            queues_writes: AtomicBool::new(false),
+            has_queue: false,
         }
     }
 
@@ -90,6 +94,21 @@ impl Transport {
     /// Takes a connection back from Pingora. Returns `None` for another kind of stream, which the edge never makes.
     pub(crate) fn from_stream(stream: Stream) -> Option<Self> {
         stream.into_any().downcast::<Self>().ok().map(|transport| *transport)
+    }
+
+    /// Looks at a connection that Pingora holds.
+    pub(crate) fn of(stream: &Stream) -> Option<&Self> {
+        stream.as_any().downcast_ref()
+    }
+
+    /// While this is on, a write that would have to wait is queued instead, and later reads send it. The queue has no
+    /// limit, so the caller must write no more until [`Self::has_queue`] is false.
+    pub(crate) fn queue_writes(&self, is_on: bool) {
+        self.queues_writes.store(is_on, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_queue(&self) -> bool {
+        self.has_queue
     }
 
     pub(crate) fn has_failed_write(&self) -> bool {
@@ -106,6 +125,37 @@ impl Transport {
             Socket::Plain(socket) => socket,
             Socket::Tls(stream) => stream.get_ref().0,
         }
+    }
+
+    fn write_or_collect(&mut self, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        self.needs_flush = true;
+        if self.collected.len() + data.len() > COLLECT_MAX {
+            ready!(self.send_collected(cx))?;
+        }
+        if data.len() >= COLLECT_MAX {
+            return on_socket!(self.socket, poll_write(cx, data));
+        }
+        if self.collected.is_empty() {
+            self.collected.reserve(data.len().max(2048));
+        }
+        self.collected.extend_from_slice(data);
+        Poll::Ready(Ok(data.len()))
+    }
+
+    fn send_all(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // The runtime runs an HTTP/2 connection right after the stream that woke it. Letting the other ready streams
+        // go first sends all their frames with one system call.
+        if self.http2_start.is_some() && !self.collected.is_empty() && !self.has_yielded {
+            self.has_yielded = true;
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        ready!(self.send_collected(cx))?;
+        self.has_yielded = false;
+        let flushed = ready!(on_socket!(self.socket, poll_flush(cx)));
+        self.needs_flush = false;
+        self.has_queue = false;
+        Poll::Ready(flushed)
     }
 
     fn send_collected(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -134,7 +184,7 @@ pub(crate) async fn read_more(stream: &mut (impl AsyncRead + Unpin), buffer: &mu
 
 /// Waits until a read may find something. On a TLS connection it returns at once, because TLS has a buffer of its own.
 pub(crate) async fn readable(stream: &Stream) {
-    let Some(transport) = stream.as_any().downcast_ref::<Transport>() else { return };
+    let Some(transport) = Transport::of(stream) else { return };
     if let Socket::Plain(socket) = &transport.socket {
         // The read that follows reports any error.
         let _ = std::future::poll_fn(|cx| socket.poll_read_ready(cx)).await;
@@ -176,33 +226,22 @@ impl AsyncRead for Transport {
 
 impl AsyncWrite for Transport {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        self.needs_flush = true;
-        if self.collected.len() + data.len() > COLLECT_MAX {
-            ready!(self.send_collected(cx))?;
+        let written = self.write_or_collect(cx, data);
+        if written.is_pending() && *self.queues_writes.get_mut() {
+            self.collected.extend_from_slice(data);
+            self.has_queue = true;
+            return Poll::Ready(Ok(data.len()));
         }
-        if data.len() >= COLLECT_MAX {
-            return on_socket!(self.socket, poll_write(cx, data));
-        }
-        if self.collected.is_empty() {
-            self.collected.reserve(data.len().max(2048));
-        }
-        self.collected.extend_from_slice(data);
-        Poll::Ready(Ok(data.len()))
+        written
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // The runtime runs an HTTP/2 connection right after the stream that woke it. Letting the other ready streams
-        // go first sends all their frames with one system call.
-        if self.http2_start.is_some() && !self.collected.is_empty() && !self.has_yielded {
-            self.has_yielded = true;
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
+        let flushed = self.send_all(cx);
+        if flushed.is_pending() && *self.queues_writes.get_mut() {
+            self.has_queue = true;
+            return Poll::Ready(Ok(()));
         }
-        ready!(self.send_collected(cx))?;
-        self.has_yielded = false;
-        let flushed = ready!(on_socket!(self.socket, poll_flush(cx)));
-        self.needs_flush = false;
-        Poll::Ready(flushed)
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -118,37 +118,36 @@ impl Upstream {
         }
     }
 
-    /// Sends a part of the body. HTTP/2 only queues it, and [`Upstream::next`] reports when it is sent: a backend may
-    /// withhold its flow-control window until we read its response.
+    /// Sends a part of the body or queues it, because a backend may read no more until we read its response.
+    /// [`Upstream::next`] reports when a queued part is sent. On HTTP/1, that fails after `limit`.
     pub(crate) async fn send_body(&mut self, data: Bytes, end: bool, limit: Duration) -> Result<()> {
-        let session = match &mut self.session {
-            Session::Http1(request) => request.session()?,
+        match &mut self.session {
+            Session::Http1(request) => request.send_body(&data, end, limit).await,
             Session::Http2(_, stream) => {
                 if let Some((body, _)) = stream {
-                    body.queued = Some((data.clone(), end));
+                    body.queued = Some((data, end));
                 }
-                return Ok(());
+                Ok(())
             }
-        };
-        let write = async {
-            // An empty chunk would end the body.
-            if !data.is_empty() {
-                session.write_body(&data).await?;
-            }
-            if end { session.finish_body().await.map(drop) } else { Ok(()) }
-        };
-        timeout(limit, write).await.or_err(ErrorType::WriteTimedout, "the backend stopped reading")?
+        }
     }
 
     /// Whether a part of the body is still queued.
     pub(crate) fn is_sending(&self) -> bool {
-        matches!(&self.session, Session::Http2(_, Some((body, _))) if body.queued.is_some())
+        match &self.session {
+            Session::Http1(request) => request.is_sending(),
+            Session::Http2(_, stream) => stream.as_ref().is_some_and(|(body, _)| body.queued.is_some()),
+        }
+    }
+
+    pub(crate) fn is_http2(&self) -> bool {
+        matches!(self.session, Session::Http2(..))
     }
 
     /// Waits for the next part of the response, and sends the queued body meanwhile. This is cancel-safe.
     pub(crate) async fn next(&mut self) -> Progress {
         match &mut self.session {
-            Session::Http1(request) => Progress::Response(request.next().await),
+            Session::Http1(request) => request.next().await,
             Session::Http2(_, Some((body, response))) => tokio::select! {
                 biased;
                 sent = body.flush(), if body.queued.is_some() => {

@@ -308,11 +308,14 @@ impl<'a> Exchange<'a> {
         let end = self.upload == Upload::Ending;
         let limit = self.stall_limit();
         let sent = self.upstream.send_body(data.unwrap_or_default(), end, limit).await;
-        if self.upstream.is_sending() {
+        if !self.upstream.is_sending() {
+            self.sent(sent);
+        } else if self.upstream.is_http2() {
             // On a route without a timeout, flow control may hold a stream back for any time.
             self.attempt_deadline = self.route.timeout.map(|_| Instant::now() + limit);
         } else {
-            self.sent(sent);
+            // The backend is to blame if it does not read this part, so the idle timeout must not come first.
+            self.last_upload = Instant::now();
         }
     }
 

@@ -8,4 +8,5 @@ mod control;
 mod databases;
 mod lifecycle;
 mod requests;
+mod uploads;
 mod withdrawal;
