@@ -1,5 +1,8 @@
 //! Moves one attempt's request and response between the client and a backend, in both directions at once, and enforces
 //! its timeouts.
+//!
+//! Pingora has no call that flushes an unfinished HTTP/1 response with a `Content-Length`. Reading from the client does
+//! that, so up to 16 KiB of such a response wait while the backend holds up the upload.
 
 use super::attempt::{Attempt, RESIDENCY_CHECK_INTERVAL};
 use super::{headers, http1_write, record};
@@ -199,7 +202,7 @@ impl<'a> Exchange<'a> {
         let mut now = Instant::now();
         let waiting_since = now;
         loop {
-            let idle_deadline = self.route.idle_timeout.map(|limit| self.last_upload.max(waiting_since) + limit);
+            let idle_deadline = self.idle_deadline(waiting_since);
             let deadlines = [self.attempt_deadline, self.deadline, idle_deadline].into_iter().flatten();
             let wake = deadlines.fold(self.next_residency_check, Ord::min);
             // A client or backend that always has more to send would otherwise keep the timers from being checked.
@@ -238,6 +241,14 @@ impl<'a> Exchange<'a> {
             }
             now = Instant::now();
         }
+    }
+
+    fn idle_deadline(&self, waiting_since: Instant) -> Option<Instant> {
+        // A part that is queued for an HTTP/1 backend has a limit of its own, which does not blame the client.
+        if self.upstream.is_sending() && !self.upstream.is_http2() {
+            return None;
+        }
+        self.route.idle_timeout.map(|limit| self.last_upload.max(waiting_since) + limit)
     }
 
     fn is_half_closed(&self) -> bool {
@@ -313,9 +324,6 @@ impl<'a> Exchange<'a> {
         } else if self.upstream.is_http2() {
             // On a route without a timeout, flow control may hold a stream back for any time.
             self.attempt_deadline = self.route.timeout.map(|_| Instant::now() + limit);
-        } else {
-            // The backend is to blame if it does not read this part, so the idle timeout must not come first.
-            self.last_upload = Instant::now();
         }
     }
 

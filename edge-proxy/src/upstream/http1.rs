@@ -121,7 +121,7 @@ async fn write_body(session: &mut HttpSession, data: &[u8], end: bool) -> Result
     if end { session.finish_body().await.map(drop) } else { Ok(()) }
 }
 
-/// Reading also sends the queue. The read is begun anew each time, because it borrows the whole session.
+/// Reading also sends the queue. The read starts again each time, because it borrows the whole session.
 fn poll_both_ways(session: &mut HttpSession, cx: &mut Context<'_>) -> Poll<Progress> {
     // A backend that always has more to say must not hold up the upload.
     if let Poll::Ready(sent) = poll_sent(session) {

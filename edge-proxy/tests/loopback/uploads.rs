@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 /// Far more than the sockets on the way can hold.
 const LENGTH: usize = 48 << 20;
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 /// No timeout of the route ends a wait before the test does.
 const NO_HURRY: RouteTimeouts = RouteTimeouts { timeout_ms: 600_000, per_try_ms: 0, retries: 0 };
 
@@ -78,7 +78,7 @@ async fn large_bodies_pass_in_both_directions_at_once() {
         read_head(&mut reads).await;
         read_body(&mut reads).await
     };
-    let both = timeout(PATIENCE, async { tokio::join!(respond_first, download) });
+    let both = timeout(WAIT_MAX, async { tokio::join!(respond_first, download) });
     let (uploaded, downloaded) = both.await.expect("the exchange ends");
     assert!(uploaded == body(), "the upload has changed");
     assert!(downloaded == body(), "the response has changed");
@@ -94,6 +94,6 @@ async fn refusal_arrives_while_the_backend_reads_nothing() {
 
     let mut stream = accept_and_stall(&backend).await;
     stream.write_all(b"HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n").await.unwrap();
-    let head = timeout(PATIENCE, read_head(&mut reads)).await.expect("a response");
+    let head = timeout(WAIT_MAX, read_head(&mut reads)).await.expect("a response");
     assert!(head.starts_with("HTTP/1.1 413"), "{head}");
 }
