@@ -1,7 +1,7 @@
 //! `bench everyday`: plays a round of seeded episodes through Tidegate and HAProxy.
 //!
 //! With seed 4000 and an optimised build of 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An
-//! episode with two events counts for both.
+//! episode with two events counts for both. None had a bad configuration, which the canary would undo.
 //!
 //! | Failed requests in episodes with | Episodes | HAProxy | `edge-proxy` | Envoy |
 //! |---|---|---|---|---|

@@ -69,7 +69,8 @@ impl Http1Request {
         session.write_request_header(head).await.map(drop)
     }
 
-    /// Sends a part of the body, and queues what the backend does not take at once. It has `limit` to read that.
+    /// Sends a part of the body, and queues what the backend does not take at once. The backend must read the queued
+    /// bytes within `limit`.
     pub(super) async fn send_body(&mut self, data: &[u8], end: bool, limit: Duration) -> Result<()> {
         let session = self.session()?;
         transport_of(session)?.queue_writes(true);

@@ -86,7 +86,7 @@ async fn page_on_another_origin_loses_no_request_while_its_provider_rotates_keys
     let (Some(node), Some(chromium), true) = (find_program("node")?, find_program("chromium")?, has_packages) else {
         return skip("Node.js, Chromium or the npm packages in tests/e2e/browser are missing: run `cargo xtask setup`");
     };
-    // Chromium aborts its requests whenever the host gains or loses an address, as it does in other tests.
+    // Chromium aborts its requests whenever the host gains or loses an address, and other tests add addresses.
     enter_own_network()?;
     let ca = Authority::new()?;
     ca.issue("site", &["localhost", "*.example.test"])?;
