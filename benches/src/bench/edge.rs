@@ -13,8 +13,8 @@
 //! without TLS. It answers an invalid preface in HTTP/1.1 before it closes. Envoy 1.40 passes 134 and 133 on the same
 //! busy machine.
 //!
-//! Rounds last 2 s. In `limits`, the rate limit is never reached, and the JSON access log is buffered. With 0.3.0, no
-//! request failed during ten weight changes a second, five certificate rotations, or five restarts with `--reuse-port`.
+//! Rounds last 2 s. In `limits`, the rate limit is never reached, and the JSON access log is buffered. No request failed
+//! during ten weight changes a second, five certificate rotations, or five restarts with `--reuse-port`.
 
 mod changes;
 mod clients;

@@ -7,8 +7,11 @@
 //! With 1,000 streams, 41 MiB of the resident memory are pages of files, 40 MiB of them from the executable. The kernel
 //! can reclaim those. By heaptrack with the system allocator, the heap peaks at 50 MiB. Of that, the `h2` crate takes
 //! 28 MiB for its three fixed buffers per connection, and the subscriptions take 4 MiB. A buffer is resident only as far
-//! as it has been used, so the streams add about 24 MiB in all. The profile does not explain the 38 MiB of anonymous
-//! memory that a server has without any stream.
+//! as it has been used, so the streams add about 24 MiB in all. These and the pages of files already take 65 MiB of
+//! the target's 70.
+//!
+//! A server without any stream has about 35 MiB of anonymous memory. With `MIMALLOC_PURGE_DELAY=0` it has 8 MiB less,
+//! so that much is free memory that the allocator keeps.
 
 use super::testbed::{BenchTestbed, GROUP, REGIONS, TIMEOUT, median_row, memory_mib, ratio_row};
 use super::{BenchOptions, BenchRunner};

@@ -7,6 +7,15 @@
 //! Here, the connections take turns at even intervals. Each has a thread, because Tokio's timers round up to a
 //! millisecond. The clients and the backend share the machine with the proxy, and their delays count on both sides of
 //! the ratio.
+//!
+//! The row measures a worker that is close to saturation. Paced requests share no wake-ups, so each costs more than at
+//! the top rate. With a similar client and an nginx backend on an EPYC, `/proc/PID/schedstat` shows 49 µs per request
+//! for the edge and 41 µs for nginx. At 16,000 requests/s, that keeps the edge's worker 78% busy and nginx's 66%, so
+//! the edge needs longer to catch up after a pause. Its p99 was 0.9 to 5 ms and nginx's 0.3 to 1.8 ms. At 8,000
+//! requests/s, both were usually between 0.2 and 0.3 ms.
+//!
+//! The edge also closes unused backend connections during nginx's rounds, while nginx keeps its own. The gap remains in
+//! rounds that follow without a pause.
 
 use super::proxies::{Proxy, Setup};
 use super::{REQUEST, ROUND_SECONDS, Samples, compare, interleaved, load, main_row, warm_proxies};
