@@ -134,6 +134,7 @@ fn observe(app: &App, model: &Model) -> Problems {
         now,
         status: &status,
         failing: &app.impact.failing_services(now.mono),
+        with_errors: &app.impact.services_with_errors(now.mono),
         failing_tries: &failing_tries(model, now.mono),
         has_requests: app.impact.fleet_now(now.mono).requests > 0,
         dns: check_inputs.dns.as_ref(),

@@ -76,6 +76,7 @@ fn edge_requests_count_once_and_include_those_that_no_endpoint_took() -> Result<
     assert_eq!(tracker.failing_services(at(1).mono).len(), 1);
 
     assert!(tracker.failing_services(at(20).mono).is_empty());
+    assert_eq!(tracker.services_with_errors(at(20).mono).len(), 1);
     assert_eq!(report(&tracker, at(20))?.fleet.requests, 25);
     assert_eq!(report(&tracker, at(61))?.fleet.success_bps, None);
     Ok(())

@@ -245,6 +245,13 @@ impl ImpactTracker {
         services
     }
 
+    /// The last minute of each service that had any failed request in it.
+    pub(crate) fn services_with_errors(&self, now: Mono) -> Vec<ImpactLine> {
+        let mut services = self.report(Period::Minute, Selection::BUSY, now).services;
+        services.retain(|service| service.figures.failed > 0);
+        services
+    }
+
     /// The whole fleet's figures, for the same period as [`Self::failing_services`].
     pub(crate) fn fleet_now(&self, now: Mono) -> RequestFigures {
         // No service has this name, so only the fleet is summed.

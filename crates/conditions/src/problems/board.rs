@@ -17,6 +17,8 @@ struct Entry {
     since: Option<Mono>,
     lasted: Millis,
     risk: Option<String>,
+    /// Services that had errors in the last minute, even if too few to count as failing.
+    with_errors: Vec<AffectedService>,
 }
 
 #[derive(Default)]
@@ -48,7 +50,7 @@ impl Board {
             }
             (_, None) => {
                 self.by_id.insert(problem.id.clone(), self.entries.len());
-                self.entries.push(Entry { problem, since, lasted, risk });
+                self.entries.push(Entry { problem, since, lasted, risk, with_errors: Vec::new() });
                 self.entries.len() - 1
             }
         };
@@ -73,12 +75,22 @@ impl Board {
 
     /// Counts a service's failing requests against each problem that explains one of `tags`.
     pub(super) fn add_impact(&mut self, tags: &[Tag], service: &AffectedService) {
-        let indexes: BTreeSet<usize> = tags.iter().filter_map(|tag| self.by_tag.get(tag).copied()).collect();
-        for index in indexes {
+        for index in self.explaining(tags) {
             let problem = &mut self.entries[index].problem;
             problem.severity = ProblemSeverity::Critical;
             problem.impact.services.push(service.clone());
         }
+    }
+
+    /// Notes a service's errors of the last minute on each problem that explains one of `tags`. Severities stay.
+    pub(super) fn add_recent_errors(&mut self, tags: &[Tag], service: &AffectedService) {
+        for index in self.explaining(tags) {
+            self.entries[index].with_errors.push(service.clone());
+        }
+    }
+
+    fn explaining(&self, tags: &[Tag]) -> BTreeSet<usize> {
+        tags.iter().filter_map(|tag| self.by_tag.get(tag).copied()).collect()
     }
 
     /// `has_requests` says whether the proxies report any requests.
@@ -124,7 +136,7 @@ impl Entry {
         problem.since_ms = now.wall.0.saturating_sub_unsigned(age.0);
 
         problem.impact.services.sort_by_key(|service| Reverse(service.error_bps));
-        problem.impact.summary = impact_summary(&problem, has_requests);
+        problem.impact.summary = impact_summary(&problem, &self.with_errors, has_requests);
         if let Some(risk) = self.risk {
             problem.impact.summary += &format!(" {risk}");
         }
@@ -144,17 +156,10 @@ impl Entry {
     }
 }
 
-fn impact_summary(problem: &Problem, has_requests: bool) -> String {
+fn impact_summary(problem: &Problem, with_errors: &[AffectedService], has_requests: bool) -> String {
     let known_effect = &problem.impact.summary;
     let Some((worst, others)) = problem.impact.services.split_first() else {
-        let summary = if !known_effect.is_empty() {
-            known_effect.as_str()
-        } else if has_requests {
-            "No service is seen failing because of this."
-        } else {
-            "The proxies report no requests, so the effect on users is not known."
-        };
-        return summary.to_owned();
+        return if known_effect.is_empty() { slight_impact(with_errors, has_requests) } else { known_effect.clone() };
     };
     let share = rounded_share(worst.error_bps);
     let mut summary = format!("{share} of the requests to {} fail", worst.service);
@@ -166,6 +171,19 @@ fn impact_summary(problem: &Problem, has_requests: bool) -> String {
         summary += &format!(" {known_effect}");
     }
     summary
+}
+
+/// The impact of a problem for which no service counts as failing. Users may still get errors: a region that hangs
+/// costs a few requests each time that the proxies try it again.
+fn slight_impact(with_errors: &[AffectedService], has_requests: bool) -> String {
+    if let Some(worst) = with_errors.iter().max_by_key(|service| service.error_bps) {
+        let share = rounded_share(worst.error_bps);
+        return format!("{share} of the requests to {} failed in the last minute.", worst.service);
+    }
+    if has_requests {
+        return "No service is seen failing because of this.".to_owned();
+    }
+    "The proxies report no requests, so the effect on users is not known.".to_owned()
 }
 
 /// Rounds to a tenth of a percent, as the console's banner does, but never to zero.

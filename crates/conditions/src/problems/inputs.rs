@@ -13,6 +13,8 @@ pub struct Inputs<'a> {
     pub status: &'a Status,
     /// The services whose clients see failures now.
     pub failing: &'a [ImpactLine],
+    /// The last minute of each service that had any failed request in it.
+    pub with_errors: &'a [ImpactLine],
     /// The services whose endpoints fail tries in the latest load reports. Retries may hide that from clients.
     pub failing_tries: &'a [FailingRequests],
     /// Whether the proxies report any requests.

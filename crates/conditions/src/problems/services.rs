@@ -274,13 +274,7 @@ fn site_symptom(inputs: &Inputs<'_>, service: ServiceIx, region: RegionIx, state
 pub(super) fn add_impact(board: &mut Board, inputs: &Inputs<'_>, sites: &Sites<'_>) {
     for (service, by_region) in &sites.by_service {
         let Some(&error_bps) = sites.error_bps.get(service) else { continue };
-        let everywhere = Tag::FailsEverywhere(*service);
-        // A service that fails everywhere would fail without a lost cloud too.
-        let tags = if board.explains(&everywhere) {
-            vec![everywhere]
-        } else {
-            vec![Tag::LacksPods(*service), Tag::Disrupts(*service)]
-        };
+        let tags = causes_of_errors(board, *service);
         if !tags.iter().any(|tag| board.explains(tag)) {
             board.add(with_recent_change(unexplained_errors(inputs, *service, by_region), inputs));
         }
@@ -292,6 +286,20 @@ pub(super) fn add_impact(board: &mut Board, inputs: &Inputs<'_>, sites: &Sites<'
             board.add(failing_tries(service, tries));
         }
     }
+    for line in inputs.with_errors {
+        let Some(service) = inputs.model.fleet.service_named(&line.name) else { continue };
+        // One failure among very many requests must not be shown as none.
+        let error_bps = TrafficStats::rate(line.figures.requests, line.figures.failed).get().max(1);
+        let tags = causes_of_errors(board, service);
+        board.add_recent_errors(&tags, &AffectedService { service: line.name.clone(), error_bps });
+    }
+}
+
+/// The tags of the problems against which a service's errors count.
+fn causes_of_errors(board: &Board, service: ServiceIx) -> Vec<Tag> {
+    let everywhere = Tag::FailsEverywhere(service);
+    // A service that fails everywhere would fail without a lost cloud too.
+    if board.explains(&everywhere) { vec![everywhere] } else { vec![Tag::LacksPods(service), Tag::Disrupts(service)] }
 }
 
 /// Errors at the endpoints that clients are not seen to get, because they have just begun or because retries hide them.

@@ -105,6 +105,14 @@ async fn planned_region_whose_requests_all_fail_is_named_although_retries_hide_i
     });
     scene.route_to(AWS)?;
     assert_eq!(scene.only_problem().title, "shop fails requests in aws/eu");
+
+    // Requests that hang there time out without a retry. They are too few to make the service count as failing.
+    let figures = RequestFigures { requests: 1_000, failed: 13, ..RequestFigures::default() };
+    scene.with_errors.push(ImpactLine { name: "shop".to_owned(), state: "ok".to_owned(), figures });
+    let problem = scene.only_problem();
+    assert_eq!(problem.impact.summary, "1.3 % of the requests to shop failed in the last minute.");
+    assert_eq!(problem.severity, ProblemSeverity::Warning);
+
     scene.route_to(GCP)?;
     assert!(scene.problems().is_empty());
     Ok(())
