@@ -5,10 +5,10 @@
 //! delta xDS makes each subscriber list everything that it holds. In the test suite, a server with 1,000 proxies (two
 //! classes in three regions) sends each other server about 160 kB/s, plus 110 kB per generation.
 //!
-//! There are 50 subscribers. With an optimised 0.2.0 or earlier on an EPYC, the dying cloud carried over 75% of the
-//! traffic, and at worst 15 requests (0.85%) failed in one of 20 outages, none of them a GET. In five runs, no request
-//! failed in a takeover or rolling restart, and 1,000 subscribers moved within 1,353 ms, for 0.27 MB from the servers
-//! and 1.33 MB in both directions.
+//! There are 50 subscribers. With an optimised 0.4.0 on an EPYC, the dying cloud carried over 66% of the traffic, and
+//! at worst 13 requests (0.68%) failed in one of 20 outages, none of them a GET. In five runs, no request failed in a
+//! takeover or rolling restart, and 1,000 subscribers moved within 585 ms, for 0.27 MB from the servers and 1.33 MB in
+//! both directions.
 
 use super::{BenchOptions, BenchRunner, percent, row};
 use crate::schema::BenchRow;
