@@ -196,30 +196,6 @@ async fn request_timeout_applies_except_to_streams() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn timeout_of_a_response_under_way_is_no_failure_of_the_backend() {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let times = xds::RouteTimeouts { timeout_ms: 2_000, per_try_ms: 0, retries: 0 };
-    let server = Server::with_timeouts(&[aws(10_000, listener.local_addr().unwrap())], times).await;
-    let (_state, edge) = fresh_edge(&server).await;
-    let mut open = Vec::new();
-    for _ in 0..4 {
-        let mut client = tokio::net::TcpStream::connect(public(&edge)).await.unwrap();
-        let request = format!("GET /x HTTP/1.1\r\nhost: payroll.example\r\n{}: {}\r\n\r\n", CLAIM.0, CLAIM.1);
-        client.write_all(request.as_bytes()).await.unwrap();
-        let (mut backend, _) = tokio::time::timeout(SOON, listener.accept()).await.unwrap().unwrap();
-        backend.read_u8().await.unwrap();
-        backend.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\nthe start").await.unwrap();
-        open.push((client, backend));
-    }
-    for (client, _) in &mut open {
-        let mut response = String::new();
-        client.read_to_string(&mut response).await.unwrap();
-        assert!(response.ends_with("the start"), "{response}");
-    }
-    assert_eq!(metric(&edge, &["ejections_total"]).await, 0);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn silent_locality_is_skipped_before_its_first_timeout() {
     let (a, b, server, _state, edge) = two_providers(BackendBehavior::Answer).await;
     let split = [aws(6_000, a.address), azure(4_000, b.address)];

@@ -8,5 +8,6 @@ mod control;
 mod databases;
 mod lifecycle;
 mod requests;
+mod unfinished_responses;
 mod uploads;
 mod withdrawal;

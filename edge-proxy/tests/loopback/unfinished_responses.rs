@@ -1,0 +1,84 @@
+//! Responses that begin with a 200 and never finish.
+
+use crate::resources as xds;
+use crate::support::*;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+const TIMES: xds::RouteTimeouts = xds::RouteTimeouts { timeout_ms: 2_000, per_try_ms: 0, retries: 0 };
+
+/// What a backend does after the start of its response.
+#[derive(Debug, Clone, Copy)]
+enum Sequel {
+    Silence,
+    /// Keeps sending, but too slowly to finish in time.
+    Trickle,
+}
+
+struct UnfinishedBackend {
+    address: SocketAddr,
+    _task: JoinSet<()>,
+}
+
+impl UnfinishedBackend {
+    async fn start(content_type: &'static str, sequel: Sequel) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let mut connections = JoinSet::new();
+            loop {
+                connections.spawn(respond(listener.accept().await.unwrap().0, content_type, sequel));
+            }
+        });
+        Self { address, _task: task }
+    }
+}
+
+async fn respond(mut socket: TcpStream, content_type: &str, sequel: Sequel) {
+    let mut lines = BufReader::new(&mut socket).lines();
+    while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+    let start = format!("HTTP/1.1 200 OK\r\ncontent-type: {content_type}\r\ncontent-length: 9999\r\n\r\nthe start");
+    socket.write_all(start.as_bytes()).await.unwrap();
+    match sequel {
+        Sequel::Silence => std::future::pending().await,
+        Sequel::Trickle => {
+            let mut ticks = tokio::time::interval(Duration::from_millis(20));
+            while socket.write_all(b".").await.is_ok() {
+                ticks.tick().await;
+            }
+        }
+    }
+}
+
+/// Sends `count` requests, each once the previous response has begun. Returns when the edge has cut them all.
+async fn get_unfinished(edge: &edge_proxy::Edge, count: usize) {
+    let mut clients = Vec::new();
+    for _ in 0..count {
+        let mut client = TcpStream::connect(public(edge)).await.unwrap();
+        let request = format!("GET /x HTTP/1.1\r\nhost: payroll.example\r\n{}: {}\r\n\r\n", CLAIM.0, CLAIM.1);
+        client.write_all(request.as_bytes()).await.unwrap();
+        tokio::time::timeout(SOON, client.peek(&mut [0])).await.expect("a response begins").unwrap();
+        clients.push(client);
+    }
+    for mut client in clients {
+        let mut response = String::new();
+        tokio::time::timeout(SOON, client.read_to_string(&mut response)).await.expect("the response ends").unwrap();
+        assert!(response.contains("the start"), "{response}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn timeout_of_a_response_under_way_is_no_failure_of_the_backend() {
+    for (content_type, sequel) in [("text/html", Sequel::Trickle), ("text/event-stream", Sequel::Silence)] {
+        let backend = UnfinishedBackend::start(content_type, sequel).await;
+        let server = Server::with_timeouts(&[aws(10_000, backend.address)], TIMES).await;
+        let (_state, edge) = fresh_edge(&server).await;
+        get_unfinished(&edge, 4).await;
+        assert_eq!(metric(&edge, &["ejections_total"]).await, 0, "{content_type}");
+        until("no request is reported as failed", || async { server.loads.requests() == (4, 0) }).await;
+    }
+}
