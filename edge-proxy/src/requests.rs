@@ -1,7 +1,7 @@
 //! Counts requests as their clients saw them: once each, by the final response. `load` counts tries instead.
 //!
 //! The counts match Envoy's `upstream_rq_completed`, `upstream_rq_5xx` and `upstream_rq_time`, except that gRPC errors
-//! are failures too. Each load report takes them, and they start again from zero.
+//! and responses that a backend breaks off are failures too. Each load report takes them, and they start again from zero.
 
 use crate::finished_requests::{FinishedRequests, StatusCounts};
 use std::collections::BTreeMap;

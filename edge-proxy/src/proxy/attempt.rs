@@ -158,6 +158,15 @@ impl Attempt {
         })
     }
 
+    /// Records response headers that are no failure. They do not yet reset the endpoint's consecutive failures, or one
+    /// that breaks off every body would never be ejected.
+    pub(crate) fn began_well(&self) {
+        self.result.store(GOOD, Ordering::Relaxed);
+        if let Some(took_ms) = self.took_ms {
+            self.cluster.localities[self.locality].load.answered(&self.host.load, took_ms);
+        }
+    }
+
     /// Records that the backend sent no complete response.
     pub(crate) fn failed(&self, shared: &Shared) {
         self.ended(shared, Outcome::NoResponse);
@@ -167,9 +176,6 @@ impl Attempt {
     /// Records the outcome for the endpoint. It does not count towards ejection if this process stalled meanwhile.
     pub(crate) fn ended(&self, shared: &Shared, outcome: Outcome) {
         self.result.store(if outcome == Outcome::Good { GOOD } else { FAILED }, Ordering::Relaxed);
-        if let (Outcome::Good, Some(took_ms)) = (outcome, self.took_ms) {
-            self.cluster.localities[self.locality].load.answered(&self.host.load, took_ms);
-        }
         let Some(rules) = &self.cluster.spec.ejection else { return };
         let now_ms = shared.now_ms();
         if !shared.stall.counts(self.began_ms, now_ms) {

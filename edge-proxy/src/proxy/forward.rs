@@ -174,8 +174,13 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         };
         let status = head.status.as_u16();
         exchange.attempt.meters().answered(status);
+        // A stream may stay open for days, so its endpoint is judged by its start.
+        let is_judged_at_end = self.route.timeout.is_some();
         if status < 500 {
-            exchange.attempt.ended(shared, Outcome::Good);
+            exchange.attempt.began_well();
+            if !is_judged_at_end {
+                exchange.attempt.ended(shared, Outcome::Good);
+            }
             exchange.attempt.cluster.runtime.error_retries.request_succeeded();
         } else if self.record_failure_and_may_retry(exchange.session, exchange.attempt, Failure::Status(status)) {
             self.error_retries += 1;
@@ -193,6 +198,12 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         }
         let relayed = exchange.relay_response(head, end, &self.context.response_headers).await;
         self.context.grpc_status = exchange.grpc_status;
+        if relayed.is_err_and(|stop| exchange.is_backends_fault(stop)) {
+            exchange.attempt.failed(shared);
+            self.context.is_broken_off = is_judged_at_end;
+        } else if is_judged_at_end && status < 500 && relayed != Err(Stop::Client) {
+            exchange.attempt.ended(shared, Outcome::Good);
+        }
         let complete = relayed.is_ok() && exchange.is_request_sent();
         let upstream = exchange.upstream;
         if relayed.is_ok() && upstream.is_upgraded() {
@@ -203,11 +214,6 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         }
         if complete {
             upstream.release(&attempt.cluster, &attempt.host, shared.now_ms()).await;
-        }
-        // The backend has responded, so a timeout from here on is this proxy's own limit on a long response, or is caused
-        // by a slow client. As in Envoy, only a response that the backend breaks off counts against it.
-        if let Err(Stop::Backend(Failure::Connect | Failure::Reset)) = relayed {
-            attempt.failed(shared);
         }
         Ok(Step::Finished(match relayed {
             Ok(()) => Ending::Complete,

@@ -83,6 +83,8 @@ struct RequestContext<'a> {
     destination: Option<Destination>,
     /// Why the edge responded in place of a backend.
     reason: Option<&'static str>,
+    /// The backend began a response that is no stream, and then closed the connection or hung.
+    is_broken_off: bool,
     /// The status with which a backend ended a gRPC call.
     grpc_status: Option<u32>,
 }
@@ -149,6 +151,7 @@ impl Client {
             has_cors_policy: false,
             destination: None,
             reason: None,
+            is_broken_off: false,
             grpc_status: None,
         };
         let action = self.route(&mut session, &mut context);

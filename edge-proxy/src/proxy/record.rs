@@ -24,7 +24,10 @@ impl Client {
         if let Some(meters) = meters {
             meters.duration.observe(took.as_secs_f64());
         }
-        match &context.destination {
+        // The edge's own 4xx, as for an upload that its client stalls, says nothing about the endpoint that was tried.
+        let is_own_refusal = context.reason.is_some() && status < 500;
+        let destination = if is_own_refusal { None } else { context.destination.as_ref() };
+        match destination {
             Some(destination) => destination.finished().statuses.add(status),
             None => self.shared.metrics.client_requests.own_statuses.add(status),
         }
@@ -35,8 +38,8 @@ impl Client {
             let took = if has_timeout && context.reason.is_none() { Some(took) } else { None };
             let is_grpc_failure =
                 is_grpc(session.req_header()) && stated_grpc_status(session, context).is_some_and(is_server_fault);
-            let is_failed = status >= 500 || is_grpc_failure;
-            let last_try = context.destination.as_ref().map(Destination::finished);
+            let is_failed = status >= 500 || is_grpc_failure || context.is_broken_off;
+            let last_try = destination.map(Destination::finished);
             self.shared.metrics.client_requests.count(class, last_try, is_failed, took);
         }
         // The destination's meters save a lookup by label.

@@ -348,3 +348,13 @@ pub(crate) fn tcp_listener(name: &str, cluster: &str, epoch: Option<u64>) -> Lis
         ..Listener::default()
     }
 }
+
+/// Gives every forwarding route an idle timeout.
+pub(crate) fn with_idle_timeout(mut routes: RouteConfiguration, ms: u64) -> RouteConfiguration {
+    for route in routes.virtual_hosts.iter_mut().flat_map(|host| &mut host.routes) {
+        if let Some(Action::Route(action)) = &mut route.action {
+            action.idle_timeout = millis(ms);
+        }
+    }
+    routes
+}

@@ -13,6 +13,7 @@ const TIMES: xds::RouteTimeouts = xds::RouteTimeouts { timeout_ms: 2_000, per_tr
 /// What a backend does after the start of its response.
 #[derive(Debug, Clone, Copy)]
 enum Sequel {
+    Close,
     Silence,
     /// Keeps sending, but too slowly to finish in time.
     Trickle,
@@ -44,6 +45,7 @@ async fn respond(mut socket: TcpStream, content_type: &str, sequel: Sequel) {
     let start = format!("HTTP/1.1 200 OK\r\ncontent-type: {content_type}\r\ncontent-length: 9999\r\n\r\nthe start");
     socket.write_all(start.as_bytes()).await.unwrap();
     match sequel {
+        Sequel::Close => {}
         Sequel::Silence => std::future::pending().await,
         Sequel::Trickle => {
             let mut ticks = tokio::time::interval(Duration::from_millis(20));
@@ -80,5 +82,27 @@ async fn timeout_of_a_response_under_way_is_no_failure_of_the_backend() {
         get_unfinished(&edge, 4).await;
         assert_eq!(metric(&edge, &["ejections_total"]).await, 0, "{content_type}");
         until("no request is reported as failed", || async { server.loads.requests() == (4, 0) }).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backend_that_finishes_no_response_is_left_and_reported() {
+    for sequel in [Sequel::Close, Sequel::Silence] {
+        let broken = UnfinishedBackend::start("text/html", sequel).await;
+        let spare = Backend::healthy().await;
+        let ring = xds::TestLocality { priority: 1, ..azure(10_000, spare.address) };
+        let server = Server::with_timeouts(&[aws(10_000, broken.address), ring], TIMES).await;
+        let (_state, edge) = fresh_edge(&server).await;
+        // Three failures eject it, but one during a stall of this process does not count.
+        let mut failed = 0;
+        while metric(&edge, &["ejections_total"]).await == 0 {
+            assert!(failed < 10, "{sequel:?}: the backend keeps its traffic");
+            get_unfinished(&edge, 1).await;
+            failed += 1;
+        }
+        assert_gets(&edge, 1, 200).await;
+        assert_eq!(spare.count(), 1, "{sequel:?}");
+        until("failed requests are reported", || async { server.loads.requests() == (failed + 1, failed) }).await;
+        until("failed tries are reported", || async { server.loads.of("aws/eu-central-1").errors == failed }).await;
     }
 }

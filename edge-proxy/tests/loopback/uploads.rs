@@ -1,6 +1,6 @@
-//! Uploads to an HTTP/1 backend that responds before it has read them.
+//! Uploads to an HTTP/1 backend that stall, or get their response early.
 
-use crate::resources::RouteTimeouts;
+use crate::resources::{self as xds, RouteTimeouts};
 use crate::support::*;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -96,4 +96,24 @@ async fn refusal_arrives_while_the_backend_reads_nothing() {
     stream.write_all(b"HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n").await.unwrap();
     let head = timeout(WAIT_MAX, read_head(&mut reads)).await.expect("a response");
     assert!(head.starts_with("HTTP/1.1 413"), "{head}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn upload_that_its_client_stalls_is_neither_success_nor_failure() {
+    let backend = Backend::healthy().await;
+    let server = Server::with_timeouts(&[aws(10_000, backend.address)], NO_HURRY).await;
+    let (_state, edge) = fresh_edge(&server).await;
+    server.set("public", &xds::with_idle_timeout(xds::routes("public", &[EU], &[], NO_HURRY), 1_000));
+    server.publish_and_wait().await;
+
+    let mut client = TcpStream::connect(public(&edge)).await.unwrap();
+    let head = "POST /x HTTP/1.1\r\nhost: payroll.example\r\nx-residency-class: eu\r\ncontent-length: 9\r\n\r\n";
+    client.write_all(head.as_bytes()).await.unwrap();
+    let response = timeout(WAIT_MAX, read_head(&mut client)).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 408"), "{response}");
+
+    // A report that has this later failure would also have the upload.
+    backend.set_behavior(BackendBehavior::Status(500));
+    assert_gets(&edge, 1, 500).await;
+    until("only the failure is reported", || async { server.loads.requests() == (1, 1) }).await;
 }
