@@ -3,9 +3,9 @@
 //! Three providers, 40 ms apart, each have a cell with one server, etcd, a Consul member, two probers, an Envoy and an
 //! `edge-proxy`. The peer is one stretched etcd that loses both leaders.
 //!
-//! With an unoptimised 0.2.0 on an EPYC, a deny was enforced in 0.82 s, and cells converged 1.19 s after a 12 s
-//! partition with changes on both sides. With 0.3.0 on a Xeon, a switchover resumed 3.7 s after its lock's owner was
-//! killed on etcd, and 3.2 s on Consul.
+//! In the worst of three runs with an optimised 0.4.0 on an EPYC, a deny was enforced in 0.25 s, and cells converged
+//! 0.72 s after a 12 s partition with changes on both sides. A switchover resumed 3.6 s after its lock's owner was
+//! killed on etcd, and 3.5 s on Consul.
 
 use super::{BenchOptions, BenchRunner, host_info, load_average, row};
 use crate::schema::BenchRow;
