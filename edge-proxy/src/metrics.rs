@@ -159,7 +159,7 @@ impl Metrics {
         let code_labels = ["class", "region", "code"];
         Ok(Self {
             upstream: make.counters("upstream_responses_total", "Responses from backends.", &code_labels)?,
-            upstream_failed: region_counter("upstream_failures_total", "Attempts that got no response.")?,
+            upstream_failed: region_counter("upstream_failures_total", "Attempts that got no complete response.")?,
             picked: region_counter("split_picked_total", "First attempts, by the region that the split chose.")?,
             tries: region_counter("upstream_tries_total", "Attempts started, including retries.")?,
             active: region_gauge("upstream_active_requests", "Attempts in flight.")?,

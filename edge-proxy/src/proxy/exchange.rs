@@ -5,6 +5,7 @@
 //! that, so up to 16 KiB of such a response wait while the backend holds up the upload.
 
 use super::attempt::{Attempt, RESIDENCY_CHECK_INTERVAL};
+use super::blame::{self, Blame};
 use super::{headers, http1_write, record};
 use crate::added_headers::AddedHeaders;
 use crate::model::Forward;
@@ -12,7 +13,7 @@ use crate::retry::Failure;
 use crate::shared::Shared;
 use crate::upstream::{self, Progress, Upstream};
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue, header};
+use http::{HeaderName, HeaderValue};
 use pingora::http::ResponseHeader;
 use pingora::prelude::tokio_timeout;
 use pingora::protocols::http::{HttpTask, ServerSession};
@@ -80,10 +81,10 @@ pub(super) struct Exchange<'a> {
     attempt_deadline: Option<Instant>,
     /// The head of the final response has arrived.
     responding: bool,
-    /// The response is a stream of events or messages, in which a pause of any length is normal.
+    /// A pause of any length is normal in this response.
     may_pause: bool,
-    /// When the wait for the next part of the response began. Writing to a slow client is not part of that wait.
-    waiting_since: Instant,
+    /// How long the response's next part had been awaited when the exchange stopped. Zero if it stopped in a write.
+    last_silence: Duration,
     last_upload: Instant,
     next_residency_check: Instant,
     /// The `grpc-status` of the response's trailers.
@@ -117,7 +118,7 @@ impl<'a> Exchange<'a> {
             attempt_deadline: None,
             responding: false,
             may_pause: false,
-            waiting_since: now,
+            last_silence: Duration::ZERO,
             last_upload: now,
             next_residency_check: now + RESIDENCY_CHECK_INTERVAL,
             grpc_status: None,
@@ -183,7 +184,7 @@ impl<'a> Exchange<'a> {
             let write = self.session.write_response_header(head);
             return http1_write::within(Some(STREAM_IDLE_MAX), write).await.map_err(|_| Stop::Client);
         }
-        self.may_pause = is_message_stream(&head);
+        self.may_pause = blame::is_message_stream(&head);
         let mut task = HttpTask::Header(head, end);
         loop {
             let is_last = task.is_end();
@@ -197,44 +198,34 @@ impl<'a> Exchange<'a> {
             if is_last {
                 return Ok(());
             }
-            task = self.next().await?;
+            let waiting_since = Instant::now();
+            let next = self.next().await;
+            task = next.inspect_err(|_| self.last_silence = waiting_since.max(self.last_upload).elapsed())?;
             if let HttpTask::Trailer(Some(trailers)) = &task {
                 self.grpc_status = record::grpc_status(trailers);
             }
         }
     }
 
-    /// Whether the backend is to blame that its response ended early with `stop`.
-    pub(super) fn is_backends_fault(&self, stop: Stop) -> bool {
-        match stop {
-            Stop::Backend(Failure::Connect | Failure::Reset) => true,
-            Stop::Deadline | Stop::Idle => self.has_backend_hung(),
-            Stop::Client | Stop::MalformedBody | Stop::Forbidden | Stop::Backend(_) => false,
-        }
-    }
-
-    /// A timeout also ends a long download, or one to a slow client. So a backend has hung only if it has the whole
-    /// request, and has sent nothing for half of the route's timeout, or for its idle timeout.
-    fn has_backend_hung(&self) -> bool {
-        let Some(timeout) = self.route.timeout else { return false };
-        let silence_max = self.route.idle_timeout.unwrap_or(Duration::MAX).min(timeout / 2);
-        let silence = self.waiting_since.max(self.last_upload).elapsed();
-        self.is_request_sent() && !self.may_pause && silence >= silence_max
+    /// Judges the backend by a response that ended early.
+    pub(super) fn blame(&self, stop: Stop) -> Blame {
+        let is_response_due = self.is_request_sent() && !self.may_pause;
+        let silence_max = if is_response_due { blame::silence_max(self.route) } else { None };
+        Blame::of(stop, self.last_silence, silence_max)
     }
 
     /// Waits for the next part of the response, and forwards the request body meanwhile.
     async fn next(&mut self) -> Result<HttpTask, Stop> {
         let mut now = Instant::now();
-        self.waiting_since = now;
+        let waiting_since = now;
         loop {
-            let idle_deadline = self.idle_deadline();
+            let idle_deadline = self.idle_deadline(waiting_since);
             let deadlines = [self.attempt_deadline, self.deadline, idle_deadline].into_iter().flatten();
             let wake = deadlines.fold(self.next_residency_check, Ord::min);
             // A client or backend that always has more to send would otherwise keep the timers from being checked.
             if now >= wake {
                 // Only a write shows whether a half-closed client is still there, so it cannot wait for ever.
-                let has_waited_long = now >= self.waiting_since + STREAM_IDLE_MAX;
-                if self.route.timeout.is_none() && self.is_half_closed() && has_waited_long {
+                if self.route.timeout.is_none() && self.is_half_closed() && now >= waiting_since + STREAM_IDLE_MAX {
                     return Err(Stop::Client);
                 }
                 match self.check_timers(idle_deadline) {
@@ -269,12 +260,12 @@ impl<'a> Exchange<'a> {
         }
     }
 
-    fn idle_deadline(&self) -> Option<Instant> {
+    fn idle_deadline(&self, waiting_since: Instant) -> Option<Instant> {
         // A part that is queued for an HTTP/1 backend has a limit of its own, which does not blame the client.
         if self.upstream.is_sending() && !self.upstream.is_http2() {
             return None;
         }
-        self.route.idle_timeout.map(|limit| self.last_upload.max(self.waiting_since) + limit)
+        self.route.idle_timeout.map(|limit| self.last_upload.max(waiting_since) + limit)
     }
 
     fn is_half_closed(&self) -> bool {
@@ -376,12 +367,6 @@ impl<'a> Exchange<'a> {
         }
         self.deadline = self.deadline.or(self.route.timeout.map(|limit| now + limit));
     }
-}
-
-fn is_message_stream(head: &ResponseHeader) -> bool {
-    let Some(content_type) = head.headers.get(header::CONTENT_TYPE) else { return false };
-    let content_type = content_type.as_bytes();
-    content_type.starts_with(b"text/event-stream") || content_type.starts_with(b"application/grpc")
 }
 
 fn backend_failure(error: &Error) -> Stop {

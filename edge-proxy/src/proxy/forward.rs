@@ -10,6 +10,7 @@
 //! A backend that closes the connection without responding causes a 502, where Envoy sends 503.
 
 use super::attempt::{Admission, Attempt, RetryPermit};
+use super::blame::Blame;
 use super::cors;
 use super::exchange::{Exchange, STREAM_IDLE_MAX, Stop};
 use super::headers::{self, SessionKey};
@@ -198,11 +199,16 @@ impl<'a, 'r> Forwarding<'a, 'r> {
         }
         let relayed = exchange.relay_response(head, end, &self.context.response_headers).await;
         self.context.grpc_status = exchange.grpc_status;
-        if relayed.is_err_and(|stop| exchange.is_backends_fault(stop)) {
-            exchange.attempt.failed(shared);
-            self.context.is_broken_off = is_judged_at_end;
-        } else if is_judged_at_end && status < 500 && relayed != Err(Stop::Client) {
-            exchange.attempt.ended(shared, Outcome::Good);
+        // An error status has been counted already.
+        if status < 500 {
+            match relayed.map_err(|stop| exchange.blame(stop)) {
+                Err(Blame::Backend) => {
+                    exchange.attempt.failed(shared);
+                    self.context.is_broken_off = is_judged_at_end;
+                }
+                Ok(()) | Err(Blame::Other) if is_judged_at_end => exchange.attempt.ended(shared, Outcome::Good),
+                Ok(()) | Err(Blame::Other | Blame::Unknown) => {}
+            }
         }
         let complete = relayed.is_ok() && exchange.is_request_sent();
         let upstream = exchange.upstream;

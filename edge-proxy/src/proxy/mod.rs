@@ -5,6 +5,7 @@
 //! cannot time out or cancel one attempt, and it loses WebSockets whose backend responds very quickly.
 
 pub(crate) mod attempt;
+mod blame;
 pub(crate) mod connection;
 mod cors;
 mod exchange;
