@@ -7,9 +7,11 @@
 //! Three PostgreSQL 15 members use one synchronous standby. An etcd member fails with the primary's machine, but the
 //! server survives. Times include no client timeouts.
 //!
-//! With an optimised 0.2.0 on an EPYC, none of 17,332 synchronous rows was lost, and the 71 asynchronous rows lost in
+//! With an optimised 0.4.0 on an EPYC, none of 19,014 synchronous rows was lost, and the 81 asynchronous rows lost in
 //! one kill were within the recorded bound. Two gates were never open together, and no write failed while the store was
-//! down for 30 s. A query without the gate took 93 µs. With everything on one core, the gate added 38 µs to 35 µs.
+//! down for 30 s.
+//!
+//! `postgres-killed` depends on the disk, and has missed its target on some (0.506 times Patroni's time).
 
 mod comparison;
 
