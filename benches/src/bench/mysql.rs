@@ -3,8 +3,8 @@
 //! Three MySQL 9.6 members run without link delay. Times run until both Envoy and `edge-proxy` have carried a commit.
 //! The peer has MySQL's defaults, and no agents or proxies.
 //!
-//! With an optimised 0.3.0 on an EPYC, a frozen primary took 7,959 ms, a cut-off one 8,343 ms, and a switchover 927 ms.
-//! None of 15,298 rows was lost, and there was no sign of two writers.
+//! With an optimised 0.4.0 on an EPYC, a frozen primary took 8,038 ms at worst, and a cut-off one 7,895 ms.
+//! None of 15,465 rows was lost, and there was no sign of two writers.
 
 use super::{BenchOptions, BenchRunner, host_info, load_average, row};
 use crate::schema::BenchRow;
