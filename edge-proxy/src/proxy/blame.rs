@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// A backend that was silent for less than this was still sending.
 const SENDING_GAP_MAX: Duration = Duration::from_millis(500);
+/// One that was silent for this long has hung. Many clients give up long before the route's timeout.
+const HUNG_AFTER: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Blame {
@@ -38,15 +40,17 @@ impl Blame {
 
 /// The silence after which a response on this route has hung. `None` on a route for streams.
 pub(super) fn silence_max(route: &Forward) -> Option<Duration> {
-    let half_timeout = route.timeout? / 2;
-    Some(route.idle_timeout.map_or(half_timeout, |idle_timeout| idle_timeout.min(half_timeout)))
+    let limit = HUNG_AFTER.min(route.timeout? / 2);
+    Some(route.idle_timeout.map_or(limit, |idle_timeout| idle_timeout.min(limit)))
 }
 
 /// Whether the response is a stream of events or messages, in which a pause of any length is normal.
 pub(super) fn is_message_stream(head: &ResponseHeader) -> bool {
     let Some(content_type) = head.headers.get(header::CONTENT_TYPE) else { return false };
     let content_type = content_type.as_bytes();
-    content_type.starts_with(b"text/event-stream") || content_type.starts_with(b"application/grpc")
+    let starts_with =
+        |name: &[u8]| content_type.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name));
+    starts_with(b"text/event-stream") || starts_with(b"application/grpc")
 }
 
 #[cfg(test)]

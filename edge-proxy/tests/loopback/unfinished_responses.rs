@@ -56,15 +56,20 @@ async fn respond(mut socket: TcpStream, content_type: &str, sequel: Sequel) {
     }
 }
 
+/// Sends a request, and waits until its response has begun.
+async fn begin_response(edge: &edge_proxy::Edge) -> TcpStream {
+    let mut client = TcpStream::connect(public(edge)).await.unwrap();
+    let request = format!("GET /x HTTP/1.1\r\nhost: payroll.example\r\n{}: {}\r\n\r\n", CLAIM.0, CLAIM.1);
+    client.write_all(request.as_bytes()).await.unwrap();
+    tokio::time::timeout(SOON, client.peek(&mut [0])).await.expect("a response begins").unwrap();
+    client
+}
+
 /// Sends `count` requests, each once the previous response has begun. Returns when the edge has cut them all.
 async fn get_unfinished(edge: &edge_proxy::Edge, count: usize) {
     let mut clients = Vec::new();
     for _ in 0..count {
-        let mut client = TcpStream::connect(public(edge)).await.unwrap();
-        let request = format!("GET /x HTTP/1.1\r\nhost: payroll.example\r\n{}: {}\r\n\r\n", CLAIM.0, CLAIM.1);
-        client.write_all(request.as_bytes()).await.unwrap();
-        tokio::time::timeout(SOON, client.peek(&mut [0])).await.expect("a response begins").unwrap();
-        clients.push(client);
+        clients.push(begin_response(edge).await);
     }
     for mut client in clients {
         let mut response = String::new();
@@ -75,7 +80,7 @@ async fn get_unfinished(edge: &edge_proxy::Edge, count: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timeout_of_a_response_under_way_is_no_failure_of_the_backend() {
-    for (content_type, sequel) in [("text/html", Sequel::Trickle), ("text/event-stream", Sequel::Silence)] {
+    for (content_type, sequel) in [("text/html", Sequel::Trickle), ("Text/Event-Stream", Sequel::Silence)] {
         let backend = UnfinishedBackend::start(content_type, sequel).await;
         let server = Server::with_timeouts(&[aws(10_000, backend.address)], TIMES).await;
         let (_state, edge) = fresh_edge(&server).await;
@@ -105,4 +110,18 @@ async fn backend_that_finishes_no_response_is_left_and_reported() {
         until("failed requests are reported", || async { server.loads.requests() == (failed + 1, failed) }).await;
         until("failed tries are reported", || async { server.loads.of("aws/eu-central-1").errors == failed }).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hang_counts_although_the_client_gives_up_first() {
+    const PATIENCE: Duration = Duration::from_secs(4);
+    let broken = UnfinishedBackend::start("text/html", Sequel::Silence).await;
+    let times = xds::RouteTimeouts { timeout_ms: 600_000, ..TIMES };
+    let server = Server::with_timeouts(&[aws(10_000, broken.address)], times).await;
+    let (_state, edge) = fresh_edge(&server).await;
+    let mut client = begin_response(&edge).await;
+    assert!(tokio::time::timeout(PATIENCE, client.read_to_end(&mut Vec::new())).await.is_err());
+    drop(client);
+    until("the request is reported as failed", || async { server.loads.requests() == (1, 1) }).await;
+    until("the try is reported as failed", || async { server.loads.of("aws/eu-central-1").errors == 1 }).await;
 }
