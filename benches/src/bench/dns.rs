@@ -17,7 +17,7 @@
 //! The fleet is that of the scenario `edge-lost`. A cloud is black-holed with its edge, backends, prober and DNS
 //! server, and clients resolve through unbound, BIND and Knot Resolver. `query-cpu` is the median ratio of whole
 //! processes under dnsperf at 20,000 UDP queries/s. `weight-error` compares 10,000 answers with weights of 50%, 30% and
-//! 20%. With 0.3.0, it was 1.14 points, and no request was shed after the outage.
+//! 20%. With 0.4.0, it was 0.34 points, and no request was shed after the outage.
 
 use super::entry::{self, EDGE_USELESS};
 use super::testbed::ratio_row;
