@@ -66,12 +66,14 @@ async fn all_traffic_on(tidegate: &TestDeployment, region: &str) -> Result<()> {
     tidegate.await_edges().await
 }
 
-/// Waits until traffic has moved. It must not have moved before `pods` were ready.
+/// Waits until traffic has moved and `pods` are ready. Shedding follows the real load, which is small, so it ends before
+/// the last pods are ready. It must not end while a Deployment has none.
 async fn wait_for_move(tidegate: &TestDeployment, pods: u32) -> Result<()> {
     all_traffic_on(tidegate, RECEIVER).await?;
-    let ready: u32 = tidegate.server.workloads().await?.iter().flat_map(|w| &w.clusters).map(|pool| pool.ready).sum();
-    ensure!(ready >= pods, "all traffic moved while only {ready} of {pods} pods were ready");
-    Ok(())
+    let workloads = tidegate.server.workloads().await?;
+    let with_pods = workloads.iter().filter(|workload| workload.clusters.iter().any(|pool| pool.ready > 0)).count();
+    ensure!(with_pods == DEPLOYMENTS as usize, "all traffic moved while only {with_pods} Deployments had a ready pod");
+    wait_for_ready_pods(tidegate, pods).await
 }
 
 pub(super) async fn warm(bench: &Bench<'_>, cluster: &Cluster) -> Result<BenchRow> {
