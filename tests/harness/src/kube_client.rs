@@ -10,6 +10,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::runtime::{WatchStreamExt, reflector, watcher};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -40,7 +41,10 @@ impl ServiceRef {
         let selector = watcher::Config::default().labels(&format!("kubernetes.io/service-name={}", self.name));
         let (store, writer) = reflector::store();
         Ok(watcher(slices, selector).default_backoff().reflect(writer).for_each(move |_| {
-            report(store.state().iter().map(|slice| ready_endpoints(slice)).sum());
+            // Kubernetes may list an endpoint in several slices.
+            let slices = store.state();
+            let addresses: BTreeSet<&String> = slices.iter().flat_map(|slice| ready_addresses(slice)).collect();
+            report(addresses.len());
             std::future::ready(())
         }))
     }
@@ -60,6 +64,7 @@ impl ServiceRef {
     }
 }
 
-fn ready_endpoints(slice: &EndpointSlice) -> usize {
-    slice.endpoints.iter().filter(|e| e.conditions.as_ref().is_some_and(|c| c.ready == Some(true))).count()
+fn ready_addresses(slice: &EndpointSlice) -> impl Iterator<Item = &String> {
+    let ready = slice.endpoints.iter().filter(|e| e.conditions.as_ref().is_some_and(|c| c.ready == Some(true)));
+    ready.filter_map(|endpoint| endpoint.addresses.first())
 }
