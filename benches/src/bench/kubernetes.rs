@@ -1,6 +1,6 @@
 //! `bench kubernetes`: how fast pods and their traffic move, on real control planes with fake nodes.
 //!
-//! Both sides of `cold-overhead` vary from 9 to 11 s, which is more than its margin. Of `endpoint-change`, 0.82 s (p99)
+//! Both sides of `cold-overhead` vary by up to 2 s between runs, more than its margin. Of `endpoint-change`, 0.66 s (p99)
 //! pass before Kubernetes changes an EndpointSlice. In both rows, the harness polls Tidegate or Envoy only after that
 //! change, so that it takes no processor time from Kubernetes.
 //!
@@ -8,8 +8,8 @@
 //! default rate limits, and `cold-overhead` 2,000/s. In the simulated `cold-12000`, pods serve after 604 s at 20
 //! pods/s, and after 34 s at 400.
 //!
-//! With an unoptimised 0.2.0 on an EPYC, ten Deployments requested 12,000 pods 0.17 s after the verdict. With 100,000
-//! endpoints and without watching pods, the agent peaked at 56 MiB and the server at 112 MiB.
+//! With an optimised 0.4.0 on an EPYC, ten Deployments had requested 12,000 pods by the time of the provider's verdict.
+//! With 100,000 endpoints and without watching pods, the agent peaked at 49 MiB and the server at 99 MiB.
 
 mod application;
 mod endpoints;
