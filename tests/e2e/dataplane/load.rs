@@ -22,6 +22,9 @@ async fn bad_and_slow_requests_do_not_harm_good_ones() -> Result<()> {
             idle_backend_connection_is_not_reused(proxy).await.context(name)?;
             open_websockets_leave_room_for_requests(proxy).await.context(name)?;
             streams_cut_by_the_route_timeout_eject_no_host(proxy).await.context(name)?;
+        }
+        // These errors can make the server move traffic, so they come after the checks of where traffic goes.
+        for (name, proxy) in proxies.both() {
             failing_url_leaves_the_class_served(proxy).await.context(name)?;
         }
         Ok(())
