@@ -114,13 +114,13 @@ async fn backend_that_finishes_no_response_is_left_and_reported() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hang_counts_although_the_client_gives_up_first() {
-    const PATIENCE: Duration = Duration::from_secs(4);
+    const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
     let broken = UnfinishedBackend::start("text/html", Sequel::Silence).await;
     let times = xds::RouteTimeouts { timeout_ms: 600_000, ..TIMES };
     let server = Server::with_timeouts(&[aws(10_000, broken.address)], times).await;
     let (_state, edge) = fresh_edge(&server).await;
     let mut client = begin_response(&edge).await;
-    assert!(tokio::time::timeout(PATIENCE, client.read_to_end(&mut Vec::new())).await.is_err());
+    assert!(tokio::time::timeout(CLIENT_TIMEOUT, client.read_to_end(&mut Vec::new())).await.is_err());
     drop(client);
     until("the request is reported as failed", || async { server.loads.requests() == (1, 1) }).await;
     until("the try is reported as failed", || async { server.loads.of("aws/eu-central-1").errors == 1 }).await;
