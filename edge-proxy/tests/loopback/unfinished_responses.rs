@@ -74,7 +74,7 @@ async fn get_unfinished(edge: &edge_proxy::Edge, count: usize) {
     for mut client in clients {
         let mut response = String::new();
         tokio::time::timeout(SOON, client.read_to_string(&mut response)).await.expect("the response ends").unwrap();
-        assert!(response.contains("the start"), "{response}");
+        assert!(response.trim_end_matches('.').ends_with("the start"), "{response}");
     }
 }
 
