@@ -2,6 +2,7 @@
 //!
 //! Each accepts arbitrary bytes, returns whether they were accepted, and panics on failure.
 
+use crate::probe::body::{Progress, progress};
 use crate::probe::{ProbeRequest, status};
 use crate::targets::{checked, from_cache_bytes, from_json, to_cache_bytes};
 use prost::Message;
@@ -60,6 +61,9 @@ pub fn probe_status(data: &[u8]) -> bool {
     let whole = parse(data.len().max(1));
     for size in [1, 3] {
         assert_eq!(parse(size), whole, "pieces of {size}");
+    }
+    if progress(&data[..data.len() / 2]) == Progress::Done {
+        assert_eq!(progress(data), Progress::Done, "more bytes do not reopen a response");
     }
     matches!(whole, Some(ProbeResult::Ok | ProbeResult::Status(_)))
 }

@@ -1,9 +1,10 @@
 //! Runs one probe on a fresh connection, so a black hole is noticed at once. The result comes from the HTTP status line
-//! or the gRPC health status.
+//! or the gRPC health status. A user path's response must also reach its end.
 //!
-//! Probes do not follow redirects or inspect bodies. They verify certificates only for a service that configures TLS for its
-//! proxies; otherwise they send no secrets and only check that the endpoint answers.
+//! Probes do not follow redirects or inspect what a body says. They verify certificates only for a service that
+//! configures TLS for its proxies; otherwise they send no secrets and only check that the endpoint answers.
 
+pub(crate) mod body;
 mod grpc;
 
 use crate::local_errors::{is_local_error, is_out_of_descriptors, log_descriptor_shortage};
@@ -39,7 +40,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone)]
 pub(crate) enum ProbeRequest {
     Tcp,
-    Http { request: Arc<[u8]>, tls: Option<ServerName<'static>> },
+    Http { request: Arc<[u8]>, tls: Option<ServerName<'static>>, reads_body: bool },
     Grpc { request: Arc<GrpcRequest>, tls: Option<ServerName<'static>> },
 }
 
@@ -48,7 +49,11 @@ impl ProbeRequest {
     pub(crate) fn new(kind: &CheckKind, host: &str, port: u16) -> Option<Self> {
         match kind {
             CheckKind::Tcp => Some(Self::Tcp),
-            CheckKind::Http { path, tls, host: named } => Self::get(path, None, *tls, named.as_deref(), host, port),
+            CheckKind::Http { path, tls, host: named } => Some(Self::Http {
+                request: get(path, None, &authority(named.as_deref(), host, port, *tls)),
+                tls: server_name(*tls, named.as_deref().unwrap_or(host)).ok()?,
+                reads_body: false,
+            }),
             CheckKind::Grpc { service, tls, host: named } => {
                 let authority = authority(named.as_deref(), host, port, *tls);
                 let request = Arc::new(GrpcRequest::new(&authority, *tls, service)?);
@@ -61,25 +66,20 @@ impl ProbeRequest {
     pub(crate) fn of_user_path(user: &UserPath, host: &str, port: u16) -> Option<Self> {
         let UserPath { path, tls, host: named, header, interval: _, timeout: _ } = user;
         let header = header.as_ref().map(|(name, value)| (name.as_str(), value.as_str()));
-        Self::get(path, header, *tls, named.as_deref(), host, port)
+        Some(Self::Http {
+            request: get(path, header, &authority(named.as_deref(), host, port, *tls)),
+            tls: server_name(*tls, named.as_deref().unwrap_or(host)).ok()?,
+            reads_body: true,
+        })
     }
+}
 
-    fn get(
-        path: &str,
-        header: Option<(&str, &str)>,
-        tls: bool,
-        named: Option<&str>,
-        host: &str,
-        port: u16,
-    ) -> Option<Self> {
-        let authority = authority(named, host, port, tls);
-        let extra_header = header.map_or_else(String::new, |(name, value)| format!("{name}: {value}\r\n"));
-        let request = format!(
-            "GET {path} HTTP/1.1\r\nhost: {authority}\r\nuser-agent: {USER_AGENT}\r\naccept: */*\r\n{extra_header}connection: close\r\n\r\n"
-        );
-        let tls = server_name(tls, named.unwrap_or(host)).ok()?;
-        Some(Self::Http { request: Arc::from(request.into_bytes()), tls })
-    }
+fn get(path: &str, header: Option<(&str, &str)>, authority: &str) -> Arc<[u8]> {
+    let extra_header = header.map_or_else(String::new, |(name, value)| format!("{name}: {value}\r\n"));
+    let request = format!(
+        "GET {path} HTTP/1.1\r\nhost: {authority}\r\nuser-agent: {USER_AGENT}\r\naccept: */*\r\n{extra_header}connection: close\r\n\r\n"
+    );
+    Arc::from(request.into_bytes())
 }
 
 /// A configured name is sent as is. The target's own host gets its port appended unless that is the default.
@@ -103,10 +103,10 @@ fn server_name(tls: bool, name: &str) -> Result<Option<ServerName<'static>>, Inv
     ServerName::try_from(bare.to_owned()).map(Some)
 }
 
-/// Cleanup left to do once a probe's result is known.
+/// What is left of a connection once the status is known.
 enum Cleanup {
-    /// The unread rest of the response.
-    Answer(Box<dyn AsyncRead + Send + Unpin>),
+    /// The response as far as it has been read, from its final status line on, and the unread rest.
+    Answer { received: Vec<u8>, unread: Box<dyn AsyncRead + Send + Unpin> },
     /// Tasks that close a connection.
     Closing(JoinSet<()>),
 }
@@ -115,7 +115,7 @@ enum Cleanup {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TimedResult {
     pub(crate) ended: ProbeResult,
-    /// When the result was known.
+    /// When the status was known. It excludes a user path's body, whose time depends on its size.
     pub(crate) at: Mono,
     /// When the connection opened, even if the probe then timed out.
     pub(crate) opened: Option<Mono>,
@@ -132,6 +132,7 @@ pub(crate) async fn probe(
     if tls.verified.as_ref().is_some_and(|verified| !verified.is_loaded()) {
         return Err(SkipReason::LocalError);
     }
+    let reads_body = matches!(probe_request, ProbeRequest::Http { reads_body: true, .. });
     let mut opened = None;
     let probing = async {
         let stream = match TcpStream::connect(to).await {
@@ -147,13 +148,19 @@ pub(crate) async fn probe(
         opened = Some(clock.now());
         Ok(answer(probe_request, stream, tls, limit).await)
     };
-    let (ended, rest) = timeout(limit, probing).await.unwrap_or(Ok((ProbeResult::Timeout, None)))?;
+    let (mut ended, mut rest) = timeout(limit, probing).await.unwrap_or(Ok((ProbeResult::Timeout, None)))?;
     let at = clock.now();
+    if reads_body
+        && ended == ProbeResult::Ok
+        && let Some(Cleanup::Answer { received, unread }) = &mut rest
+    {
+        ended = body::check(unread, received, limit).await;
+    }
     // Closing with unread bytes or an open stream resets the connection, which the endpoint would log as an error.
     // Drain it first, within limits.
     match rest {
-        Some(Cleanup::Answer(rest)) => {
-            let mut rest = rest.take(DRAIN_MAX);
+        Some(Cleanup::Answer { unread, .. }) => {
+            let mut rest = unread.take(DRAIN_MAX);
             let _ = timeout(DRAIN_TIMEOUT, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
         }
         Some(Cleanup::Closing(mut tasks)) => {
@@ -172,8 +179,8 @@ async fn answer(
 ) -> (ProbeResult, Option<Cleanup>) {
     match probe_request {
         ProbeRequest::Tcp => (ProbeResult::Ok, None),
-        ProbeRequest::Http { request, tls: None } => exchange(stream, &request).await,
-        ProbeRequest::Http { request, tls: Some(name) } => match tls.connect(&tls.http, name, stream).await {
+        ProbeRequest::Http { request, tls: None, .. } => exchange(stream, &request).await,
+        ProbeRequest::Http { request, tls: Some(name), .. } => match tls.connect(&tls.http, name, stream).await {
             Ok(stream) => exchange(stream, &request).await,
             Err(_) => (ProbeResult::Tls, None),
         },
@@ -203,7 +210,7 @@ where
             Ok(_) => {}
         }
         if let Some(ended) = status(&mut head) {
-            return (ended, Some(Cleanup::Answer(Box::new(stream))));
+            return (ended, Some(Cleanup::Answer { received: head, unread: Box::new(stream) }));
         }
         if head.len() > HEAD_MAX {
             return (ProbeResult::Protocol, None);
