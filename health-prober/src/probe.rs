@@ -40,8 +40,17 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone)]
 pub(crate) enum ProbeRequest {
     Tcp,
-    Http { request: Arc<[u8]>, tls: Option<ServerName<'static>>, reads_body: bool },
-    Grpc { request: Arc<GrpcRequest>, tls: Option<ServerName<'static>> },
+    Http {
+        request: Arc<[u8]>,
+        tls: Option<ServerName<'static>>,
+        /// The longest pause in the body, which is read only if this is set. It is the configured timeout, because a
+        /// probe's own limit shrinks to fit the time to the status.
+        body_timeout: Option<Duration>,
+    },
+    Grpc {
+        request: Arc<GrpcRequest>,
+        tls: Option<ServerName<'static>>,
+    },
 }
 
 impl ProbeRequest {
@@ -52,7 +61,7 @@ impl ProbeRequest {
             CheckKind::Http { path, tls, host: named } => Some(Self::Http {
                 request: get(path, None, &authority(named.as_deref(), host, port, *tls)),
                 tls: server_name(*tls, named.as_deref().unwrap_or(host)).ok()?,
-                reads_body: false,
+                body_timeout: None,
             }),
             CheckKind::Grpc { service, tls, host: named } => {
                 let authority = authority(named.as_deref(), host, port, *tls);
@@ -64,12 +73,12 @@ impl ProbeRequest {
 
     /// Builds a user-path request. Returns `None` as [`ProbeRequest::new`] does.
     pub(crate) fn of_user_path(user: &UserPath, host: &str, port: u16) -> Option<Self> {
-        let UserPath { path, tls, host: named, header, interval: _, timeout: _ } = user;
+        let UserPath { path, tls, host: named, header, interval: _, timeout } = user;
         let header = header.as_ref().map(|(name, value)| (name.as_str(), value.as_str()));
         Some(Self::Http {
             request: get(path, header, &authority(named.as_deref(), host, port, *tls)),
             tls: server_name(*tls, named.as_deref().unwrap_or(host)).ok()?,
-            reads_body: true,
+            body_timeout: Some(Duration::from_millis(timeout.0)),
         })
     }
 }
@@ -121,7 +130,7 @@ pub(crate) struct TimedResult {
     pub(crate) opened: Option<Mono>,
 }
 
-/// Runs one probe with timeout `limit`. Fails if a local error prevented it.
+/// Runs one probe, which has `limit` to learn the status. Fails if a local error prevented it.
 pub(crate) async fn probe(
     probe_request: ProbeRequest,
     to: SocketAddr,
@@ -132,7 +141,10 @@ pub(crate) async fn probe(
     if tls.verified.as_ref().is_some_and(|verified| !verified.is_loaded()) {
         return Err(SkipReason::LocalError);
     }
-    let reads_body = matches!(probe_request, ProbeRequest::Http { reads_body: true, .. });
+    let body_timeout = match probe_request {
+        ProbeRequest::Http { body_timeout, .. } => body_timeout,
+        ProbeRequest::Tcp | ProbeRequest::Grpc { .. } => None,
+    };
     let mut opened = None;
     let probing = async {
         let stream = match TcpStream::connect(to).await {
@@ -150,11 +162,11 @@ pub(crate) async fn probe(
     };
     let (mut ended, mut rest) = timeout(limit, probing).await.unwrap_or(Ok((ProbeResult::Timeout, None)))?;
     let at = clock.now();
-    if reads_body
+    if let Some(body_timeout) = body_timeout
         && ended == ProbeResult::Ok
         && let Some(Cleanup::Answer { received, unread }) = &mut rest
     {
-        ended = body::check(unread, received, limit).await;
+        ended = body::check(unread, received, body_timeout).await;
     }
     // Closing with unread bytes or an open stream resets the connection, which the endpoint would log as an error.
     // Drain it first, within limits.

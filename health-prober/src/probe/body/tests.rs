@@ -6,6 +6,7 @@ use std::time::Duration;
 use tidegate_detector::probe::ProbeResult;
 use tidegate_domain::{CheckKind, Millis, UserPath};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
 
 const LIMIT: Duration = Duration::from_secs(1);
@@ -70,13 +71,25 @@ async fn body_that_keeps_arriving_passes_within_twice_the_timeout() {
     assert!(start.elapsed() <= 2 * LIMIT);
 }
 
+fn user_path() -> ProbeRequest {
+    let time = Millis(60_000);
+    let user =
+        UserPath { path: "/page".to_owned(), tls: false, host: None, header: None, interval: time, timeout: time };
+    ProbeRequest::of_user_path(&user, "127.0.0.1", 80).unwrap()
+}
+
+async fn accept_request(listener: TcpListener) -> TcpStream {
+    let (mut stream, _) = listener.accept().await.unwrap();
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") && stream.read_buf(&mut head).await.unwrap() > 0 {}
+    stream
+}
+
 /// Probes a backend that sends `response` and closes.
 async fn probed(request: ProbeRequest, response: &str) -> ProbeResult {
     let (listener, at) = listener().await;
     let backend = async move {
-        let (mut stream, _) = listener.accept().await.unwrap();
-        let mut head = Vec::new();
-        while !head.ends_with(b"\r\n\r\n") && stream.read_buf(&mut head).await.unwrap() > 0 {}
+        let mut stream = accept_request(listener).await;
         stream.write_all(response.as_bytes()).await.unwrap();
     };
     tokio::join!(ended(request, at, Duration::from_secs(30)), backend).0
@@ -84,11 +97,9 @@ async fn probed(request: ProbeRequest, response: &str) -> ProbeResult {
 
 #[tokio::test]
 async fn only_the_user_path_reads_the_body() {
-    let path = "/page".to_owned();
-    let health = CheckKind::Http { path: path.clone(), tls: false, host: None };
+    let health = CheckKind::Http { path: "/page".to_owned(), tls: false, host: None };
     let health = ProbeRequest::new(&health, "127.0.0.1", 80).unwrap();
-    let user = UserPath { path, tls: false, host: None, header: None, interval: Millis(2_000), timeout: Millis(1_000) };
-    let user = ProbeRequest::of_user_path(&user, "127.0.0.1", 80).unwrap();
+    let user = user_path();
 
     assert_eq!(probed(health, HALF_A_PAGE).await, ProbeResult::Ok);
     assert_eq!(probed(user.clone(), HALF_A_PAGE).await, ProbeResult::Protocol);
@@ -97,4 +108,19 @@ async fn only_the_user_path_reads_the_body() {
     assert_eq!(probed(user.clone(), &format!("{after_early_hints}world")).await, ProbeResult::Ok);
     let refusal = HALF_A_PAGE.replace("200 OK", "503 Busy");
     assert_eq!(probed(user, &refusal).await, ProbeResult::Status(503));
+}
+
+/// A page that sends its head at once gets a short adaptive limit, and may then wait for its database.
+#[tokio::test]
+async fn body_may_pause_for_longer_than_the_adaptive_limit() {
+    let adaptive_limit = Duration::from_secs(2);
+    let (listener, at) = listener().await;
+    let backend = async move {
+        let mut stream = accept_request(listener).await;
+        stream.write_all(HALF_A_PAGE.as_bytes()).await.unwrap();
+        sleep(adaptive_limit * 3 / 2).await;
+        stream.write_all(b"world").await.unwrap();
+    };
+    let (result, ()) = tokio::join!(ended(user_path(), at, adaptive_limit), backend);
+    assert_eq!(result, ProbeResult::Ok);
 }
