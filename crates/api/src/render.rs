@@ -4,14 +4,15 @@
 pub mod dns;
 pub mod readiness;
 pub mod requests;
+pub mod sites;
 
 use crate::SwitchState;
 use crate::UnhealthyKind;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use tidegate_domain::{
     Alarm, AutomationSwitch, ClassSplit, CycleReport, Disposition, EndpointIx, Finding, Fleet, Health, Intents, Mono,
-    Plan, ProbeFailure, Reason, RegionIx, ServiceIx, Serving, SplitReport, Subject, TargetState, VantageReport,
-    Verdict, Vote, VoteKind, Wall, Weight,
+    Plan, ProbeFailure, Reason, Serving, SplitReport, Subject, TargetState, VantageReport, Verdict, Vote, VoteKind,
+    Wall, Weight,
 };
 
 /// Renders all verdicts and findings.
@@ -415,7 +416,7 @@ pub fn unhealthy(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mo
         evidence: v.evidence(fleet, found),
     };
     let mut all: Vec<crate::UnhealthySubject> = bad.iter().map(line).collect();
-    all.extend(services(fleet, verdicts, found, now));
+    all.extend(sites::unhealthy(fleet, verdicts, found, now));
     let unknowns: Vec<&Verdict> = shown().filter(|v| v.health == Health::Unknown).collect();
     all.extend(unknown(&unknowns, now));
     let finding_line = |f: &Finding| crate::UnhealthySubject {
@@ -438,71 +439,6 @@ fn finding_kind(finding: &Finding) -> UnhealthyKind {
         "service" => UnhealthyKind::Service,
         _ => UnhealthyKind::Other,
     }
-}
-
-/// Unhealthy services not covered by their region's entry: those with all endpoints down there, and those that edges
-/// report as failing or slow.
-fn services(fleet: &Fleet, verdicts: &[Verdict], found: &[Finding], now: Mono) -> Vec<crate::UnhealthySubject> {
-    let entry = |name: &str, health: Health, since: Mono, evidence: String| crate::UnhealthySubject {
-        kind: UnhealthyKind::Site,
-        what: format!("place {name}"),
-        health: health.as_str().to_owned(),
-        for_ms: now.since(since).0,
-        evidence,
-    };
-    let mut all = Vec::new();
-    let mut listed_services = BTreeSet::new();
-    for ((region, service), verdict) in lost_services(fleet, verdicts) {
-        let name = format!("{} in {}", fleet.services[service.at()].name, fleet.regions[region.at()].name);
-        all.push(entry(&name, Health::Down, verdict.since, verdict.evidence(fleet, found)));
-        listed_services.insert((service, region));
-    }
-    let listed_regions = regions_with(verdicts, &[Health::Down, Health::Degraded]);
-    for finding in found {
-        let Some((service, region)) = finding.site else { continue };
-        if !listed_services.contains(&(service, region)) && !listed_regions.contains(&region) {
-            all.push(entry(&finding.name, Health::Degraded, finding.since, finding.evidence.clone()));
-        }
-    }
-    all
-}
-
-/// The regions whose verdict is one of `healths`.
-fn regions_with(verdicts: &[Verdict], healths: &[Health]) -> BTreeSet<RegionIx> {
-    let region = |verdict: &Verdict| match verdict.subject {
-        Subject::Region(region) if healths.contains(&verdict.health) => Some(region),
-        Subject::Provider(_) | Subject::Region(_) | Subject::Endpoint(_) => None,
-    };
-    verdicts.iter().filter_map(region).collect()
-}
-
-/// The services that have all endpoints down in a region that is not down itself. Each comes with the verdict of the
-/// endpoint that failed last, because the whole service has been down there since then.
-fn lost_services<'a>(fleet: &Fleet, verdicts: &'a [Verdict]) -> BTreeMap<(RegionIx, ServiceIx), &'a Verdict> {
-    let down_regions = regions_with(verdicts, &[Health::Down]);
-    let site = |e: EndpointIx| (fleet.endpoints[e.at()].region, fleet.endpoints[e.at()].service);
-    let mut lost = BTreeMap::new();
-    for verdict in verdicts.iter().filter(|verdict| verdict.health == Health::Down) {
-        let Subject::Endpoint(endpoint) = verdict.subject else { continue };
-        let (region, service) = site(endpoint);
-        if down_regions.contains(&region) {
-            continue;
-        }
-        let last = lost.entry((region, service)).or_insert(verdict);
-        if verdict.since > last.since {
-            *last = verdict;
-        }
-    }
-    // One endpoint that is not down keeps its service in that region off the list.
-    for verdict in verdicts.iter().filter(|verdict| verdict.health != Health::Down) {
-        if lost.is_empty() {
-            break;
-        }
-        if let Subject::Endpoint(endpoint) = verdict.subject {
-            lost.remove(&site(endpoint));
-        }
-    }
-    lost
 }
 
 /// One entry for all regions of unknown health, or for providers if no region is unknown.

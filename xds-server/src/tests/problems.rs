@@ -301,6 +301,30 @@ async fn healthy_fleet_has_no_problem() -> Result<()> {
     Ok(())
 }
 
+/// A region with several services stays healthy when one fails its user path, and Envoy may report no error.
+#[tokio::test]
+async fn service_that_only_probers_see_degraded_is_reported() -> Result<()> {
+    let mut scene = Scene::of(three_clouds()?).await?;
+    let degrade = |scene: &mut Scene, subject: Subject| {
+        let verdicts = Arc::make_mut(&mut scene.model.verdicts);
+        for verdict in verdicts.iter_mut().filter(|verdict| verdict.subject == subject) {
+            verdict.health = Health::Degraded;
+        }
+        let unhealthy = tidegate_conditions::status::unhealthy(&scene.model, scene.now.mono);
+        Vec::from_iter(unhealthy.into_iter().map(|entry| format!("{} {}", entry.what, entry.health)))
+    };
+
+    assert_eq!(degrade(&mut scene, Subject::Endpoint(EndpointIx(0))), ["place shop in aws/eu degraded"]);
+    let problem = scene.only_problem();
+    assert_eq!(problem.title, "shop is slow or partly failing in aws/eu");
+    assert_eq!(problem.since_ms, scene.now.wall.0 - 60_000);
+
+    // A degraded region covers its services.
+    assert_eq!(degrade(&mut scene, Subject::Region(AWS)), ["region aws/eu degraded"]);
+    assert_eq!(scene.only_problem().id, "region:aws/eu");
+    Ok(())
+}
+
 #[tokio::test]
 async fn lost_cloud_is_one_problem_with_all_that_ran_there() -> Result<()> {
     let mut scene = Scene::of(three_clouds()?).await?;

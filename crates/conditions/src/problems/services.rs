@@ -9,6 +9,7 @@ use crate::diagnosis::Diagnosis;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::problems::{AffectedService, Origin, ProblemSeverity, ReferenceKind};
 use tidegate_api::render::readiness::abridged;
+use tidegate_api::render::sites::degraded_services;
 use tidegate_api::{FailingRequests, ItemKind};
 use tidegate_domain::{Bps, EndpointIx, Finding, Health, Mono, RegionIx, ServiceIx, Subject, TrafficStats, Verdict};
 
@@ -235,6 +236,15 @@ pub(super) fn add_failing_sites(board: &mut Board, inputs: &Inputs<'_>, sites: &
         };
         let symptom = site_symptom(inputs, failure.service, failure.region, state, runbook);
         board.add(symptom.since(failure.since).explains([Tag::runbook("gray")]));
+    }
+    for ((region, service), verdict) in degraded_services(&model.fleet, &model.verdicts) {
+        // What the proxies saw says more than the probes.
+        if !board.explains(&Tag::FailsIn(service, region)) {
+            let symptom = site_symptom(inputs, service, region, "is slow or partly failing", "gray")
+                .evidence([verdict.evidence(&model.fleet, findings)])
+                .since(verdict.since);
+            board.add(symptom.explains([Tag::runbook("gray")]));
+        }
     }
 }
 
