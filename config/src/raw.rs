@@ -332,7 +332,7 @@ pub(crate) struct HealthCheckSpec {
     pub(crate) user_path: Option<At<UserPathSpec>>,
 }
 
-/// A probe that imitates a user request. Passes if a GET returns 200 to 299.
+/// A probe that imitates a user request. Passes if a GET returns 200 to 299, and its body neither breaks off nor hangs.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct UserPathSpec {
