@@ -346,7 +346,7 @@ pub(crate) struct UserPathSpec {
     pub(crate) header: Option<HeaderSpec>,
     /// Interval between probes. Defaults to 2s.
     pub(crate) interval: Option<At<DurationText>>,
-    /// Probe timeout. Defaults to 1s.
+    /// Timeout for the status, and for each pause in the body. Defaults to 1s.
     pub(crate) timeout: Option<At<DurationText>>,
 }
 
@@ -512,7 +512,7 @@ pub(crate) struct RulesSpec {
     pub(crate) share_cap: Option<At<ShareText>>,
     /// Minimum time between two voluntary steps of one class. Defaults to 10s.
     pub(crate) settle: Option<At<DurationText>>,
-    /// Dwell time: how long a cost move waits after any move of the class. Defaults to 30min.
+    /// Dwell time: how long a cost move or failback waits after any move of the class. Defaults to 30min.
     #[serde(alias = "minResidency")]
     pub(crate) min_dwell: Option<At<DurationText>>,
     /// Age at which a vantage report becomes stale. Defaults to 3s.

@@ -147,7 +147,9 @@ impl Check {
 
     async fn attempt(&self, to: SocketAddr) -> PreflightResult {
         let allowed = Duration::from_millis(self.timeout.0) + ROUND_TRIP_ALLOWANCE;
-        let sent = probe(self.request.clone(), to, self.tls.clone(), allowed.min(ATTEMPT_MAX), Clock::start());
+        // A slow body could outlast the server's wait, and keep other targets from being probed.
+        let request = self.request.clone().without_body();
+        let sent = probe(request, to, self.tls.clone(), allowed.min(ATTEMPT_MAX), Clock::start());
         let Ok(result) = sent.await else {
             return unknown("the prober cannot read its TLS files or open a socket");
         };

@@ -81,6 +81,14 @@ impl ProbeRequest {
             body_timeout: Some(Duration::from_millis(timeout.0)),
         })
     }
+
+    /// The same request, whose probe ends with the status.
+    pub(crate) fn without_body(mut self) -> Self {
+        if let Self::Http { body_timeout, .. } = &mut self {
+            *body_timeout = None;
+        }
+        self
+    }
 }
 
 fn get(path: &str, header: Option<(&str, &str)>, authority: &str) -> Arc<[u8]> {
@@ -166,7 +174,8 @@ pub(crate) async fn probe(
         && ended == ProbeResult::Ok
         && let Some(Cleanup::Answer { received, unread }) = &mut rest
     {
-        ended = body::check(unread, received, body_timeout).await;
+        // A distant target's limit exceeds the configured timeout, and its body can pause for a round trip.
+        ended = body::check(unread, received, body_timeout.max(limit)).await;
     }
     // Closing with unread bytes or an open stream resets the connection, which the endpoint would log as an error.
     // Drain it first, within limits.

@@ -9,6 +9,7 @@
 mod tests;
 
 use httparse::{EMPTY_HEADER, Response, Status};
+use std::io::ErrorKind;
 use std::time::Duration;
 use tidegate_detector::probe::ProbeResult;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -46,8 +47,10 @@ where
         };
         match timeout(limit, stream.read_buf(received)).await {
             Err(_) => return ProbeResult::Timeout,
-            // Many TLS servers close without `close_notify`, which is an error here.
-            Ok(Ok(0) | Err(_)) => return result_if_closed,
+            Ok(Ok(0)) => return result_if_closed,
+            // Many TLS servers close without `close_notify`.
+            Ok(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => return result_if_closed,
+            Ok(Err(_)) => return ProbeResult::Protocol,
             Ok(Ok(_)) => {}
         }
     }

@@ -451,7 +451,9 @@ impl Prober {
         if slot.running.is_some() {
             return Effect::Skipped(kind, SkipReason::StillRunning);
         }
-        if running >= RUNNING_MAX {
+        // A page that hangs holds its slot for long, and must leave room for the health checks.
+        let running_max = if kind == ProbeKind::UserPath { RUNNING_MAX / 2 } else { RUNNING_MAX };
+        if running >= running_max {
             return Effect::Skipped(kind, SkipReason::TooMany);
         }
         slot.running = Some(now);

@@ -71,8 +71,7 @@ async fn body_that_keeps_arriving_passes_within_twice_the_timeout() {
     assert!(start.elapsed() <= 2 * LIMIT);
 }
 
-fn user_path() -> ProbeRequest {
-    let time = Millis(60_000);
+fn user_path(time: Millis) -> ProbeRequest {
     let user =
         UserPath { path: "/page".to_owned(), tls: false, host: None, header: None, interval: time, timeout: time };
     ProbeRequest::of_user_path(&user, "127.0.0.1", 80).unwrap()
@@ -99,10 +98,11 @@ async fn probed(request: ProbeRequest, response: &str) -> ProbeResult {
 async fn only_the_user_path_reads_the_body() {
     let health = CheckKind::Http { path: "/page".to_owned(), tls: false, host: None };
     let health = ProbeRequest::new(&health, "127.0.0.1", 80).unwrap();
-    let user = user_path();
+    let user = user_path(Millis(60_000));
 
     assert_eq!(probed(health, HALF_A_PAGE).await, ProbeResult::Ok);
     assert_eq!(probed(user.clone(), HALF_A_PAGE).await, ProbeResult::Protocol);
+    assert_eq!(probed(user.clone().without_body(), HALF_A_PAGE).await, ProbeResult::Ok);
     let after_early_hints = format!("HTTP/1.1 103 Early Hints\r\n\r\n{HALF_A_PAGE}");
     assert_eq!(probed(user.clone(), &after_early_hints).await, ProbeResult::Protocol);
     assert_eq!(probed(user.clone(), &format!("{after_early_hints}world")).await, ProbeResult::Ok);
@@ -110,17 +110,35 @@ async fn only_the_user_path_reads_the_body() {
     assert_eq!(probed(user, &refusal).await, ProbeResult::Status(503));
 }
 
-/// A page that sends its head at once gets a short adaptive limit, and may then wait for its database.
-#[tokio::test]
-async fn body_may_pause_for_longer_than_the_adaptive_limit() {
-    let adaptive_limit = Duration::from_secs(2);
+/// Probes a page that pauses for three seconds in its body.
+async fn probed_with_pause(configured: Millis, adaptive_limit: Duration) -> ProbeResult {
     let (listener, at) = listener().await;
     let backend = async move {
         let mut stream = accept_request(listener).await;
         stream.write_all(HALF_A_PAGE.as_bytes()).await.unwrap();
-        sleep(adaptive_limit * 3 / 2).await;
+        sleep(Duration::from_secs(3)).await;
         stream.write_all(b"world").await.unwrap();
     };
-    let (result, ()) = tokio::join!(ended(user_path(), at, adaptive_limit), backend);
-    assert_eq!(result, ProbeResult::Ok);
+    tokio::join!(ended(user_path(configured), at, adaptive_limit), backend).0
+}
+
+/// The adaptive limit is short for a page that sends its head at once, and long for a distant one.
+#[tokio::test]
+async fn body_may_pause_for_the_longer_of_the_timeout_and_the_adaptive_limit() {
+    let near = probed_with_pause(Millis(60_000), Duration::from_secs(2));
+    let distant = probed_with_pause(Millis(100), Duration::from_secs(60));
+    assert_eq!(tokio::join!(near, distant), (ProbeResult::Ok, ProbeResult::Ok));
+}
+
+#[tokio::test]
+async fn reset_does_not_end_a_response_without_a_length() {
+    let (listener, at) = listener().await;
+    let mut stream = TcpStream::connect(at).await.unwrap();
+    let (mut backend, _) = listener.accept().await.unwrap();
+    // Closing a connection with unread bytes resets it.
+    stream.write_all(b"two").await.unwrap();
+    backend.read_u8().await.unwrap();
+    drop(backend);
+    let mut received = b"HTTP/1.0 200 OK\r\n\r\nhello".to_vec();
+    assert_eq!(check(&mut stream, &mut received, Duration::from_secs(30)).await, ProbeResult::Protocol);
 }

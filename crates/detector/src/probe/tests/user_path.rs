@@ -156,3 +156,14 @@ fn adding_a_user_path_keeps_health_state() {
     world.run(0);
     assert_eq!(reported_states(&mut world), [Ok]);
 }
+
+#[test]
+fn hanging_user_paths_leave_room_for_health_checks() {
+    let targets = Vec::from_iter((0..3_000).map(|i| with_user_path(&format!("e{i}"))));
+    let mut world = World::with(list(1, targets));
+    world.user_path = Box::new(|_| None);
+    world.run(4_000);
+    let skipped = |kind| world.times_of(|effect| *effect == Effect::Skipped(kind, SkipReason::TooMany)).len();
+    assert!(skipped(ProbeKind::UserPath) > 0);
+    assert_eq!(skipped(ProbeKind::Health), 0);
+}
