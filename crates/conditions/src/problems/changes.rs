@@ -4,6 +4,7 @@ use super::board::Board;
 use super::inputs::Inputs;
 use super::symptom::Symptom;
 use tidegate_api::problems::{Origin, ProblemSeverity};
+use tidegate_controller::stages::{self, CanaryEvent};
 use tidegate_domain::{Millis, Revision, RolloutStage};
 
 /// A fault that begins this soon after a rollout may be its effect.
@@ -39,9 +40,20 @@ pub(super) fn add_rollback(board: &mut Board, inputs: &Inputs<'_>) {
     let symptom = Symptom::new("rollback", ProblemSeverity::Notice, "bad-rollout")
         .title(format!("Rollout #{} was rolled back", rollout.id))
         .cause(&rollout.why)
-        .origin(Origin::OwnChange)
         .impact(format!("Only the proxy {} was sent the change.", rollout.edge))
-        .response("Tidegate has sent that proxy the earlier configuration.")
-        .next_step("Correct the change, and apply it again.", "tidegate config history");
+        .response("Tidegate has sent that proxy the earlier configuration.");
+    let history = "tidegate config history";
+    let symptom = match stages::event_of(&rollout.why) {
+        Some(CanaryEvent::Overtaken | CanaryEvent::Orphaned) => {
+            symptom.next_step("The change was not at fault. Apply it again once the fleet is stable.", history)
+        }
+        // The change may have harmed the proxy, or the proxy may have had trouble of its own.
+        Some(CanaryEvent::Left | CanaryEvent::Silent) => {
+            symptom.next_step("Check the proxy's log before you apply the change again.", history)
+        }
+        Some(_) | None => {
+            symptom.origin(Origin::OwnChange).next_step("Correct the change, and apply it again.", history)
+        }
+    };
     board.add(symptom);
 }

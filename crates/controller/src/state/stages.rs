@@ -89,6 +89,12 @@ pub fn next(from: RolloutStage, event: CanaryEvent) -> Option<CanaryTransition> 
     TRANSITIONS.into_iter().find(|s| (s.from, s.event) == (from, event))
 }
 
+/// The event behind a rollout's stored reason. The reason begins with the transition's message, and may add details.
+#[must_use]
+pub fn event_of(why: &str) -> Option<CanaryEvent> {
+    TRANSITIONS.into_iter().find(|s| why.starts_with(s.message)).map(|s| s.event)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
