@@ -30,6 +30,9 @@ pub struct RequestFigures {
     /// Mean time to the end of a backend's response, with retries, in milliseconds; absent if no proxy reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mean_latency_ms: Option<u64>,
+    /// At least this many of `failed` were a backend's own response. Only the server uses it, to name a cause.
+    #[serde(skip)]
+    pub failed_by_backends: u64,
 }
 
 /// The requests of one service, class or region.

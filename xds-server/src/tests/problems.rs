@@ -322,6 +322,35 @@ async fn service_that_only_probers_see_degraded_is_reported() -> Result<()> {
     // A degraded region covers its services.
     assert_eq!(degrade(&mut scene, Subject::Region(AWS)), ["region aws/eu degraded"]);
     assert_eq!(scene.only_problem().id, "region:aws/eu");
+
+    // A fault in every region is the service's own.
+    degrade(&mut scene, Subject::Endpoint(EndpointIx(1)));
+    degrade(&mut scene, Subject::Endpoint(EndpointIx(2)));
+    scene.measure(GCP, 0);
+    assert_eq!(scene.only_problem().title, "shop is impaired in every region");
+    Ok(())
+}
+
+#[tokio::test]
+async fn service_is_reported_once_probers_see_half_of_its_endpoints_degraded() -> Result<()> {
+    let mut scene = Scene::of(three_clouds()?).await?;
+    let ejected = Verdict { health: Health::Degraded, agreeing: 0, ..scene.model.verdicts[0].clone() };
+    let degraded = Verdict { agreeing: 2, ..ejected.clone() };
+    let healthy = Verdict { health: Health::Healthy, ..degraded.clone() };
+    for endpoint in &mut Arc::make_mut(&mut scene.model.fleet).endpoints {
+        endpoint.region = AWS;
+    }
+    let is_reported = |endpoints: &[&Verdict]| {
+        let of_endpoint = |(index, verdict): (usize, &&Verdict)| Verdict {
+            subject: Subject::Endpoint(index.into()),
+            ..Verdict::clone(verdict)
+        };
+        let verdicts = Vec::from_iter(endpoints.iter().enumerate().map(of_endpoint));
+        !tidegate_api::render::unhealthy(&scene.model.fleet, &verdicts, &[], scene.now.mono).is_empty()
+    };
+    assert!(is_reported(&[&degraded, &healthy]));
+    assert!(!is_reported(&[&degraded, &healthy, &healthy]));
+    assert!(!is_reported(&[&ejected, &healthy]));
     Ok(())
 }
 

@@ -33,6 +33,7 @@ pub(super) fn unhealthy(
     }
     let listed_regions = regions_with(verdicts, &[Health::Down, Health::Degraded]);
     let mut degraded = degraded_services(fleet, verdicts);
+    degraded.retain(|(region, _), _| !listed_regions.contains(region));
     for finding in found {
         let Some((service, region)) = finding.site else { continue };
         if !listed_services.contains(&(region, service)) && !listed_regions.contains(&region) {
@@ -58,48 +59,55 @@ fn regions_with(verdicts: &[Verdict], healths: &[Health]) -> BTreeSet<RegionIx> 
 /// The services that have all endpoints down in a region that is not down itself. Each comes with the verdict of the
 /// endpoint that failed last, because the whole service has been down there since then.
 fn lost_services<'a>(fleet: &Fleet, verdicts: &'a [Verdict]) -> BTreeMap<Site, &'a Verdict> {
-    let is_down = |verdict: &Verdict| verdict.health == Health::Down;
-    let mut lost = affected_sites(fleet, verdicts, is_down, |verdict| !is_down(verdict));
     let down_regions = regions_with(verdicts, &[Health::Down]);
-    lost.retain(|(region, _), _| !down_regions.contains(region));
-    lost
+    let sites = affected_sites(fleet, verdicts, |verdict| verdict.health == Health::Down).into_iter();
+    let lost = sites.filter(|((region, _), found)| found.living == 0 && !down_regions.contains(region));
+    lost.map(|(site, found)| (site, found.latest)).collect()
 }
 
-/// The services that probers see degraded in a region, with no healthy endpoint there. Regions that are degraded or
-/// down themselves are left out. The proxies may report nothing, for example if Envoy's responses break off.
+/// The services of which probers see at least half of a region's living endpoints degraded, which is when the planner
+/// moves traffic. The proxies may report nothing, for example if Envoy's responses break off.
 #[must_use]
 pub fn degraded_services<'a>(fleet: &Fleet, verdicts: &'a [Verdict]) -> BTreeMap<Site, &'a Verdict> {
     let is_degraded = |verdict: &Verdict| verdict.health == Health::Degraded && verdict.is_by_probers();
-    let mut degraded = affected_sites(fleet, verdicts, is_degraded, |verdict| verdict.health == Health::Healthy);
-    let unhealthy_regions = regions_with(verdicts, &[Health::Down, Health::Degraded]);
-    degraded.retain(|(region, _), _| !unhealthy_regions.contains(region));
-    degraded
+    let sites = affected_sites(fleet, verdicts, is_degraded).into_iter();
+    let degraded = sites.filter(|(_, found)| found.affected * 2 >= found.living);
+    degraded.map(|(site, found)| (site, found.latest)).collect()
 }
 
-/// The sites with an endpoint that `is_affected`, and none that `clears_site`. Each comes with the verdict of the
-/// endpoint that was affected last.
+struct AffectedSite<'a> {
+    /// The verdict of the endpoint that was affected last.
+    latest: &'a Verdict,
+    affected: usize,
+    /// The endpoints that are not down.
+    living: usize,
+}
+
+/// The sites with an endpoint that `is_affected`.
 fn affected_sites<'a>(
     fleet: &Fleet,
     verdicts: &'a [Verdict],
     is_affected: impl Fn(&Verdict) -> bool,
-    clears_site: impl Fn(&Verdict) -> bool,
-) -> BTreeMap<Site, &'a Verdict> {
+) -> BTreeMap<Site, AffectedSite<'a>> {
     let site = |e: EndpointIx| (fleet.endpoints[e.at()].region, fleet.endpoints[e.at()].service);
-    let mut affected = BTreeMap::new();
+    let mut sites = BTreeMap::new();
     for verdict in verdicts.iter().filter(|verdict| is_affected(verdict)) {
         let Subject::Endpoint(endpoint) = verdict.subject else { continue };
-        let last = affected.entry(site(endpoint)).or_insert(verdict);
-        if verdict.since > last.since {
-            *last = verdict;
+        let found = sites.entry(site(endpoint)).or_insert(AffectedSite { latest: verdict, affected: 0, living: 0 });
+        found.affected += 1;
+        if verdict.since > found.latest.since {
+            found.latest = verdict;
         }
     }
-    for verdict in verdicts.iter().filter(|verdict| clears_site(verdict)) {
-        if affected.is_empty() {
-            break;
-        }
-        if let Subject::Endpoint(endpoint) = verdict.subject {
-            affected.remove(&site(endpoint));
+    if sites.is_empty() {
+        return sites;
+    }
+    for verdict in verdicts.iter().filter(|verdict| verdict.health != Health::Down) {
+        if let Subject::Endpoint(endpoint) = verdict.subject
+            && let Some(found) = sites.get_mut(&site(endpoint))
+        {
+            found.living += 1;
         }
     }
-    affected
+    sites
 }

@@ -41,6 +41,7 @@ pub fn find(inputs: &Inputs<'_>) -> Problems {
     locations::add_degraded(&mut board, inputs, &findings);
     services::add_failing_sites(&mut board, inputs, &sites, &findings);
     services::add_bypassed_sites(&mut board, inputs);
+    services::add_degraded_sites(&mut board, inputs, &sites, &findings);
     locations::add_paths(&mut board, inputs);
     locations::add_edges(&mut board, inputs);
     endpoints::add(&mut board, inputs);

@@ -23,6 +23,8 @@ struct Site<'a> {
     down: Vec<EndpointIx>,
     /// The verdict of the endpoint that went down last.
     last_down: Option<&'a Verdict>,
+    /// The latest verdict of an endpoint, if probers see the site degraded.
+    degraded: Option<&'a Verdict>,
     requests: u64,
     errors: u64,
 }
@@ -77,6 +79,8 @@ impl<'a> Sites<'a> {
         suspects.extend(model.state.slowdowns.iter().map(|slowdown| slowdown.service));
         let down = endpoint_verdicts().filter(|(_, verdict)| verdict.health == Health::Down);
         suspects.extend(down.map(|(endpoint, _)| endpoint.service));
+        let degraded = degraded_services(fleet, &model.verdicts);
+        suspects.extend(degraded.keys().map(|(_, service)| *service));
         let mut by_service: BTreeMap<ServiceIx, SitesByRegion<'a>> =
             suspects.into_iter().map(|service| (service, BTreeMap::new())).collect();
 
@@ -84,6 +88,7 @@ impl<'a> Sites<'a> {
             let Some(sites) = by_service.get_mut(&endpoint.service) else { continue };
             let site = sites.entry(endpoint.region).or_default();
             site.endpoints += 1;
+            site.degraded = degraded.get(&(endpoint.region, endpoint.service)).copied();
             if let (Health::Down, Subject::Endpoint(index)) = (verdict.health, verdict.subject) {
                 site.down.push(index);
                 if site.last_down.is_none_or(|last| last.since < verdict.since) {
@@ -114,11 +119,15 @@ pub(super) fn add_failing_everywhere(board: &mut Board, inputs: &Inputs<'_>, sit
         let is_failing = sites.error_bps.contains_key(service);
         let requests_fail = is_failing && is_widespread && !live.iter().any(|site| site.succeeds());
         let checks_fail = live.len() > 1 && live.iter().all(|site| site.is_down());
+        let is_degraded = live.len() > 1 && live.iter().all(|site| site.degraded.is_some());
 
         let followed = state.followed_failures.iter().find(|failure| failure.service == *service);
         let slowdown = state.slowdowns.iter().find(|slowdown| slowdown.service == *service && slowdown.is_confirmed());
         let mut starts: Vec<Mono> = Vec::from_iter(followed.map(|failure| failure.since));
         starts.extend(slowdown.map(|slowdown| slowdown.since));
+        if is_degraded {
+            starts.extend(live.iter().filter_map(|site| site.degraded).map(|verdict| verdict.since));
+        }
         if !requests_fail && !checks_fail && starts.is_empty() {
             continue;
         }
@@ -128,7 +137,7 @@ pub(super) fn add_failing_everywhere(board: &mut Board, inputs: &Inputs<'_>, sit
         let name = inputs.service_name(*service);
         // The planner remembers for a while that failures followed the traffic.
         let succeeds_now = live.iter().any(|site| site.succeeds()) && with_errors == 0;
-        let has_receded = succeeds_now && !is_failing && !checks_fail && slowdown.is_none();
+        let has_receded = succeeds_now && !is_failing && !checks_fail && !is_degraded && slowdown.is_none();
         let (title, observed) = if checks_fail {
             (format!("{name} is down in every region"), "fails its health checks in every region")
         } else if is_failing {
@@ -164,11 +173,19 @@ pub(super) fn add_failing_everywhere(board: &mut Board, inputs: &Inputs<'_>, sit
             let now = inputs.now.mono;
             let diagnosis = Diagnosis::of(inputs.model, &down, &regions, symptom.since.unwrap_or(now), now);
             symptom = symptom.origin(diagnosis.origin_within_region());
-        } else if requests_fail && fails_for_several_groups(inputs, *service) && !has_unreached_backends(inputs) {
+        } else if requests_fail && errors_come_from_backends(inputs, *service) {
             symptom = symptom.origin(Origin::Application);
         }
         board.add(with_recent_change(symptom, inputs));
     }
+}
+
+/// Whether a service's errors are shown to be its own, and not those of a proxy that cannot reach it.
+fn errors_come_from_backends(inputs: &Inputs<'_>, service: ServiceIx) -> bool {
+    let name = inputs.service_name(service);
+    let figures = inputs.failing.iter().find(|line| line.name == name).map(|line| &line.figures);
+    let are_mostly_responses = figures.is_some_and(|figures| figures.failed_by_backends > figures.failed / 2);
+    are_mostly_responses || (fails_for_several_groups(inputs, service) && !has_unreached_backends(inputs))
 }
 
 /// Load reports count a failed connection like an error from the backend. So errors that only one client group sees may
@@ -237,15 +254,6 @@ pub(super) fn add_failing_sites(board: &mut Board, inputs: &Inputs<'_>, sites: &
         let symptom = site_symptom(inputs, failure.service, failure.region, state, runbook);
         board.add(symptom.since(failure.since).explains([Tag::runbook("gray")]));
     }
-    for ((region, service), verdict) in degraded_services(&model.fleet, &model.verdicts) {
-        // What the proxies saw says more than the probes.
-        if !board.explains(&Tag::FailsIn(service, region)) {
-            let symptom = site_symptom(inputs, service, region, "is slow or partly failing", "gray")
-                .evidence([verdict.evidence(&model.fleet, findings)])
-                .since(verdict.since);
-            board.add(symptom.explains([Tag::runbook("gray")]));
-        }
-    }
 }
 
 pub(super) fn add_bypassed_sites(board: &mut Board, inputs: &Inputs<'_>) {
@@ -259,6 +267,23 @@ pub(super) fn add_bypassed_sites(board: &mut Board, inputs: &Inputs<'_>) {
             .explains([Tag::runbook("gray")]);
         symptom.problem.severity = ProblemSeverity::Warning;
         board.add(symptom);
+    }
+}
+
+/// Adds the services that probers see degraded in a region. What the proxies saw comes first, and keeps its title.
+pub(super) fn add_degraded_sites(board: &mut Board, inputs: &Inputs<'_>, sites: &Sites<'_>, findings: &[Finding]) {
+    for (service, by_region) in &sites.by_service {
+        for (region, site) in by_region {
+            let Some(verdict) = site.degraded else { continue };
+            // A degraded or lost region already counts its endpoints.
+            if board.explains(&Tag::Degraded(*region)) || board.explains(&Tag::Unserved(*region)) {
+                continue;
+            }
+            let symptom = site_symptom(inputs, *service, *region, "is slow or partly failing", "gray")
+                .evidence([verdict.evidence(&inputs.model.fleet, findings)])
+                .since(verdict.since);
+            board.add(symptom.explains([Tag::runbook("gray")]));
+        }
     }
 }
 

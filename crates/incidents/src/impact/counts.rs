@@ -80,6 +80,8 @@ impl Counts {
         let failed = self.failed.min(self.requests);
         let succeeded = u128::from(self.requests - failed);
         let success_bps = (succeeded * 10_000).checked_div(u128::from(self.requests));
+        // Proxies time only the responses of backends, so any other request may be a failure of the proxy's own.
+        let untimed = self.requests.saturating_sub(self.timed);
         RequestFigures {
             requests: self.requests,
             failed,
@@ -90,6 +92,7 @@ impl Counts {
             milli_rps: self.requests.saturating_mul(1_000_000) / period.0.max(1_000),
             success_bps: success_bps.map(|bps| bps as u16),
             mean_latency_ms: self.took_ms.saturating_add(self.timed / 2).checked_div(self.timed),
+            failed_by_backends: failed.saturating_sub(untimed),
         }
     }
 
@@ -132,5 +135,14 @@ mod tests {
         assert_eq!(figures.success_bps, Some(9_999));
         assert_eq!(figures.mean_latency_ms, Some(13));
         assert_eq!(figures.milli_rps, 100_000_000);
+    }
+
+    #[test]
+    fn only_timed_failures_are_put_down_to_backends() {
+        let by_backends = |timed| {
+            let counts = Counts { requests: 100, failed: 40, timed, ..Counts::default() };
+            counts.figures(Millis(1_000)).failed_by_backends
+        };
+        assert_eq!([0, 60, 70, 100, 103].map(by_backends), [0, 0, 10, 40, 40]);
     }
 }

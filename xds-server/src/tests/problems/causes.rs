@@ -4,6 +4,8 @@ use super::*;
 use tidegate_api::Origin;
 use tidegate_conditions::status;
 use tidegate_domain::ProbeFailure::{NoConnection, Refused, Status};
+use tidegate_domain::RolloutStage;
+use tidegate_store::record::Rollout;
 
 #[tokio::test]
 async fn failing_application_is_not_blamed_on_its_cloud() -> Result<()> {
@@ -59,6 +61,54 @@ async fn errors_of_one_client_group_are_not_blamed_on_the_application() -> Resul
     assert_eq!(scene.only_problem().origin, None, "the group's proxies may be cut off");
     Arc::make_mut(&mut scene.model.edge_measurements).traffic[1].group = GroupIx(1);
     assert_eq!(scene.only_problem().origin, Some(Origin::Application));
+    Ok(())
+}
+
+#[tokio::test]
+async fn errors_that_backends_sent_are_blamed_on_the_application() -> Result<()> {
+    let mut scene = Scene::of(three_clouds()?).await?;
+    scene.fail("shop", 92);
+    scene.measure(RegionIx(1), 90);
+    scene.measure(GCP, 94);
+    for (by_backends, origin) in [(46, None), (47, Some(Origin::Application))] {
+        scene.failing[0].figures.failed_by_backends = by_backends;
+        assert_eq!(scene.only_problem().origin, origin, "{by_backends} of 92");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn rollback_blames_the_change_only_if_it_was_at_fault() -> Result<()> {
+    let mut scene = Scene::of(three_clouds()?).await?;
+    let reasons = [
+        ("the edge refused it: the port is in use", Some(Origin::OwnChange), "Correct the change"),
+        ("another plan had to be published to all edges meanwhile: no weight moves", None, "The change was not"),
+        ("the server that started it stopped, or is no longer the leader", None, "The change was not"),
+        ("the edge went away", None, "Check the proxy's log"),
+    ];
+    for (why, origin, next_step) in reasons {
+        scene.model.rollout = Some(Rollout {
+            id: 7,
+            at: scene.now.wall,
+            by: Default::default(),
+            reason: String::new(),
+            from: Default::default(),
+            to: Default::default(),
+            documents: Default::default(),
+            changes: Vec::new(),
+            edge: "proxy".to_owned(),
+            group: "edge".to_owned(),
+            decision: 0,
+            sequence: 0,
+            plan: None,
+            stage: RolloutStage::RolledBack,
+            why: why.to_owned(),
+            ended: Some(scene.now.wall),
+        });
+        let problem = scene.only_problem();
+        assert_eq!(problem.origin, origin, "{why}");
+        assert!(problem.next_step.text.starts_with(next_step), "{problem:#?}");
+    }
     Ok(())
 }
 
