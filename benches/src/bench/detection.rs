@@ -7,8 +7,8 @@
 //! at 672 B/s and 0.49% of a core. No member here is a server; with three servers and 30 probers, each prober sends
 //! 1,080 B/s in the test suite.
 //!
-//! serf 0.9.4 has its default LAN profile. With 0.2.0 or earlier at 5% loss, a member sent 306 B/s for SWIM, 455 B/s
-//! encrypted, and 711 B/s with reports on 100 targets.
+//! serf 0.9.4 has its default LAN profile. With 0.4.0, a member sends 532 B/s with encryption, and 665 B/s with
+//! reports on 100 targets.
 
 mod cluster;
 mod plot;
