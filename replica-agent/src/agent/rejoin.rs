@@ -25,6 +25,10 @@ const HISTORY: &str = "select system_identifier, newest, (select min(substr(name
     bytes_per_wal_segment, pg_read_file('pg_wal/' || left(newest, 8) || '.history', 0, 1048576, true) \
     from pg_control_system(), pg_control_init(), pg_walfile_name(pg_current_wal_lsn()) newest";
 
+/// Queries the primary's oldest WAL segment. It is empty if there is a `restore_command`, which a rewind copies.
+const OLDEST_WITHOUT_ARCHIVE: &str = "select min(substr(name, 9)) from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$' \
+    and current_setting('restore_command') = ''";
+
 const TABLESPACES: &str =
     "select location from pg_tablespace, pg_tablespace_location(oid) location where location like '/%'";
 
@@ -204,6 +208,7 @@ impl DataDir {
                 return self.copy(upstream).await;
             }
         };
+        let fork = diverged::divergence_point(&dry_run_log);
         if !dry_run_log.contains("no rewind required") {
             if !diverged::report(self, &dry_run_log, heartbeat.trim(), expected.is_loss_ruled_out).await? {
                 tracing::warn!("cannot determine this member's divergent writes from its WAL: keeping all its data");
@@ -212,13 +217,29 @@ impl DataDir {
             // An interrupted rewind leaves the data unusable, and the next start must then take a new copy.
             self.mark(RejoinAction::Copy)?;
             run(&mut rewind()).await?;
-        } else if !shares_history(&self.control().await?, diverged::divergence_point(&dry_run_log)) {
+            if self.is_wal_gone(upstream, fork).await? {
+                tracing::warn!("the primary no longer has the WAL that this member needs after its rewind");
+                return self.copy(upstream).await;
+            }
+        } else if !shares_history(&self.control().await?, fork) {
             tracing::warn!(
                 "this member's data is an old copy of a primary, and has WAL of its own: keeping all its data"
             );
             return self.copy(upstream).await;
         }
         self.clear_markers()
+    }
+
+    /// Whether the primary has removed the WAL at `fork`, and no archive can supply it.
+    ///
+    /// A rewound member accepts no connection until it has replayed that WAL, so [`Self::compare`] cannot find this out.
+    /// The primary may remove WAL during the rewind, which is why this is asked afterwards.
+    async fn is_wal_gone(&self, upstream: &Upstream, fork: Option<WalPosition>) -> io::Result<bool> {
+        let segment_size = self.control().await?.segment_size;
+        let needed_segment = fork.and_then(|fork| diverged::segment(fork.lsn, segment_size));
+        let needed_segment = needed_segment.ok_or_else(|| Error::other("the divergence point is unknown"))?;
+        let response = self.query_primary(upstream, &[OLDEST_WITHOUT_ARCHIVE]).await?;
+        Ok(needed_segment.as_str() < response.trim())
     }
 
     /// Completes crash recovery, which `pg_rewind` requires.

@@ -60,6 +60,34 @@ async fn leave_standby_behind(test: &mut FaultTest, segments: usize) -> Result<(
     Ok(owner.batch_execute("checkpoint").await?)
 }
 
+/// A rewind succeeds without that WAL, but the standby then waits for it and never accepts a connection.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn former_primary_is_copied_if_the_wal_after_its_fork_is_gone() -> Result<()> {
+    const NEWEST_SEGMENT: &str = "select substr(pg_walfile_name(pg_current_wal_lsn()), 9)";
+    const OLDEST_SEGMENT: &str = "select min(substr(name, 9)) from pg_ls_waldir() where name ~ '^[0-9A-F]{24}$'";
+    let spec = TestDatabaseSpec { settings: &["wal_keep_size = 0"], ..TestDatabaseSpec::default() };
+    FaultTest::run(spec, async |test| {
+        test.old().kill(ALL_PROCESSES).await;
+        let successor = test.fails_over().await?;
+        let owner = test.db.members[successor].superuser().await?;
+        let after_fork: String = owner.query_one(NEWEST_SEGMENT, &[]).await?.get(0);
+        until("the new primary removes its first WAL", TIMEOUT, || async {
+            owner.batch_execute("select pg_switch_wal()").await?;
+            owner.batch_execute("checkpoint").await?;
+            let oldest: String = owner.query_one(OLDEST_SEGMENT, &[]).await?.get(0);
+            ensure!(oldest > after_fork, "it still has {oldest}");
+            Ok(())
+        })
+        .await?;
+
+        test.recover("a long absence").await?;
+        let returned = test.db.members[0].superuser().await?;
+        ensure!(returned.query_one("select pg_is_in_recovery()", &[]).await?.get::<_, bool>(0), "pg-a is no standby");
+        Ok(())
+    })
+    .await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slot_keeps_wal_up_to_its_limit_and_tablespaces_are_copied_again() -> Result<()> {
     FaultTest::run(pair(0, &["wal_keep_size = 0"]), async |test| {
