@@ -463,6 +463,9 @@ async fn errors_in_one_region_are_not_said_to_be_everywhere() -> Result<()> {
     scene.measure(AWS, 90);
     scene.measure(GCP, 0);
     assert!(scene.only_problem().cause.starts_with("Requests to shop fail in aws/eu,"));
+    assert_eq!(scene.only_problem().origin, None);
+    scene.failing[0].figures.failed_by_backends = 45;
+    assert_eq!(scene.only_problem().origin, Some(tidegate_api::Origin::Application));
     Ok(())
 }
 

@@ -173,7 +173,7 @@ pub(super) fn add_failing_everywhere(board: &mut Board, inputs: &Inputs<'_>, sit
             let now = inputs.now.mono;
             let diagnosis = Diagnosis::of(inputs.model, &down, &regions, symptom.since.unwrap_or(now), now);
             symptom = symptom.origin(diagnosis.origin_within_region());
-        } else if requests_fail && errors_come_from_backends(inputs, *service) {
+        } else if requests_fail && errors_are_its_own(inputs, *service) {
             symptom = symptom.origin(Origin::Application);
         }
         board.add(with_recent_change(symptom, inputs));
@@ -181,11 +181,15 @@ pub(super) fn add_failing_everywhere(board: &mut Board, inputs: &Inputs<'_>, sit
 }
 
 /// Whether a service's errors are shown to be its own, and not those of a proxy that cannot reach it.
-fn errors_come_from_backends(inputs: &Inputs<'_>, service: ServiceIx) -> bool {
+fn errors_are_its_own(inputs: &Inputs<'_>, service: ServiceIx) -> bool {
+    backends_sent_most_errors(inputs, service)
+        || (fails_for_several_groups(inputs, service) && !has_unreached_backends(inputs))
+}
+
+fn backends_sent_most_errors(inputs: &Inputs<'_>, service: ServiceIx) -> bool {
     let name = inputs.service_name(service);
-    let figures = inputs.failing.iter().find(|line| line.name == name).map(|line| &line.figures);
-    let are_mostly_responses = figures.is_some_and(|figures| figures.failed_by_backends > figures.failed / 2);
-    are_mostly_responses || (fails_for_several_groups(inputs, service) && !has_unreached_backends(inputs))
+    let line = inputs.failing.iter().find(|line| line.name == name);
+    line.is_some_and(|line| line.figures.failed_by_backends > line.figures.failed / 2)
 }
 
 /// Load reports count a failed connection like an error from the backend. So errors that only one client group sees may
@@ -355,9 +359,15 @@ fn unexplained_errors(inputs: &Inputs<'_>, service: ServiceIx, by_region: &Sites
     let with_errors = by_region.iter().filter(|(_, site)| site.has_errors());
     let regions: Vec<String> = with_errors.map(|(region, _)| inputs.region_name(*region)).collect();
     let location = if regions.is_empty() { String::new() } else { format!(" in {}", abridged(&regions, ", ")) };
+    let (origin, explanation) = if backends_sent_most_errors(inputs, service) {
+        (Some(Origin::Application), "its backends send the errors")
+    } else {
+        (None, "the cause is not known")
+    };
     application_fault(inputs, service, by_region)
         .title(format!("Requests to {name} fail"))
-        .cause(format!("Requests to {name} fail{location}, and the cause is not known."))
+        .cause(format!("Requests to {name} fail{location}, and {explanation}."))
+        .origin(origin)
         .next_step(
             format!("Check the logs and the latest release of {name}."),
             format!("tidegate explain service {name}"),

@@ -4,7 +4,7 @@ use super::*;
 use tidegate_api::Origin;
 use tidegate_conditions::status;
 use tidegate_domain::ProbeFailure::{NoConnection, Refused, Status};
-use tidegate_domain::RolloutStage;
+use tidegate_domain::{PathFailure, PathFrom, RolloutStage};
 use tidegate_store::record::Rollout;
 
 #[tokio::test]
@@ -31,6 +31,35 @@ async fn endpoints_that_work_from_inside_point_to_the_network() -> Result<()> {
     scene.lose_aws()?;
     scene.report(0, None);
     assert_eq!(scene.only_problem().origin, Some(Origin::Network));
+    Ok(())
+}
+
+#[tokio::test]
+async fn region_that_has_just_returned_is_no_fault_of_the_network() -> Result<()> {
+    let mut scene = Scene::of(three_clouds()?).await?;
+    scene.report(0, None);
+    scene.report(1, None);
+    scene.report(2, Some(NoConnection));
+    let now = scene.now.mono;
+    let state = Arc::make_mut(&mut scene.model.state);
+    state.endpoints.iter_mut().for_each(|endpoint| endpoint.health = Health::Healthy);
+    state.paths = vec![PathFailure {
+        from: PathFrom::Provider(ProviderIx(2)),
+        to: AWS,
+        service: None,
+        since: clock::earlier(now, AGE),
+        healthy_since: None,
+        recoveries: 0,
+        failing: 1,
+        near: 1,
+        healthy: 2,
+        elsewhere: 2,
+    }];
+    for (healthy_for, origin) in [(Millis(500), None), (AGE, Some(Origin::Network))] {
+        let returned = (Health::Healthy, clock::earlier(now, healthy_for));
+        Arc::make_mut(&mut scene.model.state).regions = vec![returned; PROVIDERS.len()];
+        assert_eq!(scene.only_problem().origin, origin, "healthy for {healthy_for}");
+    }
     Ok(())
 }
 
