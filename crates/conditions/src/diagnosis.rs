@@ -8,13 +8,17 @@ use tidegate_api::Origin;
 use tidegate_api::render::readiness::abridged;
 use tidegate_controller::Model;
 use tidegate_domain::{
-    EndpointIx, Fleet, Millis, Mono, ProbeFailure, RegionIx, ServiceIx, Subject, TargetState, VantageReport,
+    EndpointIx, Fleet, Health, Millis, Mono, ProbeFailure, RegionIx, ServiceIx, Subject, TargetState, VantageReport,
 };
 
 /// A prober that fell silent this long before a failure was noticed did not die with the endpoints.
 const UNRELATED_SILENCE: Millis = Millis(30_000);
 /// A report that arrives sooner after a failure was noticed may have been sent before it.
 const IN_FLIGHT: Millis = Millis(500);
+
+/// Probers notice a region's return one after another, and one endpoint at a time. For this long, what still fails says
+/// nothing about the network or the application.
+const RETURN_TIME: Millis = Millis(4_000);
 
 /// The probers in the regions of the failing endpoints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +40,8 @@ pub(crate) struct Diagnosis {
     works_for_others: bool,
     /// Probes pass again, and the verdict has yet to follow.
     pub(crate) is_recovering: bool,
+    /// One of the regions has just become healthy.
+    has_just_returned: bool,
     pub(crate) services: BTreeSet<ServiceIx>,
 }
 
@@ -79,11 +85,15 @@ impl Diagnosis {
             }
         }
         let concerned = endpoints.iter().filter(|endpoint| failing.is_empty() || failing.contains(endpoint));
+        let mut region_verdicts = regions.iter().filter_map(|region| model.state.regions.get(region.at()));
+        let has_just_returned =
+            region_verdicts.any(|(health, changed)| *health == Health::Healthy && now.since(*changed) < RETURN_TIME);
         Self {
             failure: counts.into_iter().max_by_key(|(_, count)| *count).map(|(failure, _)| failure),
             local_probers,
             works_for_others: !failing.is_empty() && failing.is_subset(&working),
             is_recovering: failing.is_empty() && !working.is_empty(),
+            has_just_returned,
             services: concerned.map(|endpoint| fleet.endpoints[endpoint.at()].service).collect(),
         }
     }
@@ -92,7 +102,7 @@ impl Diagnosis {
     pub(crate) fn origin(&self) -> Option<Origin> {
         use ProbeFailure::{NoAnswer, NoConnection, NotServing, Protocol, Refused, Status, Tls, Unreachable};
         match (self.failure, self.local_probers) {
-            _ if self.is_recovering => None,
+            _ if self.is_recovering || self.has_just_returned => None,
             // A load balancer may answer for a cloud that has died behind it.
             (Some(Status(_) | NotServing | Tls), LocalProbers::Silent) => None,
             (Some(Status(502..=504)), LocalProbers::None | LocalProbers::Awaited) => None,

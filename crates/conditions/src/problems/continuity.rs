@@ -6,7 +6,7 @@ use tidegate_domain::{Millis, Mono};
 
 /// A diagnosis is replaced once it has not been confirmed for this long. The parts of a cloud do not return in the same
 /// instant, and a prober that is back before the endpoints would otherwise put the blame on the application.
-pub(super) const DIAGNOSIS_HOLD: Millis = Millis(4_000);
+const DIAGNOSIS_HOLD: Millis = Millis(4_000);
 
 #[derive(Debug)]
 struct Earlier {

@@ -2,7 +2,6 @@
 
 use super::board::Board;
 use super::changes::with_recent_change;
-use super::continuity::DIAGNOSIS_HOLD;
 use super::inputs::Inputs;
 use super::symptom::{Symptom, Tag};
 use crate::diagnosis::{Diagnosis, LocalProbers, local_probers, regions_of};
@@ -333,7 +332,7 @@ pub(super) fn add_paths(board: &mut Board, inputs: &Inputs<'_>) {
         let diagnosis = diagnoses
             .entry(path.to)
             .or_insert_with(|| Diagnosis::of_regions(inputs.model, &[path.to], path.since, inputs.now.mono));
-        let origin = if has_just_returned(inputs, path.to) { None } else { diagnosis.origin_within_region() };
+        let origin = diagnosis.origin_within_region();
         let title = if origin == Some(Origin::Network) {
             format!("{region} cannot be reached from everywhere")
         } else {
@@ -358,12 +357,6 @@ pub(super) fn add_paths(board: &mut Board, inputs: &Inputs<'_>) {
         }
         board.add(symptom);
     }
-}
-
-/// Probers notice a region's return one after another. Until all have, it looks like a fault of the network.
-fn has_just_returned(inputs: &Inputs<'_>, region: RegionIx) -> bool {
-    let Some((health, changed)) = inputs.model.state.regions.get(region.at()) else { return false };
-    *health == Health::Healthy && inputs.now.mono.since(*changed) < DIAGNOSIS_HOLD
 }
 
 /// Adds the public edges that are not healthy, and the DNS servers that lack the committed plan.
