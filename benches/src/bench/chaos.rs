@@ -23,10 +23,8 @@
 //! A failed round prints its seed and actions, and keeps its logs. `--engine mysql --seed N --duration 0s` plays the
 //! same actions again, although the processes' timing differs.
 //!
-//! The recorded runs played 125 actions against MySQL, and 350 against PostgreSQL.
-//!
-//! Each engine gets 30 minutes. MySQL wrote 92,456 rows from seed 2853272938, with 3,207 in accepted losses, and
-//! PostgreSQL 51,145 from seed 2611091691, with 450.
+//! Each engine gets 30 minutes. From seed 7000, MySQL wrote 124,120 rows in 172 actions, with 11,438 in accepted losses,
+//! and PostgreSQL 85,846 in 308 actions, with 341.
 //!
 //! Each `--kind` then gets 30 minutes, with store outages and restarts: `async-pair`, `async-trio`, `slow-link`
 //! (archiving at 25 Mbit/s) and `external`. `loss-understated` counts promotions that lost more than was stated, or

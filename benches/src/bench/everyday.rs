@@ -1,19 +1,21 @@
 //! `bench everyday`: plays a round of seeded episodes through Tidegate and HAProxy.
 //!
-//! With seed 4000 and an optimised build of 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An
-//! episode with two events counts for both. None had a bad configuration, which the canary would undo.
+//! With seed 7000 and an optimised build of 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An
+//! episode with two events counts for both. Rounds without a bad configuration gain much less.
 //!
 //! | Failed requests in episodes with | Episodes | HAProxy | `edge-proxy` | Envoy |
 //! |---|---|---|---|---|
-//! | A blip in every cloud | 3 | 810 | 810 | 808 |
-//! | A dependency that fails everywhere | 2 | 602 | 601 | 600 |
-//! | An expired certificate | 2 | 298 | 180 | 200 |
-//! | An edge that reaches no backend | 2 | 228 | 227 | 227 |
-//! | A blip in one cloud | 5 | 217 | 17 | 15 |
-//! | A restart of the proxy | 2 | 186 | 185 | 189 |
+//! | A dependency that fails everywhere | 5 | 8,134 | 8,120 | 8,117 |
+//! | A bad configuration | 4 | 4,081 | 174 | 386 |
+//! | A dead edge | 3 | 446 | 430 | 430 |
+//! | A blip in every cloud | 3 | 258 | 258 | 258 |
+//! | An expired certificate | 1 | 13 | 22 | 22 |
 //!
-//! Two kinds of cause go unnamed. A proxy that is gone for seconds looks like one that reconnects. Errors that a fleet's
-//! only client group sees in every region may come from that group's network, so their problem has no origin.
+//! In the last of these, seed 7027, Tidegate left the expired certificate for a reserve that broke seconds later. The
+//! baseline checks no certificate, so it stayed, and the certificate was renewed first.
+//!
+//! Two kinds of cause go unnamed. A proxy that is gone for seconds looks like one that reconnects. A bad configuration
+//! is not blamed if another event ends its canary before that is judged.
 //!
 //! Every fourth seed has a DNS name, and faults of edges, certificates and DNS servers. Its baseline is gdnsd, which
 //! checks the application's page through each HAProxy, without TLS. All sides' cached answers expire together. A side

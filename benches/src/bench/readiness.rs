@@ -5,8 +5,8 @@
 //! `noticed` covers servers, etcd, probers and DNS servers, `noticed.clusters` standby clusters, and `noticed.other`
 //! the rest.
 //!
-//! With an optimised 0.3.0 on an EPYC, 35 of the 42 cases broke a prerequisite, `noticed.other` was 21.2 s, and none of
-//! a drill's 806 requests failed. A year's report took 13.3 times a month's time, and 1.04 times its memory.
+//! With an optimised 0.4.0 on an EPYC, 35 of the 42 cases broke a prerequisite, `noticed.other` was 20.8 s, and none of
+//! a drill's 806 requests failed. A year's report took 11.7 times a month's time, and 1.06 times its memory.
 
 use super::entry::{self, DRILL_LOCKOUT, Tally, WAY_IN};
 use super::{BenchOptions, BenchRunner, host_info, load_average, row};
