@@ -1,3 +1,5 @@
+//! Tests of responses that end, break off, hang or pause.
+
 use super::{READ_MAX, check};
 use crate::probe::ProbeRequest;
 use crate::probe::tests::ended;
