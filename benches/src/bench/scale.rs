@@ -14,7 +14,9 @@
 //! By `perf`, no function takes 7% of the server's time while providers fail and return. The planner takes 18%, health
 //! verdicts 16%, allocating and copying 13%, the kernel 11%, and hashing 4%.
 //!
-//! Most of the journal's bytes are the results that the first sweep has added since the previous decision.
+//! Most of the journal's bytes are the results that the first sweep has added since the previous decision. With
+//! `--only journal-bytes --runs 40`, a loss in the small fleet writes 4.3 to 9.9 kB at first, and 1.7 to 2.0 kB from the
+//! 24th on. The large fleet's sweep is ten times as long, and its losses still write 7.6 kB or more at the end.
 //!
 //! Each outage prints the times of its verdict, decision and acknowledgements. Afterwards, requests without retries
 //! check that both proxies avoid what died. `--only ROW` selects rows, `--runs N` sets the number of outages,
