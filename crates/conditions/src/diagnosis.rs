@@ -40,7 +40,7 @@ pub(crate) struct Diagnosis {
     works_for_others: bool,
     /// Probes pass again, and the verdict has yet to follow.
     pub(crate) is_recovering: bool,
-    /// One of the regions has just become healthy.
+    /// One of the endpoints or regions has just become healthy.
     has_just_returned: bool,
     pub(crate) services: BTreeSet<ServiceIx>,
 }
@@ -85,15 +85,12 @@ impl Diagnosis {
             }
         }
         let concerned = endpoints.iter().filter(|endpoint| failing.is_empty() || failing.contains(endpoint));
-        let mut region_verdicts = regions.iter().filter_map(|region| model.state.regions.get(region.at()));
-        let has_just_returned =
-            region_verdicts.any(|(health, changed)| *health == Health::Healthy && now.since(*changed) < RETURN_TIME);
         Self {
             failure: counts.into_iter().max_by_key(|(_, count)| *count).map(|(failure, _)| failure),
             local_probers,
             works_for_others: !failing.is_empty() && failing.is_subset(&working),
             is_recovering: failing.is_empty() && !working.is_empty(),
-            has_just_returned,
+            has_just_returned: has_just_returned(model, endpoints, regions, now),
             services: concerned.map(|endpoint| fleet.endpoints[endpoint.at()].service).collect(),
         }
     }
@@ -164,6 +161,15 @@ impl Diagnosis {
     pub(crate) fn describe(&self, fleet: &Fleet, location: &str) -> String {
         format!("{}{}. {}", self.observation(fleet, location), self.how(), self.conclusion())
     }
+}
+
+/// A region's first endpoint is healthy a moment before the region is.
+fn has_just_returned(model: &Model, endpoints: &[EndpointIx], regions: &[RegionIx], now: Mono) -> bool {
+    let is_new = |health: Health, since: Mono| health == Health::Healthy && now.since(since) < RETURN_TIME;
+    let mut of_regions = regions.iter().filter_map(|region| model.state.regions.get(region.at()));
+    let mut of_endpoints = endpoints.iter().filter_map(|endpoint| model.state.endpoints.get(endpoint.at()));
+    of_regions.any(|(health, since)| is_new(*health, *since))
+        || of_endpoints.any(|endpoint| is_new(endpoint.health, endpoint.since))
 }
 
 pub(crate) fn local_probers(model: &Model, regions: &[RegionIx], since: Mono, now: Mono) -> LocalProbers {

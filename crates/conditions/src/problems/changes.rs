@@ -45,7 +45,7 @@ pub(super) fn add_rollback(board: &mut Board, inputs: &Inputs<'_>) {
     let history = "tidegate config history";
     let symptom = match stages::event_of(&rollout.why) {
         Some(CanaryEvent::Overtaken | CanaryEvent::Orphaned) => {
-            symptom.next_step("The change was not at fault. Apply it again once the fleet is stable.", history)
+            symptom.next_step("Its trial was interrupted. Apply it again once the fleet is stable.", history)
         }
         // The change may have harmed the proxy, or the proxy may have had trouble of its own.
         Some(CanaryEvent::Left | CanaryEvent::Silent) => {

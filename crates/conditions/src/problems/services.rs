@@ -255,8 +255,11 @@ pub(super) fn add_failing_sites(board: &mut Board, inputs: &Inputs<'_>, sites: &
             Health::Degraded => ("fails some requests", "gray"),
             Health::Healthy | Health::Unknown => continue,
         };
-        let symptom = site_symptom(inputs, failure.service, failure.region, state, runbook);
-        board.add(symptom.since(failure.since).explains([Tag::runbook("gray")]));
+        let mut symptom = site_symptom(inputs, failure.service, failure.region, state, runbook).since(failure.since);
+        if backends_sent_most_errors(inputs, failure.service) {
+            symptom = with_recent_change(symptom.origin(Origin::Application), inputs);
+        }
+        board.add(symptom.explains([Tag::runbook("gray")]));
     }
 }
 

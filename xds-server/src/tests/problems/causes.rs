@@ -4,7 +4,7 @@ use super::*;
 use tidegate_api::Origin;
 use tidegate_conditions::status;
 use tidegate_domain::ProbeFailure::{NoConnection, Refused, Status};
-use tidegate_domain::{PathFailure, PathFrom, RolloutStage};
+use tidegate_domain::{PassiveFailure, PathFailure, PathFrom, RolloutStage};
 use tidegate_store::record::Rollout;
 
 #[tokio::test]
@@ -60,6 +60,8 @@ async fn region_that_has_just_returned_is_no_fault_of_the_network() -> Result<()
         Arc::make_mut(&mut scene.model.state).regions = vec![returned; PROVIDERS.len()];
         assert_eq!(scene.only_problem().origin, origin, "healthy for {healthy_for}");
     }
+    Arc::make_mut(&mut scene.model.state).endpoints[0].since = now;
+    assert_eq!(scene.only_problem().origin, None, "an endpoint returns before its region");
     Ok(())
 }
 
@@ -106,13 +108,39 @@ async fn errors_that_backends_sent_are_blamed_on_the_application() -> Result<()>
     Ok(())
 }
 
+/// `edge-proxy` limits retries, so it may try only one of the failing regions.
+#[tokio::test]
+async fn region_whose_backends_send_errors_keeps_the_origin() -> Result<()> {
+    let mut scene = Scene::of(three_clouds()?).await?;
+    scene.fail("shop", 100);
+    scene.measure(AWS, 100);
+    Arc::make_mut(&mut scene.model.state).passive_failures = vec![PassiveFailure {
+        service: SHOP,
+        region: AWS,
+        health: Health::Down,
+        since: scene.now.mono,
+        last_seen: scene.now.mono,
+        relapses: 0,
+        affected: 1,
+        edges: 1,
+        rate: Bps::FULL,
+        slowness: None,
+    }];
+    for (by_backends, origin) in [(0, None), (100, Some(Origin::Application))] {
+        scene.failing[0].figures.failed_by_backends = by_backends;
+        let problem = scene.only_problem();
+        assert_eq!((problem.title.as_str(), problem.origin), ("shop fails requests in aws/eu", origin));
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn rollback_blames_the_change_only_if_it_was_at_fault() -> Result<()> {
     let mut scene = Scene::of(three_clouds()?).await?;
     let reasons = [
         ("the edge refused it: the port is in use", Some(Origin::OwnChange), "Correct the change"),
-        ("another plan had to be published to all edges meanwhile: no weight moves", None, "The change was not"),
-        ("the server that started it stopped, or is no longer the leader", None, "The change was not"),
+        ("another plan had to be published to all edges meanwhile: no weight moves", None, "Its trial was"),
+        ("the server that started it stopped, or is no longer the leader", None, "Its trial was"),
         ("the edge went away", None, "Check the proxy's log"),
     ];
     for (why, origin, next_step) in reasons {
