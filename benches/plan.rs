@@ -8,17 +8,17 @@
 //! The generated fleets have 30 regions, and unless they are marked as sampled, they probe all their endpoints, which a
 //! real fleet with 1,000 services does not.
 //!
-//! These are medians of 50 samples, from 0.3.0 on a 2.0 GHz Xeon, without the thin LTO that the command adds:
+//! These are medians of 50 samples, from 0.4.0 on an EPYC:
 //!
 //! | Fleet | Case | Target | Result |
 //! |---|---|---|---|
-//! | The example | Steady; provider down | 1 ms | 0.073 ms; 0.114 ms |
-//! | 133 services, 3,990 endpoints | One verdict changes; one price | | 2.37 ms; 2.26 ms |
-//! | 1,000 services, four splits each | Steady; provider down | 20 ms | **28.6 ms**; **65.4 ms** |
-//! | 100,000 endpoints, sampled | Steady; provider down | | 48.1 ms; 67.4 ms |
-//! | 10,000 services, one split each | Steady; provider down, with shedding | 100 ms; none | **141 ms**; 551 ms |
-//! | The same | One verdict changes; one price | | 168 ms; 185 ms |
-//! | 10,000 services, four splits each | Steady | | 374 ms |
+//! | The example | Steady; provider down | 1 ms | 0.024 ms; 0.037 ms |
+//! | 133 services, 3,990 endpoints | One verdict changes; one price | | 0.83 ms; 1.11 ms |
+//! | 1,000 services, four splits each | Steady; provider down | 20 ms | 14.1 ms; **21.8 ms** |
+//! | 100,000 endpoints, sampled | Steady; provider down | | 18.8 ms; 29.1 ms |
+//! | 10,000 services, one split each | Steady; provider down, with shedding | 100 ms; none | 63 ms; 266 ms |
+//! | The same | One verdict changes; one price | | 75 ms; 103 ms |
+//! | 10,000 services, four splits each | Steady | | 155 ms |
 
 #[path = "../tests/decisions/planner/support/mod.rs"]
 mod support;

@@ -9,6 +9,9 @@
 //! sessions: 7,200 to read the request, 12,700 to read the response and 5,100 to write it. The access log takes 4,600,
 //! and routing with the rate limit 4,000. No function of the edge takes 3% of the time by itself.
 //!
+//! In `tls`, both proxies spend 57% of their time in the kernel. OpenSSL takes 16% of nginx's, and functions of rustls and
+//! ring 5% of the edge's. So TLS has little left to give: the target needs a quarter less time outside the kernel.
+//!
 //! h2spec 2.2.1 is not part of the command. Of its 145 HTTP/2 conformance tests, `edge-proxy` passes 144, with and
 //! without TLS. It answers an invalid preface in HTTP/1.1 before it closes. Envoy 1.40 passes 134 and 133 on the same
 //! busy machine.
