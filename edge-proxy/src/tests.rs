@@ -198,6 +198,50 @@ fn ejected_share_moves_within_the_priority_before_spilling() {
     assert_eq!(cluster.localities.iter().flat_map(|p| &p.hosts).filter(|h| h.is_ejected()).count(), 0);
 }
 
+/// Two hosts are ejected, and three requests wait for the third, which usually responds in `response_ms`.
+fn waiting_for_the_last_host(response_ms: u64, standby: &[SocketAddr]) -> Cluster {
+    let main = xds::at("aws/eu-central-1", "DE", 10_000, &[address(10), address(11), address(12)]);
+    let ring = xds::TestLocality { priority: 1, ..xds::at("azure/westeurope", "NL", 10_000, standby) };
+    let cluster = build(&["DE", "NL"], &[main, ring]);
+    let silence = &cluster.localities[0].silence;
+    (0..100).for_each(|_| silence.answered(0, response_ms));
+    eject(&cluster, |port| port == 10 || port == 11);
+    for _ in 0..3 {
+        silence.begin(1);
+        cluster.localities[0].hosts[2].enter();
+    }
+    cluster
+}
+
+fn ejected_after_tick(cluster: &Cluster, now_ms: u64) -> usize {
+    cluster.tick(now_ms);
+    cluster.localities.iter().flat_map(|l| &l.hosts).filter(|host| host.is_ejected()).count()
+}
+
+#[test]
+fn ejections_are_short_while_the_remaining_host_hangs() {
+    let cluster = waiting_for_the_last_host(15, &[]);
+    assert_eq!(ejected_after_tick(&cluster, 400), 2);
+    assert_eq!(ejected_after_tick(&cluster, 600), 0);
+}
+
+#[test]
+fn ejections_for_timeouts_last_while_the_remaining_host_hangs() {
+    let cluster = waiting_for_the_last_host(15, &[address(20)]);
+    let rules = cluster.spec.ejection.clone().unwrap();
+    for _ in 0..3 {
+        cluster.localities[1].hosts[0].record(Outcome::NoResponse, &rules, 1);
+    }
+    assert_eq!(ejected_after_tick(&cluster, 3_000), 1);
+    assert!(cluster.localities[1].hosts[0].is_ejected());
+}
+
+#[test]
+fn ejections_last_if_the_service_is_usually_slow_or_has_a_standby() {
+    assert_eq!(ejected_after_tick(&waiting_for_the_last_host(5_000, &[]), 3_000), 2);
+    assert_eq!(ejected_after_tick(&waiting_for_the_last_host(15, &[address(20)]), 3_000), 2);
+}
+
 #[test]
 fn pick_fails_when_no_endpoint_is_permitted() {
     let cluster = build(&["DE"], &[xds::at("gcp/europe-west1", "BE", 10_000, &[address(1)])]);

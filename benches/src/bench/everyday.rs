@@ -18,8 +18,8 @@
 //!   The side whose edge recovers later loses up to a TTL more, as with seeds 7027 and 9011.
 //! - A blip in every cloud can leave most of a region's endpoints out of routing for `upAfter`, and overload the rest.
 //!   With seed 8022 that failed 585 requests against 399, which is just within the tolerance.
-//! - If one backend hangs while all others answer 503, the proxies end up sending it every request. With seed 11014,
-//!   requests then failed for 1 to 2.5 s longer, and no cause was named.
+//! - If one backend hangs while all others answer 503, Envoy ends up sending it every request. With seed 11014, requests
+//!   then failed for about 2 s longer.
 //!
 //! Some causes go unnamed: a proxy that stalls, a cloud that dies while every health check fails, and a bad
 //! configuration whose canary another event ends.

@@ -27,7 +27,7 @@ const TESTED_USER_AGENTS: [&str; 1] = ["envoy/1.40."];
 const NAMESPACE: &str = "envoy.lb";
 /// It is short because every host has it.
 const SERVING: &str = "s";
-/// Panic begins when no host is left. At Envoy's default of 50 it would use dead hosts while live ones remain.
+/// Panic begins when almost no host is left. At Envoy's default of 50 it would use dead hosts while live ones remain.
 const PANIC_PERCENT: f64 = 1.0;
 /// Envoy may draw the same host each time. With its default of two draws, a hung host of two keeps a quarter of the
 /// requests until they time out. Many more would keep a retry from finding any host but the idlest.

@@ -2,7 +2,8 @@
 //!
 //! Shares between localities are exact (see [`Sequence`]). Within a locality, the less loaded of two random endpoints
 //! wins. A retry prefers another provider (in the weights, then in the spill rings), then another endpoint, then any.
-//! If every permitted endpoint is ejected, all are tried, so that ejection cannot itself cause an outage.
+//! If every permitted endpoint is ejected, all are tried, so that ejection cannot itself cause an outage. For the same
+//! reason, ejections are short while the remaining endpoints hang.
 
 use super::error_budget::ErrorRetryBudget;
 use super::silence::SilenceDetector;
@@ -415,10 +416,23 @@ impl Cluster {
     /// Readmits hosts whose ejection has expired, and closes idle connections. Every cluster does this, because classes
     /// can share an ejection.
     pub(crate) fn tick(&self, now_ms: u64) {
+        let is_stuck = self.remaining_hosts_hang(now_ms);
         for host in self.localities.iter().flat_map(|l| &l.hosts) {
+            if is_stuck {
+                host.shorten_ejection();
+            }
             host.tick(now_ms);
             host.pool.close_idle(&self.spec, now_ms);
         }
+    }
+
+    /// A hung host is ejected only when its requests time out. If the others fail quickly meanwhile, it is the only one
+    /// left, and would keep every request after they have recovered.
+    fn remaining_hosts_hang(&self, now_ms: u64) -> bool {
+        let all = self.localities.iter().flat_map(|locality| locality.hosts.iter().map(move |host| (locality, host)));
+        let mut remaining = all.filter(|(_, host)| !host.is_ejected()).peekable();
+        remaining.peek().is_some()
+            && remaining.all(|(locality, host)| host.in_flight() > 0 && locality.silence.has_hung(now_ms))
     }
 
     /// The number of endpoints that may be used.

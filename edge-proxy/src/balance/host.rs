@@ -10,6 +10,9 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+/// The length of an ejection that is cut short.
+const SHORT_EJECTION_MS: u64 = 500;
+
 /// Result of an attempt, for outlier detection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
@@ -31,6 +34,8 @@ struct Failures {
     gateway: u32,
     /// Number of consecutive ejections.
     ejections: u32,
+    /// When the latest ejection began, if an error response caused it.
+    ejected_for_response_ms: Option<u64>,
     readmitted_ms: u64,
     /// Just readmitted: a single failure ejects it again.
     probation: bool,
@@ -91,6 +96,13 @@ impl Host {
         !was_ejected && (own || common)
     }
 
+    /// Cuts short an ejection for error responses. Trying such a host again is quick, while one that did not respond could
+    /// hold many requests until they time out.
+    pub(crate) fn shorten_ejection(&self) {
+        self.own.shorten_ejection();
+        self.common.shorten_ejection();
+    }
+
     /// Readmits the host once its ejection has expired.
     pub(crate) fn tick(&self, now_ms: u64) {
         self.own.tick(now_ms);
@@ -141,9 +153,17 @@ impl Health {
         let duration = rules.base.saturating_mul(failures.ejections).min(rules.max_duration);
         let until = now_ms.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
         self.ejected_until_ms.store(until.max(1), Ordering::Relaxed);
+        failures.ejected_for_response_ms = (outcome != Outcome::NoResponse).then_some(now_ms);
         failures.server = 0;
         failures.gateway = 0;
         true
+    }
+
+    fn shorten_ejection(&self) {
+        let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(began_ms) = failures.ejected_for_response_ms {
+            self.ejected_until_ms.fetch_min(began_ms.saturating_add(SHORT_EJECTION_MS), Ordering::Relaxed);
+        }
     }
 
     fn tick(&self, now_ms: u64) {

@@ -13,6 +13,7 @@ const WAITING_MIN: u32 = 3;
 const BASELINE_MULTIPLE: u64 = 8;
 const SILENCE_MS_MIN: u64 = 100;
 const SILENCE_MS_MAX: u64 = 1_000;
+const HUNG_MS_MIN: u64 = 500;
 
 #[derive(Debug, Default)]
 pub(crate) struct SilenceDetector {
@@ -45,11 +46,20 @@ impl SilenceDetector {
     }
 
     pub(crate) fn is_silent(&self, now_ms: u64) -> bool {
+        self.is_silent_within(SILENCE_MS_MIN, SILENCE_MS_MAX, now_ms)
+    }
+
+    /// Stricter than [`SilenceDetector::is_silent`], which is often true of a service that takes seconds to respond.
+    pub(crate) fn has_hung(&self, now_ms: u64) -> bool {
+        self.is_silent_within(HUNG_MS_MIN, u64::MAX, now_ms)
+    }
+
+    fn is_silent_within(&self, threshold_ms_min: u64, threshold_ms_max: u64, now_ms: u64) -> bool {
         if self.waiting.load(Ordering::Relaxed) < WAITING_MIN {
             return false;
         }
         let baseline_ms = self.baseline_us.load(Ordering::Relaxed) / 1_000;
-        let limit = (baseline_ms * BASELINE_MULTIPLE).clamp(SILENCE_MS_MIN, SILENCE_MS_MAX);
+        let limit = (baseline_ms * BASELINE_MULTIPLE).clamp(threshold_ms_min, threshold_ms_max);
         now_ms.saturating_sub(self.progress_ms.load(Ordering::Relaxed)) > limit
     }
 }
