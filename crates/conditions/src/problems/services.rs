@@ -12,9 +12,14 @@ use tidegate_api::problems::{AffectedService, Origin, ProblemSeverity, Reference
 use tidegate_api::render::readiness::abridged;
 use tidegate_api::render::sites::degraded_services;
 use tidegate_api::{FailingRequests, ItemKind};
-use tidegate_domain::{Bps, EndpointIx, Finding, Health, Mono, RegionIx, ServiceIx, Subject, TrafficStats, Verdict};
+use tidegate_domain::{
+    Alarm, Bps, EndpointIx, Finding, Health, Mono, ProblemKind, RegionIx, ServiceIx, Subject, TrafficStats, Verdict,
+};
 
 const SITE_RUNBOOK: &str = "lying-health-path";
+/// A load report counts a request when it begins and its error when it ends, so a total failure may show a little less.
+const TOTAL_FAILURE_BPS: u16 = 9_800;
+const TOTAL_FAILURE_REQUESTS_MIN: u64 = 20;
 const MOVES_ON_EVIDENCE: &str = "Tidegate moves traffic once one region is shown to fail while another works.";
 
 /// One service in one region.
@@ -326,7 +331,7 @@ fn site_symptom(inputs: &Inputs<'_>, service: ServiceIx, region: RegionIx, state
 pub(super) fn add_impact(board: &mut Board, inputs: &Inputs<'_>, sites: &Sites<'_>) {
     for (service, by_region) in &sites.by_service {
         let Some(&error_bps) = sites.error_bps.get(service) else { continue };
-        let tags = causes_of_errors(board, *service);
+        let tags = causes_of_errors(board, inputs, sites, *service);
         if !tags.iter().any(|tag| board.explains(tag)) {
             let symptom = with_load(unexplained_errors(inputs, *service, by_region), inputs, *service);
             board.add(with_recent_change(symptom, inputs));
@@ -343,16 +348,43 @@ pub(super) fn add_impact(board: &mut Board, inputs: &Inputs<'_>, sites: &Sites<'
         let Some(service) = inputs.model.fleet.service_named(&line.name) else { continue };
         // One failure among very many requests must not be shown as none.
         let error_bps = TrafficStats::rate(line.figures.requests, line.figures.failed).get().max(1);
-        let tags = causes_of_errors(board, service);
+        let tags = causes_of_errors(board, inputs, sites, service);
         board.add_recent_errors(&tags, &AffectedService { service: line.name.clone(), error_bps });
     }
 }
 
 /// The tags of the problems against which a service's errors count.
-fn causes_of_errors(board: &Board, service: ServiceIx) -> Vec<Tag> {
+fn causes_of_errors(board: &Board, inputs: &Inputs<'_>, sites: &Sites<'_>, service: ServiceIx) -> Vec<Tag> {
     let everywhere = Tag::FailsEverywhere(service);
     // A service that fails everywhere would fail without a lost cloud too.
-    if board.explains(&everywhere) { vec![everywhere] } else { vec![Tag::LacksPods(service), Tag::Disrupts(service)] }
+    if board.explains(&everywhere) {
+        return vec![everywhere];
+    }
+    // Too few pods still serve their share, so a shortage does not explain that none is served.
+    if backends_fail_everything(inputs, sites, service) && !has_pod_fault(inputs, service) {
+        return vec![Tag::Disrupts(service)];
+    }
+    vec![Tag::LacksPods(service), Tag::Disrupts(service)]
+}
+
+fn backends_fail_everything(inputs: &Inputs<'_>, sites: &Sites<'_>, service: ServiceIx) -> bool {
+    let Some(by_region) = sites.by_service.get(&service) else { return false };
+    let requests: u64 = by_region.values().map(|site| site.requests).sum();
+    let errors: u64 = by_region.values().map(|site| site.errors).sum();
+    requests >= TOTAL_FAILURE_REQUESTS_MIN
+        && TrafficStats::rate(requests.max(errors), errors).get() >= TOTAL_FAILURE_BPS
+        && backends_sent_most_errors(inputs, service)
+}
+
+/// Whether more is wrong with a service's pods than their number. A gateway in front of them may then send the errors.
+fn has_pod_fault(inputs: &Inputs<'_>, service: ServiceIx) -> bool {
+    let fleet = &inputs.model.fleet;
+    inputs.model.alarms.iter().any(|line| {
+        let Alarm::Workload { pool, problem } = &line.alarm else { return false };
+        let is_shortage = problem.kind == ProblemKind::Unplaced;
+        !is_shortage
+            && fleet.placement_of(*pool).classes.iter().any(|class| fleet.classes[class.at()].service == service)
+    })
 }
 
 /// Errors at the endpoints that clients are not seen to get, because they have just begun or because retries hide them.

@@ -125,6 +125,33 @@ async fn overloaded_service_is_not_blamed_on_a_release() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn lack_of_pods_does_not_explain_that_every_request_fails() -> Result<()> {
+    let mut scene = Scene::of(with_clusters()?).await?;
+    let pool = PoolIx(0);
+    let region = scene.model.fleet.cluster_of(pool).region;
+    let problem = PoolProblem { kind: ProblemKind::Unplaced, message: "too few pods are ready".to_owned() };
+    scene.raise(Alarm::Workload { pool, problem }, "too few pods are ready");
+    scene.fail("payroll", 100);
+    scene.failing[0].figures.failed_by_backends = 100;
+    scene.measure(region, 100);
+    let problems = scene.problems();
+    assert_eq!(problems[0].title, "Requests to payroll fail", "{problems:#?}");
+    assert_eq!(problems[0].origin, Some(Origin::Application));
+
+    scene.model.edge_measurements = Default::default();
+    scene.measure(region, 40);
+    assert!(scene.only_problem().title.contains("has too few pods"));
+
+    // Without a ready pod, the errors may come from a gateway.
+    scene.model.edge_measurements = Default::default();
+    scene.measure(region, 100);
+    let problem = PoolProblem { kind: ProblemKind::NoneReady, message: "no pod is ready".to_owned() };
+    scene.raise(Alarm::Workload { pool, problem }, "no pod is ready");
+    assert_eq!(scene.only_problem().origin, None);
+    Ok(())
+}
+
 /// `edge-proxy` limits retries, so it may try only one of the failing regions.
 #[tokio::test]
 async fn region_whose_backends_send_errors_keeps_the_origin() -> Result<()> {
