@@ -319,7 +319,8 @@ pub(crate) enum Verb {
     /// Pass or fail the running system, for scripts and after an installation. If the fleet has DNS names, also check
     /// where their hosts lead. During an incident, use `problems`.
     Check {
-        /// Retry until no check fails, for at most this long, such as `60s`. Warnings do not count.
+        /// Retry until no check fails, for at most this long, such as `60s`. Warnings do not count, but an
+        /// unverified failover plan gets up to 30 s.
         #[arg(long, value_name = "DURATION", value_parser = duration_ms)]
         wait: Option<u64>,
         #[command(flatten)]

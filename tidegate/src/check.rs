@@ -17,7 +17,7 @@ use crate::ui::{Paragraph, lines, print_paragraphs, show, state};
 use futures::StreamExt;
 use std::time::Duration;
 use tidegate_api::conditions::{EXTERNAL_DATABASE_CHECK, Kind};
-use tidegate_api::{CheckLine, Checks, Dns};
+use tidegate_api::{CheckLine, Checks, Dns, ItemKind, ItemState, Readiness};
 use tidegate_detector::lookup::Lookup;
 use tokio::time::Instant;
 
@@ -25,14 +25,24 @@ use tokio::time::Instant;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval after an attempt that sent DNS queries, which go to third-party servers.
 const DNS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Longer than the time for which the server reports a failed plan as unverified.
+const PLAN_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The number of hosts that are checked at a time.
 const CONCURRENT_HOSTS: usize = 4;
 
 pub(crate) async fn check(client: &Client, out: Output, wait_ms: Option<u64>, dns: &DnsCheck) -> Result<u8, Failure> {
     let deadline = wait_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
+    let mut first_passed: Option<Instant> = None;
     loop {
         let answer = client.get::<Checks>("/v1/checks").await;
         let is_last_attempt = deadline.is_none_or(|deadline| Instant::now() >= deadline);
+        if !is_last_attempt && answer.as_ref().is_ok_and(passes) {
+            let waited = first_passed.get_or_insert_with(Instant::now).elapsed();
+            if waited < PLAN_WAIT_MAX && has_unverified_plan(client).await {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                continue;
+            }
+        }
         let mut interval = CHECK_INTERVAL;
         match answer {
             Ok(mut checks) => {
@@ -60,6 +70,15 @@ pub(crate) async fn check(client: &Client, out: Output, wait_ms: Option<u64>, dn
         }
         tokio::time::sleep(interval).await;
     }
+}
+
+/// Just after an installation, no check fails although a cluster's agent may still be starting. A `plan` or `drain` that
+/// followed at once would find nowhere to go.
+async fn has_unverified_plan(client: &Client) -> bool {
+    // Servers of earlier releases may lack this route.
+    let Ok(readiness) = client.get::<Readiness>("/v1/readiness").await else { return false };
+    let mut items = readiness.losses.iter().flat_map(|loss| &loss.items);
+    items.any(|item| item.kind == ItemKind::Plan && matches!(item.state, ItemState::Unverified { .. }))
 }
 
 fn passes(checks: &Checks) -> bool {

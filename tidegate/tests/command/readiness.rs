@@ -3,6 +3,8 @@
 use crate::server::{json, start};
 use crate::{assert_exit, code, run_at, stdout, tidegate};
 use serde_json::{Value, json};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use tidegate_api::{CheckLine, Checks, ItemKind, LossReadiness, Protection, Readiness, ReadinessItem, VERSION, WhatIf};
 
 fn loss(location: &str, items: Vec<ReadinessItem>) -> LossReadiness {
@@ -100,6 +102,24 @@ fn status_without_a_leader_shows_an_alarm_and_no_term() {
     let shown = status(&json!({ "summary": "alarm", "term": 1, "driver": { "here": false, "name": "", "api": "" } }));
     assert!(shown.contains("alarms       no server leads") && !shown.contains("term 1"), "{shown}");
     assert!(shown.contains("unless the store has lost its quorum"), "{shown}");
+}
+
+#[test]
+fn check_waits_until_the_failover_plan_is_verified() {
+    let polls = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&polls);
+    let (server, _) = start(move |_, request| {
+        if !request.contains("/v1/readiness") {
+            return json(&Checks { api_version: VERSION.to_owned(), checks: Vec::new(), dns: None });
+        }
+        let plan = match counted.fetch_add(1, Ordering::Relaxed) {
+            0 | 1 => ReadinessItem::unverified(ItemKind::Plan, "failover plan", "shop has nowhere to go"),
+            _ => ReadinessItem::verified(ItemKind::Plan, "failover plan", "it serves all demand", 0),
+        };
+        json(&Readiness { api_version: VERSION.to_owned(), losses: vec![loss("aws", vec![plan, unverified()])] })
+    });
+    assert_eq!(code(&run_at(&server, "check --wait 5min")), 0);
+    assert_eq!(polls.load(Ordering::Relaxed), 3);
 }
 
 #[test]
