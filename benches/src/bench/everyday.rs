@@ -16,8 +16,6 @@
 //!
 //! - While both edges of a name are broken, it keeps users on the one that worked last, and the baseline on the first.
 //!   The side whose edge recovers later loses up to a TTL more, as with seeds 7027 and 9011.
-//! - A blip in every cloud can leave most of a region's endpoints out of routing for `upAfter`, and overload the rest.
-//!   With seed 8022 that failed 585 requests against 399, which is just within the tolerance.
 //! - If one backend hangs while all others answer 503, Envoy ends up sending it every request. With seed 11014, requests
 //!   then failed for about 2 s longer.
 //!

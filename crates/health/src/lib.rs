@@ -16,6 +16,7 @@
 
 pub mod actions;
 pub mod hold_down;
+pub mod shared_fault;
 
 mod aggregate;
 mod assessment;

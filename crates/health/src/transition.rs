@@ -10,7 +10,7 @@ pub const PRESUMED_HEALTHY: Mono = Mono(0);
 
 /// Sentinel for `EndpointHealth::healthy_since`: no quorum has voted on the endpoint since the server learned of it. The
 /// first quorum takes effect immediately, but there is no Healthy state yet that fewer votes could maintain.
-const NO_QUORUM_YET: Mono = Mono(1);
+pub(crate) const NO_QUORUM_YET: Mono = Mono(1);
 
 /// One recovery is forgotten for each period of this many times `up_after` in which the endpoint's verdict lets it serve.
 pub(crate) const STABLE_FACTOR: u64 = 16;
@@ -39,7 +39,7 @@ pub(crate) fn never_had_quorum(health: &EndpointHealth) -> bool {
     health.health == Health::Unknown && (is_unevaluated(health) || health.healthy_since == Some(NO_QUORUM_YET))
 }
 
-fn serves(health: &EndpointHealth) -> bool {
+pub(crate) fn serves(health: &EndpointHealth) -> bool {
     matches!(health.health, Health::Healthy | Health::Degraded)
 }
 

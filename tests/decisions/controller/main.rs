@@ -14,6 +14,7 @@ mod findings;
 mod limited_drains;
 mod modes;
 mod random;
+mod recovery;
 mod rollout;
 mod stalls;
 mod world;

@@ -10,6 +10,7 @@ use crate::reconcile::transaction::CycleOutcome;
 use crate::state::change::StateChange;
 use crate::state::current::ActiveConfig;
 use tidegate_domain::{Alarm, CycleInput, CycleOutput};
+use tidegate_planner::health::shared_fault;
 
 impl Controller {
     /// Runs one cycle with the change applied and writes the result.
@@ -136,7 +137,9 @@ impl Controller {
         // Events name the first decision that can reflect them: the one just persisted, or else the next.
         let in_flight = self.committer.pending.as_ref().is_some_and(|p| p.decision.is_some());
         let decision = self.decisions.decision_id + 1 + u64::from(in_flight);
-        self.schedule.wake = output.wake;
+        let has_delays_to_end =
+            self.current.fleet().is_some_and(|fleet| shared_fault::has_delays_to_end(fleet, &output.state, now.mono));
+        self.schedule.wake = if has_delays_to_end { Some(now.mono) } else { output.wake };
         self.findings.adopt(output, &mut self.current, &self.observed.reports.onsets, decision, &mut self.out, now);
     }
 }

@@ -9,6 +9,7 @@ use crate::storage::drill_end::EndCause;
 use crate::storage::journal::Journal;
 use std::sync::Arc;
 use tidegate_domain::{CycleInput, Intents, Observations, Scope};
+use tidegate_planner::health::shared_fault;
 
 /// The state that a cycle or a request reads.
 #[derive(Debug, Clone, Copy)]
@@ -56,7 +57,7 @@ impl Context<'_> {
     /// The planner's input with `change` applied, and the configuration that it uses.
     pub(crate) fn cycle_input(&self, old: &ActiveConfig, change: &StateChange, now: Now) -> (CycleInput, ActiveConfig) {
         let mut view = self.whole_view(change.intents.as_ref().unwrap_or(&self.current.intents), now);
-        let (live, state) = match &change.config_change {
+        let (live, mut state) = match &change.config_change {
             None => (old.clone(), (*self.current.state).clone()),
             Some(ConfigSwitch { live: new, .. }) => {
                 // Until the change is durable, reports still arrive under the current fleet.
@@ -75,6 +76,7 @@ impl Context<'_> {
                 (new.clone(), tidegate_planner::remap_state(&old.fleet, &self.current.state, &new.fleet))
             }
         };
+        shared_fault::end_delays(&live.fleet, &mut state, now.mono);
         view.entries.aborted_drill = self.aborted_drill(change, now);
         if let Some(cell) = change.cell.as_ref().or(self.current.cell.as_ref()) {
             self.observed.cells.restrict(&mut view, &live.fleet, cell, state.plan.as_ref());
