@@ -25,21 +25,27 @@ use tokio::time::Instant;
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval after an attempt that sent DNS queries, which go to third-party servers.
 const DNS_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Longer than the time for which the server reports a failed plan as unverified.
+/// A plan stays unverified for as long as an agent is missing, and that alone does not fail the check.
 const PLAN_WAIT_MAX: Duration = Duration::from_secs(30);
+/// Each attempt may make the server plan every loss.
+const PLAN_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of hosts that are checked at a time.
 const CONCURRENT_HOSTS: usize = 4;
 
 pub(crate) async fn check(client: &Client, out: Output, wait_ms: Option<u64>, dns: &DnsCheck) -> Result<u8, Failure> {
     let deadline = wait_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
-    let mut first_passed: Option<Instant> = None;
+    let mut plan_deadline: Option<Instant> = None;
     loop {
         let answer = client.get::<Checks>("/v1/checks").await;
         let is_last_attempt = deadline.is_none_or(|deadline| Instant::now() >= deadline);
-        if !is_last_attempt && answer.as_ref().is_ok_and(passes) {
-            let waited = first_passed.get_or_insert_with(Instant::now).elapsed();
-            if waited < PLAN_WAIT_MAX && has_unverified_plan(client).await {
-                tokio::time::sleep(CHECK_INTERVAL).await;
+        if let Some(deadline) = deadline
+            && answer.as_ref().is_ok_and(passes)
+        {
+            // Half of the time is left for retries of the checks that follow.
+            let now = Instant::now();
+            let until = *plan_deadline.get_or_insert(now + PLAN_WAIT_MAX.min((deadline - now) / 2));
+            if now < until && has_unverified_plan(client).await {
+                tokio::time::sleep_until(until.min(now + PLAN_INTERVAL)).await;
                 continue;
             }
         }

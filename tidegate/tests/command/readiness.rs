@@ -120,6 +120,9 @@ fn check_waits_until_the_failover_plan_is_verified() {
     });
     assert_eq!(code(&run_at(&server, "check --wait 5min")), 0);
     assert_eq!(polls.load(Ordering::Relaxed), 3);
+
+    polls.store(0, Ordering::Relaxed);
+    assert_eq!(code(&run_at(&server, "check --wait 200ms")), 0, "a plan that stays unverified fails nothing");
 }
 
 #[test]
