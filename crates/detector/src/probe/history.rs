@@ -1,7 +1,7 @@
 //! A target's recent results: its failure rate, and the streak length needed to call it failing.
 //!
-//! A timeout may be packet loss. It lengthens the required streak, but only explicit errors and refusals mark a target
-//! as intermittently failing.
+//! A timeout may be packet loss, or one hung pod among several. It lengthens the required streak, unless that consists of
+//! explicit errors and refusals. Only those mark a target as intermittently failing.
 
 /// Number of results that decide whether a target is intermittent.
 const WINDOW: u32 = 20;
@@ -72,12 +72,21 @@ impl History {
     /// The streak length that marks the target failing: `configured`, or more if the earlier failure rate makes such a
     /// streak likely. One earlier outage, or too few results, does not raise it.
     pub(crate) fn required_streak(&self, configured: u8) -> u32 {
+        self.required_streak_among(self.bits, configured)
+    }
+
+    /// Whether the latest explicit errors alone mark the target failing. Earlier timeouts make them no more likely.
+    pub(crate) fn has_streak_of_errors(&self, configured: u8) -> bool {
+        self.explicit.trailing_ones() >= self.required_streak_among(self.explicit, configured)
+    }
+
+    fn required_streak_among(&self, failures: u64, configured: u8) -> u32 {
         let configured = u32::from(configured);
-        let current_streak = self.bits.trailing_ones();
+        let current_streak = failures.trailing_ones();
         let mut required = configured;
         for length in [WINDOW, LONG_WINDOW] {
             // The results before the current streak give the rate at which this target usually fails.
-            let earlier = self.window(self.bits, current_streak, length);
+            let earlier = self.window(failures, current_streak, length);
             let was_one_outage = earlier.runs == 1 && earlier.failed >= configured;
             let has_failure_rate = earlier.failed > 0 && earlier.is_within_intermittent_rate();
             if has_failure_rate && !was_one_outage {

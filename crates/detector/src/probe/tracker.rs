@@ -228,7 +228,8 @@ impl TargetTracker {
     fn update_state(&mut self, outcome: Outcome, check: &HealthCheck) {
         let unhealthy_after = check.unhealthy_after.max(1);
         let healthy_after = check.healthy_after.max(1);
-        if u32::from(self.failed) >= self.history.required_streak(unhealthy_after) {
+        let has_failed_streak = u32::from(self.failed) >= self.history.required_streak(unhealthy_after);
+        if has_failed_streak || self.history.has_streak_of_errors(unhealthy_after) {
             self.state = TargetState::Failing;
             self.history.mark_failing();
             return;

@@ -175,10 +175,18 @@ fn timeouts_do_not_mark_target_intermittent() {
     assert!(target.all(&"-..-.-....".repeat(10)).iter().all(|s| *s == Ok), "one in three is lost");
     // Timeouts lengthen the required streak, so loss does not mark it failing, but a real outage is still detected.
     assert_eq!(target.all("--..----.....").last(), Some(&Ok));
-    assert!((5..=10).contains(&target.failures_until_failing()));
+    let timeouts_until_failing = target.all(&"-".repeat(10)).iter().take_while(|state| **state != Failing).count() + 1;
+    assert!((5..=10).contains(&timeouts_until_failing));
     // Timeouts on a clean target are an outage, not loss.
     let mut hung = Target::new(2);
     assert_eq!(hung.all("--"), [Ok, Failing]);
+}
+
+#[test]
+fn hung_pod_does_not_delay_detecting_that_all_pods_refuse() {
+    let mut target = Target::new(2);
+    target.all(&"-..".repeat(5));
+    assert_eq!(target.failures_until_failing(), 2);
 }
 
 #[test]
