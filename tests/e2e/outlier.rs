@@ -11,7 +11,8 @@ async fn failing_endpoint_is_removed_and_its_region_keeps_weight() -> Result<()>
     let testbed = Testbed::start().await?;
     let Some((_proxies, loads)) = testbed.proxies_under_load().await? else { return Ok(()) };
     let before = testbed.splits().await?;
-    until_true("every endpoint of the region serves", || testbed.one.iter().all(|b| b.count() >= 50)).await?;
+    // The server ignores errors for 5 s after an endpoint becomes healthy. Each gets about 100 requests a second.
+    until_true("every endpoint of the region serves", || testbed.one.iter().all(|b| b.count() >= 600)).await?;
     testbed.one[0].fail_requests();
     let began = Instant::now();
     until("the endpoint is detected and removed", TIMEOUT, || async {
