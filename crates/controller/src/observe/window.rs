@@ -27,6 +27,11 @@ const EDGES_MAX: usize = 20_000;
 /// Reports are requested every second. One that covers more than this is late, because the edge was stalled.
 const LATE: Millis = Millis(1_250);
 
+/// An endpoint's errors are current for this long, which is two reports.
+const CURRENT_ERRORS: Millis = Millis(2_000);
+/// After most requests to a site failed, the errors of its last endpoints to recover may be in the window for this long.
+const AFTERMATH: Millis = Millis(2 * TrafficStats::WINDOW.0);
+
 /// Selects the rows to sum.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RowSelector<'a> {
@@ -189,6 +194,8 @@ fn share_slowness(regions: &mut [(Site, GroupTraffic)]) {
 pub(crate) struct TrafficWindow {
     edges: BTreeMap<String, Edge>,
     baselines: LatencyBaselines,
+    /// When a report last showed that most requests to the site failed.
+    mostly_failed_at: BTreeMap<Site, Mono>,
 }
 
 impl TrafficWindow {
@@ -237,6 +244,9 @@ impl TrafficWindow {
             for (_, counts) in &mut endpoints {
                 *counts = counts.successes();
             }
+        }
+        for (site, _) in sites.iter().filter(|(_, counts)| counts.errors > counts.issued / 2) {
+            self.mostly_failed_at.insert(*site, now);
         }
         known.streaks.record(&sites, now);
         known.error_runs.record(&sites, now);
@@ -330,7 +340,7 @@ impl TrafficWindow {
             };
             let Some(OutlierSplit { rest, rows }) = self.split_outliers(site, &found, now) else { continue };
             outliers_left -= found.len();
-            outlier_rows.extend(rows);
+            outlier_rows.extend(self.without_recovered(site, rows, now));
             split_sites.insert(site, rest);
         }
         let mut replaced_sites = self.failing_run_traffic(&sums, now);
@@ -467,6 +477,27 @@ impl TrafficWindow {
             by_site.entry(site).or_default().insert(endpoint, totals);
         }
         by_site
+    }
+
+    /// After most of a site's requests failed, keeps only the rows of outliers that are slow or still have errors.
+    ///
+    /// The errors of a shared fault leave the window at different times. The endpoints that recovered last then stand out,
+    /// and must not be removed for that.
+    fn without_recovered(&self, site: Site, mut rows: Vec<EndpointTraffic>, now: Mono) -> Vec<EndpointTraffic> {
+        if self.mostly_failed_at.get(&site).is_none_or(|at| *at + AFTERMATH < now) {
+            return rows;
+        }
+        let has_current_errors = |endpoint: EndpointIx| {
+            let reports = self.edges.values().flat_map(|edge| &edge.reports);
+            let current = reports.filter(|report| now < report.at + CURRENT_ERRORS);
+            let mut counts = current.filter_map(|report| report.counts(RowSelector::Endpoint(site, endpoint)));
+            counts.any(|counts| counts.errors > 0)
+        };
+        let is_slow = |endpoint: EndpointIx| rows.iter().any(|row| row.endpoint == endpoint && row.traffic.slow > 0);
+        let mut endpoints: BTreeSet<EndpointIx> = rows.iter().map(|row| row.endpoint).collect();
+        endpoints.retain(|endpoint| is_slow(*endpoint) || has_current_errors(*endpoint));
+        rows.retain(|row| endpoints.contains(&row.endpoint));
+        rows
     }
 
     /// Splits a site's traffic into the outliers `found` and the rest.

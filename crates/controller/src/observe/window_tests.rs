@@ -264,6 +264,48 @@ fn failing_endpoint_is_an_outlier_and_excluded_from_its_site() {
     assert_eq!(measure(&[(6, 0, 1), (20, 9, 1), (6, 0, 1), (6, 0, 1)], fleet.revision).2, []);
 }
 
+/// The seconds in which the window reports an outlier. Two edges send each second's rows.
+fn seconds_with_outliers(seconds: &[[(u64, u64, u64); 4]]) -> Vec<u64> {
+    let (fleet, site, _) = site_of_four();
+    let mut window = TrafficWindow::default();
+    let mut with_outliers = Vec::new();
+    for (second, rows) in (0..).zip(seconds) {
+        let ms = second * 1_000;
+        for edge in ["a", "b"] {
+            record(&mut window, &fleet, &endpoint_report(&fleet, edge, site, rows), ms);
+        }
+        window.expire(at(ms));
+        if !window.traffic(at(ms)).1.is_empty() {
+            with_outliers.push(second);
+        }
+    }
+    with_outliers
+}
+
+#[test]
+fn endpoints_that_recover_last_from_shared_errors_are_no_outliers() {
+    let (good, bad) = ((25, 0, 1), (25, 25, 1));
+    let mut seconds = vec![[bad; 4], [bad; 4], [good, good, bad, bad]];
+    seconds.extend([[good; 4]; 12]);
+    assert_eq!(seconds_with_outliers(&seconds), Vec::<u64>::new());
+}
+
+#[test]
+fn endpoint_that_keeps_failing_after_shared_errors_becomes_an_outlier() {
+    let (good, bad) = ((25, 0, 1), (25, 25, 1));
+    let mut seconds = vec![[bad; 4]];
+    seconds.extend([[good, good, good, bad]; 12]);
+    assert_eq!(seconds_with_outliers(&seconds), [6, 7, 8, 9, 10, 11, 12]);
+}
+
+#[test]
+fn endpoint_that_failed_alone_stays_an_outlier_while_proxies_eject_it() {
+    let (good, ejected) = ((25, 0, 1), (0, 0, 1));
+    let mut seconds = vec![[good, good, good, (3, 3, 1)]];
+    seconds.extend([[good, good, good, ejected]; 5]);
+    assert_eq!(seconds_with_outliers(&seconds), [0, 1, 2, 3, 4, 5]);
+}
+
 #[test]
 fn slow_endpoint_is_an_outlier() {
     let (fleet, site, own) = site_of_four();
