@@ -194,7 +194,7 @@ fn share_slowness(regions: &mut [(Site, GroupTraffic)]) {
 pub(crate) struct TrafficWindow {
     edges: BTreeMap<String, Edge>,
     baselines: LatencyBaselines,
-    /// When a report last showed that most requests to the site failed.
+    /// When a report last showed that most requests to the site failed, at several endpoints.
     mostly_failed_at: BTreeMap<Site, Mono>,
 }
 
@@ -246,7 +246,12 @@ impl TrafficWindow {
             }
         }
         for (site, _) in sites.iter().filter(|(_, counts)| counts.errors > counts.issued / 2) {
-            self.mostly_failed_at.insert(*site, now);
+            // One bad endpoint can fail most of a quiet edge's requests, so a shared fault must show at several.
+            let first = endpoints.partition_point(|((other, _), _)| other < site);
+            let of_site = endpoints.iter().skip(first).take_while(|((other, _), _)| other == site);
+            if of_site.filter(|(_, counts)| counts.errors > 0).count() > 1 {
+                self.mostly_failed_at.insert(*site, now);
+            }
         }
         known.streaks.record(&sites, now);
         known.error_runs.record(&sites, now);

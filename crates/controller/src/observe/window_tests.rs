@@ -307,6 +307,14 @@ fn endpoint_that_failed_alone_stays_an_outlier_while_proxies_eject_it() {
 }
 
 #[test]
+fn endpoint_that_failed_most_of_a_quiet_second_alone_stays_an_outlier() {
+    let (good, idle) = ((25, 0, 1), (0, 0, 1));
+    let mut seconds = vec![[good, good, good, idle], [idle, idle, idle, (3, 3, 1)]];
+    seconds.extend([[good, good, good, idle]; 5]);
+    assert_eq!(seconds_with_outliers(&seconds), [1, 2, 3, 4, 5, 6]);
+}
+
+#[test]
 fn slow_endpoint_is_an_outlier() {
     let (fleet, site, own) = site_of_four();
     let mut window = TrafficWindow::default();
