@@ -97,6 +97,12 @@ async fn restart_of_the_server_is_not_blamed_on_the_proxy() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn page_that_breaks_during_a_canary_is_not_blamed_on_the_change() -> Result<()> {
+    let events = [event(EventKind::BlueGreen, 4, 10), event(EventKind::BrokenPage, 10, 12)];
+    play(FleetKind::TwoClouds, &events, |outcome| outcome.wrong_causes().is_empty()).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn surge_beyond_all_capacity_is_not_blamed_on_the_application() -> Result<()> {
     let events = vec![event(EventKind::Surge, 15, 20)];
     let episode = Episode { seed: 1, fleet: FleetKind::TwoClouds, backends: 1, rate: 110, events };

@@ -276,6 +276,7 @@ impl Controller {
             intents: Arc::new(self.current.intents.clone()),
             decision: self.decisions.last_decision.clone(),
             rollout: self.rollouts.newest.clone(),
+            is_rollback_confirmed: self.rollouts.is_rollback_confirmed(),
             rollouts: (self.rollouts.completed, self.rollouts.rolled_back),
             alarms: self.findings.alarms.clone(),
             gaps: Arc::clone(&live.gaps),

@@ -195,6 +195,27 @@ fn regression_rolls_back_immediately_and_counts_against_no_site() {
 }
 
 #[test]
+fn rollback_is_confirmed_only_if_its_errors_end_with_it() {
+    for do_errors_continue in [false, true] {
+        let mut w = settled();
+        let fleet = w.fleet();
+        let id = begin(&mut w, &repriced());
+        acknowledge(&mut w, id);
+        w.edges = false;
+        w.run(1_500);
+        w.feed(vec![failing_report(&fleet, 50)]);
+        w.run(3_500);
+        assert!(!w.model().is_rollback_confirmed, "no report has covered the time after the rollback");
+        for _ in 0..3 {
+            w.feed(vec![failing_report(&fleet, if do_errors_continue { 50 } else { 0 })]);
+        }
+        w.edges = true;
+        w.run(10_000);
+        assert_eq!(w.model().is_rollback_confirmed, !do_errors_continue);
+    }
+}
+
+#[test]
 fn a_small_class_that_fails_is_not_hidden_by_a_large_one() {
     let (mut w, old) = (settled(), payroll(&[]).fleet.revision);
     let id = begin(&mut w, &repriced());

@@ -43,6 +43,7 @@ pub(super) fn add_rollback(board: &mut Board, inputs: &Inputs<'_>) {
         .impact(format!("Only the proxy {} was sent the change.", rollout.edge))
         .response("Tidegate has sent that proxy the earlier configuration.");
     let history = "tidegate config history";
+    let has_errors = !inputs.failing.is_empty() || !inputs.failing_tries.is_empty();
     let symptom = match stages::event_of(&rollout.why) {
         Some(CanaryEvent::Overtaken | CanaryEvent::Orphaned) => {
             symptom.next_step("Its trial was interrupted. Apply it again once the fleet is stable.", history)
@@ -52,7 +53,7 @@ pub(super) fn add_rollback(board: &mut Board, inputs: &Inputs<'_>) {
             symptom.next_step("Check the proxy's log before you apply the change again.", history)
         }
         // An outage that begins during a canary makes its requests worse too.
-        Some(CanaryEvent::Worse) if !inputs.failing.is_empty() || !inputs.failing_tries.is_empty() => {
+        Some(CanaryEvent::Worse) if has_errors || !inputs.model.is_rollback_confirmed => {
             symptom.next_step("If the errors end now, correct the change. If not, they have another cause.", history)
         }
         Some(_) | None => {

@@ -28,6 +28,7 @@ mod planned_count;
 pub(crate) mod report_parts;
 pub(crate) mod reports;
 pub(crate) mod resolver_caches;
+pub(crate) mod rollback_check;
 pub(crate) mod sample;
 pub(crate) mod signals;
 pub(crate) mod solver;

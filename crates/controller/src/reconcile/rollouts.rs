@@ -7,6 +7,7 @@
 //! the policy. `config history` shortens each rollout's changes; `GET /v1/config/rollouts/ID/diff` has up to 2,000.
 
 use crate::observe::canary::{self, CanaryCooldown};
+use crate::observe::rollback_check::{CanaryErrors, RollbackCheck};
 use crate::observe::statuses::{StatusHistory, StatusWatch};
 use crate::observe::window::TrafficWindow;
 use crate::protocol::effect::{CanaryPlan, CommandReply, Denial, DenialKind, Effect};
@@ -51,6 +52,7 @@ pub(crate) struct Rollouts {
     /// Canaries rolled back since startup.
     pub(crate) rolled_back: u64,
     cooldown: Option<CanaryCooldown>,
+    rollback_check: Option<RollbackCheck>,
     statuses: StatusHistory,
     /// Expiry of a canary run by another server, whose edge may be connected here.
     remote_canary_until: Option<Mono>,
@@ -98,6 +100,16 @@ impl RunningCanary {
             let detail = class_regression(before, since)?;
             Some(format!("{class}: {detail}"))
         })
+    }
+
+    /// The errors that rose during the canary: on the whole edge, or else in one class.
+    fn errors(&self) -> Option<CanaryErrors> {
+        if error_regression(&self.before, &self.since).is_some() {
+            return Some(CanaryErrors::new(None, self.since));
+        }
+        let mut classes = self.classes.iter();
+        let (class, (_, since)) = classes.find(|(_, (before, since))| class_regression(before, since).is_some())?;
+        Some(CanaryErrors::new(Some(class.clone()), *since))
     }
 
     fn is_in_doubt(&self, after: Millis) -> bool {
@@ -187,7 +199,21 @@ impl Rollouts {
             }
             return true;
         }
-        self.cooldown.as_ref().is_some_and(|cooldown| cooldown.edge == *edge && at < cooldown.until)
+        if self.cooldown.as_ref().is_some_and(|cooldown| cooldown.edge == *edge && at < cooldown.until) {
+            return true;
+        }
+        if let Some(check) = self.rollback_check.as_mut().filter(|check| check.edge == *edge)
+            && let Some(errors) = &mut check.errors
+        {
+            errors.record(classes);
+        }
+        false
+    }
+
+    /// Whether this server rolled the newest rollout back, and saw any errors end with it.
+    pub(crate) fn is_rollback_confirmed(&self) -> bool {
+        let (Some(newest), Some(check)) = (&self.newest, &self.rollback_check) else { return false };
+        check.rollout == newest.id && check.errors.as_ref().is_none_or(CanaryErrors::have_ended)
     }
 
     pub(crate) fn record_statuses(&mut self, reported: Vec<ProxyStatuses>, now: Mono) {
@@ -209,6 +235,8 @@ impl Rollouts {
         if step.to == RolledBack {
             row.ended = Some(now.wall);
             self.rolled_back += 1;
+            let errors = canary.errors();
+            self.rollback_check = Some(RollbackCheck { rollout: row.id, edge: row.edge.clone(), errors });
             self.statuses.on_rolled_back(canary.statuses.clone(), now.mono);
             self.end_canary(out, now);
         }

@@ -119,6 +119,8 @@ pub struct Model {
     pub decision: Option<LastDecision>,
     /// The most recent rollout and its progress.
     pub rollout: Option<Rollout>,
+    /// This server rolled it back, and saw any errors end with it. Otherwise they may have another cause.
+    pub is_rollback_confirmed: bool,
     /// Rollouts completed and canaries rolled back since startup.
     pub rollouts: (u64, u64),
     pub alarms: Vec<AlarmLine>,

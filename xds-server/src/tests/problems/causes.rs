@@ -186,6 +186,7 @@ async fn region_whose_backends_send_errors_keeps_the_origin() -> Result<()> {
 #[tokio::test]
 async fn rollback_blames_the_change_only_if_it_was_at_fault() -> Result<()> {
     let mut scene = Scene::of(three_clouds()?).await?;
+    scene.model.is_rollback_confirmed = true;
     let reasons = [
         ("the edge refused it: the port is in use", Some(Origin::OwnChange), "Correct the change"),
         ("another plan had to be published to all edges meanwhile: no weight moves", None, "Its trial was"),
@@ -217,6 +218,10 @@ async fn rollback_blames_the_change_only_if_it_was_at_fault() -> Result<()> {
         assert!(problem.next_step.text.starts_with(next_step), "{problem:#?}");
     }
 
+    scene.model.is_rollback_confirmed = false;
+    assert_eq!(scene.only_problem().origin, None, "this server has not seen the errors end");
+
+    scene.model.is_rollback_confirmed = true;
     scene.fail("shop", 100);
     let problems = scene.problems();
     assert!(problems.iter().all(|problem| problem.origin.is_none()), "the errors outlast the change: {problems:#?}");
