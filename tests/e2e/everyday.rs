@@ -103,6 +103,13 @@ async fn page_that_breaks_during_a_canary_is_not_blamed_on_the_change() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_clouds_leave_a_cloud_that_hangs_during_a_canary() -> Result<()> {
+    let events = vec![event(EventKind::BlueGreen, 10, 9), event(EventKind::HungCloud, 17, 19)];
+    let episode = Episode { seed: 16005, fleet: FleetKind::TwoClouds, backends: 3, rate: 15, events };
+    play_episode(&episode, |_| true).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn surge_beyond_all_capacity_is_not_blamed_on_the_application() -> Result<()> {
     let events = vec![event(EventKind::Surge, 15, 20)];
     let episode = Episode { seed: 1, fleet: FleetKind::TwoClouds, backends: 1, rate: 110, events };

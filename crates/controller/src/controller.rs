@@ -331,14 +331,15 @@ impl Controller {
                 return;
             }
             self.observed.record_errors(classes, at, until);
-            // A canary's errors may come from its configuration. They raise suspicion all the same, because only probes
-            // can take a suspect down.
+            // A canary's errors may come from its configuration. They still raise suspicion and confirm a prober,
+            // because neither takes down an endpoint that passes its probes. In a fleet of two clouds, the canary may
+            // be the only second source that a failover can have.
             let Observers { names, suspects, window, .. } = &mut self.observed;
             suspects.record_load(&live.fleet, &self.current.state, names, classes, endpoints, at);
             if !self.rollouts.take_canary_report(load, at) {
                 window.record(&live.fleet, names, load, at);
-                self.schedule.dirty |= self.observed.record_signals(&live.fleet, edge, group, classes, at);
             }
+            self.schedule.dirty |= self.observed.record_signals(&live.fleet, edge, group, classes, at);
         }
     }
 

@@ -182,8 +182,8 @@ impl Rollouts {
         }
     }
 
-    /// Returns whether the report is from a current or just-ended canary edge, in which case it counts only towards the
-    /// canary.
+    /// Returns whether the report is from a current or just-ended canary edge, in which case it must stay out of the
+    /// sites' statistics.
     pub(crate) fn take_canary_report(&mut self, load: &LoadEvent, at: Mono) -> bool {
         let LoadEvent::Reported { edge, classes, .. } = load else { return false };
         if let Some(canary) = self.canary.as_mut().filter(|running| running.config.row.edge == *edge) {
