@@ -154,6 +154,8 @@ struct Lint<'a> {
     all_down: BTreeSet<ClassIx>,
     /// Regions that a group's clients cannot reach, according to the cycle: for one service, or for all.
     cut: BTreeSet<(GroupIx, RegionIx, Option<ServiceIx>)>,
+    /// Those of `cut` whose probes pass again.
+    recovering_cuts: BTreeSet<(GroupIx, RegionIx, Option<ServiceIx>)>,
     /// By provider: its API is impaired, according to the cycle.
     frozen: Vec<bool>,
     /// Regions whose own verdict is Down or Unknown.
@@ -199,6 +201,7 @@ impl<'a> Lint<'a> {
         let idle = fleet.kubernetes.pools.iter().zip(&output.state.pools).filter(|(_, state)| state.idle);
         let is_down_or_unknown = |(health, _): &(Health, _)| matches!(health, Health::Down | Health::Unknown);
         let economic_ramps = input.state.ramps.iter().filter(|ramp| ramp.kind == MoveKind::Economic);
+        let recovering_paths = output.state.paths.iter().filter(|path| path.healthy_since.is_some());
         let mut lint = Self {
             input,
             fleet,
@@ -218,6 +221,7 @@ impl<'a> Lint<'a> {
             held_services,
             all_down: BTreeSet::new(),
             cut: output.state.paths.iter().filter_map(cut_of).collect(),
+            recovering_cuts: recovering_paths.filter_map(cut_of).collect(),
             frozen: (0..fleet.providers.len()).map(|p| is_frozen(input, output, p)).collect(),
             down_or_unknown: output.state.regions.iter().map(is_down_or_unknown).collect(),
             ejected: output.state.outliers.iter().filter(|o| o.is_ejected()).map(|o| o.endpoint).collect(),
@@ -371,8 +375,17 @@ impl<'a> Lint<'a> {
     }
     /// Whether the region is alive but unreachable for the split's clients, and they can reach another live region.
     fn is_cut(&self, s: &ClassSplit, region: RegionIx) -> bool {
+        if self.recovers_in_use(s, region) {
+            return false;
+        }
         // A workload passes its probes even while its followers are missing or still start.
         self.is_cut_beside(s, region, |other| !followers::lacks_part(self, s.class, other))
+    }
+    /// Whether the split has not left the region, and the probes that called it unreachable pass again.
+    fn recovers_in_use(&self, s: &ClassSplit, region: RegionIx) -> bool {
+        let recovers = |only| self.recovering_cuts.contains(&(s.group, region, only));
+        let is_in_use = || self.old(s).is_some_and(|old| old.weights.iter().any(|weight| weight.region == region));
+        (recovers(None) || recovers(Some(self.service(s.class)))) && is_in_use()
     }
     /// Like [`Self::is_cut`], but the other region may lack a follower. The split then may leave, but need not.
     fn may_be_cut(&self, s: &ClassSplit, region: RegionIx) -> bool {
