@@ -141,6 +141,28 @@ fn one_prober_alone_moves_only_a_small_share() {
 }
 
 #[test]
+fn traffic_stays_in_a_region_that_recovers_just_after_its_standby() {
+    for does_aws_recover in [true, false] {
+        let mut w = World::settled(fleet(TWO_CLOUDS, 1, true));
+        // Requests to these regions fail, and so do the probes from the other cloud.
+        let tick = |w: &mut World, failing: &[&str]| {
+            let signals: Vec<_> = failing.iter().map(|location| signal(&w.fleet, location, true, true)).collect();
+            let other_prober = |signal: &SiteSignal| VantageIx::from(1 - signal.region.at());
+            w.blind = signals.iter().map(|signal| (other_prober(signal), signal.region)).collect();
+            w.tick_with(500, |input| input.view.signals = signals);
+        };
+        (0..4).for_each(|_| tick(&mut w, TWO_CLOUDS));
+        tick(&mut w, &["aws/a"]);
+        assert_eq!(w.share("web/all", "edge", "aws/a"), 10_000);
+        for _ in 0..40 {
+            tick(&mut w, if does_aws_recover { &[] } else { &["aws/a"] });
+            assert!(!does_aws_recover || w.share("web/all", "edge", "aws/a") == 10_000, "at {} ms", w.clock);
+        }
+        assert_eq!(w.share("web/all", "edge", "aws/a") > 0, does_aws_recover);
+    }
+}
+
+#[test]
 fn edges_and_health_query_move_nothing_without_a_prober() {
     let mut w = World::settled(fleet(TWO_CLOUDS, 1, true));
     let (before, signals) = (w.plan().clone(), [false, true].map(|edges| signal(&w.fleet, "aws/a", edges, true)));

@@ -277,7 +277,8 @@ impl PlanningContext<'_> {
         since
     }
     /// Marks the locations that each group cannot reach. A split that can reach none of its live locations is left
-    /// unchanged, since the probers near it are then more likely to be cut off.
+    /// unchanged, since the probers near it are then more likely to be cut off. A location that still has the
+    /// split's traffic keeps it once it responds again: after a shared fault, it may recover just after its standby.
     pub(super) fn mark_unreachable(&mut self) {
         let fleet = self.q.fleet;
         let paths = &self.q.health.paths;
@@ -302,7 +303,13 @@ impl PlanningContext<'_> {
             if self.is_held(self.service_of(split)) || !has_alternative() {
                 continue;
             }
-            for r in self.all_regions().filter(|r| unreachable(r) && alive(self.location(split, *r).status)) {
+            let must_leave = |r: &RegionIx| {
+                let Some(path) = self.failed_path(split, *r) else { return false };
+                let is_recovering_in_use =
+                    path.healthy_since.is_some() && self.weighted_regions(split).any(|w| w == *r);
+                !is_recovering_in_use && alive(self.location(split, *r).status)
+            };
+            for r in self.all_regions().filter(must_leave) {
                 cut[split * self.regions + r.at()] = true;
             }
         }
