@@ -11,6 +11,17 @@ use tidegate_domain::{Millis, Revision, RolloutStage};
 const SOON_AFTER: Millis = Millis(30_000);
 /// A rollback is listed for this long.
 const ROLLBACK_SHOWN: Millis = Millis(60_000);
+/// Errors are counted over the last seconds, so those of a canary still show for this long after its rollback.
+const CANARY_ERRORS_SHOWN: Millis = Millis(20_000);
+
+/// Whether the latest errors may be those of a canary that was rolled back for them. Backends send errors for a wrong
+/// rewrite too, so these say nothing about the application.
+pub(super) fn may_be_canary_errors(inputs: &Inputs<'_>) -> bool {
+    let Some(rollout) = &inputs.model.rollout else { return false };
+    let is_recent = rollout.ended.is_some_and(|ended| inputs.now.wall < ended + CANARY_ERRORS_SHOWN);
+    let got_worse = matches!(stages::event_of(&rollout.why), Some(CanaryEvent::Worse));
+    rollout.stage == RolloutStage::RolledBack && got_worse && is_recent
+}
 
 /// Names a rollout that came just before the symptom. A wrong port or route looks like a failing application, so the
 /// symptom then claims no origin.

@@ -1,7 +1,7 @@
 //! Problems of single services, and the attribution of failing requests to a problem.
 
 use super::board::Board;
-use super::changes::with_recent_change;
+use super::changes::{may_be_canary_errors, with_recent_change};
 use super::inputs::Inputs;
 use super::locations::DOWN_RUNBOOK;
 use super::overload::with_load;
@@ -188,8 +188,12 @@ pub(super) fn add_failing_everywhere(board: &mut Board, inputs: &Inputs<'_>, sit
 
 /// Whether a service's errors are shown to be its own, and not those of a proxy that cannot reach it.
 fn errors_are_its_own(inputs: &Inputs<'_>, service: ServiceIx) -> bool {
-    backends_sent_most_errors(inputs, service)
+    backends_are_at_fault(inputs, service)
         || (fails_for_several_groups(inputs, service) && !has_unreached_backends(inputs))
+}
+
+fn backends_are_at_fault(inputs: &Inputs<'_>, service: ServiceIx) -> bool {
+    backends_sent_most_errors(inputs, service) && !may_be_canary_errors(inputs)
 }
 
 fn backends_sent_most_errors(inputs: &Inputs<'_>, service: ServiceIx) -> bool {
@@ -267,7 +271,7 @@ pub(super) fn add_failing_sites(board: &mut Board, inputs: &Inputs<'_>, sites: &
             Health::Healthy | Health::Unknown => continue,
         };
         let mut symptom = site_symptom(inputs, failure.service, failure.region, state, runbook).since(failure.since);
-        if backends_sent_most_errors(inputs, failure.service) {
+        if backends_are_at_fault(inputs, failure.service) {
             // Those errors are counted for the whole service, and say nothing about one of two regions.
             if failing_regions.get(&failure.service) == Some(&1) && failure.slowness.is_none() {
                 symptom = with_load(symptom.origin(Origin::Application), inputs, failure.service);
@@ -405,7 +409,7 @@ fn unexplained_errors(inputs: &Inputs<'_>, service: ServiceIx, by_region: &Sites
     let with_errors = by_region.iter().filter(|(_, site)| site.has_errors());
     let regions: Vec<String> = with_errors.map(|(region, _)| inputs.region_name(*region)).collect();
     let location = if regions.is_empty() { String::new() } else { format!(" in {}", abridged(&regions, ", ")) };
-    let (origin, explanation) = if backends_sent_most_errors(inputs, service) {
+    let (origin, explanation) = if backends_are_at_fault(inputs, service) {
         (Some(Origin::Application), "its backends send the errors")
     } else {
         (None, "the cause is not known")

@@ -225,6 +225,13 @@ async fn rollback_blames_the_change_only_if_it_was_at_fault() -> Result<()> {
     scene.fail("shop", 100);
     let problems = scene.problems();
     assert!(problems.iter().all(|problem| problem.origin.is_none()), "the errors outlast the change: {problems:#?}");
+
+    scene.failing[0].figures.failed_by_backends = 100;
+    let blames_application =
+        |scene: &Scene| scene.problems().iter().any(|problem| problem.origin == Some(Origin::Application));
+    assert!(!blames_application(&scene), "the canary's own errors are still counted");
+    scene.now.wall = scene.now.wall + Millis(20_000);
+    assert!(blames_application(&scene), "the errors have gone on without the change");
     Ok(())
 }
 
