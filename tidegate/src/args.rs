@@ -658,7 +658,7 @@ pub(crate) enum ConfigVerb {
 /// Rollout options.
 #[derive(Debug, Args)]
 pub(crate) struct RolloutArgs {
-    /// Proxy to use as the canary. Defaults to one with little traffic.
+    /// Proxy to use as the canary. Defaults to the one that exercises most of the change.
     #[arg(long, visible_alias = "proxy", value_name = "NODE", conflicts_with = "at_once")]
     pub(crate) edge: Option<String>,
     /// Apply to all proxies at once, without a canary.
