@@ -1,16 +1,17 @@
 //! `bench everyday`: plays a round of seeded episodes through Tidegate and HAProxy.
 //!
-//! With seed 11000 and an unoptimised build of 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An
+//! With seed 18000 and an unoptimised build of 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An
 //! episode with two events counts for both.
 //!
 //! | Failed requests in episodes with | Episodes | HAProxy | `edge-proxy` | Envoy |
 //! |---|---|---|---|---|
-//! | A dependency that fails everywhere | 3 | 5,767 | 5,841 | 6,112 |
-//! | A bad configuration | 3 | 2,020 | 882 | 1,055 |
-//! | A hung cloud | 2 | 103 | 92 | 93 |
-//! | A lost cloud | 5 | 114 | 1 | 2 |
-//! | A blip in one cloud | 2 | 59 | 3 | 6 |
-//! | A restart of the proxy | 1 | 51 | 46 | 51 |
+//! | A dependency that fails everywhere | 5 | 6,943 | 6,816 | 6,877 |
+//! | A hung cloud | 1 | 992 | 858 | 916 |
+//! | A wrong certificate | 2 | 339 | 46 | 48 |
+//! | A restart of the proxy | 4 | 250 | 242 | 262 |
+//! | A dead edge | 2 | 203 | 202 | 202 |
+//! | A bad configuration | 1 | 22 | 11 | 11 |
+//! | A lost cloud | 3 | 9 | 11 | 18 |
 //!
 //! Tidegate is worse than the baseline in some episodes:
 //!
@@ -25,6 +26,8 @@
 //! Every fourth seed has a DNS name, and faults of edges, certificates and DNS servers. Its baseline is gdnsd, which
 //! checks the application's page through each HAProxy, without TLS. All sides' cached answers expire together. A side
 //! that detects a fault just after they are renewed loses a whole TTL more than one that detects it just before.
+//!
+//! HAProxy's side does not undo a bad configuration before the operator does.
 //!
 //! An episode has a fleet that `init` wrote, 1 to 200 requests/s, and one or two events. Each proxy has its own
 //! backends. An episode is worse than the baseline if it has more failures by over five requests and one second's
