@@ -42,7 +42,38 @@ const FOLLOWER: &str = "follower";
 
 type Labels = BTreeMap<String, String>;
 /// The values of each series over the demo, without those that Grafana cannot plot.
-type Matrix = BTreeMap<Labels, Vec<f64>>;
+type Matrix = BTreeMap<Labels, Vec<Point>>;
+
+#[derive(Debug, Clone, Copy)]
+struct Point {
+    /// Unix time.
+    at: u64,
+    value: f64,
+}
+
+/// Whether two series are the same, apart from a shift by one scrape. Prometheus scrapes the server and [`FOLLOWER`] at
+/// different moments, so one of them shows each change first.
+fn is_same_series(found: &[Point], expected: &[Point]) -> bool {
+    let is_near = |a: &Point, b: &Point| a.at.abs_diff(b.at) <= SCRAPE_SECONDS;
+    let has_gap = expected.iter().any(|point| !found.iter().any(|other| is_near(point, other)));
+    let is_expected = |point: &Point| {
+        let mut nearby = expected.iter().filter(|other| is_near(point, other));
+        // The order in which Prometheus adds floats varies.
+        nearby.any(|other| (other.value - point.value).abs() < 1e-6)
+    };
+    !has_gap && found.iter().all(is_expected)
+}
+
+#[test]
+fn series_may_change_one_scrape_later_but_not_double() {
+    let series = |values: [f64; 4]| -> Vec<Point> {
+        (0..).zip(values).map(|(step, value)| Point { at: step * SCRAPE_SECONDS, value }).collect()
+    };
+    let expected = series([0.0, 1.0, 1.0, 1.0]);
+    assert!(is_same_series(&series([0.0, 0.0, 1.0, 1.0]), &expected));
+    assert!(!is_same_series(&series([0.0, 0.0, 0.0, 1.0]), &expected));
+    assert!(!is_same_series(&series([0.0, 2.0, 2.0, 2.0]), &expected));
+}
 
 fn dashboards() -> Result<Vec<Value>> {
     let mut dashboards = Vec::new();
@@ -185,9 +216,8 @@ impl Prometheus {
         if !selectors(query).any(|(metric, _)| PER_SERVER.contains(&metric)) {
             found.retain(|labels, _| labels.get("instance").is_none_or(|instance| instance != FOLLOWER));
             let alone = self.range(&without_follower(query), end).await?;
-            // The order in which Prometheus adds floats varies.
-            let mut pairs = found.values().flatten().zip(alone.values().flatten());
-            let same = found.keys().eq(alone.keys()) && pairs.all(|(a, b)| (a - b).abs() < 1e-6);
+            let mut pairs = found.values().zip(alone.values());
+            let same = found.keys().eq(alone.keys()) && pairs.all(|(found, alone)| is_same_series(found, alone));
             ensure!(same, "a second server changes the result");
         }
         Ok(())
@@ -199,8 +229,9 @@ impl Prometheus {
         parameters.push(("query", query.to_owned()));
         let mut matrix = Matrix::new();
         for series in items(&self.get("query_range", &parameters).await?["result"]) {
-            let values = items(&series["values"]).iter().filter_map(|point| text(&point[1]).parse::<f64>().ok());
-            let values = values.filter(|value| value.is_finite()).collect();
+            let parse = |point: &Value| Some(Point { at: point[0].as_u64()?, value: text(&point[1]).parse().ok()? });
+            let points = items(&series["values"]).iter().filter_map(parse);
+            let values = points.filter(|point| point.value.is_finite()).collect();
             matrix.insert(serde_json::from_value(series["metric"].clone())?, values);
         }
         matrix.retain(|_, values| !values.is_empty());
