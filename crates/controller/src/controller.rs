@@ -332,7 +332,7 @@ impl Controller {
             }
             self.observed.record_errors(classes, at, until);
             // A canary's errors may come from its configuration. They still raise suspicion and confirm a prober,
-            // because neither takes down an endpoint that passes its probes. In a fleet of two clouds, the canary may
+            // because neither moves traffic unless a probe fails too. In a fleet of two clouds, the canary may
             // be the only second source that a failover can have.
             let Observers { names, suspects, window, .. } = &mut self.observed;
             suspects.record_load(&live.fleet, &self.current.state, names, classes, endpoints, at);
