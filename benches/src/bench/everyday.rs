@@ -19,7 +19,6 @@
 //!   The side whose edge recovers later loses up to a TTL more, as with seeds 7027 and 9011.
 //! - If one backend hangs while all others answer 503, Envoy ends up sending it every request. With seed 11014, requests
 //!   then failed for about 2 s longer.
-//! - If one of two pods hangs, Envoy sometimes fails about 20 of 630 requests, and HAProxy 3.
 //!
 //! Some causes go unnamed: a proxy that stalls, a cloud that dies while every health check fails, and a bad
 //! configuration whose canary another event ends.

@@ -4,7 +4,7 @@
 //! There are no active health checks: the servers' verdicts move weights, outlier detection covers the seconds before
 //! that, and a wrong check path would empty every cluster.
 //!
-//! Within a region, Envoy picks by least request (of four draws in 1.40, otherwise two), or by ring hash with session
+//! Within a region, Envoy picks by least request (of five draws in 1.40, otherwise two), or by ring hash with session
 //! affinity.
 //!
 //! With session affinity no status counts towards an ejection, so that one user's errors move no other session.
