@@ -8,8 +8,8 @@
 use crate::body_limit;
 use crate::matchers;
 use crate::redirect_ports;
+use crate::retry_search;
 use crate::selection::Conditions;
-use crate::subsets::HOSTS_COMPARED;
 use crate::values::{any, header, millis, string_matcher, text, tidegate, uint};
 use envoy_types::pb::envoy::config::core::v3::{
     HeaderValueOption, RoutingPriority, header_value_option::HeaderAppendAction,
@@ -34,12 +34,6 @@ use tidegate_domain::{
 };
 use tidegate_proto::metadata;
 use tidegate_proto::request::{IDLE_DEFAULT_MS, IDLE_MARGIN_MS, WHOLE_PATH};
-
-/// How often a retry picks a host before it settles for one that it has tried.
-///
-/// A busy host beside two idle ones that failed wins a pick only if every draw hits it. Six times the picks that this takes
-/// on average miss it in 1 of 400 retries. They also find a location with a few percent of the traffic.
-const PICKS_PER_RETRY: i64 = 6 * 3_i64.pow(HOSTS_COMPARED);
 
 /// One of the Envoy matches that together select the requests of a route.
 pub(crate) struct PathMatch {
@@ -250,7 +244,7 @@ fn retry_policy(route: &FleetRoute, retries: Retries) -> RetryPolicy {
         per_try_timeout: if has_per_try_timeout { millis(route.per_try_timeout.0) } else { None },
         retry_host_predicate: vec![predicate],
         retry_priority: Some(elsewhere),
-        host_selection_retry_max_attempts: PICKS_PER_RETRY,
+        host_selection_retry_max_attempts: retry_search::SHORT,
         // The retry goes to another location, so waiting gains nothing.
         retry_back_off: Some(RetryBackOff { base_interval: millis(5), max_interval: millis(50) }),
         ..RetryPolicy::default()

@@ -9,8 +9,9 @@
 //! session stays with one backend until the weights change. The route uses the affinity of the first backend that has
 //! one, so give all of them the same.
 
+use crate::index::FleetIndex;
 use crate::values::uint;
-use crate::{RouteOutcome, actions, names, serving};
+use crate::{RouteOutcome, actions, names, retry_search, serving};
 use envoy_types::pb::envoy::config::route::v3::{
     Route, WeightedCluster,
     route::Action,
@@ -71,7 +72,12 @@ impl Backends {
     }
 
     /// Makes a route that forwards to [`Self::class`] forward to the weighted backends instead, if there are any.
-    pub(crate) fn apply(&self, fleet: &Fleet, mut route: Route) -> Route {
+    /// Its retries search as long as any of the backends needs.
+    pub(crate) fn apply(&self, fleet: &Fleet, index: &FleetIndex, mut route: Route) -> Route {
+        let needs_long_search = |class| retry_search::needs_long_search(fleet, index, class);
+        if needs_long_search(self.class) || self.shares.iter().any(|share| needs_long_search(share.class)) {
+            retry_search::lengthen(&mut route);
+        }
         if self.is_shared()
             && let Some(Action::Route(action)) = &mut route.action
         {

@@ -4,8 +4,8 @@
 //! There are no active health checks: the servers' verdicts move weights, outlier detection covers the seconds before
 //! that, and a wrong check path would empty every cluster.
 //!
-//! Within a region, Envoy picks by least request (of five draws in 1.40, otherwise two), or by ring hash with session
-//! affinity.
+//! Within a region, Envoy picks by least request, or by ring hash with session affinity. Least request compares two
+//! hosts, or more in the clusters of [`crate::subsets`].
 //!
 //! With session affinity no status counts towards an ejection, so that one user's errors move no other session.
 //! Sessions still leave a region whose load reports show it failing. The affinity cookie is `Secure` on an HTTPS

@@ -250,7 +250,7 @@ impl Encoder {
                     || cached_routes.edge != edge
                     || cached_routes.down_backends != plan.down_backends
                 {
-                    let routes = routes::all(fleet, plan, group, profile, &profile.frontends(fleet));
+                    let routes = routes::all(fleet, &cache.index, plan, group, profile, &profile.frontends(fleet));
                     self.encoded += routes.len();
                     let encoded = routes.iter().map(|r| encode(&r.name, r)).collect::<Result<Vec<_>, _>>()?;
                     let equal = cached.routes.iter().find(|other| other.resources == encoded);

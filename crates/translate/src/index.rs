@@ -1,6 +1,7 @@
 //! Lookups by service, built once for each fleet, so that translating one class never visits the whole fleet.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use tidegate_domain::{EndpointIx, Fleet, Name, RegionIx, Service, ServiceIx};
 
 #[derive(Debug)]
@@ -9,6 +10,8 @@ pub(crate) struct FleetIndex {
     endpoints: Vec<Vec<EndpointIx>>,
     /// By service: how many endpoints it has in each region.
     counts: Vec<BTreeMap<RegionIx, u64>>,
+    /// The services with an endpoint that is a host name or a pool, and so has any number of addresses.
+    with_unlisted_addresses: BTreeSet<ServiceIx>,
     /// The services that a route without a timeout leads to.
     stream_receivers: BTreeSet<Name>,
 }
@@ -17,9 +20,13 @@ impl FleetIndex {
     pub(crate) fn of(fleet: &Fleet) -> Self {
         let mut endpoints: Vec<Vec<EndpointIx>> = vec![Vec::new(); fleet.services.len()];
         let mut counts: Vec<BTreeMap<RegionIx, u64>> = vec![BTreeMap::new(); fleet.services.len()];
+        let mut with_unlisted_addresses = BTreeSet::new();
         for (at, endpoint) in fleet.endpoints.iter().enumerate() {
             endpoints[endpoint.service.at()].push(EndpointIx::from(at));
             *counts[endpoint.service.at()].entry(endpoint.region).or_default() += 1;
+            if endpoint.host.parse::<IpAddr>().is_err() {
+                with_unlisted_addresses.insert(endpoint.service);
+            }
         }
         let mut stream_receivers = BTreeSet::new();
         for source in &fleet.services {
@@ -30,7 +37,7 @@ impl FleetIndex {
                 }
             }
         }
-        Self { endpoints, counts, stream_receivers }
+        Self { endpoints, counts, with_unlisted_addresses, stream_receivers }
     }
 
     pub(crate) fn endpoints(&self, service: ServiceIx) -> &[EndpointIx] {
@@ -40,6 +47,10 @@ impl FleetIndex {
     /// The regions of a service, each with its number of endpoints.
     pub(crate) fn regions(&self, service: ServiceIx) -> impl Iterator<Item = (RegionIx, u64)> {
         self.counts[service.at()].iter().map(|(region, count)| (*region, *count))
+    }
+
+    pub(crate) fn may_have_several_hosts_in_a_region(&self, service: ServiceIx) -> bool {
+        self.with_unlisted_addresses.contains(&service) || self.regions(service).any(|(_, count)| count > 1)
     }
 
     /// Whether a route without a timeout leads to `service`, from itself or from another service.

@@ -37,6 +37,7 @@ mod matchers;
 pub mod names;
 mod redirect_ports;
 pub mod request_stats;
+mod retry_search;
 mod routes;
 mod secure_cookies;
 mod selection;
@@ -138,7 +139,7 @@ pub fn translate_resolved(
         }
         group_clusters.sort_by(|a, b| a.0.cmp(&b.0));
         endpoints.sort_by(|a, b| a.0.cmp(&b.0));
-        let routes = routes::all(fleet, plan, group, Profile::Edge, &frontends)
+        let routes = routes::all(fleet, &index, plan, group, Profile::Edge, &frontends)
             .into_iter()
             .map(|r| (r.name.clone(), r))
             .collect();

@@ -21,6 +21,7 @@ use crate::backend_checks::{BackendChecks, CheckRoute};
 use crate::backends::Backends;
 use crate::frontends::{Frontend, Profile};
 use crate::health::PublicEdge;
+use crate::index::FleetIndex;
 use crate::selection::{self, Conditions, Selected};
 use crate::values::{header, in_key_order, inline, text, tidegate};
 use crate::{RouteOutcome, actions, client_headers, cors, filters, matchers, names, secure_cookies, serving};
@@ -104,6 +105,7 @@ impl Refusal {
 /// The route configurations of all `frontends` of a profile, for the subscribers of `group`.
 pub(crate) fn all(
     fleet: &Fleet,
+    index: &FleetIndex,
     plan: &Plan,
     group: GroupIx,
     profile: Profile<'_>,
@@ -127,7 +129,7 @@ pub(crate) fn all(
             config
         };
         if !frontend.settings.tcp {
-            for mut config in service_routes(fleet, plan, group, frontend) {
+            for mut config in service_routes(fleet, index, plan, group, frontend) {
                 if !matches!(profile, Profile::Grpc) {
                     config.virtual_hosts.iter_mut().for_each(end_loops);
                 }
@@ -173,7 +175,13 @@ pub(crate) fn all(
 }
 
 /// The routes to a frontend's services: for the clients that may set a class header, for the others, or both.
-fn service_routes(fleet: &Fleet, plan: &Plan, group: GroupIx, frontend: &Frontend<'_>) -> Vec<RouteConfiguration> {
+fn service_routes(
+    fleet: &Fleet,
+    index: &FleetIndex,
+    plan: &Plan,
+    group: GroupIx,
+    frontend: &Frontend<'_>,
+) -> Vec<RouteConfiguration> {
     let services = || frontend.services.iter().map(|service| &fleet.services[service.at()]);
     let hosts = |service| domains(frontend, service).into_iter().chain(class_hosts(fleet, service).into_keys());
     let listener_domains = &services().flat_map(hosts).collect();
@@ -181,7 +189,7 @@ fn service_routes(fleet: &Fleet, plan: &Plan, group: GroupIx, frontend: &Fronten
     let class_headers: BTreeSet<&String> =
         selectors.filter_map(|by| if let ClassMatch::Header { name, .. } = by { Some(name) } else { None }).collect();
     let build = |name: String, trusted: bool| {
-        let builder = |&service| Builder { fleet, plan, group, frontend, service, trusted, listener_domains };
+        let builder = |&service| Builder { fleet, index, plan, group, frontend, service, trusted, listener_domains };
         let mut removed = client_headers::certificate_lookalikes(frontend);
         if !trusted {
             removed.extend(class_headers.iter().map(ToString::to_string));
@@ -315,6 +323,7 @@ impl Reply {
 /// Builds one service's routes.
 struct Builder<'a> {
     fleet: &'a Fleet,
+    index: &'a FleetIndex,
     plan: &'a Plan,
     group: GroupIx,
     frontend: &'a Frontend<'a>,
@@ -395,7 +404,7 @@ impl Builder<'_> {
                     Some(refusal) => all.push(refusal),
                     None => {
                         let own_routes = actions::routes(fleet, class, route, &name, path);
-                        all.extend(own_routes.into_iter().map(|own| backends.apply(fleet, own)));
+                        all.extend(own_routes.into_iter().map(|own| backends.apply(fleet, self.index, own)));
                     }
                 }
             }

@@ -30,7 +30,7 @@ const SERVING: &str = "s";
 /// Panic begins when almost no host is left. At Envoy's default of 50 it would use dead hosts while live ones remain.
 const PANIC_PERCENT: f64 = 1.0;
 /// Envoy may draw the same host each time, so a hung host of two keeps some requests until they time out: a quarter
-/// with the default of two draws, and 1 in 32 with five. Each further draw triples the search that a retry needs.
+/// with the default of two draws, and 1 in 32 with five. Each further draw makes a retry search much longer.
 pub(crate) const HOSTS_COMPARED: u32 = 5;
 
 /// Whether a subscriber gets clusters with the subset.

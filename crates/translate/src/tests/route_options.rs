@@ -2,10 +2,12 @@
 
 use super::fixture::{self, AWS_DE, EDGE_DE, country};
 use super::translate_group;
+use crate::index::FleetIndex;
 use envoy_types::pb::envoy::config::route::v3::{Route, RouteAction, route::Action, route_action::ClusterSpecifier};
 use prost::Message;
 use tidegate_domain::{
-    Class, ClassIx, Cors, Fleet, JwtProvider, Millis, Name, Permitted, Plan, Service, ServiceIx, WeightedBackend,
+    Affinity, Class, ClassIx, Cors, Fleet, JwtProvider, Millis, Name, Permitted, Plan, Service, ServiceIx,
+    WeightedBackend,
 };
 
 const CANARY_EU: ClassIx = ClassIx(3);
@@ -45,6 +47,31 @@ fn weights(fleet: &Fleet, plan: &Plan) -> Vec<String> {
         panic!("the route has no weights")
     };
     weighted.clusters.iter().map(|cluster| format!("{} {}", cluster.name, cluster.weight.unwrap().value)).collect()
+}
+
+#[test]
+fn retries_search_long_only_among_several_hosts_of_a_region() {
+    let picks = |fleet: &Fleet, plan: &Plan| {
+        forwarding(last_route(fleet, plan)).retry_policy.unwrap().host_selection_retry_max_attempts
+    };
+    let several = fixture::fleet();
+    let plan = fixture::plan(&several);
+    assert_eq!(picks(&several, &plan), 1458);
+
+    let mut sticky = several.clone();
+    sticky.services[0].upstream.affinity = Some(Affinity { name: "x-session".to_owned(), cookie_lifetime: None });
+    assert_eq!(picks(&sticky, &plan), 64);
+
+    let mut gateways = several.clone();
+    gateways.endpoints.dedup_by_key(|endpoint| endpoint.region);
+    assert_eq!(picks(&gateways, &plan), 64);
+    gateways.endpoints[0].host = "gateway.example".to_owned();
+    assert!(FleetIndex::of(&gateways).may_have_several_hosts_in_a_region(ServiceIx(0)));
+
+    // The route's own service has no endpoints here, and the other backend has them all.
+    let (mut shared, plan) = with_canary(9, 1);
+    shared.endpoints.iter_mut().for_each(|endpoint| endpoint.service = ServiceIx(1));
+    assert_eq!(picks(&shared, &plan), 1458);
 }
 
 #[test]
