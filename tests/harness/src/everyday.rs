@@ -44,6 +44,8 @@ pub fn is_installed() -> bool {
 
 /// Plays an episode. The logs and each second's counts are written to `dir`, which must be new or empty.
 pub async fn play(episode: &Episode, dir: &Path) -> Result<Outcome> {
+    // Clients and backends both run in this process, and each slow request holds a socket of both.
+    crate::raise_open_file_limit()?;
     if episode.fleet == FleetKind::DnsName {
         return entry::play(episode, dir).await;
     }

@@ -86,6 +86,13 @@ pub fn random_hex(bytes: usize) -> String {
     hex::encode(random)
 }
 
+/// Lets this process and its children open as many files as the hard limit permits. Debian's soft limit is 1,024.
+pub(crate) fn raise_open_file_limit() -> nix::Result<()> {
+    use nix::sys::resource::{Resource, getrlimit, setrlimit};
+    let (_, most_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, most_files, most_files)
+}
+
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
     hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes))
 }

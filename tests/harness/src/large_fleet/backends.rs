@@ -6,7 +6,6 @@
 use super::layout::Layout;
 use anyhow::{Result, ensure};
 use nix::net::if_::InterfaceFlags;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex};
@@ -32,8 +31,7 @@ pub(super) struct Backends {
 impl Backends {
     pub(super) fn start(layout: &Layout) -> Result<Self> {
         // Proxies keep a connection open to every endpoint that they have used.
-        let (_, most_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
-        setrlimit(Resource::RLIMIT_NOFILE, most_files, most_files)?;
+        crate::raise_open_file_limit()?;
         let mut references = JoinSet::new();
         references.spawn(accept(listen(layout.reference_port)?, DeadEndpoints::default()));
         let mut backends = Self {
