@@ -1,17 +1,20 @@
 //! `bench everyday`: plays a round of seeded episodes through Tidegate and HAProxy.
 //!
-//! With seed 18000 and an unoptimised build of 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An
-//! episode with two events counts for both.
+//! With seed 20000 and 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An episode with two events
+//! counts for both.
 //!
 //! | Failed requests in episodes with | Episodes | HAProxy | `edge-proxy` | Envoy |
 //! |---|---|---|---|---|
-//! | A dependency that fails everywhere | 5 | 6,943 | 6,816 | 6,877 |
-//! | A hung cloud | 1 | 992 | 858 | 916 |
-//! | A wrong certificate | 2 | 339 | 46 | 48 |
-//! | A restart of the proxy | 4 | 250 | 242 | 262 |
-//! | A dead edge | 2 | 203 | 202 | 202 |
-//! | A bad configuration | 1 | 22 | 11 | 11 |
-//! | A lost cloud | 3 | 9 | 11 | 18 |
+//! | A restart of the proxy | 3 | 239 | 236 | 240 |
+//! | A dead edge | 2 | 79 | 34 | 34 |
+//! | A replaced pod | 3 | 35 | 42 | 36 |
+//! | A hung backend | 5 | 30 | 13 | 15 |
+//! | A bad configuration | 1 | 24 | 6 | 10 |
+//! | A dependency that fails everywhere | 1 | 20 | 20 | 20 |
+//! | A blip | 2 | 16 | 2 | 1 |
+//! | An expired certificate | 1 | 16 | 6 | 6 |
+//!
+//! That round has no lost or hung cloud. At 200 requests/s, an episode needs an optimised build and two idle cores.
 //!
 //! Tidegate is worse than the baseline in some episodes:
 //!
