@@ -1,7 +1,7 @@
 //! The message that cells exchange, and the inbox in which messages wait to be stored.
 
 use crate::report::Report;
-use crate::shared::SharedSet;
+use crate::shared::{Record, SharedSet};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -36,5 +36,11 @@ impl Inbox {
     #[must_use]
     pub fn report(&self, cell: &str) -> Option<&Report> {
         self.0.reports.get(cell)
+    }
+
+    /// The record that ended an entry of the shared set, if a message has brought it.
+    #[must_use]
+    pub fn end_of(&self, id: &str) -> Option<&Record> {
+        self.0.shared.end_of(id)
     }
 }

@@ -12,7 +12,7 @@ use crate::observe::wants::WantInputs;
 use crate::protocol::effect::{CommandReply, Denial, DenialKind, Effect, HeadProposal};
 use crate::protocol::input::Now;
 use crate::reconcile::cell_requests::describe;
-use crate::reconcile::{approval, reload};
+use crate::reconcile::{approval, cell_drills, reload};
 use crate::state::change::{ConfigSwitch, ProposedChange, Requester, StateChange, ValidatedConfig};
 use crate::state::context::Context;
 use crate::state::current::{ActiveConfig, own_part};
@@ -344,9 +344,7 @@ pub(crate) fn complete(cx: Context, change: &mut StateChange, now: Now) -> Resul
     {
         let before = NamedIntents::of(&cx.current.intents, &live.fleet);
         let after = NamedIntents::of(intents, &live.fleet);
-        let expiry = || Author { by: "expiry".to_owned(), reason: String::new() };
-        let author = change.reply.as_ref().map_or_else(expiry, |(requester, _)| requester.author());
-        let next = cell.with_intents(&before, &after, &author, now.wall).map_err(|full| {
+        let next = cell.with_intents(&before, &after, &author_of(change), now.wall).map_err(|full| {
             Denial::new(
                 DenialKind::Cells,
                 full.to_string(),
@@ -377,6 +375,14 @@ pub(crate) fn complete(cx: Context, change: &mut StateChange, now: Now) -> Resul
         change.intents = needs_write.then_some(intents);
     }
     Ok(())
+}
+
+fn author_of(change: &StateChange) -> Author {
+    if let Some((requester, _)) = &change.reply {
+        return requester.author();
+    }
+    let expiry = || Author { by: "expiry".to_owned(), reason: String::new() };
+    change.ended_drill.as_ref().and_then(cell_drills::author_of_end).unwrap_or_else(expiry)
 }
 
 fn changed(Author { by, reason }: &Author, message: String) -> Event {

@@ -4,6 +4,7 @@
 pub(crate) mod admission;
 pub(crate) mod approval;
 pub(crate) mod cell;
+mod cell_drills;
 pub(crate) mod cell_requests;
 pub(crate) mod committer;
 pub(crate) mod cycle;

@@ -3,7 +3,7 @@
 use crate::protocol::effect::{CommandReply, Denial, DenialKind, EventNotification};
 use crate::protocol::input::Now;
 use crate::reconcile::rollouts::RunningCanary;
-use crate::reconcile::widening;
+use crate::reconcile::{cell_drills, widening};
 use crate::state::change::{ConfigSwitch, Requester, StateChange, ValidatedConfig};
 use crate::state::context::Context;
 use crate::state::current::ActiveConfig;
@@ -134,6 +134,7 @@ pub(crate) fn prepare(
         Err(error) => return Err(Box::new(EncodeFailure { error, reply, outcome })),
     };
     draft.puts.extend(cell.iter().flat_map(|cell| persist::cell_rows(cell)));
+    let ended_drill = ended_drill.or_else(|| cell_drills::ended_elsewhere(cx, intents.as_ref()?, now.wall));
     draft.puts.extend(ended_drill.map(|ended| (keys::DRILL_END.to_owned(), ended.encode())));
     let pending = PendingWrite {
         config_change,

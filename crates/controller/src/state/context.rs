@@ -39,8 +39,8 @@ impl Context<'_> {
         self.observed.view(self.current.fleet(), intents, self.decisions.is_acknowledged(), now)
     }
 
-    /// The location of the drill that `change` ends because users are harmed. Another cell does not say why it ended
-    /// a drill early, so that counts too.
+    /// The location of the drill that `change` ends because users are harmed. Another cell does not always say why it
+    /// ended a drill early, so any such end counts too.
     fn aborted_drill(&self, change: &StateChange, now: Now) -> Option<Scope> {
         let drill = self.current.intents.drains.iter().find(|drain| drain.drill)?;
         let goes_on = change.intents.as_ref()?.drains.iter().any(|drain| drain.id == drill.id);

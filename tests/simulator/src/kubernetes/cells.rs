@@ -54,6 +54,8 @@ struct World {
     isolated: BTreeSet<&'static str>,
     /// Cells whose servers do not run. Their edges and clusters do.
     stopped: BTreeSet<&'static str>,
+    /// Cells whose edges see a tenth of their requests fail, in every region.
+    seeing_errors: BTreeSet<&'static str>,
     global_down: bool,
     demand_percent: u64,
     answer: Option<Result<CommandReply, Denial>>,
@@ -88,6 +90,7 @@ impl World {
             terms: BTreeMap::new(),
             isolated: BTreeSet::new(),
             stopped: BTreeSet::new(),
+            seeing_errors: BTreeSet::new(),
             global_down: false,
             demand_percent: 100,
             answer: None,
@@ -259,7 +262,8 @@ impl World {
         let class = |split: &ClassSplit| {
             let load = |region: RegionIx| {
                 let issued = self.sent(fleet, split, region) / 1_000;
-                let errors = if self.reaches(cell, provider(region)) { 0 } else { issued };
+                let failed_there = if self.seeing_errors.contains(cell) { issued / 10 } else { 0 };
+                let errors = if self.reaches(cell, provider(region)) { failed_there } else { issued };
                 RegionLoad {
                     region: fleet.regions[region.at()].name.to_string(),
                     issued,

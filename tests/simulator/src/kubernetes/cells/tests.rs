@@ -96,6 +96,46 @@ fn deny_in_a_cut_off_cell_spreads_after_healing_and_empties_the_country() {
     world.until(60, "service after the lift", serves_all);
 }
 
+/// Starts a drill in cell `aws`, after which only cell `gcp` sees errors.
+fn drill_with_errors_in_gcp() -> World {
+    let mut world = settled(&[]);
+    let drill = DrillCommand { location: "aws".to_owned(), service: None, duration: Millis(600_000), dry_run: false };
+    world.request("aws", OperatorCommand::Drill(drill)).unwrap();
+    world.run(5);
+    world.seeing_errors.insert("gcp");
+    world.until(30, "the drill's end", |w| w.model("gcp").drill().is_none());
+    world
+}
+
+#[track_caller]
+fn assert_aws_stores_the_errors(world: &mut World) {
+    let id = world.model("aws").drill().expect("aws has not heard of the end yet").id;
+    world.until(5, "the end in aws", |w| w.model("aws").drill().is_none());
+    let row = tidegate_store::Store::get(&world.servers["aws"].store, keys::DRILL_END).unwrap();
+    let ended = EndedDrill::decode(&row.expect("no cause is stored").value).unwrap();
+    assert_eq!((ended.id, ended.cause), (id, EndCause::Errors), "{ended:?}");
+    assert!(ended.why.starts_with("in cell gcp, ") && ended.why.contains("shop/eu"), "{ended:?}");
+}
+
+#[test]
+fn cell_that_starts_a_drill_learns_of_errors_that_only_another_saw() {
+    assert_aws_stores_the_errors(&mut drill_with_errors_in_gcp());
+}
+
+#[test]
+fn cause_of_a_drills_end_survives_a_compaction_in_the_same_step() {
+    let world = &mut drill_with_errors_in_gcp();
+    world.stopped.insert("aws");
+    for _ in 0..32 {
+        world.request("gcp", OperatorCommand::Ramp(RampCommand::Pause)).unwrap();
+        world.request("gcp", OperatorCommand::Ramp(RampCommand::Resume)).unwrap();
+    }
+    world.run(1);
+    world.stopped.clear();
+    assert_aws_stores_the_errors(world);
+    assert!(world.model("aws").cell.unwrap().state.shared.entries() < 32, "nothing was compacted");
+}
+
 /// Drains the worker's cluster and, after `steps`, applies `fault` for 15 s. Returns whether the move was still under way.
 fn move_worker_with(steps: usize, fault: impl Fn(&mut World)) -> bool {
     let world = &mut World::new(&[("scaleDownAfter: 20s }", "scaleDownAfter: 1s }")]);
