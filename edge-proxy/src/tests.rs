@@ -198,6 +198,23 @@ fn ejected_share_moves_within_the_priority_before_spilling() {
     assert_eq!(cluster.localities.iter().flat_map(|p| &p.hosts).filter(|h| h.is_ejected()).count(), 0);
 }
 
+#[test]
+fn idle_host_that_keeps_answering_500_gets_only_an_even_share() {
+    let cluster = build(&["DE"], &[xds::at("aws/eu-central-1", "DE", 10_000, &[address(10), address(11)])]);
+    let rules = model::Ejection { consecutive_5xx: None, ..cluster.spec.ejection.clone().unwrap() };
+    let hosts = &cluster.localities[0].hosts;
+    hosts[0].enter();
+    let picks_after = |outcome, times| {
+        (0..times).for_each(|_| assert!(!hosts[1].record(outcome, &rules, 1)));
+        let picked = (0..2_000).map(|_| cluster.pick(&TriedUpstreams::default(), 0).unwrap().1);
+        picked.filter(|host| host.address == hosts[1].address).count()
+    };
+    assert_eq!(picks_after(Outcome::ServerError, 4), 2_000, "a broken page causes a few errors anywhere");
+    let picks = picks_after(Outcome::ServerError, 1);
+    assert!((800..1_200).contains(&picks), "{picks} of 2,000");
+    assert_eq!(picks_after(Outcome::Good, 1), 2_000);
+}
+
 /// Two hosts are ejected, and three requests wait for the third, which usually responds in `response_ms`.
 fn waiting_for_the_last_host(response_ms: u64, standby: &[SocketAddr]) -> Cluster {
     let main = xds::at("aws/eu-central-1", "DE", 10_000, &[address(10), address(11), address(12)]);

@@ -400,7 +400,9 @@ impl Cluster {
                 // A host may have reached its limit since the count.
                 let a = nth(first)?;
                 let b = nth(second).or_else(|| nth(first))?;
-                Some(Arc::clone(if b.in_flight() < a.in_flight() { b } else { a }))
+                // A host that fails at once is always idle. It must get no more than an even share.
+                let prefers_second = b.in_flight() < a.in_flight() && !b.keeps_failing();
+                Some(Arc::clone(if prefers_second { b } else { a }))
             }
         }
     }

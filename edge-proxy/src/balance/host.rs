@@ -12,6 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The length of an ejection that is cut short.
 const SHORT_EJECTION_MS: u64 = 500;
+/// After this many failures in a row, a host's few open requests no longer mean that it has room.
+const ERRORS_IN_A_ROW: u32 = 5;
 
 /// Result of an attempt, for outlier detection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,6 +89,11 @@ impl Host {
         self.own.is_ejected() || self.common.is_ejected()
     }
 
+    /// Whether its latest requests all failed. A 500 ejects nothing by default, so such a host can stay in use.
+    pub(crate) fn keeps_failing(&self) -> bool {
+        self.own.keeps_failing()
+    }
+
     /// Records a result at `now_ms`. Returns true if it caused an ejection.
     pub(crate) fn record(&self, outcome: Outcome, rules: &Ejection, now_ms: u64) -> bool {
         let outcome = if rules.counts_responses || outcome == Outcome::NoResponse { outcome } else { Outcome::Good };
@@ -115,6 +122,11 @@ impl Health {
         self.ejected_until_ms.load(Ordering::Relaxed) != 0
     }
 
+    fn keeps_failing(&self) -> bool {
+        let in_a_row = || self.failures.lock().unwrap_or_else(PoisonError::into_inner).server;
+        self.has_failures.load(Ordering::Relaxed) && in_a_row() >= ERRORS_IN_A_ROW
+    }
+
     fn record(&self, outcome: Outcome, rules: &Ejection, now_ms: u64) -> bool {
         if outcome == Outcome::Good && !self.has_failures.load(Ordering::Relaxed) {
             return false;
@@ -129,11 +141,11 @@ impl Health {
                 return false;
             }
             Outcome::ServerError => {
-                failures.server += 1;
+                failures.server = failures.server.saturating_add(1);
                 failures.gateway = 0;
             }
             Outcome::Gateway | Outcome::NoResponse => {
-                failures.server += 1;
+                failures.server = failures.server.saturating_add(1);
                 failures.gateway += 1;
             }
         }
