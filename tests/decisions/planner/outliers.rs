@@ -203,7 +203,9 @@ proptest! {
             for o in w.state.outliers.iter().filter(|o| o.is_ejected() && !unchanged(o)) {
                 let t = w.endpoints.iter().find(|e| e.endpoint == o.endpoint).unwrap().traffic;
                 let affected = t.failing + if o.failure.health == Health::Down { 0 } else { t.degraded };
-                prop_assert!(t.edges >= 2 && affected * 2 > t.edges && t.errors >= 5, "{:?}", t);
+                let is_confirmed = t.edges >= 2 && affected * 2 > t.edges && t.errors >= 5;
+                let is_only_edge = t.edges == 1 && rest.edges == 1 && o.failure.health == Health::Degraded;
+                prop_assert!(is_confirmed || (is_only_edge && t.errors >= 20 && t.errors * 2 >= t.issued), "{:?}", t);
                 prop_assert!(rest.edges > 0 && rest.errors * 20 < rest.issued, "{:?}", rest);
                 prop_assert!(t.errors * rest.issued > 2 * rest.errors * t.issued, "{:?} {:?}", t, rest);
             }
