@@ -2,9 +2,10 @@
 //! is removed.
 
 use anyhow::{Context, Result, ensure};
-use std::time::Instant;
-use tidegate_e2e::testbed::TIMEOUT;
-use tidegate_e2e::{Testbed, record_time, until, until_true};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use tidegate_e2e::testbed::{TIMEOUT, client};
+use tidegate_e2e::{Load, Testbed, record_time, until, until_true};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failing_endpoint_is_removed_and_its_region_keeps_weight() -> Result<()> {
@@ -38,6 +39,51 @@ async fn failing_endpoint_is_removed_and_its_region_keeps_weight() -> Result<()>
         let (sent, failed) = load.end().await?;
         eprintln!("{failed} of {sent} GETs failed");
         ensure!(failed * 100 <= sent, "{failed} of {sent} failed");
+    }
+    testbed.verify_records()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_envoy_leaves_an_endpoint_that_answers_500_at_once() -> Result<()> {
+    let testbed = Testbed::start().await?;
+    let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(()) };
+    writes_leave_the_broken_endpoint(&testbed, testbed.at.listener).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_edge_proxy_leaves_an_endpoint_that_answers_500_at_once() -> Result<()> {
+    let testbed = Testbed::start().await?;
+    let edge = testbed.edge().await?;
+    writes_leave_the_broken_endpoint(&testbed, edge.listener).await
+}
+
+/// Writes are not retried, so every one that reaches the broken endpoint fails for its user. Its sibling takes longer,
+/// which makes the broken one the least loaded.
+async fn writes_leave_the_broken_endpoint(testbed: &Testbed, listener: SocketAddr) -> Result<()> {
+    let (broken, sibling) = (&testbed.one[0], &testbed.one[1]);
+    let before = testbed.splits().await?;
+    testbed.one.iter().for_each(|backend| backend.delay_requests(50));
+    let write = || -> Result<Load> {
+        let request =
+            client()?.post(format!("http://{listener}/x")).header("host", "shop.test").header("x-class", "eu");
+        Ok(Load::repeat(request, Duration::from_millis(50)))
+    };
+    let loads = (0..4).map(|_| write()).collect::<Result<Vec<Load>>>()?;
+    until_true("every endpoint of the region serves", || testbed.one.iter().all(|b| b.count() >= 100)).await?;
+    broken.fail_requests_with(500);
+    until("the sibling serves a hundred writes in a row", TIMEOUT, || async {
+        let (failed, served) = (broken.count(), sibling.count());
+        until_true("the sibling serves", || sibling.count() >= served + 100).await?;
+        ensure!(broken.count() == failed, "{} more writes failed", broken.count() - failed);
+        Ok(())
+    })
+    .await
+    .with_context(|| testbed.server.printed())?;
+    ensure!(testbed.verdict("endpoint", "shop-a-0").await? == "degraded");
+    ensure!(testbed.splits().await?.splits == before.splits, "the region lost weight");
+    for load in loads {
+        let (sent, failed) = load.end().await?;
+        eprintln!("{failed} of {sent} POSTs failed");
     }
     testbed.verify_records()
 }

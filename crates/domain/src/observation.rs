@@ -157,7 +157,8 @@ impl VantageReport {
 
 /// Request statistics from the edges of one client group, for one service in one region, over [`TrafficStats::WINDOW`].
 /// Includes only edges that sent at least [`TrafficStats::SAMPLES_MIN`] requests there, or that have seen every request
-/// there fail for longer than the window. Excludes endpoints that have their own rows ([`EndpointTraffic`]).
+/// there fail for longer than the window. Excludes endpoints that have their own rows ([`EndpointTraffic`]), so fewer
+/// requests may remain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TrafficStats {
     pub service: ServiceIx,

@@ -80,6 +80,32 @@ fn endpoint_is_ejected_only_when_clearly_worse_than_siblings() {
 }
 
 #[test]
+fn only_edge_ejects_an_endpoint_that_fails_most_of_its_requests() {
+    let alone = |counts| [counts, (0, 0), (0, 0)];
+    let cases = [
+        ("all requests fail", (100, 100), (30, 0), false, true),
+        ("half of them fail", (40, 20), (30, 0), false, true),
+        ("less than half", (100, 49), (30, 0), false, false),
+        ("few errors", (19, 19), (30, 0), false, false),
+        ("its siblings have errors too", (100, 100), (30, 3), false, false),
+        ("one session may cause them", (100, 100), (30, 0), true, false),
+    ];
+    for (case, own, siblings, is_sticky, is_ejected) in cases {
+        let mut fleet = fleet(4);
+        fleet.services[0].upstream.affinity =
+            is_sticky.then(|| Affinity { name: "x-user".to_owned(), cookie_lifetime: None });
+        let mut w = World::steady(fleet);
+        let before = w.plan().clone();
+        let endpoint = measure(&mut w, 1, alone(own), alone(siblings));
+        w.tick(500);
+        let (excluded, expected) =
+            if is_ejected { (vec![endpoint], Health::Degraded) } else { (vec![], Health::Healthy) };
+        assert_eq!((&w.plan().excluded_endpoints, health(&w, endpoint)), (&excluded, expected), "{case}");
+        assert_region_unchanged(&w, &before);
+    }
+}
+
+#[test]
 fn ejection_is_reported_with_its_evidence() {
     let mut w = World::settled(fleet(4));
     let endpoint = measure(&mut w, 1, [(100, 30); 3], [(300, 0); 3]);
@@ -151,6 +177,35 @@ fn outlier_serves_again_when_its_siblings_are_dead() {
         assert!(!w.plan().excluded_endpoints.contains(&endpoint) || !w.plan().excluded_endpoints.contains(&sibling));
     }
     assert_eq!((w.plan().excluded_endpoints.as_slice(), health(&w, endpoint)), (&[sibling][..], Health::Healthy));
+}
+
+#[test]
+fn only_edges_outlier_serves_again_when_its_sibling_fails_requests() {
+    let alone = |counts| [counts, (0, 0), (0, 0)];
+    let mut w = World::steady(fleet(2));
+    let endpoint = measure(&mut w, 0, alone((100, 100)), alone((3, 0)));
+    w.tick(500);
+    assert_eq!(w.plan().excluded_endpoints, [endpoint]);
+    w.endpoints.clear();
+    // The first errors may be those of the endpoint itself.
+    for (after_ms, errors, excluded) in [(5_500, 80, vec![endpoint]), (500, 49, vec![endpoint]), (500, 50, vec![])] {
+        w.traffic[0] = row(&w.fleet, AWS, alone((100, errors)));
+        w.tick(after_ms);
+        assert_eq!(w.plan().excluded_endpoints, excluded, "{errors}% fail");
+    }
+}
+
+#[test]
+fn dead_sibling_does_not_keep_an_endpoint_that_serves_nothing() {
+    for (errors, is_ejected) in [(90, true), (89, false)] {
+        let mut w = World::settled(fleet(3));
+        let dead = endpoints_in(&w.fleet, region(&w.fleet, AWS))[2];
+        (0..6).for_each(|_| assert!(w.tick_failing(500, |e| e == dead.at()).is_empty()));
+        let endpoint = measure(&mut w, 0, [(100, errors); 3], [(300, 0); 3]);
+        assert!(w.tick_failing(500, |e| e == dead.at()).is_empty());
+        let excluded = if is_ejected { vec![endpoint, dead] } else { vec![dead] };
+        assert_eq!(w.plan().excluded_endpoints, excluded, "{errors}% fail");
+    }
 }
 
 #[test]

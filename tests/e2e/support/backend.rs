@@ -1,10 +1,11 @@
-//! A test backend that answers every request with its region's name and counts it. It can be made to hang, or to fail
-//! everything except health checks.
+//! A test backend that answers every request with its region's name and counts it. It can be made to hang, or to delay
+//! or fail everything except health checks.
 
 use anyhow::Result;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
@@ -22,7 +23,9 @@ struct State {
     region: String,
     served: AtomicU64,
     hanging: AtomicBool,
-    failing: AtomicBool,
+    /// The status of error responses, or 0 while requests succeed.
+    error_status: AtomicU16,
+    delay_ms: AtomicU64,
 }
 
 impl Backend {
@@ -50,12 +53,22 @@ impl Backend {
 
     /// Makes the backend return 503 for everything except health checks.
     pub fn fail_requests(&self) {
-        self.state.failing.store(true, Ordering::Relaxed);
+        self.fail_requests_with(503);
+    }
+
+    /// Like [`Self::fail_requests`], with another status.
+    pub fn fail_requests_with(&self, status: u16) {
+        self.state.error_status.store(status, Ordering::Relaxed);
+    }
+
+    /// Makes every successful request take this long, except health checks.
+    pub fn delay_requests(&self, delay_ms: u64) {
+        self.state.delay_ms.store(delay_ms, Ordering::Relaxed);
     }
 
     /// Undoes [`Self::fail_requests`].
     pub fn serve_requests(&self) {
-        self.state.failing.store(false, Ordering::Relaxed);
+        self.state.error_status.store(0, Ordering::Relaxed);
     }
 
     /// Requests answered so far, excluding health checks.
@@ -72,7 +85,7 @@ impl Drop for Backend {
 }
 
 async fn serve_connection(mut stream: TcpStream, state: Arc<State>) -> Result<()> {
-    let State { region, served, hanging, failing } = &*state;
+    let State { region, served, hanging, error_status, delay_ms } = &*state;
     let mut buffer = Vec::new();
     let mut chunk = [0_u8; 4096];
     loop {
@@ -91,7 +104,12 @@ async fn serve_connection(mut stream: TcpStream, state: Arc<State>) -> Result<()
         if !health {
             served.fetch_add(1, Ordering::Relaxed);
         }
-        let status = if !health && failing.load(Ordering::Relaxed) { "503 Service Unavailable" } else { "200 OK" };
+        let error = if health { 0 } else { error_status.load(Ordering::Relaxed) };
+        let delay = Duration::from_millis(delay_ms.load(Ordering::Relaxed));
+        if !health && error == 0 && !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        let status = if error == 0 { "200 OK".to_owned() } else { format!("{error} Error") };
         let head = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{region}", region.len());
         stream.write_all(head.as_bytes()).await?;
     }

@@ -6,10 +6,15 @@
 use crate::observe::baseline::LatencySum;
 use crate::observe::sample::{RequestCounts, Site};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{EndpointIx, EndpointTraffic, TrafficStats};
+use tidegate_domain::{Bps, EndpointIx, EndpointTraffic, TrafficStats};
 
 /// Minimum errors at a site before its endpoints are checked for outliers.
 const ERRORS_MIN: u64 = 5;
+
+/// An endpoint that fails this share of its requests is seldom busy, so Envoy prefers it to its siblings.
+const STARVING_RATE: Bps = Bps::clamped(9_000);
+/// The requests that such an endpoint must leave to its siblings.
+const STARVED_SAMPLES_MIN: u64 = 3;
 
 /// Traffic of a site that has outlier endpoints.
 #[derive(Debug)]
@@ -103,10 +108,21 @@ fn failing(endpoints: &BTreeMap<EndpointIx, EndpointTotals>, outliers_max: usize
     worst.into_iter().map(|(endpoint, _)| *endpoint).collect()
 }
 
+/// Returns how many requests a site's only edge must send to the `siblings` of the outliers. `site` includes both.
+///
+/// Outliers that fail at once can leave slow siblings only a few requests. Those suffice if none fails. Several edges
+/// need no such exception, because they can take traffic from the whole site.
+pub(crate) fn sibling_samples_min(site: RequestCounts, siblings: RequestCounts) -> u64 {
+    let outliers = site.without(siblings);
+    let are_starved = siblings.errors == 0 && TrafficStats::rate(outliers.issued, outliers.errors) >= STARVING_RATE;
+    if are_starved { STARVED_SAMPLES_MIN } else { TrafficStats::SAMPLES_MIN }
+}
+
 fn sum_counts<'a>(endpoints: impl Iterator<Item = &'a EndpointTotals>) -> RequestCounts {
     let mut sum = RequestCounts::default();
     for endpoint in endpoints {
-        sum.add(RequestCounts { issued: endpoint.issued, errors: endpoint.errors, timed: endpoint.latency });
+        let EndpointTotals { issued, errors, latency, .. } = *endpoint;
+        sum.add(RequestCounts { issued, errors, timed: latency, completed: 0 });
     }
     sum
 }

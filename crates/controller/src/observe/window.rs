@@ -121,6 +121,12 @@ impl Edge {
         totals
     }
 
+    /// Whether the newest report shows a completed request.
+    fn gets_responses(&self, selector: RowSelector<'_>) -> bool {
+        let counts = self.reports.back().and_then(|report| report.counts(selector));
+        counts.is_some_and(|counts| counts.completed > 0)
+    }
+
     /// Sums the window for every site.
     fn sites(&self, now: Mono) -> Vec<(Site, WindowTotals)> {
         let mut all = Vec::new();
@@ -210,7 +216,8 @@ impl TrafficWindow {
             let Some(service) = names.service_of(&class.class) else { continue };
             for load in &class.regions {
                 let Some(region) = names.region(&load.region) else { continue };
-                sites.push(((service, region), RequestCounts::new(load.issued, load.errors, load.timed, load.took)));
+                let counts = RequestCounts::new(load.issued, load.errors, load.timed, load.took);
+                sites.push(((service, region), RequestCounts { completed: load.successful.unwrap_or(0), ..counts }));
             }
         }
         // Endpoint indexes are valid for one revision only.
@@ -507,19 +514,25 @@ impl TrafficWindow {
 
     /// Splits a site's traffic into the outliers `found` and the rest.
     fn split_outliers(&self, site: Site, found: &[EndpointIx], now: Mono) -> Option<OutlierSplit> {
-        let has_enough_samples =
-            |e: &&Edge| e.totals(RowSelector::Rest(site, &[]), now).sum.issued >= TrafficStats::SAMPLES_MIN;
+        let whole_site = |edge: &Edge| edge.totals(RowSelector::Rest(site, &[]), now).sum;
+        let busy: Vec<&Edge> =
+            self.edges.values().filter(|e| whole_site(e).issued >= TrafficStats::SAMPLES_MIN).collect();
+        let siblings = RowSelector::Rest(site, found);
+        let sibling_samples_min = match busy[..] {
+            // Siblings that hang have no errors yet. Removing the outliers would send them every request.
+            [only] if !only.gets_responses(siblings) => return None,
+            [only] => outliers::sibling_samples_min(whole_site(only), only.totals(siblings, now).sum),
+            _ => TrafficStats::SAMPLES_MIN,
+        };
         let mut rest = BTreeMap::new();
         let mut rows = BTreeMap::new();
-        let mut edges = 0;
-        for edge in self.edges.values().filter(has_enough_samples) {
-            edges += 1;
+        for edge in &busy {
             let (service, region) = site;
             let key = (edge.group, service, region);
             let baseline_us = self.baselines.known(key);
             let measure =
                 |selector, samples_min| edge_traffic(key, &edge.totals(selector, now), baseline_us, samples_min, now);
-            let others = measure(RowSelector::Rest(site, found), TrafficStats::SAMPLES_MIN);
+            let others = measure(siblings, sibling_samples_min);
             accumulate(rest.entry(edge.group).or_default(), others);
             for endpoint in found {
                 // An endpoint has enough samples if its site does.
@@ -530,7 +543,7 @@ impl TrafficWindow {
         // An endpoint is an outlier only in comparison with the others, so most edges must have enough data on those.
         let rest: Vec<TrafficStats> = rest.into_values().flatten().collect();
         let reporting: u32 = rest.iter().map(|t| t.edges).sum();
-        if reporting as usize * 2 <= edges {
+        if reporting as usize * 2 <= busy.len() {
             return None;
         }
         let row =

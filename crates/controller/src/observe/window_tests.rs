@@ -264,6 +264,30 @@ fn failing_endpoint_is_an_outlier_and_excluded_from_its_site() {
     assert_eq!(measure(&[(6, 0, 1), (20, 9, 1), (6, 0, 1), (6, 0, 1)], fleet.revision).2, []);
 }
 
+#[test]
+fn only_edge_compares_a_failing_endpoint_with_the_few_responses_of_its_sibling() {
+    let (fleet, site, _) = site_of_four();
+    let cases = [
+        ("three responses", &["a"][..], (3, 0), 3, (200, 200), true),
+        ("two responses", &["a"], (2, 0), 2, (200, 200), false),
+        ("the endpoint is often busy too", &["a"], (3, 0), 33, (200, 170), false),
+        ("the sibling hangs", &["a"], (30, 0), 0, (200, 200), false),
+        ("only the endpoint responds", &["a"], (30, 0), 10, (200, 190), false),
+        ("several edges evaluate the site", &["a", "b"], (3, 0), 3, (200, 200), false),
+    ];
+    for (case, edges, sibling, successful, own, is_outlier) in cases {
+        let mut window = TrafficWindow::default();
+        for edge in edges {
+            let mut load = endpoint_report(&fleet, edge, site, &[(sibling.0, sibling.1, 1), (own.0, own.1, 1)]);
+            let LoadEvent::Reported { classes, .. } = &mut load else { unreachable!() };
+            classes[0].regions[0].successful = Some(successful);
+            record(&mut window, &fleet, &load, 0);
+        }
+        let (traffic, outliers) = window.traffic(at(0));
+        assert_eq!((outliers.len() == 1, traffic[0].errors == 0), (is_outlier, is_outlier), "{case}");
+    }
+}
+
 /// The seconds in which the window reports an outlier. Two edges send each second's rows.
 fn seconds_with_outliers(seconds: &[[(u64, u64, u64); 4]]) -> Vec<u64> {
     let (fleet, site, _) = site_of_four();

@@ -8,16 +8,22 @@
 //! find it slow and it takes twice as long as its siblings. While the service is already Degraded in the region, the
 //! region is evaluated as a whole.
 //!
+//! If only one edge is busy in the region, the endpoint must also fail at least 20 of its requests, and at least half of
+//! them. It is then Degraded. This does not apply with session affinity, where one user's errors all reach one endpoint.
+//! On a quiet service, a burst of requests for a broken page can look the same, and removes an endpoint for a minute.
+//!
+//! A Degraded outlier returns early if all of its siblings are unhealthy, or if they fail half of their requests.
+//!
 //! At most half of a region's endpoints, 16 per service and region, and 256 in all are removed as single outliers.
 //! Beyond that, the region is evaluated as a whole.
 
-use super::passive::{aged, wake_to_age};
-use super::stats::{EdgeProblem, EdgeStats, EndpointStats, RegionStats};
+use super::passive::{OBSERVATION_TIME, aged, wake_to_age};
+use super::stats::{EdgeProblem, EdgeStats, EndpointStats, OUTAGE_RATE, RegionStats};
 use crate::inputs::Inputs;
 use crate::votes::panel::EndpointVotes;
 use crate::votes::tally::VoteOutcome;
 use std::collections::BTreeMap;
-use tidegate_domain::{EndpointIx, Health, Outlier, PassiveFailure, RegionIx, ServiceIx, TrafficStats};
+use tidegate_domain::{EndpointIx, Health, Outlier, PassiveFailure, RegionIx, Service, ServiceIx, TrafficStats};
 
 /// The endpoints of one service in one region.
 #[derive(Debug, Clone, Copy, Default)]
@@ -25,19 +31,26 @@ struct Siblings {
     all: u32,
     /// Endpoints reported as bad by edges or as failing by probers.
     unhealthy: u32,
+    /// Those of them that only probers report.
+    dead: u32,
 }
 
 impl Siblings {
     /// Whether, for one unhealthy endpoint, most of the others are healthy.
-    fn mostly_healthy(self) -> bool {
-        (self.all - self.unhealthy) * 2 > self.all.saturating_sub(1)
+    ///
+    /// Removing an endpoint that fails nearly every request costs no capacity, so dead siblings do not prevent that.
+    fn mostly_healthy(self, endpoint: &EdgeStats) -> bool {
+        let ignored = if endpoint.rate() >= OUTAGE_RATE { self.dead } else { 0 };
+        (self.all - self.unhealthy) * 2 > (self.all - ignored).saturating_sub(1)
     }
 }
 
 /// Returns the current outliers.
 ///
-/// INVARIANT: an endpoint is newly ejected only if at least two edges and most of those that used it report it, the
-/// difference is far beyond chance, and most siblings are healthy (test `ejection_requires_all_outlier_conditions`).
+/// INVARIANT: a new ejection needs all of these (test `ejection_requires_all_outlier_conditions`):
+/// - At least two edges and most of those that used the endpoint report it, or [`only_edges_problem`] applies.
+/// - The difference is far beyond chance.
+/// - Most siblings are healthy.
 pub(crate) fn evaluate(
     inputs: &Inputs<'_>,
     regions: &RegionStats,
@@ -67,14 +80,15 @@ pub(crate) fn evaluate(
     let siblings = siblings(inputs, endpoint_stats, &found, counts);
     for (endpoint, sum) in endpoint_stats.iter().filter(|(e, _)| !is_dead(**e)) {
         let Some(config) = fleet.endpoints.get(endpoint.at()) else { continue };
-        let Some(report) = sum.problem() else { continue };
         let site = (config.service, config.region);
-        let siblings_healthy = siblings.get(&site).is_some_and(|s| s.mostly_healthy());
+        let Some(rest) = regions.get(&site) else { continue };
+        let service = &fleet.services[config.service.at()];
+        let Some(report) = sum.problem().or_else(|| only_edges_problem(service, sum, rest)) else { continue };
+        let siblings_healthy = siblings.get(&site).is_some_and(|s| s.mostly_healthy(sum));
         // Where all endpoints have errors, chance makes one look worse now and then.
         let is_shared = failures.iter().any(|f| (f.service, f.region) == site && f.health != Health::Healthy);
-        let is_outlier = || regions.get(&site).is_some_and(|rest| is_worse(&report, sum, rest));
         let is_outdated = !found.contains_key(endpoint) && has_just_recovered(*endpoint);
-        if is_shared || is_outdated || !siblings_healthy || !is_outlier() {
+        if is_shared || is_outdated || !siblings_healthy || !is_worse(&report, sum, rest) {
             continue;
         }
         if let Some(failure) = report.merge(found.get(endpoint), config.service, config.region, sum, now) {
@@ -83,7 +97,12 @@ pub(crate) fn evaluate(
     }
     // If every endpoint is unhealthy, one that serves some requests is better than none.
     for ejection in found.values_mut().filter(|ejection| ejection.health == Health::Degraded) {
-        if siblings.get(&(ejection.service, ejection.region)).is_none_or(|s| s.unhealthy >= s.all) {
+        let site = (ejection.service, ejection.region);
+        // At first, the site's statistics may still hold the outlier's own errors.
+        let is_measured_without = ejection.since + OBSERVATION_TIME <= now;
+        let site_fails = regions.get(&site).is_some_and(|sum| sum.rate() >= TrafficStats::FAILING_RATE);
+        let rest_fails = is_measured_without && site_fails;
+        if rest_fails || siblings.get(&site).is_none_or(|s| s.unhealthy >= s.all) {
             ejection.health = Health::Healthy;
         }
     }
@@ -93,6 +112,18 @@ pub(crate) fn evaluate(
         outliers.push(Outlier { endpoint, failure });
     }
     outliers
+}
+
+/// The problem of an endpoint that fails the requests of the only edge that is busy in its region.
+///
+/// Proxies do not eject for a 500, and Envoy prefers an idle endpoint. So one that answers 500 at once can draw nearly all
+/// of the region's requests, and no other edge sends enough to confirm it.
+fn only_edges_problem(service: &Service, sum: &EdgeStats, rest: &EdgeStats) -> Option<EdgeProblem> {
+    let is_sticky = service.upstream.affinity.is_some();
+    if rest.edges != 1 || is_sticky {
+        return None;
+    }
+    sum.unconfirmed_problem()
 }
 
 /// Whether the siblings are healthy and chance does not explain the difference from this endpoint.
@@ -117,7 +148,9 @@ fn siblings(
             let ejected = found.get(&endpoint).is_some_and(|b| b.health != Health::Healthy);
             let down = counts[endpoint.at()].outside_region.is_down();
             site.all += 1;
-            site.unhealthy += u32::from(ejected || down || endpoint_stats.contains_key(&endpoint));
+            let is_reported = ejected || endpoint_stats.contains_key(&endpoint);
+            site.unhealthy += u32::from(down || is_reported);
+            site.dead += u32::from(down && !is_reported);
         }
     }
     all

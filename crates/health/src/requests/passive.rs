@@ -7,8 +7,8 @@
 //!
 //! With one busy proxy, load reports alone degrade a region only if 90 % of its requests fail, and 20 retries in five
 //! seconds succeed elsewhere. With session affinity, 100 tries without any success replace those retries. Traffic then
-//! leaves in steps. This removes no single endpoint, and moves no application with local data. For a quicker response
-//! to 500s, set `ejection.any5xx`.
+//! leaves in steps. This moves no application with local data. For a quicker response to 500s, set
+//! `ejection.any5xx`.
 
 use super::stats::{EdgeProblem, EdgeStats, OUTAGE_RATE, RegionStats, summed};
 use crate::inputs::Inputs;

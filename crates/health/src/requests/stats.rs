@@ -115,6 +115,12 @@ impl EdgeStats {
             None
         }
     }
+    /// The problem that a single edge's errors show. Nobody confirms them, so they must be many and most of its requests.
+    pub(crate) fn unconfirmed_problem(&self) -> Option<EdgeProblem> {
+        let rate_min = if self.is_excused { OUTAGE_RATE } else { TrafficStats::FAILING_RATE };
+        let is_clear = self.errors >= TrafficStats::SAMPLES_MIN && self.rate() >= rate_min;
+        (self.edges == 1 && is_clear).then_some(EdgeProblem { health: Health::Degraded, affected: 1, slowness: None })
+    }
     fn slowness(&self) -> Slowness {
         let requests = self.slow_requests.max(1);
         let mean = Millis(self.slow_duration / requests);

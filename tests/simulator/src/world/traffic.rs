@@ -118,6 +118,7 @@ impl World {
                     let load = regions.entry(region).or_default();
                     (load.issued, load.errors) = (load.issued + issued, load.errors + errors);
                     (load.timed, load.took) = (load.issued - load.errors, Millis(load.took.0 + took.0));
+                    load.successful = Some(load.timed);
                 }
                 (requests, attempts) = (requests + errors - issued, attempts + usize::from(errors > 0));
                 if !self.edges.retries || requests == 0 || attempts == ATTEMPTS {
