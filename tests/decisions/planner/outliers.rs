@@ -196,6 +196,19 @@ fn only_edges_outlier_serves_again_when_its_sibling_fails_requests() {
 }
 
 #[test]
+fn only_edge_leaves_a_region_whose_last_live_endpoint_fails_its_requests() {
+    let mut w = World::steady(fleet(2));
+    let aws = region(&w.fleet, AWS);
+    let dead = endpoints_in(&w.fleet, aws)[1];
+    let alone = |counts| [counts, (0, 0), (0, 0)];
+    w.traffic = vec![row(&w.fleet, AWS, alone((100, 100))), row(&w.fleet, "azure/westeurope", alone((50, 0)))];
+    for _ in 0..120 {
+        assert!(w.tick_failing(500, |e| e == dead.at()).is_empty());
+    }
+    assert_eq!(w.share("payroll/eu", "edge-de", AWS), 0);
+}
+
+#[test]
 fn dead_sibling_does_not_keep_an_endpoint_that_serves_nothing() {
     for (errors, is_ejected) in [(90, true), (89, false)] {
         let mut w = World::settled(fleet(3));

@@ -173,7 +173,8 @@ pub(crate) fn evaluate(
     failures
 }
 
-/// The problem of a site that passes its health checks, but fails nearly every request of the service's only busy edge.
+/// The problem of a site whose live endpoints pass their checks, but fail nearly every request of the service's only
+/// busy edge.
 ///
 /// No second edge can confirm that, so this one's retries must succeed elsewhere. The site is at worst Degraded, which
 /// moves traffic and nothing else.
@@ -191,7 +192,11 @@ fn only_edges_problem(
     let mut rows = inputs.view.traffic.iter().filter(|row| row.service == service);
     let group = rows.clone().next()?.group;
     let is_only_edge = rows.clone().all(|row| row.group == group && row.edges == 1);
-    let passes_checks = inputs.endpoints_at(service, region).all(|e| counts[e].idle || counts[e].all_healthy);
+    // An endpoint that has been down for a whole window caused none of the errors.
+    let is_out =
+        |e: usize| inputs.was(e).health == Health::Down && inputs.was(e).since + TrafficStats::WINDOW <= inputs.now;
+    let mut in_use = inputs.endpoints_at(service, region).filter(|e| counts[*e].all_healthy || !is_out(*e)).peekable();
+    let passes_checks = in_use.peek().is_some() && in_use.all(|e| counts[e].idle || counts[e].all_healthy);
     // With session affinity, Envoy's retries stay in the region. Other users' successes show that errors are one user's.
     let is_sticky = inputs.fleet.services[service.at()].upstream.affinity.is_some();
     let is_confirmed = rows.any(|row| row.region != region)
