@@ -2,6 +2,7 @@
 //! is removed.
 
 use anyhow::{Context, Result, ensure};
+use std::fs;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tidegate_e2e::testbed::{TIMEOUT, client};
@@ -57,16 +58,49 @@ async fn only_edge_proxy_leaves_an_endpoint_that_answers_500_at_once() -> Result
     writes_leave_the_broken_endpoint(&testbed, edge.listener).await
 }
 
-/// Writes are not retried, so every one that reaches the broken endpoint fails for its user. Its sibling takes longer,
-/// which makes the broken one the least loaded.
+/// The clients give up before the route's timeout, so Envoy counts no error at the sibling.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removed_endpoint_returns_when_its_sibling_hangs() -> Result<()> {
+    let testbed = Testbed::edited(false, None, |dir, _| {
+        let file = dir.join("service.yaml");
+        let text = fs::read_to_string(&file)?;
+        let timeouts = ", timeout: 2s, perTryTimeout: 250ms, retries: 2";
+        ensure!(text.contains(timeouts), "{text}");
+        Ok(fs::write(&file, text.replace(timeouts, ""))?)
+    })
+    .await?;
+    testbed.await_healthy().await?;
+    let Some((_envoy, _)) = testbed.envoy().await? else { return Ok(()) };
+    let _loads = remove_broken_endpoint(&testbed, testbed.at.listener).await?;
+    let (recovered, hung) = (&testbed.one[0], &testbed.one[1]);
+    recovered.serve_requests();
+    hung.delay_requests(600_000);
+    let (served, received) = (recovered.count(), hung.count());
+    until_true("the recovered endpoint serves", || recovered.count() > served).await?;
+    // The clients send four requests a second while they hang, and the removal would last for a minute.
+    ensure!(hung.count() - received < 100, "{} requests hung", hung.count() - received);
+    testbed.verify_records()
+}
+
 async fn writes_leave_the_broken_endpoint(testbed: &Testbed, listener: SocketAddr) -> Result<()> {
-    let (broken, sibling) = (&testbed.one[0], &testbed.one[1]);
     let before = testbed.splits().await?;
+    let _loads = remove_broken_endpoint(testbed, listener).await?;
+    ensure!(testbed.verdict("endpoint", "shop-a-0").await? == "degraded");
+    ensure!(testbed.splits().await?.splits == before.splits, "the region lost weight");
+    testbed.verify_records()
+}
+
+/// Breaks the first endpoint under a load of writes, and waits until it gets none. Returns that load.
+///
+/// Writes are not retried, so every one that reaches it fails for its user. Its sibling takes longer, which makes the broken
+/// one the least loaded.
+async fn remove_broken_endpoint(testbed: &Testbed, listener: SocketAddr) -> Result<Vec<Load>> {
+    let (broken, sibling) = (&testbed.one[0], &testbed.one[1]);
     testbed.one.iter().for_each(|backend| backend.delay_requests(50));
     let write = || -> Result<Load> {
         let request =
             client()?.post(format!("http://{listener}/x")).header("host", "shop.test").header("x-class", "eu");
-        Ok(Load::repeat(request, Duration::from_millis(50)))
+        Ok(Load::repeat(request.timeout(Duration::from_secs(1)), Duration::from_millis(50)))
     };
     let loads = (0..4).map(|_| write()).collect::<Result<Vec<Load>>>()?;
     until_true("every endpoint of the region serves", || testbed.one.iter().all(|b| b.count() >= 100)).await?;
@@ -79,11 +113,5 @@ async fn writes_leave_the_broken_endpoint(testbed: &Testbed, listener: SocketAdd
     })
     .await
     .with_context(|| testbed.server.printed())?;
-    ensure!(testbed.verdict("endpoint", "shop-a-0").await? == "degraded");
-    ensure!(testbed.splits().await?.splits == before.splits, "the region lost weight");
-    for load in loads {
-        let (sent, failed) = load.end().await?;
-        eprintln!("{failed} of {sent} POSTs failed");
-    }
-    testbed.verify_records()
+    Ok(loads)
 }

@@ -196,6 +196,21 @@ fn only_edges_outlier_serves_again_when_its_sibling_fails_requests() {
 }
 
 #[test]
+fn outlier_serves_again_when_its_sibling_completes_nothing() {
+    for edges in [1, 3] {
+        let seen = |counts| [0, 1, 2].map(|edge| if edge < edges { counts } else { (0, 0) });
+        let mut w = World::steady(fleet(2));
+        let endpoint = measure(&mut w, 0, seen((100, 100)), seen((30, 0)));
+        w.tick(500);
+        assert_eq!(w.plan().excluded_endpoints, [endpoint]);
+        for _ in 0..12 {
+            w.tick_with(500, |input| input.view.needed_outliers = vec![endpoint]);
+        }
+        assert_eq!(w.plan().excluded_endpoints, [], "{edges} edges");
+    }
+}
+
+#[test]
 fn only_edge_leaves_a_region_whose_last_live_endpoint_fails_its_requests() {
     let mut w = World::steady(fleet(2));
     let aws = region(&w.fleet, AWS);

@@ -86,6 +86,7 @@ impl Observers {
         self.demand.note_reporting(&self.loads.reporting_groups(&self.names, now), now);
         self.window.expire(now);
         self.signals.expire(now);
+        self.signals.follow(&state.outliers);
         self.window.learn(&state.passive_failures, now);
     }
 
@@ -268,6 +269,10 @@ impl Observers {
         for signal in &mut signals {
             signal.partly_failing &= !has_server_before_0_4;
         }
+        let needed_outliers = match fleet {
+            Some(fleet) if !has_server_before_0_4 => self.signals.needed_outliers(fleet, now.mono),
+            Some(_) | None => Vec::new(),
+        };
         Observations {
             reports: self.reports.newest.clone(),
             measured_demand: self.economy.with_demand(self.demand.measured(), now.wall),
@@ -275,6 +280,7 @@ impl Observers {
             cost: self.cost_view(&self.economy, now.mono),
             traffic,
             endpoints,
+            needed_outliers,
             signals,
             lost_members: fleet.map_or_else(Vec::new, |fleet| self.members.confirmed_lost(fleet, now.mono)),
             held_receivers: Vec::new(),

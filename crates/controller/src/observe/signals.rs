@@ -3,13 +3,15 @@
 //! The health query is an operator's PromQL query (`--health-query`) whose result names failing regions and services.
 //!
 //! Unlike the statistics in `window`, these signals need no minimum number of requests and react within one report. They
-//! only confirm or contradict a prober.
+//! only confirm or contradict a prober, or bring back an ejected outlier.
 
 use crate::observe::names::NameIndex;
 use crate::observe::reports::Reports;
 use crate::protocol::input::{ClassLoad, QueriedFailure};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_domain::{Fleet, GroupIx, Mono, RegionIx, ServiceIx, SiteSignal, TrafficStats};
+use tidegate_domain::{
+    EndpointIx, Fleet, GroupIx, Millis, Mono, Outlier, RegionIx, ServiceIx, SiteSignal, TrafficStats,
+};
 
 type Site = (RegionIx, ServiceIx);
 
@@ -17,6 +19,16 @@ type Site = (RegionIx, ServiceIx);
 const SUCCESSES_UNKNOWN: u64 = u64::MAX;
 /// A report shows a clear share of errors if at least one of this many requests failed.
 const CLEAR_SHARE_ONE_IN: u64 = 50;
+/// A site has stalled if it got at least this many requests, and none succeeded for [`STALL_TIME`].
+const STALL_REQUESTS_MIN: u64 = 3;
+const STALL_TIME: Millis = Millis(3_000);
+
+/// The requests since an edge's last success at a site.
+#[derive(Debug, Clone, Copy)]
+struct Unanswered {
+    since: Mono,
+    requests: u64,
+}
 
 /// One edge's latest requests to one site.
 #[derive(Debug, Clone, Copy, Default)]
@@ -29,6 +41,7 @@ struct Outcome {
     failed_at: Option<Mono>,
     /// When the last report with a clear share of errors arrived, if that was within one window.
     errors_at: Option<Mono>,
+    unanswered: Option<Unanswered>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -63,7 +76,15 @@ impl Outcome {
         } else {
             self.errors_at.filter(|at| now <= *at + TrafficStats::WINDOW)
         };
-        Self { open, succeeding, failed_at, errors_at }
+        let unanswered = match self.unanswered {
+            _ if succeeded > 0 => None,
+            Some(earlier) => Some(Unanswered { requests: earlier.requests.saturating_add(issued), ..earlier }),
+            None => (issued > 0).then_some(Unanswered { since: now, requests: issued }),
+        };
+        Self { open, succeeding, failed_at, errors_at, unanswered }
+    }
+    fn has_stalled(self, now: Mono) -> bool {
+        self.unanswered.is_some_and(|run| run.requests >= STALL_REQUESTS_MIN && run.since + STALL_TIME <= now)
     }
     fn is_worse_than(self, earlier: Self) -> bool {
         (self.is_failing() && !earlier.is_failing()) || (self.errors_at.is_some() && earlier.errors_at.is_none())
@@ -105,6 +126,8 @@ pub(crate) struct Signals {
     /// The last result of the health query.
     queried: Vec<QueriedFailure>,
     queried_at: Mono,
+    /// The outliers that were ejected at the last cycle, sorted.
+    ejected: Vec<EndpointIx>,
 }
 
 impl Signals {
@@ -154,6 +177,26 @@ impl Signals {
         self.edges.retain(|_, edge| now <= edge.at + TrafficStats::WINDOW);
     }
 
+    pub(crate) fn follow(&mut self, outliers: &[Outlier]) {
+        self.ejected = outliers.iter().filter(|outlier| outlier.is_ejected()).map(|outlier| outlier.endpoint).collect();
+    }
+
+    /// The ejected outliers whose site has stalled for some edge, and serves none.
+    ///
+    /// If the remaining endpoints hang and clients give up first, Envoy counts no errors. The traffic statistics then look
+    /// healthy, or are missing because clients wait.
+    pub(crate) fn needed_outliers(&self, fleet: &Fleet, now: Mono) -> Vec<EndpointIx> {
+        let is_needed = |outlier: &EndpointIx| {
+            let Some(endpoint) = fleet.endpoints.get(outlier.at()) else { return false };
+            // A TCP session that stays open is no sign of trouble.
+            let is_tcp = fleet.services[endpoint.service.at()].listener.settings.tcp;
+            let fresh = self.edges.values().filter(|edge| now <= edge.at + TrafficStats::FRESH);
+            let mut outcomes = fresh.filter_map(|edge| edge.sites.get(&(endpoint.region, endpoint.service)));
+            !is_tcp && outcomes.clone().any(|o| o.has_stalled(now)) && !outcomes.any(|o| o.succeeding)
+        };
+        self.ejected.iter().copied().filter(is_needed).collect()
+    }
+
     /// The signals for the sites where one of `reports` shows a failing endpoint, sorted.
     pub(crate) fn view(&self, fleet: &Fleet, reports: &Reports, now: Mono) -> Vec<SiteSignal> {
         let suspects: BTreeSet<Site> = reports.failing_sites().map(|(service, region)| (region, service)).collect();
@@ -196,7 +239,8 @@ impl Signals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_domain::Millis;
+    use crate::observe::fixtures::{class_load, fleet, region_load};
+    use crate::protocol::input::RegionLoad;
 
     /// Whether the edge is failing after reports of (issued, errors, open), one second apart. `None` if it gives no
     /// signal either way.
@@ -214,6 +258,37 @@ mod tests {
     fn requests_that_their_clients_abandon_are_not_successes() {
         let hanging = Counts { issued: 100, errors: 0, open: 100, successful: 0 };
         assert!(Outcome::default().next(hanging, Mono(0)).next(hanging, Mono(1)).is_failing());
+    }
+
+    #[test]
+    fn outlier_is_needed_once_its_site_has_completed_no_request_for_three_seconds() {
+        let fleet = fleet();
+        let endpoint = &fleet.endpoints[0];
+        let class = format!("{}/eu", fleet.services[endpoint.service.at()].name);
+        let region = fleet.regions[endpoint.region.at()].name.to_string();
+        // Each edge reports the (issued, successful) requests of each second.
+        let is_needed = |edges: &[&[(u64, u64)]]| {
+            let mut signals = Signals { ejected: vec![EndpointIx(0)], ..Signals::default() };
+            let mut now = Mono(0);
+            for (edge, seconds) in edges.iter().enumerate() {
+                let mut open = 5;
+                for (second, &(issued, successful)) in (1..).zip(*seconds) {
+                    now = Mono(0) + Millis(second * 1_000);
+                    open = open.min(5) + issued - successful;
+                    let load = RegionLoad { open, successful: Some(successful), ..region_load(&region, issued, 0) };
+                    let classes = [class_load(&class, load)];
+                    signals.record(&fleet, &NameIndex::of(&fleet), &edge.to_string(), "edge-de", &classes, now);
+                }
+            }
+            signals.needed_outliers(&fleet, now) == [EndpointIx(0)]
+        };
+        let (hung, served, idle) = ((20, 0), (20, 20), (0, 0));
+        assert!(is_needed(&[&[served, hung, hung, hung, hung]]));
+        assert!(is_needed(&[&[(3, 0), idle, idle, idle]]), "three clients wait");
+        assert!(!is_needed(&[&[(2, 0), idle, idle, idle]]), "two requests take long");
+        assert!(!is_needed(&[&[served, hung, hung, hung]]), "a short stall");
+        assert!(!is_needed(&[&[hung, hung, (20, 1), hung, hung]]), "a slow sibling");
+        assert!(!is_needed(&[&[hung; 5], &[served; 5]]), "another edge is served");
     }
 
     #[test]

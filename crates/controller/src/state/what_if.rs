@@ -249,6 +249,7 @@ impl Model {
             measured_load: Vec::new(),
             traffic: self.edge_measurements.traffic.clone(),
             endpoints: self.edge_measurements.endpoints.clone(),
+            needed_outliers: Vec::new(),
             signals: Vec::new(),
             lost_members: self.lost_members.clone(),
             held_receivers: Vec::new(),

@@ -12,7 +12,8 @@
 //! them. It is then Degraded. This does not apply with session affinity, where one user's errors all reach one endpoint.
 //! On a quiet service, a burst of requests for a broken page can look the same, and removes an endpoint for a minute.
 //!
-//! A Degraded outlier returns early if all of its siblings are unhealthy, or if they fail half of their requests.
+//! A Degraded outlier returns early if all of its siblings are unhealthy, or if they fail half of their requests. Any
+//! outlier does if they complete no request for a few seconds.
 //!
 //! At most half of a region's endpoints, 16 per service and region, and 256 in all are removed as single outliers.
 //! Beyond that, the region is evaluated as a whole.
@@ -58,7 +59,7 @@ pub(crate) fn evaluate(
     counts: &[EndpointVotes],
     failures: &[PassiveFailure],
 ) -> Vec<Outlier> {
-    let Inputs { fleet, before, now, .. } = *inputs;
+    let Inputs { fleet, view, before, now, .. } = *inputs;
     if endpoint_stats.is_empty() && before.outliers.is_empty() {
         return Vec::new();
     }
@@ -88,7 +89,8 @@ pub(crate) fn evaluate(
         // Where all endpoints have errors, chance makes one look worse now and then.
         let is_shared = failures.iter().any(|f| (f.service, f.region) == site && f.health != Health::Healthy);
         let is_outdated = !found.contains_key(endpoint) && has_just_recovered(*endpoint);
-        if is_shared || is_outdated || !siblings_healthy || !is_worse(&report, sum, rest) {
+        let is_needed = view.needed_outliers.contains(endpoint);
+        if is_shared || is_outdated || is_needed || !siblings_healthy || !is_worse(&report, sum, rest) {
             continue;
         }
         if let Some(failure) = report.merge(found.get(endpoint), config.service, config.region, sum, now) {
@@ -103,6 +105,11 @@ pub(crate) fn evaluate(
         let site_fails = regions.get(&site).is_some_and(|sum| sum.rate() >= TrafficStats::FAILING_RATE);
         let rest_fails = is_measured_without && site_fails;
         if rest_fails || siblings.get(&site).is_none_or(|s| s.unhealthy >= s.all) {
+            ejection.health = Health::Healthy;
+        }
+    }
+    for endpoint in &view.needed_outliers {
+        if let Some(ejection) = found.get_mut(endpoint) {
             ejection.health = Health::Healthy;
         }
     }

@@ -328,6 +328,7 @@ impl Draw {
             traffic: self.list(Draw::traffic),
             endpoints: self.list(|d| EndpointTraffic { endpoint: d.endpoint(), traffic: d.traffic() }),
             cost: CostEvaluation::default(),
+            needed_outliers: Vec::new(),
             signals: Vec::new(),
             cell: None,
             held_receivers: self.list(Draw::region),
