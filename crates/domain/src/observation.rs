@@ -298,7 +298,7 @@ pub struct Observations {
     pub traffic: Vec<TrafficStats>,
     /// Edge request statistics, by endpoint and group, for failing or slow endpoints whose siblings are healthy.
     pub endpoints: Vec<EndpointTraffic>,
-    /// Ejected outliers whose siblings have stopped serving requests, sorted. Empty beside a server of 0.3.0.
+    /// Current or recent outliers whose site has stopped answering requests, sorted. Empty beside a server of 0.3.0.
     pub needed_outliers: Vec<EndpointIx>,
     /// Sorted. Empty while no prober reports a failure.
     pub signals: Vec<SiteSignal>,

@@ -188,7 +188,7 @@ fn only_edges_outlier_serves_again_when_its_sibling_fails_requests() {
     assert_eq!(w.plan().excluded_endpoints, [endpoint]);
     w.endpoints.clear();
     // The first errors may be those of the endpoint itself.
-    for (after_ms, errors, excluded) in [(5_500, 80, vec![endpoint]), (500, 49, vec![endpoint]), (500, 50, vec![])] {
+    for (after_ms, errors, excluded) in [(5_500, 95, vec![endpoint]), (500, 89, vec![endpoint]), (500, 90, vec![])] {
         w.traffic[0] = row(&w.fleet, AWS, alone((100, errors)));
         w.tick(after_ms);
         assert_eq!(w.plan().excluded_endpoints, excluded, "{errors}% fail");

@@ -87,6 +87,7 @@ impl Observers {
         self.window.expire(now);
         self.signals.expire(now);
         self.signals.follow(&state.outliers);
+        self.window.follow(&state.outliers);
         self.window.learn(&state.passive_failures, now);
     }
 

@@ -84,6 +84,18 @@ pub(crate) fn find_outliers(endpoints: &BTreeMap<EndpointIx, EndpointTotals>) ->
     Some(found.into_iter().collect())
 }
 
+/// Whether the outliers `found`, together with those `ejected` earlier, outnumber the other endpoints with traffic. The
+/// planner would then eject no more, and separate rows would only hide the site's errors.
+pub(crate) fn are_majority(
+    found: &[EndpointIx],
+    ejected: &[EndpointIx],
+    endpoints: &BTreeMap<EndpointIx, EndpointTotals>,
+) -> bool {
+    let outliers: BTreeSet<&EndpointIx> = found.iter().chain(ejected).collect();
+    let others = endpoints.iter().filter(|(endpoint, totals)| totals.issued > 0 && !outliers.contains(endpoint));
+    outliers.len() > others.count()
+}
+
 /// Returns the largest set of worst endpoints whose error rates are significantly above the rest, provided the rest are
 /// healthy.
 fn failing(endpoints: &BTreeMap<EndpointIx, EndpointTotals>, outliers_max: usize) -> Vec<EndpointIx> {

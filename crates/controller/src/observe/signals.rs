@@ -19,7 +19,7 @@ type Site = (RegionIx, ServiceIx);
 const SUCCESSES_UNKNOWN: u64 = u64::MAX;
 /// A report shows a clear share of errors if at least one of this many requests failed.
 const CLEAR_SHARE_ONE_IN: u64 = 50;
-/// A site has stalled if it got at least this many requests, and none succeeded for [`STALL_TIME`].
+/// A site has stalled if it left at least this many requests unanswered, and none succeeded for [`STALL_TIME`].
 const STALL_REQUESTS_MIN: u64 = 3;
 const STALL_TIME: Millis = Millis(3_000);
 
@@ -76,15 +76,19 @@ impl Outcome {
         } else {
             self.errors_at.filter(|at| now <= *at + TrafficStats::WINDOW)
         };
+        // Envoy counts a success when the response begins, and a stream stays open long after that.
+        let has_response = if successful == SUCCESSES_UNKNOWN { succeeded > 0 } else { successful > 0 };
+        let requests = issued.saturating_sub(errors);
         let unanswered = match self.unanswered {
-            _ if succeeded > 0 => None,
-            Some(earlier) => Some(Unanswered { requests: earlier.requests.saturating_add(issued), ..earlier }),
-            None => (issued > 0).then_some(Unanswered { since: now, requests: issued }),
+            _ if has_response => None,
+            Some(earlier) => Some(Unanswered { requests: earlier.requests.saturating_add(requests), ..earlier }),
+            None => (requests > 0).then_some(Unanswered { since: now, requests }),
         };
         Self { open, succeeding, failed_at, errors_at, unanswered }
     }
     fn has_stalled(self, now: Mono) -> bool {
-        self.unanswered.is_some_and(|run| run.requests >= STALL_REQUESTS_MIN && run.since + STALL_TIME <= now)
+        let is_long = |run: Unanswered| run.requests >= STALL_REQUESTS_MIN && run.since + STALL_TIME <= now;
+        self.open > 0 && self.unanswered.is_some_and(is_long)
     }
     fn is_worse_than(self, earlier: Self) -> bool {
         (self.is_failing() && !earlier.is_failing()) || (self.errors_at.is_some() && earlier.errors_at.is_none())
@@ -126,8 +130,9 @@ pub(crate) struct Signals {
     /// The last result of the health query.
     queried: Vec<QueriedFailure>,
     queried_at: Mono,
-    /// The outliers that were ejected at the last cycle, sorted.
-    ejected: Vec<EndpointIx>,
+    /// The outliers of the last cycle, sorted. Those that have returned are included, so that they are not ejected again
+    /// during the same stall.
+    outliers: Vec<EndpointIx>,
 }
 
 impl Signals {
@@ -178,10 +183,10 @@ impl Signals {
     }
 
     pub(crate) fn follow(&mut self, outliers: &[Outlier]) {
-        self.ejected = outliers.iter().filter(|outlier| outlier.is_ejected()).map(|outlier| outlier.endpoint).collect();
+        self.outliers = outliers.iter().map(|outlier| outlier.endpoint).collect();
     }
 
-    /// The ejected outliers whose site has stalled for some edge, and serves none.
+    /// The outliers whose site has stalled for some edge, and serves none.
     ///
     /// If the remaining endpoints hang and clients give up first, Envoy counts no errors. The traffic statistics then look
     /// healthy, or are missing because clients wait.
@@ -194,7 +199,7 @@ impl Signals {
             let mut outcomes = fresh.filter_map(|edge| edge.sites.get(&(endpoint.region, endpoint.service)));
             !is_tcp && outcomes.clone().any(|o| o.has_stalled(now)) && !outcomes.any(|o| o.succeeding)
         };
-        self.ejected.iter().copied().filter(is_needed).collect()
+        self.outliers.iter().copied().filter(is_needed).collect()
     }
 
     /// The signals for the sites where one of `reports` shows a failing endpoint, sorted.
@@ -268,7 +273,7 @@ mod tests {
         let region = fleet.regions[endpoint.region.at()].name.to_string();
         // Each edge reports the (issued, successful) requests of each second.
         let is_needed = |edges: &[&[(u64, u64)]]| {
-            let mut signals = Signals { ejected: vec![EndpointIx(0)], ..Signals::default() };
+            let mut signals = Signals { outliers: vec![EndpointIx(0)], ..Signals::default() };
             let mut now = Mono(0);
             for (edge, seconds) in edges.iter().enumerate() {
                 let mut open = 5;
@@ -282,13 +287,27 @@ mod tests {
             }
             signals.needed_outliers(&fleet, now) == [EndpointIx(0)]
         };
-        let (hung, served, idle) = ((20, 0), (20, 20), (0, 0));
+        let hung = (20, 0);
+        let served = (20, 20);
+        let idle = (0, 0);
         assert!(is_needed(&[&[served, hung, hung, hung, hung]]));
         assert!(is_needed(&[&[(3, 0), idle, idle, idle]]), "three clients wait");
         assert!(!is_needed(&[&[(2, 0), idle, idle, idle]]), "two requests take long");
         assert!(!is_needed(&[&[served, hung, hung, hung]]), "a short stall");
         assert!(!is_needed(&[&[hung, hung, (20, 1), hung, hung]]), "a slow sibling");
         assert!(!is_needed(&[&[hung; 5], &[served; 5]]), "another edge is served");
+    }
+
+    #[test]
+    fn neither_open_streams_nor_errors_are_a_stall() {
+        let has_stalled = |first: Counts| {
+            let later = Mono(0) + STALL_TIME;
+            let idle = Counts { open: first.open, ..Counts::default() };
+            Outcome::default().next(first, Mono(0)).next(idle, later).has_stalled(later)
+        };
+        assert!(has_stalled(Counts { issued: 3, errors: 0, open: 3, successful: 0 }));
+        assert!(!has_stalled(Counts { issued: 3, errors: 0, open: 3, successful: 3 }));
+        assert!(!has_stalled(Counts { issued: 4, errors: 3, open: 1, successful: 0 }));
     }
 
     #[test]

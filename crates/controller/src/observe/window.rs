@@ -15,7 +15,8 @@ use crate::protocol::input::{ClassLoad, LoadEvent};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::slice;
 use tidegate_domain::{
-    ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, PassiveFailure, RegionIx, TrafficStats,
+    ClassIx, EndpointIx, EndpointTraffic, Fleet, GroupIx, Health, Millis, Mono, Outlier, PassiveFailure, RegionIx,
+    TrafficStats,
 };
 use tidegate_planner::canary::RequestStats;
 
@@ -202,9 +203,18 @@ pub(crate) struct TrafficWindow {
     baselines: LatencyBaselines,
     /// When a report last showed that most requests to the site failed, at several endpoints.
     mostly_failed_at: BTreeMap<Site, Mono>,
+    /// The outliers that were ejected at the last cycle.
+    ejected: BTreeMap<Site, Vec<EndpointIx>>,
 }
 
 impl TrafficWindow {
+    pub(crate) fn follow(&mut self, outliers: &[Outlier]) {
+        self.ejected.clear();
+        for Outlier { endpoint, failure } in outliers.iter().filter(|outlier| outlier.is_ejected()) {
+            self.ejected.entry((failure.service, failure.region)).or_default().push(*endpoint);
+        }
+    }
+
     pub(crate) fn record(&mut self, fleet: &Fleet, names: &NameIndex, load: &LoadEvent, now: Mono) {
         let LoadEvent::Reported { edge, group, classes, endpoints, .. } = load else { return };
         let Some(group) = names.group(group) else { return };
@@ -350,6 +360,10 @@ impl TrafficWindow {
             else {
                 continue;
             };
+            if self.ejected.get(&site).is_some_and(|ejected| outliers::are_majority(&found, ejected, &endpoint_totals))
+            {
+                continue;
+            }
             let Some(OutlierSplit { rest, rows }) = self.split_outliers(site, &found, now) else { continue };
             outliers_left -= found.len();
             outlier_rows.extend(self.without_recovered(site, rows, now));

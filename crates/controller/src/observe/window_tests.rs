@@ -288,6 +288,19 @@ fn only_edge_compares_a_failing_endpoint_with_the_few_responses_of_its_sibling()
     }
 }
 
+#[test]
+fn outliers_that_would_be_a_majority_leave_their_errors_with_the_site() {
+    let (fleet, site, own) = site_of_four();
+    for (last, site_errors) in [((30, 0, 1), 0), ((0, 0, 1), 400)] {
+        let mut window = TrafficWindow { ejected: [(site, vec![own[0]])].into(), ..TrafficWindow::default() };
+        for edge in ["a", "b"] {
+            let rows = [(0, 0, 1), (200, 200, 1), (30, 0, 1), last];
+            record(&mut window, &fleet, &endpoint_report(&fleet, edge, site, &rows), 0);
+        }
+        assert_eq!(window.traffic(at(0)).0[0].errors, site_errors);
+    }
+}
+
 /// The seconds in which the window reports an outlier. Two edges send each second's rows.
 fn seconds_with_outliers(seconds: &[[(u64, u64, u64); 4]]) -> Vec<u64> {
     let (fleet, site, _) = site_of_four();

@@ -71,6 +71,7 @@ impl Context<'_> {
                 // These use the old fleet's indexes, and are measured again within seconds.
                 view.traffic.clear();
                 view.endpoints.clear();
+                view.needed_outliers.clear();
                 view.entries = self.observed.entry_view(&new.fleet, &view.intents, now.mono);
                 view.pods = self.observed.clusters.view(&new.fleet, now.mono);
                 (new.clone(), tidegate_planner::remap_state(&old.fleet, &self.current.state, &new.fleet))

@@ -12,8 +12,8 @@
 //! them. It is then Degraded. This does not apply with session affinity, where one user's errors all reach one endpoint.
 //! On a quiet service, a burst of requests for a broken page can look the same, and removes an endpoint for a minute.
 //!
-//! A Degraded outlier returns early if all of its siblings are unhealthy, or if they fail half of their requests. Any
-//! outlier does if they complete no request for a few seconds.
+//! A Degraded outlier returns early if all of its siblings are unhealthy, or if they fail most requests and about as
+//! many as it did. Any outlier does if they answer no request for a few seconds, except in a TCP service.
 //!
 //! At most half of a region's endpoints, 16 per service and region, and 256 in all are removed as single outliers.
 //! Beyond that, the region is evaluated as a whole.
@@ -78,6 +78,11 @@ pub(crate) fn evaluate(
     // Expire old ejections first, so that they do not block new ones and a repeated evaluation gives the same result.
     let mut found: BTreeMap<EndpointIx, PassiveFailure> =
         previous.filter_map(|o| Some((o.endpoint, aged(o.failure, now)?))).collect();
+    for (endpoint, ejection) in &mut found {
+        if view.needed_outliers.contains(endpoint) || is_no_worse_than_site(inputs, ejection, regions) {
+            ejection.health = Health::Healthy;
+        }
+    }
     let siblings = siblings(inputs, endpoint_stats, &found, counts);
     for (endpoint, sum) in endpoint_stats.iter().filter(|(e, _)| !is_dead(**e)) {
         let Some(config) = fleet.endpoints.get(endpoint.at()) else { continue };
@@ -99,17 +104,7 @@ pub(crate) fn evaluate(
     }
     // If every endpoint is unhealthy, one that serves some requests is better than none.
     for ejection in found.values_mut().filter(|ejection| ejection.health == Health::Degraded) {
-        let site = (ejection.service, ejection.region);
-        // At first, the site's statistics may still hold the outlier's own errors.
-        let is_measured_without = ejection.since + OBSERVATION_TIME <= now;
-        let site_fails = regions.get(&site).is_some_and(|sum| sum.rate() >= TrafficStats::FAILING_RATE);
-        let rest_fails = is_measured_without && site_fails;
-        if rest_fails || siblings.get(&site).is_none_or(|s| s.unhealthy >= s.all) {
-            ejection.health = Health::Healthy;
-        }
-    }
-    for endpoint in &view.needed_outliers {
-        if let Some(ejection) = found.get_mut(endpoint) {
+        if siblings.get(&(ejection.service, ejection.region)).is_none_or(|s| s.unhealthy >= s.all) {
             ejection.health = Health::Healthy;
         }
     }
@@ -119,6 +114,19 @@ pub(crate) fn evaluate(
         outliers.push(Outlier { endpoint, failure });
     }
     outliers
+}
+
+/// Whether the siblings of a Degraded outlier now fail most of their requests, and about as many as it did.
+fn is_no_worse_than_site(inputs: &Inputs<'_>, ejection: &PassiveFailure, regions: &RegionStats) -> bool {
+    let rate_min = ejection.rate.clamp(TrafficStats::FAILING_RATE, OUTAGE_RATE);
+    let site_fails = regions.get(&(ejection.service, ejection.region)).is_some_and(|sum| sum.rate() >= rate_min);
+    if ejection.health != Health::Degraded || !site_fails {
+        return false;
+    }
+    // At first, the site's statistics may still hold the outlier's own errors.
+    let measured_at = ejection.since + OBSERVATION_TIME;
+    inputs.wake_at(measured_at);
+    measured_at <= inputs.now
 }
 
 /// The problem of an endpoint that fails the requests of the only edge that is busy in its region.

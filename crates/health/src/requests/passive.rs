@@ -192,9 +192,13 @@ fn only_edges_problem(
     let mut rows = inputs.view.traffic.iter().filter(|row| row.service == service);
     let group = rows.clone().next()?.group;
     let is_only_edge = rows.clone().all(|row| row.group == group && row.edges == 1);
-    // An endpoint that has been down for a whole window caused none of the errors.
-    let is_out =
-        |e: usize| inputs.was(e).health == Health::Down && inputs.was(e).since + TrafficStats::WINDOW <= inputs.now;
+    // The errors of an endpoint that went down earlier have left the window, unless a hold keeps it in the plan.
+    let is_out = |endpoint: usize| {
+        let was = inputs.was(endpoint);
+        let out_at = was.since + TrafficStats::WINDOW;
+        inputs.wake_at(out_at);
+        was.health == Health::Down && out_at <= inputs.now
+    };
     let mut in_use = inputs.endpoints_at(service, region).filter(|e| counts[*e].all_healthy || !is_out(*e)).peekable();
     let passes_checks = in_use.peek().is_some() && in_use.all(|e| counts[e].idle || counts[e].all_healthy);
     // With session affinity, Envoy's retries stay in the region. Other users' successes show that errors are one user's.
