@@ -1,18 +1,18 @@
 //! `bench everyday`: plays a round of seeded episodes through Tidegate and HAProxy.
 //!
-//! With seed 20000 and 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An episode with two events
+//! With seed 21000 and 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An episode with two events
 //! counts for both.
 //!
 //! | Failed requests in episodes with | Episodes | HAProxy | `edge-proxy` | Envoy |
 //! |---|---|---|---|---|
-//! | A restart of the proxy | 3 | 239 | 236 | 240 |
-//! | A dead edge | 2 | 79 | 34 | 34 |
-//! | A replaced pod | 3 | 35 | 42 | 36 |
-//! | A hung backend | 5 | 30 | 13 | 15 |
-//! | A bad configuration | 1 | 24 | 6 | 10 |
-//! | A dependency that fails everywhere | 1 | 20 | 20 | 20 |
-//! | A blip | 2 | 16 | 2 | 1 |
-//! | An expired certificate | 1 | 16 | 6 | 6 |
+//! | A surge | 3 | 7,245 | 7,176 | 7,185 |
+//! | A dependency that fails everywhere | 3 | 5,646 | 5,670 | 5,666 |
+//! | A bad configuration | 4 | 801 | 107 | 220 |
+//! | A blip | 4 | 237 | 161 | 232 |
+//! | A dead edge | 1 | 196 | 32 | 32 |
+//! | A restart of the proxy | 3 | 181 | 156 | 162 |
+//! | A rolling deploy | 2 | 111 | 125 | 196 |
+//! | An expired certificate | 2 | 96 | 59 | 48 |
 //!
 //! That round has no lost or hung cloud. At 200 requests/s, an episode needs an optimised build and two idle cores.
 //!
@@ -22,9 +22,11 @@
 //!   The side whose edge recovers later loses up to a TTL more, as with seeds 7027 and 9011.
 //! - If one backend hangs while all others answer 503, Envoy ends up sending it every request. With seed 11014, requests
 //!   then failed for about 2 s longer.
+//! - If one of two backends is still ejected when a shared fault ends, the other can be overloaded and ejected in turn.
+//!   With seed 21029, `edge-proxy` failed 0.6 % of the requests in the 20 s that the episode ran on.
 //!
-//! Some causes go unnamed: a proxy that stalls, a cloud that dies while every health check fails, and a bad
-//! configuration whose canary another event ends.
+//! Some causes go unnamed: a proxy that stalls, a cloud that dies while every health check fails, a surge just after
+//! the server restarts, and a bad configuration whose canary another event ends.
 //!
 //! Every fourth seed has a DNS name, and faults of edges, certificates and DNS servers. Its baseline is gdnsd, which
 //! checks the application's page through each HAProxy, without TLS. All sides' cached answers expire together. A side
