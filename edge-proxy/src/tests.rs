@@ -4,6 +4,8 @@
 #[path = "../tests/loopback/resources.rs"]
 pub(crate) mod resources;
 
+mod returns;
+
 use crate::balance::{Cluster, Outcome, PickError, SharedHealth, TriedUpstreams};
 use crate::metrics::Metrics;
 use crate::model::{self, Action, InvalidResourceError, RequestHeaders, RouteTable};

@@ -6,6 +6,7 @@
 use crate::balance::Cluster;
 use crate::shared::Shared;
 use std::ops::Bound;
+use std::sync::Arc;
 
 /// Hosts that one tick visits in turn. It finishes the cluster in which it reaches this number.
 const HOSTS_PER_TICK: usize = 4_000;
@@ -21,10 +22,14 @@ pub(crate) struct Upkeep {
 
 impl Upkeep {
     pub(crate) fn tick(&mut self, shared: &Shared, now_ms: u64) {
-        for name in shared.take_ejections() {
-            if let Some(cluster) = shared.cluster(&name) {
-                visit(shared, &cluster, now_ms);
-            }
+        let with_ejections: Vec<Arc<Cluster>> =
+            shared.take_ejections().iter().filter_map(|name| shared.cluster(name)).collect();
+        // Classes share ejections. Once one has readmitted a host, the next would not see that its locality was empty.
+        for cluster in &with_ejections {
+            cluster.align_returns(now_ms);
+        }
+        for cluster in &with_ejections {
+            visit(shared, cluster, now_ms);
         }
         self.visit_in_turn(shared, now_ms);
         if now_ms.saturating_sub(self.swept_ms) >= SWEEP_INTERVAL_MS {

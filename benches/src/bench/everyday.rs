@@ -22,8 +22,6 @@
 //!   The side whose edge recovers later loses up to a TTL more, as with seeds 7027 and 9011.
 //! - If one backend hangs while all others answer 503, Envoy ends up sending it every request. With seed 11014, requests
 //!   then failed for about 2 s longer.
-//! - If one of two backends is still ejected when a shared fault ends, the other can be overloaded and ejected in turn.
-//!   With seed 21029, `edge-proxy` failed 0.6 % of the requests in the 20 s that the episode ran on.
 //!
 //! Some causes go unnamed: a proxy that stalls, a cloud that dies while every health check fails, a surge just after
 //! the server restarts, and a bad configuration whose canary another event ends.

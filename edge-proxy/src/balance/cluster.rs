@@ -3,7 +3,7 @@
 //! Shares between localities are exact (see [`Sequence`]). Within a locality, the less loaded of two random endpoints
 //! wins. A retry prefers another provider (in the weights, then in the spill rings), then another endpoint, then any.
 //! If every permitted endpoint is ejected, all are tried, so that ejection cannot itself cause an outage. For the same
-//! reason, ejections are short while the remaining endpoints hang.
+//! reason, ejections for error responses are short while the rest hang, and those of whole localities end together.
 
 use super::error_budget::ErrorRetryBudget;
 use super::silence::SilenceDetector;
@@ -22,6 +22,8 @@ use std::time::SystemTime;
 const SCALE: u64 = 1 << 32;
 /// 100% in parts per million.
 const FULL_PPM: u64 = 1_000_000;
+/// The length of an ejection while the remaining hosts hang.
+const SHORT_EJECTION_MS: u64 = 500;
 
 /// A region in one priority, with the endpoints that may be used.
 #[derive(Debug)]
@@ -421,10 +423,22 @@ impl Cluster {
         let is_stuck = self.remaining_hosts_hang(now_ms);
         for host in self.localities.iter().flat_map(|l| &l.hosts) {
             if is_stuck {
-                host.shorten_ejection();
+                host.shorten_ejection(SHORT_EJECTION_MS);
             }
             host.tick(now_ms);
             host.pool.close_idle(&self.spec, now_ms);
+        }
+    }
+
+    /// Lets the hosts of emptied localities return with the first of them. That one would otherwise get most of their
+    /// traffic, be overloaded and be ejected before the next returns. The hosts could then take turns without end.
+    pub(crate) fn align_returns(&self, now_ms: u64) {
+        let emptied = self.localities.iter().filter(|locality| locality.hosts.iter().all(|host| host.is_ejected()));
+        let hosts: Vec<&Arc<Host>> = emptied.flat_map(|locality| &locality.hosts).collect();
+        if hosts.iter().any(|host| host.is_due_after_errors(now_ms)) {
+            for host in hosts {
+                host.shorten_ejection(0);
+            }
         }
     }
 

@@ -10,8 +10,6 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The length of an ejection that is cut short.
-const SHORT_EJECTION_MS: u64 = 500;
 /// After this many failures in a row, a host's few open requests no longer mean that it has room.
 const ERRORS_IN_A_ROW: u32 = 5;
 
@@ -103,11 +101,18 @@ impl Host {
         !was_ejected && (own || common)
     }
 
-    /// Cuts short an ejection for error responses. Trying such a host again is quick, while one that did not respond could
-    /// hold many requests until they time out.
-    pub(crate) fn shorten_ejection(&self) {
-        self.own.shorten_ejection();
-        self.common.shorten_ejection();
+    /// Whether its time out for error responses is over at `now_ms`, and nothing else keeps it out.
+    pub(crate) fn is_due_after_errors(&self, now_ms: u64) -> bool {
+        let both = [&self.own, &*self.common];
+        let is_due = both.iter().all(|health| health.ejected_until_ms.load(Ordering::Relaxed) <= now_ms);
+        is_due && both.iter().any(|health| health.is_ejected_for_response())
+    }
+
+    /// Cuts an ejection for error responses to `length_ms`. Trying such a host again is quick, while one that did not
+    /// respond could hold many requests until they time out.
+    pub(crate) fn shorten_ejection(&self, length_ms: u64) {
+        self.own.shorten_ejection(length_ms);
+        self.common.shorten_ejection(length_ms);
     }
 
     /// Readmits the host once its ejection has expired.
@@ -120,6 +125,11 @@ impl Host {
 impl Health {
     fn is_ejected(&self) -> bool {
         self.ejected_until_ms.load(Ordering::Relaxed) != 0
+    }
+
+    fn is_ejected_for_response(&self) -> bool {
+        let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        self.is_ejected() && failures.ejected_for_response_ms.is_some()
     }
 
     fn keeps_failing(&self) -> bool {
@@ -171,10 +181,11 @@ impl Health {
         true
     }
 
-    fn shorten_ejection(&self) {
+    fn shorten_ejection(&self, length_ms: u64) {
         let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(began_ms) = failures.ejected_for_response_ms {
-            self.ejected_until_ms.fetch_min(began_ms.saturating_add(SHORT_EJECTION_MS), Ordering::Relaxed);
+            let until = began_ms.saturating_add(length_ms);
+            self.ejected_until_ms.fetch_min(until.max(1), Ordering::Relaxed);
         }
     }
 
