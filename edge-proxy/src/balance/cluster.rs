@@ -420,6 +420,9 @@ impl Cluster {
     /// Readmits hosts whose ejection has expired, and closes idle connections. Every cluster does this, because classes
     /// can share an ejection.
     pub(crate) fn tick(&self, now_ms: u64) {
+        if self.shares.load().fail_open {
+            self.release_serving_localities();
+        }
         let is_stuck = self.remaining_hosts_hang(now_ms);
         for host in self.localities.iter().flat_map(|l| &l.hosts) {
             if is_stuck {
@@ -439,6 +442,15 @@ impl Cluster {
             for host in hosts {
                 host.shorten_ejection(0);
             }
+        }
+    }
+
+    /// With every host ejected, requests go to the first priority. That may fail them all, while a standby was only
+    /// overloaded for a moment.
+    fn release_serving_localities(&self) {
+        let is_serving = |locality: &&BalancedLocality| locality.hosts.iter().any(|host| host.has_just_succeeded());
+        for host in self.localities.iter().filter(is_serving).flat_map(|locality| &locality.hosts) {
+            host.shorten_ejection(0);
         }
     }
 

@@ -92,6 +92,11 @@ impl Host {
         self.own.keeps_failing()
     }
 
+    /// Whether it has completed a request since its last failure. An overloaded host does that even after its ejection.
+    pub(crate) fn has_just_succeeded(&self) -> bool {
+        [&self.own, &*self.common].iter().all(|health| !health.has_failures.load(Ordering::Relaxed))
+    }
+
     /// Records a result at `now_ms`. Returns true if it caused an ejection.
     pub(crate) fn record(&self, outcome: Outcome, rules: &Ejection, now_ms: u64) -> bool {
         let outcome = if rules.counts_responses || outcome == Outcome::NoResponse { outcome } else { Outcome::Good };

@@ -1,7 +1,7 @@
 //! Tests when ejected hosts return.
 
 use super::{EU, US, address, apply, incoming, shared, xds};
-use crate::balance::Outcome::{self, Gateway, NoResponse};
+use crate::balance::Outcome::{self, Gateway, Good, NoResponse};
 use crate::shared::Shared;
 use crate::state::State;
 use crate::upkeep::Upkeep;
@@ -22,11 +22,15 @@ fn two_classes() -> Shared {
     shared
 }
 
-fn eject(shared: &Shared, class: &str, port: u16, outcome: Outcome, now_ms: u64) {
+fn record(shared: &Shared, class: &str, port: u16, outcome: Outcome, now_ms: u64) {
     let cluster = shared.cluster(class).unwrap();
     let host = cluster.localities.iter().flat_map(|l| &l.hosts).find(|host| host.address == address(port)).unwrap();
+    host.record(outcome, cluster.spec.ejection.as_ref().unwrap(), now_ms);
+}
+
+fn eject(shared: &Shared, class: &str, port: u16, outcome: Outcome, now_ms: u64) {
     for _ in 0..3 {
-        host.record(outcome, cluster.spec.ejection.as_ref().unwrap(), now_ms);
+        record(shared, class, port, outcome, now_ms);
     }
     shared.on_ejected(address(port));
 }
@@ -67,6 +71,31 @@ fn host_that_did_not_respond_neither_follows_nor_leads() {
         eject(&shared, EU, 11, second, 5_000);
         assert_eq!(ejected_at(&shared, 6_000), [11].into(), "{first:?}, then {second:?}");
     }
+}
+
+#[test]
+fn overloaded_standby_returns_at_once_if_nothing_else_is_left() {
+    let shared = two_classes();
+    for port in [10, 11, 20] {
+        eject(&shared, EU, port, Gateway, 1_000);
+    }
+    record(&shared, EU, 20, Good, 1_010);
+    assert_eq!(ejected_at(&shared, 1_100), [10, 11, 20].into(), "one host is left");
+
+    eject(&shared, EU, 21, Gateway, 1_150);
+    assert_eq!(ejected_at(&shared, 1_200), [10, 11].into());
+}
+
+#[test]
+fn success_in_another_class_readmits_nothing_for_one_that_fails() {
+    let shared = two_classes();
+    for port in [10, 11, 20, 21] {
+        eject(&shared, EU, port, Gateway, 1_000);
+    }
+    record(&shared, US, 20, Good, 1_010);
+    ejected_at(&shared, 1_100);
+    let eu = shared.cluster(EU).unwrap();
+    assert!(eu.localities.iter().flat_map(|locality| &locality.hosts).all(|host| host.is_ejected()));
 }
 
 #[test]
