@@ -333,12 +333,13 @@ impl Cluster {
         let untried = |h: &Host| (fail_open || !h.is_ejected()) && !tried.hosts.contains(&h.address);
         let other_provider = |l: &BalancedLocality| !tried.providers.contains(&l.provider);
         let responsive = |l: &BalancedLocality| !l.silence.is_silent(now_ms);
-        let steps: [PickFilter<'_>; 6] = [
+        let steps: [PickFilter<'_>; 7] = [
             (&|l| other_provider(l) && responsive(l), &untried),
             (&other_provider, &untried),
             (&responsive, &untried),
             (&|_| true, &untried),
-            // The last two steps also accept ejected hosts, and then hosts that were already tried.
+            // The last steps also accept ejected hosts, the merely overloaded first, and then hosts that were tried.
+            (&|_| true, &|h| !tried.hosts.contains(&h.address) && h.has_just_succeeded()),
             (&|_| true, &|h| !tried.hosts.contains(&h.address)),
             (&|_| true, &|_| true),
         ];

@@ -200,9 +200,9 @@ impl Health {
             return;
         }
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-        failures.probation = true;
+        // A success during the ejection has already passed the probation.
+        failures.probation = self.has_failures.load(Ordering::Relaxed);
         failures.readmitted_ms = now_ms;
-        self.has_failures.store(true, Ordering::Relaxed);
         self.ejected_until_ms.store(0, Ordering::Relaxed);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{EU, US, address, apply, incoming, shared, xds};
 use crate::balance::Outcome::{self, Gateway, Good, NoResponse};
+use crate::balance::TriedUpstreams;
 use crate::shared::Shared;
 use crate::state::State;
 use crate::upkeep::Upkeep;
@@ -84,6 +85,22 @@ fn overloaded_standby_returns_at_once_if_nothing_else_is_left() {
 
     eject(&shared, EU, 21, Gateway, 1_150);
     assert_eq!(ejected_at(&shared, 1_200), [10, 11].into());
+
+    record(&shared, EU, 20, Gateway, 1_210);
+    record(&shared, EU, 21, Gateway, 1_210);
+    assert_eq!(ejected_at(&shared, 1_300), [10, 11, 21].into(), "only the one without a success is on probation");
+}
+
+#[test]
+fn last_retry_prefers_an_overloaded_host_to_a_broken_one() {
+    let shared = two_classes();
+    for port in [10, 11, 20] {
+        eject(&shared, EU, port, Gateway, 1_000);
+    }
+    record(&shared, EU, 20, Good, 1_010);
+    let tried = TriedUpstreams { hosts: vec![address(21)], providers: vec!["azure".into()] };
+    let (_, host) = shared.cluster(EU).unwrap().pick(&tried, 1_020).unwrap();
+    assert_eq!(host.address, address(20));
 }
 
 #[test]
