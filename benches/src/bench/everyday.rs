@@ -1,20 +1,20 @@
 //! `bench everyday`: plays a round of seeded episodes through Tidegate and HAProxy.
 //!
-//! With seed 21000 and 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An episode with two events
+//! With seed 22000 and 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An episode with two events
 //! counts for both.
 //!
 //! | Failed requests in episodes with | Episodes | HAProxy | `edge-proxy` | Envoy |
 //! |---|---|---|---|---|
-//! | A surge | 3 | 7,245 | 7,176 | 7,185 |
-//! | A dependency that fails everywhere | 3 | 5,646 | 5,670 | 5,666 |
-//! | A bad configuration | 4 | 801 | 107 | 220 |
-//! | A blip | 4 | 237 | 161 | 232 |
-//! | A dead edge | 1 | 196 | 32 | 32 |
-//! | A restart of the proxy | 3 | 181 | 156 | 162 |
-//! | A rolling deploy | 2 | 111 | 125 | 196 |
-//! | An expired certificate | 2 | 96 | 59 | 48 |
+//! | A dependency that fails everywhere | 4 | 4,527 | 4,541 | 4,538 |
+//! | A bad configuration | 2 | 3,814 | 342 | 1,023 |
+//! | A lost or hung cloud | 3 | 501 | 483 | 481 |
+//! | A wrong or expired certificate | 3 | 446 | 179 | 180 |
+//! | A surge | 4 | 396 | 72 | 86 |
+//! | A blip in every cloud | 2 | 310 | 310 | 310 |
+//! | A restart of the proxy | 2 | 230 | 218 | 256 |
+//! | A hung backend | 4 | 21 | 49 | 54 |
 //!
-//! That round has no lost or hung cloud. At 200 requests/s, an episode needs an optimised build and two idle cores.
+//! That round has no rolling deploy. At 200 requests/s, an episode needs an optimised build and two idle cores.
 //!
 //! Tidegate is worse than the baseline in some episodes:
 //!
@@ -24,7 +24,7 @@
 //!   then failed for about 2 s longer.
 //!
 //! Some causes go unnamed: a proxy that stalls, a cloud that dies while every health check fails, a surge just after
-//! the server restarts, and a bad configuration whose canary another event ends.
+//! the server restarts, a proxy that restarts with it, and a bad configuration whose canary another event ends.
 //!
 //! Every fourth seed has a DNS name, and faults of edges, certificates and DNS servers. Its baseline is gdnsd, which
 //! checks the application's page through each HAProxy, without TLS. All sides' cached answers expire together. A side
