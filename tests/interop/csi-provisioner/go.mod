@@ -1,6 +1,6 @@
 module tidegate/tests/interop/csi-provisioner
 
-go 1.26.0
+go 1.27.0
 
 // As in the program's own go.mod.
 replace (

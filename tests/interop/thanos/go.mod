@@ -1,6 +1,6 @@
 module tidegate/tests/interop/thanos
 
-go 1.26.0
+go 1.27.0
 
 // As in Thanos's own go.mod.
 replace (

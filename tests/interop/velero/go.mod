@@ -1,6 +1,6 @@
 module tidegate/tests/interop/velero
 
-go 1.26.0
+go 1.27.0
 
 // As in Velero's own go.mod.
 replace github.com/kopia/kopia => github.com/project-velero/kopia v0.0.0-20251230033609-d946b1e75197

@@ -27,7 +27,7 @@ const KEYCLOAK_SHA256: &str = "aca60ab72ae4d67adc6b8fe7fca5e08d16a6bb5e4a4f2ebb5
 const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy";
 
 pub(super) fn install() -> Result<()> {
-    ensure!(succeeds("go", &["version"]), "the suite `interop` needs Go 1.26 or later: install it, and add it to PATH");
+    ensure!(succeeds("go", &["version"]), "the suite `interop` needs Go 1.27 or later: install it, and add it to PATH");
     keycloak()?;
     setup::nginx()?;
     eprintln!("interop: building Velero, the CSI sidecars, csi-sanity and Thanos. Only the first time is slow");
@@ -50,7 +50,7 @@ fn keycloak() -> Result<()> {
     if fs::read_to_string(&marker).is_ok_and(|version| version == KEYCLOAK_VERSION) {
         return Ok(());
     }
-    ensure!(succeeds("mvn", &["--version"]), "the suite `interop` needs Maven and Java 17 or later: install both");
+    ensure!(succeeds("mvn", &["--version"]), "the suite `interop` needs Maven 3.10 and Java 25 or later: install both");
     if home.exists() {
         fs::remove_dir_all(&home)?;
     }
