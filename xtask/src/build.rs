@@ -81,12 +81,12 @@ mod tests {
 
     #[test]
     fn report_has_the_warnings_and_only_third_party_files() {
-        let messages = r#"{"package_id":"registry+index#ring@1","filenames":["deps/libring-1.rlib"]}
+        let messages = r#"{"package_id":"registry+index#ring@1","filenames":["out/libring-1.rlib"]}
             {"package_id":"registry+index#ring@1","out_dir":"build/ring-2/out"}
-            {"package_id":"path+file:///ours#1","filenames":["deps/libours-3.rlib"]}
+            {"package_id":"path+file:///ours#1","filenames":["out/libours-3.rlib"]}
             {"package_id":"path+file:///ours#1","message":{"rendered":"unused variable"}}"#;
         let build = Build::read(messages.as_bytes()).unwrap();
-        assert_eq!(build.third_party_files, ["deps/libring-1.rlib", "build/ring-2/out"].map(PathBuf::from));
+        assert_eq!(build.third_party_files, ["out/libring-1.rlib", "build/ring-2/out"].map(PathBuf::from));
         assert_eq!(build.diagnostics.len(), 1);
     }
 }

@@ -78,11 +78,12 @@ impl Paths {
     }
 }
 
-/// The directory of this build's programs. Test executables are one level below it, in `deps`.
+/// The directory of this build's programs. Cargo keeps tests and benchmarks below it, in `build/PACKAGE/HASH/out`.
 fn built_programs() -> Result<PathBuf> {
     let own = std::env::current_exe()?;
-    let dir = own.ancestors().skip(1).find(|dir| !dir.ends_with("deps"));
-    Ok(dir.context("the executable has no directory")?.to_owned())
+    let dir = own.parent().context("the executable has no directory")?;
+    let build = dir.ancestors().nth(3).filter(|build| build.ends_with("build") && dir.ends_with("out"));
+    Ok(build.and_then(Path::parent).unwrap_or(dir).to_owned())
 }
 
 /// The path of a program of this build.

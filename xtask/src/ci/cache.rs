@@ -1,8 +1,8 @@
 //! Keeps compiled third-party crates outside the checkout, as one archive that is named after its checksum.
 //!
-//! The name has no key for Rust. Cargo names each file after a hash of the Rust compiler, the crate's version, its features
-//! and its profile, so it ignores an outdated one. The workspace's crates are never cached, because Cargo judges them by
-//! file times, which say nothing in another checkout.
+//! Cargo keeps each compiled crate in `build/NAME/HASH`. The hash covers the Rust compiler, the crate's version, its
+//! features and its profile, so Cargo ignores an outdated one. The workspace's crates are never cached, because Cargo
+//! judges them by file times, which say nothing in another checkout.
 
 use crate::shell::output;
 use anyhow::{Context, Result};
@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-/// The directories in which Cargo keeps a compiled crate, under names that end in its hash.
-const UNIT_DIRS: [&str; 3] = [".fingerprint", "build", "deps"];
+/// Cargo's record of how it compiled each crate, as a pattern for `tar`.
+const FINGERPRINTS: &str = "build/*/*/fingerprint";
 const ARCHIVE_PREFIX: &str = "crates-";
 /// Lists the entries of the archive. A copy in the build directory shows that the archive has been restored there.
 const CONTENTS: &str = "cached-crates.txt";
@@ -41,15 +41,15 @@ impl Cache {
         };
         fs::create_dir_all(&self.build_dir)?;
         // Cargo trusts a file only if it has a fingerprint. Those come last, in case the disk fills or the run is killed.
-        self.tar(&archive, &["--extract", "build", "deps"])?;
-        self.tar(&archive, &["--extract", ".fingerprint", CONTENTS])?;
+        self.tar(&archive, &["--extract", "--no-wildcards-match-slash", "--exclude", FINGERPRINTS, "build"])?;
+        self.tar(&archive, &["--extract", "--wildcards", FINGERPRINTS, CONTENTS])?;
         eprintln!("cache: restored {}", archive.display());
         Ok(())
     }
 
     /// Replaces the archive, unless the build used exactly the crates that were restored or saved before.
     pub(super) fn save(&self, third_party_files: &[PathBuf]) -> Result<()> {
-        let contents = self.entries_of(third_party_files)?.join("\n");
+        let contents = self.entries_of(third_party_files).join("\n");
         let list = self.build_dir.join(CONTENTS);
         let _lock = self.lock()?;
         let outdated = self.archives();
@@ -84,13 +84,11 @@ impl Cache {
         entries.filter(|entry| is_archive(&entry.file_name().to_string_lossy())).map(|entry| entry.path()).collect()
     }
 
-    /// The path that an archive with this content must have. Cargo's hashes omit the C compiler and library, so this
-    /// covers their versions too.
+    /// The path that an archive with this content must have. Cargo's hashes omit the C compiler and library, and another
+    /// Cargo may arrange its files differently, so this covers their versions too.
     fn name_for(&self, archive: &Path) -> Result<PathBuf> {
-        let printed = output(
-            "sh",
-            &["-c", r#"(cksum < "$0"; cc --version; ldd --version) | cksum"#, &archive.to_string_lossy()],
-        )?;
+        let script = r#"(cksum < "$0"; cargo --version; cc --version; ldd --version) | cksum"#;
+        let printed = output("sh", &["-c", script, &archive.to_string_lossy()])?;
         let checksum = printed.split(' ').next().unwrap_or_default();
         Ok(self.dir.join(format!("{ARCHIVE_PREFIX}{checksum}.tar")))
     }
@@ -100,28 +98,12 @@ impl Cache {
         output("tar", &[&paths, args].concat()).map(drop)
     }
 
-    /// Everything in the build directory that has the hash of one of `files`, as sorted relative paths.
-    fn entries_of(&self, files: &[PathBuf]) -> Result<Vec<String>> {
+    /// The directories `build/NAME/HASH` that hold `files`, as sorted relative paths.
+    fn entries_of(&self, files: &[PathBuf]) -> Vec<String> {
         let relative = files.iter().filter_map(|file| file.strip_prefix(&self.build_dir).ok());
-        let hashes: BTreeSet<&str> = relative.filter_map(|path| hash_in(path.iter().nth(1)?.to_str()?)).collect();
-        let mut entries = Vec::new();
-        for dir in UNIT_DIRS {
-            for entry in fs::read_dir(self.build_dir.join(dir))? {
-                let name = entry?.file_name().to_string_lossy().into_owned();
-                if hash_in(&name).is_some_and(|hash| hashes.contains(hash)) {
-                    entries.push(format!("{dir}/{name}"));
-                }
-            }
-        }
-        entries.sort();
-        Ok(entries)
+        let dirs: BTreeSet<PathBuf> = relative.map(|file| file.iter().take(3).collect()).collect();
+        dirs.iter().map(|dir| dir.display().to_string()).collect()
     }
-}
-
-/// The hash in a name such as `libring-0123abcd.rlib`.
-fn hash_in(name: &str) -> Option<&str> {
-    let (_, rest) = name.rsplit_once('-')?;
-    rest.split('.').next()
 }
 
 #[cfg(test)]
@@ -129,8 +111,9 @@ mod tests {
     use super::*;
     use tempfile::TempDir;
 
-    const THEIRS: [&str; 3] = ["deps/libring-a1.rlib", "build/ring-b2/out", ".fingerprint/ring-a1/lib"];
-    const OURS: &str = "deps/libtidegate-c3.rlib";
+    const THEIRS: [&str; 3] =
+        ["build/ring/a1/out/libring-a1.rlib", "build/ring/b2/out", "build/ring/a1/fingerprint/lib"];
+    const OURS: &str = "build/tidegate/c3/out/libtidegate-c3.rlib";
 
     fn checkout(home: &TempDir, name: &str) -> Cache {
         Cache::new(home.path().join("cache"), home.path().join(name))
