@@ -1,6 +1,6 @@
 # Builds an image with the same files and settings as `cargo xtask package --only image`, on any host with Docker or Podman.
 # docs/how-to/install.md has the command.
-FROM docker.io/library/rust:1.95-bookworm AS build
+FROM docker.io/library/rust:1.100-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends cmake
 WORKDIR /source
 COPY . .

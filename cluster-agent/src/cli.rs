@@ -64,7 +64,6 @@ struct Cli {
 }
 
 /// Runs the agent. The exit code is 0 after SIGTERM or SIGINT, and 1 after an error.
-#[must_use]
 pub fn main() -> ExitCode {
     let cli = tidegate_process::command_line::parse::<Cli>();
     // kube-rs logs every failed request. While the API is down, each watch would log once a second.

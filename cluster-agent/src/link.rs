@@ -128,7 +128,7 @@ impl Link {
             let heartbeat = tokio::time::Instant::now() >= heartbeat_due;
             for report in encoder.encode(&snapshot, heartbeat) {
                 // The receiving half reports why the stream closed.
-                let Ok(slot) = reports.reserve().await else { return std::future::pending().await };
+                let Ok(slot) = reports.reserve().await else { std::future::pending().await };
                 let health = self.client.health();
                 slot.send(ClusterReport {
                     cluster: self.cluster.clone(),

@@ -30,7 +30,6 @@ use std::time::Duration;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Parses the flags and runs the server. Exits with 0 after SIGTERM or SIGINT, and 1 on error.
-#[must_use]
 pub fn main() -> ExitCode {
     let args = tidegate_process::command_line::parse::<cli::Args>();
     tidegate_process::log::init(args.log_format, "info");

@@ -12,6 +12,7 @@ use envoy_types::pb::google::protobuf::Any;
 use prost::Message;
 use std::net::SocketAddr;
 use tidegate_xds::TypeUrl;
+use tidegate_xds::message;
 
 const CLASS: &str = "payroll/eu";
 
@@ -36,17 +37,15 @@ fn resources() -> Vec<(TypeUrl, &'static str, Vec<u8>)> {
 }
 
 fn response(type_url: TypeUrl, name: &str, value: Vec<u8>) -> Vec<u8> {
-    let any = Any { type_url: type_url.as_str().to_owned(), value };
-    let resource =
-        Resource { name: name.to_owned(), version: "1".to_owned(), resource: Some(any), ..Resource::default() };
-    DeltaDiscoveryResponse {
+    let any = message!(Any { type_url: type_url.as_str().to_owned(), value });
+    let resource = message!(Resource { name: name.to_owned(), version: "1".to_owned(), resource: Some(any) });
+    message!(DeltaDiscoveryResponse {
         system_version_info: "7".to_owned(),
         resources: vec![resource],
         type_url: type_url.as_str().to_owned(),
         nonce: "1".to_owned(),
-        removed_resources: vec!["gone".to_owned()],
-        ..DeltaDiscoveryResponse::default()
-    }
+        removed_resources: vec!["gone".to_owned()]
+    })
     .encode_to_vec()
 }
 

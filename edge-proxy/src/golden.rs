@@ -12,6 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_xds::client::{LoadReportState, LoadSource, NodeIdentity};
+use tidegate_xds::message;
 
 /// Asserts that `actual` equals the golden `file`, and returns its bytes.
 fn golden(file: &str, actual: &[u8]) -> Vec<u8> {
@@ -73,7 +74,7 @@ fn load_report_matches_golden_bytes() {
     let totals = shared.totals();
     for (file, report_endpoint_granularity) in [("load-report", false), ("load-report-endpoints", true)] {
         let mut reporter = LoadReportState::new(NodeIdentity::default());
-        let settings = LoadStatsResponse { send_all_clusters: true, report_endpoint_granularity, ..Default::default() };
+        let settings = message!(LoadStatsResponse { send_all_clusters: true, report_endpoint_granularity });
         reporter.on_response(settings);
         let report = reporter.report(totals.clone(), Duration::from_millis(1_250));
         golden(file, &report.encode_to_vec());

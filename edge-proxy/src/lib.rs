@@ -86,8 +86,7 @@ impl Edge {
     /// Starts the edge on the current runtime. It loads the state on disk first, then subscribes to the servers.
     pub async fn start(args: &Args) -> anyhow::Result<Self> {
         let overrides = args.check()?;
-        // This fails only if the crypto provider is already installed, and this program has no other provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tidegate_identity::crypto::install();
         // An edge must be able to start from its saved state even if its certificate files are invalid.
         let identity = Identity::open_or_wait(&args.tls, ComponentRole::Edge, Some(&args.group))?;
         let metrics = Arc::new(Metrics::new().context("metrics")?);

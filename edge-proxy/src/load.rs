@@ -256,6 +256,7 @@ mod tests {
     use std::time::Duration;
     use tidegate_xds::client::ClusterTotals;
     use tidegate_xds::client::{LoadReportState, NodeIdentity};
+    use tidegate_xds::message;
 
     #[test]
     fn unused_locality_is_reported_until_it_is_idle_then_dropped() {
@@ -307,11 +308,8 @@ mod tests {
         let locality = loads.locality("c", "aws/a", "");
         let host = locality.host(SocketAddr::from(([10, 0, 0, 1], 80)));
         let mut reporter = LoadReportState::new(NodeIdentity::default());
-        reporter.on_response(LoadStatsResponse {
-            send_all_clusters: true,
-            report_endpoint_granularity: true,
-            ..LoadStatsResponse::default()
-        });
+        reporter
+            .on_response(message!(LoadStatsResponse { send_all_clusters: true, report_endpoint_granularity: true }));
         for requests in [0, 2, 3, 0, 4, 0, 0, 9, 0, 0, 0, 1_u64] {
             for _ in 0..requests {
                 locality.begin(&host);

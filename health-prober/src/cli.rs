@@ -111,7 +111,6 @@ fn name(text: &str) -> anyhow::Result<Name> {
 }
 
 /// Parses the flags and runs the prober. Exits with 0 after SIGTERM or SIGINT, and 1 on error.
-#[must_use]
 pub fn main() -> ExitCode {
     let cli = tidegate_process::command_line::parse::<Cli>();
     // Probing is mostly waiting, so a second thread would cost more than it gains.

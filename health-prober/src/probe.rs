@@ -320,7 +320,7 @@ pub(crate) fn backend_settings(target: &Target, request: &ProbeRequest) -> Optio
 }
 
 pub(crate) fn connectors() -> anyhow::Result<Connectors> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = tidegate_identity::crypto::provider();
     let builder = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
     let any = Arc::new(AnyCertificate(provider));
     let http = builder.dangerous().with_custom_certificate_verifier(any).with_no_client_auth();
@@ -381,7 +381,7 @@ mod tests {
     pub(super) fn server_config(name: &str) -> ServerConfig {
         let own = rcgen::generate_simple_self_signed(vec![name.to_owned()]).expect("a certificate");
         let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).expect("a key");
-        ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        ServerConfig::builder_with_provider(tidegate_identity::crypto::provider())
             .with_safe_default_protocol_versions()
             .expect("versions")
             .with_no_client_auth()

@@ -48,7 +48,6 @@ enum Subcommands {
 }
 
 /// Runs the program. Exits with 0 after SIGTERM or SIGINT, and 1 after an error.
-#[must_use]
 pub fn main() -> ExitCode {
     let Cli { command, log_format } = tidegate_process::command_line::parse::<Cli>();
     tidegate_process::log::init(log_format, "info");

@@ -261,7 +261,8 @@ fn labels<'a>(call: &str, code: &str, rest: &[&'a str]) -> Vec<&'a str> {
     let mut labels = if call.ends_with("per_workload(") { vec!["namespace", "deployment"] } else { Vec::new() };
     match code.trim_start_matches([')', ',', ' ']) {
         "" | "&[" => {
-            for pair in rest.chunks_exact(2).take_while(|pair| is_name(pair[0])) {
+            let (pairs, _) = rest.as_chunks::<2>();
+            for pair in pairs.iter().take_while(|pair| is_name(pair[0])) {
                 labels.push(pair[0]);
                 if pair[1].trim() != "," {
                     break;

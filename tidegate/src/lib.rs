@@ -78,8 +78,7 @@ const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 
 /// Parses the command line and runs the program.
 pub fn main() -> ExitCode {
-    // Install one crypto provider for the whole program. The only possible error is that one is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    tidegate_identity::crypto::install();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(help) if help.kind() == DisplayHelp => {

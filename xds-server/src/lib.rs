@@ -81,8 +81,7 @@ const IDLE_THREAD_TTL: Duration = Duration::from_millis(250);
 
 /// Parses the command line and runs the program.
 pub fn main() -> Result<()> {
-    // One crypto provider for the whole program.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    tidegate_identity::crypto::install();
     let cli = tidegate_process::command_line::parse::<Cli>();
     match cli.verb {
         Some(Verb::Openapi) => println!("{}", serde_json::to_string_pretty(&http::openapi())?),

@@ -125,3 +125,9 @@ fn digest_follows_the_names_and_texts_of_readable_files() {
     assert_ne!(digest("b.yaml", b"# one").unwrap(), first);
     assert_eq!(digest("a.yaml", &[0xff]), None);
 }
+
+/// Templates quote every value, and a server reads its committed documents again after an upgrade.
+#[test]
+fn quoted_number_is_a_number() {
+    assert_eq!(fleet(&[(SERVICE, "port: 10000", "port: \"10000\"")]), fleet(&[]));
+}

@@ -316,10 +316,16 @@ async fn serve(state: Arc<Mutex<FakeState>>, request: Request<Incoming>) -> io::
     }
     response = response.status(status).header("content-length", body.len());
     let mut body = Bytes::from(body);
-    if snapshot.failure == Some(Failure::Truncated) {
-        body.truncate(body.len() / 2);
-        response = response.header("connection", "close");
+    if snapshot.failure != Some(Failure::Truncated) {
+        return response.body(Full::new(body).boxed()).map_err(io::Error::other);
     }
+    body.truncate(body.len() / 2);
     // Mapping the body hides its length from hyper, which would otherwise reject a wrong Content-Length.
-    response.body(Full::new(body).map_frame(|frame| frame).boxed()).map_err(io::Error::other)
+    let half = Full::new(body).map_frame(|frame| frame);
+    // When a body ends early, hyper drops what it has not sent. It sends the half while the body waits.
+    let paused = half.with_trailers(async {
+        tokio::task::yield_now().await;
+        None
+    });
+    response.header("connection", "close").body(paused.boxed()).map_err(io::Error::other)
 }

@@ -10,6 +10,7 @@ mod access;
 pub mod ca;
 mod certificate;
 mod connect;
+pub mod crypto;
 mod follow;
 mod identity;
 mod listen;

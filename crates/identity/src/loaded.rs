@@ -3,10 +3,10 @@
 use crate::IdentityError;
 use crate::access::{TlsArgs, TlsFiles};
 use crate::certificate::Certificate;
+use crate::crypto::provider;
 use crate::role::{ComponentId, ComponentRole, Roles, domain_of};
 use crate::verify::{ClientRoleVerifier, ServerRoleVerifier};
 use rustls::client::Resumption;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -59,10 +59,6 @@ impl fmt::Debug for LoadedTls {
         // Never print the key.
         f.debug_struct("LoadedTls").field("own", &self.own.as_ref().map(|own| &own.certificate)).finish_non_exhaustive()
     }
-}
-
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 fn certificates(text: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, IdentityError> {

@@ -5,8 +5,8 @@
 
 use crate::IdentityError;
 use crate::certificate::Certificate;
+use crate::crypto::provider;
 use crate::identity::Identity;
-use crate::loaded::provider;
 use crate::role::ComponentRole;
 use rustls::SignatureScheme;
 use rustls::crypto::WebPkiSupportedAlgorithms;

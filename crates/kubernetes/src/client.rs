@@ -100,7 +100,7 @@ impl Client {
     pub async fn monitor(self) {
         let mut ticks = tokio::time::interval(CHECK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for tick in 0_u64.. {
+        for tick in 0..=u64::MAX {
             ticks.tick().await;
             let before = self.health();
             // The ID is read again after every outage, and now and then while it is unknown.

@@ -33,9 +33,10 @@ pub fn read_limited(file: File, limit: usize) -> io::Result<Vec<u8>> {
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
     let invalid = |what: String| io::Error::new(ErrorKind::InvalidData, what);
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = rest.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
+        let (pairs, odd_byte) = rest.as_chunks::<2>();
+        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
         match String::from_utf16(&units) {
-            Ok(text) if rest.len().is_multiple_of(2) => Ok(normalise(&text)),
+            Ok(text) if odd_byte.is_empty() => Ok(normalise(&text)),
             _ => Err(invalid("it is not valid UTF-16".to_owned())),
         }
     };

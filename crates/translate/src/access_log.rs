@@ -7,6 +7,7 @@ use envoy_types::pb::envoy::config::accesslog::v3::{AccessLog, access_log};
 use serde_json::{Value, json};
 use tidegate_proto::extensions::ACCESS_LOG_TYPE;
 use tidegate_proto::{reason, refusal};
+use tidegate_xds::message;
 use tidegate_xds::typed_struct;
 
 /// The first URI of the client's certificate, or else its first DNS name.
@@ -101,5 +102,5 @@ fn common_fields(listener: &str, class: &str, reason: &str) -> Value {
 fn file_log(path: &str, format: &Value) -> AccessLog {
     let config = json!({ "path": path, "log_format": { "json_format": format } });
     let config_type = Some(access_log::ConfigType::TypedConfig(typed_struct::encode(ACCESS_LOG_TYPE, &config)));
-    AccessLog { name: "envoy.access_loggers.file".to_owned(), config_type, filter: None }
+    message!(AccessLog { name: "envoy.access_loggers.file".to_owned(), config_type, filter: None })
 }

@@ -34,6 +34,7 @@ use tidegate_domain::{
 };
 use tidegate_proto::metadata;
 use tidegate_proto::request::{IDLE_DEFAULT_MS, IDLE_MARGIN_MS, WHOLE_PATH};
+use tidegate_xds::message;
 
 /// One of the Envoy matches that together select the requests of a route.
 pub(crate) struct PathMatch {
@@ -66,12 +67,13 @@ pub(crate) fn matches(route: &FleetRoute, conditions: &Conditions) -> Vec<PathMa
         headers.push(matchers::methods(&options.methods.join("|")));
     }
     headers.extend(options.headers.iter().map(|Header { name, value }| matchers::exact(name, value)));
-    let with_path = |path| RouteMatch {
-        path_specifier: Some(path),
-        headers: headers.clone(),
-        query_parameters: options.query_params.iter().map(query_matcher).collect(),
-        dynamic_metadata: conditions.claims.clone(),
-        ..RouteMatch::default()
+    let with_path = |path| {
+        message!(RouteMatch {
+            path_specifier: Some(path),
+            headers: headers.clone(),
+            query_parameters: options.query_params.iter().map(query_matcher).collect(),
+            dynamic_metadata: conditions.claims.clone()
+        })
     };
     paths.into_iter().map(|(path, new_prefix)| PathMatch { matched: with_path(path), new_prefix }).collect()
 }
@@ -79,7 +81,7 @@ pub(crate) fn matches(route: &FleetRoute, conditions: &Conditions) -> Vec<PathMa
 /// Proxies compare the first parameter of that name, without decoding it.
 fn query_matcher(QueryParam { name, value }: &QueryParam) -> QueryParameterMatcher {
     let exact = QueryParameterMatchSpecifier::StringMatch(string_matcher(MatchPattern::Exact(value.clone()), false));
-    QueryParameterMatcher { name: name.clone(), query_parameter_match_specifier: Some(exact) }
+    message!(QueryParameterMatcher { name: name.clone(), query_parameter_match_specifier: Some(exact) })
 }
 
 /// The Envoy routes for one of the [`matches()`] of `route`, whose requests belong to `class`. An Envoy route has one
@@ -87,22 +89,28 @@ fn query_matcher(QueryParam { name, value }: &QueryParam) -> QueryParameterMatch
 pub(crate) fn routes(fleet: &Fleet, class: ClassIx, route: &FleetRoute, name: &str, path: PathMatch) -> Vec<Route> {
     let PathMatch { matched, new_prefix } = path;
     let options = &route.options;
-    let mut common = Route {
+    let mut common = message!(Route {
         metadata: tidegate([(metadata::CLASS, text(fleet.class_name(class)))]),
         request_headers_to_add: additions(&options.request_headers),
         request_headers_to_remove: options.request_headers.remove.clone(),
         response_headers_to_add: additions(&options.response_headers),
         response_headers_to_remove: options.response_headers.remove.clone(),
-        request_body_buffer_limit: options.retry_buffer_bytes.map(|bytes| UInt64Value { value: bytes.into() }),
-        ..Route::default()
-    };
+        request_body_buffer_limit: options
+            .retry_buffer_bytes
+            .map(|bytes| message!(UInt64Value { value: bytes.into() }))
+    });
     if let Some(bytes) = options.max_body_bytes {
         body_limit::set(&mut common, bytes);
     }
     if let Some(to) = &options.redirect {
         let action = Some(Action::Redirect(redirect(to, new_prefix)));
         let mark = if redirect_ports::keeps_port(route) { redirect_ports::MARK } else { "" };
-        return vec![Route { name: format!("{name}.redirect{mark}"), r#match: Some(matched), action, ..common }];
+        return vec![message!(Route {
+            name: format!("{name}.redirect{mark}"),
+            r#match: Some(matched),
+            action,
+            ..common
+        })];
     }
     let spec = &fleet.classes[class.at()];
     let of_kind = |(kind, retries): (&str, Retries)| {
@@ -110,18 +118,18 @@ pub(crate) fn routes(fleet: &Fleet, class: ClassIx, route: &FleetRoute, name: &s
         if retries == Retries::AnyFailure {
             matched.headers.push(matchers::methods("GET|HEAD|OPTIONS"));
         }
-        let action = RouteAction {
+        let action = message!(RouteAction {
             prefix_rewrite: new_prefix.clone().unwrap_or_default(),
             ..forward(fleet, class, route, retries)
-        };
-        Route {
+        });
+        message!(Route {
             name: format!("{name}.{kind}"),
             r#match: Some(matched),
             // Envoy counts the route's requests in `vhost.HOST.route.PREFIX.upstream_rq_*`.
             stat_prefix: format!("{}.{}.{kind}", fleet.services[spec.service.at()].name, spec.name),
             action: Some(Action::Route(action)),
             ..common.clone()
-        }
+        })
     };
     [("safe", Retries::AnyFailure), ("other", Retries::NeverSent)].map(of_kind).into()
 }
@@ -129,14 +137,15 @@ pub(crate) fn routes(fleet: &Fleet, class: ClassIx, route: &FleetRoute, name: &s
 fn additions(edits: &HeaderEdits) -> Vec<HeaderValueOption> {
     // Envoy reads `%` in a header's value as the start of a variable, so a literal one is doubled.
     let set = |Header { name, value }: &Header| header(name, &value.replace('%', "%%"));
-    let add =
-        |new: &Header| HeaderValueOption { append_action: HeaderAppendAction::AppendIfExistsOrAdd as i32, ..set(new) };
+    let add = |new: &Header| {
+        message!(HeaderValueOption { append_action: HeaderAppendAction::AppendIfExistsOrAdd as i32, ..set(new) })
+    };
     edits.set.iter().map(set).chain(edits.add.iter().map(add)).collect()
 }
 
 pub(crate) fn redirect(to: &Redirect, new_prefix: Option<String>) -> RedirectAction {
     let whole_path = to.url.path.clone().map(PathRewriteSpecifier::PathRedirect);
-    RedirectAction {
+    message!(RedirectAction {
         scheme_rewrite_specifier: to.scheme.clone().map(SchemeRewriteSpecifier::SchemeRedirect),
         host_redirect: to.url.hostname.clone().unwrap_or_default(),
         port_redirect: to.port.map_or(0, u32::from),
@@ -147,21 +156,20 @@ pub(crate) fn redirect(to: &Redirect, new_prefix: Option<String>) -> RedirectAct
             307 => RedirectResponseCode::TemporaryRedirect,
             308 => RedirectResponseCode::PermanentRedirect,
             _ => RedirectResponseCode::Found,
-        } as i32,
-        ..RedirectAction::default()
-    }
+        } as i32
+    })
 }
 
 fn forward(fleet: &Fleet, class: ClassIx, route: &FleetRoute, retries: Retries) -> RouteAction {
     let service = &fleet.services[fleet.classes[class.at()].service.at()];
     let UrlChange { hostname, path, prefix: _ } = route.options.rewrite.clone().unwrap_or_default();
-    let whole_path = RegexMatcher { regex: WHOLE_PATH.to_owned(), ..RegexMatcher::default() };
+    let whole_path = message!(RegexMatcher { regex: WHOLE_PATH.to_owned() });
     let is_stream = route.timeout.0 == 0;
-    let websocket = UpgradeConfig { upgrade_type: "websocket".to_owned(), ..UpgradeConfig::default() };
+    let websocket = message!(UpgradeConfig { upgrade_type: "websocket".to_owned() });
     let policy = retry_policy(route, retries);
     // The policy also holds the per-try timeout, which applies without retries too.
     let needs_policy = route.retries > 0 || policy.per_try_timeout.is_some();
-    RouteAction {
+    message!(RouteAction {
         cluster_specifier: Some(ClusterSpecifier::Cluster(crate::names::cluster(fleet, class))),
         // 0 disables the timeout, in Envoy as in Tidegate.
         timeout: millis(route.timeout.0),
@@ -176,10 +184,10 @@ fn forward(fleet: &Fleet, class: ClassIx, route: &FleetRoute, retries: Retries) 
         // upgrade protocols, Envoy returns 403.
         upgrade_configs: Vec::from_iter(is_stream.then_some(websocket)),
         host_rewrite_specifier: hostname.map(HostRewriteSpecifier::HostRewriteLiteral),
-        regex_rewrite: path.map(|substitution| RegexMatchAndSubstitute { pattern: Some(whole_path), substitution }),
-        hash_policy: service.upstream.affinity.iter().map(hash_policy).collect(),
-        ..RouteAction::default()
-    }
+        regex_rewrite: path
+            .map(|substitution| message!(RegexMatchAndSubstitute { pattern: Some(whole_path), substitution })),
+        hash_policy: service.upstream.affinity.iter().map(hash_policy).collect()
+    })
 }
 
 /// How long a request may pass no data in either direction. `None` leaves Envoy's default.
@@ -196,17 +204,17 @@ fn idle_timeout(route: &FleetRoute) -> Option<Duration> {
 
 pub(crate) fn hash_policy(Affinity { name, cookie_lifetime }: &Affinity) -> HashPolicy {
     let source = match cookie_lifetime {
-        Some(lifetime) => hash_policy::PolicySpecifier::Cookie(hash_policy::Cookie {
+        Some(lifetime) => hash_policy::PolicySpecifier::Cookie(message!(hash_policy::Cookie {
             name: name.clone(),
             ttl: millis(lifetime.0),
-            path: "/".to_owned(),
-            ..hash_policy::Cookie::default()
-        }),
-        None => {
-            hash_policy::PolicySpecifier::Header(hash_policy::Header { header_name: name.clone(), regex_rewrite: None })
-        }
+            path: "/".to_owned()
+        })),
+        None => hash_policy::PolicySpecifier::Header(message!(hash_policy::Header {
+            header_name: name.clone(),
+            regex_rewrite: None
+        })),
     };
-    HashPolicy { policy_specifier: Some(source), terminal: false }
+    message!(HashPolicy { policy_specifier: Some(source), terminal: false })
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -216,18 +224,18 @@ enum Retries {
 }
 
 fn retry_policy(route: &FleetRoute, retries: Retries) -> RetryPolicy {
-    let predicate = RetryHostPredicate {
+    let predicate = message!(RetryHostPredicate {
         name: "envoy.retry_host_predicates.previous_hosts".to_owned(),
-        config_type: Some(retry_host_predicate::ConfigType::TypedConfig(any(&PreviousHostsPredicate {}))),
-    };
+        config_type: Some(retry_host_predicate::ConfigType::TypedConfig(any(&message!(PreviousHostsPredicate {})))),
+    });
     // A cloud outage takes all its hosts, so another host in the split is likely dead too, while a location outside the
     // split rarely is. Each retry therefore goes to another priority: the split, then the spill rings in their
     // authorized order, then the split again. All of these are permitted locations.
-    let every_retry = PreviousPrioritiesConfig { update_frequency: 1 };
-    let elsewhere = RetryPriority {
+    let every_retry = message!(PreviousPrioritiesConfig { update_frequency: 1 });
+    let elsewhere = message!(RetryPriority {
         name: "envoy.retry_priorities.previous_priorities".to_owned(),
         config_type: Some(retry_priority::ConfigType::TypedConfig(any(&every_retry))),
-    };
+    });
     let (retry_on, retriable_status_codes) = match (retries, &route.options.retry_statuses) {
         // Includes 500: a gray location returns it for some requests while other locations do not.
         (Retries::AnyFailure, None) => ("connect-failure,refused-stream,reset,5xx", Vec::new()),
@@ -237,7 +245,7 @@ fn retry_policy(route: &FleetRoute, retries: Retries) -> RetryPolicy {
         (Retries::NeverSent, _) => ("connect-failure,refused-stream", Vec::new()),
     };
     let has_per_try_timeout = retries == Retries::AnyFailure && route.per_try_timeout.0 > 0;
-    RetryPolicy {
+    message!(RetryPolicy {
         retry_on: retry_on.to_owned(),
         num_retries: uint(u32::from(route.retries)),
         retriable_status_codes,
@@ -246,7 +254,6 @@ fn retry_policy(route: &FleetRoute, retries: Retries) -> RetryPolicy {
         retry_priority: Some(elsewhere),
         host_selection_retry_max_attempts: retry_search::SHORT,
         // The retry goes to another location, so waiting gains nothing.
-        retry_back_off: Some(RetryBackOff { base_interval: millis(5), max_interval: millis(50) }),
-        ..RetryPolicy::default()
-    }
+        retry_back_off: Some(message!(RetryBackOff { base_interval: millis(5), max_interval: millis(50) }))
+    })
 }

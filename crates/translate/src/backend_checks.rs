@@ -25,6 +25,7 @@ use envoy_types::pb::google::protobuf::{BoolValue, Struct, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{CheckKind, ClassIx, DnsName, Fleet, GroupIx, RegionIx, SERVE_PATH, ServiceIx, UpstreamProtocol};
 use tidegate_proto::backend_check::{self, BackendCheck};
+use tidegate_xds::message;
 
 /// The route that reports the checks of one DNS name.
 pub(crate) struct CheckRoute {
@@ -98,7 +99,7 @@ fn served_name<'a>(fleet: &'a Fleet, route: &Route) -> Option<&'a DnsName> {
 fn show_to_script(route: &mut Route, key: &str, value: Value) {
     let fields = [(key.to_owned(), value)].into();
     let namespaces = &mut route.metadata.get_or_insert_default().filter_metadata;
-    namespaces.insert(backend_check::NAMESPACE.to_owned(), Struct { fields });
+    namespaces.insert(backend_check::NAMESPACE.to_owned(), message!(Struct { fields }));
     crate::values::in_key_order(namespaces);
 }
 
@@ -146,42 +147,38 @@ pub(crate) fn cluster(fleet: &Fleet, class: ClassIx, check: &BackendCheck, real:
     let checker = if check.path.is_empty() {
         HealthChecker::TcpHealthCheck(TcpHealthCheck::default())
     } else {
-        HealthChecker::HttpHealthCheck(HttpHealthCheck {
+        HealthChecker::HttpHealthCheck(message!(HttpHealthCheck {
             path: check.path.clone(),
             request_headers_to_add: vec![crate::values::header("user-agent", backend_check::USER_AGENT)],
-            expected_statuses: vec![Int64Range { start: 100, end: 600 }],
-            codec_client_type: codec as i32,
-            ..HttpHealthCheck::default()
-        })
+            expected_statuses: vec![message!(Int64Range { start: 100, end: 600 })],
+            codec_client_type: codec as i32
+        }))
     };
-    let health_check = HealthCheck {
+    let health_check = message!(HealthCheck {
         timeout: millis(check.timeout_ms),
         interval: millis(check.interval_ms),
         no_traffic_interval: millis(check.interval_ms),
         unhealthy_threshold: uint(1),
         healthy_threshold: uint(1),
         // Firewalls and new certificates spare open connections.
-        reuse_connection: Some(BoolValue { value: false }),
-        health_checker: Some(checker),
-        ..HealthCheck::default()
-    };
-    let closed = Thresholds { max_pending_requests: uint(0), max_requests: uint(0), ..Thresholds::default() };
-    let no_panic = CommonLbConfig {
-        healthy_panic_threshold: Some(Percent { value: 0.0 }),
-        update_merge_window: millis(0),
-        ..CommonLbConfig::default()
-    };
-    Cluster {
+        reuse_connection: Some(message!(BoolValue { value: false })),
+        health_checker: Some(checker)
+    });
+    let closed = message!(Thresholds { max_pending_requests: uint(0), max_requests: uint(0) });
+    let no_panic = message!(CommonLbConfig {
+        healthy_panic_threshold: Some(message!(Percent { value: 0.0 })),
+        update_merge_window: millis(0)
+    });
+    message!(Cluster {
         name: cluster_name(check),
         cluster_discovery_type: real.cluster_discovery_type.clone(),
-        eds_cluster_config: Some(EdsClusterConfig { eds_config: ads(), service_name: String::new() }),
+        eds_cluster_config: Some(message!(EdsClusterConfig { eds_config: ads(), service_name: String::new() })),
         transport_socket: real.transport_socket.clone(),
         health_checks: vec![health_check],
         ignore_health_on_host_removal: true,
-        circuit_breakers: Some(CircuitBreakers { thresholds: vec![closed], per_host_thresholds: Vec::new() }),
-        common_lb_config: Some(no_panic),
-        ..Cluster::default()
-    }
+        circuit_breakers: Some(message!(CircuitBreakers { thresholds: vec![closed], per_host_thresholds: Vec::new() })),
+        common_lb_config: Some(no_panic)
+    })
 }
 
 /// The first serving hosts that the assignment `real` has in the check's region.
@@ -190,11 +187,10 @@ pub(crate) fn assignment(check: &BackendCheck, real: &ClusterLoadAssignment) -> 
     let hosts = real.endpoints.iter().filter(in_region).flat_map(|hosts| &hosts.lb_endpoints);
     let serving = hosts.filter(|host| host.health_status != HealthStatus::Draining as i32);
     let lb_endpoints = serving.take(backend_check::HOSTS).filter_map(|host| checked_host(check, host)).collect();
-    ClusterLoadAssignment {
+    message!(ClusterLoadAssignment {
         cluster_name: cluster_name(check),
-        endpoints: vec![LocalityLbEndpoints { lb_endpoints, ..LocalityLbEndpoints::default() }],
-        ..ClusterLoadAssignment::default()
-    }
+        endpoints: vec![message!(LocalityLbEndpoints { lb_endpoints })]
+    })
 }
 
 /// Names the host to send. Envoy would otherwise send the cluster's name, which applications log as an attack.
@@ -203,7 +199,7 @@ fn checked_host(check: &BackendCheck, host: &LbEndpoint) -> Option<LbEndpoint> {
     let Address::SocketAddress(socket) = endpoint.address.as_ref()?.address.as_ref()? else { return None };
     let address = if socket.address.contains(':') { format!("[{}]", socket.address) } else { socket.address.clone() };
     let hostname = [&check.host, &endpoint.hostname, &address].into_iter().find(|name| !name.is_empty())?.clone();
-    let health_check_config = Some(HealthCheckConfig { hostname, ..HealthCheckConfig::default() });
-    let endpoint = Endpoint { health_check_config, ..endpoint.clone() };
-    Some(LbEndpoint { host_identifier: Some(HostIdentifier::Endpoint(endpoint)), ..LbEndpoint::default() })
+    let health_check_config = Some(message!(HealthCheckConfig { hostname }));
+    let endpoint = message!(Endpoint { health_check_config, ..endpoint.clone() });
+    Some(message!(LbEndpoint { host_identifier: Some(HostIdentifier::Endpoint(endpoint)) }))
 }

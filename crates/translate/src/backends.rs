@@ -20,6 +20,7 @@ use envoy_types::pb::envoy::config::route::v3::{
 };
 use envoy_types::pb::google::protobuf::BoolValue;
 use tidegate_domain::{ClassIx, Fleet, GroupIx, Name, Plan, Route as FleetRoute};
+use tidegate_xds::message;
 
 /// A class that gets `weight` parts of a route's requests.
 #[derive(Debug, Clone, Copy)]
@@ -86,15 +87,13 @@ impl Backends {
             if let Some(affinity) = self.shares.iter().find_map(|share| service(share).upstream.affinity.as_ref()) {
                 action.hash_policy = vec![actions::hash_policy(affinity)];
             }
-            let cluster = |share: &Share| ClusterWeight {
-                name: names::cluster(fleet, share.class),
-                weight: uint(share.weight),
-                ..ClusterWeight::default()
+            let cluster = |share: &Share| {
+                message!(ClusterWeight { name: names::cluster(fleet, share.class), weight: uint(share.weight) })
             };
-            let mut weighted =
-                WeightedCluster { clusters: self.shares.iter().map(cluster).collect(), ..WeightedCluster::default() };
+            let mut weighted = message!(WeightedCluster { clusters: self.shares.iter().map(cluster).collect() });
             if !action.hash_policy.is_empty() {
-                weighted.random_value_specifier = Some(RandomValueSpecifier::UseHashPolicy(BoolValue { value: true }));
+                weighted.random_value_specifier =
+                    Some(RandomValueSpecifier::UseHashPolicy(message!(BoolValue { value: true })));
             }
             action.cluster_specifier = Some(ClusterSpecifier::WeightedClusters(weighted));
         }

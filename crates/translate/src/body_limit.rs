@@ -12,6 +12,7 @@ use envoy_types::pb::google::protobuf::Struct;
 use tidegate_domain::Service;
 use tidegate_proto::extensions::BUFFER;
 use tidegate_proto::refusal::HEADER;
+use tidegate_xds::message;
 
 /// A script reads this namespace of a route's metadata, unless the route has one with the filter's own name.
 const SCRIPT_NAMESPACE: &str = "envoy.filters.http.lua";
@@ -27,11 +28,11 @@ pub(crate) fn is_used(services: &[&Service]) -> bool {
 
 /// Limits the request bodies of `route`.
 pub(crate) fn set(route: &mut Route, bytes: u32) {
-    let limit = buffer_per_route::Override::Buffer(Buffer { max_request_bytes: uint(bytes) });
-    route.typed_per_filter_config.insert(BUFFER.to_owned(), any(&BufferPerRoute { r#override: Some(limit) }));
+    let limit = buffer_per_route::Override::Buffer(message!(Buffer { max_request_bytes: uint(bytes) }));
+    route.typed_per_filter_config.insert(BUFFER.to_owned(), any(&message!(BufferPerRoute { r#override: Some(limit) })));
     let fields = [(LIMIT_KEY.to_owned(), text(bytes.to_string()))].into();
     let namespaces = &mut route.metadata.get_or_insert_default().filter_metadata;
-    namespaces.insert(SCRIPT_NAMESPACE.to_owned(), Struct { fields });
+    namespaces.insert(SCRIPT_NAMESPACE.to_owned(), message!(Struct { fields }));
     in_key_order(namespaces);
 }
 

@@ -12,10 +12,7 @@ use crate::listeners::{HTTP_CONNECTION_MANAGER, http_filter};
 use crate::request_stats::{self, STATS_CLUSTER};
 use crate::values::any;
 use crate::{GroupResources, tls};
-use envoy_types::pb::envoy::config::cluster::v3::{
-    Cluster,
-    cluster::{ClusterDiscoveryType, DiscoveryType},
-};
+use envoy_types::pb::envoy::config::cluster::v3::cluster::{ClusterDiscoveryType, DiscoveryType};
 use envoy_types::pb::envoy::config::listener::v3::{Filter, filter};
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{
     HttpConnectionManager, HttpFilter, http_connection_manager::RouteSpecifier, http_filter::ConfigType,
@@ -26,6 +23,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use tidegate_proto::requests::FEATURE_STATISTICS;
+use tidegate_xds::message;
 
 pub use crate::names::ADS_CLUSTER;
 
@@ -332,7 +330,8 @@ fn clusters(resources: &GroupResources) -> DiscoveryResponse {
             cluster.cluster_discovery_type = Some(ClusterDiscoveryType::Type(DiscoveryType::Static as i32));
             cluster.load_assignment = resources.endpoints.iter().find(|(n, _)| n == name).map(|(_, a)| a.clone());
         }
-        Cluster { transport_socket: cluster.transport_socket.as_ref().map(tls::without_sds), ..cluster }
+        cluster.transport_socket = cluster.transport_socket.as_ref().map(tls::without_sds);
+        cluster
     }))
 }
 
@@ -348,10 +347,10 @@ fn listeners(resources: &GroupResources) -> DiscoveryResponse {
                 let Some((mut manager, name)) = with_rds(filter) else { continue };
                 inline_extensions(&mut manager.http_filters, resources);
                 let routes = resources.routes.iter().find(|(n, _)| *n == name).map(|(_, routes)| routes.clone());
-                *filter = http_filter(&HttpConnectionManager {
+                *filter = http_filter(&message!(HttpConnectionManager {
                     route_specifier: routes.map(RouteSpecifier::RouteConfig),
                     ..manager
-                });
+                }));
             }
         }
         listener
@@ -361,5 +360,5 @@ fn listeners(resources: &GroupResources) -> DiscoveryResponse {
 fn response<M: Message + Name>(messages: impl Iterator<Item = M>) -> DiscoveryResponse {
     let resources = messages.map(|m| any(&m)).collect();
     let type_url = M::type_url();
-    DiscoveryResponse { version_info: "files".to_owned(), resources, type_url, ..DiscoveryResponse::default() }
+    message!(DiscoveryResponse { version_info: "files".to_owned(), resources, type_url })
 }

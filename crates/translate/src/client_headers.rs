@@ -14,6 +14,7 @@ use envoy_types::pb::google::protobuf::BoolValue;
 use serde_json::{Value, json};
 use tidegate_domain::{ClassMatch, Fleet, IpNet};
 use tidegate_proto::extensions;
+use tidegate_xds::message;
 
 /// The headers with which a proxy tells a backend about the client and its original request.
 const FORWARDING_HEADERS: [&str; 13] = [
@@ -97,12 +98,12 @@ pub(crate) fn port_removal() -> TypedExtensionConfig {
 
 /// Takes the last entry of `X-Forwarded-For` that is none of `hops` for the client.
 pub(crate) fn last_untrusted_entry(hops: &[IpNet]) -> TypedExtensionConfig {
-    let config = XffConfig {
+    let config = message!(XffConfig {
         xff_num_trusted_hops: 0,
-        xff_trusted_cidrs: Some(XffTrustedCidrs { cidrs: hops.iter().map(cidr_range).collect() }),
-        skip_xff_append: Some(BoolValue { value: false }),
-    };
-    TypedExtensionConfig { name: extensions::CHAINED_HOPS.to_owned(), typed_config: Some(any(&config)) }
+        xff_trusted_cidrs: Some(message!(XffTrustedCidrs { cidrs: hops.iter().map(cidr_range).collect() })),
+        skip_xff_append: Some(message!(BoolValue { value: false })),
+    });
+    message!(TypedExtensionConfig { name: extensions::CHAINED_HOPS.to_owned(), typed_config: Some(any(&config)) })
 }
 
 /// `name` with each mix of `-` and `_`, which CGI and WSGI servers read as the same header.
@@ -118,8 +119,7 @@ fn spellings(name: &str) -> Vec<String> {
 pub(crate) fn unknown_upgrades() -> Vec<StringMatcher> {
     const KNOWN: &str = "websocket";
     let differing = KNOWN.char_indices().map(|(at, letter)| format!("(?i){}([^{letter}].*)?", &KNOWN[..at]));
-    let matcher =
-        |regex| string_matcher(MatchPattern::SafeRegex(RegexMatcher { regex, ..RegexMatcher::default() }), false);
+    let matcher = |regex| string_matcher(MatchPattern::SafeRegex(message!(RegexMatcher { regex })), false);
     differing.chain([format!("(?i){KNOWN}.+")]).map(matcher).collect()
 }
 

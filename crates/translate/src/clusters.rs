@@ -39,6 +39,7 @@ use prost::Name;
 use std::collections::HashMap;
 use tidegate_domain::{ClassIx, Fleet, Permitted, Service, UpstreamProtocol, UpstreamSettings};
 use tidegate_proto::{metadata, secrets};
+use tidegate_xds::message;
 
 /// Upper bound on the connect timeout, in milliseconds.
 const CONNECT_MS_MAX: u64 = 500;
@@ -74,17 +75,20 @@ pub(crate) fn cluster(
         settings.client_certificate = Some(identity.clone());
     }
     let sticky = service.upstream.affinity.is_some();
-    let basic = Cluster {
+    let basic = message!(Cluster {
         name: names::cluster(fleet, class),
         cluster_discovery_type: Some(ClusterDiscoveryType::Type(DiscoveryType::Eds as i32)),
-        eds_cluster_config: Some(EdsClusterConfig { eds_config: ads(), service_name: String::new() }),
-        circuit_breakers: Some(breakers(fleet, class, index)),
-        ..Cluster::default()
-    };
+        eds_cluster_config: Some(message!(EdsClusterConfig { eds_config: ads(), service_name: String::new() })),
+        circuit_breakers: Some(breakers(fleet, class, index))
+    });
     if let Profile::Grpc = profile {
         let same_server = Some(ConfigSourceSpecifier::Self_(SelfConfigSource::default()));
-        let lrs_server = Some(ConfigSource { config_source_specifier: same_server, ..ConfigSource::default() });
-        return Cluster { lrs_server, transport_socket: upstream_tls.as_ref().map(tls::upstream_for_grpc), ..basic };
+        let lrs_server = Some(message!(ConfigSource { config_source_specifier: same_server }));
+        return message!(Cluster {
+            lrs_server,
+            transport_socket: upstream_tls.as_ref().map(tls::upstream_for_grpc),
+            ..basic
+        });
     }
     let alpn: &[&str] = match service.upstream_protocol() {
         _ if service.listener.settings.tcp => &[],
@@ -94,14 +98,15 @@ pub(crate) fn cluster(
     let transport_socket = upstream_tls.map(|upstream_tls| tls::upstream(&upstream_tls, alpn, used));
     // No endpoint matches this socket. It names the TLS files directly, so that Envoy rejects the cluster if they are
     // unusable; see `crate::tls`.
-    let file_check = transport_socket.iter().map(|socket| TransportSocketMatch {
-        name: secrets::FILE_CHECK.to_owned(),
-        r#match: Some(Struct { fields: [(secrets::FILE_CHECK.to_owned(), text("no endpoint"))].into() }),
-        transport_socket: Some(tls::without_sds(socket)),
+    let file_check = transport_socket.iter().map(|socket| {
+        message!(TransportSocketMatch {
+            name: secrets::FILE_CHECK.to_owned(),
+            r#match: Some(message!(Struct { fields: [(secrets::FILE_CHECK.to_owned(), text("no endpoint"))].into() })),
+            transport_socket: Some(tls::without_sds(socket)),
+        })
     });
-    let ring =
-        RingHashLbConfig { minimum_ring_size: Some(UInt64Value { value: RING_SIZE }), ..RingHashLbConfig::default() };
-    Cluster {
+    let ring = message!(RingHashLbConfig { minimum_ring_size: Some(message!(UInt64Value { value: RING_SIZE })) });
+    message!(Cluster {
         metadata: class_metadata(fleet, class, index),
         connect_timeout: millis(connect_ms(service)),
         lb_policy: if sticky { LbPolicy::RingHash } else { LbPolicy::LeastRequest } as i32,
@@ -112,7 +117,7 @@ pub(crate) fn cluster(
         transport_socket_matches: file_check.collect(),
         transport_socket,
         ..basic
-    }
+    })
 }
 
 fn class_metadata(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> Option<Metadata> {
@@ -157,12 +162,11 @@ pub(crate) fn protocol_options(service: &Service) -> HashMap<String, Any> {
         UpstreamProtocol::Http2 => ProtocolConfig::Http2ProtocolOptions(Http2ProtocolOptions::default()),
     };
     let idle_timeout = millis(service.upstream_idle_timeout().0);
-    let explicit = ExplicitHttpConfig { protocol_config: Some(protocol) };
-    let options = HttpProtocolOptions {
-        common_http_protocol_options: Some(CommonOptions { idle_timeout, ..CommonOptions::default() }),
-        upstream_protocol_options: Some(UpstreamProtocolOptions::ExplicitHttpConfig(explicit)),
-        ..HttpProtocolOptions::default()
-    };
+    let explicit = message!(ExplicitHttpConfig { protocol_config: Some(protocol) });
+    let options = message!(HttpProtocolOptions {
+        common_http_protocol_options: Some(message!(CommonOptions { idle_timeout })),
+        upstream_protocol_options: Some(UpstreamProtocolOptions::ExplicitHttpConfig(explicit))
+    });
     HashMap::from([(HttpProtocolOptions::full_name(), any(&options))])
 }
 
@@ -192,12 +196,13 @@ pub(crate) fn connect_ms(service: &Service) -> u64 {
 /// Locality-weighted balancing. Panic mode is off unless [`crate::subsets`] hides the drained hosts from it. Updates apply at
 /// once: the default merges those within a second, delaying the second of two verdicts.
 fn balancing() -> CommonLbConfig {
-    CommonLbConfig {
-        healthy_panic_threshold: Some(Percent { value: 0.0 }),
+    message!(CommonLbConfig {
+        healthy_panic_threshold: Some(message!(Percent { value: 0.0 })),
         update_merge_window: millis(0),
-        locality_config_specifier: Some(LocalityConfigSpecifier::LocalityWeightedLbConfig(LocalityWeightedLbConfig {})),
-        ..CommonLbConfig::default()
-    }
+        locality_config_specifier: Some(LocalityConfigSpecifier::LocalityWeightedLbConfig(message!(
+            LocalityWeightedLbConfig {}
+        )))
+    })
 }
 
 /// Circuit breaker limits derived from the fleet's declared capacity. They bound a runaway edge; load shedding is left
@@ -223,20 +228,21 @@ fn breakers(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> CircuitBreaker
     }
     let demand_rps = spec.demand.iter().fold(0_u64, |sum, d| sum.saturating_add(d.load.0)) / 1000;
     let limit = |value: u64| uint(u32::try_from(value).unwrap_or(u32::MAX));
-    let thresholds = |priority: RoutingPriority, in_flight: u64| Thresholds {
-        priority: priority as i32,
-        // At the limit on connections Envoy queues a request, which then hangs; at the limit on requests it refuses at
-        // once. So HTTP gets twice as many connections, and the limit on requests is reached first.
-        max_connections: limit(if service.listener.settings.tcp { in_flight } else { in_flight.saturating_mul(2) }),
-        max_pending_requests: limit(in_flight),
-        max_requests: limit(in_flight),
-        retry_budget: Some(RetryBudget {
-            budget_percent: Some(Percent { value: 50.0 }),
-            min_retry_concurrency: limit((demand_rps / 2).max(64)),
-            budget_interval: None,
-        }),
-        track_remaining: true,
-        ..Thresholds::default()
+    let thresholds = |priority: RoutingPriority, in_flight: u64| {
+        message!(Thresholds {
+            priority: priority as i32,
+            // At the limit on connections Envoy queues a request, which then hangs; at the limit on requests it refuses at
+            // once. So HTTP gets twice as many connections, and the limit on requests is reached first.
+            max_connections: limit(if service.listener.settings.tcp { in_flight } else { in_flight.saturating_mul(2) }),
+            max_pending_requests: limit(in_flight),
+            max_requests: limit(in_flight),
+            retry_budget: Some(message!(RetryBudget {
+                budget_percent: Some(message!(Percent { value: 50.0 })),
+                min_retry_concurrency: limit((demand_rps / 2).max(64)),
+                budget_interval: None,
+            })),
+            track_remaining: true
+        })
     };
     let by_capacity = cluster_rps.saturating_mul(SECONDS_PER_REQUEST).max(IN_FLIGHT_MIN);
     let streams = service.upstream.max_streams.map_or(by_capacity.max(STREAMS_MIN), u64::from);
@@ -252,8 +258,8 @@ fn breakers(fleet: &Fleet, class: ClassIx, index: &FleetIndex) -> CircuitBreaker
         host_connections = host_connections.saturating_add(streams);
     }
     // Connections are the only limit that Envoy keeps per host.
-    let per_host = Thresholds { max_connections: limit(host_connections), ..Thresholds::default() };
-    CircuitBreakers { thresholds: all, per_host_thresholds: vec![per_host] }
+    let per_host = message!(Thresholds { max_connections: limit(host_connections) });
+    message!(CircuitBreakers { thresholds: all, per_host_thresholds: vec![per_host] })
 }
 
 /// Ejects a host after consecutive failures, by default three.
@@ -271,7 +277,7 @@ fn ejection(settings: &UpstreamSettings) -> Option<OutlierDetection> {
     }
     let ejection_ms = settings.ejection_time.map_or(5_000, |time| time.0);
     let counts_responses = settings.ejects_for_any_5xx || settings.affinity.is_none();
-    Some(OutlierDetection {
+    Some(message!(OutlierDetection {
         consecutive_5xx: uint(failures),
         enforcing_consecutive_5xx: uint(if settings.ejects_for_any_5xx { 100 } else { 0 }),
         consecutive_gateway_failure: uint(failures),
@@ -288,7 +294,6 @@ fn ejection(settings: &UpstreamSettings) -> Option<OutlierDetection> {
         split_external_local_origin_errors: !counts_responses,
         consecutive_local_origin_failure: uint(failures),
         enforcing_local_origin_success_rate: uint(0),
-        successful_active_health_check_uneject_host: Some(BoolValue { value: false }),
-        ..OutlierDetection::default()
-    })
+        successful_active_health_check_uneject_host: Some(message!(BoolValue { value: false }))
+    }))
 }

@@ -29,6 +29,7 @@ use serde_json::{Value, json};
 use tidegate_domain::{Cors, Route as FleetRoute, Service};
 use tidegate_proto::extensions::{CORS, CORS_TABLE_TYPE, JWT};
 use tidegate_proto::request::PREFLIGHT_ROUTE;
+use tidegate_xds::message;
 use tidegate_xds::typed_struct;
 
 fn has_policy(service: &Service) -> bool {
@@ -42,7 +43,7 @@ pub(crate) fn filter(services: &[&Service]) -> Option<HttpFilter> {
     }
     let script = filters::built_in_script(include_str!("cors.lua"));
     // Only the virtual hosts that have a table turn it on.
-    Some(HttpFilter { name: CORS.to_owned(), disabled: true, ..script })
+    Some(message!(HttpFilter { name: CORS.to_owned(), disabled: true, ..script }))
 }
 
 /// Adds the policies of `service` to one of its virtual hosts.
@@ -93,26 +94,24 @@ fn policy(cors: &Cors) -> Value {
 /// Answers the requests that the script has marked as preflights. The script does not answer them itself, because the
 /// limits for clients must still apply.
 fn preflight_route(service: &Service) -> Route {
-    let is_marked = MetadataMatcher {
+    let is_marked = message!(MetadataMatcher {
         filter: CORS.to_owned(),
-        path: vec![PathSegment { segment: Some(Segment::Key("preflight".to_owned())) }],
-        value: Some(ValueMatcher { match_pattern: Some(MatchPattern::BoolMatch(true)) }),
+        path: vec![message!(PathSegment { segment: Some(Segment::Key("preflight".to_owned())) })],
+        value: Some(message!(ValueMatcher { match_pattern: Some(MatchPattern::BoolMatch(true)) })),
         invert: false,
-    };
-    let matched = RouteMatch {
+    });
+    let matched = message!(RouteMatch {
         path_specifier: Some(PathSpecifier::Prefix("/".to_owned())),
-        dynamic_metadata: vec![is_marked],
-        ..RouteMatch::default()
-    };
-    let mut route = Route {
+        dynamic_metadata: vec![is_marked]
+    });
+    let mut route = message!(Route {
         name: PREFLIGHT_ROUTE.to_owned(),
         r#match: Some(matched),
-        action: Some(Action::DirectResponse(DirectResponseAction { status: 200, ..DirectResponseAction::default() })),
-        ..Route::default()
-    };
+        action: Some(Action::DirectResponse(message!(DirectResponseAction { status: 200 })))
+    });
     if service.jwt.is_some() {
         // A preflight repeats the query, which may hold an expired token. The page can read only a 401 that comes later.
-        let unverified = PerRouteConfig { requirement_specifier: Some(RequirementSpecifier::Disabled(true)) };
+        let unverified = message!(PerRouteConfig { requirement_specifier: Some(RequirementSpecifier::Disabled(true)) });
         route.typed_per_filter_config.insert(JWT.to_owned(), any(&unverified));
     }
     route

@@ -32,6 +32,7 @@ use envoy_types::pb::google::protobuf::BoolValue;
 use std::net::SocketAddr;
 use tidegate_domain::{ClassIx, Epoch, Fleet, GroupIx, Name, RegionIx, RegionName};
 use tidegate_proto::metadata;
+use tidegate_xds::message;
 use tidegate_xds::server::{Resource, ResourceError};
 
 /// Timeout for connecting to a member, in milliseconds.
@@ -131,22 +132,20 @@ impl DatabaseRoute {
             Role::Writer(epoch) => (tidegate([(metadata::EPOCH, text(epoch.to_string()))]), 1),
             Role::Reader => (tidegate([(metadata::PERMITTED, permitted(fleet, class))]), READER_ATTEMPTS),
         };
-        let proxy = TcpProxy {
+        let proxy = message!(TcpProxy {
             stat_prefix: self.name().replace('/', "_"),
             cluster_specifier: Some(ClusterSpecifier::Cluster(cluster.to_owned())),
             // Disabled, because connection pools keep sessions idle for longer than Envoy's default of one hour.
             idle_timeout: millis(0),
-            max_connect_attempts: uint(attempts),
-            ..TcpProxy::default()
-        };
+            max_connect_attempts: uint(attempts)
+        });
         let filter = crate::listeners::tcp_filter(&proxy);
-        Listener {
+        message!(Listener {
             name: self.name(),
             address: address(&self.listen.ip().to_string(), self.listen.port()),
-            filter_chains: vec![FilterChain { filters: vec![filter], metadata, ..FilterChain::default() }],
-            tcp_keepalive: keepalive(),
-            ..Listener::default()
-        }
+            filter_chains: vec![message!(FilterChain { filters: vec![filter], metadata })],
+            tcp_keepalive: keepalive()
+        })
     }
 }
 
@@ -165,7 +164,7 @@ pub(crate) fn resources(
 fn keepalive() -> Option<TcpKeepalive> {
     use tidegate_proto::keepalive::{INTERVAL_SECONDS, PROBES};
     let every = uint(INTERVAL_SECONDS);
-    Some(TcpKeepalive { keepalive_probes: uint(PROBES), keepalive_time: every, keepalive_interval: every })
+    Some(message!(TcpKeepalive { keepalive_probes: uint(PROBES), keepalive_time: every, keepalive_interval: every }))
 }
 
 fn cluster(fleet: &Fleet, class: ClassIx, name: String, upstreams: &[(&Upstream, RegionIx)]) -> Cluster {
@@ -177,39 +176,32 @@ fn cluster(fleet: &Fleet, class: ClassIx, name: String, upstreams: &[(&Upstream,
     let by_name = upstreams.iter().any(|(upstream, _)| ip(&upstream.host).is_none());
     let discovery = if by_name { DiscoveryType::StrictDns } else { DiscoveryType::Static };
     let sessions = uint(SESSIONS_MAX);
-    let limits = Thresholds { max_connections: sessions, max_pending_requests: sessions, ..Thresholds::default() };
-    Cluster {
+    let limits = message!(Thresholds { max_connections: sessions, max_pending_requests: sessions });
+    message!(Cluster {
         metadata: tidegate([(metadata::PROTOCOL, text(metadata::TCP)), (metadata::PERMITTED, permitted(fleet, class))]),
         cluster_discovery_type: Some(ClusterDiscoveryType::Type(discovery as i32)),
         dns_lookup_family: DnsLookupFamily::V4Preferred as i32,
         // Envoy accepts no other cluster update while one is warming, and traffic must not wait for DNS.
-        wait_for_warm_on_init: Some(BoolValue { value: false }),
-        load_assignment: Some(ClusterLoadAssignment {
+        wait_for_warm_on_init: Some(message!(BoolValue { value: false })),
+        load_assignment: Some(message!(ClusterLoadAssignment {
             cluster_name: name.clone(),
-            endpoints: vec![LocalityLbEndpoints { lb_endpoints, ..LocalityLbEndpoints::default() }],
-            ..ClusterLoadAssignment::default()
-        }),
+            endpoints: vec![message!(LocalityLbEndpoints { lb_endpoints })]
+        })),
         connect_timeout: millis(CONNECT_MS),
-        circuit_breakers: Some(CircuitBreakers { thresholds: vec![limits], ..CircuitBreakers::default() }),
+        circuit_breakers: Some(message!(CircuitBreakers { thresholds: vec![limits] })),
         // One failed connection ejects a standby, so the next attempt goes elsewhere. If all are ejected, all are
         // tried.
-        outlier_detection: (upstreams.len() > 1).then(|| OutlierDetection {
+        outlier_detection: (upstreams.len() > 1).then(|| message!(OutlierDetection {
             consecutive_5xx: uint(1),
             interval: millis(1_000),
             base_ejection_time: millis(5_000),
             max_ejection_time: millis(10_000),
-            max_ejection_percent: uint(100),
-            ..OutlierDetection::default()
-        }),
-        common_lb_config: Some(CommonLbConfig {
-            healthy_panic_threshold: Some(Percent { value: 1.0 }),
-            ..CommonLbConfig::default()
-        }),
-        upstream_connection_options: Some(UpstreamConnectionOptions {
-            tcp_keepalive: keepalive(),
-            ..UpstreamConnectionOptions::default()
-        }),
-        name,
-        ..Cluster::default()
-    }
+            max_ejection_percent: uint(100)
+        })),
+        common_lb_config: Some(message!(CommonLbConfig {
+            healthy_panic_threshold: Some(message!(Percent { value: 1.0 }))
+        })),
+        upstream_connection_options: Some(message!(UpstreamConnectionOptions { tcp_keepalive: keepalive() })),
+        name
+    })
 }

@@ -37,6 +37,7 @@ use tidegate_domain::{
     Serving,
 };
 use tidegate_proto::metadata;
+use tidegate_xds::message;
 
 /// In percent; see the module docs.
 const OVERPROVISIONING: u32 = 140;
@@ -156,9 +157,11 @@ impl EndpointsByRegion {
             let needs_metadata = *is_gateway || self.has_access_log;
             let metadata = if needs_metadata { self.metadata[region.at()].as_ref() } else { None };
             let in_range = addresses.all.iter().filter(|at| fleet.range_violation(region, at.ip()).is_none());
-            hosts.extend(in_range.map(|at| LbEndpoint {
-                load_balancing_weight: weight.and_then(uint),
-                ..lb_endpoint(&at.ip().to_string(), at.port(), String::new(), metadata.cloned())
+            hosts.extend(in_range.map(|at| {
+                message!(LbEndpoint {
+                    load_balancing_weight: weight.and_then(uint),
+                    ..lb_endpoint(&at.ip().to_string(), at.port(), String::new(), metadata.cloned())
+                })
             }));
         }
         hosts
@@ -220,24 +223,22 @@ pub(crate) fn assignment(fleet: &Fleet, split: &ClassSplit, locations: &Endpoint
     for (priority, ring) in priorities.into_iter().enumerate() {
         for (region, weight) in ring {
             let hosts = hosts.remove(&region).unwrap_or_default();
-            endpoints.push(LocalityLbEndpoints {
+            endpoints.push(message!(LocalityLbEndpoints {
                 load_balancing_weight: uint(weight),
                 ..locality_endpoints(fleet, locations, region, priority, hosts)
-            });
+            }));
         }
     }
     for (region, mut hosts) in hosts {
         hosts.iter_mut().for_each(|host| host.health_status = HealthStatus::Draining as i32);
         endpoints.push(locality_endpoints(fleet, locations, region, draining_priority, hosts));
     }
-    let policy =
-        Policy { drop_overloads: shed(shed_bps), overprovisioning_factor: uint(OVERPROVISIONING), ..Policy::default() };
-    ClusterLoadAssignment {
+    let policy = message!(Policy { drop_overloads: shed(shed_bps), overprovisioning_factor: uint(OVERPROVISIONING) });
+    message!(ClusterLoadAssignment {
         cluster_name: names::cluster(fleet, split.class),
         endpoints,
-        policy: Some(policy),
-        ..ClusterLoadAssignment::default()
-    }
+        policy: Some(policy)
+    })
 }
 
 fn locality_endpoints(
@@ -247,13 +248,12 @@ fn locality_endpoints(
     priority: usize,
     lb_endpoints: Vec<LbEndpoint>,
 ) -> LocalityLbEndpoints {
-    LocalityLbEndpoints {
+    message!(LocalityLbEndpoints {
         locality: Some(locality(fleet, region)),
         metadata: locations.localities[region.at()].clone(),
         lb_endpoints,
-        priority: u32::try_from(priority).unwrap_or(u32::MAX),
-        ..LocalityLbEndpoints::default()
-    }
+        priority: u32::try_from(priority).unwrap_or(u32::MAX)
+    })
 }
 
 /// Weights within a spill ring, in basis points and proportional to each region's safe capacity. Each is at least 1,
@@ -267,13 +267,13 @@ fn ring_weights(fleet: &Fleet, ring: &[RegionIx]) -> Vec<(RegionIx, u32)> {
 
 fn locality(fleet: &Fleet, region: RegionIx) -> Locality {
     let zone = fleet.regions[region.at()].zone.as_ref().map(ToString::to_string);
-    Locality { region: names::locality_region(fleet, region), zone: zone.unwrap_or_default(), ..Locality::default() }
+    message!(Locality { region: names::locality_region(fleet, region), zone: zone.unwrap_or_default() })
 }
 
 fn shed(bps: u32) -> Vec<DropOverload> {
     if bps == 0 {
         return Vec::new();
     }
-    let percent = FractionalPercent { numerator: bps, denominator: DenominatorType::TenThousand as i32 };
-    vec![DropOverload { category: SHED.to_owned(), drop_percentage: Some(percent) }]
+    let percent = message!(FractionalPercent { numerator: bps, denominator: DenominatorType::TenThousand as i32 });
+    vec![message!(DropOverload { category: SHED.to_owned(), drop_percentage: Some(percent) })]
 }

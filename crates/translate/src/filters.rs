@@ -23,14 +23,11 @@ use serde_json::json;
 use tidegate_domain::{EnvoyFilter, Service};
 use tidegate_proto::extensions::{BUFFER, CLIENT_NAMES, EARLY_MUTATION_TYPE, JWT, ROUTER};
 use tidegate_proto::request::{CLIENT_NAMES_HEADER, RECYCLING_ROUTE_PREFIX, RESERVED_HEADER_PREFIXES};
+use tidegate_xds::message;
 use tidegate_xds::typed_struct;
 
 pub(crate) fn http_filter(name: &str, config: Any) -> HttpFilter {
-    HttpFilter {
-        name: name.to_owned(),
-        config_type: Some(http_filter::ConfigType::TypedConfig(config)),
-        ..HttpFilter::default()
-    }
+    message!(HttpFilter { name: name.to_owned(), config_type: Some(http_filter::ConfigType::TypedConfig(config)) })
 }
 
 /// The filters of a listener that serves `services`. The user's own come first, and the router last.
@@ -46,8 +43,8 @@ pub(crate) fn chain(services: &[&Service], own: &[EnvoyFilter]) -> Vec<HttpFilte
     if body_limit::is_used(services) {
         // The filter buffers whole bodies, which only routes with a limit need. So it is off by default, and each of
         // those turns it on with its own limit.
-        let buffer = http_filter(BUFFER, any(&Buffer { max_request_bytes: uint(1) }));
-        filters.push(HttpFilter { disabled: true, ..buffer });
+        let buffer = http_filter(BUFFER, any(&message!(Buffer { max_request_bytes: uint(1) })));
+        filters.push(message!(HttpFilter { disabled: true, ..buffer }));
         filters.push(built_in_script(&body_limit::script()));
     }
     filters.push(http_filter(ROUTER, any(&router())));
@@ -80,16 +77,17 @@ pub(crate) fn built_in_script(script: &str) -> HttpFilter {
 fn router() -> Router {
     let remove = |prefix: &str| {
         let key_matcher = Some(string_matcher(MatchPattern::Prefix(prefix.to_owned()), false));
-        HeaderMutation { action: Some(header_mutation::Action::RemoveOnMatch(RemoveOnMatch { key_matcher })) }
+        message!(HeaderMutation {
+            action: Some(header_mutation::Action::RemoveOnMatch(message!(RemoveOnMatch { key_matcher })))
+        })
     };
-    let mutations =
-        Mutations { request_mutations: RESERVED_HEADER_PREFIXES.map(remove).to_vec(), ..Mutations::default() };
-    let removal = HeaderMutationFilter { mutations: Some(mutations), ..HeaderMutationFilter::default() };
+    let mutations = message!(Mutations { request_mutations: RESERVED_HEADER_PREFIXES.map(remove).to_vec() });
+    let removal = message!(HeaderMutationFilter { mutations: Some(mutations) });
     let upstream_http_filters = vec![
         http_filter("envoy.filters.http.header_mutation", any(&removal)),
-        http_filter("envoy.filters.http.upstream_codec", any(&UpstreamCodec {})),
+        http_filter("envoy.filters.http.upstream_codec", any(&message!(UpstreamCodec {}))),
     ];
-    Router { upstream_http_filters, ..Router::default() }
+    message!(Router { upstream_http_filters })
 }
 
 /// Verifies the tokens that a request has, if any.
@@ -104,7 +102,7 @@ fn jwt(services: &[&Service]) -> Option<HttpFilter> {
 /// The entry of a virtual host's `typed_per_filter_config` that applies the token verification of `service`.
 pub(crate) fn token_requirement(service: &Service) -> Option<(String, Any)> {
     let requirement_specifier = Some(RequirementSpecifier::RequirementName(service.name.to_string()));
-    service.jwt.is_some().then(|| (JWT.to_owned(), any(&PerRouteConfig { requirement_specifier })))
+    service.jwt.is_some().then(|| (JWT.to_owned(), any(&message!(PerRouteConfig { requirement_specifier }))))
 }
 
 /// Puts the names of the client's certificate into a header before routing, so that routes can match them. It replaces
@@ -119,5 +117,5 @@ pub(crate) fn client_names() -> TypedExtensionConfig {
 /// only one name for this extension, so every mutation has that name.
 pub(crate) fn early_mutation(mutations: &[serde_json::Value]) -> TypedExtensionConfig {
     let config = typed_struct::encode(EARLY_MUTATION_TYPE, &json!({ "mutations": mutations }));
-    TypedExtensionConfig { name: CLIENT_NAMES.to_owned(), typed_config: Some(config) }
+    message!(TypedExtensionConfig { name: CLIENT_NAMES.to_owned(), typed_config: Some(config) })
 }

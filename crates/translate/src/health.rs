@@ -28,6 +28,7 @@ use envoy_types::pb::envoy::config::route::v3::{
 use tidegate_domain::{ALIVE_PATH, EdgeShare, Fleet, GroupIx, Name, Plan, SERVE_PATH};
 use tidegate_proto::backend_check;
 use tidegate_proto::limits::HEALTH_ROUTE_KEY;
+use tidegate_xds::message;
 
 /// A public edge forwards no path that starts with this.
 const RESERVED_PREFIX: &str = "/.tidegate/";
@@ -81,16 +82,14 @@ impl PublicEdge {
 }
 
 pub(crate) fn response(path: PathSpecifier, status: u32, line: &str) -> Route {
-    let response =
-        DirectResponseAction { status, body: inline(format!("{line}\n")), ..DirectResponseAction::default() };
-    Route {
+    let response = message!(DirectResponseAction { status, body: inline(format!("{line}\n")) });
+    message!(Route {
         name: "!health".to_owned(),
         // Exempts it from address lists and rates. A prober that was refused would report the edge as dead.
         metadata: tidegate([(HEALTH_ROUTE_KEY, text("true"))]),
-        r#match: Some(RouteMatch { path_specifier: Some(path), ..RouteMatch::default() }),
+        r#match: Some(message!(RouteMatch { path_specifier: Some(path) })),
         // A cache in front of the edge would keep reporting it as healthy.
         response_headers_to_add: vec![header("cache-control", "no-store")],
-        action: Some(Action::DirectResponse(response)),
-        ..Route::default()
-    }
+        action: Some(Action::DirectResponse(response))
+    })
 }

@@ -17,6 +17,7 @@ use envoy_types::pb::envoy::extensions::filters::network::http_connection_manage
 };
 use envoy_types::pb::envoy::extensions::filters::network::tcp_proxy::v3::{TcpProxy, tcp_proxy};
 use tidegate_domain::{Fleet, ListenerSettings, ListenerTls, Sidecar, SidecarInbound};
+use tidegate_xds::message;
 
 /// Name of the listener and of the cluster.
 const NAME: &str = "inbound";
@@ -41,71 +42,52 @@ pub(crate) fn resources(
     };
     let filter = if is_tcp {
         let cluster_specifier = Some(tcp_proxy::ClusterSpecifier::Cluster(NAME.to_owned()));
-        listeners::tcp_filter(&TcpProxy {
+        listeners::tcp_filter(&message!(TcpProxy {
             stat_prefix: NAME.to_owned(),
             cluster_specifier,
-            idle_timeout: millis(0),
-            ..TcpProxy::default()
-        })
+            idle_timeout: millis(0)
+        }))
     } else {
         listeners::http_filter(&connection_manager(inbound, &settings))
     };
     let socket = tls::downstream(&mutual, &inbound.allowed_identities, if is_tcp { &[] } else { HTTP_ALPN }, used);
-    let chain = FilterChain { filters: vec![filter], transport_socket: Some(socket), ..FilterChain::default() };
+    let chain = message!(FilterChain { filters: vec![filter], transport_socket: Some(socket) });
     let lb_endpoints = vec![lb_endpoint("127.0.0.1", inbound.application_port, String::new(), None)];
     let limit = uint(IN_FLIGHT_MAX);
-    let limits = Thresholds {
-        max_connections: limit,
-        max_pending_requests: limit,
-        max_requests: limit,
-        ..Thresholds::default()
-    };
-    let cluster = Cluster {
+    let limits = message!(Thresholds { max_connections: limit, max_pending_requests: limit, max_requests: limit });
+    let cluster = message!(Cluster {
         name: NAME.to_owned(),
-        load_assignment: Some(ClusterLoadAssignment {
+        load_assignment: Some(message!(ClusterLoadAssignment {
             cluster_name: NAME.to_owned(),
-            endpoints: vec![LocalityLbEndpoints { lb_endpoints, ..LocalityLbEndpoints::default() }],
-            ..ClusterLoadAssignment::default()
-        }),
-        circuit_breakers: Some(CircuitBreakers { thresholds: vec![limits], ..CircuitBreakers::default() }),
-        typed_extension_protocol_options: clusters::protocol_options(service),
-        ..Cluster::default()
-    };
+            endpoints: vec![message!(LocalityLbEndpoints { lb_endpoints })]
+        })),
+        circuit_breakers: Some(message!(CircuitBreakers { thresholds: vec![limits] })),
+        typed_extension_protocol_options: clusters::protocol_options(service)
+    });
     Ok((listeners::listener(NAME, &inbound.address, inbound.port, &settings, vec![chain])?, cluster))
 }
 
 /// Forwards everything without timeouts or retries, which are the caller's job.
 fn connection_manager(inbound: &SidecarInbound, settings: &ListenerSettings) -> HttpConnectionManager {
     let cluster_specifier = Some(route_action::ClusterSpecifier::Cluster(NAME.to_owned()));
-    let route = Route {
-        r#match: Some(RouteMatch {
-            path_specifier: Some(PathSpecifier::Prefix("/".to_owned())),
-            ..RouteMatch::default()
-        }),
-        action: Some(Action::Route(RouteAction {
+    let route = message!(Route {
+        r#match: Some(message!(RouteMatch { path_specifier: Some(PathSpecifier::Prefix("/".to_owned())) })),
+        action: Some(Action::Route(message!(RouteAction {
             cluster_specifier,
             timeout: millis(0),
-            idle_timeout: millis(0),
-            ..RouteAction::default()
-        })),
-        ..Route::default()
-    };
-    let host = VirtualHost {
-        name: NAME.to_owned(),
-        domains: vec!["*".to_owned()],
-        routes: vec![route],
-        ..VirtualHost::default()
-    };
-    let routes =
-        RouteConfiguration { name: NAME.to_owned(), virtual_hosts: vec![host], ..RouteConfiguration::default() };
-    HttpConnectionManager {
+            idle_timeout: millis(0)
+        })))
+    });
+    let host = message!(VirtualHost { name: NAME.to_owned(), domains: vec!["*".to_owned()], routes: vec![route] });
+    let routes = message!(RouteConfiguration { name: NAME.to_owned(), virtual_hosts: vec![host] });
+    message!(HttpConnectionManager {
         http_filters: filters::chain(&[], &inbound.filters),
-        upgrade_configs: vec![UpgradeConfig { upgrade_type: "websocket".to_owned(), ..UpgradeConfig::default() }],
+        upgrade_configs: vec![message!(UpgradeConfig { upgrade_type: "websocket".to_owned() })],
         // The caller is a proxy that has already set the forwarding headers, so it counts as a trusted hop.
         xff_num_trusted_hops: 1,
         // The application learns the caller's SPIFFE ID from `X-Forwarded-Client-Cert`.
         forward_client_cert_details: ForwardClientCertDetails::SanitizeSet as i32,
-        set_current_client_cert_details: Some(SetCurrentClientCertDetails { uri: true, ..Default::default() }),
+        set_current_client_cert_details: Some(message!(SetCurrentClientCertDetails { uri: true })),
         ..listeners::basic_manager(NAME, RouteSpecifier::RouteConfig(routes), settings)
-    }
+    })
 }

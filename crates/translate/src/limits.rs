@@ -36,6 +36,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use tidegate_domain::{AddressLists, Fleet, IpNet, ListenerSettings, RateLimit};
 use tidegate_proto::{extensions, limits, metadata, refusal};
+use tidegate_xds::message;
 use tidegate_xds::typed_struct;
 
 const RBAC_TYPE: &str = "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC";
@@ -75,22 +76,21 @@ pub(crate) fn add_filters(filters: &mut Vec<HttpFilter>, fleet: &Fleet, frontend
 /// Selects the local replies whose response code details begin with `start`.
 pub(crate) fn details_start_with(start: &str) -> AccessLogFilter {
     let condition = json!({ "expression": format!("response.code_details.startsWith('{start}')") });
-    let filter = ExtensionFilter {
+    let filter = message!(ExtensionFilter {
         name: "envoy.access_loggers.extension_filters.cel".to_owned(),
         config_type: Some(extension_filter::ConfigType::TypedConfig(typed_struct::encode(CEL_TYPE, &condition))),
-    };
-    AccessLogFilter { filter_specifier: Some(FilterSpecifier::ExtensionFilter(filter)) }
+    });
+    message!(AccessLogFilter { filter_specifier: Some(FilterSpecifier::ExtensionFilter(filter)) })
 }
 
 /// Adds the reason to the bare 403 of [`address_filter`].
 pub(crate) fn address_reply(settings: &ListenerSettings) -> Option<ResponseMapper> {
     address_lists(settings)?;
-    Some(ResponseMapper {
+    Some(message!(ResponseMapper {
         filter: Some(details_start_with("rbac_access_denied")),
         headers_to_add: vec![header(refusal::HEADER, limits::ADDRESS)],
-        body: inline("403: this address may not use this listener.\n".to_owned()),
-        ..ResponseMapper::default()
-    })
+        body: inline("403: this address may not use this listener.\n".to_owned())
+    }))
 }
 
 /// The clients that a TCP listener gives to its [`limits::REFUSED_CHAIN`]. Empty for an HTTP listener.

@@ -21,6 +21,7 @@ use envoy_types::pb::envoy::config::listener::v3::Listener;
 use std::collections::BTreeMap;
 use std::fmt;
 use tidegate_domain::{Fleet, Name, ServiceIx};
+use tidegate_xds::message;
 
 /// A listener whose open connections Envoy closes after its drain time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,7 +74,7 @@ pub fn listener_drains(old: &Fleet, new: &Fleet) -> Result<Vec<ListenerDrain>, T
 
 /// If only filter chains differ, Envoy updates a listener in place, and drains just those that changed or are gone.
 fn keeps_connections(before: &Listener, after: &Listener) -> bool {
-    let without_chains = |listener: &Listener| Listener { filter_chains: Vec::new(), ..listener.clone() };
+    let without_chains = |listener: &Listener| message!(Listener { filter_chains: Vec::new(), ..listener.clone() });
     let keeps_chains = before.filter_chains.iter().all(|chain| after.filter_chains.contains(chain));
     keeps_chains && without_chains(before) == without_chains(after)
 }

@@ -35,6 +35,7 @@ use std::net::Ipv6Addr;
 use tidegate_domain::{ClassIx, ClassMatch, Fleet, IpNet, Jurisdiction, ListenerSettings, Permitted, Service};
 use tidegate_proto::limits::REFUSED_CHAIN;
 use tidegate_proto::{extensions, metadata, secrets};
+use tidegate_xds::message;
 
 /// The filter that [`crate::bootstrap`] looks for when it puts routes in place of RDS.
 pub(crate) const HTTP_CONNECTION_MANAGER: &str = "envoy.filters.network.http_connection_manager";
@@ -52,15 +53,16 @@ pub(crate) fn all(
         let Frontend { name, address, port, settings, .. } = frontend;
         let rules = frontend.classes(fleet).into_iter().filter_map(|class| residency_rule(fleet, class, index));
         let alpn = if settings.tcp { &[] } else { HTTP_ALPN };
-        let base = FilterChain {
+        let base = message!(FilterChain {
             metadata: tidegate([(metadata::RESIDENCY, list(rules))]),
-            transport_socket: settings.tls.as_ref().map(|tls| tls::downstream(tls, &[], alpn, used)),
-            ..FilterChain::default()
-        };
-        let chain = |filter: Filter, sources: &[IpNet]| FilterChain {
-            filters: vec![filter],
-            filter_chain_match: chain_match(settings, sources),
-            ..base.clone()
+            transport_socket: settings.tls.as_ref().map(|tls| tls::downstream(tls, &[], alpn, used))
+        });
+        let chain = |filter: Filter, sources: &[IpNet]| {
+            message!(FilterChain {
+                filters: vec![filter],
+                filter_chain_match: chain_match(settings, sources),
+                ..base.clone()
+            })
         };
         let mut chains = Vec::new();
         if settings.tcp {
@@ -92,7 +94,7 @@ pub(crate) fn all(
         }
         chains.extend(refused_chain(settings));
         let metadata = limits::listener_metadata(fleet, frontend);
-        all.push(Listener { metadata, ..listener(name, address, *port, settings, chains)? });
+        all.push(message!(Listener { metadata, ..listener(name, address, *port, settings, chains)? }));
         if let Some(port) = frontend.redirect_port() {
             all.push(plain_listener(frontend, &names::redirect_listener(name), port, settings)?);
         }
@@ -111,7 +113,7 @@ fn refused_chain(settings: &ListenerSettings) -> Option<FilterChain> {
         return None;
     }
     let filter_chain_match = chain_match(settings, &clients);
-    Some(FilterChain { name: REFUSED_CHAIN.to_owned(), filter_chain_match, ..FilterChain::default() })
+    Some(message!(FilterChain { name: REFUSED_CHAIN.to_owned(), filter_chain_match }))
 }
 
 /// A listener without TLS on another `port` of the frontend's address. Its routes have the same `name`.
@@ -121,28 +123,27 @@ fn plain_listener(
     port: u16,
     settings: &ListenerSettings,
 ) -> Result<Listener, TranslateError> {
-    let mut manager = HttpConnectionManager {
+    let mut manager = message!(HttpConnectionManager {
         http_protocol_options: http1_options(frontend.is_public),
         ..basic_manager(name, rds(name.to_owned()), settings)
-    };
+    });
     if frontend.is_public {
         manager.http_filters.insert(0, filters::public_edge());
     }
     let filters = vec![http_filter(&manager)];
-    let chain = FilterChain { filters, filter_chain_match: chain_match(settings, &[]), ..FilterChain::default() };
+    let chain = message!(FilterChain { filters, filter_chain_match: chain_match(settings, &[]) });
     let metadata = limits::extra_port_metadata(frontend);
-    Ok(Listener { metadata, ..listener(name, frontend.address, port, settings, vec![chain])? })
+    Ok(message!(Listener { metadata, ..listener(name, frontend.address, port, settings, vec![chain])? }))
 }
 
 /// The listener that a gRPC client asks for when it dials the frontend's name.
 pub(crate) fn for_grpc(frontend: &Frontend<'_>) -> Listener {
-    let manager = HttpConnectionManager {
+    let manager = message!(HttpConnectionManager {
         route_specifier: Some(rds(frontend.name.clone())),
-        http_filters: vec![filters::http_filter(extensions::ROUTER, any(&Router::default()))],
-        ..HttpConnectionManager::default()
-    };
-    let api_listener = Some(ApiListener { api_listener: Some(any(&manager)) });
-    Listener { name: frontend.name.clone(), api_listener, ..Listener::default() }
+        http_filters: vec![filters::http_filter(extensions::ROUTER, any(&Router::default()))]
+    });
+    let api_listener = Some(message!(ApiListener { api_listener: Some(any(&manager)) }));
+    message!(Listener { name: frontend.name.clone(), api_listener })
 }
 
 /// A text that changes whenever a region becomes forbidden for `class`, or `None` if it is permitted anywhere.
@@ -164,7 +165,7 @@ pub(crate) fn listener(
         return Err(TranslateError::ListenerAddress { listener: name.to_owned(), address: host.to_owned() });
     };
     let mut address = address(&bind.to_string(), port);
-    if let Some(Address { address: Some(AddressKind::SocketAddress(socket)) }) = &mut address {
+    if let Some(Address { address: Some(AddressKind::SocketAddress(socket)), .. }) = &mut address {
         // `::` also accepts IPv4 clients.
         socket.ipv4_compat = bind == Ipv6Addr::UNSPECIFIED;
     }
@@ -175,42 +176,40 @@ pub(crate) fn listener(
         // This chain matches another port, so no connection uses it. It names the TLS files directly, so that Envoy
         // rejects the listener if they are unusable; see `crate::tls`.
         let other_port = uint(if port == 1 { 2 } else { 1 });
-        chains.push(FilterChain {
+        chains.push(message!(FilterChain {
             name: secrets::FILE_CHECK.to_owned(),
-            filter_chain_match: Some(FilterChainMatch { destination_port: other_port, ..FilterChainMatch::default() }),
-            transport_socket: Some(tls::without_sds(socket)),
-            ..FilterChain::default()
-        });
+            filter_chain_match: Some(message!(FilterChainMatch { destination_port: other_port })),
+            transport_socket: Some(tls::without_sds(socket))
+        }));
     }
-    let proxy_protocol = (!settings.proxy_protocol_from.is_empty()).then(|| ListenerFilter {
-        name: extensions::PROXY_PROTOCOL.to_owned(),
-        config_type: Some(listener_filter::ConfigType::TypedConfig(any(&ProxyProtocol::default()))),
-        ..ListenerFilter::default()
+    let proxy_protocol = (!settings.proxy_protocol_from.is_empty()).then(|| {
+        message!(ListenerFilter {
+            name: extensions::PROXY_PROTOCOL.to_owned(),
+            config_type: Some(listener_filter::ConfigType::TypedConfig(any(&ProxyProtocol::default())))
+        })
     });
-    Ok(Listener {
+    Ok(message!(Listener {
         name: name.to_owned(),
         address,
         filter_chains: chains,
         listener_filters: Vec::from_iter(proxy_protocol),
         // Also the largest body that can be retried after a failed connection. This is Envoy's default, set explicitly.
-        per_connection_buffer_limit_bytes: uint(1024 * 1024),
-        ..Listener::default()
-    })
+        per_connection_buffer_limit_bytes: uint(1024 * 1024)
+    }))
 }
 
 /// Matches the clients in `sources`, or all if it is empty. With the PROXY protocol, the source is the address that the
 /// header names, and the direct source is the load balancer.
 fn chain_match(settings: &ListenerSettings, sources: &[IpNet]) -> Option<FilterChainMatch> {
-    let matched = FilterChainMatch {
+    let matched = message!(FilterChainMatch {
         direct_source_prefix_ranges: settings.proxy_protocol_from.iter().map(cidr_range).collect(),
-        source_prefix_ranges: sources.iter().map(cidr_range).collect(),
-        ..FilterChainMatch::default()
-    };
+        source_prefix_ranges: sources.iter().map(cidr_range).collect()
+    });
     (matched != FilterChainMatch::default()).then_some(matched)
 }
 
 fn network_filter(name: &str, config: Any) -> Filter {
-    Filter { name: name.to_owned(), config_type: Some(filter::ConfigType::TypedConfig(config)) }
+    message!(Filter { name: name.to_owned(), config_type: Some(filter::ConfigType::TypedConfig(config)) })
 }
 
 pub(crate) fn http_filter(manager: &HttpConnectionManager) -> Filter {
@@ -226,20 +225,19 @@ pub(crate) fn tcp_filter(proxy: &TcpProxy) -> Filter {
 fn tcp_proxy(fleet: &Fleet, frontend: &Frontend<'_>) -> TcpProxy {
     let class = frontend.classes(fleet).first().map(|class| names::cluster(fleet, *class)).unwrap_or_default();
     let log = |path: &String| access_log::tcp(path, &frontend.name, &class);
-    TcpProxy {
+    message!(TcpProxy {
         stat_prefix: frontend.name.clone(),
         idle_timeout: millis(frontend.settings.idle_timeout.map_or(3_600_000, |time| time.0)),
         // A connection may pick the same dead host again until that is ejected, which by default takes three failures.
         // Seven attempts therefore get past two dead hosts.
         max_connect_attempts: uint(7),
         access_log: frontend.settings.access_log.iter().map(log).collect(),
-        cluster_specifier: Some(ClusterSpecifier::Cluster(class)),
-        ..TcpProxy::default()
-    }
+        cluster_specifier: Some(ClusterSpecifier::Cluster(class))
+    })
 }
 
 fn rds(route_config_name: String) -> RouteSpecifier {
-    RouteSpecifier::Rds(Rds { config_source: ads(), route_config_name })
+    RouteSpecifier::Rds(message!(Rds { config_source: ads(), route_config_name }))
 }
 
 fn connection_manager(fleet: &Fleet, frontend: &Frontend<'_>, routes: String) -> HttpConnectionManager {
@@ -266,23 +264,22 @@ fn connection_manager(fleet: &Fleet, frontend: &Frontend<'_>, routes: String) ->
     if crate::body_limit::is_used(&services) {
         basic.local_reply_config.get_or_insert_default().mappers.push(too_large_reply());
     }
-    HttpConnectionManager {
+    message!(HttpConnectionManager {
         http_filters,
         http_protocol_options: http1_options(frontend.is_public),
         early_header_mutation_extensions: early_mutations,
         ..basic
-    }
+    })
 }
 
 /// Without a default host, Envoy refuses an HTTP/1.0 request that has none before it looks for a route.
 fn http1_options(has_default_host: bool) -> Option<Http1ProtocolOptions> {
     let default_host = if has_default_host { names::MISSING_HOST } else { "" };
-    Some(Http1ProtocolOptions {
+    Some(message!(Http1ProtocolOptions {
         accept_http_10: true,
         default_host_for_http_10: default_host.to_owned(),
-        ignore_http_11_upgrade: client_headers::unknown_upgrades(),
-        ..Http1ProtocolOptions::default()
-    })
+        ignore_http_11_upgrade: client_headers::unknown_upgrades()
+    }))
 }
 
 /// Limits clients that send their headers or their TLS handshake slowly. Bodies and streams are limited by their route.
@@ -291,14 +288,13 @@ fn headers_timeout(settings: &ListenerSettings) -> Option<Duration> {
 }
 
 pub(crate) fn basic_manager(name: &str, routes: RouteSpecifier, settings: &ListenerSettings) -> HttpConnectionManager {
-    let yes = Some(BoolValue { value: true });
+    let yes = Some(message!(BoolValue { value: true }));
     // Envoy obeys `x-envoy-retry-on` and similar headers from internal clients. Without any range, it counts all private
     // addresses as internal, so name one that no client can have.
-    let nobody = CidrRange { address_prefix: "0.0.0.0".to_owned(), prefix_len: uint(32) };
-    let idle =
-        settings.idle_timeout.map(|time| HttpProtocolOptions { idle_timeout: millis(time.0), ..Default::default() });
+    let nobody = message!(CidrRange { address_prefix: "0.0.0.0".to_owned(), prefix_len: uint(32) });
+    let idle = settings.idle_timeout.map(|time| message!(HttpProtocolOptions { idle_timeout: millis(time.0) }));
     let mappers = limits::address_reply(settings).into_iter().chain([shed_reply()]).collect();
-    HttpConnectionManager {
+    message!(HttpConnectionManager {
         codec_type: CodecType::Auto as i32,
         stat_prefix: name.to_owned(),
         route_specifier: Some(routes),
@@ -307,7 +303,10 @@ pub(crate) fn basic_manager(name: &str, routes: RouteSpecifier, settings: &Liste
         common_http_protocol_options: idle,
         server_name: "tidegate".to_owned(),
         use_remote_address: yes,
-        internal_address_config: Some(InternalAddressConfig { unix_sockets: false, cidr_ranges: vec![nobody] }),
+        internal_address_config: Some(message!(InternalAddressConfig {
+            unix_sockets: false,
+            cidr_ranges: vec![nobody]
+        })),
         generate_request_id: yes,
         preserve_external_request_id: true,
         normalize_path: yes,
@@ -316,37 +315,33 @@ pub(crate) fn basic_manager(name: &str, routes: RouteSpecifier, settings: &Liste
         request_headers_timeout: headers_timeout(settings),
         max_request_headers_kb: settings.max_header_kib.and_then(uint),
         access_log: settings.access_log.iter().map(|path| access_log::http(path, name)).collect(),
-        local_reply_config: Some(LocalReplyConfig { mappers, ..LocalReplyConfig::default() }),
-        ..HttpConnectionManager::default()
-    }
+        local_reply_config: Some(message!(LocalReplyConfig { mappers }))
+    })
 }
 
 /// Adds the reason to a refusal of the token filter, and replaces its `WWW-Authenticate`. That quotes the request's URL,
 /// which may hold the token.
 fn token_reply() -> ResponseMapper {
-    ResponseMapper {
+    message!(ResponseMapper {
         filter: Some(limits::details_start_with("jwt_authn_access_denied")),
-        headers_to_add: Refusal::Token.headers(),
-        ..ResponseMapper::default()
-    }
+        headers_to_add: Refusal::Token.headers()
+    })
 }
 
 /// Adds the reason to a refusal of the buffer filter.
 fn too_large_reply() -> ResponseMapper {
-    ResponseMapper {
+    message!(ResponseMapper {
         filter: Some(limits::details_start_with("request_payload_too_large")),
-        headers_to_add: vec![crate::values::header(tidegate_proto::refusal::HEADER, crate::body_limit::TOO_LARGE)],
-        ..ResponseMapper::default()
-    }
+        headers_to_add: vec![crate::values::header(tidegate_proto::refusal::HEADER, crate::body_limit::TOO_LARGE)]
+    })
 }
 
 /// Adds `retry-after` and the reason to the bare 503 that Envoy returns for a request dropped by `drop_overloads`.
 fn shed_reply() -> ResponseMapper {
     // `DO` is Envoy's response flag for such a drop.
-    let flags = ResponseFlagFilter { flags: vec!["DO".to_owned()] };
-    ResponseMapper {
-        filter: Some(AccessLogFilter { filter_specifier: Some(FilterSpecifier::ResponseFlagFilter(flags)) }),
-        headers_to_add: Refusal::Shed.headers(),
-        ..ResponseMapper::default()
-    }
+    let flags = message!(ResponseFlagFilter { flags: vec!["DO".to_owned()] });
+    message!(ResponseMapper {
+        filter: Some(message!(AccessLogFilter { filter_specifier: Some(FilterSpecifier::ResponseFlagFilter(flags)) })),
+        headers_to_add: Refusal::Shed.headers()
+    })
 }

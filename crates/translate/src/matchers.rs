@@ -15,6 +15,7 @@ use envoy_types::pb::envoy::r#type::matcher::v3::{RegexMatcher, string_matcher::
 use std::collections::BTreeSet;
 use tidegate_proto::request::CLIENT_NAMES_HEADER;
 use tidegate_proto::tokens::FILTERS_HEADER;
+use tidegate_xds::message;
 
 /// The name and value of the header that selects a class.
 pub(crate) type ClassHeader<'a> = (&'a str, &'a str);
@@ -180,7 +181,7 @@ pub(crate) fn exact(name: &str, text: &str) -> HeaderMatcher {
 }
 
 pub(crate) fn regex(name: &str, regex: &str) -> HeaderMatcher {
-    value(name, MatchPattern::SafeRegex(RegexMatcher { regex: regex.to_owned(), ..RegexMatcher::default() }), false)
+    value(name, MatchPattern::SafeRegex(message!(RegexMatcher { regex: regex.to_owned() })), false)
 }
 
 pub(crate) fn value(name: &str, pattern: MatchPattern, ignore_case: bool) -> HeaderMatcher {
@@ -192,14 +193,10 @@ pub(crate) fn presence(name: &str, present: bool) -> HeaderMatcher {
 }
 
 fn header(name: &str, specifier: HeaderMatchSpecifier) -> HeaderMatcher {
-    HeaderMatcher {
-        name: name.to_ascii_lowercase(),
-        header_match_specifier: Some(specifier),
-        ..HeaderMatcher::default()
-    }
+    message!(HeaderMatcher { name: name.to_ascii_lowercase(), header_match_specifier: Some(specifier) })
 }
 
 /// Inverts a value matcher, so that it also matches a request without the header.
 pub(crate) fn not(matcher: HeaderMatcher) -> HeaderMatcher {
-    HeaderMatcher { invert_match: true, treat_missing_header_as_empty: true, ..matcher }
+    message!(HeaderMatcher { invert_match: true, treat_missing_header_as_empty: true, ..matcher })
 }

@@ -40,6 +40,7 @@ use tidegate_domain::{
 use tidegate_proto::request::LOOP_HEADER;
 use tidegate_proto::request::{PREFLIGHT_ROUTE, RECYCLING_ROUTE_PREFIX};
 use tidegate_proto::{metadata, refusal as refusal_header};
+use tidegate_xds::message;
 
 const REMOVED_SELECTOR: &str = "`Connection` must not name a header that selects the residency class";
 const UNVERIFIED_TOKEN: &str = "the token selects the residency class, so it must be sent as `Authorization: Bearer`";
@@ -147,7 +148,7 @@ pub(crate) fn all(
         }
         if frontend.settings.health_port.is_some() {
             let name = names::health_listener(&frontend.name);
-            all.push(with_health(RouteConfiguration { name, ..RouteConfiguration::default() }));
+            all.push(with_health(message!(RouteConfiguration { name })));
         }
     }
     if let Profile::Grpc = profile {
@@ -194,15 +195,14 @@ fn service_routes(
         if !trusted {
             removed.extend(class_headers.iter().map(ToString::to_string));
         }
-        RouteConfiguration {
+        message!(RouteConfiguration {
             name,
             virtual_hosts: frontend.services.iter().flat_map(|service| builder(service).virtual_hosts()).collect(),
             // Clients may put the port into the host, and `example.org:8080` must select the same class as
             // `example.org`.
             ignore_port_in_host_matching: true,
-            request_headers_to_remove: removed,
-            ..RouteConfiguration::default()
-        }
+            request_headers_to_remove: removed
+        })
     };
     let mut configs = Vec::new();
     let declares_hops = frontend.settings.trusted_hops.is_some();
@@ -221,10 +221,10 @@ fn end_loops(host: &mut VirtualHost) {
     const PASSES_MAX: usize = 8;
     let service = host.name.split('@').next().unwrap_or_default();
     let text = format!("tidegate-{service}");
-    let mark = HeaderValueOption {
+    let mark = message!(HeaderValueOption {
         append_action: HeaderAppendAction::AppendIfExistsOrAdd as i32,
         ..header(LOOP_HEADER, &text)
-    };
+    });
     for route in host.routes.iter_mut().filter(|route| matches!(route.action, Some(Action::Route(_)))) {
         route.request_headers_to_add.push(mark.clone());
     }
@@ -240,11 +240,8 @@ fn end_loops(host: &mut VirtualHost) {
 
 /// Serves `health_routes` at every host, also at hosts that no service has.
 fn add_health_routes(config: &mut RouteConfiguration, health_routes: &[Route], check_routes: &[CheckRoute]) {
-    let virtual_host = |name: &str, domain: &str, routes: Vec<Route>| VirtualHost {
-        name: name.to_owned(),
-        domains: vec![domain.to_owned()],
-        routes,
-        ..VirtualHost::default()
+    let virtual_host = |name: &str, domain: &str, routes: Vec<Route>| {
+        message!(VirtualHost { name: name.to_owned(), domains: vec![domain.to_owned()], routes })
     };
     let has_wildcard = config.virtual_hosts.iter().flat_map(|host| &host.domains).any(|domain| domain == "*");
     if !has_wildcard {
@@ -273,10 +270,10 @@ fn redirect_to_https(frontend: &Frontend<'_>, from: u16) -> RouteConfiguration {
     let port = if has_default_ports { None } else { Some(frontend.port) };
     let to = Redirect { scheme: Some("https".to_owned()), port, status: 308, ..Redirect::default() };
     let action = Some(Action::Redirect(actions::redirect(&to, None)));
-    let routes = vec![Route { r#match: Some(any_path(&Conditions::default())), action, ..Route::default() }];
+    let routes = vec![message!(Route { r#match: Some(any_path(&Conditions::default())), action })];
     let name = names::redirect_listener(&frontend.name);
-    let host = VirtualHost { name: name.clone(), domains: vec!["*".to_owned()], routes, ..VirtualHost::default() };
-    RouteConfiguration { name, virtual_hosts: vec![host], ..RouteConfiguration::default() }
+    let host = message!(VirtualHost { name: name.clone(), domains: vec!["*".to_owned()], routes });
+    message!(RouteConfiguration { name, virtual_hosts: vec![host] })
 }
 
 fn domains(frontend: &Frontend<'_>, service: &Service) -> BTreeSet<String> {
@@ -305,18 +302,13 @@ struct Reply {
 impl Reply {
     fn into_route(self, matched: RouteMatch, name: &str) -> Route {
         let Self { status, reason, message } = self;
-        let response = DirectResponseAction {
-            status,
-            body: inline(format!("{status}: {message}.\n")),
-            ..DirectResponseAction::default()
-        };
-        Route {
+        let response = message!(DirectResponseAction { status, body: inline(format!("{status}: {message}.\n")) });
+        message!(Route {
             name: format!("{name}!{}", reason.as_str()),
             r#match: Some(matched),
             response_headers_to_add: reason.headers(),
-            action: Some(Action::DirectResponse(response)),
-            ..Route::default()
-        }
+            action: Some(Action::DirectResponse(response))
+        })
     }
 }
 
@@ -364,7 +356,7 @@ impl Builder<'_> {
             let routes = tokens::adapt(service, routes);
             let typed_per_filter_config = filters::token_requirement(service).into_iter().collect();
             let routes = secure_cookies::apply(routes, self.frontend, self.trusted);
-            let mut host = VirtualHost { name, domains, routes, typed_per_filter_config, ..VirtualHost::default() };
+            let mut host = message!(VirtualHost { name, domains, routes, typed_per_filter_config });
             cors::add_policies(&mut host, service);
             host
         };
@@ -474,16 +466,11 @@ impl Builder<'_> {
 
     fn refusal(&self, class: Option<ClassIx>, matched: RouteMatch, name: &str, reply: Reply) -> Route {
         let metadata = class.and_then(|class| tidegate([(metadata::CLASS, text(self.fleet.class_name(class)))]));
-        Route { metadata, ..reply.into_route(matched, name) }
+        message!(Route { metadata, ..reply.into_route(matched, name) })
     }
 }
 
 fn any_path(conditions: &Conditions) -> RouteMatch {
     let Conditions { headers, claims: dynamic_metadata } = conditions.clone();
-    RouteMatch {
-        path_specifier: Some(PathSpecifier::Prefix("/".to_owned())),
-        headers,
-        dynamic_metadata,
-        ..RouteMatch::default()
-    }
+    message!(RouteMatch { path_specifier: Some(PathSpecifier::Prefix("/".to_owned())), headers, dynamic_metadata })
 }

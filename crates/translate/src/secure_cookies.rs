@@ -8,6 +8,7 @@ use envoy_types::pb::envoy::config::route::v3::{
     route_action::hash_policy::{Cookie, CookieAttribute, PolicySpecifier},
 };
 use tidegate_proto::request::SECURE_COOKIE;
+use tidegate_xds::message;
 
 /// `trusted` is whether the routes are those for the frontend's trusted hops, if it has any.
 pub(crate) fn apply(routes: Vec<Route>, frontend: &Frontend<'_>, trusted: bool) -> Vec<Route> {
@@ -29,7 +30,7 @@ pub(crate) fn apply(routes: Vec<Route>, frontend: &Frontend<'_>, trusted: bool) 
 
 fn mark(route: &mut Route) {
     if let Some(cookie) = cookie(route) {
-        cookie.attributes.push(CookieAttribute { name: SECURE_COOKIE.to_owned(), value: String::new() });
+        cookie.attributes.push(message!(CookieAttribute { name: SECURE_COOKIE.to_owned(), value: String::new() }));
     }
 }
 

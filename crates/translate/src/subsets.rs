@@ -19,6 +19,7 @@ use envoy_types::pb::envoy::config::core::v3::HealthStatus;
 use envoy_types::pb::envoy::config::endpoint::v3::ClusterLoadAssignment;
 use envoy_types::pb::envoy::r#type::v3::Percent;
 use envoy_types::pb::google::protobuf::{Struct, Value, value::Kind};
+use tidegate_xds::message;
 use tidegate_xds::server::ALTERNATE_ENDPOINTS_SUFFIX;
 
 /// Ends the name of a snapshot variant whose clusters use the subset. No group or sidecar can have this name.
@@ -46,7 +47,7 @@ pub fn base_variant(variant: &str) -> &str {
 }
 
 fn label() -> Struct {
-    Struct { fields: [(SERVING.to_owned(), Value { kind: Some(Kind::BoolValue(true)) })].into() }
+    message!(Struct { fields: [(SERVING.to_owned(), message!(Value { kind: Some(Kind::BoolValue(true)) }))].into() })
 }
 
 /// The assignment with a label on each serving host.
@@ -72,17 +73,16 @@ pub(crate) fn cluster(mut cluster: Cluster) -> Option<Cluster> {
         // The service has session affinity, so only failed connections count.
         ejection.enforcing_consecutive_gateway_failure = uint(0);
     }
-    cluster.common_lb_config.as_mut()?.healthy_panic_threshold = Some(Percent { value: PANIC_PERCENT });
+    cluster.common_lb_config.as_mut()?.healthy_panic_threshold = Some(message!(Percent { value: PANIC_PERCENT }));
     cluster.eds_cluster_config.as_mut()?.service_name = format!("{}{ALTERNATE_ENDPOINTS_SUFFIX}", cluster.name);
-    let least_request = LeastRequestLbConfig { choice_count: uint(HOSTS_COMPARED), ..LeastRequestLbConfig::default() };
+    let least_request = message!(LeastRequestLbConfig { choice_count: uint(HOSTS_COMPARED) });
     cluster.lb_config.get_or_insert(LbConfig::LeastRequestLbConfig(least_request));
-    cluster.lb_subset_config = Some(LbSubsetConfig {
+    cluster.lb_subset_config = Some(message!(LbSubsetConfig {
         fallback_policy: LbSubsetFallbackPolicy::DefaultSubset as i32,
         default_subset: Some(label()),
         // Envoy ignores the default subset unless there is a selector.
-        subset_selectors: vec![LbSubsetSelector { keys: vec!["unused".to_owned()], ..LbSubsetSelector::default() }],
-        locality_weight_aware: true,
-        ..LbSubsetConfig::default()
-    });
+        subset_selectors: vec![message!(LbSubsetSelector { keys: vec!["unused".to_owned()] })],
+        locality_weight_aware: true
+    }));
     Some(cluster)
 }

@@ -34,6 +34,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use tidegate_domain::{KeyPairFiles, ListenerTls, VerifiedTls};
 use tidegate_proto::secrets;
+use tidegate_xds::message;
 
 /// The certificate provider that a gRPC client's bootstrap defines.
 pub(crate) const GRPC_PROVIDER: &str = "default";
@@ -49,47 +50,40 @@ pub(crate) fn downstream(
     used: &mut SecretNames,
 ) -> TransportSocket {
     let is_mutual = tls.client_ca_file.is_some();
-    socket(&DownstreamTlsContext {
+    socket(&message!(DownstreamTlsContext {
         common_tls_context: Some(common(&tls.certificates, tls.client_ca_file.as_deref(), callers, alpn, used)),
-        require_client_certificate: is_mutual.then_some(BoolValue { value: !tls.client_certificate_optional }),
+        require_client_certificate: is_mutual
+            .then_some(message!(BoolValue { value: !tls.client_certificate_optional })),
         // A resumed session skips the check of the client's certificate, and so would outlive that certificate or its
         // CA. With mutual TLS, resumption is therefore off.
         session_ticket_keys_type: is_mutual.then_some(SessionTicketKeysType::DisableStatelessSessionResumption(true)),
-        disable_stateful_session_resumption: is_mutual,
-        ..DownstreamTlsContext::default()
-    })
+        disable_stateful_session_resumption: is_mutual
+    }))
 }
 
 pub(crate) fn upstream(tls: &VerifiedTls, alpn: &[&str], used: &mut SecretNames) -> TransportSocket {
     let common = common(tls.client_certificate.as_slice(), Some(&tls.ca_file), &names_or_none(tls), alpn, used);
-    socket(&UpstreamTlsContext {
+    socket(&message!(UpstreamTlsContext {
         common_tls_context: Some(common),
         sni: tls.sni.clone().unwrap_or_default(),
-        auto_host_sni: tls.sni.is_none(),
-        ..UpstreamTlsContext::default()
-    })
+        auto_host_sni: tls.sni.is_none()
+    }))
 }
 
 /// TLS to backends for gRPC clients. They have no SDS, so this names the certificate provider in their own bootstrap,
 /// which has the files.
 #[allow(deprecated, reason = "gRPC supports only the untyped name matchers")]
 pub(crate) fn upstream_for_grpc(tls: &VerifiedTls) -> TransportSocket {
-    let provider = CertificateProviderPluginInstance { instance_name: GRPC_PROVIDER.to_owned(), ..Default::default() };
-    let validation = CertificateValidationContext {
+    let provider = message!(CertificateProviderPluginInstance { instance_name: GRPC_PROVIDER.to_owned() });
+    let validation = message!(CertificateValidationContext {
         ca_certificate_provider_instance: Some(provider.clone()),
-        match_subject_alt_names: names_or_none(tls).iter().map(|name| name_pattern(name)).collect(),
-        ..CertificateValidationContext::default()
-    };
-    let common = CommonTlsContext {
+        match_subject_alt_names: names_or_none(tls).iter().map(|name| name_pattern(name)).collect()
+    });
+    let common = message!(CommonTlsContext {
         tls_certificate_provider_instance: tls.client_certificate.as_ref().map(|_| provider),
-        validation_context_type: Some(ValidationContextType::ValidationContext(validation)),
-        ..CommonTlsContext::default()
-    };
-    socket(&UpstreamTlsContext {
-        common_tls_context: Some(common),
-        sni: tls.sni.clone().unwrap_or_default(),
-        ..Default::default()
-    })
+        validation_context_type: Some(ValidationContextType::ValidationContext(validation))
+    });
+    socket(&message!(UpstreamTlsContext { common_tls_context: Some(common), sni: tls.sni.clone().unwrap_or_default() }))
 }
 
 /// An empty list of matchers would accept every name, so it becomes one that nobody can have.
@@ -106,26 +100,25 @@ fn common(
 ) -> CommonTlsContext {
     let mut secret = |name: String| {
         used.insert(name.clone());
-        SdsSecretConfig { name, sds_config: ads() }
+        message!(SdsSecretConfig { name, sds_config: ads() })
     };
     let certificates =
         own.iter().map(|pair| secret(secrets::key_pair(&pair.certificate_file, &pair.key_file))).collect();
-    let names = CertificateValidationContext {
-        match_typed_subject_alt_names: peers.iter().map(|name| name_matcher(name)).collect(),
-        ..CertificateValidationContext::default()
-    };
-    let validation = ca_file.map(|path| CombinedCertificateValidationContext {
-        default_validation_context: Some(names),
-        validation_context_sds_secret_config: Some(secret(secrets::ca(path))),
-        ..CombinedCertificateValidationContext::default()
+    let names = message!(CertificateValidationContext {
+        match_typed_subject_alt_names: peers.iter().map(|name| name_matcher(name)).collect()
     });
-    CommonTlsContext {
+    let validation = ca_file.map(|path| {
+        message!(CombinedCertificateValidationContext {
+            default_validation_context: Some(names),
+            validation_context_sds_secret_config: Some(secret(secrets::ca(path)))
+        })
+    });
+    message!(CommonTlsContext {
         tls_params: Some(parameters()),
         tls_certificate_sds_secret_configs: certificates,
         validation_context_type: validation.map(ValidationContextType::CombinedValidationContext),
-        alpn_protocols: alpn.iter().map(ToString::to_string).collect(),
-        ..CommonTlsContext::default()
-    }
+        alpn_protocols: alpn.iter().map(ToString::to_string).collect()
+    })
 }
 
 /// The TLS versions and algorithms that `edge-proxy` supports, so that both proxies accept the same peers. By default,
@@ -134,12 +127,11 @@ fn common(
 fn parameters() -> TlsParameters {
     let signatures = "ecdsa_secp256r1_sha256 ecdsa_secp384r1_sha384 ed25519 rsa_pss_rsae_sha256 rsa_pss_rsae_sha384 \
         rsa_pss_rsae_sha512 rsa_pkcs1_sha256 rsa_pkcs1_sha384 rsa_pkcs1_sha512";
-    TlsParameters {
+    message!(TlsParameters {
         tls_maximum_protocol_version: TlsProtocol::TlSv13 as i32,
         ecdh_curves: ["X25519", "P-256", "P-384"].map(str::to_owned).into(),
-        signature_algorithms: signatures.split(' ').map(str::to_owned).collect(),
-        ..TlsParameters::default()
-    }
+        signature_algorithms: signatures.split(' ').map(str::to_owned).collect()
+    })
 }
 
 fn name_matcher(name: &str) -> SubjectAltNameMatcher {
@@ -148,11 +140,7 @@ fn name_matcher(name: &str) -> SubjectAltNameMatcher {
         Err(_) if name.contains("://") => SanType::Uri,
         Err(_) => SanType::Dns,
     };
-    SubjectAltNameMatcher {
-        san_type: kind as i32,
-        matcher: Some(name_pattern(name)),
-        ..SubjectAltNameMatcher::default()
-    }
+    message!(SubjectAltNameMatcher { san_type: kind as i32, matcher: Some(name_pattern(name)) })
 }
 
 fn name_pattern(name: &str) -> StringMatcher {
@@ -168,10 +156,10 @@ fn name_pattern(name: &str) -> StringMatcher {
 }
 
 fn socket(context: &impl Name) -> TransportSocket {
-    TransportSocket {
+    message!(TransportSocket {
         name: "envoy.transport_sockets.tls".to_owned(),
         config_type: Some(ConfigType::TypedConfig(any(context))),
-    }
+    })
 }
 
 /// The SDS secret with this name, which spells out the paths of a key pair or of a CA bundle.
@@ -181,20 +169,16 @@ fn socket(context: &impl Name) -> TransportSocket {
 /// certificate without its intermediates if the rest never comes.
 pub(crate) fn secret(name: &str) -> Secret {
     let authorities =
-        || secret::Type::ValidationContext(CertificateValidationContext { trusted_ca: ca(name), ..Default::default() });
-    Secret {
+        || secret::Type::ValidationContext(message!(CertificateValidationContext { trusted_ca: ca(name) }));
+    message!(Secret {
         name: name.to_owned(),
         r#type: Some(key_pair(name).map_or_else(authorities, secret::Type::TlsCertificate)),
-    }
+    })
 }
 
 fn key_pair(name: &str) -> Option<TlsCertificate> {
     let (certificate, key) = secrets::key_pair_paths(name)?;
-    Some(TlsCertificate {
-        certificate_chain: Some(file(certificate)),
-        private_key: Some(file(key)),
-        ..Default::default()
-    })
+    Some(message!(TlsCertificate { certificate_chain: Some(file(certificate)), private_key: Some(file(key)) }))
 }
 
 fn ca(name: &str) -> Option<DataSource> {
@@ -202,7 +186,7 @@ fn ca(name: &str) -> Option<DataSource> {
 }
 
 fn file(path: &str) -> DataSource {
-    DataSource { specifier: Some(data_source::Specifier::Filename(path.to_owned())), ..DataSource::default() }
+    message!(DataSource { specifier: Some(data_source::Specifier::Filename(path.to_owned())) })
 }
 
 /// A copy that names its files directly. Envoy reads them once, when it loads the resource.
@@ -224,8 +208,10 @@ fn inline_secrets(context: &mut CommonTlsContext) {
     context.tls_certificates.extend(secrets.iter().filter_map(|secret| key_pair(&secret.name)));
     if let Some(ValidationContextType::CombinedValidationContext(combined)) = context.validation_context_type.clone() {
         let trusted_ca = combined.validation_context_sds_secret_config.and_then(|secret| ca(&secret.name));
-        let validation =
-            CertificateValidationContext { trusted_ca, ..combined.default_validation_context.unwrap_or_default() };
+        let validation = message!(CertificateValidationContext {
+            trusted_ca,
+            ..combined.default_validation_context.unwrap_or_default()
+        });
         context.validation_context_type = Some(ValidationContextType::ValidationContext(validation));
     }
 }

@@ -11,6 +11,7 @@ use envoy_types::pb::envoy::config::core::v3::{ExtensionConfigSource, TypedExten
 use envoy_types::pb::envoy::extensions::filters::network::http_connection_manager::v3::{HttpFilter, http_filter};
 use tidegate_domain::{Fleet, Service};
 use tidegate_proto::extensions::{JWT, JWT_TYPE};
+use tidegate_xds::message;
 
 fn has_remote_keys(services: &[&Service]) -> bool {
     services.iter().any(|service| service.jwt.as_ref().is_some_and(|jwt| jwt.remote_keys.is_some()))
@@ -22,13 +23,9 @@ pub(crate) fn filter(services: &[&Service]) -> Option<HttpFilter> {
     if !has_remote_keys(services) {
         return None;
     }
-    let source = ExtensionConfigSource {
-        config_source: ads(),
-        type_urls: vec![JWT_TYPE.to_owned()],
-        ..ExtensionConfigSource::default()
-    };
+    let source = message!(ExtensionConfigSource { config_source: ads(), type_urls: vec![JWT_TYPE.to_owned()] });
     let config_type = Some(http_filter::ConfigType::ConfigDiscovery(source));
-    Some(HttpFilter { name: JWT.to_owned(), config_type, ..HttpFilter::default() })
+    Some(message!(HttpFilter { name: JWT.to_owned(), config_type }))
 }
 
 /// The resource that the listeners of `frontends` name, if any of them uses ECDS.
@@ -44,5 +41,5 @@ pub(crate) fn resource(fleet: &Fleet, frontends: &[Frontend<'_>], keys: &TokenKe
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all.dedup_by(|a, b| a.name == b.name);
     let config = tokens::config(&all, keys)?;
-    Some(TypedExtensionConfig { name: JWT.to_owned(), typed_config: Some(config) })
+    Some(message!(TypedExtensionConfig { name: JWT.to_owned(), typed_config: Some(config) }))
 }

@@ -21,6 +21,7 @@ use tidegate_domain::{JwtProvider, RemoteKeys, Service};
 use tidegate_jwks::KeySet;
 use tidegate_proto::extensions::{CLIENT_NAMES, EARLY_MUTATION_TYPE, JWT_TYPE};
 use tidegate_proto::tokens::{FILTERS_HEADER, Location, NAMES_FILTER, VERIFYING_FILTER};
+use tidegate_xds::message;
 use tidegate_xds::typed_struct;
 
 /// Replaces keys that have not been fetched yet, so that every token gets 401. Envoy rejects an empty set, and
@@ -152,7 +153,7 @@ pub(crate) fn filters_header(services: &[&Service]) -> TypedExtensionConfig {
     let append = json!({ "header": header, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD" });
     let config = typed_struct::encode(EARLY_MUTATION_TYPE, &json!({ "mutations": [{ "append": append }] }));
     // Envoy ignores the name, and released versions of `edge-proxy` reject any other.
-    TypedExtensionConfig { name: CLIENT_NAMES.to_owned(), typed_config: Some(config) }
+    message!(TypedExtensionConfig { name: CLIENT_NAMES.to_owned(), typed_config: Some(config) })
 }
 
 #[cfg(test)]

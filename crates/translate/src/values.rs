@@ -13,37 +13,37 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use tidegate_domain::IpNet;
 use tidegate_proto::metadata;
+use tidegate_xds::message;
 
 pub(crate) fn millis(ms: u64) -> Option<Duration> {
     let seconds = i64::try_from(ms / 1000).unwrap_or(i64::MAX);
-    Some(Duration { seconds, nanos: i32::try_from(ms % 1000).unwrap_or(0) * 1_000_000 })
+    Some(message!(Duration { seconds, nanos: i32::try_from(ms % 1000).unwrap_or(0) * 1_000_000 }))
 }
 
 pub(crate) fn uint(value: u32) -> Option<UInt32Value> {
-    Some(UInt32Value { value })
+    Some(message!(UInt32Value { value }))
 }
 
 pub(crate) fn cidr_range(net: &IpNet) -> CidrRange {
-    CidrRange { address_prefix: net.addr().to_string(), prefix_len: uint(net.prefix_len().into()) }
+    message!(CidrRange { address_prefix: net.addr().to_string(), prefix_len: uint(net.prefix_len().into()) })
 }
 
 pub(crate) fn any<M: Message + Name>(message: &M) -> Any {
-    Any { type_url: M::type_url(), value: message.encode_to_vec() }
+    message!(Any { type_url: M::type_url(), value: message.encode_to_vec() })
 }
 
 pub(crate) fn address(ip: &str, port: u16) -> Option<Address> {
-    let socket = SocketAddress {
+    let socket = message!(SocketAddress {
         address: ip.to_owned(),
-        port_specifier: Some(socket_address::PortSpecifier::PortValue(u32::from(port))),
-        ..SocketAddress::default()
-    };
-    Some(Address { address: Some(address::Address::SocketAddress(socket)) })
+        port_specifier: Some(socket_address::PortSpecifier::PortValue(u32::from(port)))
+    });
+    Some(message!(Address { address: Some(address::Address::SocketAddress(socket)) }))
 }
 
 /// An endpoint at `host` and `port`. `hostname` is the name that `host` was resolved from, or empty.
 pub(crate) fn lb_endpoint(host: &str, port: u16, hostname: String, metadata: Option<Metadata>) -> LbEndpoint {
-    let endpoint = Endpoint { address: address(host, port), hostname, ..Endpoint::default() };
-    LbEndpoint { host_identifier: Some(HostIdentifier::Endpoint(endpoint)), metadata, ..LbEndpoint::default() }
+    let endpoint = message!(Endpoint { address: address(host, port), hostname });
+    message!(LbEndpoint { host_identifier: Some(HostIdentifier::Endpoint(endpoint)), metadata })
 }
 
 /// Parses `host` as an IP address, which Envoy can bind or connect to without resolution.
@@ -54,45 +54,45 @@ pub(crate) fn ip(host: &str) -> Option<IpAddr> {
 /// ADS with no initial fetch timeout. After its default 15 s, Envoy would continue with an empty cluster or route
 /// table, losing routes if the control plane died between two messages.
 pub(crate) fn ads() -> Option<ConfigSource> {
-    Some(ConfigSource {
+    Some(message!(ConfigSource {
         resource_api_version: ApiVersion::V3 as i32,
         initial_fetch_timeout: millis(0),
-        config_source_specifier: Some(config_source::ConfigSourceSpecifier::Ads(AggregatedConfigSource {})),
-        ..ConfigSource::default()
-    })
+        config_source_specifier: Some(config_source::ConfigSourceSpecifier::Ads(message!(AggregatedConfigSource {})))
+    }))
 }
 
 pub(crate) fn inline(text: String) -> Option<DataSource> {
-    Some(DataSource { specifier: Some(data_source::Specifier::InlineString(text)), ..DataSource::default() })
+    Some(message!(DataSource { specifier: Some(data_source::Specifier::InlineString(text)) }))
 }
 
 /// A header that replaces one of the same name.
 pub(crate) fn header(key: &str, value: &str) -> HeaderValueOption {
-    HeaderValueOption {
-        header: Some(HeaderValue { key: key.to_owned(), value: value.to_owned(), ..HeaderValue::default() }),
-        append_action: HeaderAppendAction::OverwriteIfExistsOrAdd as i32,
-        ..HeaderValueOption::default()
-    }
+    message!(HeaderValueOption {
+        header: Some(message!(HeaderValue { key: key.to_owned(), value: value.to_owned() })),
+        append_action: HeaderAppendAction::OverwriteIfExistsOrAdd as i32
+    })
 }
 
 pub(crate) fn string_matcher(pattern: MatchPattern, ignore_case: bool) -> StringMatcher {
-    StringMatcher { match_pattern: Some(pattern), ignore_case }
+    message!(StringMatcher { match_pattern: Some(pattern), ignore_case })
 }
 
 pub(crate) fn text(value: impl Into<String>) -> Value {
-    Value { kind: Some(Kind::StringValue(value.into())) }
+    message!(Value { kind: Some(Kind::StringValue(value.into())) })
 }
 
 pub(crate) fn list(values: impl IntoIterator<Item = String>) -> Value {
-    Value { kind: Some(Kind::ListValue(ListValue { values: values.into_iter().map(text).collect() })) }
+    message!(Value {
+        kind: Some(Kind::ListValue(message!(ListValue { values: values.into_iter().map(text).collect() })))
+    })
 }
 
 /// Tidegate's metadata with these fields.
 pub(crate) fn tidegate<'a>(fields: impl IntoIterator<Item = (&'a str, Value)>) -> Option<Metadata> {
     let mut fields: HashMap<String, Value> = fields.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
     in_key_order(&mut fields);
-    let filter_metadata = HashMap::from([(metadata::NAMESPACE.to_owned(), Struct { fields })]);
-    Some(Metadata { filter_metadata, ..Metadata::default() })
+    let filter_metadata = HashMap::from([(metadata::NAMESPACE.to_owned(), message!(Struct { fields }))]);
+    Some(message!(Metadata { filter_metadata }))
 }
 
 /// Makes a map iterate, and so encode, in key order. The generated type is a `HashMap`, whose order varies

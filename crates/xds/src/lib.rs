@@ -10,6 +10,7 @@
 #[cfg(feature = "client")]
 pub mod client;
 #[cfg(feature = "server")]
+mod message;
 pub mod server;
 mod type_url;
 pub mod typed_struct;

@@ -1,6 +1,7 @@
 //! An extension's configuration as JSON inside `xds.type.v3.TypedStruct`, which Envoy accepts in place of the extension's
 //! own message. The generated types encode maps in random order; these sort them, so equal content has equal bytes.
 
+use crate::message;
 use envoy_types::pb::google::protobuf::Any;
 use prost::{Message, Oneof};
 use serde_json::Value as Json;
@@ -54,7 +55,7 @@ enum Kind {
 #[must_use]
 pub fn encode(type_url: &str, config: &Json) -> Any {
     let message = TypedStruct { type_url: type_url.to_owned(), value: config.as_object().map(to_struct) };
-    Any { type_url: TYPE_URL.to_owned(), value: message.encode_to_vec() }
+    message!(Any { type_url: TYPE_URL.to_owned(), value: message.encode_to_vec() })
 }
 
 /// The configuration in `any`, if that is a `TypedStruct` for the message type `type_url`.

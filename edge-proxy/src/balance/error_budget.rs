@@ -37,7 +37,7 @@ impl ErrorRetryBudget {
     }
 
     fn update(&self, change: impl Fn(u32) -> u32) {
-        let _ = self.debt.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |debt| Some(change(debt)));
+        let _ = self.debt.try_update(Ordering::Relaxed, Ordering::Relaxed, |debt| Some(change(debt)));
     }
 }
 

@@ -78,7 +78,7 @@ pub(crate) fn assignment(name: &str, value: &[u8]) -> Result<Assignment, Invalid
             Ok(DenominatorType::Hundred) => 10_000,
             Ok(DenominatorType::TenThousand) => 100,
             Ok(DenominatorType::Million) => 1,
-            Err(_) => return refused(format!("assignment `{name}`: the share to drop has an unknown denominator")),
+            _ => return refused(format!("assignment `{name}`: the share to drop has an unknown denominator")),
         };
         // Envoy accepts only one category. If there are several, apply them in sequence.
         let remaining = 1_000_000 - shed_ppm;

@@ -25,6 +25,7 @@ pub(super) fn clusters(action: &RouteAction) -> Result<(String, Vec<WeightedClus
         None => false,
         Some(RandomValueSpecifier::UseHashPolicy(enabled)) => enabled.value,
         Some(RandomValueSpecifier::HeaderName(_)) => return refused("a header cannot pick a weighted cluster"),
+        Some(_) => return refused("only chance or a session can pick a weighted cluster"),
     };
     if is_by_session == action.hash_policy.is_empty() {
         return refused("weighted clusters must use the route's `hash_policy` exactly if it has one");

@@ -131,6 +131,7 @@ pub(super) fn redirect(
         RedirectResponseCode::SeeOther => 303,
         RedirectResponseCode::TemporaryRedirect => 307,
         RedirectResponseCode::PermanentRedirect => 308,
+        _ => return refused("a redirect's status must be 301, 302, 303, 307 or 308"),
     };
     let host = Some(action.host_redirect.clone()).filter(|host| !host.is_empty());
     Ok(Redirect {

@@ -40,7 +40,11 @@ enum Pattern {
 impl MetadataMatch {
     pub(super) fn parse(matcher: &MetadataMatcher) -> Result<Self, InvalidResourceError> {
         let segments = matcher.path.iter().filter_map(|part| part.segment.as_ref());
-        let mut keys = segments.map(|Segment::Key(key)| key.clone());
+        let keys = segments.map(|segment| match segment {
+            Segment::Key(key) => Ok(key.clone()),
+            _ => refused("a metadata path can only name keys"),
+        });
+        let mut keys = keys.collect::<Result<Vec<String>, _>>()?.into_iter();
         let first_key = keys.next().unwrap_or_default();
         let mut locations = Location::ALL.into_iter();
         let source = match matcher.filter.as_str() {
@@ -75,7 +79,7 @@ impl Pattern {
             value_matcher::MatchPattern::PresentMatch(true) => Some(Self::Present),
             value_matcher::MatchPattern::StringMatch(text) => Self::parse_string(text),
             value_matcher::MatchPattern::ListMatch(list) => {
-                let list_matcher::MatchPattern::OneOf(element) = list.match_pattern.as_ref()?;
+                let list_matcher::MatchPattern::OneOf(element) = list.match_pattern.as_ref()? else { return None };
                 Some(Self::Element(Box::new(Self::parse(element)?)))
             }
             value_matcher::MatchPattern::OrMatch(alternatives) => {

@@ -18,6 +18,7 @@ impl QueryParam {
             Some(QueryParameterMatchSpecifier::StringMatch(StringMatcher {
                 match_pattern: Some(MatchPattern::Exact(value)),
                 ignore_case: false,
+                ..
             })) => Ok(Self { name: matcher.name.clone(), value: value.clone() }),
             _ => refused(format!("query parameter `{}` can only be matched exactly", matcher.name)),
         }

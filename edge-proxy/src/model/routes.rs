@@ -340,9 +340,9 @@ pub(crate) fn route_table(name: &str, value: &[u8]) -> Result<RouteTable, Invali
         let routes = own_routes.map(|r| parser.route(r).map_err(|e| in_route(name, &r.name, &e)));
         let token_verifier = match filter_config::<PerRouteConfig>(&filter_configs, extensions::JWT)? {
             None => None,
-            Some(PerRouteConfig { requirement_specifier: Some(RequirementSpecifier::RequirementName(name)) }) => {
-                Some(name)
-            }
+            Some(PerRouteConfig {
+                requirement_specifier: Some(RequirementSpecifier::RequirementName(name)), ..
+            }) => Some(name),
             Some(_) => return refused(format!("{prefix}only a named token requirement is supported")),
         };
         table.hosts.push(VirtualHost { routes: routes.collect::<Result<_, _>>()?, cors, token_verifier });
@@ -428,6 +428,7 @@ fn forward(
     let body_max = match buffer_config.and_then(|config| config.r#override) {
         Some(Override::Buffer(buffer)) => buffer.max_request_bytes.map(|bytes| bytes.value as usize),
         Some(Override::Disabled(_)) | None => None,
+        Some(_) => return refused("a route can only set or disable its buffer"),
     };
     let policy = action.retry_policy.as_ref();
     let timeout = duration(action.timeout.as_ref()).unwrap_or(Duration::from_secs(15));

@@ -34,41 +34,41 @@ use prost::{Message, Name};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use tidegate_proto::metadata;
+use tidegate_xds::message;
 
 fn millis(ms: u64) -> Option<Duration> {
-    Some(Duration { seconds: (ms / 1000) as i64, nanos: (ms % 1000) as i32 * 1_000_000 })
+    Some(message!(Duration { seconds: (ms / 1000) as i64, nanos: (ms % 1000) as i32 * 1_000_000 }))
 }
 
 fn uint(value: u32) -> Option<UInt32Value> {
-    Some(UInt32Value { value })
+    Some(message!(UInt32Value { value }))
 }
 
 fn any<M: Message + Name>(message: &M) -> Any {
-    Any { type_url: M::type_url(), value: message.encode_to_vec() }
+    message!(Any { type_url: M::type_url(), value: message.encode_to_vec() })
 }
 
 fn text(value: &str) -> Value {
-    Value { kind: Some(Kind::StringValue(value.to_owned())) }
+    message!(Value { kind: Some(Kind::StringValue(value.to_owned())) })
 }
 
 fn tidegate(fields: Vec<(&str, Value)>) -> Option<Metadata> {
     let fields = fields.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
-    let filter_metadata = HashMap::from([(metadata::NAMESPACE.to_owned(), Struct { fields })]);
-    Some(Metadata { filter_metadata, ..Metadata::default() })
+    let filter_metadata = HashMap::from([(metadata::NAMESPACE.to_owned(), message!(Struct { fields }))]);
+    Some(message!(Metadata { filter_metadata }))
 }
 
 fn socket(target: SocketAddr) -> Option<Address> {
-    let socket = SocketAddress {
+    let socket = message!(SocketAddress {
         address: target.ip().to_string(),
-        port_specifier: Some(socket_address::PortSpecifier::PortValue(u32::from(target.port()))),
-        ..SocketAddress::default()
-    };
-    Some(Address { address: Some(address::Address::SocketAddress(socket)) })
+        port_specifier: Some(socket_address::PortSpecifier::PortValue(u32::from(target.port())))
+    });
+    Some(message!(Address { address: Some(address::Address::SocketAddress(socket)) }))
 }
 
 fn lb_endpoint(address: SocketAddr, metadata: Option<Metadata>) -> LbEndpoint {
-    let endpoint = Endpoint { address: socket(address), ..Endpoint::default() };
-    LbEndpoint { host_identifier: Some(HostIdentifier::Endpoint(endpoint)), metadata, ..LbEndpoint::default() }
+    let endpoint = message!(Endpoint { address: socket(address) });
+    message!(LbEndpoint { host_identifier: Some(HostIdentifier::Endpoint(endpoint)), metadata })
 }
 
 /// A class's cluster. `*` permits any country; an empty list omits the field.
@@ -76,25 +76,28 @@ pub(crate) fn cluster(name: &str, permitted: &[&str]) -> Cluster {
     let mut fields = vec![(metadata::CLASS, text(name))];
     if !permitted.is_empty() {
         let values = permitted.iter().map(|p| text(p)).collect();
-        fields.push((metadata::PERMITTED, Value { kind: Some(Kind::ListValue(ListValue { values })) }));
+        fields.push((
+            metadata::PERMITTED,
+            message!(Value { kind: Some(Kind::ListValue(message!(ListValue { values }))) }),
+        ));
     }
-    let budget = RetryBudget {
-        budget_percent: Some(Percent { value: 50.0 }),
+    let budget = message!(RetryBudget {
+        budget_percent: Some(message!(Percent { value: 50.0 })),
         min_retry_concurrency: uint(64),
         budget_interval: None,
-    };
-    let limits = Thresholds { max_requests: uint(1024), retry_budget: Some(budget), ..Thresholds::default() };
-    Cluster {
+    });
+    let limits = message!(Thresholds { max_requests: uint(1024), retry_budget: Some(budget) });
+    message!(Cluster {
         name: name.to_owned(),
         metadata: tidegate(fields),
         cluster_discovery_type: Some(ClusterDiscoveryType::Type(DiscoveryType::Eds as i32)),
         eds_cluster_config: Some(EdsClusterConfig::default()),
         connect_timeout: millis(300),
-        circuit_breakers: Some(CircuitBreakers {
+        circuit_breakers: Some(message!(CircuitBreakers {
             thresholds: vec![limits],
-            per_host_thresholds: vec![Thresholds { max_connections: uint(256), ..Thresholds::default() }],
-        }),
-        outlier_detection: Some(OutlierDetection {
+            per_host_thresholds: vec![message!(Thresholds { max_connections: uint(256) })],
+        })),
+        outlier_detection: Some(message!(OutlierDetection {
             consecutive_5xx: uint(3),
             enforcing_consecutive_5xx: uint(100),
             consecutive_gateway_failure: uint(3),
@@ -102,11 +105,9 @@ pub(crate) fn cluster(name: &str, permitted: &[&str]) -> Cluster {
             interval: millis(500),
             base_ejection_time: millis(5_000),
             max_ejection_time: millis(10_000),
-            max_ejection_percent: uint(100),
-            ..OutlierDetection::default()
-        }),
-        ..Cluster::default()
-    }
+            max_ejection_percent: uint(100)
+        }))
+    })
 }
 
 /// One region of an assignment.
@@ -136,31 +137,30 @@ pub(crate) fn assignment(name: &str, localities: &[TestLocality], shed_bps: u32)
         let provider = locality.region.split('/').next().unwrap_or_default();
         let region = (metadata::REGION, text(locality.region));
         let location = vec![jurisdiction(), (metadata::PROVIDER, text(provider)), region];
-        let endpoint = |address: &SocketAddr| LbEndpoint {
-            health_status: if locality.weight == 0 { HealthStatus::Draining as i32 } else { 0 },
-            ..lb_endpoint(*address, tidegate(location.clone()))
+        let endpoint = |address: &SocketAddr| {
+            message!(LbEndpoint {
+                health_status: if locality.weight == 0 { HealthStatus::Draining as i32 } else { 0 },
+                ..lb_endpoint(*address, tidegate(location.clone()))
+            })
         };
-        LocalityLbEndpoints {
-            locality: Some(Locality { region: locality.region.to_owned(), ..Locality::default() }),
+        message!(LocalityLbEndpoints {
+            locality: Some(message!(Locality { region: locality.region.to_owned() })),
             metadata: tidegate(vec![jurisdiction()]),
             lb_endpoints: locality.endpoints.iter().map(endpoint).collect(),
             load_balancing_weight: uint(locality.weight).filter(|w| w.value > 0),
-            priority: locality.priority,
-            ..LocalityLbEndpoints::default()
-        }
+            priority: locality.priority
+        })
     });
-    let share = FractionalPercent { numerator: shed_bps, denominator: DenominatorType::TenThousand as i32 };
-    let drop = DropOverload { category: "shed".to_owned(), drop_percentage: Some(share) };
-    ClusterLoadAssignment {
+    let share = message!(FractionalPercent { numerator: shed_bps, denominator: DenominatorType::TenThousand as i32 });
+    let drop = message!(DropOverload { category: "shed".to_owned(), drop_percentage: Some(share) });
+    message!(ClusterLoadAssignment {
         cluster_name: name.to_owned(),
         endpoints: endpoints.collect(),
-        policy: Some(Policy {
+        policy: Some(message!(Policy {
             drop_overloads: if shed_bps > 0 { vec![drop] } else { Vec::new() },
-            overprovisioning_factor: uint(140),
-            ..Policy::default()
-        }),
-        ..ClusterLoadAssignment::default()
-    }
+            overprovisioning_factor: uint(140)
+        }))
+    })
 }
 
 pub(crate) fn listener(name: &str, address: SocketAddr) -> Listener {
@@ -169,28 +169,28 @@ pub(crate) fn listener(name: &str, address: SocketAddr) -> Listener {
 
 /// `default_host` is for HTTP/1.0 requests without a host. Empty means none.
 pub(crate) fn listener_with_default_host(name: &str, address: SocketAddr, default_host: &str) -> Listener {
-    let http1 = Http1ProtocolOptions { default_host_for_http_10: default_host.to_owned(), ..Default::default() };
-    let router = HttpFilter {
+    let http1 = message!(Http1ProtocolOptions { default_host_for_http_10: default_host.to_owned() });
+    let router = message!(HttpFilter {
         name: "envoy.filters.http.router".to_owned(),
-        config_type: Some(http_filter::ConfigType::TypedConfig(any(&Router::default()))),
-        ..HttpFilter::default()
-    };
-    let manager = HttpConnectionManager {
-        route_specifier: Some(RouteSpecifier::Rds(Rds { config_source: None, route_config_name: name.to_owned() })),
+        config_type: Some(http_filter::ConfigType::TypedConfig(any(&Router::default())))
+    });
+    let manager = message!(HttpConnectionManager {
+        route_specifier: Some(RouteSpecifier::Rds(message!(Rds {
+            config_source: None,
+            route_config_name: name.to_owned()
+        }))),
         http_filters: vec![router],
-        http_protocol_options: Some(http1),
-        ..HttpConnectionManager::default()
-    };
-    let filter = Filter {
+        http_protocol_options: Some(http1)
+    });
+    let filter = message!(Filter {
         name: "envoy.filters.network.http_connection_manager".to_owned(),
         config_type: Some(filter::ConfigType::TypedConfig(any(&manager))),
-    };
-    Listener {
+    });
+    message!(Listener {
         name: name.to_owned(),
         address: socket(address),
-        filter_chains: vec![FilterChain { filters: vec![filter], ..FilterChain::default() }],
-        ..Listener::default()
-    }
+        filter_chains: vec![message!(FilterChain { filters: vec![filter] })]
+    })
 }
 
 /// Timeouts and retries of one class's routes.
@@ -204,40 +204,38 @@ pub(crate) struct RouteTimeouts {
 pub(crate) const TIMES: RouteTimeouts = RouteTimeouts { timeout_ms: 3_000, per_try_ms: 500, retries: 2 };
 
 fn string_match(name: &str, pattern: MatchPattern) -> HeaderMatcher {
-    let matcher = StringMatcher { match_pattern: Some(pattern), ..StringMatcher::default() };
-    HeaderMatcher {
+    let matcher = message!(StringMatcher { match_pattern: Some(pattern) });
+    message!(HeaderMatcher {
         name: name.to_owned(),
-        header_match_specifier: Some(HeaderMatchSpecifier::StringMatch(matcher)),
-        ..HeaderMatcher::default()
-    }
+        header_match_specifier: Some(HeaderMatchSpecifier::StringMatch(matcher))
+    })
 }
 
 fn class_header_matchers(classes: &[&str], class: Option<&str>) -> Vec<HeaderMatcher> {
     let matcher = |candidate: &&str| {
         let value = candidate.rsplit('/').next().unwrap_or_default().to_owned();
         let wanted = Some(*candidate) == class;
-        HeaderMatcher {
+        message!(HeaderMatcher {
             invert_match: !wanted,
             treat_missing_header_as_empty: !wanted,
             ..string_match("x-residency-class", MatchPattern::Exact(value))
-        }
+        })
     };
     classes.iter().map(matcher).collect()
 }
 
 fn route(name: String, prefix: &str, headers: Vec<HeaderMatcher>, class: Option<&str>, action: Action) -> Route {
     let path_specifier = Some(PathSpecifier::Prefix(prefix.to_owned()));
-    Route {
+    message!(Route {
         name,
-        r#match: Some(RouteMatch { path_specifier, headers, ..RouteMatch::default() }),
+        r#match: Some(message!(RouteMatch { path_specifier, headers })),
         metadata: class.and_then(|c| tidegate(vec![(metadata::CLASS, text(c))])),
-        action: Some(action),
-        ..Route::default()
-    }
+        action: Some(action)
+    })
 }
 
 fn websocket() -> UpgradeConfig {
-    UpgradeConfig { upgrade_type: "websocket".to_owned(), ..UpgradeConfig::default() }
+    message!(UpgradeConfig { upgrade_type: "websocket".to_owned() })
 }
 
 fn forwarding_routes(class: &str, select: &[HeaderMatcher], times: RouteTimeouts) -> Vec<Route> {
@@ -250,23 +248,21 @@ fn forwarding_routes(class: &str, select: &[HeaderMatcher], times: RouteTimeouts
         ] {
             let mut headers = select.to_vec();
             if kind == "safe" {
-                let regex = RegexMatcher { regex: "GET|HEAD|OPTIONS".to_owned(), ..RegexMatcher::default() };
+                let regex = message!(RegexMatcher { regex: "GET|HEAD|OPTIONS".to_owned() });
                 headers.push(string_match(":method", MatchPattern::SafeRegex(regex)));
             }
             let per_try = (kind == "safe" && times.per_try_ms > 0).then_some(times.per_try_ms);
-            let policy = RetryPolicy {
+            let policy = message!(RetryPolicy {
                 retry_on: retry_on.to_owned(),
                 num_retries: uint(times.retries),
-                per_try_timeout: per_try.and_then(millis),
-                ..RetryPolicy::default()
-            };
-            let action = RouteAction {
+                per_try_timeout: per_try.and_then(millis)
+            });
+            let action = message!(RouteAction {
                 cluster_specifier: Some(ClusterSpecifier::Cluster(class.to_owned())),
                 timeout: millis(times.timeout_ms),
                 retry_policy: (times.retries > 0).then_some(policy),
-                upgrade_configs: if times.timeout_ms == 0 { vec![websocket()] } else { Vec::new() },
-                ..RouteAction::default()
-            };
+                upgrade_configs: if times.timeout_ms == 0 { vec![websocket()] } else { Vec::new() }
+            });
             all.push(route(format!("{class}{prefix}.{kind}"), prefix, headers, Some(class), Action::Route(action)));
         }
     }
@@ -274,18 +270,19 @@ fn forwarding_routes(class: &str, select: &[HeaderMatcher], times: RouteTimeouts
 }
 
 pub(crate) fn refusal(class: Option<&str>, select: Vec<HeaderMatcher>, status: u32, why: &str) -> Route {
-    let header = |key: &str, value: &str| HeaderValueOption {
-        header: Some(HeaderValue { key: key.to_owned(), value: value.to_owned(), ..HeaderValue::default() }),
-        ..HeaderValueOption::default()
+    let header = |key: &str, value: &str| {
+        message!(HeaderValueOption {
+            header: Some(message!(HeaderValue { key: key.to_owned(), value: value.to_owned() }))
+        })
     };
     let specifier = Some(data_source::Specifier::InlineString(format!("{status}: {why}.\n")));
-    let body = Some(DataSource { specifier, ..DataSource::default() });
-    let direct = DirectResponseAction { status, body, ..DirectResponseAction::default() };
+    let body = Some(message!(DataSource { specifier }));
+    let direct = message!(DirectResponseAction { status, body });
     let name = format!("{}!{why}", class.unwrap_or("none"));
-    Route {
+    message!(Route {
         response_headers_to_add: vec![header("x-tidegate-refusal", why)],
         ..route(name, "/", select, class, Action::DirectResponse(direct))
-    }
+    })
 }
 
 /// Routes of one service at `payroll.example`. `served` classes are routed and `elsewhere` ones get 451. A request that
@@ -300,24 +297,21 @@ pub(crate) fn routes(name: &str, served: &[&str], elsewhere: &[&str], times: Rou
         routes.push(refusal(Some(class), class_header_matchers(&classes, Some(class)), 451, "jurisdiction"));
     }
     routes.push(refusal(None, Vec::new(), 451, "no-class"));
-    let own_host = VirtualHost {
+    let own_host = message!(VirtualHost {
         name: "own".to_owned(),
         domains: vec!["own.payroll.example".to_owned()],
-        routes: forwarding_routes(served[0], &[], times),
-        ..VirtualHost::default()
-    };
-    let shared = VirtualHost {
+        routes: forwarding_routes(served[0], &[], times)
+    });
+    let shared = message!(VirtualHost {
         name: "payroll".to_owned(),
         domains: vec!["payroll.example".to_owned(), "*.wide.example".to_owned()],
-        routes,
-        ..VirtualHost::default()
-    };
-    RouteConfiguration {
+        routes
+    });
+    message!(RouteConfiguration {
         name: name.to_owned(),
         virtual_hosts: vec![shared, own_host],
-        ignore_port_in_host_matching: true,
-        ..RouteConfiguration::default()
-    }
+        ignore_port_in_host_matching: true
+    })
 }
 
 /// A database cluster permitted only in Germany. Each member is given with its country.
@@ -325,28 +319,27 @@ pub(crate) fn tcp_cluster(name: &str, members: &[(SocketAddr, &str)]) -> Cluster
     let endpoint = |(address, country): &(SocketAddr, &str)| {
         lb_endpoint(*address, tidegate(vec![(metadata::JURISDICTION, text(country))]))
     };
-    let locality = LocalityLbEndpoints { lb_endpoints: members.iter().map(endpoint).collect(), ..Default::default() };
-    let permitted = Value { kind: Some(Kind::ListValue(ListValue { values: vec![text("DE")] })) };
-    Cluster {
+    let locality = message!(LocalityLbEndpoints { lb_endpoints: members.iter().map(endpoint).collect() });
+    let permitted = message!(Value { kind: Some(Kind::ListValue(message!(ListValue { values: vec![text("DE")] }))) });
+    message!(Cluster {
         name: name.to_owned(),
         metadata: tidegate(vec![(metadata::PROTOCOL, text(metadata::TCP)), (metadata::PERMITTED, permitted)]),
-        load_assignment: Some(ClusterLoadAssignment { endpoints: vec![locality], ..Default::default() }),
-        ..Cluster::default()
-    }
+        load_assignment: Some(message!(ClusterLoadAssignment { endpoints: vec![locality] }))
+    })
 }
 
 /// A TCP listener on a free port. With an epoch it is a writer route.
 pub(crate) fn tcp_listener(name: &str, cluster: &str, epoch: Option<u64>) -> Listener {
     let cluster_specifier = Some(tcp_proxy::ClusterSpecifier::Cluster(cluster.to_owned()));
-    let proxy = TcpProxy { cluster_specifier, ..Default::default() };
-    let filter = Filter { name: "tcp".to_owned(), config_type: Some(filter::ConfigType::TypedConfig(any(&proxy))) };
+    let proxy = message!(TcpProxy { cluster_specifier });
+    let filter =
+        message!(Filter { name: "tcp".to_owned(), config_type: Some(filter::ConfigType::TypedConfig(any(&proxy))) });
     let metadata = epoch.and_then(|epoch| tidegate(vec![(metadata::EPOCH, text(&epoch.to_string()))]));
-    Listener {
+    message!(Listener {
         name: name.to_owned(),
         address: socket(([127, 0, 0, 1], 0).into()),
-        filter_chains: vec![FilterChain { filters: vec![filter], metadata, ..FilterChain::default() }],
-        ..Listener::default()
-    }
+        filter_chains: vec![message!(FilterChain { filters: vec![filter], metadata })]
+    })
 }
 
 /// Gives every forwarding route an idle timeout.

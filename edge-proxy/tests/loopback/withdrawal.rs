@@ -11,6 +11,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tidegate_proto::request::RECYCLING_ROUTE_PREFIX;
+use tidegate_xds::message;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -24,7 +25,7 @@ fn routes(status: u32) -> RouteConfiguration {
     health.r#match.as_mut().unwrap().path_specifier = Some(PathSpecifier::Path(SERVE.to_owned()));
     let mut config = xds::routes("public", &[EU], &["payroll/us"], xds::RouteTimeouts { per_try_ms: 0, ..xds::TIMES });
     let domains = vec!["*".to_owned()];
-    config.virtual_hosts.push(VirtualHost { domains, routes: vec![health], ..VirtualHost::default() });
+    config.virtual_hosts.push(message!(VirtualHost { domains, routes: vec![health] }));
     config
 }
 

@@ -18,7 +18,7 @@ use tokio_rustls::TlsConnector;
 /// A connector that accepts any certificate, so that the probe can go on to the backends. A resumed session would hide
 /// a new certificate.
 pub(super) fn connector() -> Option<TlsConnector> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = tidegate_identity::crypto::provider();
     let builder =
         ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions().ok()?;
     let verifier = Arc::new(AnyCertificate(provider));
@@ -42,7 +42,7 @@ pub(super) fn verify(chain: &[CertificateDer<'_>], host: &ServerName<'_>, ca_fil
         Err(_) => return EntryFinding::WrongName,
     }
     let trusted = trusted(ca_file.unwrap_or(VerifiedTls::SYSTEM_CA_FILE));
-    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    let algorithms = tidegate_identity::crypto::provider().signature_verification_algorithms.all;
     match verify_server_cert_signed_by_trust_anchor(&own, &trusted.roots, intermediates, UnixTime::now(), algorithms) {
         Ok(()) => EntryFinding::Passed,
         Err(Error::InvalidCertificate(

@@ -198,7 +198,7 @@ async fn send_cancel(address: String, ca: Option<PathBuf>, packet: Vec<u8>) -> R
     let Some(ca) = ca else { return send(plain, &packet).await };
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_file_iter(ca)?.flatten());
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = ClientConfig::builder_with_provider(tidegate_identity::crypto::provider());
     let mut config = config.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = vec![super::tls::ALPN.to_vec()];
     let (host, _) = address.rsplit_once(':').context("no port")?;

@@ -50,7 +50,7 @@ pub(super) fn from_pem(text: &str) -> anyhow::Result<Arc<GateTls>> {
     let key = PrivateKeyDer::from_pem_slice(text.as_bytes());
     let key = key.map_err(|_| anyhow!("no private key found: put the certificate and key in one file"))?;
     let end_point = chain.first().and_then(|own| end_point(own));
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = tidegate_identity::crypto::provider();
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config?.with_no_client_auth().with_single_cert(chain, key);
     let mut config = config.map_err(|e| anyhow!("the certificate cannot be used: {e}"))?;

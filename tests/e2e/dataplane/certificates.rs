@@ -9,6 +9,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::fs;
 use std::sync::Arc;
 use tempfile::TempDir;
+use tidegate_identity::crypto::provider;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 pub(super) struct Authority {
@@ -19,7 +20,7 @@ pub(super) struct Authority {
 impl Authority {
     /// Writes `ca.pem`.
     pub(super) fn new() -> Result<Self> {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tidegate_identity::crypto::install();
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let this =
@@ -70,15 +71,21 @@ impl Authority {
 
     /// A server that requires a client certificate from this CA.
     pub(super) fn acceptor(&self, name: &str) -> Result<TlsAcceptor> {
-        let ((chain, key), clients) = (self.key_pair(name)?, WebPkiClientVerifier::builder(self.roots()?).build()?);
-        let mut config = ServerConfig::builder().with_client_cert_verifier(clients).with_single_cert(chain, key)?;
+        let ((chain, key), clients) =
+            (self.key_pair(name)?, WebPkiClientVerifier::builder_with_provider(self.roots()?, provider()).build()?);
+        let mut config = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(clients)
+            .with_single_cert(chain, key)?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Arc::new(config).into())
     }
 
     /// A client that trusts this CA, and presents the certificate `name` of the given authority.
     pub(super) fn connector(&self, own: Option<(&Self, &str)>, alpn: &str) -> Result<TlsConnector> {
-        let builder = ClientConfig::builder().with_root_certificates(self.roots()?);
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(self.roots()?);
         let mut config = match own.map(|(authority, name)| authority.key_pair(name)).transpose()? {
             Some((chain, key)) => builder.with_client_auth_cert(chain, key)?,
             None => builder.with_no_client_auth(),

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tidegate_api::Status;
 use tidegate_e2e::until_value;
+use tidegate_identity::crypto::provider;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -58,7 +59,10 @@ impl Issuer {
         let ca = Authority::new()?;
         let certificate = ca.issue("issuer", &["localhost"])?;
         let key = PrivateKeyDer::from_pem_file(ca.path("issuer-key"))?;
-        let config = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![certificate], key)?;
+        let config = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_single_cert(vec![certificate], key)?;
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("https://localhost:{}", listener.local_addr()?.port());

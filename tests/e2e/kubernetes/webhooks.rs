@@ -12,6 +12,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use tidegate_identity::crypto::provider;
 use tidegate_proto::v1::Scaler;
 use tidegate_proto::v1::workload_problem::Kind;
 use tokio::net::TcpListener;
@@ -42,7 +43,8 @@ async fn mutate(Json(review): Json<Value>) -> Json<Value> {
 async fn start_webhook(cluster: &Cluster, namespace: &'static str) -> Result<JoinSet<()>> {
     let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
     let key = PrivatePkcs8KeyDer::from(identity.signing_key.serialize_der());
-    let config = ServerConfig::builder()
+    let config = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(vec![identity.cert.der().clone()], key.into())?;
     let acceptor = TlsAcceptor::from(Arc::new(config));

@@ -76,7 +76,7 @@ pub use wait::{until, until_every};
 
 /// Installs the TLS crypto provider. Idempotent.
 pub fn install_crypto() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    tidegate_identity::crypto::install();
 }
 
 /// Returns `bytes` random bytes, hex-encoded.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tidegate_domain::{KeyPairFiles, ListenerTls, Service, UpstreamTls};
+use tidegate_identity::crypto::provider;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -91,14 +92,23 @@ impl Certificates {
 
     /// A client that trusts only this CA.
     pub(crate) fn connector(&self) -> Result<TlsConnector> {
-        Ok(Arc::new(ClientConfig::builder().with_root_certificates(self.roots()?).with_no_client_auth()).into())
+        Ok(Arc::new(
+            ClientConfig::builder_with_provider(provider())
+                .with_safe_default_protocol_versions()?
+                .with_root_certificates(self.roots()?)
+                .with_no_client_auth(),
+        )
+        .into())
     }
 
     pub(crate) fn acceptor(&self) -> Result<Acceptor> {
         let (chain, key) =
             (vec![self.certificate(BACKEND)?], PrivateKeyDer::from_pem_file(self.key_pair(BACKEND).key_file)?);
-        let clients = WebPkiClientVerifier::builder(self.roots()?).build()?;
-        let mut config = ServerConfig::builder().with_client_cert_verifier(clients).with_single_cert(chain, key)?;
+        let clients = WebPkiClientVerifier::builder_with_provider(self.roots()?, provider()).build()?;
+        let mut config = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(clients)
+            .with_single_cert(chain, key)?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         // Without resumption, every connection's certificate is verified.
         config.send_tls13_tickets = 0;

@@ -138,7 +138,7 @@ async fn fake_alertmanager() -> (String, Arc<AtomicBool>, Arc<AtomicUsize>) {
 
 /// Installs the crypto provider, as `main` does.
 fn crypto() {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    tidegate_identity::crypto::install();
 }
 
 #[tokio::test]

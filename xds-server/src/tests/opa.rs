@@ -86,7 +86,7 @@ fn poller_of(server: &TestServer) -> Result<Poller> {
 
 impl Fixture {
     async fn new() -> Result<Self> {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        tidegate_identity::crypto::install();
         let (fake, listener) = (Arc::default(), tokio::net::TcpListener::bind("127.0.0.1:0").await?);
         let (at, key, token) = (listener.local_addr()?, secret_file(SECRET), secret_file("t0ken\n"));
         let routes = axum::Router::new().route("/bundle", get(serve_bundle)).route("/logs", post(receive_logs));

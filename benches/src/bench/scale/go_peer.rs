@@ -19,6 +19,7 @@ use tidegate_harness::subscribers;
 use tidegate_harness::wait::wait_for_listener;
 use tidegate_xds::TypeUrl;
 use tidegate_xds::client::{ClientConfig, ClientEvent, Update};
+use tidegate_xds::message;
 use tokio::io::AsyncWriteExt;
 use tokio::process::ChildStdin;
 use tokio::sync::mpsc;
@@ -100,11 +101,11 @@ impl Mirror {
             let update = update.context("the server sent no resources to copy")?;
             let type_url = update.token.type_url.as_str();
             for added in update.added {
-                let resource = Any { type_url: type_url.to_owned(), value: added.value.to_vec() };
-                resources.push(Resource { name: added.name, resource: Some(resource), ..Resource::default() });
+                let resource = message!(Any { type_url: type_url.to_owned(), value: added.value.to_vec() });
+                resources.push(message!(Resource { name: added.name, resource: Some(resource) }));
             }
         }
-        let response = DeltaDiscoveryResponse { resources, ..DeltaDiscoveryResponse::default() };
+        let response = message!(DeltaDiscoveryResponse { resources });
         Ok(std::fs::write(&self.file, response.encode_to_vec())?)
     }
 

@@ -106,7 +106,7 @@ pub async fn follow_seeds(handle: &Handle, peers: &[GossipAddress]) -> Infallibl
     let addresses = seeds.values().copied().collect();
     handle.set_seeds(addresses).await;
     if names.is_empty() {
-        return std::future::pending().await;
+        std::future::pending::<()>().await;
     }
     loop {
         for &name in &names {

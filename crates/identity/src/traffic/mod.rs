@@ -36,7 +36,7 @@ pub use server::{ListenerSettings, ListenerTls};
 use rustls::crypto::CryptoProvider;
 use std::sync::{Arc, LazyLock};
 
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(crate::crypto::provider);
 
 /// Implements the handshake signature methods that rustls's two verifier traits share.
 macro_rules! standard_signatures {

@@ -101,7 +101,7 @@ pub(crate) fn range(txn: &ReadTransaction, prefix: &str) -> TableResult<Vec<(Str
 /// Up to `limit` rows whose keys follow `after`.
 pub(crate) fn rows(txn: &ReadTransaction, after: &str, limit: usize) -> TableResult<Vec<(String, Row)>> {
     let keys = txn.open_table(KEYS)?;
-    let rest = keys.range::<&str>((Bound::Excluded(after), Bound::Unbounded))?;
+    let rest = keys.range((Bound::Excluded(after), Bound::Unbounded))?;
     let row = |entry: Result<_, redb::StorageError>| -> TableResult<(String, Row)> {
         let (key, value): (redb::AccessGuard<'_, &str>, redb::AccessGuard<'_, &[u8]>) = entry?;
         Ok((key.value().to_owned(), decode_row(value.value())?))
@@ -119,7 +119,7 @@ pub(crate) fn blobs<T>(
     let blobs = txn.open_table(BLOBS)?;
     let start = after.as_ref().map_or(Bound::Unbounded, |hash| Bound::Excluded(hash.0.as_slice()));
     let mut found = Vec::new();
-    for entry in blobs.range::<&[u8]>((start, Bound::Unbounded))?.take(limit) {
+    for entry in blobs.range((start, Bound::Unbounded))?.take(limit) {
         let (hash, bytes) = entry?;
         let hash = hash.value().try_into().map(BlobHash);
         let hash = hash.map_err(|_| RecordError::Malformed("a blob's key is not a hash".to_owned()))?;

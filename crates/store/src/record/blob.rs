@@ -180,16 +180,12 @@ fn split_parts(root: BlobHash, w::Manifest { length, parts }: &w::Manifest) -> R
     if *length > VALUE_MAX as u64 {
         return Err(BlobError::TooLarge(*length));
     }
-    if parts.len() % 32 != 0 || (parts.len() / 32) as u64 != length.div_ceil(LEAF_MAX as u64) {
+    let (hashes, rest) = parts.as_chunks::<32>();
+    if !rest.is_empty() || hashes.len() as u64 != length.div_ceil(LEAF_MAX as u64) {
         let error = bad("Manifest.parts", format_args!("{} bytes", parts.len()));
         return Err(BlobError::Unreadable { hash: root, error });
     }
-    let hash = |part: &[u8]| {
-        let mut out = [0; 32];
-        out.copy_from_slice(part);
-        BlobHash(out)
-    };
-    Ok(parts.chunks_exact(32).map(hash).collect())
+    Ok(hashes.iter().copied().map(BlobHash).collect())
 }
 
 /// Reassembles the value with hash `root`, verifying every hash.

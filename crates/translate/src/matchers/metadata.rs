@@ -9,6 +9,7 @@ use envoy_types::pb::envoy::r#type::matcher::v3::{
 };
 use tidegate_proto::extensions::JWT;
 use tidegate_proto::tokens::{ANY_STRING, Location, NAMES, plain_name};
+use tidegate_xds::message;
 
 /// Matches if `location` has a verified token whose claim at `path` fits `value`.
 pub(crate) fn claim(location: Location, path: &[&str], value: ValueMatcher) -> MetadataMatcher {
@@ -20,9 +21,7 @@ pub(crate) fn claim(location: Location, path: &[&str], value: ValueMatcher) -> M
 /// Matches if `location` has a verified token. Each of those has an issuer.
 pub(crate) fn verified(location: Location) -> MetadataMatcher {
     let value = match location {
-        Location::Header => {
-            string(MatchPattern::SafeRegex(RegexMatcher { regex: ANY_STRING.to_owned(), ..RegexMatcher::default() }))
-        }
+        Location::Header => string(MatchPattern::SafeRegex(message!(RegexMatcher { regex: ANY_STRING.to_owned() }))),
         Location::Cookie | Location::Query => present(),
     };
     claim(location, &["iss"], value)
@@ -41,7 +40,7 @@ pub(crate) fn named(location: Location, name: &str, count: usize) -> MetadataMat
 
 /// Inverts a matcher, so that it also matches if the value is missing.
 pub(crate) fn not(matcher: MetadataMatcher) -> MetadataMatcher {
-    MetadataMatcher { invert: true, ..matcher }
+    message!(MetadataMatcher { invert: true, ..matcher })
 }
 
 pub(crate) fn equal_to(text: &str) -> ValueMatcher {
@@ -50,8 +49,8 @@ pub(crate) fn equal_to(text: &str) -> ValueMatcher {
 
 pub(crate) fn array_with(text: &str) -> ValueMatcher {
     let element = list_matcher::MatchPattern::OneOf(Box::new(equal_to(text)));
-    let list = ListMatcher { match_pattern: Some(element) };
-    ValueMatcher { match_pattern: Some(value_matcher::MatchPattern::ListMatch(Box::new(list))) }
+    let list = message!(ListMatcher { match_pattern: Some(element) });
+    message!(ValueMatcher { match_pattern: Some(value_matcher::MatchPattern::ListMatch(Box::new(list))) })
 }
 
 /// `value_matchers` must not be empty.
@@ -60,19 +59,23 @@ pub(crate) fn any_of(mut value_matchers: Vec<ValueMatcher>) -> ValueMatcher {
     if value_matchers.len() == 1 {
         return value_matchers.remove(0);
     }
-    ValueMatcher { match_pattern: Some(value_matcher::MatchPattern::OrMatch(OrMatcher { value_matchers })) }
+    message!(ValueMatcher {
+        match_pattern: Some(value_matcher::MatchPattern::OrMatch(message!(OrMatcher { value_matchers })))
+    })
 }
 
 fn present() -> ValueMatcher {
-    ValueMatcher { match_pattern: Some(value_matcher::MatchPattern::PresentMatch(true)) }
+    message!(ValueMatcher { match_pattern: Some(value_matcher::MatchPattern::PresentMatch(true)) })
 }
 
 fn string(pattern: MatchPattern) -> ValueMatcher {
-    ValueMatcher { match_pattern: Some(value_matcher::MatchPattern::StringMatch(string_matcher(pattern, false))) }
+    message!(ValueMatcher {
+        match_pattern: Some(value_matcher::MatchPattern::StringMatch(string_matcher(pattern, false)))
+    })
 }
 
 fn matcher(namespace: &str, keys: &[&str], value: ValueMatcher) -> MetadataMatcher {
-    let segment = |key: &&str| PathSegment { segment: Some(Segment::Key((*key).to_owned())) };
+    let segment = |key: &&str| message!(PathSegment { segment: Some(Segment::Key((*key).to_owned())) });
     let path = keys.iter().map(segment).collect();
-    MetadataMatcher { filter: namespace.to_owned(), path, value: Some(value), invert: false }
+    message!(MetadataMatcher { filter: namespace.to_owned(), path, value: Some(value), invert: false })
 }

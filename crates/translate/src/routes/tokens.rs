@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use tidegate_domain::{ClassIx, Fleet, Service};
 use tidegate_proto::extensions::BUFFER;
 use tidegate_proto::tokens::Location;
+use tidegate_xds::message;
 
 impl Builder<'_> {
     pub(super) fn invalid_token(&self, conditions: &Conditions) -> Route {
@@ -70,21 +71,19 @@ impl Builder<'_> {
 fn provisional(real: Route, cluster: Option<&str>) -> Route {
     let action = match (real.action, cluster) {
         (Some(Action::Route(forward)), Some(cluster)) if !forward.upgrade_configs.is_empty() => {
-            Action::Route(RouteAction {
+            Action::Route(message!(RouteAction {
                 cluster_specifier: Some(ClusterSpecifier::Cluster(cluster.to_owned())),
-                upgrade_configs: forward.upgrade_configs,
-                ..RouteAction::default()
-            })
+                upgrade_configs: forward.upgrade_configs
+            }))
         }
-        _ => Action::DirectResponse(DirectResponseAction { status: 401, ..DirectResponseAction::default() }),
+        _ => Action::DirectResponse(message!(DirectResponseAction { status: 401 })),
     };
-    Route {
+    message!(Route {
         name: real.name,
         r#match: real.r#match,
         typed_per_filter_config: real.typed_per_filter_config,
-        action: Some(action),
-        ..Route::default()
-    }
+        action: Some(action)
+    })
 }
 
 /// Adapts the finished routes of one of a service's virtual hosts to its tokens.
@@ -93,7 +92,7 @@ pub(super) fn adapt(service: &Service, mut routes: Vec<Route>) -> Vec<Route> {
     if service.routes.iter().any(|route| route.options.max_body_bytes.is_some()) {
         // A request's first route may have turned on the body limit. If its final route is a refusal, the filter would
         // find no limit there, apply its default of one byte, and replace the refusal with 413.
-        let no_limit = any(&BufferPerRoute { r#override: Some(Override::Disabled(true)) });
+        let no_limit = any(&message!(BufferPerRoute { r#override: Some(Override::Disabled(true)) }));
         for route in routes.iter_mut().filter(|route| matches!(route.action, Some(Action::DirectResponse(_)))) {
             route.typed_per_filter_config.entry(BUFFER.to_owned()).or_insert_with(|| no_limit.clone());
         }
@@ -135,5 +134,5 @@ fn without_query(route: &Route, conditions: &Conditions) -> Option<Route> {
     let mut matched = route.r#match.clone()?;
     matched.headers.extend_from_slice(&conditions.headers);
     matched.dynamic_metadata.extend_from_slice(&conditions.claims);
-    Some(Route { r#match: Some(matched), action: Some(Action::Redirect(redirect)), ..route.clone() })
+    Some(message!(Route { r#match: Some(matched), action: Some(Action::Redirect(redirect)), ..route.clone() }))
 }

@@ -23,6 +23,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use tidegate_domain::{ClassSplit, Fleet};
+use tidegate_xds::message;
 use tonic::{Request, Response, Status, Streaming};
 
 const HOST: &str = "host: payroll.example\r\nx-residency: eu\r\n";
@@ -42,9 +43,8 @@ impl LoadReportingService for Reports {
         request: Request<Streaming<LoadStatsRequest>>,
     ) -> Result<Response<Self::StreamLoadStatsStream>, Status> {
         let (out, responses) = tokio::sync::mpsc::channel(1);
-        let every = WireDuration { seconds: 0, nanos: 100_000_000 };
-        let settings =
-            LoadStatsResponse { send_all_clusters: true, load_reporting_interval: Some(every), ..Default::default() };
+        let every = message!(WireDuration { seconds: 0, nanos: 100_000_000 });
+        let settings = message!(LoadStatsResponse { send_all_clusters: true, load_reporting_interval: Some(every) });
         out.try_send(Ok(settings)).map_err(|_| Status::internal("full"))?;
         let (mut requests, reports) = (request.into_inner(), self.clone());
         tokio::spawn(async move {
@@ -87,8 +87,7 @@ fn serve_reports() -> (tokio::runtime::Runtime, Reports, SocketAddr) {
 
 fn write_resource_file(dir: &Path, name: &str, resources: Vec<Any>) {
     let type_url = resources[0].type_url.clone();
-    let response =
-        DiscoveryResponse { version_info: "1".to_owned(), resources, type_url, ..DiscoveryResponse::default() };
+    let response = message!(DiscoveryResponse { version_info: "1".to_owned(), resources, type_url });
     let new = dir.join("new");
     std::fs::write(&new, response.encode_to_vec()).expect("written");
     std::fs::rename(new, dir.join(name)).expect("moved");
@@ -109,16 +108,16 @@ fn start(dir: &Path, fleet: &Fleet, load: SocketAddr) -> (EnvoyProcess, SocketAd
     for (name, content) in files(resources) {
         std::fs::write(dir.join(name), content).expect("written");
     }
-    let by_file = |i: usize| EdsClusterConfig {
-        service_name: String::new(),
-        eds_config: Some(ConfigSource {
-            config_source_specifier: Some(ConfigSourceSpecifier::PathConfigSource(PathConfigSource {
-                path: dir.join(format!("eds-{i}.pb")).display().to_string(),
-                ..PathConfigSource::default()
+    let by_file = |i: usize| {
+        message!(EdsClusterConfig {
+            service_name: String::new(),
+            eds_config: Some(message!(ConfigSource {
+                config_source_specifier: Some(ConfigSourceSpecifier::PathConfigSource(message!(PathConfigSource {
+                    path: dir.join(format!("eds-{i}.pb")).display().to_string()
+                }))),
+                resource_api_version: 2
             })),
-            resource_api_version: 2,
-            ..ConfigSource::default()
-        }),
+        })
     };
     let clusters = resources.clusters.iter().enumerate().map(|(i, (_, cluster))| {
         let mut cluster = cluster.clone();

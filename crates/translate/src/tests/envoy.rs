@@ -11,6 +11,7 @@ use envoy_types::pb::envoy::service::discovery::v3::DiscoveryResponse;
 use prost::{Message, Name};
 use std::path::Path;
 use std::process::Command;
+use tidegate_xds::message;
 
 pub(super) fn at(host: &str, port: u16) -> HostPort {
     HostPort { host: host.to_owned(), port }
@@ -57,11 +58,10 @@ fn unpack<M: Message + Name + Default>(file: &[u8]) -> Vec<M> {
 }
 
 fn static_bootstrap(clusters: Vec<Cluster>, listeners: Vec<Listener>) -> Bootstrap {
-    Bootstrap {
-        node: Some(Node { id: "edge-de-1".to_owned(), cluster: "tidegate".to_owned(), ..Node::default() }),
-        static_resources: Some(bootstrap::StaticResources { clusters, listeners, ..Default::default() }),
-        ..Bootstrap::default()
-    }
+    message!(Bootstrap {
+        node: Some(message!(Node { id: "edge-de-1".to_owned(), cluster: "tidegate".to_owned() })),
+        static_resources: Some(message!(bootstrap::StaticResources { clusters, listeners }))
+    })
 }
 
 fn check(name: &str, config: &Bootstrap) -> Result<(), String> {
@@ -78,27 +78,24 @@ fn envoy_accepts_the_resources_as_sent() {
         return;
     }
     let sent = resources();
-    let ads = Cluster { name: "ads".to_owned(), ..Cluster::default() };
+    let ads = message!(Cluster { name: "ads".to_owned() });
     let clusters = sent.clusters.into_iter().map(|(_, cluster)| cluster).chain([ads]).collect();
     let mut config = static_bootstrap(clusters, sent.listeners.into_iter().map(|(_, listener)| listener).collect());
-    config.dynamic_resources =
-        Some(bootstrap::DynamicResources { ads_config: Some(ads_source()), ..Default::default() });
+    config.dynamic_resources = Some(message!(bootstrap::DynamicResources { ads_config: Some(ads_source()) }));
     assert_eq!(check("sent", &config), Ok(()));
 }
 
 /// A minimal ADS source that uses the cluster `ads`.
 fn ads_source() -> ApiConfigSource {
     use envoy_types::pb::envoy::config::core::v3::{GrpcService, grpc_service};
-    let grpc = grpc_service::EnvoyGrpc { cluster_name: "ads".to_owned(), ..Default::default() };
-    ApiConfigSource {
+    let grpc = message!(grpc_service::EnvoyGrpc { cluster_name: "ads".to_owned() });
+    message!(ApiConfigSource {
         api_type: api_config_source::ApiType::DeltaGrpc as i32,
         transport_api_version: 2,
-        grpc_services: vec![GrpcService {
-            target_specifier: Some(grpc_service::TargetSpecifier::EnvoyGrpc(grpc)),
-            ..GrpcService::default()
-        }],
-        ..ApiConfigSource::default()
-    }
+        grpc_services: vec![message!(GrpcService {
+            target_specifier: Some(grpc_service::TargetSpecifier::EnvoyGrpc(grpc))
+        })]
+    })
 }
 
 /// Envoy accepts the files, with assignments and routes inline, and detects an injected error.

@@ -121,7 +121,7 @@ impl Proxy {
                 let compile = || Regex::new(&format!("(?-u)^(?:{})$", pattern.regex)).unwrap();
                 self.regexes.entry(pattern.regex.clone()).or_insert_with(compile).is_match(value.as_bytes())
             }
-            other @ MatchPattern::Custom(_) => panic!("{other:?}"),
+            other => panic!("{other:?}"),
         };
         found != matcher.invert_match
     }
@@ -160,7 +160,10 @@ impl Proxy {
 
 fn has_metadata(matcher: &MetadataMatcher, metadata: &Value) -> bool {
     let segments = matcher.path.iter().filter_map(|part| part.segment.as_ref());
-    let value = segments.fold(&metadata[&matcher.filter], |value, Segment::Key(key)| &value[key]);
+    let value = segments.fold(&metadata[&matcher.filter], |value, segment| match segment {
+        Segment::Key(key) => &value[key],
+        other => panic!("{other:?}"),
+    });
     fits(matcher.value.as_ref().unwrap(), value) != matcher.invert
 }
 
@@ -170,7 +173,9 @@ fn fits(matcher: &ValueMatcher, value: &Value) -> bool {
         value_matcher::MatchPattern::BoolMatch(wanted) => value.as_bool() == Some(*wanted),
         value_matcher::MatchPattern::OrMatch(any) => any.value_matchers.iter().any(|one| fits(one, value)),
         value_matcher::MatchPattern::ListMatch(list) => {
-            let list_matcher::MatchPattern::OneOf(one) = list.match_pattern.as_ref().unwrap();
+            let list_matcher::MatchPattern::OneOf(one) = list.match_pattern.as_ref().unwrap() else {
+                panic!("{list:?}")
+            };
             value.as_array().into_iter().flatten().any(|element| fits(one, element))
         }
         value_matcher::MatchPattern::StringMatch(text) => {

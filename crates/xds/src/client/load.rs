@@ -3,6 +3,7 @@
 //! Turns running totals into deltas and sends them at the interval the server requests. If a report cannot be sent, its
 //! counts go into the next one, which states the longer period. Reports go only to the server the caller selects.
 
+use crate::message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -113,8 +114,8 @@ fn metadata_node(metadata: BTreeMap<String, String>) -> Option<Node> {
     if metadata.is_empty() {
         return None;
     }
-    let fields = metadata.into_iter().map(|(key, text)| (key, Value { kind: Some(Kind::StringValue(text)) }));
-    Some(Node { metadata: Some(Struct { fields: fields.collect() }), ..Node::default() })
+    let fields = metadata.into_iter().map(|(key, text)| (key, message!(Value { kind: Some(Kind::StringValue(text)) })));
+    Some(message!(Node { metadata: Some(message!(Struct { fields: fields.collect() })) }))
 }
 
 /// Totals as of the last report.
@@ -157,7 +158,7 @@ impl LoadReportState {
     /// The first request of a stream.
     #[must_use]
     pub fn hello(&self) -> LoadStatsRequest {
-        LoadStatsRequest { node: Some(self.node.to_node()), cluster_stats: Vec::new() }
+        message!(LoadStatsRequest { node: Some(self.node.to_node()), cluster_stats: Vec::new() })
     }
 
     /// Applies the server's settings and returns the reporting interval.
@@ -175,10 +176,10 @@ impl LoadReportState {
     /// Builds a report of the deltas over `period`. An idle locality gets one zero row, so the server learns that its
     /// open requests ended, and is then omitted.
     pub fn report(&mut self, clusters: Vec<ClusterTotals>, period: Duration) -> LoadStatsRequest {
-        let period = WireDuration {
+        let period = message!(WireDuration {
             seconds: i64::try_from(period.as_secs()).unwrap_or(i64::MAX),
             nanos: i32::try_from(period.subsec_nanos()).unwrap_or(0),
-        };
+        });
         let mut remaining = ROWS_MAX;
         let mut endpoints_left = if self.by_endpoint { ENDPOINTS_MAX } else { 0 };
         let mut rows = std::mem::take(&mut self.rows);
@@ -189,11 +190,10 @@ impl LoadReportState {
             if !is_wanted || remaining == 0 {
                 continue;
             }
-            let mut stats = ClusterStats {
+            let mut stats = message!(ClusterStats {
                 total_dropped_requests: since(cluster.dropped, dropped.get(&cluster.cluster).copied().unwrap_or(0)),
-                load_report_interval: Some(period),
-                ..ClusterStats::default()
-            };
+                load_report_interval: Some(period)
+            });
             self.dropped.insert(cluster.cluster.clone(), cluster.dropped);
             for locality in cluster.localities.into_iter().take(remaining) {
                 remaining -= 1;
@@ -208,7 +208,7 @@ impl LoadReportState {
                 cluster_stats.push(stats);
             }
         }
-        LoadStatsRequest { node: None, cluster_stats }
+        message!(LoadStatsRequest { node: None, cluster_stats })
     }
 }
 
@@ -220,22 +220,21 @@ fn locality_row(
 ) -> (Option<UpstreamLocalityStats>, ReportedTotals) {
     let (load_metric_stats, metrics) = metric_deltas(totals.metrics, &before.metrics);
     let (upstream_endpoint_stats, endpoints) = by_endpoint(totals.endpoints, before.endpoints, remaining);
-    let row = UpstreamLocalityStats {
+    let row = message!(UpstreamLocalityStats {
         total_issued_requests: since(totals.issued, before.issued),
         total_successful_requests: since(totals.successful, before.successful),
         total_error_requests: since(totals.errors, before.errors),
         total_requests_in_progress: totals.in_progress,
         load_metric_stats,
-        upstream_endpoint_stats,
-        ..UpstreamLocalityStats::default()
-    };
+        upstream_endpoint_stats
+    });
     let busy = row != UpstreamLocalityStats::default();
     let LocalityTotals { issued, successful, errors, .. } = totals;
     let reported = ReportedTotals { issued, successful, errors, metrics, busy, endpoints };
-    let locality = Locality { region: totals.region, zone: totals.zone, sub_zone: String::new() };
+    let locality = message!(Locality { region: totals.region, zone: totals.zone, sub_zone: String::new() });
     // A locality that has just become idle gets one more row, of zeros.
     let is_due = busy || before.busy;
-    let row = is_due.then_some(UpstreamLocalityStats { locality: Some(locality), ..row });
+    let row = is_due.then_some(message!(UpstreamLocalityStats { locality: Some(locality), ..row }));
     (row, reported)
 }
 
@@ -256,16 +255,15 @@ fn by_endpoint(
             continue;
         }
         let (load_metric_stats, metrics) = metric_deltas(endpoint.metrics, &previous.metrics);
-        let row = UpstreamEndpointStats {
+        let row = message!(UpstreamEndpointStats {
             total_issued_requests: since(endpoint.issued, previous.issued),
             total_successful_requests: since(endpoint.successful, previous.successful),
             total_error_requests: since(endpoint.errors, previous.errors),
-            load_metric_stats,
-            ..UpstreamEndpointStats::default()
-        };
+            load_metric_stats
+        });
         if row != UpstreamEndpointStats::default() {
             *remaining -= 1;
-            rows.push(UpstreamEndpointStats { address: Some(address(endpoint.address)), ..row });
+            rows.push(message!(UpstreamEndpointStats { address: Some(address(endpoint.address)), ..row }));
         }
         let issued = endpoint.issued;
         let successful = endpoint.successful;
@@ -278,8 +276,8 @@ fn by_endpoint(
 
 fn address(endpoint: SocketAddr) -> Address {
     let port_specifier = Some(socket_address::PortSpecifier::PortValue(u32::from(endpoint.port())));
-    let socket = SocketAddress { address: endpoint.ip().to_string(), port_specifier, ..SocketAddress::default() };
-    Address { address: Some(address::Address::SocketAddress(socket)) }
+    let socket = message!(SocketAddress { address: endpoint.ip().to_string(), port_specifier });
+    message!(Address { address: Some(address::Address::SocketAddress(socket)) })
 }
 
 /// Returns each metric's delta and the totals now reported. A sum that grew before its request count did is held until
@@ -294,11 +292,11 @@ fn metric_deltas(new: Vec<MetricTotals>, old: &[MetricTotals]) -> (Vec<EndpointL
             reported.push(MetricTotals { name: metric.name, ..previous });
             continue;
         }
-        stats.push(EndpointLoadMetricStats {
+        stats.push(message!(EndpointLoadMetricStats {
             metric_name: metric.name.to_owned(),
             num_requests_finished_with_metric: finished,
             total_metric_value: since(metric.total, previous.total) as f64,
-        });
+        }));
         reported.push(metric);
     }
     (stats, reported)
@@ -420,7 +418,7 @@ impl LoadReporter {
                     let period = now.saturating_duration_since(self.reported_at);
                     self.reported_at = now;
                     let report = self.state.report(self.source.totals(), period);
-                    permit.send(LoadStatsRequest { node: metadata_node(self.source.metadata()), ..report });
+                    permit.send(message!(LoadStatsRequest { node: metadata_node(self.source.metadata()), ..report }));
                 }
             }
         }
@@ -501,11 +499,10 @@ mod tests {
     fn server_settings_are_clamped_and_applied() {
         let mut state = LoadReportState::new(NodeIdentity::default());
         let mut respond = |seconds, nanos, clusters: &[&str]| {
-            state.on_response(LoadStatsResponse {
+            state.on_response(message!(LoadStatsResponse {
                 clusters: clusters.iter().map(|c| (*c).to_owned()).collect(),
-                load_reporting_interval: Some(WireDuration { seconds, nanos }),
-                ..LoadStatsResponse::default()
-            })
+                load_reporting_interval: Some(message!(WireDuration { seconds, nanos }))
+            }))
         };
         assert_eq!(respond(2, 0, &[]), Duration::from_secs(2));
         assert_eq!([respond(0, 0, &[]), respond(-1, 0, &[]), respond(1, -5, &[])], [INTERVAL; 3]);
@@ -534,11 +531,7 @@ mod tests {
             endpoints.map(|e| (e.total_issued_requests, e.total_error_requests)).collect()
         };
         assert_eq!(read(&state.report(totals(&[(4, 1), (2, 0)]), INTERVAL)), [], "endpoints were not requested");
-        state.on_response(LoadStatsResponse {
-            report_endpoint_granularity: true,
-            send_all_clusters: true,
-            ..LoadStatsResponse::default()
-        });
+        state.on_response(message!(LoadStatsResponse { report_endpoint_granularity: true, send_all_clusters: true }));
         assert_eq!(read(&state.report(totals(&[(4, 1), (2, 0)]), INTERVAL)), [(4, 1), (2, 0)]);
         assert_eq!(read(&state.report(totals(&[(4, 1), (3, 1)]), INTERVAL)), [(1, 1)], "idle endpoints are omitted");
         assert_eq!(read(&state.report(totals(&[(1, 1)]), INTERVAL)), [(1, 1)], "counters were reset");

@@ -1,5 +1,6 @@
 //! Client state machine, without I/O. Tracks subscriptions, accepted versions and responses awaiting an ACK or NACK.
 
+use crate::message;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -34,15 +35,18 @@ pub struct NodeIdentity {
 
 impl NodeIdentity {
     pub(super) fn to_node(&self) -> Node {
-        Node {
+        message!(Node {
             id: self.id.clone(),
             cluster: self.cluster.clone(),
-            locality: Some(Locality { region: self.region.clone(), zone: self.zone.clone(), sub_zone: String::new() }),
+            locality: Some(message!(Locality {
+                region: self.region.clone(),
+                zone: self.zone.clone(),
+                sub_zone: String::new()
+            })),
             user_agent_name: self.user_agent.clone(),
             user_agent_version_type: Some(UserAgentVersionType::UserAgentVersion(self.user_agent_version.clone())),
-            client_features: self.features.clone(),
-            ..Node::default()
-        }
+            client_features: self.features.clone()
+        })
     }
 }
 
@@ -287,8 +291,7 @@ impl AdsClientState {
         if !self.connected {
             return None;
         }
-        let error_detail =
-            rejection.map(|message| RpcStatus { code: INVALID_ARGUMENT, message, ..RpcStatus::default() });
+        let error_detail = rejection.map(|message| message!(RpcStatus { code: INVALID_ARGUMENT, message }));
         Some(self.request(token.type_url, |r| {
             r.response_nonce.clone_from(&token.nonce);
             r.error_detail = error_detail;
@@ -314,11 +317,10 @@ impl AdsClientState {
         // Only the first request of a connection identifies the node.
         let first = !self.node_sent;
         self.node_sent = true;
-        let mut request = DeltaDiscoveryRequest {
+        let mut request = message!(DeltaDiscoveryRequest {
             node: first.then(|| self.node_for_stream()),
-            type_url: type_url.as_str().to_owned(),
-            ..DeltaDiscoveryRequest::default()
-        };
+            type_url: type_url.as_str().to_owned()
+        });
         fill(&mut request);
         request
     }
@@ -337,16 +339,14 @@ mod tests {
     use super::*;
 
     fn response(nonce: &str, names: &[(&str, &str)], removed: &[&str]) -> DeltaDiscoveryResponse {
-        let resource =
-            |name: &str, version: &str| Resource { name: name.into(), version: version.into(), ..Resource::default() };
-        DeltaDiscoveryResponse {
+        let resource = |name: &str, version: &str| message!(Resource { name: name.into(), version: version.into() });
+        message!(DeltaDiscoveryResponse {
             system_version_info: "7".into(),
             resources: names.iter().map(|(name, version)| resource(name, version)).collect(),
             type_url: TypeUrl::Cds.as_str().into(),
             removed_resources: removed.iter().map(|n| (*n).to_owned()).collect(),
-            nonce: nonce.into(),
-            ..DeltaDiscoveryResponse::default()
-        }
+            nonce: nonce.into()
+        })
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! `node_metadatas`. A response over about 4 MB fails, so select fewer nodes or exclude the contents. A server accepts
 //! 64 CSDS streams.
 
+use crate::message;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -114,7 +115,7 @@ fn report(shared: &Shared, caller: &PeerInfo, request: &ClientStatusRequest) -> 
             resource_config(type_url, &status, !request.exclude_resource_contents, shared.now_ms())
         };
         let generic_xds_configs = record.resources().into_iter().map(describe).collect();
-        let client = ClientConfig { node: Some(node(&record.node)), generic_xds_configs, ..ClientConfig::default() };
+        let client = message!(ClientConfig { node: Some(node(&record.node)), generic_xds_configs });
         bytes += client.encoded_len();
         if bytes > max {
             return Err(Status::resource_exhausted(format!(
@@ -123,7 +124,7 @@ fn report(shared: &Shared, caller: &PeerInfo, request: &ClientStatusRequest) -> 
         }
         config.push(client);
     }
-    Ok(ClientStatusResponse { config })
+    Ok(message!(ClientStatusResponse { config }))
 }
 
 /// Compiles the matchers into one set. A node is selected if any of them matches its id.
@@ -153,22 +154,19 @@ fn id_pattern(matcher: &NodeMatcher) -> Result<String, Status> {
         Some(MatchPattern::Contains(text)) => Ok(format!("{flags}{}", escape(text))),
         // Envoy's API defines a regular expression as a match of the whole string, unaffected by `ignore_case`.
         Some(MatchPattern::SafeRegex(matcher)) => Ok(format!("^(?:{})$", matcher.regex)),
-        Some(MatchPattern::Custom(_)) | None => {
-            Err(Status::invalid_argument("node_id needs one of exact, prefix, suffix, contains and safe_regex"))
-        }
+        _ => Err(Status::invalid_argument("node_id needs one of exact, prefix, suffix, contains and safe_regex")),
     }
 }
 
 fn node(info: &NodeInfo) -> Node {
     let (name, version) = info.user_agent.rsplit_once('/').unwrap_or((&info.user_agent, ""));
-    Node {
+    message!(Node {
         id: info.id.clone(),
         cluster: info.cluster.clone(),
-        locality: Some(Locality { region: info.region.clone(), zone: info.zone.clone(), ..Locality::default() }),
+        locality: Some(message!(Locality { region: info.region.clone(), zone: info.zone.clone() })),
         user_agent_name: name.to_owned(),
-        user_agent_version_type: Some(UserAgentVersionType::UserAgentVersion(version.to_owned())),
-        ..Node::default()
-    }
+        user_agent_version_type: Some(UserAgentVersionType::UserAgentVersion(version.to_owned()))
+    })
 }
 
 fn resource_config(type_url: TypeUrl, status: &ResourceStatus, with_content: bool, now_ms: u64) -> GenericXdsConfig {
@@ -179,21 +177,22 @@ fn resource_config(type_url: TypeUrl, status: &ResourceStatus, with_content: boo
         Delivery::Accepted => (ConfigStatus::Synced, None),
         Delivery::Rejected(rejection) => (ConfigStatus::Error, Some(rejection)),
     };
-    let error_state = rejection.map(|rejection| UpdateFailureState {
-        details: rejection.message.clone(),
-        version_info: version_info.clone(),
-        last_update_attempt: wall_time(now_ms.saturating_sub(rejection.at_ms)),
-        failed_configuration: None,
+    let error_state = rejection.map(|rejection| {
+        message!(UpdateFailureState {
+            details: rejection.message.clone(),
+            version_info: version_info.clone(),
+            last_update_attempt: wall_time(now_ms.saturating_sub(rejection.at_ms)),
+            failed_configuration: None,
+        })
     });
-    GenericXdsConfig {
+    message!(GenericXdsConfig {
         type_url: type_url.as_str().to_owned(),
         name: status.name.to_string(),
         version_info,
         xds_config: if with_content { status.resource.as_ref().and_then(|resource| resource.to_any()) } else { None },
         config_status: config_status.into(),
-        error_state,
-        ..GenericXdsConfig::default()
-    }
+        error_state
+    })
 }
 
 /// The wall time `age_ms` ago. The engine's own clock is monotonic and means nothing to a caller.
@@ -202,5 +201,5 @@ fn wall_time(age_ms: u64) -> Option<Timestamp> {
     let at = now.checked_sub(Duration::from_millis(age_ms))?;
     let seconds = i64::try_from(at.as_secs()).ok()?;
     let nanos = i32::try_from(at.subsec_nanos()).ok()?;
-    Some(Timestamp { seconds, nanos })
+    Some(message!(Timestamp { seconds, nanos }))
 }

@@ -3,6 +3,7 @@
 //! Requests all clusters, enforces limits and sums each locality's priorities. Envoy omits a locality from a report if
 //! it had no counts in the period, or is no longer in the cluster's assignment.
 
+use crate::message;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -351,12 +352,11 @@ impl LoadReportingService for LoadReports {
         let (out, responses) = mpsc::channel(2);
         let nanos = i32::try_from(config.interval.subsec_nanos()).unwrap_or(0);
         let seconds = i64::try_from(config.interval.as_secs()).unwrap_or(i64::MAX);
-        let settings = LoadStatsResponse {
+        let settings = message!(LoadStatsResponse {
             send_all_clusters: true,
             report_endpoint_granularity: true,
-            load_reporting_interval: Some(WireDuration { seconds, nanos }),
-            ..LoadStatsResponse::default()
-        };
+            load_reporting_interval: Some(message!(WireDuration { seconds, nanos }))
+        });
         let _ = out.try_send(Ok(settings));
         let reader = tokio::spawn(listen(reporter, reports, out)).abort_handle();
         Ok(Response::new(LoadResponseStream { responses: ReceiverStream::new(responses), reader }))
@@ -410,8 +410,8 @@ mod tests {
     #[test]
     fn shed_requests_count_once_whether_or_not_the_total_has_them() {
         for total_dropped_requests in [0, 7] {
-            let dropped_requests = vec![DroppedRequests { category: "shed".to_owned(), dropped_count: 7 }];
-            let stats = ClusterStats { total_dropped_requests, dropped_requests, ..ClusterStats::default() };
+            let dropped_requests = vec![message!(DroppedRequests { category: "shed".to_owned(), dropped_count: 7 })];
+            let stats = message!(ClusterStats { total_dropped_requests, dropped_requests });
             assert_eq!(read(vec![stats], &LoadLimits::default()).unwrap()[0].dropped, 7);
         }
     }

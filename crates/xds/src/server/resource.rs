@@ -171,12 +171,13 @@ fn encode_entry(type_url: TypeUrl, name: &str, version: &str, value: &[u8]) -> (
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::message;
     use envoy_types::pb::envoy::config::cluster::v3::Cluster;
     use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryResponse;
 
     #[test]
     fn entry_round_trips() {
-        let cluster = Cluster { name: "payroll".into(), ..Default::default() };
+        let cluster = message!(Cluster { name: "payroll".into() });
         let resource = Resource::from_message("payroll", &cluster).unwrap();
         let response = DeltaDiscoveryResponse::decode(resource.encoded().clone()).unwrap();
         let entry = &response.resources[0];

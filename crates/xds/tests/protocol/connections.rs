@@ -3,6 +3,7 @@
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
 use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DiscoveryRequest};
 use tidegate_xds::TypeUrl::Cds;
+use tidegate_xds::message;
 use tidegate_xds::server::Limits;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -19,12 +20,12 @@ type Client = AggregatedDiscoveryServiceClient<Channel>;
 async fn subscribe_and_hold(mut client: Client, n: usize, received: oneshot::Sender<usize>) {
     let node = node(&format!("n{n}"));
     if n.is_multiple_of(2) {
-        let requests = once(DeltaDiscoveryRequest { node, ..request(Cds) }).chain(pending());
+        let requests = once(message!(DeltaDiscoveryRequest { node, ..request(Cds) })).chain(pending());
         let mut responses = client.delta_aggregated_resources(requests).await.unwrap().into_inner();
         received.send(responses.message().await.unwrap().unwrap().resources.len()).unwrap();
         std::future::pending::<()>().await;
     } else {
-        let requests = once(DiscoveryRequest { node, ..listing(Cds, &[]) }).chain(pending());
+        let requests = once(message!(DiscoveryRequest { node, ..listing(Cds, &[]) })).chain(pending());
         let mut responses = client.stream_aggregated_resources(requests).await.unwrap().into_inner();
         received.send(responses.message().await.unwrap().unwrap().resources.len()).unwrap();
         std::future::pending::<()>().await;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::time::SystemTime;
+use tidegate_xds::message;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryRequest;
@@ -39,8 +40,8 @@ fn statuses(response: &ClientStatusResponse) -> Vec<(&str, ConfigStatus)> {
 async fn subscribers(server: &Server, nodes: &[(&str, &str)]) -> Vec<SotwStream> {
     let mut streams = Vec::new();
     for &(id, cluster) in nodes {
-        let node = Some(Node { id: id.into(), cluster: cluster.into(), ..Node::default() });
-        let mut stream = SotwStream::open(server, DiscoveryRequest { node, ..listing(Cds, &[]) }).await;
+        let node = Some(message!(Node { id: id.into(), cluster: cluster.into() }));
+        let mut stream = SotwStream::open(server, message!(DiscoveryRequest { node, ..listing(Cds, &[]) })).await;
         stream.raw.next().await;
         streams.push(stream);
     }
@@ -69,7 +70,7 @@ async fn row_42_each_resource_has_its_version_status_and_nack() {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
     assert!(now.abs_diff(failure.last_update_attempt.unwrap().seconds.unsigned_abs()) < 60);
 
-    let request = ClientStatusRequest { exclude_resource_contents: true, ..ClientStatusRequest::default() };
+    let request = message!(ClientStatusRequest { exclude_resource_contents: true });
     let brief = fetch(&server, request).await.unwrap();
     assert_eq!(statuses(&brief), statuses(&response));
     assert!(brief.config[0].generic_xds_configs.iter().all(|config| config.xds_config.is_none()));
@@ -106,11 +107,11 @@ async fn node_matchers_select_by_id_or_are_refused() {
     let server = server(&[]).await;
     let _streams = subscribers(&server, &[("de-1", ""), ("de-12", ""), ("us.1", "")]).await;
     let by = |pattern, ignore_case| {
-        let node_id = Some(StringMatcher { match_pattern: Some(pattern), ignore_case });
-        NodeMatcher { node_id, ..NodeMatcher::default() }
+        let node_id = Some(message!(StringMatcher { match_pattern: Some(pattern), ignore_case }));
+        message!(NodeMatcher { node_id })
     };
-    let regex = |text: &str| SafeRegex(RegexMatcher { regex: text.into(), ..RegexMatcher::default() });
-    let select = |node_matchers| fetch(&server, ClientStatusRequest { node_matchers, ..Default::default() });
+    let regex = |text: &str| SafeRegex(message!(RegexMatcher { regex: text.into() }));
+    let select = |node_matchers| fetch(&server, message!(ClientStatusRequest { node_matchers }));
     for (matchers, expected) in [
         (vec![NodeMatcher::default()], &["de-1", "de-12", "us.1"][..]),
         (vec![by(Exact("de-1".into()), false)], &["de-1"]),
@@ -126,8 +127,8 @@ async fn node_matchers_select_by_id_or_are_refused() {
         (by(regex("("), false), Code::InvalidArgument),
         (by(regex(&"a".repeat(1_025)), false), Code::InvalidArgument),
         (by(regex("(a{1000}){1000}"), false), Code::InvalidArgument),
-        (NodeMatcher { node_id: Some(StringMatcher::default()), ..NodeMatcher::default() }, Code::InvalidArgument),
-        (NodeMatcher { node_metadatas: vec![StructMatcher::default()], ..NodeMatcher::default() }, Code::Unimplemented),
+        (message!(NodeMatcher { node_id: Some(StringMatcher::default()) }), Code::InvalidArgument),
+        (message!(NodeMatcher { node_metadatas: vec![StructMatcher::default()] }), Code::Unimplemented),
     ] {
         assert_eq!(select(vec![matcher]).await.unwrap_err().code(), code);
     }
@@ -161,8 +162,8 @@ async fn row_45_caller_sees_only_the_nodes_that_it_could_subscribe_as() {
         request
     }
     // The node in the request is the caller's own claim, and grants nothing.
-    let claim = Some(Node { id: "us-1".into(), cluster: "us".into(), ..Node::default() });
-    let request = ClientStatusRequest { node: claim, ..ClientStatusRequest::default() };
+    let claim = Some(message!(Node { id: "us-1".into(), cluster: "us".into() }));
+    let request = message!(ClientStatusRequest { node: claim });
     let once = || tokio_stream::once(request.clone());
     let fetched = client.fetch_client_status(from("de", request.clone())).await.unwrap().into_inner();
     assert_eq!(ids(&fetched), ["de-1", "de-2"]);
@@ -179,7 +180,7 @@ async fn large_status_and_too_many_streams_are_refused() {
     let server = server_with(limits, &[(Cds, "a", &"x".repeat(600))]).await;
     let _streams = subscribers(&server, &[("one", ""), ("two", "")]).await;
     assert_eq!(fetch(&server, ClientStatusRequest::default()).await.unwrap_err().code(), Code::ResourceExhausted);
-    let brief = ClientStatusRequest { exclude_resource_contents: true, ..ClientStatusRequest::default() };
+    let brief = message!(ClientStatusRequest { exclude_resource_contents: true });
     assert_eq!(ids(&fetch(&server, brief).await.unwrap()), ["one", "two"]);
 
     let (mut client, mut open) = (connect(&server).await, Vec::new());

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
+use tidegate_xds::message;
 
 use envoy_types::pb::envoy::config::cluster::v3::{Cluster, cluster};
 use envoy_types::pb::envoy::config::core::v3::{
@@ -41,80 +42,71 @@ fn envoy_installed() -> bool {
 }
 
 fn any<M: Message + Name>(message: &M) -> Any {
-    Any { type_url: M::type_url(), value: message.encode_to_vec() }
+    message!(Any { type_url: M::type_url(), value: message.encode_to_vec() })
 }
 
 fn loopback(port: u16) -> Option<Address> {
     let port_specifier = Some(socket_address::PortSpecifier::PortValue(port.into()));
-    let socket = SocketAddress { address: "127.0.0.1".into(), port_specifier, ..Default::default() };
-    Some(Address { address: Some(address::Address::SocketAddress(socket)) })
+    let socket = message!(SocketAddress { address: "127.0.0.1".into(), port_specifier });
+    Some(message!(Address { address: Some(address::Address::SocketAddress(socket)) }))
 }
 
 /// Has no fetch timeout, so that only a response can end warming.
 fn ads() -> Option<ConfigSource> {
-    let config_source_specifier = Some(config_source::ConfigSourceSpecifier::Ads(AggregatedConfigSource {}));
-    Some(ConfigSource {
-        config_source_specifier,
-        initial_fetch_timeout: Some(Default::default()),
-        ..Default::default()
-    })
+    let config_source_specifier = Some(config_source::ConfigSourceSpecifier::Ads(message!(AggregatedConfigSource {})));
+    Some(message!(ConfigSource { config_source_specifier, initial_fetch_timeout: Some(Default::default()) }))
 }
 
 fn eds_cluster(name: &str, connect_timeout_s: i64) -> Cluster {
     let by_locality = cluster::common_lb_config::LocalityConfigSpecifier::LocalityWeightedLbConfig(Default::default());
-    Cluster {
+    message!(Cluster {
         name: name.into(),
-        connect_timeout: Some(WireDuration { seconds: connect_timeout_s, nanos: 0 }),
+        connect_timeout: Some(message!(WireDuration { seconds: connect_timeout_s, nanos: 0 })),
         cluster_discovery_type: Some(cluster::ClusterDiscoveryType::Type(cluster::DiscoveryType::Eds.into())),
-        eds_cluster_config: Some(cluster::EdsClusterConfig { eds_config: ads(), ..Default::default() }),
-        common_lb_config: Some(cluster::CommonLbConfig {
+        eds_cluster_config: Some(message!(cluster::EdsClusterConfig { eds_config: ads() })),
+        common_lb_config: Some(message!(cluster::CommonLbConfig {
             locality_config_specifier: Some(by_locality),
-            update_merge_window: Some(Default::default()),
-            ..Default::default()
-        }),
-        ..Default::default()
-    }
+            update_merge_window: Some(Default::default())
+        }))
+    })
 }
 
 /// One locality for each backend. Only that of `weighted` has a weight, and so gets traffic.
 fn assignment(name: &str, backends: [u16; 2], weighted: u16) -> ClusterLoadAssignment {
     let locality = |port: u16| {
-        let endpoint =
-            lb_endpoint::HostIdentifier::Endpoint(Endpoint { address: loopback(port), ..Default::default() });
-        LocalityLbEndpoints {
-            locality: Some(Locality { region: port.to_string(), ..Default::default() }),
-            lb_endpoints: vec![LbEndpoint { host_identifier: Some(endpoint), ..Default::default() }],
-            load_balancing_weight: (port == weighted).then_some(UInt32Value { value: 1 }),
-            ..Default::default()
-        }
+        let endpoint = lb_endpoint::HostIdentifier::Endpoint(message!(Endpoint { address: loopback(port) }));
+        message!(LocalityLbEndpoints {
+            locality: Some(message!(Locality { region: port.to_string() })),
+            lb_endpoints: vec![message!(LbEndpoint { host_identifier: Some(endpoint) })],
+            load_balancing_weight: (port == weighted).then_some(message!(UInt32Value { value: 1 }))
+        })
     };
-    ClusterLoadAssignment { cluster_name: name.into(), endpoints: backends.map(locality).into(), ..Default::default() }
+    message!(ClusterLoadAssignment { cluster_name: name.into(), endpoints: backends.map(locality).into() })
 }
 
 fn listener() -> Listener {
     let router = Some(http_filter::ConfigType::TypedConfig(any(&Router::default())));
-    let rds = Rds { config_source: ads(), route_config_name: "routes".into() };
-    let manager = HttpConnectionManager {
+    let rds = message!(Rds { config_source: ads(), route_config_name: "routes".into() });
+    let manager = message!(HttpConnectionManager {
         stat_prefix: "public".into(),
-        http_filters: vec![HttpFilter { name: "router".into(), config_type: router, ..Default::default() }],
-        route_specifier: Some(http_connection_manager::RouteSpecifier::Rds(rds)),
-        ..Default::default()
-    };
-    let filter = Filter { name: "http".into(), config_type: Some(filter::ConfigType::TypedConfig(any(&manager))) };
-    let filter_chains = vec![FilterChain { filters: vec![filter], ..Default::default() }];
-    Listener { name: "public".into(), address: loopback(0), filter_chains, ..Default::default() }
+        http_filters: vec![message!(HttpFilter { name: "router".into(), config_type: router })],
+        route_specifier: Some(http_connection_manager::RouteSpecifier::Rds(rds))
+    });
+    let filter =
+        message!(Filter { name: "http".into(), config_type: Some(filter::ConfigType::TypedConfig(any(&manager))) });
+    let filter_chains = vec![message!(FilterChain { filters: vec![filter] })];
+    message!(Listener { name: "public".into(), address: loopback(0), filter_chains })
 }
 
 fn routes(cluster: &str) -> RouteConfiguration {
     let cluster_specifier = Some(route_action::ClusterSpecifier::Cluster(cluster.into()));
     let path_specifier = Some(route_match::PathSpecifier::Prefix("/".into()));
-    let route = Route {
-        r#match: Some(RouteMatch { path_specifier, ..Default::default() }),
-        action: Some(route::Action::Route(RouteAction { cluster_specifier, ..Default::default() })),
-        ..Default::default()
-    };
-    let host = VirtualHost { name: "all".into(), domains: vec!["*".into()], routes: vec![route], ..Default::default() };
-    RouteConfiguration { name: "routes".into(), virtual_hosts: vec![host], ..Default::default() }
+    let route = message!(Route {
+        r#match: Some(message!(RouteMatch { path_specifier })),
+        action: Some(route::Action::Route(message!(RouteAction { cluster_specifier })))
+    });
+    let host = message!(VirtualHost { name: "all".into(), domains: vec!["*".into()], routes: vec![route] });
+    message!(RouteConfiguration { name: "routes".into(), virtual_hosts: vec![host] })
 }
 
 /// Starts an HTTP server that answers every request with `name`, and returns its port.

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_xds::message;
 
 use envoy_types::pb::envoy::config::core::v3::{Address, Locality, SocketAddress, address, socket_address};
 use envoy_types::pb::envoy::config::endpoint::v3::{
@@ -79,29 +80,27 @@ async fn open(address: SocketAddr, first: LoadStatsRequest) -> Opened {
 }
 
 fn hello() -> LoadStatsRequest {
-    LoadStatsRequest { node: node("edge-1"), cluster_stats: Vec::new() }
+    message!(LoadStatsRequest { node: node("edge-1"), cluster_stats: Vec::new() })
 }
 
 fn row(region: &str, priority: u32, issued: u64, open: u64) -> UpstreamLocalityStats {
-    UpstreamLocalityStats {
-        locality: Some(Locality { region: region.into(), ..Locality::default() }),
+    message!(UpstreamLocalityStats {
+        locality: Some(message!(Locality { region: region.into() })),
         priority,
         total_issued_requests: issued,
-        total_requests_in_progress: open,
-        ..UpstreamLocalityStats::default()
-    }
+        total_requests_in_progress: open
+    })
 }
 
 fn report(rows: Vec<UpstreamLocalityStats>) -> LoadStatsRequest {
-    let interval = envoy_types::pb::google::protobuf::Duration { seconds: 1, nanos: 500_000_000 };
-    let cluster = ClusterStats {
+    let interval = message!(envoy_types::pb::google::protobuf::Duration { seconds: 1, nanos: 500_000_000 });
+    let cluster = message!(ClusterStats {
         cluster_name: "pay/eu".into(),
         upstream_locality_stats: rows,
         total_dropped_requests: 3,
-        load_report_interval: Some(interval),
-        ..ClusterStats::default()
-    };
-    LoadStatsRequest { node: None, cluster_stats: vec![cluster] }
+        load_report_interval: Some(interval)
+    });
+    message!(LoadStatsRequest { node: None, cluster_stats: vec![cluster] })
 }
 
 async fn next_event(from: &mut Events) -> LoadEvent {
@@ -148,12 +147,15 @@ async fn metrics_are_summed_by_name_and_bounded() {
     let (address, mut events) = serve(|_| ()).await;
     let (out, _responses) = open(address, hello()).await;
     assert_eq!(next_event(&mut events).await, LoadEvent::Opened("edge-1".into()));
-    let stat = |name: &str, finished, total| EndpointLoadMetricStats {
-        metric_name: name.into(),
-        num_requests_finished_with_metric: finished,
-        total_metric_value: total,
+    let stat = |name: &str, finished, total| {
+        message!(EndpointLoadMetricStats {
+            metric_name: name.into(),
+            num_requests_finished_with_metric: finished,
+            total_metric_value: total,
+        })
     };
-    let with = |priority, stats| UpstreamLocalityStats { load_metric_stats: stats, ..row("a", priority, 0, 0) };
+    let with =
+        |priority, stats| message!(UpstreamLocalityStats { load_metric_stats: stats, ..row("a", priority, 0, 0) });
     let long = "x".repeat(4_000);
     let many = (0..METRICS_MAX).map(|i| stat(&i.to_string(), 1, 0.5)).collect();
     let first = vec![stat("ms", 2, 30.5), stat(&long, 1, 1.0)];
@@ -177,16 +179,13 @@ async fn endpoints_are_reported_by_address_and_bounded() {
     assert_eq!(next_event(&mut events).await, LoadEvent::Opened("edge-1".into()));
     let at = |host: &str, port: u32| {
         let port_specifier = Some(socket_address::PortSpecifier::PortValue(port));
-        let socket = SocketAddress { address: host.into(), port_specifier, ..SocketAddress::default() };
-        Some(Address { address: Some(address::Address::SocketAddress(socket)) })
+        let socket = message!(SocketAddress { address: host.into(), port_specifier });
+        Some(message!(Address { address: Some(address::Address::SocketAddress(socket)) }))
     };
-    let stat = |address, issued, errors| UpstreamEndpointStats {
-        address,
-        total_issued_requests: issued,
-        total_error_requests: errors,
-        ..UpstreamEndpointStats::default()
+    let stat = |address, issued, errors| {
+        message!(UpstreamEndpointStats { address, total_issued_requests: issued, total_error_requests: errors })
     };
-    let with = |region, rows| UpstreamLocalityStats { upstream_endpoint_stats: rows, ..row(region, 0, 9, 0) };
+    let with = |region, rows| message!(UpstreamLocalityStats { upstream_endpoint_stats: rows, ..row(region, 0, 9, 0) });
     // Idle endpoints, host names, invalid ports and missing addresses are skipped and do not count towards the limit.
     let first = vec![stat(at("10.0.0.1", 80), 5, 1), stat(at("10.0.0.2", 80), 0, 0), stat(at("a.example", 80), 1, 0)];
     let second = vec![stat(at("::1", 80), 2, 2), stat(at("10.0.0.3", 70_000), 1, 0), stat(None, 1, 0)];
@@ -272,7 +271,7 @@ async fn limits_end_the_stream_that_breaks_them() {
     let many = report(vec![row("a", 0, 1, 1), row("b", 0, 1, 1), row("c", 0, 1, 1)]);
     let mut long = report(vec![row(&"x".repeat(900), 0, 1, 1)]);
     long.cluster_stats = vec![long.cluster_stats[0].clone(); 9];
-    let other = LoadStatsRequest { node: node("edge-2"), cluster_stats: vec![] };
+    let other = message!(LoadStatsRequest { node: node("edge-2"), cluster_stats: vec![] });
     let cases = [
         (vec![many], Code::InvalidArgument),
         (vec![long], Code::OutOfRange),

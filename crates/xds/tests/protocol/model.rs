@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tidegate_xds::message;
 
 use envoy_types::pb::envoy::service::discovery::v3::{DeltaDiscoveryRequest, DeltaDiscoveryResponse};
 use envoy_types::pb::google::rpc::Status as RpcStatus;
@@ -114,7 +115,7 @@ impl Run {
             Step::Nack(type_url) => self.answer(type_url, true),
             Step::Stale(type_url) => {
                 if self.client.get(&type_url).is_some_and(|c| c.started) {
-                    self.send(&DeltaDiscoveryRequest { response_nonce: "bogus".into(), ..request(type_url) });
+                    self.send(&message!(DeltaDiscoveryRequest { response_nonce: "bogus".into(), ..request(type_url) }));
                 }
             }
             Step::Reconnect => self.reconnect(),
@@ -159,7 +160,7 @@ impl Run {
     fn answer(&mut self, type_url: TypeUrl, refuse: bool) {
         let Some(client) = self.client.get_mut(&type_url) else { return };
         let Some(response) = client.outstanding.take() else { return };
-        let error_detail = refuse.then(|| RpcStatus { message: "no".into(), ..RpcStatus::default() });
+        let error_detail = refuse.then(|| message!(RpcStatus { message: "no".into() }));
         if !refuse {
             for resource in &response.resources {
                 if client.wants(&resource.name) {
@@ -170,7 +171,11 @@ impl Run {
                 client.holds.remove(name);
             }
         }
-        self.send(&DeltaDiscoveryRequest { response_nonce: response.nonce, error_detail, ..request(type_url) });
+        self.send(&message!(DeltaDiscoveryRequest {
+            response_nonce: response.nonce,
+            error_detail,
+            ..request(type_url)
+        }));
     }
 
     fn reconnect(&mut self) {
@@ -188,11 +193,11 @@ impl Run {
             let star = client.wildcard.then(|| "*".to_owned());
             let resource_names_subscribe = star.into_iter().chain(client.names.iter().cloned()).collect();
             let initial_resource_versions = client.holds.clone().into_iter().collect();
-            self.send(&DeltaDiscoveryRequest {
+            self.send(&message!(DeltaDiscoveryRequest {
                 resource_names_subscribe,
                 initial_resource_versions,
                 ..request(type_url)
-            });
+            }));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tidegate_xds::message;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::envoy::service::discovery::v3::DeltaDiscoveryRequest;
@@ -26,7 +27,7 @@ async fn open_on_ab(first: DeltaDiscoveryRequest) -> (Server, RawStream) {
 /// Subscribes to the assignments `{prefix}0`, `{prefix}1` and so on.
 fn subscribe_to_many(prefix: &str, count: usize) -> DeltaDiscoveryRequest {
     let resource_names_subscribe = (0..count).map(|i| format!("{prefix}{i}")).collect();
-    DeltaDiscoveryRequest { resource_names_subscribe, ..request(Eds) }
+    message!(DeltaDiscoveryRequest { resource_names_subscribe, ..request(Eds) })
 }
 
 #[tokio::test]
@@ -119,7 +120,11 @@ async fn row_10_and_20_unsubscribe_stops_pushes_without_becoming_a_wildcard() {
 async fn row_11_star_then_a_leaves_the_wildcard() {
     let (server, mut raw) = open_on_ab(subscribe(Cds, &["*"])).await;
     raw.accept(Cds).await;
-    raw.send(DeltaDiscoveryRequest { resource_names_unsubscribe: vec!["*".into()], ..subscribe(Cds, &["a"]) }).await;
+    raw.send(message!(DeltaDiscoveryRequest {
+        resource_names_unsubscribe: vec!["*".into()],
+        ..subscribe(Cds, &["a"])
+    }))
+    .await;
     server.engine.publish(snapshot(&[(Cds, "a", "new"), (Cds, "b", "new")]), 2).unwrap();
     let mut seen = Vec::new();
     loop {
@@ -136,7 +141,7 @@ async fn row_11_star_then_a_leaves_the_wildcard() {
 #[tokio::test]
 async fn row_12_unknown_type_does_not_kill_the_stream() {
     let type_url = "type.googleapis.com/no.such.Type".into();
-    let (_server, mut raw) = open_on_ab(DeltaDiscoveryRequest { type_url, ..subscribe(Eds, &["x"]) }).await;
+    let (_server, mut raw) = open_on_ab(message!(DeltaDiscoveryRequest { type_url, ..subscribe(Eds, &["x"]) })).await;
     raw.assert_quiet().await;
     raw.send(subscribe(Eds, &["a"])).await;
     assert_eq!(names(&raw.next_of(Eds).await), ["a"]);
@@ -147,7 +152,7 @@ async fn row_14_first_request_without_node_is_refused() {
     let server = server(&AB).await;
     for node in [None, Some(Node::default())] {
         let mut raw = RawStream::open_bare(&server).await.unwrap();
-        raw.send(DeltaDiscoveryRequest { node, ..request(Cds) }).await;
+        raw.send(message!(DeltaDiscoveryRequest { node, ..request(Cds) })).await;
         assert_eq!(raw.end().await.code(), Code::InvalidArgument);
     }
 }
@@ -158,7 +163,7 @@ async fn row_15_node_is_sent_once_and_cannot_change() {
     raw.accept(Cds).await;
     raw.send(subscribe(Eds, &["a"])).await;
     assert_eq!(names(&raw.next_of(Eds).await), ["a"]);
-    raw.send(DeltaDiscoveryRequest { node: node("other"), ..subscribe(Eds, &["b"]) }).await;
+    raw.send(message!(DeltaDiscoveryRequest { node: node("other"), ..subscribe(Eds, &["b"]) })).await;
     assert_eq!(raw.end().await.code(), Code::InvalidArgument);
 }
 
@@ -191,7 +196,7 @@ async fn row_22_initial_version_of_a_gone_resource_is_removed() {
 async fn row_23_subscription_with_a_stale_nonce_is_honoured() {
     let (_server, mut raw) = open_on_ab(subscribe(Eds, &["a"])).await;
     raw.accept(Eds).await;
-    raw.send(DeltaDiscoveryRequest { response_nonce: "bogus".into(), ..subscribe(Eds, &["b"]) }).await;
+    raw.send(message!(DeltaDiscoveryRequest { response_nonce: "bogus".into(), ..subscribe(Eds, &["b"]) })).await;
     assert_eq!(names(&raw.next_of(Eds).await), ["b"]);
 }
 
@@ -517,8 +522,8 @@ async fn row_45_admission_decides_before_anything_is_sent() {
     server.engine.publish(builder.build(), 1).unwrap();
     let open = async |cluster: &str| {
         let mut raw = RawStream::open_bare(&server).await.unwrap();
-        let node = Some(Node { id: "n".into(), cluster: cluster.into(), ..Node::default() });
-        raw.send(DeltaDiscoveryRequest { node, ..request(Cds) }).await;
+        let node = Some(message!(Node { id: "n".into(), cluster: cluster.into() }));
+        raw.send(message!(DeltaDiscoveryRequest { node, ..request(Cds) })).await;
         raw
     };
     assert_eq!(names(&open("de").await.next().await), ["only-de"]);
@@ -575,7 +580,7 @@ async fn row_50_hostile_input_is_refused() {
     let long = "x".repeat(2000);
     let mut cases = vec![subscribe(Eds, &[""]), subscribe(Eds, &[&long]), with_versions(request(Cds), &[(&long, "1")])];
     cases.extend([51, 101, 100_000].map(|count| subscribe_to_many("n", count)));
-    cases.push(DeltaDiscoveryRequest { type_url: String::new(), ..request(Eds) });
+    cases.push(message!(DeltaDiscoveryRequest { type_url: String::new(), ..request(Eds) }));
     for case in cases {
         let mut raw = RawStream::open(&server, "n", case).await;
         let status = raw.end().await;
@@ -634,7 +639,7 @@ async fn row_37_stalled_client_does_not_pin_old_publications() {
         server.engine.publish(snapshot(&[(Eds, "a", &content)]), tag).unwrap();
         published.push(Arc::downgrade(&server.engine.published().unwrap()));
         assert_eq!(reader.accept(Eds).await.system_version_info, tag.to_string());
-        stuck.send(DeltaDiscoveryRequest { response_nonce: (tag - 1).to_string(), ..request(Eds) }).await;
+        stuck.send(message!(DeltaDiscoveryRequest { response_nonce: (tag - 1).to_string(), ..request(Eds) })).await;
     }
     let alive = || published.iter().filter(|p| p.upgrade().is_some()).count();
     until("old publications are freed", || alive() <= 3).await;

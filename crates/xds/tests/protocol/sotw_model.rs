@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use tidegate_xds::message;
 
 use envoy_types::pb::envoy::service::discovery::v3::{DiscoveryRequest, DiscoveryResponse};
 use envoy_types::pb::google::rpc::Status as RpcStatus;
@@ -134,8 +135,10 @@ impl Run {
             client.request.version_info = response.version_info;
         }
         client.request.response_nonce = response.nonce;
-        let error_detail = error.map(|message| RpcStatus { message: message.into(), ..RpcStatus::default() });
-        self.state.on_request(&Request::Sotw(DiscoveryRequest { error_detail, ..client.request.clone() }), 0).unwrap();
+        let error_detail = error.map(|message| message!(RpcStatus { message: message.into() }));
+        self.state
+            .on_request(&Request::Sotw(message!(DiscoveryRequest { error_detail, ..client.request.clone() })), 0)
+            .unwrap();
     }
 
     fn receive(&mut self, response: DiscoveryResponse) {

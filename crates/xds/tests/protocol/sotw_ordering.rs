@@ -3,6 +3,7 @@
 
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryRequest;
 use tidegate_xds::TypeUrl::{Cds, Eds, Lds, Rds};
+use tidegate_xds::message;
 use tidegate_xds::server::{Resource, Snapshot, Variant};
 
 use crate::sotw_support::*;
@@ -73,7 +74,7 @@ async fn row_31_users_of_a_rejected_cluster_keep_their_old_version() {
 #[tokio::test]
 async fn resumed_client_gets_no_listeners_while_one_is_held_back() {
     let server = server_of(BASE).await;
-    let resumed = |type_url| DiscoveryRequest { version_info: "earlier".into(), ..listing(type_url, &[]) };
+    let resumed = |type_url| message!(DiscoveryRequest { version_info: "earlier".into(), ..listing(type_url, &[]) });
     let mut stream = SotwStream::open(&server, resumed(Cds)).await;
     stream.raw.send(resumed(Lds)).await;
     let clusters = stream.expect(Cds, &["X1"]).await;

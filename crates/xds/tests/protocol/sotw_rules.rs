@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_xds::message;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryRequest;
@@ -83,7 +84,7 @@ async fn nack_ends_when_the_rejected_route_is_removed() {
 async fn row_06_request_with_a_stale_nonce_gets_no_response() {
     let (server, mut stream) = open_on_ab(listing(Eds, &["a"])).await;
     let old = stream.accept(Eds, &["a1"]).await;
-    let stale = DiscoveryRequest { response_nonce: old.nonce, ..listing(Eds, &["a", "b"]) };
+    let stale = message!(DiscoveryRequest { response_nonce: old.nonce, ..listing(Eds, &["a", "b"]) });
     publish(&server, [&[], &["a2", "b1"], &[], &[]]);
     let new = stream.expect(Eds, &["a2"]).await;
     stream.raw.send(stale.clone()).await;
@@ -130,10 +131,10 @@ async fn row_08_39_and_41_version_is_the_same_on_another_server_and_hides_no_res
     publish(&two, AB);
     // Some clients also repeat the nonce of their previous stream.
     let (version_info, response_nonce) = (first.version_info.clone(), "77".to_owned());
-    let resumed = DiscoveryRequest { version_info, response_nonce, ..listing(Eds, &["a"]) };
+    let resumed = message!(DiscoveryRequest { version_info, response_nonce, ..listing(Eds, &["a"]) });
     let again = SotwStream::open(&two, resumed.clone()).await.expect(Eds, &["a1"]).await;
     assert_eq!(again.version_info, first.version_info);
-    let other_name = DiscoveryRequest { resource_names: vec!["b".into()], ..resumed };
+    let other_name = message!(DiscoveryRequest { resource_names: vec!["b".into()], ..resumed });
     SotwStream::open(&two, other_name).await.expect(Eds, &["b1"]).await;
 }
 
@@ -143,8 +144,8 @@ async fn row_41_resumed_client_gets_nothing_until_freshness_is_confirmed() {
     server.engine.confirm_freshness(FreshnessBound::default());
     let mut empty = SotwStream::open(&server, listing(Cds, &[])).await;
     let version_info = empty.accept(Cds, AB[0]).await.version_info;
-    let mut same = SotwStream::open(&server, DiscoveryRequest { version_info, ..listing(Cds, &[]) }).await;
-    let newer = DiscoveryRequest { version_info: "newer".into(), ..listing(Cds, &[]) };
+    let mut same = SotwStream::open(&server, message!(DiscoveryRequest { version_info, ..listing(Cds, &[]) })).await;
+    let newer = message!(DiscoveryRequest { version_info: "newer".into(), ..listing(Cds, &[]) });
     let refused = SotwStream::open(&server, newer).await.raw.responses.message().await.unwrap_err();
     assert!(refused.message().contains("may be older"), "{refused}");
     same.raw.assert_quiet().await;
@@ -185,11 +186,12 @@ async fn row_11_and_24_wildcard_is_kept_beside_names_and_ends_when_it_is_not_lis
 
 #[tokio::test]
 async fn row_12_14_and_15_unknown_type_is_ignored_and_the_node_is_required_and_fixed() {
-    let unknown = DiscoveryRequest { type_url: "type.googleapis.com/no.such.Type".into(), ..listing(Eds, &["a"]) };
+    let unknown =
+        message!(DiscoveryRequest { type_url: "type.googleapis.com/no.such.Type".into(), ..listing(Eds, &["a"]) });
     let (server, mut stream) = open_on_ab(unknown).await;
     stream.list(Eds, &["a"]).await;
     stream.expect(Eds, &["a1"]).await;
-    stream.raw.send(DiscoveryRequest { node: node("other"), ..listing(Cds, &[]) }).await;
+    stream.raw.send(message!(DiscoveryRequest { node: node("other"), ..listing(Cds, &[]) })).await;
     assert_eq!(stream.raw.end().await.code(), Code::InvalidArgument);
     let mut anonymous = SotwStream::open_bare(&server).await.unwrap();
     anonymous.list(Cds, &[]).await;
@@ -206,7 +208,7 @@ async fn row_18_22_26_and_27_cluster_is_deleted_by_absence_and_an_assignment_sil
     stream.accept(Cds, &["a1"]).await;
     stream.raw.assert_quiet().await;
     until("the removal is synced", || server.engine.acked_by_all(2).acked == 1).await;
-    let resumed = DiscoveryRequest { version_info: both.version_info.clone(), ..listing(Cds, &[]) };
+    let resumed = message!(DiscoveryRequest { version_info: both.version_info.clone(), ..listing(Cds, &[]) });
     SotwStream::open(&server, resumed).await.expect(Cds, &["a1"]).await;
     SotwStream::open(&server, listing(Cds, &["b"])).await.expect(Cds, &[]).await;
     publish(&server, AB);
@@ -267,8 +269,8 @@ async fn row_45_admission_decides_before_anything_is_sent() {
     }
     server.engine.publish(builder.build(), 1).unwrap();
     let open = async |cluster: &str| {
-        let node = Some(Node { id: "n".into(), cluster: cluster.into(), ..Node::default() });
-        SotwStream::open(&server, DiscoveryRequest { node, ..listing(Cds, &[]) }).await
+        let node = Some(message!(Node { id: "n".into(), cluster: cluster.into() }));
+        SotwStream::open(&server, message!(DiscoveryRequest { node, ..listing(Cds, &[]) })).await
     };
     open("de").await.expect(Cds, &["de"]).await;
     assert_eq!(open("forbidden").await.raw.responses.message().await.unwrap_err().code(), Code::PermissionDenied);
@@ -283,7 +285,7 @@ async fn row_46_flood_of_stale_requests_ends_its_own_stream_only() {
     let mut flood = SotwStream::open(&server, listing(Cds, &[])).await;
     flood.accept(Cds, AB[0]).await;
     for _ in 0..500 {
-        flood.raw.send(DiscoveryRequest { response_nonce: "stale".into(), ..listing(Cds, &[]) }).await;
+        flood.raw.send(message!(DiscoveryRequest { response_nonce: "stale".into(), ..listing(Cds, &[]) })).await;
     }
     assert_eq!(flood.raw.end().await.code(), Code::ResourceExhausted);
     publish(&server, [&[], &["a2"], &[], &[]]);
@@ -306,8 +308,12 @@ async fn row_49_client_that_names_every_resource_gets_only_those() {
 async fn row_50_requests_over_the_limits_are_refused() {
     let limits = Limits { names_max: 100, unknown_names_max: 50, request_bytes_max: 10_000, ..Limits::default() };
     let server = server_with(limits, &items(AB)).await;
-    let missing =
-        |count| DiscoveryRequest { resource_names: (0..count).map(|i| format!("n{i}")).collect(), ..listing(Eds, &[]) };
+    let missing = |count| {
+        message!(DiscoveryRequest {
+            resource_names: (0..count).map(|i| format!("n{i}")).collect(),
+            ..listing(Eds, &[])
+        })
+    };
     let names = [listing(Eds, &[""]), listing(Eds, &[&"x".repeat(2_000)]), listing(Eds, &["a"; 101])];
     for case in names.into_iter().chain([missing(51), missing(5_000), DiscoveryRequest::default()]) {
         let status = SotwStream::open(&server, case).await.raw.end().await;

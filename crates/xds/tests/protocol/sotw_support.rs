@@ -2,6 +2,7 @@
 //! `a1` is version 1 of the resource `a`.
 
 use std::collections::BTreeMap;
+use tidegate_xds::message;
 
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
 use envoy_types::pb::envoy::service::discovery::v3::{DiscoveryRequest, DiscoveryResponse};
@@ -40,7 +41,7 @@ pub(crate) fn publish(server: &Server, world: World<'_>) {
 /// A request without version or nonce.
 pub(crate) fn listing(type_url: TypeUrl, names: &[&str]) -> DiscoveryRequest {
     let resource_names = names.iter().map(|name| (*name).to_owned()).collect();
-    DiscoveryRequest { type_url: type_url.as_str().into(), resource_names, ..DiscoveryRequest::default() }
+    message!(DiscoveryRequest { type_url: type_url.as_str().into(), resource_names })
 }
 
 /// The contents of a response's resources, sorted.
@@ -70,7 +71,7 @@ impl SotwStream {
         let mut stream = Self::open_bare(server).await.unwrap();
         let node = first.node.take().or_else(|| node("n"));
         stream.latest.insert(first.type_url.clone(), first.clone());
-        stream.raw.send(DiscoveryRequest { node, ..first }).await;
+        stream.raw.send(message!(DiscoveryRequest { node, ..first })).await;
         stream
     }
 
@@ -105,7 +106,7 @@ impl SotwStream {
     pub(crate) async fn nack(&mut self, response: &DiscoveryResponse, message: &str) {
         let latest = self.latest.get_mut(&response.type_url).unwrap();
         latest.response_nonce.clone_from(&response.nonce);
-        let error_detail = Some(RpcStatus { code: 13, message: message.into(), ..RpcStatus::default() });
-        self.raw.send(DiscoveryRequest { error_detail, ..latest.clone() }).await;
+        let error_detail = Some(message!(RpcStatus { code: 13, message: message.into() }));
+        self.raw.send(message!(DiscoveryRequest { error_detail, ..latest.clone() })).await;
     }
 }

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_xds::message;
 
 use envoy_types::pb::envoy::config::core::v3::Node;
 use envoy_types::pb::envoy::service::discovery::v3::aggregated_discovery_service_client::AggregatedDiscoveryServiceClient;
@@ -80,21 +81,21 @@ pub(crate) async fn server_with(limits: Limits, items: &[Item<'_>]) -> Server {
 }
 
 pub(crate) fn node(id: &str) -> Option<Node> {
-    Some(Node { id: id.into(), ..Node::default() })
+    Some(message!(Node { id: id.into() }))
 }
 
 pub(crate) fn request(type_url: TypeUrl) -> DeltaDiscoveryRequest {
-    DeltaDiscoveryRequest { type_url: type_url.as_str().into(), ..DeltaDiscoveryRequest::default() }
+    message!(DeltaDiscoveryRequest { type_url: type_url.as_str().into() })
 }
 
 pub(crate) fn subscribe(type_url: TypeUrl, names: &[&str]) -> DeltaDiscoveryRequest {
     let names = names.iter().map(|n| (*n).to_owned()).collect();
-    DeltaDiscoveryRequest { resource_names_subscribe: names, ..request(type_url) }
+    message!(DeltaDiscoveryRequest { resource_names_subscribe: names, ..request(type_url) })
 }
 
 pub(crate) fn unsubscribe(type_url: TypeUrl, names: &[&str]) -> DeltaDiscoveryRequest {
     let names = names.iter().map(|n| (*n).to_owned()).collect();
-    DeltaDiscoveryRequest { resource_names_unsubscribe: names, ..request(type_url) }
+    message!(DeltaDiscoveryRequest { resource_names_unsubscribe: names, ..request(type_url) })
 }
 
 pub(crate) fn with_versions(mut request: DeltaDiscoveryRequest, versions: &[(&str, &str)]) -> DeltaDiscoveryRequest {
@@ -151,7 +152,7 @@ impl RawStream {
     /// Opens a stream as node `id` with `first` as its first request.
     pub(crate) async fn open(server: &Server, id: &str, first: DeltaDiscoveryRequest) -> Self {
         let mut raw = Self::open_bare(server).await.unwrap();
-        raw.send(DeltaDiscoveryRequest { node: node(id), ..first }).await;
+        raw.send(message!(DeltaDiscoveryRequest { node: node(id), ..first })).await;
         raw
     }
 
@@ -181,14 +182,14 @@ impl RawStream {
     }
 
     pub(crate) async fn nack(&mut self, response: &DeltaDiscoveryResponse, message: &str) {
-        let error_detail = Some(RpcStatus { code: 3, message: message.into(), ..RpcStatus::default() });
-        self.send(DeltaDiscoveryRequest { error_detail, ..reply_to(response) }).await;
+        let error_detail = Some(message!(RpcStatus { code: 3, message: message.into() }));
+        self.send(message!(DeltaDiscoveryRequest { error_detail, ..reply_to(response) })).await;
     }
 }
 
 fn reply_to(response: &DeltaDiscoveryResponse) -> DeltaDiscoveryRequest {
     let (type_url, response_nonce) = (response.type_url.clone(), response.nonce.clone());
-    DeltaDiscoveryRequest { type_url, response_nonce, ..DeltaDiscoveryRequest::default() }
+    message!(DeltaDiscoveryRequest { type_url, response_nonce })
 }
 
 pub(crate) fn names(response: &DeltaDiscoveryResponse) -> Vec<&str> {

@@ -105,7 +105,7 @@ impl Client {
         task.spawn(async move {
             let mut ticks = crate::clock::ticks(WRITE_INTERVAL);
             let mut requests: JoinSet<Result<()>> = JoinSet::new();
-            for number in 1_u64.. {
+            for number in 1..=u64::MAX {
                 ticks.tick().await;
                 while let Some(result) = requests.try_join_next() {
                     if let Ok(Err(error)) = result {

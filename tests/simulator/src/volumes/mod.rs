@@ -314,7 +314,7 @@ impl Model {
                 let is_deposed = self.current().is_some_and(|record| site.order.epoch < record.epoch);
                 let history = site.claim.map(|(_, history)| history).filter(|_| name == self.owner && !is_deposed);
                 self.backups.insert(task.clone(), history);
-                self.newest = Some(task).filter(|_| !self.has(Rule::OnlyRecordedBackups)).unwrap_or_default();
+                self.newest = if self.has(Rule::OnlyRecordedBackups) { Default::default() } else { task };
             }
             None => {}
         }

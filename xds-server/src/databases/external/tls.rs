@@ -40,7 +40,9 @@ impl Trust {
 
     pub(super) async fn connect(self, stream: TcpStream) -> Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(self.host.clone())?;
-        let config = ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(self));
+        let builder = ClientConfig::builder_with_provider(tidegate_identity::crypto::provider());
+        let builder = builder.with_safe_default_protocol_versions()?;
+        let config = builder.dangerous().with_custom_certificate_verifier(Arc::new(self));
         TlsConnector::from(Arc::new(config.with_no_client_auth())).connect(name, stream).await.context("TLS")
     }
 }
@@ -61,7 +63,7 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>,
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
-    crypto::ring::default_provider().signature_verification_algorithms
+    tidegate_identity::crypto::provider().signature_verification_algorithms
 }
 
 impl ServerCertVerifier for Trust {

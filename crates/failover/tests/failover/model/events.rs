@@ -198,7 +198,7 @@ impl Model for Bounds {
             ModelEvent::ProxyCrashes => {
                 next.crashes -= 1;
                 next.close_sessions();
-                next.route = Some(MemberId(0)).filter(|_| self.has_mutation(Mutation::RoutesFromDisk));
+                next.route = self.has_mutation(Mutation::RoutesFromDisk).then_some(MemberId(0));
             }
             ModelEvent::Saved => next.snapshot = Some(next.record.clone()),
             ModelEvent::Restored => self.restored(&mut next),

@@ -227,7 +227,7 @@ impl World {
             replaced: None,
             nodes: [node(0), node(1), node(2)],
             coordinators: vec![ModelCoordinator::default(); bounds.coordinators],
-            route: Some(MemberId(0)).filter(|_| bounds.proxy),
+            route: bounds.proxy.then_some(MemberId(0)),
             promote_commands: Vec::new(),
             writes: [Write::New; WRITES],
             forwarded: stamp.epoch,

@@ -1,6 +1,6 @@
 //! A simulated disk with injectable power cuts, torn writes, lost syncs and limited space.
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -193,20 +193,20 @@ impl Disk {
 }
 
 impl StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.inner().view.len() as u64)
     }
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let mut inner = self.inner();
         if inner.stopped {
-            return Err(power_off_error());
+            return Err(power_off_error().into());
         }
         inner.read += out.len() as u64;
         let from = inner.view.get(offset as usize..offset as usize + out.len());
-        out.copy_from_slice(from.ok_or(ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(from.ok_or(io::Error::from(ErrorKind::UnexpectedEof))?);
         Ok(())
     }
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut inner = self.inner();
         let change = Change::Len(len);
         inner.step(Some(&change))?;
@@ -214,7 +214,7 @@ impl StorageBackend for Disk {
         inner.pending.push(change);
         Ok(())
     }
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut inner = self.inner();
         inner.step(None)?;
         if matches!(inner.stop, Some((at, Tear::SyncReordered(_) | Tear::SyncSkipped)) if inner.ops >= at) {
@@ -227,12 +227,12 @@ impl StorageBackend for Disk {
         }
         Ok(())
     }
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut inner = self.inner();
         let touched: Vec<u64> = (offset / BLOCK..=(offset + data.len() as u64 - 1) / BLOCK).collect();
         let new = touched.iter().filter(|b| !inner.blocks.contains(b)).count() as u64;
         if new > 0 && new * BLOCK > inner.free() {
-            return Err(ErrorKind::StorageFull.into());
+            return Err(io::Error::from(ErrorKind::StorageFull).into());
         }
         inner.blocks.extend(touched);
         let change = Change::Write(offset, data.to_vec());
@@ -268,7 +268,7 @@ impl Medium for Disk {
         Ok(Backend(Box::new(self.clone())))
     }
     fn size(&self) -> io::Result<u64> {
-        StorageBackend::len(self)
+        Ok(StorageBackend::len(self)?)
     }
     fn fill_reserve(&mut self, bytes: u64) -> io::Result<()> {
         let mut inner = self.inner();

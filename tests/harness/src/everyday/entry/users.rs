@@ -59,7 +59,7 @@ pub(super) fn origin() -> String {
 pub(super) fn trusting(ca: &str) -> Result<reqwest::ClientBuilder> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(ca.as_bytes())?)?;
-    let tls = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let tls = rustls::ClientConfig::builder_with_provider(tidegate_identity::crypto::provider());
     let mut tls = tls.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
     // A resumed session is shown no certificate.
     tls.resumption = rustls::client::Resumption::disabled();
