@@ -7,9 +7,9 @@
 use super::{Staging, VERSION, file_names};
 use crate::programs::PROGRAMS;
 use crate::setup::PUBLIC_CAS;
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -116,9 +116,13 @@ fn add_files(staging: &Staging, root: &str) -> Result<()> {
         let file = format!("usr/share/doc/tidegate/{name}");
         staging.copy(&staging.dir.join(&file), &format!("{root}/{file}"))?;
     }
-    let notices = ["libc6", "libgcc-s1", "ca-certificates"].map(|name| format!("/usr/share/doc/{name}/copyright"));
-    for file in libraries(staging)?.into_iter().chain(notices.map(PathBuf::from)).filter(|file| file.exists()) {
-        let copy = format!("{root}{}", file.display());
+    let mut files = place_libraries(&list_libraries(staging)?)?;
+    for name in ["libc6", "libgcc-s1", "ca-certificates"] {
+        let notice = PathBuf::from(format!("/usr/share/doc/{name}/copyright"));
+        files.insert(notice.clone(), notice);
+    }
+    for (in_image, file) in files.into_iter().filter(|(_, file)| file.exists()) {
+        let copy = format!("{root}{}", in_image.display());
         staging.copy(&file, &copy)?;
         fs::set_permissions(staging.dir.join(copy), file.metadata()?.permissions())?;
     }
@@ -141,19 +145,40 @@ fn add_files(staging: &Staging, root: &str) -> Result<()> {
     staging.run("chmod", &["1777", &format!("{root}/tmp")]).map(drop)
 }
 
-/// The dynamic loader and the libraries that the programs load.
-fn libraries(staging: &Staging) -> Result<BTreeSet<PathBuf>> {
-    let mut all = BTreeSet::new();
+/// What `ldd` prints about every program.
+fn list_libraries(staging: &Staging) -> Result<String> {
+    let mut all = String::new();
     for name in PROGRAMS {
         let listed = staging.run("ldd", &[&format!("usr/bin/{name}")])?;
         ensure!(!listed.contains("not found"), "{name} needs a library that this machine lacks:\n{listed}");
-        all.extend(listed.split_whitespace().filter(|word| word.starts_with('/')).map(PathBuf::from));
-    }
-    // Before version 2.34, glibc loads these to resolve a name, and ldd does not list them.
-    if let Some(libc) = all.iter().find(|file| file.ends_with("libc.so.6")).cloned() {
-        all.extend(["libnss_dns.so.2", "libnss_files.so.2", "libresolv.so.2"].map(|name| libc.with_file_name(name)));
+        all += &listed;
+        all.push('\n');
     }
     Ok(all)
+}
+
+/// Maps paths in the image to the dynamic loader and the libraries that `ldd` has `listed`.
+///
+/// This machine may find a library through its own settings, such as that of a newer GCC. The image has no such
+/// settings, so every library goes beside the C library, where the loader always looks.
+fn place_libraries(listed: &str) -> Result<BTreeMap<PathBuf, PathBuf>> {
+    let mut paths = listed.split_whitespace().map(Path::new).filter(|path| path.is_absolute());
+    let libc =
+        paths.find(|path| path.ends_with("libc.so.6")).context("ldd lists no libc.so.6: use the Containerfile")?;
+    let mut files = BTreeMap::new();
+    for line in listed.lines() {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [loader, .., file, _address] if loader.starts_with('/') => files.insert(loader.into(), file.into()),
+            [loader, _address] if loader.starts_with('/') => files.insert(loader.into(), loader.into()),
+            [name, "=>", file, _address] => files.insert(libc.with_file_name(name), file.into()),
+            _ => continue,
+        };
+    }
+    // Before version 2.34, glibc loads these to resolve a name, and ldd does not list them.
+    for name in ["libnss_dns.so.2", "libnss_files.so.2", "libresolv.so.2"] {
+        files.insert(libc.with_file_name(name), libc.with_file_name(name));
+    }
+    Ok(files)
 }
 
 fn digest(staging: &Staging, file: &str) -> Result<String> {
@@ -174,4 +199,22 @@ fn add_blob(staging: &Staging, file: &str, digest: &str, kind: &str) -> Result<V
 fn add_json(staging: &Staging, document: &Value, kind: &str) -> Result<Value> {
     staging.write("blob", document.to_string())?;
     add_blob(staging, "blob", &digest(staging, "blob")?, kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn library_of_another_compiler_goes_beside_the_c_library() {
+        let listed = "linux-vdso.so.1 (0x1)
+            libgcc_s.so.1 => /opt/compiler/lib/libgcc_s.so.1 (0x2)
+            libc.so.6 => /lib/x86_64-linux-gnu/libc.so.6 (0x3)
+            /lib64/ld-linux-x86-64.so.2 (0x4)";
+        let files = place_libraries(listed).unwrap();
+        let source = |in_image: &str| files[Path::new(in_image)].to_str().unwrap();
+        assert_eq!(source("/lib/x86_64-linux-gnu/libgcc_s.so.1"), "/opt/compiler/lib/libgcc_s.so.1");
+        assert_eq!(source("/lib/x86_64-linux-gnu/libc.so.6"), "/lib/x86_64-linux-gnu/libc.so.6");
+        assert_eq!(source("/lib64/ld-linux-x86-64.so.2"), "/lib64/ld-linux-x86-64.so.2");
+    }
 }
