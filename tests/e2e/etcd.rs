@@ -16,6 +16,7 @@ use tidegate_e2e::extras::exclusive_host;
 use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{TestEtcd, Testbed, record_time, until, until_value};
 use tidegate_harness::etcd::EtcdTls;
+use tidegate_identity::ca::generate_key;
 use tidegate_store::{Embedded, HealthMode, Op, Options, Store, StoreError, Txn, UnavailableReason, Urgency};
 use tidegate_store_conformance::{CHECKS, ConformanceEnv};
 use tidegate_store_etcd::{Etcd, EtcdAccess, EtcdLocation};
@@ -164,16 +165,16 @@ async fn quota_reserve_accepts_only_safety_writes() -> Result<()> {
 
 /// Creates a CA and a certificate valid for 127.0.0.1 and every harness slot, for both server and client use.
 pub(crate) fn certificates(dir: &Path) -> Result<EtcdTls> {
-    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa};
     let mut ca_issuer = CertificateParams::new(Vec::new())?;
     ca_issuer.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca_issuer.distinguished_name.push(DnType::CommonName, "etcd's authority");
-    let ca_issuer = CertifiedIssuer::self_signed(ca_issuer, KeyPair::generate()?)?;
+    let ca_issuer = CertifiedIssuer::self_signed(ca_issuer, generate_key()?)?;
     let addresses = (0..16).flat_map(|slot| (1..=3).map(move |member| format!("127.18.{slot}.{member}")));
     let mut own = CertificateParams::new(addresses.chain(["127.0.0.1".to_owned()]).collect::<Vec<_>>())?;
     own.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     own.distinguished_name.push(DnType::CommonName, "member");
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     let certificate = own.signed_by(&key, &ca_issuer)?;
     let file = |name: &str, text: String| private(&dir.join(name), &text);
     Ok(EtcdTls {

@@ -70,10 +70,15 @@ fn timestamp(seconds: i64) -> Result<OffsetDateTime, IdentityError> {
     OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| IdentityError::new("the number of days is out of range"))
 }
 
+/// Generates a P-256 key. Envoy's TLS clients refuse a server with rcgen's default, P-384.
+pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// Generates a new CA's key and certificate.
 fn new_ca(domain: &str, now: i64, days: u32) -> Result<(KeyPair, String), IdentityError> {
     let failed = rcgen_error("cannot create the CA");
-    let key = KeyPair::generate().map_err(&failed)?;
+    let key = generate_key().map_err(&failed)?;
     let mut params = CertificateParams::default();
     // Two CAs of one domain need different names, because verifiers look up the issuer by name.
     let last_bytes: Vec<u8> = key.public_key_raw().iter().rev().take(3).copied().collect();
@@ -235,7 +240,7 @@ impl CertificateAuthority {
             return Err(IdentityError::new(format!("the CA expired on {}: {hint}", day(ca_expiry))));
         }
         let failed = rcgen_error("cannot create the certificate");
-        let key = KeyPair::generate().map_err(&failed)?;
+        let key = generate_key().map_err(&failed)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, id.rsplit('/').next().unwrap_or(id));

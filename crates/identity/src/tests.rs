@@ -420,3 +420,14 @@ fn reports_can_be_signed_with_p256_p384_and_ed25519_keys() {
         assert!(!public_key.has_signed(b"another report", &signature), "{algorithm:?}");
     }
 }
+
+/// Envoy refuses a server on any other curve.
+#[test]
+fn built_in_ca_has_and_issues_p256_keys() {
+    let pki = Pki::new();
+    for file in [pki.ca().with_file_name(CA_KEY), pki.server().tls_cert.unwrap()] {
+        let text = fs::read_to_string(file).unwrap();
+        let key = KeyPair::from_pem(&text[text.find("-----BEGIN PRIVATE KEY").unwrap()..]).unwrap();
+        assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
+}

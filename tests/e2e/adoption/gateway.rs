@@ -137,7 +137,7 @@ impl Gateway {
         fs::create_dir(dir)?;
         fs::write(dir.join("shop.yaml"), guide_block(1, &replacements)?)?;
         fs::write(dir.join("loop.yaml"), LOOPING_ROUTER)?;
-        let issued = rcgen::generate_simple_self_signed([HOST.to_owned()])?;
+        let issued = tidegate_harness::self_signed([HOST.to_owned()])?;
         fs::write(dir.join("shop.pem"), issued.cert.pem())?;
         fs::write(dir.join("shop-key.pem"), issued.signing_key.serialize_pem())?;
         let args = [

@@ -5,7 +5,7 @@ mod names;
 mod postgresql;
 
 use anyhow::{Context, Result, ensure};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa};
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -13,6 +13,7 @@ use std::path::Path;
 use tidegate_api::{DatabaseLine, Databases};
 use tidegate_e2e::{Testbed, until};
 use tidegate_harness::databases::TIMEOUT;
+use tidegate_identity::ca::generate_key;
 
 const PASSWORD: &str = "a password";
 
@@ -28,8 +29,8 @@ impl Certificates {
         let mut ca = CertificateParams::new(Vec::new())?;
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         ca.distinguished_name.push(DnType::CommonName, "the owner's CA");
-        let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate()?)?;
-        let key = KeyPair::generate()?;
+        let ca = CertifiedIssuer::self_signed(ca, generate_key()?)?;
+        let key = generate_key()?;
         let certificate = CertificateParams::new(vec!["127.0.0.1".to_owned()])?.signed_by(&key, &ca)?;
         Ok(Self { ca: ca.pem(), certificate: certificate.pem(), key: key.serialize_pem() })
     }

@@ -9,6 +9,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::fs;
 use std::sync::Arc;
 use tempfile::TempDir;
+use tidegate_identity::ca::generate_key;
 use tidegate_identity::crypto::provider;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -23,8 +24,7 @@ impl Authority {
         tidegate_identity::crypto::install();
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let this =
-            Self { dir: tempfile::tempdir()?, issuer: CertifiedIssuer::self_signed(params, KeyPair::generate()?)? };
+        let this = Self { dir: tempfile::tempdir()?, issuer: CertifiedIssuer::self_signed(params, generate_key()?)? };
         fs::write(this.path("ca"), this.issuer.pem())?;
         Ok(this)
     }

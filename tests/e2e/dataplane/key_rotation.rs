@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tidegate_api::Status;
 use tidegate_e2e::until_value;
+use tidegate_identity::ca::generate_key;
 use tidegate_identity::crypto::provider;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -152,8 +153,8 @@ async fn await_alarm(proxies: &Proxies, text: &str) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rotation_revokes_the_old_key_and_cuts_no_websocket() -> Result<()> {
     let issuer = Issuer::start().await?;
-    let old_key = KeyPair::generate()?;
-    let new_key = KeyPair::generate()?;
+    let old_key = generate_key()?;
+    let new_key = generate_key()?;
     issuer.publish(&[&old_key]);
     let Some(mut proxies) = start_proxies(&issuer).await? else { return Ok(()) };
     let old = issuer.request(&old_key, "")?;
@@ -202,12 +203,12 @@ async fn rotation_revokes_the_old_key_and_cuts_no_websocket() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_at_either_proxy_fetch_a_key_that_was_not_announced() -> Result<()> {
     let issuer = Issuer::start().await?;
-    issuer.publish(&[&KeyPair::generate()?]);
+    issuer.publish(&[&generate_key()?]);
     let service = SERVICE.replace("ISSUER_URL", &issuer.url).replace("CA_FILE", &issuer.ca.path("ca"));
     let service = service.replace("refreshInterval: 1s", "refreshInterval: 24h");
     let Some(proxies) = Proxies::with(&service, &[("front", "front")]).await? else { return Ok(()) };
     for (proxy, address) in proxies.at("front") {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         issuer.publish(&[&key]);
         let request = issuer.request(&key, "")?;
         until_value(proxy, || send(address, &request), |reply: super::Reply| reply.status == 200).await?;
@@ -218,8 +219,8 @@ async fn refusals_at_either_proxy_fetch_a_key_that_was_not_announced() -> Result
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_responses_keep_the_last_good_keys_and_without_keys_tokens_are_refused() -> Result<()> {
     let issuer = Issuer::start().await?;
-    let good_key = KeyPair::generate()?;
-    let other_key = KeyPair::generate()?;
+    let good_key = generate_key()?;
+    let other_key = generate_key()?;
     issuer.publish(&[&good_key]);
     let Some(proxies) = start_proxies(&issuer).await? else { return Ok(()) };
     let good = issuer.request(&good_key, "")?;

@@ -4,11 +4,11 @@ use super::requests::check;
 use super::selectors::{jwks, token};
 use super::{Connection, Proxies, Reply, get, send};
 use anyhow::{Context, Result, ensure};
-use rcgen::KeyPair;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use tidegate_e2e::testbed::TIMEOUT;
+use tidegate_identity::ca::generate_key;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
@@ -79,7 +79,7 @@ const APP: &str = "https://app.test";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cors_queries_idle_timeouts_sessions_and_encoded_paths_work_alike() -> Result<()> {
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     let services = SERVICES.replace("JWKS", &jwks(&key).to_string());
     let Some(proxies) = Proxies::with(&services, &[("front", "front")]).await? else { return Ok(()) };
     let valid_token = token(&key, &json!("fr"), &json!({}));

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use tidegate_e2e::extras::SeededRng;
 use tidegate_e2e::until_value;
+use tidegate_identity::ca::generate_key;
 
 const CLIENT: &str = "127.0.72.1";
 const GATEWAY: &str = "127.0.72.2";
@@ -69,7 +70,7 @@ async fn send_from(source: &str, to: SocketAddr, request: &str) -> Result<Reply>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strictest_selector_wins_and_only_trusted_hops_set_the_class_header() -> Result<()> {
-    let (key, log) = (KeyPair::generate()?, tempfile::NamedTempFile::new()?);
+    let (key, log) = (generate_key()?, tempfile::NamedTempFile::new()?);
     let services = SERVICES.replace("LOG", &log.path().to_string_lossy()).replace("JWKS", &jwks(&key).to_string());
     let Some(proxies) = Proxies::with(&services, &[("front", "front"), ("behind", "behind")]).await? else {
         return Ok(());
@@ -191,7 +192,7 @@ async fn tokens(proxy: SocketAddr, key: &KeyPair) -> Result<()> {
         ("/", format!("Bearer {}", token(key, &Value::Null, &none)), "451"),
         ("/", format!("Bearer {}", token(key, &eu, &json!({ "exp": 1_000 }))), "401"),
         ("/", format!("Bearer {}", token(key, &eu, &json!({ "iss": "https://other.test" }))), "401"),
-        ("/", format!("Bearer {}", token(&KeyPair::generate()?, &eu, &none)), "401"),
+        ("/", format!("Bearer {}", token(&generate_key()?, &eu, &none)), "401"),
         ("/", format!("Bearer {forged}"), "401"),
         ("/", "Bearer nonsense".to_owned(), "401"),
     ] {

@@ -9,6 +9,7 @@ use rcgen::KeyPair;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use tidegate_e2e::until_value;
+use tidegate_identity::ca::generate_key;
 
 /// `app` takes tokens from everywhere, and `api` only from the header. `safe` has a redirect from plain HTTP.
 const SERVICES: &str = r#"
@@ -154,7 +155,7 @@ async fn failures(proxy: SocketAddr, host: &str, cases: &[Case], key: &KeyPair) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_token_is_verified_and_the_strictest_class_wins() -> Result<()> {
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     let ca = Authority::new()?;
     ca.issue("safe", &["safe.test"])?;
     let services = with_files(SERVICES, &ca).replace("JWKS", &jwks(&key).to_string());

@@ -2,7 +2,7 @@
 //! alarms and the readiness model must follow.
 
 use anyhow::{Context, Result, ensure};
-use rcgen::{CertificateParams, KeyPair};
+use rcgen::CertificateParams;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,6 +10,7 @@ use tidegate_api::{ItemKind, Protection, Readiness, Status};
 use tidegate_e2e::fleet::Addresses;
 use tidegate_e2e::testbed::{LISTEN_IP, TIMEOUT, admin_page, free};
 use tidegate_e2e::{Testbed, until};
+use tidegate_identity::ca::generate_key;
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// Long enough for a proxy on a busy host to read the file, because it never loads an expired certificate.
@@ -20,7 +21,7 @@ const EXPIRY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Replaces `file` with a certificate and its key. Returns the expiry in Unix seconds.
 fn issue(file: &Path, lifetime: Duration) -> Result<u64> {
     let ends = (SystemTime::now().duration_since(UNIX_EPOCH)? + lifetime).as_secs();
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     let mut params = CertificateParams::new(vec!["pay.test".to_owned()])?;
     params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(ends);
     let draft = file.with_extension("draft");

@@ -74,6 +74,13 @@ pub use skip::{skip, skip_unsupported};
 pub use testbed::BaseTestbed;
 pub use wait::{until, until_every};
 
+/// A self-signed certificate for `names`, with the type of key that the built-in CA issues.
+pub fn self_signed(names: impl Into<Vec<String>>) -> anyhow::Result<rcgen::CertifiedKey<rcgen::KeyPair>> {
+    let signing_key = tidegate_identity::ca::generate_key()?;
+    let cert = rcgen::CertificateParams::new(names)?.self_signed(&signing_key)?;
+    Ok(rcgen::CertifiedKey { cert, signing_key })
+}
+
 /// Installs the TLS crypto provider. Idempotent.
 pub fn install_crypto() {
     tidegate_identity::crypto::install();

@@ -3,7 +3,7 @@
 use crate::paths::write_private;
 use anyhow::Result;
 use hyper_util::client::legacy::connect::{Connected, Connection};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, SanType};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 use tidegate_domain::{KeyPairFiles, ListenerTls, Service, UpstreamTls};
+use tidegate_identity::ca::generate_key;
 use tidegate_identity::crypto::provider;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -46,11 +47,11 @@ impl Certificates {
         std::fs::create_dir_all(&dir)?;
         let (this, mut params) = (Self(dir), CertificateParams::default());
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let ca = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+        let ca = CertifiedIssuer::self_signed(params, generate_key()?)?;
         std::fs::write(this.ca_file(), ca.pem())?;
         for (name, hosts) in [(LISTENER, domains), (BACKEND, &[BACKEND_HOST]), (CLIENT, &[]), (SIDECAR, &[])] {
             let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
-            let (mut params, key, files) = (CertificateParams::new(hosts)?, KeyPair::generate()?, this.key_pair(name));
+            let (mut params, key, files) = (CertificateParams::new(hosts)?, generate_key()?, this.key_pair(name));
             params.distinguished_name.push(DnType::CommonName, name);
             params.subject_alt_names.push(SanType::URI(format!("spiffe://demo/{name}").try_into()?));
             std::fs::write(files.certificate_file, params.signed_by(&key, &ca)?.pem())?;

@@ -224,7 +224,7 @@ impl Setup {
 
 /// Writes a new self-signed ECDSA P-256 certificate and its key, and returns the certificate.
 pub(super) fn replace_certificate(testbed: &BenchTestbed) -> Result<reqwest::Certificate> {
-    let issued = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+    let issued = tidegate_harness::self_signed(["localhost".to_owned()])?;
     let part = testbed.paths.file("key.part");
     tidegate_harness::paths::write_private(&part, &issued.signing_key.serialize_pem())?;
     std::fs::rename(part, testbed.paths.file("cert.pem.key"))?;

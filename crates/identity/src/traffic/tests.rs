@@ -1,13 +1,14 @@
 //! Tests of certificate selection, verification and reloading.
 
 use super::*;
-use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, SanType};
+use crate::ca::generate_key;
+use rcgen::{BasicConstraints, CertificateParams, IsCa, SanType};
 use std::path::Path;
 use tokio::net::{TcpListener, TcpStream};
 
 /// Writes a self-signed certificate that is marked as a CA, as `openssl req -x509` does.
 fn self_signed(dir: &Path, file: &str, host: &str, last_year: i32) -> KeyPairPaths {
-    let (mut params, key) = (CertificateParams::new([host.to_owned()]).unwrap(), KeyPair::generate().unwrap());
+    let (mut params, key) = (CertificateParams::new([host.to_owned()]).unwrap(), generate_key().unwrap());
     params.subject_alt_names.push(SanType::URI(format!("spiffe://test/{file}").try_into().unwrap()));
     (params.is_ca, params.not_after) =
         (IsCa::Ca(BasicConstraints::Unconstrained), rcgen::date_time_ymd(last_year, 1, 1));

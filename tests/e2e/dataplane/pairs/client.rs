@@ -6,10 +6,10 @@ use crate::dataplane::certificates::Authority;
 use crate::dataplane::{Connection, Duplex, Reply, get, selectors};
 use anyhow::{Context, Result};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use rcgen::KeyPair;
 use serde_json::json;
 use std::net::{Ipv4Addr, SocketAddr};
 use tidegate_e2e::testbed::TIMEOUT;
+use tidegate_identity::ca::generate_key;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -48,13 +48,13 @@ impl Client {
         let ca = Authority::new()?;
         ca.issue("pairs", &["*.pairs.test"])?;
         ca.issue("caller", &[IDENTITY])?;
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let nested = json!({ "org": { "regions": ["trial", "eu"] } });
         Ok(Self {
             ca,
             jwks: selectors::jwks(&key).to_string(),
             valid_token: selectors::token(&key, &json!("eu"), &nested),
-            invalid_token: selectors::token(&KeyPair::generate()?, &json!("eu"), &nested),
+            invalid_token: selectors::token(&generate_key()?, &json!("eu"), &nested),
         })
     }
 

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_identity::ca::generate_key;
 use tokio::io::AsyncWriteExt;
 
 /// A start takes 5 s on an idle machine, and several times that on a busy one.
@@ -234,10 +235,10 @@ fn api_server_flags(dir: &Path, address: SocketAddr, etcd: SocketAddr) -> Vec<St
 }
 
 fn write_credentials(dir: &Path, address: SocketAddr) -> Result<()> {
-    let tls = rcgen::generate_simple_self_signed([address.ip().to_string(), API_SERVICE.to_owned()])?;
+    let tls = crate::self_signed([address.ip().to_string(), API_SERVICE.to_owned()])?;
     std::fs::write(dir.join("tls.crt"), tls.cert.pem())?;
     write_private(&dir.join("tls.key"), &tls.signing_key.serialize_pem())?;
-    let accounts = rcgen::KeyPair::generate()?;
+    let accounts = generate_key()?;
     std::fs::write(dir.join("accounts.pub"), accounts.public_key_pem())?;
     write_private(&dir.join("accounts.key"), &accounts.serialize_pem())?;
     let (admin, scheduler) = (crate::random_hex(16), crate::random_hex(16));

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 use std::time::{SystemTime, UNIX_EPOCH};
+use tidegate_identity::ca::generate_key;
 
 #[derive(Debug)]
 pub(super) struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -16,11 +17,11 @@ fn ca_parameters(name: &str) -> CertificateParams {
 
 impl Authority {
     pub(super) fn root(name: &str) -> Result<Self> {
-        Ok(Self(CertifiedIssuer::self_signed(ca_parameters(name), KeyPair::generate()?)?))
+        Ok(Self(CertifiedIssuer::self_signed(ca_parameters(name), generate_key()?)?))
     }
 
     pub(super) fn intermediate(&self) -> Result<Self> {
-        Ok(Self(CertifiedIssuer::signed_by(ca_parameters("intermediate"), KeyPair::generate()?, &self.0)?))
+        Ok(Self(CertifiedIssuer::signed_by(ca_parameters("intermediate"), generate_key()?, &self.0)?))
     }
 
     pub(super) fn pem(&self) -> String {
@@ -33,7 +34,7 @@ impl Authority {
         if let Some(expiry) = expiry {
             parameters.not_after = date_time_ymd(1970, 1, 1) + expiry.duration_since(UNIX_EPOCH)?;
         }
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         Ok(parameters.signed_by(&key, &self.0)?.pem() + &key.serialize_pem())
     }
 }
