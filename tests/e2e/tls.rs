@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 use tidegate_api::{Members, Status};
-use tidegate_e2e::testbed::{TIMEOUT, admin_page};
+use tidegate_e2e::testbed::{LISTEN_IP, TIMEOUT, admin_page};
 use tidegate_e2e::{Load, TestEtcd, Testbed, pki, program, until, until_value};
 
 /// Waits until all proxies and probers have reconnected, and checks that no certificate was rejected meanwhile.
@@ -67,6 +67,34 @@ async fn certificates_and_ca_rotate_under_load_without_failures() -> Result<()> 
     ensure!(page.contains("tidegate_certificate_ends_timestamp_seconds{of=\"own\"}"), "{page}");
     ensure!(page.contains("tidegate_certificate_files_refused 0"), "{page}");
     testbed.verify_records()
+}
+
+/// Replaces a component's certificate with one from OpenSSL, as an operator's own PKI would issue it.
+fn reissue_with_openssl(testbed: &Testbed, role: &str, name: &str, key_flags: &str) -> Result<()> {
+    let names = format!("subjectAltName=URI:spiffe://tidegate.internal/tidegate/{role}/{name},IP:{LISTEN_IP}");
+    let issued = Command::new("openssl")
+        .args(["req", "-x509", "-CA", "ca.pem", "-CAkey", "ca.key", "-subj", "/CN=own", "-noenc", "-keyout", "-"])
+        .args(["-addext", &names, "-addext", "basicConstraints=CA:FALSE"])
+        .args(key_flags.split(' '))
+        .current_dir(testbed.file("pki"))
+        .output()?;
+    ensure!(issued.status.success(), "{}", String::from_utf8_lossy(&issued.stderr));
+    Ok(fs::write(testbed.file(&format!("pki/{name}.pem")), issued.stdout)?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn envoy_gets_its_routes_with_each_key_type_of_an_own_pki() -> Result<()> {
+    let mut testbed = Testbed::with_tls().await?;
+    for key_flags in ["-newkey ec -pkeyopt ec_paramgen_curve:P-384", "-newkey ed25519", "-newkey rsa:2048"] {
+        testbed.server.sigkill()?;
+        reissue_with_openssl(&testbed, "server", "server-1", key_flags)?;
+        reissue_with_openssl(&testbed, "edge", "edge-de", key_flags)?;
+        testbed.restart_server()?;
+        // A new Envoy has no routes until it has connected, and this waits for a response through it.
+        let Some((mut envoy, _)) = testbed.envoy().await.context(key_flags)? else { return Ok(()) };
+        envoy.sigkill()?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

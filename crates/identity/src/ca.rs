@@ -70,7 +70,7 @@ fn timestamp(seconds: i64) -> Result<OffsetDateTime, IdentityError> {
     OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| IdentityError::new("the number of days is out of range"))
 }
 
-/// Generates a P-256 key. Envoy's TLS clients refuse a server with rcgen's default, P-384.
+/// Generates a P-256 key. rcgen's default is P-384, which an Envoy with the bootstrap of 0.3.0 or earlier refuses.
 pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }

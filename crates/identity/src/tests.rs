@@ -421,7 +421,7 @@ fn reports_can_be_signed_with_p256_p384_and_ed25519_keys() {
     }
 }
 
-/// Envoy refuses a server with rcgen's default, P-384.
+/// With its default TLS parameters, Envoy refuses a server with rcgen's default, P-384.
 #[test]
 fn built_in_ca_has_and_issues_p256_keys() {
     let pki = Pki::new();

@@ -215,6 +215,8 @@ fn server_cluster(name: &str, servers: &[HostPort], tls: Option<&Tls>) -> Value 
                 "@type": "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext",
                 "common_tls_context": {
                     "alpn_protocols": ["h2"],
+                    // An operator's own PKI may issue P-384 or Ed25519 keys, which Envoy's defaults refuse.
+                    "tls_params": { "ecdh_curves": tls::CURVES, "signature_algorithms": tls::SIGNATURE_ALGORITHMS },
                     "tls_certificate_sds_secret_configs": [sds_secret(tls, CERTIFICATE_FILE)],
                     "validation_context_sds_secret_config": sds_secret(tls, CA_FILE),
                 },

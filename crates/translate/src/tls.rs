@@ -121,16 +121,29 @@ fn common(
     })
 }
 
+/// The curves that Tidegate's own programs support. In TLS 1.2, this list also limits the curve of the peer's certificate.
+pub(crate) const CURVES: [&str; 3] = ["X25519", "P-256", "P-384"];
+/// The signature algorithms that Tidegate's own programs support.
+pub(crate) const SIGNATURE_ALGORITHMS: [&str; 9] = [
+    "ecdsa_secp256r1_sha256",
+    "ecdsa_secp384r1_sha384",
+    "ed25519",
+    "rsa_pss_rsae_sha256",
+    "rsa_pss_rsae_sha384",
+    "rsa_pss_rsae_sha512",
+    "rsa_pkcs1_sha256",
+    "rsa_pkcs1_sha384",
+    "rsa_pkcs1_sha512",
+];
+
 /// The TLS versions and algorithms that `edge-proxy` supports, so that both proxies accept the same peers. By default,
 /// Envoy lacks TLS 1.3 towards backends, P-384 key exchange, and Ed25519. A client whose key type is not offered sends
 /// no certificate, and so would lose its class.
 fn parameters() -> TlsParameters {
-    let signatures = "ecdsa_secp256r1_sha256 ecdsa_secp384r1_sha384 ed25519 rsa_pss_rsae_sha256 rsa_pss_rsae_sha384 \
-        rsa_pss_rsae_sha512 rsa_pkcs1_sha256 rsa_pkcs1_sha384 rsa_pkcs1_sha512";
     message!(TlsParameters {
         tls_maximum_protocol_version: TlsProtocol::TlSv13 as i32,
-        ecdh_curves: ["X25519", "P-256", "P-384"].map(str::to_owned).into(),
-        signature_algorithms: signatures.split(' ').map(str::to_owned).collect()
+        ecdh_curves: CURVES.map(str::to_owned).into(),
+        signature_algorithms: SIGNATURE_ALGORITHMS.map(str::to_owned).into()
     })
 }
 
