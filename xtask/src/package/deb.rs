@@ -71,7 +71,11 @@ fn library_dependencies(staging: &Staging) -> Result<String> {
     // dpkg-shlibdeps runs only in a source package.
     staging.write("debian/control", "Source: tidegate\n\nPackage: tidegate\nArchitecture: any\n")?;
     let programs = PROGRAMS.map(|name| format!("usr/bin/{name}"));
-    let mut args = vec!["-O"];
+    // A compiler from outside Debian brings its own libgcc_s, which belongs to no package. Users will run the programs
+    // with Debian's libraries, so those are searched first.
+    let multiarch = staging.run("dpkg-architecture", &["--query", "DEB_HOST_MULTIARCH"])?;
+    let search_first = format!("-l/lib/{}", multiarch.trim());
+    let mut args = vec!["-O", &search_first];
     args.extend(programs.iter().map(String::as_str));
     let found = staging.run("dpkg-shlibdeps", &args)?;
     let depends = found.lines().find_map(|line| line.strip_prefix("shlibs:Depends="));
