@@ -33,14 +33,42 @@ fn backup(store: &dyn Store) -> Vec<u8> {
     bytes
 }
 
-/// The fixture is a backup written by commit 3ed9be9 after its demo: an outage, a recovery and a drain.
+/// Written by commit 3ed9be9 after its demo: an outage, a recovery and a drain.
+const RELEASED_BACKUP: &[u8] = include_bytes!("../../fixtures/3ed9be9.backup");
+/// The embedded store into which that commit's server restored [`RELEASED_BACKUP`], compressed afterwards.
+const RELEASED_STORE: &[u8] = include_bytes!("../../fixtures/3ed9be9.redb.zst");
+
 #[test]
 fn released_backup_opens_verifies_and_replays() {
     let store = memory();
-    restore(Cursor::new(include_bytes!("../../fixtures/3ed9be9.backup")), &store, HEAD.at).unwrap();
-    let checked = history::verified_page(&store, 0, 10_000).unwrap();
+    restore(Cursor::new(RELEASED_BACKUP), &store, HEAD.at).unwrap();
+    check_released_history(&store);
+}
+
+#[test]
+fn released_embedded_store_opens_with_its_whole_journal() {
+    let dir = tempfile::tempdir().unwrap();
+    let store_dir = dir.path().join("store");
+    std::fs::create_dir(&store_dir).unwrap();
+    std::fs::write(store_dir.join("store.redb"), zstd::decode_all(RELEASED_STORE).unwrap()).unwrap();
+    let store = Embedded::open(&store_dir, Options::default(), ManualClock::default().clock()).unwrap();
+    check_released_history(&store);
+
+    let restored = memory();
+    restore(Cursor::new(RELEASED_BACKUP), &restored, HEAD.at).unwrap();
+    let last_entry = history::end(&restored).unwrap().sequence;
+    assert_eq!(history::end(&store).unwrap().sequence, last_entry);
+    let (stored, expected) = (rows(&store), rows(&restored));
+    // The last entry records the restore, so it has each restore's own time.
+    for key in (1..last_entry).map(keys::journal) {
+        assert_eq!(stored[&key], expected[&key], "{key}");
+    }
+}
+
+fn check_released_history(store: &dyn Store) {
+    let checked = history::verified_page(store, 0, 10_000).unwrap();
     assert_eq!((checked.chain_error, checked.next), (None, None));
-    let decisions = history::decisions(&store, None, history::end(&store).unwrap().sequence, 10_000).unwrap();
+    let decisions = history::decisions(store, None, history::end(store).unwrap().sequence, 10_000).unwrap();
     assert!(decisions.len() >= 10);
     for decision in &decisions {
         let blob = |hash| store.get_blob(hash).unwrap();
