@@ -1,25 +1,31 @@
 //! `bench everyday`: plays a round of seeded episodes through Tidegate and HAProxy.
 //!
-//! With seed 22000 and 0.4.0, these requests failed through HAProxy, `edge-proxy` and Envoy. An episode with two events
-//! counts for both.
+//! In the rounds with seeds 23000 and 24000, these requests failed through HAProxy, `edge-proxy` and Envoy of 0.4.0. An
+//! episode with two events counts for both.
 //!
 //! | Failed requests in episodes with | Episodes | HAProxy | `edge-proxy` | Envoy |
 //! |---|---|---|---|---|
-//! | A dependency that fails everywhere | 4 | 4,527 | 4,541 | 4,538 |
-//! | A bad configuration | 2 | 3,814 | 342 | 1,023 |
-//! | A lost or hung cloud | 3 | 501 | 483 | 481 |
-//! | A wrong or expired certificate | 3 | 446 | 179 | 180 |
-//! | A surge | 4 | 396 | 72 | 86 |
-//! | A blip in every cloud | 2 | 310 | 310 | 310 |
-//! | A restart of the proxy | 2 | 230 | 218 | 256 |
-//! | A hung backend | 4 | 21 | 49 | 54 |
+//! | A dependency that fails everywhere | 6 | 5,679 | 5,360 | 5,367 |
+//! | A hung backend | 5 | 2,580 | 928 | 922 |
+//! | A blip in every cloud | 4 | 2,485 | 1,705 | 1,887 |
+//! | A lost or hung cloud | 9 | 1,390 | 273 | 451 |
+//! | An edge that reaches no backend | 5 | 857 | 855 | 842 |
+//! | A wrong or expired certificate | 4 | 542 | 195 | 203 |
+//! | A surge | 6 | 192 | 20 | 34 |
+//! | A rolling deploy | 6 | 168 | 3 | 3 |
+//! | A restart of the proxy | 2 | 159 | 154 | 159 |
+//! | A bad configuration | 1 | 155 | 14 | 29 |
+//! | Failing writes | 3 | 73 | 85 | 88 |
 //!
-//! That round has no rolling deploy. At 200 requests/s, an episode needs an optimised build and two idle cores.
+//! The first round misses a target with seed 23027, and the second meets all. At 200 requests/s, an episode needs an
+//! optimised build and two idle cores.
 //!
 //! Tidegate is worse than the baseline in some episodes:
 //!
 //! - While both edges of a name are broken, it keeps users on the one that worked last, and the baseline on the first.
 //!   The side whose edge recovers later loses up to a TTL more, as with seeds 7027 and 9011.
+//! - Probers must see twice that an edge reaches no backend, while the baseline acts on one failed check. Users whose
+//!   answer is renewed in between lose a TTL more, as with seed 23027.
 //! - If one backend hangs while all others answer 503, Envoy ends up sending it every request. With seed 11014, requests
 //!   then failed for about 2 s longer.
 //!
