@@ -1,7 +1,7 @@
 //! `bench everyday`: plays a round of seeded episodes through Tidegate and HAProxy.
 //!
 //! In the rounds with seeds 23000 and 24000, these requests failed through HAProxy, `edge-proxy` and Envoy of 0.4.0. An
-//! episode with two events counts for both.
+//! episode with two events counts for both. The gains in blips, surges and deploys mostly belong to the other event.
 //!
 //! | Failed requests in episodes with | Episodes | HAProxy | `edge-proxy` | Envoy |
 //! |---|---|---|---|---|
