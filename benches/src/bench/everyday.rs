@@ -25,7 +25,7 @@
 //! - While both edges of a name are broken, it keeps users on the one that worked last, and the baseline on the first.
 //!   The side whose edge recovers later loses up to a TTL more, as with seeds 7027 and 9011.
 //! - Probers must see twice that an edge reaches no backend, while the baseline acts on one failed check. Users whose
-//!   answer is renewed in between lose a TTL more, as with seed 23027.
+//!   answer is renewed in between lose a TTL more. That is the likely cause with seed 23027.
 //! - If one backend hangs while all others answer 503, Envoy ends up sending it every request. With seed 11014, requests
 //!   then failed for about 2 s longer.
 //!

@@ -13,7 +13,7 @@
 //! | A fragment (`#…`) in the URL | 400 | Removes it |
 //! | An HTTP/2 request has too many header fields | Resets the stream | 431 |
 //! | Raw `"`, `<`, `>` or a backtick in a query | Passed on as it is | Percent-encoded on HTTP/1 |
-//! | Raw `"` or `<` in an HTTP/2 query, or `<` or a backtick in its path | Served | Resets the stream |
+//! | Raw `"`, `<` or `>` in an HTTP/2 query, or `<` or a backtick in its path | Served | Resets the stream |
 //! | A backtick in a method | 400 | Percent-encoded |
 
 use super::LocalReply;
