@@ -68,7 +68,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 /// These may use any library.
 const PROGRAMS: &[&str] = &["xds-server", "tidegate", "simulator"];
 /// These may use anything, the harness and programs included.
-const TESTS: &[&str] = &["decisions", "e2e"];
+const TESTS: &[&str] = &["decisions", "e2e", "features"];
 /// These exist for tests, and so are not among the libraries that programs may use.
 const TEST_SUPPORT: &[&str] = &["benches", "harness", "store-conformance", "wait"];
 /// Additional crates that a crate's tests may use.
