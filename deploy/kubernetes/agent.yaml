@@ -27,7 +27,7 @@ spec:
         - { key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10 }
       containers:
         - name: agent
-          image: registry.example/tidegate:0.4.0
+          image: registry.example/tidegate:0.5.0
           command: [/usr/bin/cluster-agent]
           args:
             - --cluster=gcp-nl-1

@@ -69,7 +69,7 @@ spec:
         - { operator: Exists }
       containers:
         - name: watchdog
-          image: registry.example/tidegate:0.4.0
+          image: registry.example/tidegate:0.5.0
           command: [/usr/bin/csi-gate, watchdog, --state-dir=/run/tidegate, --log-format=json]
           # No CPU limit: throttling would delay a kill.
           resources:
@@ -121,7 +121,7 @@ spec:
             - { name: registration, mountPath: /registration }
         # Added, with the volumes `state` and `tls`. Replacing this pod must take less time than the shortest lease.
         - name: csi-gate
-          image: registry.example/tidegate:0.4.0
+          image: registry.example/tidegate:0.5.0
           command: [/usr/bin/csi-gate, proxy]
           args:
             - --listen=/csi/gate.sock

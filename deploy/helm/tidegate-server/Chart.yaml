@@ -1,11 +1,11 @@
 apiVersion: v2
 name: tidegate-server
 description: Tidegate's server, which decides where traffic and pods go
-version: 0.4.0
-appVersion: 0.4.0
+version: 0.5.0
+appVersion: 0.5.0
 kubeVersion: ">=1.30.0-0"
 dependencies:
   - name: tidegate-common
-    version: 0.4.0
+    version: 0.5.0
     # For tools that drop the link in charts/, such as Flux.
     repository: file://../tidegate-common
