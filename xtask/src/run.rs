@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use std::path::Path;
 
 /// The whole workspace. All commands use the same features, because another set causes a rebuild.
-pub(crate) const ALL: &[&str] = &["--workspace", "--features", "xds-server/etcd,replica-agent/etcd"];
+pub(crate) const ALL: &[&str] = &["--workspace"];
 
 /// Runs a cargo command on the whole workspace.
 pub(crate) fn cargo(verb: &str, rest: &[&str]) -> Result<()> {
