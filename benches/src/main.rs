@@ -30,7 +30,6 @@ enum Verb {
 
 /// Runs the program. Exits with 0 on success, 1 on a failed or inconclusive check or other failure, and 2 on a usage error.
 fn main() -> ExitCode {
-    tidegate_harness::install_crypto();
     let cli = Cli::parse();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let Ok(runtime) = runtime else {

@@ -34,7 +34,7 @@ pub(crate) fn revision(fleet: &Fleet) -> Revision {
         out.text("sample");
         out.list(&fleet.probing.sample, |out, endpoint| out.number(endpoint.0));
     }
-    let digest = ring::digest::digest(&ring::digest::SHA256, &out.0);
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &out.0);
     let mut bytes = [0_u8; 32];
     bytes.copy_from_slice(digest.as_ref());
     Revision(bytes)

@@ -2,7 +2,7 @@
 
 use crate::diagnostic::{Diagnostics, Sink};
 use crate::{FILE_MAX_BYTES, Loaded, load_documents, signals};
-use ring::digest::{Context, SHA256};
+use aws_lc_rs::digest::{Context, SHA256};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use tidegate_process::text;

@@ -2,8 +2,8 @@
 
 use crate::metrics::Metrics;
 use anyhow::{Context, ensure};
+use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use prost::Message;
-use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};

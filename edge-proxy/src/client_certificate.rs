@@ -1,7 +1,7 @@
 //! Describes a client's verified certificate to backends and in the access log, in the same form as Envoy.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use http::HeaderValue;
-use ring::digest::{SHA256, digest};
 use std::fmt::Write;
 use std::net::IpAddr;
 use tidegate_identity::Certificate;

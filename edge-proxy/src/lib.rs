@@ -86,7 +86,6 @@ impl Edge {
     /// Starts the edge on the current runtime. It loads the state on disk first, then subscribes to the servers.
     pub async fn start(args: &Args) -> anyhow::Result<Self> {
         let overrides = args.check()?;
-        tidegate_identity::crypto::install();
         // An edge must be able to start from its saved state even if its certificate files are invalid.
         let identity = Identity::open_or_wait(&args.tls, ComponentRole::Edge, Some(&args.group))?;
         let metrics = Arc::new(Metrics::new().context("metrics")?);

@@ -7,9 +7,9 @@
 //! The state is saved in the background, with a pause between writes of about a second per 4 MiB, and at most 5 s.
 
 use crate::metrics::Metrics;
+use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use prost::Message;
-use ring::digest::{SHA256, digest};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};

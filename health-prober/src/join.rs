@@ -3,7 +3,7 @@
 
 use crate::feed::{Server, backoff};
 use anyhow::{Context, bail, ensure};
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use std::path::Path;
 use std::time::Duration;
 use tidegate_detector::gossip::join::{JoinAttempt, NONCE_BYTES};

@@ -1,8 +1,8 @@
 //! Reads target lists from files and caches them in the state directory. A cached copy that fails its checksum is
 //! rejected.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use prost::Message;
-use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use std::path::{Path, PathBuf};
 use tidegate_detector::probe::{ListError, ProbeList, skipped_peers};

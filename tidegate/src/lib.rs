@@ -78,7 +78,6 @@ const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 
 /// Parses the command line and runs the program.
 pub fn main() -> ExitCode {
-    tidegate_identity::crypto::install();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(help) if help.kind() == DisplayHelp => {

@@ -64,8 +64,8 @@ mod token_keys;
 mod volumes;
 
 use anyhow::{Context, Result};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use flags::{Cli, Verb};
-use ring::rand::{SecureRandom, SystemRandom};
 use runtime::clock;
 use std::fs::File;
 use std::io::{self, Write};
@@ -81,7 +81,6 @@ const IDLE_THREAD_TTL: Duration = Duration::from_millis(250);
 
 /// Parses the command line and runs the program.
 pub fn main() -> Result<()> {
-    tidegate_identity::crypto::install();
     let cli = tidegate_process::command_line::parse::<Cli>();
     match cli.verb {
         Some(Verb::Openapi) => println!("{}", serde_json::to_string_pretty(&http::openapi())?),

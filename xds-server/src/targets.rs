@@ -3,8 +3,8 @@
 use crate::cluster::ProberHandshakes;
 use crate::runtime::{InputSender, clock, lock};
 use anyhow::Context;
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use futures::Stream;
-use ring::rand::{SecureRandom, SystemRandom};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

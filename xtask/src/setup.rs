@@ -30,7 +30,7 @@ const NEEDS: &[Prerequisite] = &[
         name: "cc",
         probe: &["cc", "--version"],
         package: "build-essential",
-        why: "ring and zlib-ng compile C",
+        why: "AWS-LC and zlib-ng compile C",
     },
     Prerequisite { name: "make", probe: &["make", "--version"], package: "build-essential", why: "cmake runs it" },
     Prerequisite {

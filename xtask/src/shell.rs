@@ -29,7 +29,7 @@ pub(crate) fn command(program: &str, args: &[&str]) -> Command {
     let node = if program == "npm" { format!("{tools}/node/bin:") } else { String::new() };
     let path = format!("{node}{tools}:{tools}/nextest/bin:{tools}/deny/bin:{tools}/helm/bin:{path}:/usr/sbin:/sbin");
     command.args(args).current_dir(root()).env("PATH", path);
-    // Remove cargo's package variables. Build scripts such as `ring`'s read them, which would force a rebuild on every
+    // Remove cargo's package variables. Some build scripts read them, which would force a rebuild on every
     // switch between `cargo build` and `cargo xtask`.
     let own = std::env::vars_os().map(|(name, _)| name);
     for name in own.filter(|name| is_of_package(&name.to_string_lossy())) {

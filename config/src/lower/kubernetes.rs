@@ -177,7 +177,7 @@ fn add_pools(
 /// Converts `text` to a name. If it is too long, it is truncated and ends in a hash of the full text.
 fn endpoint_name(text: &str) -> Name {
     Name::new(text).unwrap_or_else(|_| {
-        let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
+        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, text.as_bytes());
         let suffix = hex::encode(&digest.as_ref()[..4]);
         // With the hyphen and eight hex digits, this makes 63 characters, the limit for a name.
         let start: String = text.chars().take(54).collect();

@@ -142,7 +142,7 @@ impl<'a> Candidate<'a> {
         let service = &fleet.services[endpoint.service.at()];
         // The endpoint's own name is left out, because it may be derived from its position in a list.
         let identity = format!("{} {}:{}", service.name, endpoint.host, endpoint.port);
-        let digest = ring::digest::digest(&ring::digest::SHA256, identity.as_bytes());
+        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, identity.as_bytes());
         let hash = u64::from_be_bytes(std::array::from_fn(|i| digest.as_ref()[i]));
         let detection_time = service.check.full_rate_detection_time().max(FAST_ENOUGH);
         Self { index, endpoint, rank: Rank { overlap: 0, detection_time, hash } }

@@ -3,7 +3,7 @@
 //!
 //! The caller reads the file and supplies the time.
 
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 use tidegate_domain::Wall;
@@ -97,7 +97,7 @@ pub struct Tokens(BTreeMap<Credential, Holder>);
 
 fn hash(token: &str) -> [u8; 32] {
     let mut out = [0; 32];
-    out.copy_from_slice(ring::digest::digest(&ring::digest::SHA256, token.as_bytes()).as_ref());
+    out.copy_from_slice(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, token.as_bytes()).as_ref());
     out
 }
 

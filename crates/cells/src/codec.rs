@@ -47,6 +47,6 @@ pub(crate) fn decompress(bytes: &[u8]) -> Result<Vec<u8>, DecodeError> {
 /// The first 128 bits of the SHA-256, in hexadecimal.
 #[must_use]
 pub fn digest(bytes: &[u8]) -> String {
-    let hash = ring::digest::digest(&ring::digest::SHA256, bytes);
+    let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes);
     hex::encode(&hash.as_ref()[..16])
 }

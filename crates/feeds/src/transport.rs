@@ -73,8 +73,6 @@ pub(crate) async fn read_body(mut response: Response, limit: usize) -> Result<Ve
 
 impl Transport {
     pub(crate) fn new(timeout: Duration) -> Self {
-        #[expect(deprecated, reason = "ring has no post-quantum key exchange, which Tidegate does not offer")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let plain = client_builder(timeout).no_proxy().tls_certs_only([]).build();
         let plain = plain.expect("a client without proxies or certificates depends on nothing outside the process");
         Self {

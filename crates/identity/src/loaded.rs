@@ -3,7 +3,7 @@
 use crate::IdentityError;
 use crate::access::{TlsArgs, TlsFiles};
 use crate::certificate::Certificate;
-use crate::crypto::provider;
+use crate::crypto::{HANDSHAKE_SCHEMES, provider};
 use crate::role::{ComponentId, ComponentRole, Roles, domain_of};
 use crate::verify::{ClientRoleVerifier, ServerRoleVerifier};
 use rustls::client::Resumption;
@@ -91,6 +91,11 @@ fn pair(args: &TlsArgs, (chain, key): &(String, String)) -> Result<(CertifiedKey
         )),
         other => IdentityError::new(format!("the key in {key_shown} cannot be used: {other}")),
     })?;
+    if certified.key.choose_scheme(&HANDSHAKE_SCHEMES).is_none() {
+        return Err(IdentityError::new(format!(
+            "the key in {key_shown} is of a type that peers refuse: use P-256, P-384, Ed25519 or RSA"
+        )));
+    }
     Ok((certified, certificate))
 }
 

@@ -405,12 +405,13 @@ fn client_with_an_expired_certificate_is_listed_while_it_is_connected() {
     assert!(identity.expired_clients().is_empty());
 }
 
-/// RSA is left out, because `ring` cannot generate its keys.
 #[test]
-fn reports_can_be_signed_with_p256_p384_and_ed25519_keys() {
+fn reports_can_be_signed_with_p256_p384_ed25519_and_rsa_keys() {
     let pki = Pki::new();
     let server = Identity::open(&pki.server(), ComponentRole::Server, None).unwrap().unwrap();
-    for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519] {
+    let algorithms =
+        [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519, &rcgen::PKCS_RSA_SHA256];
+    for algorithm in algorithms {
         let prober = Identity::open(&pki.prober_with_key(algorithm), ComponentRole::Prober, None).unwrap().unwrap();
         let key = prober.signing_key().unwrap();
         let signature = key.sign(b"a report").unwrap();
@@ -419,6 +420,14 @@ fn reports_can_be_signed_with_p256_p384_and_ed25519_keys() {
         assert!(public_key.has_signed(b"a report", &signature), "{algorithm:?}");
         assert!(!public_key.has_signed(b"another report", &signature), "{algorithm:?}");
     }
+}
+
+#[test]
+fn key_that_peers_would_refuse_is_not_loaded() {
+    let pki = Pki::new();
+    let args = pki.prober_with_key(&rcgen::PKCS_ECDSA_P521_SHA512);
+    let error = Identity::open(&args, ComponentRole::Prober, None).unwrap_err().to_string();
+    assert!(error.contains("use P-256, P-384, Ed25519 or RSA"), "{error}");
 }
 
 /// With its default TLS parameters, Envoy refuses a server with rcgen's default, P-384.

@@ -1,9 +1,8 @@
 //! One public key, and the rules for which keys both proxies can use.
 
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ParsedPublicKey};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::agreement::{self, EphemeralPrivateKey, UnparsedPublicKey};
-use ring::rand::SystemRandom;
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
 
@@ -112,14 +111,12 @@ impl Curve {
         }
     }
 
-    /// `ring` has no function that only validates a point, but a key agreement begins with that.
     fn contains(self, point: &[u8]) -> bool {
         let algorithm = match self {
-            Self::P256 => &agreement::ECDH_P256,
-            Self::P384 => &agreement::ECDH_P384,
+            Self::P256 => &ECDSA_P256_SHA256_FIXED,
+            Self::P384 => &ECDSA_P384_SHA384_FIXED,
         };
-        let Ok(own_key) = EphemeralPrivateKey::generate(algorithm, &SystemRandom::new()) else { return false };
-        agreement::agree_ephemeral(own_key, &UnparsedPublicKey::new(algorithm, point), |_| ()).is_ok()
+        ParsedPublicKey::new(algorithm, point).is_ok()
     }
 }
 

@@ -6,8 +6,8 @@
 //! depends on every earlier entry. It can be checked once the archive has caught up with it. To check that the signer
 //! did not edit a report, make it again from the archive.
 
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData, SigningKey, SubjectPublicKeyInfo};
-use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use tidegate_store::record::sha256;
 
 /// Why a key cannot be used, or a signature is not accepted.

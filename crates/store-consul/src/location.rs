@@ -95,8 +95,6 @@ impl ConsulLocation {
                 remote.join(", ")
             )));
         }
-        #[expect(deprecated, reason = "ring has no post-quantum key exchange, which Tidegate does not offer")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
         // A proxy or a redirect would pass the token on.
         let mut builder = Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none());
         builder = builder.connect_timeout(CONNECT_TIMEOUT);

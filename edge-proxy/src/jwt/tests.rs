@@ -1,10 +1,10 @@
 //! Tests of token verification.
 
 use super::*;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use http::{HeaderMap, HeaderValue, header};
 use jsonwebtoken::EncodingKey;
-use ring::rand::SystemRandom;
-use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::json;
 use tidegate_proto::tokens::Location;
 

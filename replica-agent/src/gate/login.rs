@@ -4,7 +4,7 @@
 use super::SessionError;
 use super::scram::{self, BoundExchange, ScramSecret};
 use super::wire::{self, FatalError};
-use ring::digest::Digest;
+use aws_lc_rs::digest::Digest;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The types of PostgreSQL's `Authentication` and `ErrorResponse` messages.

@@ -5,8 +5,8 @@
 //! wrong password yields a wrong key, which PostgreSQL refuses.
 
 use super::wire::FatalError;
+use aws_lc_rs::hmac::{HMAC_SHA256, Key, Tag, sign};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use ring::hmac::{HMAC_SHA256, Key, Tag, sign};
 
 /// The mechanisms' names, as sent.
 pub(super) const PLAIN: &[u8] = b"SCRAM-SHA-256\0";

@@ -2,7 +2,7 @@
 //! password.
 
 use anyhow::anyhow;
-use ring::digest::{Digest, SHA256, SHA384, SHA512, digest};
+use aws_lc_rs::digest::{Digest, SHA256, SHA384, SHA512, digest};
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

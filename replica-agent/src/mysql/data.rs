@@ -3,9 +3,9 @@
 use super::server::{self, Server};
 use super::settings::literal;
 use anyhow::{Context, Result, ensure};
+use aws_lc_rs::digest::{SHA256, digest};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use ring::digest::{SHA256, digest};
 use std::time::Duration;
 use tidegate_failover::core::group::{DataDigest, DataOrigin, DataReport, GroupStatus, Marker, OriginKind};
 use tokio::time::sleep;

@@ -126,7 +126,7 @@ impl Variables {
         if !configured.is_empty() {
             return configured.to_lowercase();
         }
-        let digest = ring::digest::digest(&ring::digest::SHA256, database.name.as_str().as_bytes());
+        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, database.name.as_str().as_bytes());
         let hex = hex::encode(digest);
         [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &hex[part]).join("-")
     }

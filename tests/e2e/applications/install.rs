@@ -251,7 +251,6 @@ fn start_unit(machine: &Path, ip: Ipv4Addr, unit: &str) -> Result<Process> {
 }
 
 async fn until_served_by(edge: SocketAddr, backend: &str) -> Result<()> {
-    tidegate_identity::crypto::install();
     let client = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(5)).build()?;
     until(backend, TIMEOUT, || async {
         let answer = client.get(format!("http://{edge}/")).send().await?.text().await?;

@@ -21,7 +21,6 @@ pub(super) struct Authority {
 impl Authority {
     /// Writes `ca.pem`.
     pub(super) fn new() -> Result<Self> {
-        tidegate_identity::crypto::install();
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let this = Self { dir: tempfile::tempdir()?, issuer: CertifiedIssuer::self_signed(params, generate_key()?)? };

@@ -177,7 +177,7 @@ async fn tokens(proxy: SocketAddr, key: &KeyPair) -> Result<()> {
     let forged = jsonwebtoken::encode(
         &Header::default(),
         &json!({ "iss": "https://id.test", "aud": "app" }),
-        &EncodingKey::from_secret(key.public_key_raw()),
+        &EncodingKey::from_secret(key.public_key_raw()).unwrap(),
     )?;
     for (target, authorization, expected) in [
         ("/", format!("Bearer {for_eu}"), "200 country=DE"),

@@ -473,7 +473,6 @@ pub fn client() -> Result<reqwest::Client> {
 }
 
 fn client_builder() -> reqwest::ClientBuilder {
-    tidegate_identity::crypto::install();
     reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(5)).pool_max_idle_per_host(0)
 }
 

@@ -83,7 +83,6 @@ impl Consul {
             let spec = ProcessSpec { site: name.clone(), name, program, args, env: Vec::new(), log };
             servers.push(Server { http, rpc, spec, running: None });
         }
-        crate::install_crypto();
         let (http, slot) = (crate::http_client(Duration::from_secs(1))?, Arc::new(Slot::take(&home())?));
         let mut consul = Self { servers, http, slot };
         (0..hosts.len()).try_for_each(|i| consul.start(i))?;

@@ -126,7 +126,6 @@ impl Etcd {
             let spec = ProcessSpec { name, site: site.clone(), program: program.clone(), args, env: Vec::new(), log };
             members.push(Member { client: *client, spec, running: None });
         }
-        crate::install_crypto();
         let http = crate::http_client(Duration::from_secs(1))?;
         Ok(Self { members, uses_tls: tls.is_some(), http, slot })
     }

@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 
 /// A client for a kubeconfig that neither retries nor uses a proxy.
 pub(crate) async fn connect(kubeconfig: &Path) -> Result<kube::Client> {
-    crate::install_crypto();
     let file = Kubeconfig::read_from(kubeconfig)?;
     let mut config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
     (config.proxy_url, config.default_retry) = (None, false);

@@ -81,11 +81,6 @@ pub fn self_signed(names: impl Into<Vec<String>>) -> anyhow::Result<rcgen::Certi
     Ok(rcgen::CertifiedKey { cert, signing_key })
 }
 
-/// Installs the TLS crypto provider. Idempotent.
-pub fn install_crypto() {
-    tidegate_identity::crypto::install();
-}
-
 /// Returns `bytes` random bytes, hex-encoded.
 pub fn random_hex(bytes: usize) -> String {
     let mut random = vec![0_u8; bytes];
@@ -101,7 +96,7 @@ pub(crate) fn raise_open_file_limit() -> nix::Result<()> {
 }
 
 pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
-    hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes))
+    hex::encode(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes))
 }
 
 /// Locks `mutex`, even if a thread panicked while holding it.

@@ -38,7 +38,6 @@ impl BaseTestbed {
     }
 
     fn connect(slot: Slot, paths: Paths, sites: &[Site], interconnect: Interconnect) -> Result<Self> {
-        crate::install_crypto();
         let (network, loopback_reason) = Network::open(&slot, sites, interconnect)?;
         network.assign_addresses(sites)?;
         Ok(Self { network: Arc::new(network), loopback_reason, slot: Arc::new(slot), paths })

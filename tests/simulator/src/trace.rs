@@ -2,7 +2,7 @@
 //! time or memory addresses may enter it.
 
 use crate::units::{MILLI, Nanos, SECOND};
-use ring::digest::{Context, SHA256};
+use aws_lc_rs::digest::{Context, SHA256};
 
 /// The legend for trace lines.
 pub const LEGEND: &str = "one line per second; t = seconds since the start\nprobers, in fleet order: o running, p paused, x dead, m cut off (cannot send, cannot receive, or has no outbound path), s lossy\nservers, if there are several: the same, and D for the leader\nregions, as the server sees them: . healthy, D down, ~ degraded, ? unknown; ! marks a real fault\ngen = committed generation, store = its state; events within a second are listed below its line";

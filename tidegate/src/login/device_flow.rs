@@ -219,7 +219,6 @@ mod tests {
 
     #[tokio::test]
     async fn poll_outlasts_gateway_errors_and_sends_the_verifier_of_the_challenge() {
-        tidegate_identity::crypto::install();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let issuer = format!("http://{}", listener.local_addr().unwrap());
         let discovery = Discovery {

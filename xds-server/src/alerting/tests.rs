@@ -92,7 +92,6 @@ fn excess_alerts_are_replaced_by_a_count() {
 
 #[test]
 fn invalid_flags_are_rejected_with_a_hint() {
-    crypto();
     let check = |address: &str, insecure| flags(&[address]).check(insecure).map_err(|error| format!("{error:#}"));
     assert_eq!(check("http://127.0.0.1:9093", false), Ok(()));
     assert_eq!(check("http://10.0.0.1:9093", true), Ok(()));
@@ -136,14 +135,8 @@ async fn fake_alertmanager() -> (String, Arc<AtomicBool>, Arc<AtomicUsize>) {
     (format!("http://{address}/"), failing, accepted)
 }
 
-/// Installs the crypto provider, as `main` does.
-fn crypto() {
-    tidegate_identity::crypto::install();
-}
-
 #[tokio::test]
 async fn hung_alertmanager_does_not_block_others() {
-    crypto();
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, failing, accepted) = fake_alertmanager().await;
     let hangs = format!("http://{}", silent.local_addr().unwrap());
@@ -168,7 +161,6 @@ async fn hung_alertmanager_does_not_block_others() {
 #[tokio::test]
 async fn tenant_and_token_are_sent_once_the_token_file_appears() {
     use std::os::unix::fs::PermissionsExt;
-    crypto();
     let (listener, dir) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
     let (file, (sender, mut requests)) = (dir.path().join("token"), tokio::sync::mpsc::unbounded_channel());
     let mut flags = AlertmanagerFlags {

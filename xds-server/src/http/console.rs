@@ -26,13 +26,13 @@
 
 use super::servers::{self, exact_origin};
 use crate::app::App;
+use aws_lc_rs::digest::{Context, SHA256};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use reqwest::Url;
-use ring::digest::{Context, SHA256};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_api::tokens::hex;

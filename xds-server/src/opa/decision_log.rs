@@ -16,7 +16,7 @@
 use super::Opa;
 use super::bundle::{NAME, revision_in};
 use anyhow::{Context, Result};
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -6,10 +6,10 @@
 
 use super::json::Json;
 use anyhow::{Context, Result, bail, ensure};
+use aws_lc_rs::digest;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey};
-use ring::digest;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ impl KeyFile {
             ensure!(!secret.trim().is_empty(), "it is empty");
             // If a public key were used as an HMAC secret by mistake, anyone who has that key could sign a bundle.
             ensure!(!secret.contains("-----BEGIN"), "it is a PEM file, not a secret: correct --bundle-algorithm");
-            return Ok(DecodingKey::from_secret(secret.as_bytes()));
+            return Ok(DecodingKey::from_secret(secret.as_bytes())?);
         }
         let text = text::read_lossy(&self.file)?;
         let (_, pem) = parse_x509_pem(text.as_bytes()).ok().context("it is not a PEM file")?;

@@ -4,11 +4,11 @@ use super::bundle::{SIZE_MAX, VerifiedBundle};
 use super::signature::{KeyFile, Verifier};
 use super::upload::{QUEUE_MAX, Queue};
 use crate::flags::Cli;
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clap::Parser;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
-use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -44,7 +44,8 @@ fn pack(files: &Files) -> Vec<u8> {
 pub(crate) fn signed(files: &[(&str, &str)]) -> Vec<u8> {
     let hash = |text: &str| hex(digest(&SHA256, text.as_bytes()).as_ref());
     let listed = files.iter().map(|(name, text)| json!({"name": name, "hash": hash(text), "algorithm": "SHA-256"}));
-    let (claims, key) = (json!({"files": listed.collect::<Value>()}), EncodingKey::from_secret(SECRET.as_bytes()));
+    let (claims, key) =
+        (json!({"files": listed.collect::<Value>()}), EncodingKey::from_secret(SECRET.as_bytes()).unwrap());
     let signatures = json!({"signatures": [jsonwebtoken::encode(&Header::default(), &claims, &key).unwrap()]});
     let files = files.iter().map(|&(name, text)| (name.to_owned(), text.to_owned()));
     pack(&files.chain([(".signatures.json".to_owned(), signatures.to_string())]).collect())

@@ -15,8 +15,8 @@ mod trusted_time;
 pub(crate) use model::{ModelWatch, require_leader};
 
 use anyhow::Context;
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use futures::future::BoxFuture;
-use ring::rand::{SecureRandom, SystemRandom};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tidegate_controller::Input;

@@ -157,7 +157,6 @@ mod tests {
 
     /// Requests `SCHEME://HOST:PORT`. Returns which listener got the connection, and its first bytes.
     async fn first_hop(scheme: &str, host: &str, exceptions: Option<&str>) -> Result<(&'static str, String)> {
-        tidegate_identity::crypto::install();
         let proxy = TcpListener::bind("127.0.0.1:0").await?;
         let origin = TcpListener::bind("127.0.0.1:0").await?;
         let https = Some(format!("http://me:secret@{}", proxy.local_addr()?));

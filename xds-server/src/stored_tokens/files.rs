@@ -1,7 +1,7 @@
 //! Lists and compares the servers' token files.
 
 use super::survey::{Outcome, Survey};
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use std::collections::BTreeMap;
 use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::render::counted;

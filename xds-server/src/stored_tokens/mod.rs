@@ -34,7 +34,7 @@ use crate::flags::Serve;
 use crate::runtime::server_client::ServerDialer;
 use crate::runtime::{clock, lock, random_id};
 use anyhow::Context;
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tidegate_access::stored_tokens::{Cache, Change, NewCredential, SECRET_PREFIX, Table, TokenState};

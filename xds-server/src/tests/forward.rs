@@ -61,7 +61,6 @@ impl FakeLeader {
 
 /// A server that follows the leader at `leader`. It also accepts the certificate of `bert`.
 fn follower_of(leader: Option<SocketAddr>) -> Result<TestServer> {
-    tidegate_identity::crypto::install();
     let server = TestServer::with_tokens("bert operator - certificate\n")?;
     let mut model = (*server.app.model.latest().context("a snapshot")?).clone();
     model.is_leader = false;

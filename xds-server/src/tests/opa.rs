@@ -51,7 +51,7 @@ async fn serve_bundle(fake: Fake, headers: HeaderMap) -> Response {
     let Some(bundle) = fake.bundle.clone().filter(|_| is_authorised(&headers)) else {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     };
-    let etag = format!("\"{}\"", hex(ring::digest::digest(&ring::digest::SHA256, &bundle).as_ref()));
+    let etag = format!("\"{}\"", hex(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &bundle).as_ref()));
     if headers.get("if-none-match").is_some_and(|value| value == etag.as_str()) {
         return StatusCode::NOT_MODIFIED.into_response();
     }
@@ -86,7 +86,6 @@ fn poller_of(server: &TestServer) -> Result<Poller> {
 
 impl Fixture {
     async fn new() -> Result<Self> {
-        tidegate_identity::crypto::install();
         let (fake, listener) = (Arc::default(), tokio::net::TcpListener::bind("127.0.0.1:0").await?);
         let (at, key, token) = (listener.local_addr()?, secret_file(SECRET), secret_file("t0ken\n"));
         let routes = axum::Router::new().route("/bundle", get(serve_bundle)).route("/logs", post(receive_logs));

@@ -1,7 +1,7 @@
 //! The last good key set of each source, in the store. A row holds a time in decimal, a line feed and the set.
 
 use super::fetch::Source;
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use std::collections::BTreeSet;
 use tidegate_api::tokens::hex;
 use tidegate_controller::keys;

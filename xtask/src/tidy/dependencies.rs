@@ -93,7 +93,7 @@ const IO: &str = "tokio tokio-util tokio-stream futures hyper hyper-util tonic a
     tokio-rustls redb foca nix tempfile rand getrandom fastrand tracing tracing-subscriber prometheus clap arc-swap \
     backon mimalloc anyhow";
 /// Libraries for encodings and hashes.
-const ENCODINGS: &str = "serde serde_json serde-saphyr schemars utoipa prost ring regorus";
+const ENCODINGS: &str = "serde serde_json serde-saphyr schemars utoipa prost aws-lc-rs regorus";
 
 /// Libraries that a pure crate must not depend on.
 const PURE_CRATES: &[(&str, &[&str])] = &[
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn pure_crates_use_no_io_library_even_in_tests() {
-        for library in ["hyper", "tonic", "axum", "reqwest", "futures", "ring", "rand", "tracing", "serde"] {
+        for library in ["hyper", "tonic", "axum", "reqwest", "futures", "aws-lc-rs", "rand", "tracing", "serde"] {
             assert!(!is_allowed("tidegate-planner", library, None), "{library}");
             assert!(!is_allowed("tidegate-planner", library, Some("dev")), "{library} in tests");
         }

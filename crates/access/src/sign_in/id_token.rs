@@ -1,11 +1,9 @@
 //! Verifies an ID token by the rules of OpenID Connect Core 1.0, section 3.1.3.7. Does no I/O.
 
 use super::refusal::SignInError;
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use tidegate_domain::access::Oidc;
 use tidegate_domain::{Millis, Wall};
 use tidegate_jwks::{Key, KeySet, Material};
@@ -59,7 +57,7 @@ fn signed_claims(token: &str, keys: &KeySet) -> Result<Value, SignInError> {
     if header.typ.as_deref().is_some_and(is_other_token_type) {
         return Err(SignInError::WrongType);
     }
-    if header_fields(token).ok_or(SignInError::WrongAlgorithm)?.contains_key("crit") {
+    if header.crit.is_some() {
         return Err(SignInError::CriticalExtension);
     }
     // The library checks only the signature here. It would read the system's clock, and accept a list of issuers.
@@ -76,21 +74,13 @@ fn signed_claims(token: &str, keys: &KeySet) -> Result<Value, SignInError> {
         }
         error = match jsonwebtoken::decode::<Value>(token, &decoding_key(key), &validation) {
             Ok(decoded) => return Ok(decoded.claims),
-            Err(cause) if matches!(cause.kind(), ErrorKind::InvalidAlgorithm) => SignInError::KeyMismatch,
+            Err(cause) if matches!(cause.kind(), ErrorKind::InvalidKeyFormat) => SignInError::KeyMismatch,
             // Without IDs, a new key of the provider looks like a wrong signature.
             Err(_) if key.id.is_none() || header.kid.is_none() => SignInError::UnknownKey,
             Err(_) => SignInError::WrongSignature,
         };
     }
     Err(error)
-}
-
-/// The whole header. The library drops the fields that it does not know. One of them is `crit`, which lists extensions
-/// that a verifier must understand (RFC 7515, section 4.1.11).
-fn header_fields(token: &str) -> Option<Map<String, Value>> {
-    let (encoded, _) = token.split_once('.')?;
-    let bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;
-    serde_json::from_slice(&bytes).ok()
 }
 
 /// Another application can get an access token whose audience is this client, and such a token need not have `azp`.

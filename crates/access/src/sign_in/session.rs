@@ -8,7 +8,7 @@ use super::id_token::IdToken;
 use super::refusal::SignInError;
 use super::seal::{SealNonce, Sealed, SessionKeys};
 use super::user::User;
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! One stored token: its record, its identity and its state.
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use tidegate_api::access::{AuthMethod, GrantLine, Grants, Principal};
 use tidegate_api::stored_tokens::{SUBJECT_PREFIX, StoredTokenLine};

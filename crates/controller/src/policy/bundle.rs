@@ -2,9 +2,9 @@
 
 use crate::policy::purity::{forbidden, too_deep};
 use crate::policy::recursion::recursive;
+use aws_lc_rs::digest::{Context, SHA256};
 use regorus::utils::limits::ExecutionTimerConfig;
 use regorus::{Engine, Value};
-use ring::digest::{Context, SHA256};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroU32;

@@ -1,6 +1,6 @@
 //! Builds the policy's input document as canonical JSON.
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use serde_json::json;
 use std::collections::BTreeSet;
 use tidegate_domain::{ClassIx, Fleet, Jurisdiction, MoveKind, Permitted};

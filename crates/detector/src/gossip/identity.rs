@@ -3,9 +3,9 @@
 //! Only the identity encoding reaches the network; the rest stays in the process and is converted to the compact form
 //! in [`crate::gossip::wire`]. Decoding rejects truncated input, unknown tags and non-minimal integers.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, BufMut};
 use foca::{Codec, Header, Identity, Member, Message, State};
-use ring::digest::{SHA256, digest};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 

@@ -6,8 +6,8 @@
 //! time and randomness. Outstanding tokens are held in memory only.
 
 use crate::gossip::keyring::{Keyring, KeyringError, decode_hex};
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use ring::{hkdf, hmac};
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::{hkdf, hmac};
 use std::collections::BTreeMap;
 use std::fmt;
 use tidegate_domain::{Millis, Mono, Name};

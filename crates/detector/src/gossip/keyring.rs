@@ -2,8 +2,8 @@
 //!
 //! A file that group or others can read is rejected.
 
-use ring::aead::{CHACHA20_POLY1305, LessSafeKey, UnboundKey};
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::aead::{CHACHA20_POLY1305, LessSafeKey, UnboundKey};
+use aws_lc_rs::digest::{SHA256, digest};
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

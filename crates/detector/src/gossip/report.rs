@@ -4,8 +4,8 @@
 //! Decoding rejects other format versions, invalid names and lists that do not match the target count.
 
 use crate::gossip::rle::{rle_decode, rle_encode};
+use aws_lc_rs::digest::{SHA256, digest};
 use prost::Message;
-use ring::digest::{SHA256, digest};
 use tidegate_domain::{Name, ProbeFailure, RttClass, TargetState, VantageHealth};
 use tidegate_proto::v1::VantageReport as Wire;
 

@@ -8,7 +8,7 @@
 
 use crate::gossip::identity::first_eight;
 use crate::gossip::keyring::Keyring;
-use ring::aead::{Aad, NONCE_LEN, Nonce};
+use aws_lc_rs::aead::{Aad, NONCE_LEN, Nonce};
 
 /// Maximum datagram size in bytes. Fits one Ethernet frame with room for tunnel headers.
 pub const MAX_DATAGRAM: usize = 1400;

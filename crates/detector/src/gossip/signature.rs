@@ -5,8 +5,8 @@
 //! travels in further digests. Older servers and relays see only ordinary reports, with fields that they skip.
 
 use crate::gossip::identity::first_eight;
+use aws_lc_rs::digest::{SHA256, digest};
 use prost::Message;
-use ring::digest::{SHA256, digest};
 use std::sync::Arc;
 use tidegate_identity::Identity;
 use tidegate_proto::v1::VantageReport as Wire;

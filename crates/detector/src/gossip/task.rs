@@ -16,7 +16,7 @@ use crate::gossip::seal::{DropReason, MAX_DATAGRAM};
 use crate::gossip::server_clocks::own_clock;
 use crate::gossip::signature::Signing;
 use crate::gossip::verifier::SignatureStatus;
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::mpsc::RecvTimeoutError;

@@ -286,8 +286,9 @@ async fn https_proxy_is_used_for_prices_and_token_services() {
 async fn feed_recovers_when_its_ca_file_appears_and_no_proxy_is_honoured() {
     let [other, own] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
     let key = rustls::pki_types::PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
-    #[expect(deprecated, reason = "this build has only one provider to choose from")]
-    let tls = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key);
+    let builder = rustls::ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
+    let builder = builder.with_safe_default_protocol_versions().unwrap();
+    let tls = builder.with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key);
     let (host, server) = (Host::new(&[]).await, Mock::with_tls(Some(Arc::new(tls.unwrap()).into()), cloud).await);
     let (url, variables) =
         (server.url().replace("http:", "https:"), [("SSL_CERT_FILE", "ca"), ("NO_PROXY", "127.0.0.1")]);

@@ -33,10 +33,7 @@ pub use leaf::Purpose;
 pub use presented::presented_certificate;
 pub use server::{ListenerSettings, ListenerTls};
 
-use rustls::crypto::CryptoProvider;
-use std::sync::{Arc, LazyLock};
-
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(crate::crypto::provider);
+use crate::crypto::PROVIDER;
 
 /// Implements the handshake signature methods that rustls's two verifier traits share.
 macro_rules! standard_signatures {

@@ -5,7 +5,7 @@
 //! version. `B`: a blob. `K`: keys and values, each preceded by a four-byte big-endian length. `E`, the last frame:
 //! SHA-256 of all preceding bytes.
 
-use ring::digest::{Context, SHA256};
+use aws_lc_rs::digest::{Context, SHA256};
 use std::io::{self, Read, Write};
 use tidegate_domain::Wall;
 

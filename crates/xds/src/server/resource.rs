@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{BufMut, Bytes, BytesMut};
 use envoy_types::pb::envoy::service::discovery::v3::DiscoveryResponse;
 use envoy_types::pb::google::protobuf::Any;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 use prost::{Message, Name};
-use ring::digest::{SHA256, digest};
 
 use super::request::Protocol;
 use crate::TypeUrl;

@@ -14,7 +14,6 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const STREAK: usize = 30;
 
 fn client() -> Result<Client> {
-    tidegate_identity::crypto::install();
     let builder = Client::builder().no_proxy().pool_max_idle_per_host(0).timeout(REQUEST_LIMIT);
     Ok(builder.build()?)
 }

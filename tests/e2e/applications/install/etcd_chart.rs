@@ -50,7 +50,6 @@ async fn members_form_a_cluster_and_an_emptied_one_starts_no_other() -> Result<(
     let mut first = start(&user, "m1", &first_flags, "new")?;
     let mut second = start(&user, "m2", &second_flags, "new")?;
 
-    tidegate_identity::crypto::install();
     let client = reqwest::Client::builder().no_proxy().timeout(TIMEOUT).build()?;
     let url = format!("http://{}:2381/health", ip(1));
     let ready = until("the readiness probe passes", TIMEOUT, || async {

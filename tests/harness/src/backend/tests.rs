@@ -28,7 +28,6 @@ async fn get(http: &reqwest::Client, address: SocketAddr, path: &str, class: &st
 }
 
 async fn start_backend(workers: usize) -> (tempfile::TempDir, BackendSpec, SocketAddr) {
-    crate::install_crypto();
     let dir = tempfile::tempdir().expect("dir");
     let spec = spec(dir.path(), workers);
     let address = spec.endpoints["one"];
