@@ -1,6 +1,8 @@
 //! `tidegate-stage`: runs the demo, the benchmarks and their helper processes, and verifies recorded runs.
 
+#[cfg(feature = "slow")]
 mod bench;
+#[cfg(feature = "slow")]
 mod schema;
 
 use anyhow::{Context, Result};
@@ -25,6 +27,7 @@ enum Verb {
     #[command(flatten)]
     Harness(Subcommands),
     /// Run a benchmark.
+    #[cfg(feature = "slow")]
     Bench(bench::BenchOptions),
 }
 
@@ -68,6 +71,7 @@ async fn interrupted() -> std::io::Result<()> {
 async fn run(verb: Verb) -> Result<bool> {
     match verb {
         Verb::Harness(verb) => tidegate_harness::args::run(verb).await,
+        #[cfg(feature = "slow")]
         Verb::Bench(options) => bench::bench(options).await,
     }
 }

@@ -36,16 +36,19 @@ async fn hold(names: &[&str]) -> Result<()> {
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cells_survive_partitions_and_the_loss_of_the_global_store() -> Result<()> {
     hold(&["drain-conflict", "cell-isolated", "global-store-down"]).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restored_and_evicted_cells_join_again() -> Result<()> {
     hold(&["cell-restored"]).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn migration_to_cells_and_back_fails_no_request() -> Result<()> {
     hold(&["cell-migration"]).await

@@ -1,6 +1,7 @@
 //! The web console in a real browser. The browser's steps are in `console/tests`, and ask this side to inject faults.
 
 mod browser;
+#[cfg(feature = "slow")]
 mod incidents;
 mod staging;
 
@@ -69,6 +70,7 @@ async fn operator_drains_restores_and_watches_an_outage() -> Result<()> {
     browse(&mut testbed, api, "operate").await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_previews_a_drain_and_passes_it_to_the_leader() -> Result<()> {
     let Some(etcd) = TestEtcd::start().await? else { return Ok(()) };
@@ -82,6 +84,7 @@ async fn follower_previews_a_drain_and_passes_it_to_the_leader() -> Result<()> {
     .await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread")]
 async fn thousand_services_can_be_paged_and_searched() -> Result<()> {
     let mut testbed = Testbed::edited(false, None, |dir, at| {
@@ -93,6 +96,7 @@ async fn thousand_services_can_be_paged_and_searched() -> Result<()> {
     browse(&mut testbed, api, "large-fleet").await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread")]
 async fn healthy_region_is_down_for_a_service_that_fails_there() -> Result<()> {
     let closed = tidegate_harness::ports::reserve(Ipv4Addr::LOCALHOST.into())?;
@@ -112,6 +116,7 @@ async fn healthy_region_is_down_for_a_service_that_fails_there() -> Result<()> {
     .await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread")]
 async fn files_are_public_and_revalidated_but_data_needs_a_token() -> Result<()> {
     let testbed = Testbed::edited(false, None, |_, _| Ok(())).await?;

@@ -7,6 +7,7 @@ use tidegate_api::{Splits, Status};
 use tidegate_e2e::testbed::TIMEOUT;
 use tidegate_e2e::{Backend, Testbed, record_time, until, until_value};
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_prober_minority_causes_no_missed_or_false_verdict() -> Result<()> {
     let mut testbed = Testbed::wide().await?;
@@ -72,6 +73,7 @@ pub(crate) async fn await_evacuation(testbed: &Testbed, kind: &str, name: &str) 
     until_value("traffic leaves the failed region", state, |(health, share)| health == "down" && share == 0).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_lying_vantage_moves_nothing() -> Result<()> {
     let mut testbed = Testbed::start().await?;
@@ -84,6 +86,7 @@ async fn one_lying_vantage_moves_nothing() -> Result<()> {
     await_evacuation(&testbed, "region", "one/a").await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn isolated_vantage_loses_its_vote() -> Result<()> {
     let mut testbed = Testbed::start().await?;
@@ -100,6 +103,7 @@ async fn isolated_vantage_loses_its_vote() -> Result<()> {
     nothing_moves(&testbed, &before).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn votes_from_one_provider_alone_move_nothing() -> Result<()> {
     let mut testbed = Testbed::wide().await?;
@@ -118,6 +122,7 @@ async fn votes_from_one_provider_alone_move_nothing() -> Result<()> {
     await_evacuation(&testbed, "region", "one/a").await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backends_that_accept_and_never_answer_are_down() -> Result<()> {
     let testbed = Testbed::start().await?;
@@ -130,6 +135,7 @@ async fn backends_that_accept_and_never_answer_are_down() -> Result<()> {
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_automation_reports_outage_and_acts_when_resumed() -> Result<()> {
     let mut testbed = Testbed::start().await?;
@@ -153,6 +159,7 @@ async fn paused_automation_reports_outage_and_acts_when_resumed() -> Result<()> 
     testbed.verify_records()
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn join_token_admits_a_new_prober_once() -> Result<()> {
     let mut testbed = Testbed::wide().await?;

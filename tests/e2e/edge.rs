@@ -92,6 +92,7 @@ async fn weights_agree(testbed: &Testbed, admin: std::net::SocketAddr, regions: 
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_cloud_loses_its_traffic() -> Result<()> {
     let mut testbed = Testbed::start().await?;
@@ -116,6 +117,7 @@ async fn a_dead_cloud_loses_its_traffic() -> Result<()> {
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn envoy_nack_is_reported_and_last_good_config_stays() -> Result<()> {
     let testbed = Testbed::start().await?;

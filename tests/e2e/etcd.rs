@@ -1,6 +1,8 @@
 //! The store on a real etcd: backend conformance, a server running on it, authentication, and commit latency.
 
+#[cfg(feature = "slow")]
 mod large_fleet;
+#[cfg(feature = "slow")]
 mod ownership;
 
 use anyhow::{Context, Result, ensure};
@@ -57,6 +59,7 @@ async fn etcd_conforms() -> Result<()> {
     tokio::task::spawn_blocking(checks).await?
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_survives_etcd_leader_loss_and_restarts_from_etcd() -> Result<()> {
     let Some(mut cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
@@ -82,6 +85,7 @@ async fn server_survives_etcd_leader_loss_and_restarts_from_etcd() -> Result<()>
 
 /// Covers the procedure in docs/runbooks/store-full.md for freeing space without databases, and members that return
 /// without their data.
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn emptied_etcd_is_repopulated_with_current_state() -> Result<()> {
     let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
@@ -105,6 +109,7 @@ async fn emptied_etcd_is_repopulated_with_current_state() -> Result<()> {
     testbed.verify_records()
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn emptied_etcd_does_not_revert_the_configuration() -> Result<()> {
     let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
@@ -127,6 +132,7 @@ async fn emptied_etcd_does_not_revert_the_configuration() -> Result<()> {
     testbed.verify_records()
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_starts_and_serves_while_etcd_is_at_its_quota() -> Result<()> {
     let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
@@ -144,6 +150,7 @@ async fn a_server_starts_and_serves_while_etcd_is_at_its_quota() -> Result<()> {
     testbed.verify_records()
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quota_reserve_accepts_only_safety_writes() -> Result<()> {
     let Some(cluster) = TestEtcd::start().await? else { return Ok(()) };
@@ -190,6 +197,7 @@ pub(crate) fn private(path: &Path, text: &str) -> Result<PathBuf> {
     Ok(path.to_owned())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn secured_etcd_requires_certificate_and_password() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -253,6 +261,7 @@ async fn add_root_if_missing(mut admin: etcd_client::Client) -> Result<()> {
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn login_slower_than_a_read_timeout_succeeds() -> Result<()> {
     let Some(mut cluster) = TestEtcd::start().await? else { return Ok(()) };
@@ -277,6 +286,7 @@ async fn login_slower_than_a_read_timeout_succeeds() -> Result<()> {
 }
 
 /// Prints p50 and p99 latency of a controller-style commit, alternating between the two stores.
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a measurement: `cargo xtask bench timings`"]
 async fn commit_latency_on_etcd_and_embedded() -> Result<()> {

@@ -41,6 +41,7 @@ async fn two_clouds_leave_a_region_that_fails_its_writes() -> Result<()> {
     play(FleetKind::TwoClouds, &[event(EventKind::FailingWrites, 2, 12)], |_| true).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broken_page_and_blip_during_a_drain_refuse_nobody_else() -> Result<()> {
     let events =
@@ -48,6 +49,7 @@ async fn broken_page_and_blip_during_a_drain_refuse_nobody_else() -> Result<()> 
     play(FleetKind::TwoClouds, &events, |_| true).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broken_side_service_does_not_stop_a_failover() -> Result<()> {
     play(
@@ -58,50 +60,59 @@ async fn broken_side_service_does_not_stop_a_failover() -> Result<()> {
     .await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_pods_move_nothing() -> Result<()> {
     play(FleetKind::Kubernetes, &[event(EventKind::ReplacedPod, 15, 8)], |_| true).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn canary_undoes_a_wrong_rewrite_before_the_operator_does() -> Result<()> {
     play(FleetKind::TwoClouds, &[event(EventKind::BadConfiguration, 6, 20)], fails_under_half_as_much).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn edge_proxy_does_not_multiply_the_load_on_failing_backends() -> Result<()> {
     let is_low = |outcome: &Outcome| outcome.side(Proxy::EdgeProxy).amplification.is_some_and(|factor| factor <= 1.2);
     play(FleetKind::TwoClouds, &[event(EventKind::FailedDependency, 2, 20)], is_low).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn canary_undoes_a_wrong_rewrite_during_an_outage() -> Result<()> {
     let events = [event(EventKind::FailedDependency, 1, 9), event(EventKind::BadConfiguration, 8, 35)];
     play(FleetKind::TwoClouds, &events, fails_under_half_as_much).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hung_pod_gets_few_requests() -> Result<()> {
     play(FleetKind::Kubernetes, &[event(EventKind::HungBackend, 2, 20)], |_| true).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_of_a_proxy_is_named() -> Result<()> {
     play(FleetKind::TwoClouds, &[event(EventKind::ProxyRestart, 2, 3)], Outcome::is_cause_named).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_of_the_server_is_not_blamed_on_the_proxy() -> Result<()> {
     play(FleetKind::TwoClouds, &[event(EventKind::ServerRestart, 2, 3)], |outcome| outcome.wrong_causes().is_empty())
         .await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn page_that_breaks_during_a_canary_is_not_blamed_on_the_change() -> Result<()> {
     let events = [event(EventKind::BlueGreen, 4, 10), event(EventKind::BrokenPage, 10, 12)];
     play(FleetKind::TwoClouds, &events, |outcome| outcome.wrong_causes().is_empty()).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_clouds_leave_a_cloud_that_hangs_during_a_canary() -> Result<()> {
     let events = vec![event(EventKind::BlueGreen, 10, 9), event(EventKind::HungCloud, 17, 19)];
@@ -109,6 +120,7 @@ async fn two_clouds_leave_a_cloud_that_hangs_during_a_canary() -> Result<()> {
     play_episode(&episode, |_| true).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn surge_beyond_all_capacity_is_not_blamed_on_the_application() -> Result<()> {
     let events = vec![event(EventKind::Surge, 15, 20)];

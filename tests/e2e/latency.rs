@@ -42,6 +42,7 @@ fn missing_prerequisites_are_reported() {
     }
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn latency_causes_no_false_positives_and_outage_is_detected() -> Result<()> {
     if let Some(missing) = missing_prerequisite(envoy().is_some(), nix::unistd::geteuid().is_root(), Path::new(TUN)) {

@@ -27,6 +27,7 @@ pub(crate) fn is_about_dns(name: &str) -> bool {
     of_edges.contains(&name) || name.starts_with("tidegate_dns_")
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn alert_rule_metrics_are_exported_during_an_outage() -> Result<()> {
     // Use TLS, because certificates have their own metrics.
@@ -65,6 +66,7 @@ async fn alert_rule_metrics_are_exported_during_an_outage() -> Result<()> {
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[test]
 fn the_alert_rules_pass_promtool() -> Result<()> {
     for (verb, file) in [("check", "alerts.yml"), ("test", "alerts_test.yml"), ("test", "cost_alerts_test.yml")] {

@@ -1,6 +1,7 @@
 //! Reloads that are rejected atomically (a broken or failing policy, an uncovered provider loss), and one that switches
 //! a region to host names.
 
+#[cfg(feature = "slow")]
 mod narrowings;
 
 use crate::refusals::refused;
@@ -35,6 +36,7 @@ fn expect_reload(testbed: &Testbed, more: &[&str]) -> Result<()> {
     testbed.tidegate(&[&["config", "reload", "--reason", "test"], more].concat()).map(drop)
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_policy_is_refused_and_changes_nothing() -> Result<()> {
     let testbed = Testbed::start().await?;
@@ -57,6 +59,7 @@ async fn a_broken_policy_is_refused_and_changes_nothing() -> Result<()> {
     testbed.verify_records()
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn capacity_gap_is_refused_unless_accepted_and_then_listed() -> Result<()> {
     let testbed = Testbed::start().await?;
@@ -83,6 +86,7 @@ async fn capacity_gap_is_refused_unless_accepted_and_then_listed() -> Result<()>
     testbed.verify_records()
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn region_switching_to_host_names_always_has_an_address() -> Result<()> {
     let testbed = Testbed::start().await?;

@@ -39,6 +39,7 @@ async fn killed_server_restarts_with_its_published_plan() -> Result<()> {
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_prober_changes_no_verdict() -> Result<()> {
     let mut testbed = Testbed::start().await?;
@@ -96,6 +97,7 @@ async fn an_edge_restarted_without_any_server_serves_from_its_disk() -> Result<(
     testbed.verify_records()
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn prober_restarted_without_server_uses_cached_targets() -> Result<()> {
     let mut testbed = Testbed::start().await?;

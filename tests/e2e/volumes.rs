@@ -51,36 +51,43 @@ async fn move_loses_no_record_and_failover_keeps_one_history() -> Result<()> {
     .await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn storage_faults_and_leader_kills_lose_no_record() -> Result<()> {
     run(&["volume-faults"], |results| results[0]["lost_records"] == 0).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_replicas_move_return_and_fail_over_with_the_gate() -> Result<()> {
     play(Case::WithGate, Programs::Fake).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_replicas_move_return_and_fail_over_by_attestation_without_the_gate() -> Result<()> {
     play(Case::WithoutGate, Programs::Fake).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn move_can_be_aborted_outlasts_its_leader_and_reports_a_forbidden_copy() -> Result<()> {
     play(Case::Operations, Programs::Fake).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broken_gate_is_reported_and_last_backup_outlives_a_blocked_failover() -> Result<()> {
     play(Case::Retention, Programs::Fake).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn volume_moves_and_fails_over_between_cells() -> Result<()> {
     play(Case::Cells, Programs::Fake).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fake_velero_keeps_the_contract() -> Result<()> {
     play(Case::Contract, Programs::Fake).await

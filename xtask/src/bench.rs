@@ -35,18 +35,17 @@ pub(crate) const NAMES: [&str; 23] = [
 ];
 /// The commit whose server `bench xds` compares with.
 const XDS_BASELINE: &str = "3ed9be9f818d31b0e032eebdeb02c2acebe928bb";
-/// Keeps the benchmarks of libraries from building `tidegate-stage` and the harness.
-const WITHOUT_STAGE: &str = "--no-default-features";
+/// Builds the benchmarks of libraries without `tidegate-stage` and the harness.
+const LIBRARY_BENCH: &[&str] = &["bench", "--package", "tidegate-benches", "--no-default-features", "--features=slow"];
 
 pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
     let args = absolute_paths(args, BENCH_PATHS, |_| true)?;
     let rest: Vec<&str> = args.iter().map(String::as_str).collect();
     if name == "economics" {
         // Needs nothing but Rust. An incremental build would not inline small functions across crates, as a release build does.
-        let bench =
-            ["bench", "--profile", "simulate", "--package", "tidegate-benches", WITHOUT_STAGE, "--bench", name, "--"];
+        let bench = ["--profile", "simulate", "--bench", name, "--"];
         let like_release = ["--config", "build.incremental=false", "--config", "profile.simulate.codegen-units=1"];
-        return run("cargo", &[&like_release[..], &bench, &rest].concat());
+        return run("cargo", &[&like_release[..], LIBRARY_BENCH, &bench, &rest].concat());
     }
     setup::setup(Purpose::Tests, false)?;
     match name {
@@ -76,11 +75,7 @@ pub(crate) fn bench(name: &str, args: &[String]) -> Result<()> {
             let baseline = upgrade::older(XDS_BASELINE, "release", &["xds-server"])?.join("xds-server");
             release_bench(name, &[&["--baseline", &*baseline.to_string_lossy()], &rest[..]].concat())
         }
-        "plan" => {
-            let mut all = vec!["bench", "--package", "tidegate-benches", WITHOUT_STAGE, "--bench", "plan", "--"];
-            all.extend(rest);
-            run("cargo", &all)
-        }
+        "plan" => run("cargo", &[LIBRARY_BENCH, &["--bench", "plan", "--"], &rest].concat()),
         "prober" => prober::bench(&args),
         "timings" => timings::bench(&args),
         "upgrade" => upgrade::bench(&args),

@@ -1,18 +1,5 @@
 //! `cargo xtask ci`: everything that must pass before a change lands. The quickest checks come first, so that a
 //! mistake is reported after minutes and not after the tests.
-//!
-//! These times are from 0.4.0, on two cores of a 2.0 GHz Xeon. The steps were timed with Automerge and redb
-//! unoptimised. The profile optimises both, which moves some time from the tests to the cached crates.
-//!
-//! | Step of `.ci/run` | Time |
-//! |---|---|
-//! | Third-party crates | 8.7 min |
-//! | The workspace and its tests, with Clippy | 44 CPU-min, so 22 min |
-//! | Setup | 2.8 CPU-min |
-//! | Examples in doc comments | 0.5 min |
-//! | The default tier | 15.5 min, with both cores busy throughout |
-//!
-//! With 0.3.0, `cargo xtask demo` took 2.2 min after its build, and 36 min with `--all`.
 
 mod cache;
 
@@ -50,15 +37,15 @@ fn run_steps(options: &Options) -> Result<()> {
     {
         eprintln!("cache: not restored, so this run will be slower: {error:#}");
     }
+    let plan = test::Plan::new(&test::Options::default(), Compiler::Clippy)?;
     // The setup mostly waits for downloads.
-    let (build, ()) =
-        together(|| timed("the build with Clippy", || Compiler::Clippy.build()), set_up_and_check_console)?;
+    let (build, ()) = together(|| timed("the build with Clippy", || plan.build.build()), set_up_and_check_console)?;
     if let Some(cache) = &cache
         && let Err(error) = timed("saving the cache", || cache.save(&build.third_party_files))
     {
         eprintln!("cache: not saved, so the next run will be slower: {error:#}");
     }
-    test::run_built(&test::Options::default(), Compiler::Clippy)
+    test::run_built(&plan)
 }
 
 fn set_up_and_check_console() -> Result<()> {

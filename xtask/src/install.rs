@@ -91,8 +91,10 @@ pub(crate) fn build(profile: &str, programs: &[impl AsRef<str>]) -> Result<BTree
     let mut cargo =
         command("cargo", &["build", "--profile", profile, "--locked", "--message-format=json-render-diagnostics"]);
     for program in programs {
-        let package = if program.as_ref() == STAGE { "tidegate-benches" } else { program.as_ref() };
-        cargo.args(["--package", package]);
+        match program.as_ref() {
+            STAGE => cargo.args(["--package", "tidegate-benches", "--features=tidegate-benches/slow"]),
+            package => cargo.args(["--package", package]),
+        };
     }
     let built = cargo.stderr(Stdio::inherit()).output().context("`cargo` could not be started")?;
     ensure!(built.status.success(), "the programs do not build");

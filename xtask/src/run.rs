@@ -6,8 +6,8 @@ use crate::shell::run;
 use anyhow::{Context, Result};
 use std::path::Path;
 
-/// The whole workspace. All commands use the same features, because another set causes a rebuild.
-pub(crate) const ALL: &[&str] = &["--workspace"];
+/// The whole workspace, with the code of scenarios and benchmarks. Other features would cause a rebuild.
+pub(crate) const ALL: &[&str] = &["--workspace", crate::build::SLOW];
 
 /// Runs a cargo command on the whole workspace.
 pub(crate) fn cargo(verb: &str, rest: &[&str]) -> Result<()> {

@@ -245,6 +245,10 @@ pub(crate) fn cargo_deny() -> Result<()> {
     conda::DENY.ensure(false)
 }
 
+pub(crate) fn cargo_nextest() -> Result<()> {
+    conda::NEXTEST.ensure(false)
+}
+
 /// Unpacks the container runtime if it is missing. Only root can run it, so only root needs it.
 pub(crate) fn container_runtime(dry_run: bool) {
     let dir = tools().join("container-runtime");

@@ -1,18 +1,22 @@
-//! `cargo xtask test`: builds every tier of tests, and runs the selected ones under cargo-nextest.
+//! `cargo xtask test`: builds the selected tests, and runs them under cargo-nextest.
 
 mod interop;
 mod lanes;
 mod nextest;
+mod plan;
+mod programs;
 mod report;
+mod sources;
 mod suites;
 
-use crate::build::Compiler;
+use crate::build::{Compiler, Scope};
 use crate::setup::{self, Purpose};
 use crate::shell::{run_command, run_with};
 use crate::steps::{timed, together};
 use anyhow::{Result, ensure};
 use lanes::Lane;
 use nextest::{Nextest, Progress};
+pub(crate) use plan::Plan;
 use report::Report;
 use std::io::Write;
 use std::sync::Mutex;
@@ -21,7 +25,7 @@ use suites::Selection;
 #[derive(Debug, Default, clap::Args)]
 #[command(after_help = suites::help())]
 pub(crate) struct Options {
-    /// Run only the tests whose name contains this. Without `--suite`, all that `--all` runs are searched.
+    /// Build and run only the tests whose name contains this. Without `--suite`, all that `--all` runs are searched.
     filter: Option<String>,
     /// Also run the slow suites, apart from `interop`, and check the doc comments.
     #[arg(long, conflicts_with = "suite")]
@@ -44,22 +48,29 @@ impl Options {
 }
 
 pub(crate) fn test(options: &Options) -> Result<()> {
-    let selection = options.selection()?;
     let compiler = if options.lint { Compiler::Clippy } else { Compiler::Rustc };
-    setup::before_build()?;
+    let plan = Plan::new(options, compiler)?;
+    if plan.needs_services {
+        setup::before_build()?;
+    } else {
+        setup::compilers()?;
+    }
     // The setup mostly waits for downloads.
-    together(|| timed("the build", || compiler.build()), || timed("setup, beside the build,", || set_up(selection)))?;
-    run_built(options, compiler)?;
+    together(|| timed("the build", || plan.build.build()), || timed("setup, beside the build,", || set_up(&plan)))?;
+    run_built(&plan)?;
     if options.all {
         timed("rustdoc", rustdoc)?;
     }
     Ok(())
 }
 
-fn set_up(selection: Selection) -> Result<()> {
-    let purpose = if matches!(selection, Selection::DefaultTier) { Purpose::Tests } else { Purpose::SlowSuites };
+fn set_up(plan: &Plan) -> Result<()> {
+    if !plan.needs_services {
+        return setup::cargo_nextest();
+    }
+    let purpose = if plan.build.slow { Purpose::SlowSuites } else { Purpose::Tests };
     setup::setup(purpose, false)?;
-    if matches!(selection, Selection::Suite(suite) if suite.needs_go()) {
+    if matches!(plan.selection, Selection::Suite(suite) if suite.needs_go()) {
         interop::install()?;
     }
     Ok(())
@@ -71,15 +82,15 @@ fn rustdoc() -> Result<()> {
     run_with("cargo", &args, &[("RUSTDOCFLAGS", "-D warnings")])
 }
 
-/// Runs the selected tests, which `compiler` has built.
-pub(crate) fn run_built(options: &Options, compiler: Compiler) -> Result<()> {
-    let selection = options.selection()?;
-    let nextest = Nextest::find_binaries(compiler)?;
-    let all_tests = nextest.list()?;
-    suites::check_names(&all_tests)?;
+/// Runs the selected tests, once they are built.
+pub(crate) fn run_built(plan: &Plan) -> Result<()> {
+    let selection = plan.selection;
+    let filter = plan.filter.as_str();
+    let nextest = Nextest::find_binaries(&plan.build)?;
+    let built_tests = nextest.list()?;
+    plan.check_against(&built_tests)?;
 
-    let filter = options.filter.as_deref().unwrap_or_default();
-    let selected = all_tests.iter().filter(|test| selection.contains(test) && test.name.contains(filter));
+    let selected = built_tests.iter().filter(|test| plan.selects(&test.package, &test.name));
     let (ignored, runnable): (Vec<_>, Vec<_>) = selected.partition(|test| test.ignored);
     ensure!(
         !runnable.is_empty() || ignored.is_empty(),
@@ -88,8 +99,10 @@ pub(crate) fn run_built(options: &Options, compiler: Compiler) -> Result<()> {
     ensure!(!runnable.is_empty(), "`{filter}` matches no test in {selection}: check its spelling");
 
     // nextest does not run the examples in documentation.
-    if options.filter.is_none() && options.suite.is_none() {
-        timed("the examples in doc comments", || run_command(&mut compiler.command("cargo", &["test", "--doc"])))?;
+    if plan.build.scope == Scope::Workspace {
+        let mut cargo = plan.build.command("cargo", &["test", "--doc"]);
+        cargo.args(plan.build.workspace());
+        timed("the examples in doc comments", || run_command(&mut cargo))?;
     }
     let filterset = selection.filterset();
     let progress = Mutex::new(Progress::new(runnable.len()));

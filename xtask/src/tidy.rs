@@ -2,6 +2,7 @@
 
 mod cycles;
 mod dependencies;
+mod features;
 mod fuzz;
 mod pages;
 mod sources;
@@ -15,6 +16,7 @@ pub(crate) fn tidy() -> Result<()> {
     let mut violations = Vec::new();
     dependencies::check_crates(&metadata, &mut violations);
     dependencies::check_unused(&root(), &metadata, &mut violations)?;
+    features::check(&mut violations)?;
     cycles::check(&root(), &metadata, &mut violations)?;
     sources::check(&root(), &mut violations)?;
     pages::check(&root(), &mut violations)?;

@@ -55,7 +55,7 @@ pub(crate) fn bench(args: &[String]) -> Result<()> {
         _ => bail!("`cargo xtask bench timings` takes --json FILE and nothing else"),
     };
     let targets = read_targets()?;
-    crate::build::Compiler::Rustc.build()?;
+    crate::run::cargo("build", &["--bins"])?;
     let load = crate::prober::load()?;
     let mut rows = Vec::new();
     for timing in TIMINGS {

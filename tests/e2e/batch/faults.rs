@@ -29,6 +29,7 @@ async fn attest(testbed: &BatchTestbed, job: &str, cluster: &str) -> Result<Stri
     testbed.cli(&["rerun", "payments", job, "--stopped-in", cluster, "--reason", "its nodes are off"]).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_cloud_moves_a_safe_run_by_itself_and_another_on_attestation() -> Result<()> {
     let batches = vec![BatchPlan::new("reports", LEAP_DAY).safe_to_run_twice(), BatchPlan::new("payments", LEAP_DAY)];
@@ -57,11 +58,13 @@ async fn lost_cloud_moves_a_safe_run_by_itself_and_another_on_attestation() -> R
     .await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_outlive_the_cloud_of_the_leader_with_etcd() -> Result<()> {
     grants_outlive_a_cloud(Store::Etcd).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_outlive_the_cloud_of_a_cell() -> Result<()> {
     grants_outlive_a_cloud(Store::Cells).await

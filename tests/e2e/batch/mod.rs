@@ -1,8 +1,11 @@
 //! Runs of CronJobs on two real control planes, judged by the pods that their API servers showed.
 
+#[cfg(feature = "slow")]
 mod admission;
+#[cfg(feature = "slow")]
 mod bad_input;
 mod faults;
+#[cfg(feature = "slow")]
 mod grants;
 
 use anyhow::{Result, bail, ensure};

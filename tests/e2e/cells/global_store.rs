@@ -120,6 +120,7 @@ async fn newcomer_with_another_global_store_is_refused() -> Result<()> {
     two.await_json(&["cells"], |cells: Cells| cells.revision == revision).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cells_that_started_apart_claim_no_enforcement_and_keep_their_heads() -> Result<()> {
     let Some(cluster) = TestEtcd::start().await? else { return Ok(()) };

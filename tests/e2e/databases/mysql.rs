@@ -1,7 +1,10 @@
 //! A real MySQL group behind both proxies. The demo's scenario `mysql-failover` covers the loss of the primary.
 
+#[cfg(feature = "slow")]
 mod data;
+#[cfg(feature = "slow")]
 mod drill;
+#[cfg(feature = "slow")]
 mod operations;
 
 use crate::databases::fault_test::DATABASE_PERMITS;
@@ -134,6 +137,7 @@ async fn group_obeys_lag_residency_and_errant_checks_and_survives_a_total_outage
     result.await.with_context(|| group.logs())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_that_would_start_writable_and_a_dead_group_are_reported() -> Result<()> {
     if mysqld().is_none() {

@@ -144,6 +144,7 @@ async fn loss_of_region_and_primary_appears_in_one_report() -> Result<()> {
     .await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hung_proxy_does_not_block_switchover_and_catches_up() -> Result<()> {
     run_scenario(async |all| {
@@ -165,6 +166,7 @@ async fn hung_proxy_does_not_block_switchover_and_catches_up() -> Result<()> {
     .await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_survive_server_loss_and_writer_route_is_not_loaded_from_disk() -> Result<()> {
     run_scenario(async |all| {

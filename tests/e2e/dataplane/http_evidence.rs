@@ -80,6 +80,7 @@ const EDGE_ENDING: WebSocketEnding =
 /// Envoy does not tell a reset from an orderly close. The references for the data plane and for access logs say so.
 const ENVOY_ENDING: WebSocketEnding = WebSocketEnding { read: Ok(0), reason: None };
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unusual_clients_are_served_alike_and_logged() -> Result<()> {
     let ca = Authority::new()?;

@@ -50,6 +50,7 @@ const CONNECTIONS_MAX: usize = 20;
 /// The requests after which a bucket of five must be empty.
 const FLOOD: usize = 200;
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_and_limits_refuse_only_their_own_clients() -> Result<()> {
     let listeners = [("front", "front"), ("health", "front/health"), ("tcp", "tcp")];

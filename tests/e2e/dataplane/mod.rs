@@ -2,31 +2,50 @@
 //!
 //! The fleet has one region in Germany and a cheaper one in Belgium, so any request that loses its class goes to Belgium.
 
+#[cfg(feature = "slow")]
 mod application_errors;
+#[cfg(feature = "slow")]
 mod browser;
 mod certificates;
 mod echo;
+#[cfg(feature = "slow")]
 mod gateway_api;
+#[cfg(feature = "slow")]
 mod gateways;
 mod http_evidence;
+#[cfg(feature = "slow")]
 mod key_material;
+#[cfg(feature = "slow")]
 mod key_rotation;
 mod limits_clients;
+#[cfg(feature = "slow")]
 mod load;
+#[cfg(feature = "slow")]
 mod pairs;
+#[cfg(feature = "slow")]
 mod policy;
+#[cfg(feature = "slow")]
 mod protocols;
+#[cfg(feature = "slow")]
 mod redirects;
 mod refused_load;
+#[cfg(feature = "slow")]
 mod renewal;
 mod requests;
 mod residency;
+#[cfg(feature = "slow")]
 mod route_options;
+#[cfg(feature = "slow")]
 mod routes;
+#[cfg(feature = "slow")]
 mod selectors;
+#[cfg(feature = "slow")]
 mod sidecars;
+#[cfg(feature = "slow")]
 mod tls;
+#[cfg(feature = "slow")]
 mod token_locations;
+#[cfg(feature = "slow")]
 mod withdrawal;
 
 use anyhow::{Context, Result, ensure};

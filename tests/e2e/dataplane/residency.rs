@@ -77,6 +77,7 @@ async fn requests_are_treated_alike_and_no_spelling_of_eu_reaches_belgium() -> R
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_address_is_refused_and_streams_end_when_their_country_is_forbidden() -> Result<()> {
     let Some(proxies) = Proxies::start().await? else { return Ok(()) };

@@ -24,6 +24,7 @@ async fn answers_leave_a_dead_cloud_and_skip_the_forbidden_edge() -> Result<()> 
     .await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_without_a_server_answers_from_the_saved_table_and_still_fails_over() -> Result<()> {
     run(options(&[]), &[], async |dns| {

@@ -1,8 +1,11 @@
 //! DNS moves clients between edges. Every query stays in the network namespaces of its test.
 
 mod authoritative;
+#[cfg(feature = "slow")]
 mod delegation;
+#[cfg(feature = "slow")]
 mod entry;
+#[cfg(feature = "slow")]
 mod resolvers;
 
 use anyhow::{Result, ensure};

@@ -25,6 +25,7 @@ fn put(key: &str) -> Txn {
     Txn::of(vec![Op::put(key, "value")])
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn write_that_a_read_did_not_show_is_never_applied() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -47,6 +48,7 @@ async fn write_that_a_read_did_not_show_is_never_applied() -> Result<()> {
     tokio::task::spawn_blocking(check).await?
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn access_needs_the_certificate_and_the_token() -> Result<()> {
     let (dir, https) = (tempfile::tempdir()?, tidegate_harness::ports::reserve([127, 0, 0, 1].into())?);

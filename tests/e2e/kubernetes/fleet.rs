@@ -3,6 +3,7 @@
 //! It extends the small fleet of the end-to-end tests. Cluster `a` is in the cheaper region `one/a` (DE), so traffic
 //! starts there; cluster `b` is in `two/b` (NL). Routes have no retries: every failure reaches the client.
 
+#[cfg(feature = "slow")]
 mod addresses;
 pub(crate) mod bad_followers;
 pub(crate) mod bad_input;

@@ -1,5 +1,6 @@
 //! Tests the charts in `deploy/helm` with the real Helm and API server. Where a kubelet can run, their pods run too.
 
+#[cfg(feature = "slow")]
 mod clouds;
 pub(crate) mod hook;
 pub(crate) mod pods;
@@ -160,6 +161,7 @@ async fn charts_pass_lint_and_programs_accept_their_flags() -> Result<()> {
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test]
 async fn scheduled_drill_runs_a_command_that_the_cli_accepts() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -181,6 +183,7 @@ async fn scheduled_drill_runs_a_command_that_the_cli_accepts() -> Result<()> {
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test]
 async fn services_on_gke_have_one_protocol_each() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -199,6 +202,7 @@ async fn services_on_gke_have_one_protocol_each() -> Result<()> {
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test]
 async fn hook_is_opt_in_and_runs_a_command_that_the_cli_accepts() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -265,6 +269,7 @@ async fn bad_values_are_refused_with_their_cause() -> Result<()> {
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn charts_install_upgrade_and_uninstall() -> Result<()> {
     let dir = tempfile::tempdir()?;

@@ -14,15 +14,18 @@ macro_rules! concurrently {
 mod discovery;
 pub(crate) mod fake_server;
 mod faults;
+#[cfg(feature = "slow")]
 mod fence;
 pub(crate) mod fixture;
 pub(crate) mod fleet;
 mod gitops;
+#[cfg(feature = "slow")]
 mod harness;
 pub(crate) mod helm;
 mod policy;
 mod problems;
 mod scaling;
+#[cfg(feature = "slow")]
 mod volume_agent;
 mod webhooks;
 
@@ -71,6 +74,7 @@ async fn agent_discovers_and_scales_workloads_within_its_permissions() -> Result
     concurrently!(agent_alone(&a, &b))
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn owners_keep_their_counts_and_their_tools() -> Result<()> {
     let Some((a, b)) = Cluster::start_two().await? else { return Ok(()) };
@@ -84,6 +88,7 @@ async fn owners_keep_their_counts_and_their_tools() -> Result<()> {
     )
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn workloads_move_and_survive_faults() -> Result<()> {
     let Some((mut a, b)) = Cluster::start_two().await? else { return Ok(()) };
@@ -103,6 +108,7 @@ async fn workloads_move_and_survive_faults() -> Result<()> {
     shared.and(last)
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes three minutes; another test has the same case with an outage of 20 s"]
 async fn api_outage_of_two_minutes_changes_nothing() -> Result<()> {
@@ -110,6 +116,7 @@ async fn api_outage_of_two_minutes_changes_nothing() -> Result<()> {
     fleet::outages::api_outage_changes_nothing(&mut a, &b, Duration::from_mins(2)).await
 }
 
+#[cfg(feature = "slow")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn withheld_and_unmanaged_pods_are_reported_and_keep_running() -> Result<()> {
     let Some((a, b)) = Cluster::start_two().await? else { return Ok(()) };

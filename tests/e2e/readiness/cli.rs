@@ -55,6 +55,7 @@ async fn undeclared_control_plane_is_unverified_everywhere(testbed: &Testbed) ->
     Ok(())
 }
 
+#[cfg(feature = "slow")]
 #[test]
 fn token_is_written_to_a_new_private_file() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -141,6 +142,7 @@ fn serving_regions(home: &Path) -> Result<Vec<String>> {
 }
 
 /// `payroll-priced` is `payroll` with prices, so it covers both.
+#[cfg(feature = "slow")]
 #[tokio::test]
 async fn examples_with_reference_hosts_fail_over_under_dev() -> Result<()> {
     let subnet = 20 + std::process::id() % 100 * 2;

@@ -35,6 +35,7 @@ impl Paths {
     pub fn program(&self, name: &str) -> Result<PathBuf> {
         let beside = self.bin.join(name);
         if beside.is_file() {
+            ensure_current(name)?;
             return Ok(beside);
         }
         on_path(name)
@@ -88,9 +89,18 @@ fn built_programs() -> Result<PathBuf> {
 
 /// The path of a program of this build.
 pub fn program(name: &str) -> Result<PathBuf> {
+    ensure_current(name)?;
     let path = built_programs()?.join(name);
     ensure!(path.exists(), "{} is not built: run `cargo build --workspace` first", path.display());
     Ok(path)
+}
+
+/// `cargo xtask test FILTER` builds only some programs, and names them. Any other is left from an earlier build.
+fn ensure_current(name: &str) -> Result<()> {
+    let Ok(built) = std::env::var("TIDEGATE_BUILT_PROGRAMS") else { return Ok(()) };
+    let is_current = built.split(' ').any(|program| program == name);
+    ensure!(is_current, "`{name}` was not built for this test: add it to xtask/src/test/programs.rs");
+    Ok(())
 }
 
 /// The directory that `cargo xtask setup` installs into.

@@ -1,11 +1,11 @@
 //! Calls cargo-nextest on test executables that are already built.
 
 use super::lanes::Lane;
-use crate::build::Compiler;
+use crate::build::{BuildPlan, Scope};
 use crate::run::target_dir;
 use crate::shell::{command, output, output_of, root};
 use anyhow::{Context, Result};
-use serde_json::Value;
+use serde_json::{Map, Value};
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{ExitStatus, Stdio};
@@ -34,18 +34,23 @@ pub(super) struct FinishedRun {
 pub(super) struct Nextest {
     /// Flags that name the built executables, so that nextest does not call cargo again.
     build_flags: Vec<String>,
+    /// The programs that were built, separated by spaces, unless all were.
+    built_programs: Option<String>,
 }
 
 impl Nextest {
-    pub(super) fn find_binaries(compiler: Compiler) -> Result<Self> {
-        let list = ["nextest", "list", "--list-type", "binaries-only", "--message-format", "json"];
-        let binaries = output_of(&mut compiler.command("cargo-nextest", &list))?;
-        let packages = output("cargo", &["metadata", "--format-version", "1", "--all-features"])?;
+    pub(super) fn find_binaries(plan: &BuildPlan) -> Result<Self> {
+        let binaries = list_binaries(plan)?.to_string();
+        let packages = output("cargo", &["metadata", "--format-version", "1", "--no-deps"])?;
         let build_flags = vec![file_flag("binaries-metadata", &binaries)?, file_flag("cargo-metadata", &packages)?];
-        Ok(Self { build_flags })
+        let built_programs = match &plan.scope {
+            Scope::Workspace => None,
+            Scope::Only { programs, .. } => Some(Vec::from_iter(programs.iter().copied()).join(" ")),
+        };
+        Ok(Self { build_flags, built_programs })
     }
 
-    /// Every test of every tier.
+    /// Every test in the built executables.
     pub(super) fn list(&self) -> Result<Vec<Test>> {
         let mut args = vec!["nextest", "list", "--run-ignored", "all", "--message-format", "json"];
         args.extend(self.build_flags.iter().map(String::as_str));
@@ -87,6 +92,9 @@ impl Nextest {
         }
         // With this variable, a test that lacks a service which `setup` installs fails instead of being skipped.
         nextest.env("TIDEGATE_REAL_PARTS", "required");
+        if let Some(programs) = &self.built_programs {
+            nextest.env("TIDEGATE_BUILT_PROGRAMS", programs);
+        }
         let mut child = nextest.stderr(Stdio::piped()).spawn().context("`cargo-nextest` could not be started")?;
         let log = child.stderr.take().context("nextest has no error output")?;
         show_progress(BufReader::new(log), progress)?;
@@ -94,6 +102,19 @@ impl Nextest {
         let junit = fs::read_to_string(junit_file).with_context(|| format!("nextest wrote no report ({status})"))?;
         Ok(FinishedRun { status, junit })
     }
+}
+
+/// nextest's list of the test executables. It takes two calls if some are of libraries and some are not.
+fn list_binaries(plan: &BuildPlan) -> Result<Value> {
+    let list = ["nextest", "list", "--list-type", "binaries-only", "--message-format", "json"];
+    let mut executables = Map::new();
+    let mut summary = Value::Null;
+    for selection in plan.test_selections() {
+        summary = serde_json::from_str(&output_of(plan.command("cargo-nextest", &list).args(selection))?)?;
+        executables.append(summary["rust-binaries"].as_object_mut().context("nextest listed no executables")?);
+    }
+    summary["rust-binaries"] = executables.into();
+    Ok(summary)
 }
 
 /// Saves `json` in the target directory, and returns the flag `name` with that file as its value.

@@ -2,12 +2,13 @@
 //!
 //! A test is in the default tier unless a slow suite names its module. Each suite also names a few of its tests that stay
 //! in the default tier, so that every change is tried against every real dependency.
+//! The other end-to-end tests of a suite carry `#[cfg(feature = "slow")]`, so that the default tier does not compile them.
 
-use super::nextest::Test;
+use super::sources::{SLOW_ATTRIBUTE, SourceTest};
 use anyhow::{Context, Result, ensure};
 use std::fmt;
 
-const END_TO_END: &str = "tidegate-e2e";
+pub(super) const END_TO_END: &str = "tidegate-e2e";
 /// The suite that runs only when it is named.
 const INTEROP: &str = "interop";
 /// The suite that, when it is named, fails on a machine that cannot run all of it.
@@ -17,8 +18,8 @@ const ADOPTION: &str = "adoption";
 pub(super) struct Suite {
     name: &'static str,
     about: &'static str,
-    package: &'static str,
-    /// Paths of modules in the package's tests. The suite has every test in them.
+    packages: &'static [&'static str],
+    /// Paths of modules in the packages' tests. The suite has every test in them.
     modules: &'static [&'static str],
     /// Tests of the suite that the default tier runs too. They must pass on a slow or busy machine.
     also_by_default: &'static [&'static str],
@@ -28,7 +29,7 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "proxies",
         about: "Envoy and edge-proxy carry the same traffic, also from Chromium",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["dataplane", "edge", "outlier", "residency", "signed_reports", "tls"],
         also_by_default: &[
             "dataplane::residency::requests_are_treated_alike_and_no_spelling_of_eu_reaches_belgium",
@@ -38,7 +39,7 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "failover",
         about: "probers, servers and whole clouds fail under load",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["clocks", "detection", "kills", "latency", "multi_server", "outlive", "restart", "two_clouds"],
         also_by_default: &[
             "latency::missing_prerequisites_are_reported",
@@ -49,21 +50,21 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "everyday",
         about: "deploys, blips and mistakes fail no more requests than with HAProxy",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["everyday"],
         also_by_default: &["everyday::two_clouds_leave_a_region_that_fails_its_writes"],
     },
     Suite {
         name: "stores",
         about: "etcd, Consul and the embedded store under faults",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["backup", "disk", "etcd", "etcd_faults", "global", "partitions", "store_outage"],
         also_by_default: &["etcd::etcd_conforms", "global::consul_conforms", "global::etcd_conforms"],
     },
     Suite {
         name: "databases",
         about: "PostgreSQL, MySQL and Patroni fail over",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["databases"],
         also_by_default: &[
             "databases::routes::loss_of_region_and_primary_appears_in_one_report",
@@ -73,7 +74,7 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "kubernetes",
         about: "real control planes, the Helm charts and the demo",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["demo", "kubernetes"],
         also_by_default: &[
             "kubernetes::helm::bad_values_are_refused_with_their_cause",
@@ -84,98 +85,98 @@ const SUITES: &[Suite] = &[
     Suite {
         name: "applications",
         about: "followers, external databases, GitOps and generated installations",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["applications"],
         also_by_default: &["applications::agent::agent_scales_selectors_and_declared_kinds_and_obeys_a_pause"],
     },
     Suite {
         name: "batch",
         about: "each run of a CronJob starts in one cluster, also when a cloud or the store is lost",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["batch"],
         also_by_default: &["batch::faults::run_that_a_restored_store_forgot_pages_and_does_not_start_again"],
     },
     Suite {
         name: ADOPTION,
         about: "the manual on real kubelets: observe, act, lose each site, upgrade and leave",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["adoption"],
         also_by_default: &[],
     },
     Suite {
         name: "cells",
         about: "cells are cut off, restored, evicted and merged",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["cells"],
         also_by_default: &["cells::global_store::newcomer_with_another_global_store_is_refused"],
     },
     Suite {
         name: "cell-workloads",
         about: "simulated cells share pods and workers for many minutes",
-        package: "tidegate-simulator",
+        packages: &["tidegate-simulator"],
         modules: &["kubernetes::cells"],
         also_by_default: &["kubernetes::cells::tests::owner_scales_for_all_cells_and_a_quiet_fleet_writes_nothing"],
     },
     Suite {
         name: "application-faults",
         about: "random faults hit simulated applications with followers",
-        package: "tidegate-simulator",
+        packages: &["tidegate-simulator"],
         modules: &["kubernetes::tests::application_sweep"],
         also_by_default: &[],
     },
     Suite {
         name: "cell-rules",
         about: "removing any rule of cells breaks an invariant",
-        package: "tidegate-cells",
+        packages: &["tidegate-cells"],
         modules: &["tests::simulation"],
         also_by_default: &["tests::simulation::random_partitions_break_no_invariant"],
     },
     Suite {
         name: "dns",
         about: "real resolvers move clients off a dead edge",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["dns"],
         also_by_default: &["dns::authoritative::answers_leave_a_dead_cloud_and_skip_the_forbidden_edge"],
     },
     Suite {
         name: "volumes",
         about: "volumes move between real kubelets",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["volumes"],
         also_by_default: &["volumes::move_loses_no_record_and_failover_keeps_one_history"],
     },
     Suite {
         name: INTEROP,
         about: "the real Velero, CSI sidecars, csi-sanity, Thanos and Keycloak. Needs Go and Maven, so --all leaves it out",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["interop"],
         also_by_default: &[],
     },
     Suite {
         name: "console",
         about: "the web console in Chromium, also during staged incidents",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["console"],
         also_by_default: &["console::operator_drains_restores_and_watches_an_outage"],
     },
     Suite {
         name: "readiness",
         about: "broken prerequisites, drills and signed reports",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["readiness"],
         also_by_default: &["readiness::cli::commands_share_one_model_and_show_failing_requests_first"],
     },
     Suite {
         name: "scale",
         about: "a fleet too large to probe at the full rate fails over",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["scale"],
         also_by_default: &[],
     },
     Suite {
         name: "operations",
         about: "rollouts, upgrades, alerts, cost moves and packages",
-        package: END_TO_END,
+        packages: &[END_TO_END],
         modules: &["cost", "metrics", "package", "paging", "progress", "reloads", "rollout", "upgrade"],
         also_by_default: &[],
     },
@@ -190,23 +191,18 @@ impl Suite {
         self.name == ADOPTION
     }
 
-    fn contains(&self, test: &Test) -> bool {
-        self.modules.iter().any(|module| self.has_in_module(test, module))
+    fn contains(&self, package: &str, name: &str) -> bool {
+        self.packages.contains(&package) && self.modules.iter().any(|module| is_in_module(name, module))
     }
 
-    fn has_in_module(&self, test: &Test, module: &str) -> bool {
-        let rest = test.name.strip_prefix(module);
-        test.package == self.package && rest.is_some_and(|rest| rest.starts_with("::"))
-    }
-
-    /// Whether the suite keeps `test` out of the default tier.
-    fn defers(&self, test: &Test) -> bool {
-        self.contains(test) && !self.also_by_default.contains(&test.name.as_str())
+    /// Whether the suite keeps the test out of the default tier.
+    fn defers(&self, package: &str, name: &str) -> bool {
+        self.contains(package, name) && !self.also_by_default.contains(&name)
     }
 
     /// nextest's expression for [`Self::contains`].
     fn filterset(&self) -> String {
-        format!("package(={}) and test(/^({})::/)", self.package, self.modules.join("|"))
+        format!("package(/^({})$/) and test(/^({})::/)", self.packages.join("|"), self.modules.join("|"))
     }
 
     /// nextest's expression for [`Self::defers`].
@@ -214,6 +210,10 @@ impl Suite {
         let exceptions: String = self.also_by_default.iter().map(|name| format!(" and not test(={name})")).collect();
         format!("({}{exceptions})", self.filterset())
     }
+}
+
+fn is_in_module(name: &str, module: &str) -> bool {
+    name.strip_prefix(module).is_some_and(|rest| rest.starts_with("::"))
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -225,11 +225,11 @@ pub(super) enum Selection {
 }
 
 impl Selection {
-    pub(super) fn contains(self, test: &Test) -> bool {
+    pub(super) fn contains(self, package: &str, name: &str) -> bool {
         match self {
-            Self::DefaultTier => !SUITES.iter().any(|suite| suite.defers(test)),
-            Self::Everything => !SUITES.iter().any(|suite| suite.needs_go() && suite.contains(test)),
-            Self::Suite(suite) => suite.contains(test),
+            Self::DefaultTier => !SUITES.iter().any(|suite| suite.defers(package, name)),
+            Self::Everything => !SUITES.iter().any(|suite| suite.needs_go() && suite.contains(package, name)),
+            Self::Suite(suite) => suite.contains(package, name),
         }
     }
 
@@ -275,19 +275,32 @@ pub(super) fn help() -> String {
 
 /// Fails if a suite names a module or test that does not exist. A renamed test would otherwise leave the default tier
 /// without anyone noticing.
-pub(super) fn check_names(tests: &[Test]) -> Result<()> {
-    SUITES.iter().try_for_each(|suite| check_suite(suite, tests))
+pub(super) fn check_names(tests: &[SourceTest]) -> Result<()> {
+    SUITES.iter().try_for_each(|suite| check_suite(suite, tests))?;
+    tests.iter().filter(|test| test.target.package == END_TO_END).try_for_each(check_attribute)
 }
 
-fn check_suite(suite: &Suite, tests: &[Test]) -> Result<()> {
+fn check_suite(suite: &Suite, tests: &[SourceTest]) -> Result<()> {
     let name = suite.name;
+    let own: Vec<&SourceTest> = tests.iter().filter(|test| suite.contains(&test.target.package, &test.name)).collect();
     for module in suite.modules {
-        let exists = tests.iter().any(|test| suite.has_in_module(test, module));
+        let exists = own.iter().any(|test| is_in_module(&test.name, module));
         ensure!(exists, "the suite `{name}` names the module `{module}`, which has no test: correct {}", file!());
     }
     for wanted in suite.also_by_default {
-        let runs = tests.iter().any(|test| suite.contains(test) && test.name == *wanted && !test.ignored);
+        let runs = own.iter().any(|test| test.name == *wanted && !test.ignored);
         ensure!(runs, "the suite `{name}` names the test `{wanted}`, which does not run: correct {}", file!());
+    }
+    Ok(())
+}
+
+/// The default tier must compile exactly the end-to-end tests that it runs.
+fn check_attribute(test: &SourceTest) -> Result<()> {
+    let name = &test.name;
+    if Selection::DefaultTier.contains(END_TO_END, name) {
+        ensure!(!test.needs_slow, "`{name}` is in the default tier, so {SLOW_ATTRIBUTE} must not apply to it");
+    } else {
+        ensure!(test.needs_slow, "`{name}` is only in a slow suite: put {SLOW_ATTRIBUTE} on it or on its module");
     }
     Ok(())
 }
@@ -295,39 +308,54 @@ fn check_suite(suite: &Suite, tests: &[Test]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::build::{Target, TargetKind};
 
-    fn test(package: &str, name: &str) -> Test {
-        Test { package: package.to_owned(), name: name.to_owned(), ignored: false }
+    fn test(name: &str, needs_slow: bool) -> SourceTest {
+        let target = Target { package: END_TO_END.to_owned(), kind: TargetKind::Test, name: "e2e".to_owned() };
+        SourceTest { target, name: name.to_owned(), ignored: false, needs_slow }
     }
 
     #[test]
     fn default_tier_has_unlisted_tests_and_the_named_ones_of_each_suite() {
-        let by_default = |package, name| Selection::DefaultTier.contains(&test(package, name));
+        let by_default = |package, name| Selection::DefaultTier.contains(package, name);
         assert!(by_default("tidegate-store", "etcd::unit_test"));
         assert!(by_default(END_TO_END, "etcd_of_another_module::new_test"));
         assert!(by_default(END_TO_END, "etcd::etcd_conforms"));
         assert!(!by_default(END_TO_END, "etcd::slow_test"));
         let stores = Selection::Suite(named("stores").unwrap());
-        assert!(stores.contains(&test(END_TO_END, "etcd::etcd_conforms")));
-        assert!(!stores.contains(&test(END_TO_END, "cells::slow_test")));
+        assert!(stores.contains(END_TO_END, "etcd::etcd_conforms"));
+        assert!(!stores.contains(END_TO_END, "cells::slow_test"));
     }
 
     #[test]
     fn tests_that_need_go_run_only_in_their_own_suite() {
-        let real = test(END_TO_END, "interop::real_velero");
-        assert!(!Selection::DefaultTier.contains(&real) && !Selection::Everything.contains(&real));
-        assert!(Selection::Suite(named("interop").unwrap()).contains(&real));
-        assert!(Selection::Everything.contains(&test(END_TO_END, "volumes::slow_test")));
+        let real = "interop::real_velero";
+        assert!(!Selection::DefaultTier.contains(END_TO_END, real));
+        assert!(!Selection::Everything.contains(END_TO_END, real));
+        assert!(Selection::Suite(named("interop").unwrap()).contains(END_TO_END, real));
+        assert!(Selection::Everything.contains(END_TO_END, "volumes::slow_test"));
     }
 
     #[test]
     fn renamed_module_or_test_is_refused() {
-        let suite =
-            Suite { name: "s", about: "", package: "p", modules: &["old"], also_by_default: &["old::kept_test"] };
-        assert!(check_suite(&suite, &[test("p", "old::kept_test")]).is_ok());
-        let error = |name| check_suite(&suite, &[test("p", name)]).unwrap_err().to_string();
+        let suite = Suite {
+            name: "s",
+            about: "",
+            packages: &[END_TO_END],
+            modules: &["old"],
+            also_by_default: &["old::kept_test"],
+        };
+        assert!(check_suite(&suite, &[test("old::kept_test", false)]).is_ok());
+        let error = |name| check_suite(&suite, &[test(name, false)]).unwrap_err().to_string();
         assert!(error("new::kept_test").contains("the module `old`"));
         assert!(error("old::renamed_test").contains("the test `old::kept_test`"));
+    }
+
+    #[test]
+    fn slow_attribute_must_agree_with_the_tier() {
+        assert!(check_attribute(&test("etcd::slow_test", true)).is_ok());
+        assert!(check_attribute(&test("etcd::slow_test", false)).is_err());
+        assert!(check_attribute(&test("etcd::etcd_conforms", true)).is_err());
     }
 
     #[test]
