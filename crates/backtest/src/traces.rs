@@ -194,6 +194,16 @@ impl FolderReader<'_> {
 
     fn read_file(&mut self, path: &Path, if_unknown: IfUnknown) -> Result<(), BacktestError> {
         let text = parse::read_text(path)?;
+        // The trace in such a file would otherwise be skipped, or be read with stray characters in its names.
+        let has_zero_bytes = text.trim_start().lines().next().is_some_and(|line| line.contains('\0'));
+        if has_zero_bytes || text.ends_with('\u{1a}') {
+            // Programs have no extension, and may lie beside the traces.
+            if if_unknown == IfUnknown::Skip && path.extension().is_none() {
+                return self.skip(path, "not a text file");
+            }
+            let why = "it is not a text file, or is UTF-16 without a byte order mark, or ends with Ctrl-Z";
+            return Err(input_error(path.display(), why, "unpack it, or save it as UTF-8; save a workbook as CSV"));
+        }
         let no_rows = || input_error(path.display(), "it has no rows", "export it again, or remove the file");
         let has_extension =
             |wanted: &str| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(wanted));
@@ -210,9 +220,6 @@ impl FolderReader<'_> {
                 "" if may_skip => self.skip(path, "empty"),
                 "" => Err(no_rows()),
                 text if may_skip && !is_export(text) => self.skip(path, "no known format"),
-                text if text.contains('\0') => {
-                    Err(input_error(path.display(), "it is not a text file", "unpack it, or save the workbook as CSV"))
-                }
                 text if is_json || text.starts_with(['{', '[']) => Err(input_error(
                     path.display(),
                     "it is not valid JSON with records of a known format",

@@ -119,8 +119,11 @@ impl Settings {
 
 fn read_raw(file: &Path) -> Result<RawFile, InvalidSetting> {
     let refuse = |line, message| InvalidSetting { file: file.to_owned(), line, key: String::new(), message };
-    let text = tidegate_process::text::read(file)
-        .map_err(|error| refuse(None, format!("{error}: name a file of the kind Signals")))?;
+    let text = tidegate_process::text::read(file).map_err(|error| {
+        let is_undecodable = error.kind() == std::io::ErrorKind::InvalidData;
+        let fix = if is_undecodable { "save it as UTF-8" } else { "name a file of the kind Signals" };
+        refuse(None, format!("{error}: {fix}"))
+    })?;
     serde_saphyr::from_str(&text).map_err(|error| {
         let no_break_space = text.lines().position(|line| line.split('#').next().is_some_and(|l| l.contains('\u{a0}')));
         if let Some(at) = no_break_space {

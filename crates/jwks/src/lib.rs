@@ -44,7 +44,6 @@ pub struct KeySet {
 
 impl KeySet {
     pub fn parse(text: &str) -> Result<Self, KeySetError> {
-        let text = text.trim_start_matches('\u{feff}');
         let document: Value = serde_json::from_str(text).map_err(|_| KeySetError::Malformed)?;
         let entries = document["keys"].as_array().ok_or(KeySetError::Malformed)?;
         if entries.is_empty() {

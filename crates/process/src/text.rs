@@ -1,5 +1,6 @@
 //! Reads text files as editors save them: with or without a byte order mark, in UTF-8 or UTF-16, with any line ends.
 
+use encoding_rs::UTF_8;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
@@ -12,10 +13,9 @@ pub fn read(path: &Path) -> io::Result<String> {
     decode(&read_limited(File::open(path)?, SIZE_MAX)?)
 }
 
-/// Like [`read`], but replaces bytes that are not UTF-8. PEM files may have comments in any encoding.
+/// Like [`read`], but with [`decode_lossy`].
 pub fn read_lossy(path: &Path) -> io::Result<String> {
-    let bytes = read_limited(File::open(path)?, SIZE_MAX)?;
-    Ok(decode(&bytes).unwrap_or_else(|_| normalise(&String::from_utf8_lossy(&bytes))))
+    Ok(decode_lossy(&read_limited(File::open(path)?, SIZE_MAX)?))
 }
 
 /// Reads all of `file`, unless it has more than `limit` bytes, which must be whole MiB.
@@ -31,27 +31,24 @@ pub fn read_limited(file: File, limit: usize) -> io::Result<Vec<u8>> {
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, and applies [`normalise`]. The error never quotes the text.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
-    let invalid = |what: String| io::Error::new(ErrorKind::InvalidData, what);
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd_byte) = rest.as_chunks::<2>();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        match String::from_utf16(&units) {
-            Ok(text) if odd_byte.is_empty() => Ok(normalise(&text)),
-            _ => Err(invalid("it is not valid UTF-16".to_owned())),
-        }
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => str::from_utf8(bytes).map(normalise).map_err(|error| {
-            let valid = normalise(&String::from_utf8_lossy(&bytes[..error.valid_up_to()]));
-            invalid(format!("line {} is not UTF-8", valid.matches('\n').count() + 1))
-        }),
+    let (text, _, has_errors) = UTF_8.decode(bytes);
+    let text = normalise(&text);
+    if has_errors {
+        let valid_lines = text.lines().take_while(|line| !line.contains(char::REPLACEMENT_CHARACTER)).count();
+        return Err(io::Error::new(ErrorKind::InvalidData, format!("line {} is not UTF-8", valid_lines + 1)));
     }
+    Ok(text)
 }
 
-/// Replaces each lone CR with LF, and removes byte order marks from the start of lines, where `cat` leaves them. CRLF
-/// stays: every parser accepts it, and a policy's hash covers its bytes.
+/// Like [`decode`], but replaces invalid bytes. PEM files may have comments in any encoding.
+#[must_use]
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    normalise(&UTF_8.decode(bytes).0)
+}
+
+/// Replaces each lone CR with LF, and removes byte order marks from the start of lines, where `cat` leaves them. A PEM
+/// parser would silently skip the certificate after such a mark, and stored configurations may have both. CRLF stays:
+/// every parser accepts it, and a policy's hash covers its bytes.
 #[must_use]
 pub fn normalise(text: &str) -> String {
     let text = text.split("\r\n").map(|part| part.replace('\r', "\n")).collect::<Vec<_>>().join("\r\n");

@@ -19,12 +19,12 @@ pub(super) enum Json {
 impl Json {
     /// Parses JSON, or else YAML 1.1, as OPA does whatever the file's name.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
-        let text = str::from_utf8(bytes).context("it is not UTF-8")?.trim_start_matches('\u{feff}');
-        if let Ok(raw) = serde_json::from_str(text) {
+        let text = tidegate_process::text::decode(bytes)?;
+        if let Ok(raw) = serde_json::from_str(&text) {
             return Self::from_raw(raw, 0);
         }
         let options = serde_saphyr::options! { legacy_octal_numbers: true, with_snippet: false };
-        let mut value: Value = serde_saphyr::from_str_with_options(text, options).context("it is not JSON or YAML")?;
+        let mut value: Value = serde_saphyr::from_str_with_options(&text, options).context("it is not JSON or YAML")?;
         write_whole_floats_as_integers(&mut value);
         Self::from_raw(&serde_json::value::to_raw_value(&value)?, 0)
     }

@@ -144,8 +144,7 @@ async fn get(client: &reqwest::Client, url: &Url) -> Result<String> {
         ensure!(body.len() + chunk.len() <= RESPONSE_BYTES_MAX, "the response is larger than 1 MiB");
         body.extend_from_slice(&chunk);
     }
-    let text = String::from_utf8(body).context("the response is not UTF-8")?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    tidegate_process::text::decode(&body).context("the response cannot be read")
 }
 
 #[cfg(test)]

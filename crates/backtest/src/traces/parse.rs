@@ -1,4 +1,4 @@
-//! Turns a file into a [`Table`]: detects its encoding, JSON or its delimiter, its header and its format.
+//! Turns a file into a [`Table`]: decodes it, and detects JSON or its delimiter, its header and its format.
 
 use super::table::{Row, Table, key};
 use super::{carbon, spot_prices};
@@ -48,18 +48,13 @@ impl Format {
     }
 }
 
-/// Reads a file as UTF-8 or UTF-16, or else as Windows-1252, in which Excel saves plain CSV. Lines end with LF.
+/// Reads a file as UTF-8, as UTF-16 with a byte order mark, or else as Windows-1252, in which Excel saves plain CSV.
+/// Lines end with LF.
 pub(super) fn read_text(path: &Path) -> Result<String, BacktestError> {
     let bytes = std::fs::File::open(path).and_then(|file| text::read_limited(file, SIZE_MAX));
     let bytes = bytes.map_err(|e| input_error(path.display(), e, "pass a readable trace file, or a folder of them"))?;
-    // UTF-16 without a byte order mark is recognised by the zero bytes of its first two characters, if they are ASCII.
-    let decoded = match bytes[..] {
-        [1..=127, 0, 1..=127, 0, ..] => text::normalise(&encoding_rs::UTF_16LE.decode(&bytes).0),
-        [0, 1..=127, 0, 1..=127, ..] => text::normalise(&encoding_rs::UTF_16BE.decode(&bytes).0),
-        _ => text::decode(&bytes).unwrap_or_else(|_| text::normalise(&encoding_rs::WINDOWS_1252.decode(&bytes).0)),
-    };
-    // DOS programs end a file with Ctrl-Z.
-    Ok(decoded.trim_end_matches('\u{1a}').replace("\r\n", "\n"))
+    let decoded = text::decode(&bytes).unwrap_or_else(|_| text::normalise(&encoding_rs::WINDOWS_1252.decode(&bytes).0));
+    Ok(decoded.replace("\r\n", "\n"))
 }
 
 /// Parses JSON or delimited text. `None` if it has no known format.

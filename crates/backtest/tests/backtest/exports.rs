@@ -73,7 +73,6 @@ fn saved_forms(csv: &str) -> Vec<(&'static str, Vec<u8>)> {
     ];
     let encoded = [
         ("UTF-16", utf16(&format!("\u{feff}{}", csv.replace(',', "\t")))),
-        ("UTF-16 without a mark", utf16(csv)),
         ("Windows-1252", [b"Z\xfcrich \x96 export\n", csv.as_bytes()].concat()),
     ];
     texts.into_iter().map(|(name, text)| (name, text.into_bytes())).chain(encoded).collect()
@@ -240,6 +239,8 @@ fn unusable_file_is_refused_with_its_cause() {
         ("p.csv", "AvailabilityZone,SpotPrice\nus-east-1a,0.1\n".to_owned(), "no column `Timestamp`"),
         ("t.csv", SPOT.replace("\n0,", "\n#N/A,"), "`#N/A` is not valid"),
         ("p.csv", "PK\u{3}\u{4}\0\0".to_owned(), "not a text file"),
+        ("p.json", json.chars().flat_map(|c| [c, '\0']).collect(), "UTF-16 without a byte order mark"),
+        ("p.csv", price_csv() + "\u{1a}", "ends with Ctrl-Z"),
         ("DE.csv", CARBON.replace("2025-03-14", "03/04/2025"), "order of day and month"),
         ("DE.csv", CARBON.replace("01:00", "00:00"), "DE.csv:3, column `datetime_utc`"),
         ("DE.csv", CARBON.replace("_g_", "_kg_"), "no carbon intensity values in g/kWh"),

@@ -50,12 +50,9 @@ impl<'a> PemFile<'a> {
         let bytes = File::open(path).and_then(|file| text::read_limited(file, text::SIZE_MAX)).map_err(|error| {
             IdentityError::with_fix(format!("{path} cannot be read: {error}"), "check the path and its permissions")
         })?;
-        // Comments may be in any encoding.
-        let raw = String::from_utf8_lossy(&bytes);
-        let decoded = text::decode(&bytes).unwrap_or_else(|_| text::normalise(&raw));
-        let separated = decoded.replace(JOINED_MARKERS, &format!("{DASHES}\n{BEGIN}"));
+        let separated = text::decode_lossy(&bytes).replace(JOINED_MARKERS, &format!("{DASHES}\n{BEGIN}"));
         let blocks = split(&separated).map_err(|problem| problem.about(path))?;
-        let defect = layout_defect(&raw, &blocks).map(|problem| problem.about(path));
+        let defect = layout_defect(&String::from_utf8_lossy(&bytes), &blocks).map(|problem| problem.about(path));
         Ok(Self { path, blocks, defect })
     }
 
