@@ -7,24 +7,7 @@ pub(crate) const MILLI: i128 = ONE / 1000;
 
 /// `-1.5`, `4e-05`: exact up to twelve places, and rounded half away from zero beyond.
 pub(crate) fn parse(text: &str) -> Option<i128> {
-    let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
-    let (number, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits: Vec<u32> = whole.chars().chain(fraction.chars()).map(|c| c.to_digit(10)).collect::<Option<_>>()?;
-    if whole.is_empty() {
-        return None;
-    }
-    let exponent: i16 = exponent.parse().ok()?;
-    // The fixed-point value consists of the digits up to the twelfth decimal place, which the exponent moves. If it
-    // moves that place before the first digit, the value is too small to represent.
-    let Some(digit_count) = (whole.len() + 12).checked_add_signed(isize::from(exponent)) else {
-        return Some(0);
-    };
-    let digit = |at| i128::from(digits.get(at).copied().unwrap_or(0u32));
-    let value = (0..digit_count).try_fold(0i128, |sum, at: usize| sum.checked_mul(10)?.checked_add(digit(at)))?;
-    let rounds_up = digit(digit_count) >= 5;
-    let magnitude = value.checked_add(i128::from(rounds_up))?;
-    Some(sign * magnitude)
+    tidegate_process::decimal::rounded(text, 12)
 }
 
 /// Formats the shortest text that [`parse`] reads back as the same value.

@@ -1,5 +1,6 @@
 //! The duration syntax of flags and files: decimal numbers with units, largest first, such as `1.5s` or `1h 30min`.
 
+use crate::decimal;
 use std::time::Duration;
 
 /// The spellings of each unit, and its length in microseconds. Upper case is refused, because `1M` may mean a month.
@@ -43,7 +44,7 @@ fn nanos(mut text: &str) -> Option<u128> {
         let unit_end = rest.find(|c: char| !c.is_alphabetic()).unwrap_or(rest.len());
         let (unit, rest) = rest.split_at(unit_end);
         let &(_, micros) = UNITS.iter().find(|(names, micros)| names.contains(&unit) && *micros < previous_unit)?;
-        let term = term_nanos(number.trim(), micros)?;
+        let term = decimal::exact(number.trim(), micros * 1_000)?;
         sum = sum.checked_add(term)?;
         if rest.is_empty() {
             return Some(sum);
@@ -51,22 +52,6 @@ fn nanos(mut text: &str) -> Option<u128> {
         text = rest;
         previous_unit = micros;
     }
-}
-
-/// A decimal `number` of units that are `micros` long, in nanoseconds. `None` unless that is a whole number.
-fn term_nanos(number: &str, micros: u128) -> Option<u128> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
-    if !is_digits(whole) || !is_digits(fraction) {
-        return None;
-    }
-    let fraction = fraction.trim_end_matches('0');
-    // To stay in integers, 1.25 is computed as 125 / 100.
-    let decimals = u32::try_from(fraction.len()).ok()?;
-    let divisor = 10_u128.checked_pow(decimals)?;
-    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
-    let scaled = digits.checked_mul(micros * 1_000)?;
-    scaled.is_multiple_of(divisor).then_some(scaled / divisor)
 }
 
 #[cfg(test)]

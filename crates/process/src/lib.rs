@@ -1,7 +1,8 @@
 //! Process set-up shared by every program: the command line, logging, shutdown signals, reading and replacing files,
-//! and the syntax of durations and times.
+//! and the syntax of decimals, durations and times.
 
 pub mod command_line;
+pub mod decimal;
 pub mod duration;
 pub mod file;
 pub mod log;
