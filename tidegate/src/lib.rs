@@ -61,6 +61,8 @@ mod ui;
 mod volumes;
 mod wrap;
 
+pub use explain::Assets;
+
 use args::approval::ApprovalVerb;
 use args::cost::CostVerb;
 use args::opa::BundleVerb;
@@ -77,7 +79,7 @@ use std::time::Duration;
 const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 
 /// Parses the command line and runs the program.
-pub fn main() -> ExitCode {
+pub fn main(assets: &'static Assets) -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(help) if help.kind() == DisplayHelp => {
@@ -93,7 +95,7 @@ pub fn main() -> ExitCode {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::new(format!("cannot start the async runtime: {error}"), ""));
-    match runtime.and_then(|runtime| runtime.block_on(run(&cli))) {
+    match runtime.and_then(|runtime| runtime.block_on(run(&cli, assets))) {
         // Truncated output could be mistaken for complete output, unless the reader stopped it (`tidegate … | head`).
         Ok(0) if output::stdout_error().is_some_and(|kind| kind != ErrorKind::BrokenPipe) => ExitCode::FAILURE,
         Ok(code) => ExitCode::from(code),
@@ -110,9 +112,9 @@ fn wrapped_help(text: &str) -> String {
 }
 
 /// Runs the command to its end. One that only prints, and never ends, stops when its reader has gone.
-async fn run(cli: &Cli) -> Result<u8, Failure> {
+async fn run(cli: &Cli, assets: &'static Assets) -> Result<u8, Failure> {
     let is_endless = cli.global.watch || matches!(cli.verb, Verb::Events { follow: true, .. });
-    let command = async { if cli.global.watch { watch(cli).await } else { run_once(cli).await } };
+    let command = async { if cli.global.watch { watch(cli, assets).await } else { run_once(cli, assets).await } };
     tokio::select! {
         outcome = command => outcome,
         () = output::stdout_ended(), if is_endless => Ok(0),
@@ -120,7 +122,7 @@ async fn run(cli: &Cli) -> Result<u8, Failure> {
 }
 
 /// Repeats the command until it is interrupted.
-async fn watch(cli: &Cli) -> Result<u8, Failure> {
+async fn watch(cli: &Cli, assets: &'static Assets) -> Result<u8, Failure> {
     if let Some(instead) = watch_refusal(&cli.verb) {
         return Err(Failure::usage("--watch only works with read-only commands; nothing was done", instead));
     }
@@ -128,7 +130,7 @@ async fn watch(cli: &Cli) -> Result<u8, Failure> {
         if ui::stdout_is_terminal() {
             output::stdout(CLEAR_SCREEN);
         }
-        match run_once(cli).await {
+        match run_once(cli, assets).await {
             // A usage error will not go away on retry.
             Err(failure) if failure.code == failure::USAGE => return Err(failure),
             Err(failure) => failure.print(),
@@ -228,7 +230,7 @@ fn watch_refusal(verb: &Verb) -> Option<&'static str> {
     }
 }
 
-async fn run_once(cli: &Cli) -> Result<u8, Failure> {
+async fn run_once(cli: &Cli, assets: &'static Assets) -> Result<u8, Failure> {
     let out = cli.global.output;
     let client = || Client::new(&context::resolve(&cli.global)?);
     match &cli.verb {
@@ -268,7 +270,7 @@ async fn run_once(cli: &Cli) -> Result<u8, Failure> {
         Verb::HandBack(args) => hand_back::hand_back(&client()?, out, args).await,
         Verb::Splits => reads::splits(&client()?, out).await,
         Verb::Explain { about, name: Some(name) } if about == "name" => dns::explain(client, out, name).await,
-        Verb::Explain { about, name } => explain::explain(client, out, about, name.as_deref()).await,
+        Verb::Explain { about, name } => explain::explain(client, assets, out, about, name.as_deref()).await,
         Verb::Plan { config: Some(dir), lose, .. } => plan::offline(dir, lose, out),
         Verb::Plan { config: None, lose, price } => plan::live(&client()?, lose, price, out).await,
         Verb::Cost { verb } => cost::cost(client, out, verb.as_ref()).await,

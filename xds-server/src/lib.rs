@@ -63,6 +63,8 @@ mod targets;
 mod token_keys;
 mod volumes;
 
+pub use crate::http::Assets;
+
 use anyhow::{Context, Result};
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use flags::{Cli, Verb};
@@ -80,7 +82,7 @@ use tidegate_domain::Millis;
 const IDLE_THREAD_TTL: Duration = Duration::from_millis(250);
 
 /// Parses the command line and runs the program.
-pub fn main() -> Result<()> {
+pub fn main(assets: &'static Assets) -> Result<()> {
     let cli = tidegate_process::command_line::parse::<Cli>();
     match cli.verb {
         Some(Verb::Openapi) => println!("{}", serde_json::to_string_pretty(&http::openapi())?),
@@ -111,7 +113,7 @@ pub fn main() -> Result<()> {
                 tokio::runtime::Builder::new_multi_thread().thread_keep_alive(IDLE_THREAD_TTL).enable_all().build()?;
             match cli.serve.restore.clone() {
                 Some(backup) => runtime.block_on(start::restore(cli.serve, backup))?,
-                None => runtime.block_on(run::serve(cli.serve))?,
+                None => runtime.block_on(run::serve(cli.serve, assets))?,
             }
         }
     }

@@ -61,7 +61,7 @@ const COMPARE_CLOCKS: Duration = Duration::from_millis(250);
 const RESOLVE: Duration = Duration::from_secs(5);
 
 /// Runs until SIGTERM or SIGINT.
-pub(crate) async fn serve(mut flags: Serve) -> Result<()> {
+pub(crate) async fn serve(mut flags: Serve, assets: &'static http::Assets) -> Result<()> {
     let identity = start::identity(&flags)?;
     let config_dir = flags.config.clone().context("--config DIR is required: the fleet's configuration directory")?;
     let token_file =
@@ -70,7 +70,7 @@ pub(crate) async fn serve(mut flags: Serve) -> Result<()> {
     let keyring =
         flags.keyring.as_deref().context("--keyring FILE is required; generate its lines with `xds-server key`")?;
     let keys = KeyFile::open(keyring)?;
-    let api_listener = http::ApiListener::default();
+    let api_listener = http::ApiListener::new(assets);
     let ending = CancellationToken::new();
     let mut tasks: JoinSet<Result<()>> = JoinSet::new();
     tasks.spawn(api_listener.clone().serve(flags.api, flags.tls_optional, identity.clone(), ending.clone()));

@@ -23,12 +23,13 @@ use crate::app::{App, Stores};
 use crate::flags::Cli;
 use crate::metrics::Metrics;
 use crate::runtime::clock;
-use crate::{http, start};
+use crate::{Assets, http, start};
 use anyhow::{Context, Result, ensure};
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use clap::Parser;
 use futures::StreamExt;
+use include_dir::include_dir;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use tempfile::TempDir;
@@ -47,6 +48,11 @@ use tidegate_store::{Op, Store, Txn};
 use tidegate_xds::server::{ChannelObserver, Engine, EngineConfig, Limits, PeerInfo, TokioClock};
 use tokio::sync::mpsc;
 use tower::ServiceExt;
+
+static ASSETS: Assets = Assets {
+    runbooks: include_dir!("$CARGO_MANIFEST_DIR/../docs/runbooks"),
+    console: include_dir!("$CARGO_MANIFEST_DIR/../console/dist"),
+};
 
 /// A policy that allows everything.
 const OPEN_POLICY: &str =
@@ -181,7 +187,7 @@ impl TestServer {
 
     async fn response(&self, path: &str) -> Result<axum::response::Response> {
         let request = Request::get(path).header("authorization", format!("Bearer {}", self.token));
-        Ok(http::router(Arc::clone(&self.app)).oneshot(request.body(Body::empty())?).await?)
+        Ok(http::router(Arc::clone(&self.app), &ASSETS).oneshot(request.body(Body::empty())?).await?)
     }
 
     async fn text(&self, path: &str) -> Result<(StatusCode, String)> {

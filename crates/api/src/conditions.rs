@@ -117,8 +117,9 @@ mod tests {
 
     #[test]
     fn every_kind_has_a_runbook() {
+        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/runbooks");
         for kind in Kind::ALL {
-            assert!(crate::runbooks::find(kind.entry().runbook).is_some(), "{kind:?}");
+            assert!(folder.join(format!("{}.md", kind.entry().runbook)).is_file(), "{kind:?}");
         }
     }
 

@@ -32,6 +32,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
+use include_dir::Dir;
 use reqwest::Url;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,29 +44,34 @@ const FIXED_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'se
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// The path below `/console/`, the content type and the contents of each file.
-const FILES: [(&str, &str, &[u8]); 7] = [
-    ("", "text/html; charset=utf-8", include_bytes!("../../../console/dist/index.html")),
-    ("console.js", "text/javascript; charset=utf-8", include_bytes!("../../../console/dist/console.js")),
-    ("console.css", "text/css; charset=utf-8", include_bytes!("../../../console/dist/console.css")),
-    ("world.json", "application/json", include_bytes!("../../../console/dist/world.json")),
-    ("inter.woff2", "font/woff2", include_bytes!("../../../console/dist/inter.woff2")),
-    ("icon.svg", "image/svg+xml", include_bytes!("../../../console/dist/icon.svg")),
-    ("licenses.txt", "text/plain; charset=utf-8", include_bytes!("../../../console/dist/licenses.txt")),
+/// The path below `/console/`, the content type and the name in the bundle of each file.
+const FILES: [(&str, &str, &str); 7] = [
+    ("", "text/html; charset=utf-8", "index.html"),
+    ("console.js", "text/javascript; charset=utf-8", "console.js"),
+    ("console.css", "text/css; charset=utf-8", "console.css"),
+    ("world.json", "application/json", "world.json"),
+    ("inter.woff2", "font/woff2", "inter.woff2"),
+    ("icon.svg", "image/svg+xml", "icon.svg"),
+    ("licenses.txt", "text/plain; charset=utf-8", "licenses.txt"),
 ];
 
 /// The files are also served while the server starts. Until it has, `app_of` returns `None`.
-pub(super) fn routes<S: Clone + Send + Sync + 'static>(app_of: fn(&S) -> Option<&Arc<App>>) -> Router<S> {
+pub(super) fn routes<S: Clone + Send + Sync + 'static>(
+    bundle: &Dir<'static>,
+    app_of: fn(&S) -> Option<&Arc<App>>,
+) -> Router<S> {
     // A relative target also works behind a reverse proxy that adds a path prefix.
     let redirect = get(|| async { Redirect::temporary("console/") });
-    let router = Router::new().route("/", redirect.clone()).route("/console", redirect);
-    FILES.into_iter().fold(router, |router, (name, kind, bytes)| {
+    let mut router = Router::new().route("/", redirect.clone()).route("/console", redirect);
+    for (path, kind, name) in FILES {
+        let Some(bytes) = bundle.get_file(name).map(include_dir::File::contents) else { continue };
         let handler = move |State(state): State<S>, request: HeaderMap| async move {
             let origins = app_of(&state).map(|app| other_origins(app)).unwrap_or_default();
             file(&request, &policy(&origins), kind, bytes)
         };
-        router.route(&format!("/console/{name}"), get(handler))
-    })
+        router = router.route(&format!("/console/{path}"), get(handler));
+    }
+    router
 }
 
 /// The origins that the page may call besides its own: the other servers and the identity provider.

@@ -3,7 +3,7 @@
 //! An unavailable store blocks startup, which is when operators need an answer. Until then every request gets a
 //! not-ready error. These requests are unauthenticated, so only the log names the store's members.
 
-use super::{HttpError, console, forward, router};
+use super::{Assets, HttpError, console, forward, router};
 use crate::app::App;
 use anyhow::{Context, Result};
 use axum::Router;
@@ -19,8 +19,11 @@ use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
 /// The API listener. Routes to the full API once it is ready.
-#[derive(Clone, Default)]
-pub(crate) struct ApiListener(Arc<OnceLock<StartedApi>>);
+#[derive(Clone)]
+pub(crate) struct ApiListener {
+    assets: &'static Assets,
+    api: Arc<OnceLock<StartedApi>>,
+}
 
 /// The API of a server that has started.
 struct StartedApi {
@@ -29,6 +32,10 @@ struct StartedApi {
 }
 
 impl ApiListener {
+    pub(crate) fn new(assets: &'static Assets) -> Self {
+        Self { assets, api: Arc::default() }
+    }
+
     /// Serves until `ending` is cancelled. `plain_too` accepts plaintext as well as TLS.
     pub(crate) async fn serve(
         self,
@@ -47,21 +54,21 @@ impl ApiListener {
     pub(crate) fn open(&self, app: &Arc<App>) {
         tracing::info!(address = %app.flags.api, tokens = app.tokens.load().count(), "operator API");
         let forwarding = from_fn_with_state(Arc::clone(app), forward::to_leader);
-        let router = router(Arc::clone(app)).layer(forwarding);
-        self.0.get_or_init(|| StartedApi { app: Arc::clone(app), router });
+        let router = router(Arc::clone(app), self.assets).layer(forwarding);
+        self.api.get_or_init(|| StartedApi { app: Arc::clone(app), router });
     }
 
     /// `None` until the server has started.
     pub(super) fn app(&self) -> Option<&Arc<App>> {
-        self.0.get().map(|api| &api.app)
+        self.api.get().map(|api| &api.app)
     }
 
     pub(crate) fn routes(self) -> Router {
-        console::routes(Self::app).fallback(dispatch).with_state(self)
+        console::routes(&self.assets.console, Self::app).fallback(dispatch).with_state(self)
     }
 }
 
-async fn dispatch(State(ApiListener(api)): State<ApiListener>, request: Request) -> Response {
+async fn dispatch(State(ApiListener { api, .. }): State<ApiListener>, request: Request) -> Response {
     if let Some(api) = api.get() {
         // The console of another server asks whether this one is alive. No other path is open to other origins.
         let is_liveness_check = request.uri().path() == "/healthz";

@@ -56,7 +56,8 @@ use crate::metrics::ScrapeInputs;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
+use include_dir::Dir;
 use route::Route;
 use std::sync::Arc;
 use tidegate_api::access::Needs;
@@ -67,6 +68,15 @@ use utoipa::OpenApi;
 
 /// Maximum request body size, large enough for a configuration.
 const BODY_MAX: usize = 32 << 20;
+
+/// The files that the server serves as they are. The program embeds them.
+#[derive(Debug)]
+pub struct Assets {
+    /// `docs/runbooks`.
+    pub runbooks: Dir<'static>,
+    /// `console/dist`.
+    pub console: Dir<'static>,
+}
 
 /// An API error as an HTTP response.
 #[derive(Debug)]
@@ -108,6 +118,9 @@ fn task_failed(error: &tokio::task::JoinError) -> ApiError {
 
 /// The state extractor of every handler.
 type Shared = State<Arc<App>>;
+
+/// The extractor of the handlers that serve an embedded file.
+type Embedded = Extension<&'static Assets>;
 
 /// Result type of JSON handlers.
 pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
@@ -335,11 +348,12 @@ fn fleet_routes() -> Vec<Route> {
     ]
 }
 
-pub(crate) fn router(app: Arc<App>) -> Router {
+pub(crate) fn router(app: Arc<App>, assets: &'static Assets) -> Router {
     route::router(&app, routes())
         .fallback(unknown_path)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(axum::extract::DefaultBodyLimit::max(BODY_MAX))
+        .layer(Extension(assets))
         .with_state(app)
 }
 

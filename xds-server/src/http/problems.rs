@@ -11,7 +11,7 @@
 use super::auth::Caller;
 use super::extract::PathParams;
 use super::forward::Incomplete;
-use super::{HttpError, JsonResult, Shared, checks, render, task_failed, tokens};
+use super::{Embedded, HttpError, JsonResult, Shared, checks, render, task_failed, tokens};
 use crate::app::App;
 use crate::problems::{Activity, SlowChecks};
 use crate::readiness::processor_time;
@@ -46,11 +46,11 @@ pub(super) async fn problems(_: Caller, app: Shared) -> Result<Response, HttpErr
 }
 
 #[utoipa::path(get, path = "/v1/runbooks/{name}", params(("name" = String, Path)), responses((status = 200, body = Runbook)))]
-pub(super) async fn runbook(_: Caller, name: PathParams<String>) -> JsonResult<Runbook> {
+pub(super) async fn runbook(_: Caller, assets: Embedded, name: PathParams<String>) -> JsonResult<Runbook> {
     let name = name.0;
     let unknown =
         || HttpError::not_found(format!("there is no runbook `{name}`"), "GET /v1/runbooks/README lists them");
-    runbooks::find(&name).map(Json).ok_or_else(unknown)
+    runbooks::find(&assets.runbooks, &name).map(Json).ok_or_else(unknown)
 }
 
 /// Keeps `app.problems` current for the incident timeline. Never returns.

@@ -1,6 +1,6 @@
 //! Tests of a follower's API, with a stand-in for the leader on loopback.
 
-use super::{TestServer, status_and_text};
+use super::{ASSETS, TestServer, status_and_text};
 use crate::http::ApiListener;
 use crate::runtime::lock;
 use anyhow::{Context, Result};
@@ -86,7 +86,7 @@ fn as_anna(server: &TestServer, request: Builder) -> Builder {
 }
 
 async fn call(server: &TestServer, request: Builder, body: String) -> Result<Response> {
-    let listener = ApiListener::default();
+    let listener = ApiListener::new(&ASSETS);
     listener.open(&server.app);
     Ok(listener.routes().oneshot(request.body(Body::from(body))?).await?)
 }

@@ -3,7 +3,7 @@
 
 mod causes;
 
-use super::TestServer;
+use super::{ASSETS, TestServer};
 use crate::runtime::clock;
 use crate::start;
 use anyhow::{Context, Result, anyhow};
@@ -153,7 +153,7 @@ impl Scene {
             conditions: &self.conditions,
         });
         for problem in &found.problems {
-            assert!(runbooks::find(&problem.runbook).is_some(), "{problem:#?}");
+            assert!(runbooks::find(&ASSETS.runbooks, &problem.runbook).is_some(), "{problem:#?}");
             assert!(!problem.title.is_empty() && !problem.cause.is_empty(), "{problem:#?}");
         }
         found.problems

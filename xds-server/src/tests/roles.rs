@@ -2,7 +2,7 @@
 
 mod expected;
 
-use super::{TestServer, status_and_text};
+use super::{ASSETS, TestServer, status_and_text};
 use crate::{http, start};
 use anyhow::{Context, Result, anyhow};
 use axum::Router;
@@ -101,7 +101,7 @@ impl Fixture {
             let subject = created.tokens.first().context("the new token")?.subject.clone();
             clients.push(Client { holder, subject, token: created.secret });
         }
-        let router = http::router(Arc::clone(&server.app));
+        let router = http::router(Arc::clone(&server.app), &ASSETS);
         Ok((Self { server, router, last_refusal: 0 }, clients))
     }
 

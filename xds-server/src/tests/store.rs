@@ -1,6 +1,6 @@
 //! Tests of the server with a store that is unavailable or was rolled back.
 
-use super::{TestServer, status_and_text};
+use super::{ASSETS, TestServer, status_and_text};
 use crate::http;
 use anyhow::{Context, Result, bail};
 use axum::body::Body;
@@ -72,7 +72,7 @@ async fn unhealthy_store_fails_status_and_checks() -> Result<()> {
 #[tokio::test]
 async fn api_reports_not_ready_during_startup() -> Result<()> {
     let server = TestServer::new()?;
-    let listener = http::ApiListener::default();
+    let listener = http::ApiListener::new(&ASSETS);
     let get = async |path: &str| -> Result<(StatusCode, String)> {
         status_and_text(listener.clone().routes().oneshot(Request::get(path).body(Body::empty())?).await?).await
     };

@@ -1,6 +1,6 @@
 //! Tests of `/v1/tokens` through the handlers, the store and the audit log.
 
-use super::TestServer;
+use super::{ASSETS, TestServer};
 use crate::http;
 use anyhow::{Context, Result};
 use axum::body::Body;
@@ -78,7 +78,8 @@ async fn revocation_is_audited_although_its_client_disconnects() -> Result<()> {
     server.post("/v1/tokens", Some(&anna), &json!({"name": "ci", "role": "viewer", "reason": "r"})).await?;
 
     let body = Body::from(json!({"token": "ci", "reason": "leaked"}).to_string());
-    let call = http::router(Arc::clone(&server.app)).oneshot(post_as_anna(&server, "/v1/tokens/revoke", body)?);
+    let call =
+        http::router(Arc::clone(&server.app), &ASSETS).oneshot(post_as_anna(&server, "/v1/tokens/revoke", body)?);
     // The HTTP server drops an unfinished call in the same way when its connection closes.
     assert!(call.now_or_never().is_none());
 
@@ -99,7 +100,7 @@ async fn write_is_refused_if_its_credential_ends_before_its_body_arrives() -> Re
         anyhow::Ok(json!({"name": "ci", "role": "operator", "reason": "r"}).to_string())
     });
     let request = post_as_anna(&server, "/v1/tokens", Body::from_stream(late_body))?;
-    let response = http::router(Arc::clone(&server.app)).oneshot(request).await?;
+    let response = http::router(Arc::clone(&server.app), &ASSETS).oneshot(request).await?;
     assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
     assert!(server.app.stored_tokens.list().await.tokens.is_empty());
     Ok(())

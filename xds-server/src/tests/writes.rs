@@ -1,6 +1,6 @@
 //! Tests of write requests through the handler and controller, and of the resulting state and audit log.
 
-use super::{TestServer, status_and_text};
+use super::{ASSETS, TestServer, status_and_text};
 use crate::http;
 use crate::runtime::clock;
 use anyhow::{Context, Result};
@@ -22,7 +22,7 @@ impl TestServer {
             request = request.header("authorization", format!("Bearer {token}"));
         }
         let request = request.body(Body::from(body.to_string()))?;
-        let mut call = pin!(http::router(self.app.clone()).oneshot(request));
+        let mut call = pin!(http::router(self.app.clone(), &ASSETS).oneshot(request));
         let response = loop {
             tokio::select! {
                 response = &mut call => break response?,

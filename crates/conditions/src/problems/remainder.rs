@@ -9,7 +9,6 @@ use tidegate_api::UnhealthyKind;
 use tidegate_api::conditions::{Condition, Kind};
 use tidegate_api::problems::{ProblemSeverity, ReferenceKind};
 use tidegate_api::render::plain_label;
-use tidegate_api::runbooks;
 use tidegate_domain::{Endpoint, Finding, Health, Subject};
 
 /// The index of the runbooks, for what has none of its own.
@@ -44,10 +43,17 @@ pub(super) fn add_findings(board: &mut Board, inputs: &Inputs<'_>, findings: &[F
                     .caused_by(regions.map(|region| Tag::Lost(region.into())))
             }
             "endpoint" => endpoint_symptom(name, endpoints.get(name.as_str()).copied()),
-            "gossip" => titled_by_runbook("gossip", "gossip-cut"),
-            "prober" => titled_by_runbook("probers", "prober-not-eligible").about(ReferenceKind::Prober, name),
-            "region" => titled_by_runbook(&format!("region:{name}"), "region-down").about(ReferenceKind::Region, name),
-            "service" => titled_by_runbook("services", "bad-release").caused_by([Tag::runbook("bad-release")]),
+            "gossip" => Symptom::new("gossip", ProblemSeverity::Warning, "gossip-cut")
+                .title("A server is partitioned from the gossip"),
+            "prober" => Symptom::new("probers", ProblemSeverity::Warning, "prober-not-eligible")
+                .title("A prober is silent, cut off or ineligible to vote")
+                .about(ReferenceKind::Prober, name),
+            "region" => Symptom::new(format!("region:{name}"), ProblemSeverity::Warning, "region-down")
+                .title("A region is down")
+                .about(ReferenceKind::Region, name),
+            "service" => Symptom::new("services", ProblemSeverity::Warning, "bad-release")
+                .title("A service fails in every region")
+                .caused_by([Tag::runbook("bad-release")]),
             other => Symptom::new(format!("finding:{other}"), ProblemSeverity::Warning, INDEX).title(&text),
         };
         board.add(symptom.cause(text).since(finding.since).explains([tag]));
@@ -89,11 +95,6 @@ fn endpoint_symptom(name: &str, endpoint: Option<&Endpoint>) -> Symptom {
         .next_step("Check their logs.", format!("tidegate explain endpoint {name}"));
     let Some(&Endpoint { service, region, .. }) = endpoint else { return symptom };
     symptom.caused_by([Tag::Unserved(region), Tag::FailsEverywhere(service), Tag::FailsIn(service, region)])
-}
-
-fn titled_by_runbook(id: &str, runbook: &str) -> Symptom {
-    let title = runbooks::title(runbook).unwrap_or_else(|| runbook.to_owned());
-    Symptom::new(id, ProblemSeverity::Warning, runbook).title(title)
 }
 
 /// Those with an alert come first, so that a check of the same thing becomes their evidence.
