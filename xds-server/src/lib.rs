@@ -64,6 +64,8 @@ mod token_keys;
 mod volumes;
 
 pub use crate::http::Assets;
+#[cfg(feature = "openapi")]
+pub use crate::http::openapi::derive_openapi;
 
 use anyhow::{Context, Result};
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
@@ -85,7 +87,7 @@ const IDLE_THREAD_TTL: Duration = Duration::from_millis(250);
 pub fn main(assets: &'static Assets) -> Result<()> {
     let cli = tidegate_process::command_line::parse::<Cli>();
     match cli.verb {
-        Some(Verb::Openapi) => println!("{}", serde_json::to_string_pretty(&http::openapi())?),
+        Some(Verb::Openapi) => print!("{}", assets.openapi),
         Some(Verb::Token { subject, role, days, token_file }) => {
             let until = days.map(|d| clock::wall() + Millis(u64::from(d) * 86_400_000));
             let (token, line) = tokens::new_token(&subject, role, until)?;

@@ -12,6 +12,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 static ASSETS: Assets = Assets {
     runbooks: include_dir!("$CARGO_MANIFEST_DIR/../docs/runbooks"),
     console: include_dir!("$CARGO_MANIFEST_DIR/../console/dist"),
+    openapi: include_str!("../../docs/openapi.json"),
 };
 
 fn main() -> anyhow::Result<()> {

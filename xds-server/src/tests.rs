@@ -52,6 +52,7 @@ use tower::ServiceExt;
 static ASSETS: Assets = Assets {
     runbooks: include_dir!("$CARGO_MANIFEST_DIR/../docs/runbooks"),
     console: include_dir!("$CARGO_MANIFEST_DIR/../console/dist"),
+    openapi: include_str!("../../docs/openapi.json"),
 };
 
 /// A policy that allows everything.
@@ -599,7 +600,7 @@ async fn metrics_report_store_state_and_last_backup() -> Result<()> {
 
 #[tokio::test]
 async fn openapi_documents_auth_role_and_errors_for_every_path() -> Result<()> {
-    let document = serde_json::to_value(http::openapi())?;
+    let document: serde_json::Value = serde_json::from_str(ASSETS.openapi)?;
     assert_eq!(document["components"]["securitySchemes"]["token"]["scheme"], "bearer");
     let paths = document["paths"].as_object().context("no paths")?;
     for (path, item) in paths {

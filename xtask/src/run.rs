@@ -2,7 +2,7 @@
 
 use crate::programs::PROGRAMS;
 use crate::setup::{self, Purpose};
-use crate::shell::run;
+use crate::shell::{output, root, run};
 use anyhow::{Context, Result};
 use std::path::Path;
 
@@ -131,7 +131,9 @@ pub(crate) fn console() -> Result<()> {
 pub(crate) fn schemas() -> Result<()> {
     build_programs()?;
     run("sh", &["-c", "target/debug/tidegate config schema > config/schemas/tidegate-v1.json"])?;
-    run("sh", &["-c", "target/debug/xds-server openapi > docs/openapi.json"])
+    cargo("build", &["--example", "openapi", "--features", "xds-server/openapi"])?;
+    let document = output(&format!("{}/debug/examples/openapi", target_dir()), &[])?;
+    std::fs::write(root().join("docs/openapi.json"), document).context("docs/openapi.json")
 }
 
 #[cfg(test)]

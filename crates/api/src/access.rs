@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use tidegate_domain::Wall;
-use utoipa::ToSchema;
 
 /// Starts the subject of everyone who signs in. The subjects of token files and the reserved ones have no colon, so
 /// nobody can get one of those by choosing a name at the provider.
@@ -121,7 +120,8 @@ impl fmt::Display for Grants {
 }
 
 /// One role of a caller.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct GrantLine {
     /// `machine`, `viewer`, `operator` or `admin`.
     pub role: String,

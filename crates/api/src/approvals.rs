@@ -2,10 +2,10 @@
 
 use crate::rollouts::ConfigDiff;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// A requested change. It is no longer listed once it is approved or rejected; the audit log records both.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ApprovalLine {
     pub id: String,
     /// `pending`, `applying` (an approval is being carried out), `expired`, or `outdated` (the configuration has
@@ -32,7 +32,8 @@ pub struct ApprovalLine {
 }
 
 /// `GET /v1/approvals`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Approvals {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -43,7 +44,8 @@ pub struct Approvals {
 }
 
 /// `GET /v1/approvals/{id}`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ApprovalDetail {
     /// `tidegate/v1`.
     pub api_version: String,

@@ -2,10 +2,10 @@
 
 use crate::Document;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// `GET /v1/bundle`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BundleStatus {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -21,7 +21,8 @@ pub struct BundleStatus {
     pub offered: Option<OfferedBundle>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ActiveBundle {
     /// The policy hash, as 64 hex digits.
     pub id: String,
@@ -29,7 +30,8 @@ pub struct ActiveBundle {
     pub revision: String,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct OfferedBundle {
     /// The policy hash, as 64 hex digits.
     pub id: String,
@@ -44,7 +46,8 @@ pub struct OfferedBundle {
 }
 
 /// `POST /v1/bundle/approve`: rolls out the offered bundle.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BundleApproval {
     /// The offered bundle's ID, or at least its first 12 digits. The request fails if another bundle is offered.

@@ -1,10 +1,10 @@
 //! Cells, their quotas, and emergency denies.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// `GET /v1/cells`: all cells as the answering server sees them. The lists are empty for a fleet without cells.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Cells {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -25,7 +25,8 @@ pub struct Cells {
 }
 
 /// One cell.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct CellLine {
     pub name: String,
     /// `active`, `silent`, `joining`, `evicted`, `removed` or `not started`.
@@ -44,7 +45,8 @@ pub struct CellLine {
 }
 
 /// How far a committed change is in force. It is enforced once every cell that is not evicted has confirmed it.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Enforcement {
     pub enforced: bool,
     /// The cells whose edges have acknowledged it.
@@ -58,7 +60,8 @@ pub struct Enforcement {
 }
 
 /// One cell's share of one region. Loads are in thousandths of a request per second.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct QuotaLine {
     pub region: String,
     /// The cell that grants the region's capacity.
@@ -75,7 +78,8 @@ pub struct QuotaLine {
 }
 
 /// One emergency deny.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DenyLine {
     pub id: String,
     /// ISO 3166 code.
@@ -91,7 +95,8 @@ pub struct DenyLine {
 }
 
 /// `POST /v1/denies`: forbid a country at once. Needs the role `operator`, and no other cell or store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DenyRequest {
     /// ISO 3166 code.
@@ -105,7 +110,8 @@ pub struct DenyRequest {
 }
 
 /// The answer to a [`DenyRequest`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DenyAnswer {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -118,7 +124,8 @@ pub struct DenyAnswer {
 }
 
 /// `POST /v1/denies/{id}/lift` and `POST /v1/cells/{name}/evict`. Both need the role `admin` and the global store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ReasonRequest {
     pub reason: String,

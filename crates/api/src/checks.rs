@@ -2,13 +2,13 @@
 
 use crate::{CheckLine, Dns};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// Maximum tolerated clock skew in milliseconds.
 pub const MAX_CLOCK_SKEW_MS: u64 = 500;
 
 /// `GET /v1/checks`: the results shown by `tidegate check`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Checks {
     /// `tidegate/v1`.
     pub api_version: String,

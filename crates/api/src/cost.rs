@@ -5,10 +5,10 @@
 
 use crate::{RegionShare, SplitLine};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The fleet's accounting settings.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Accounting {
     /// Carbon accounting method: `average-lifecycle`, `average-direct` or `marginal`. All are location-based.
     pub carbon_method: String,
@@ -19,7 +19,8 @@ pub struct Accounting {
 }
 
 /// `GET /v1/cost/explain/{service}`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct CostExplanation {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -33,8 +34,8 @@ pub struct CostExplanation {
 }
 
 /// Cost breakdown of one class for a set of clients.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = CostSheet)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = CostSheet))]
 pub struct CostBreakdown {
     /// Class name, such as `payroll/eu`.
     pub class: String,
@@ -52,7 +53,8 @@ pub struct CostBreakdown {
 }
 
 /// One region of a cost breakdown.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RegionCost {
     /// Region name, such as `azure/westeurope`.
     pub region: String,
@@ -76,7 +78,8 @@ pub struct RegionCost {
 }
 
 /// A total cost and its terms.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Cost {
     /// Sum of all terms.
     pub total_micros: i64,
@@ -85,7 +88,8 @@ pub struct Cost {
 }
 
 /// One term of a cost.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct CostTerm {
     /// `compute`, `egress`, `nat`, `dns`, `replication`, `snapshots`, `double-running`, `migration`, `carbon` or `latency`.
     pub term: String,
@@ -94,8 +98,8 @@ pub struct CostTerm {
 }
 
 /// The cost decision for a split.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = RulingLine)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = RulingLine))]
 pub struct CostDecisionLine {
     /// `moves`, `best`, or the rule that blocks the move: `evidence`, `regret`, `return-budget`, `budget`, `stale`,
     /// `held`, `payback`, `vetoed`, `carbon-ceiling`, or `residency`, which here means the dwell time.
@@ -113,7 +117,8 @@ pub struct CostDecisionLine {
 }
 
 /// Figures behind a move, whether or not it was made.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct EvidenceLine {
     /// Savings observed so far that count towards the move.
     pub has_micros: i64,
@@ -130,7 +135,8 @@ pub struct EvidenceLine {
 }
 
 /// `GET /v1/cost/report`: totals since cost tracking began.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct CostReport {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -152,7 +158,8 @@ pub struct CostReport {
 
 /// Actual cost compared with staying in the regions that served the load when the comparison began. Only billed terms
 /// count, and all figures are estimates from list prices.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SavingsLine {
     /// When the comparison began, in Unix milliseconds.
     pub since_ms: i64,
@@ -175,7 +182,8 @@ pub struct SavingsLine {
 }
 
 /// Actual cost compared with the best possible cost. Carbon and latency count at their configured prices.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AccountLine {
     /// Class name, such as `payroll/eu`.
     pub class: String,
@@ -205,7 +213,8 @@ pub struct AccountLine {
 }
 
 /// A service's spending this month, counting billed terms only.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SpentLine {
     pub service: String,
     /// Total cost of running and moves.
@@ -222,7 +231,8 @@ pub struct SpentLine {
 }
 
 /// `GET /v1/cost/feeds`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct CostFeeds {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -247,7 +257,8 @@ pub struct CostFeeds {
 }
 
 /// Status of a feed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct FeedLine {
     pub name: String,
     /// Feed kind, such as `azure-prices`.
@@ -266,7 +277,8 @@ pub struct FeedLine {
 }
 
 /// A pool's figures, from feeds if available and otherwise from the configuration.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PoolLine {
     /// The pool's region.
     pub region: String,
@@ -288,7 +300,8 @@ pub struct PoolLine {
 }
 
 /// An instance that is being evicted.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NoticeLine {
     /// Endpoint name or host.
     pub endpoint: String,
@@ -297,7 +310,8 @@ pub struct NoticeLine {
 }
 
 /// `POST /v1/notices`. Send it to every server: notices are not forwarded.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NoticeRequest {
     /// An endpoint name, or a host to cover all endpoints on it.
@@ -315,7 +329,8 @@ pub struct NoticeRequest {
 pub const METADATA_NOTICE_REASON: &str = "reported by its metadata service";
 
 /// `POST /v1/notices/watchers`: the state of an instance's notice watcher, sent to every server every 10 seconds.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WatcherReport {
     /// An endpoint name or a host, as in its notices.
@@ -329,7 +344,8 @@ pub struct WatcherReport {
 }
 
 /// Cost moves expected in the day after a what-if, assuming nothing else changes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct CostOutlook {
     /// Price changes as requested, such as `azure/westeurope=3x`.
     pub prices: Vec<String>,
@@ -348,7 +364,8 @@ pub struct CostOutlook {
 }
 
 /// A cost move expected to start later.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct LaterMove {
     /// Delay in pricing time.
     pub after_ms: u64,

@@ -5,13 +5,13 @@ use crate::tokens::Role;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tidegate_domain::Millis;
-use utoipa::ToSchema;
 
 /// [`DatabaseLine::engine`] of a database that its owner runs and promotes.
 pub const EXTERNAL_ENGINE: &str = "external";
 
 /// `GET /v1/databases`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Databases {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -23,7 +23,8 @@ pub struct Databases {
 }
 
 /// One database.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DatabaseLine {
     pub name: String,
     /// `postgresql`, `mysql` or `external`. Older servers omit it.
@@ -89,7 +90,8 @@ pub struct DatabaseLine {
 }
 
 /// A recorded promotion.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PromotionLine {
     /// Epoch of the new primary.
     pub epoch: u64,
@@ -134,7 +136,8 @@ impl PromotionLine {
 }
 
 /// `POST /v1/databases/{name}/orders`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DatabaseRequest {
     /// The command to run.
@@ -148,7 +151,8 @@ pub struct DatabaseRequest {
 }
 
 /// A command that changes a database's primary. A target is a member, a region or a provider.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, rename_all = "snake_case")]
 pub enum DatabaseOrder {
     /// Planned handover from a working primary.
@@ -177,7 +181,8 @@ pub enum DatabaseOrder {
 }
 
 /// Data loss accepted by a break-glass promotion.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum AcceptedLoss {
     /// Replication lag of up to this many milliseconds.
@@ -226,7 +231,8 @@ impl DatabaseRequest {
 }
 
 /// The result or preview of a database command.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DatabaseAnswer {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -241,8 +247,8 @@ pub struct DatabaseAnswer {
 }
 
 /// A condition that blocks promotion.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = ObstacleLine)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = ObstacleLine))]
 pub struct BlockerLine {
     /// The blocked member; absent if all members are blocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -258,7 +264,8 @@ pub struct BlockerLine {
 }
 
 /// One member of a database.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ReplicaLine {
     pub name: String,
     /// Member number, as used in logs.

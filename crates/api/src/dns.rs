@@ -3,10 +3,10 @@
 use crate::{EventLine, VoteLine};
 use serde::{Deserialize, Serialize};
 use std::ops::Not;
-use utoipa::ToSchema;
 
 /// `GET /v1/dns`. The lists are empty for a fleet in which no client group declares a region or a public address.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Dns {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -21,7 +21,8 @@ pub struct Dns {
 }
 
 /// One DNS name. Like all names here, it is in lower case and has no final dot.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DnsNameLine {
     pub name: String,
     /// The host that clients ask for: the name itself, or a CNAME to it.
@@ -47,7 +48,8 @@ pub struct DnsNameLine {
 }
 
 /// An edge's part in the answers for one name.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NameEdgeLine {
     /// Client group.
     pub group: String,
@@ -67,7 +69,8 @@ pub struct NameEdgeLine {
 }
 
 /// A client group that declares its region or its public address.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PublicEdgeLine {
     /// Client group.
     pub group: String,
@@ -101,21 +104,24 @@ pub struct PublicEdgeLine {
 }
 
 /// How probers and DNS providers reach an edge's health URLs.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct EdgeProbe {
     pub port: u16,
     pub tls: bool,
 }
 
 /// A zone that is delegated to `dns-server`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DnsZoneLine {
     pub name: String,
     pub name_servers: Vec<NameServerLine>,
 }
 
 /// One NS record of a zone.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NameServerLine {
     /// The instance of `dns-server`.
     pub server: String,
@@ -126,7 +132,8 @@ pub struct NameServerLine {
 }
 
 /// One instance of `dns-server`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DnsServerLine {
     /// Also the name in its certificate.
     pub name: String,
@@ -150,7 +157,8 @@ pub struct DnsServerLine {
 }
 
 /// `GET /v1/explain/name/{name}`: where a DNS name leads, and why. `name` may also be its host.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NameExplanation {
     /// `tidegate/v1`.
     pub api_version: String,

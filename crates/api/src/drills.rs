@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Not;
-use utoipa::ToSchema;
 
 /// `POST /v1/drills`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DrillRequest {
     /// Provider or region, such as `aws` or `aws/us-east-1`.
@@ -27,7 +27,8 @@ pub struct DrillRequest {
 }
 
 /// `POST /v1/drills/stop`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct StopDrillRequest {
     /// Reason, recorded in the audit log.
@@ -35,7 +36,8 @@ pub struct StopDrillRequest {
 }
 
 /// `GET /v1/drills`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Drills {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -44,7 +46,8 @@ pub struct Drills {
 }
 
 /// One drill: what was predicted before it, and what has been measured so far.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DrillReport {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -92,14 +95,16 @@ pub struct DrillReport {
 }
 
 /// The requests to one region, retries included.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DrillRequests {
     pub sent: u64,
     pub failed: u64,
 }
 
 /// The requests at one edge that did not fail, in thousandths per second.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DrillRates {
     pub before_milli_rps: u64,
     /// In the last seconds before the drill ended.
@@ -107,7 +112,8 @@ pub struct DrillRates {
 }
 
 /// The figures of a drill, either predicted or measured.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DrillFigures {
     /// Milliseconds until the location was measured to be empty; null if that did not happen.
     pub evacuation_ms: Option<u64>,
@@ -124,7 +130,8 @@ pub struct DrillFigures {
 }
 
 /// The progress of a drill.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum DrillPhase {
     /// Traffic is leaving the location.
@@ -139,7 +146,8 @@ pub enum DrillPhase {
 }
 
 /// How a drill ended.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DrillEnd {
     /// Unix milliseconds.
     pub at_ms: i64,
@@ -148,7 +156,8 @@ pub struct DrillEnd {
     pub why: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum DrillOutcome {
     /// The location was evacuated, and held until the time was up.
@@ -164,7 +173,8 @@ pub enum DrillOutcome {
 }
 
 /// The switchovers of one database.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DrilledDatabase {
     pub name: String,
     /// The primary before the drill.
@@ -180,7 +190,8 @@ pub struct DrilledDatabase {
 }
 
 /// The result of one switchover.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(tag = "result", rename_all = "lowercase")]
 pub enum DrillSwitchover {
     Done {

@@ -1,7 +1,6 @@
 //! The catalogue of error codes. Each code has a page in `docs/errors/`.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 macro_rules! catalogue {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $status:literal, $exit:literal, $title:literal;)*) => {
@@ -132,7 +131,8 @@ catalogue! {
 }
 
 /// The body of every error response.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ApiError {
     /// `tidegate/v1`.
     pub api_version: String,

@@ -1,10 +1,10 @@
 //! Votes and events, which several responses cite.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// One vote.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct VoteLine {
     pub vantage: String,
     /// The vantage's location.
@@ -22,7 +22,8 @@ pub struct VoteLine {
 
 /// One line of `GET /v1/events` (newline-delimited JSON). `?follow=true` keeps the stream open; `?from=N` reads the
 /// journal after sequence N.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct EventLine {
     /// Journal sequence.
     pub sequence: u64,

@@ -5,10 +5,10 @@ use crate::access::{GrantLine, Principal};
 use crate::impact::ImpactLine;
 use crate::tokens::Role;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// `GET /v1/whoami`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct WhoAmI {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -46,7 +46,8 @@ impl WhoAmI {
 }
 
 /// `GET /v1/regions`: each region's health and its share of the selected traffic.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Regions {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -63,7 +64,8 @@ pub struct Regions {
 }
 
 /// One region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RegionLine {
     /// `provider/region`.
     pub name: String,
@@ -83,7 +85,8 @@ pub struct RegionLine {
 }
 
 /// One client group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct GroupLine {
     pub name: String,
     /// The country of its edges.
@@ -93,7 +96,8 @@ pub struct GroupLine {
 }
 
 /// `GET /v1/services`: one page of services. Those with unhealthy endpoints come first.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Services {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -106,7 +110,8 @@ pub struct Services {
 }
 
 /// One service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ServiceLine {
     pub name: String,
     pub domains: Vec<String>,
@@ -125,7 +130,8 @@ pub struct ServiceLine {
 }
 
 /// One residency class.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ClassLine {
     /// Class name, such as `payroll/eu`.
     pub name: String,
@@ -135,7 +141,8 @@ pub struct ClassLine {
 
 /// `GET /v1/services/{name}/history`: the changes of a service's shares and pods that this server has seen, also before
 /// a restart.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ServiceHistory {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -146,7 +153,8 @@ pub struct ServiceHistory {
 }
 
 /// A service's shares and pods from one moment on.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ServiceSample {
     /// Unix milliseconds.
     pub at_ms: i64,
@@ -157,7 +165,8 @@ pub struct ServiceSample {
 }
 
 /// A service's pods in one region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RegionPods {
     /// `provider/region`.
     pub region: String,

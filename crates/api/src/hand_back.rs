@@ -1,10 +1,10 @@
 //! The evidence by which the CLI decides which counts it may hand back to their owners.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// `GET /v1/hand-back`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct HandBackEvidence {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -17,7 +17,8 @@ pub struct HandBackEvidence {
 }
 
 /// One cluster of the fleet.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct HandBackCluster {
     pub name: String,
     /// The UID of its namespace `kube-system`. Null unless an agent has reported it to this server process.
@@ -27,7 +28,8 @@ pub struct HandBackCluster {
 }
 
 /// One workload in one cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct HandBackWorkload {
     pub namespace: String,
     /// The object's name, `rollouts.argoproj.io/web` for a declared kind, or `{tier=backend}` for a label selector.
@@ -40,7 +42,8 @@ pub struct HandBackWorkload {
 }
 
 /// A custom resource that runs pods.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct HandBackKind {
     pub group: String,
     pub version: String,
@@ -50,7 +53,8 @@ pub struct HandBackKind {
 }
 
 /// Why a count stays as it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum HandBackBlocker {
     Serving,

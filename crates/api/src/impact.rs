@@ -1,11 +1,11 @@
 //! The requests of clients: how many there were, how many failed, and how long they took.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The requests that ended in some period. A request fails if the client gets a status of 500 or more, from a backend
 /// or from the proxy, or a gRPC status that corresponds to one.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RequestFigures {
     /// A request counts once, however often it was retried. See `tries` for the exception.
     pub requests: u64,
@@ -36,7 +36,8 @@ pub struct RequestFigures {
 }
 
 /// The requests of one service, class or region.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ImpactLine {
     /// Such as `payroll`, `payroll/eu` or `aws/eu-central-1`.
     pub name: String,
@@ -47,7 +48,8 @@ pub struct ImpactLine {
 }
 
 /// `GET /v1/impact`: the requests at the proxies of all servers. Every list has the worst first.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Impact {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -69,7 +71,8 @@ pub struct Impact {
 }
 
 /// The part of [`Impact`] that `GET /v1/status` includes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ImpactSummary {
     /// The period that the figures cover, which ends now.
     pub window_ms: u64,
@@ -87,7 +90,8 @@ pub struct ImpactSummary {
 }
 
 /// `GET /v1/impact/history`: the requests of the fleet or of one service over time.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ImpactHistory {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -98,7 +102,8 @@ pub struct ImpactHistory {
 }
 
 /// The requests of one period.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ImpactPoint {
     /// End of the period, in Unix milliseconds.
     pub at_ms: i64,

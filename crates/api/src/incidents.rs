@@ -2,10 +2,10 @@
 
 use crate::problems::{ProblemSeverity, Reference};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// `GET /v1/incidents`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Incidents {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -16,7 +16,8 @@ pub struct Incidents {
 }
 
 /// One cause, from its first symptom to the recovery.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct IncidentLine {
     /// The same on every server that shares the store. Treat it as opaque.
     pub id: String,
@@ -42,7 +43,8 @@ pub struct IncidentLine {
 }
 
 /// The effect of an incident on users, as far as it is known.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct IncidentImpact {
     /// A sentence or two.
     pub summary: String,
@@ -50,7 +52,8 @@ pub struct IncidentImpact {
     pub services: Vec<IncidentService>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct IncidentService {
     pub service: String,
     /// The highest share of its requests that failed, in basis points.
@@ -60,7 +63,8 @@ pub struct IncidentService {
 }
 
 /// `GET /v1/incidents/{id}`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct IncidentDetail {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -75,7 +79,8 @@ pub struct IncidentDetail {
 }
 
 /// `GET /v1/markers`: verdicts, moves, rollouts, drains and database failovers in a period.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Markers {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -87,7 +92,8 @@ pub struct Markers {
     pub omitted: u32,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TimelineEntry {
     pub at_ms: i64,
     pub kind: TimelineKind,
@@ -104,7 +110,8 @@ pub struct TimelineEntry {
     pub decision: Option<u64>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum TimelineKind {
     /// The first sign of the incident.

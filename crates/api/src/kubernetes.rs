@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 use tidegate_domain::{Fleet, Millis, PodStart};
-use utoipa::ToSchema;
 
 /// `GET /v1/clusters`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Clusters {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -14,7 +14,8 @@ pub struct Clusters {
 }
 
 /// One Kubernetes cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ClusterLine {
     pub name: String,
     /// `provider/region`.
@@ -42,7 +43,8 @@ pub struct ClusterLine {
 }
 
 /// Unrequested capacity of the ready, schedulable nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct FreeCapacity {
     /// Number of ready, schedulable nodes.
     pub nodes: u32,
@@ -55,7 +57,8 @@ pub struct FreeCapacity {
 }
 
 /// `GET /v1/workloads`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Workloads {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -64,7 +67,8 @@ pub struct Workloads {
 }
 
 /// One Deployment across clusters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct WorkloadLine {
     /// The name of its Placement. A follower's is that of its first leader and its own, such as `shop/eu+cart`.
     pub name: String,
@@ -91,7 +95,8 @@ pub struct WorkloadLine {
 }
 
 /// One workload in one cluster. Observed counts are the last reported ones.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PodPoolLine {
     pub cluster: String,
     /// `provider/region`.
@@ -130,7 +135,8 @@ pub struct PodPoolLine {
 }
 
 /// One problem of a workload in a cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ProblemLine {
     /// `missing`, `permission`, `quota`, `unschedulable`, `not_starting`, `conflict`, `write_refused`, `stalled`,
     /// `none_ready`, `forbidden`, `unplaced`, or `warning`, which raises no alarm.
@@ -140,7 +146,8 @@ pub struct ProblemLine {
 }
 
 /// The pods that one workload would have to start in one cluster after a loss.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PodStartLine {
     pub workload: String,
     pub cluster: String,

@@ -17,6 +17,7 @@ mod corpus_tests;
 pub mod cost;
 pub mod databases;
 pub mod dns;
+#[cfg(feature = "openapi")]
 pub mod document;
 pub mod drills;
 pub mod endpoints;

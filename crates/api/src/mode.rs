@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 use tidegate_domain::Mode;
-use utoipa::ToSchema;
 
 /// The `mode` of the fleet's Rules.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum FleetMode {
     /// Plans are recorded, but not carried out.

@@ -5,10 +5,10 @@ use crate::incidents::IncidentLine;
 use crate::mode::FleetMode;
 use crate::runs::RunLine;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The latest period of observation, and the fleet's present risks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ObservedReport {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -47,7 +47,8 @@ pub struct ObservedReport {
 }
 
 /// The time that the report's outages and moves cover.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ObservedPeriod {
     pub from_ms: i64,
     pub to_ms: i64,
@@ -58,7 +59,8 @@ pub struct ObservedPeriod {
 }
 
 /// A decision that was not carried out.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct IntendedMove {
     pub at_ms: i64,
     /// An ID for `GET /v1/decisions/{id}`.
@@ -67,7 +69,8 @@ pub struct IntendedMove {
 }
 
 /// A cost or carbon move that is only reported.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct WithheldMove {
     /// Class name, such as `payroll/eu`.
     pub class: String,
@@ -77,7 +80,8 @@ pub struct WithheldMove {
 }
 
 /// Some pods of a class. At most three locations are named in each country.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PodLocation {
     /// Class name, such as `payroll/eu`.
     pub class: String,

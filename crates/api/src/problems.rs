@@ -1,10 +1,10 @@
 //! `GET /v1/problems`: everything that is wrong, grouped by its cause.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The current problems, as the queried server sees them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Problems {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -17,7 +17,8 @@ pub struct Problems {
 }
 
 /// One cause, with everything that follows from it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Problem {
     /// Names the cause, such as `provider:aws` or `service:checkout`. It is the same on every server, and stays the
     /// same while the cause lasts. Treat it as opaque.
@@ -50,7 +51,8 @@ pub struct Problem {
 }
 
 /// Where a fault lies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Origin {
     /// Nothing in a provider or region answers, not even its probers.
@@ -73,7 +75,8 @@ pub enum Origin {
 }
 
 /// How urgent a problem is. The order is from best to worst.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ProblemSeverity {
     /// Something could not be verified.
@@ -88,7 +91,8 @@ pub enum ProblemSeverity {
 }
 
 /// The effect of a problem on users.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ProblemImpact {
     /// A sentence or two, such as `92 % of the requests to checkout fail.`
     pub summary: String,
@@ -97,7 +101,8 @@ pub struct ProblemImpact {
 }
 
 /// A service whose clients see errors.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AffectedService {
     pub service: String,
     /// Share of its requests that fail, in basis points.
@@ -105,7 +110,8 @@ pub struct AffectedService {
 }
 
 /// Something that is wrong because of a problem.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Consequence {
     pub text: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -113,7 +119,8 @@ pub struct Consequence {
 }
 
 /// What an operator should do first.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NextStep {
     pub text: String,
     /// A shell command that helps with it. It changes nothing, unless `text` asks for that change.
@@ -121,7 +128,8 @@ pub struct NextStep {
 }
 
 /// A thing that has a view of its own.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Reference {
     pub kind: ReferenceKind,
     /// Its name in the API, such as `aws/us-east-1`.
@@ -135,7 +143,8 @@ impl Reference {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum ReferenceKind {
     Provider,

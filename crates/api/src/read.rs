@@ -4,10 +4,10 @@ use crate::NameChange;
 use crate::{ClassShare, DrainState, EventLine, SplitLine, VoteLine};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// `GET /v1/status`: outages, the latest decision, automation state, pending moves and unprotected failure scenarios.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Status {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -98,7 +98,8 @@ pub struct Status {
 
 /// The requests of one service in the last 10 to 15 seconds. A retry counts as a request only at proxies that report
 /// nothing but tries; `impact` says whether there are any.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct FailingRequests {
     pub service: String,
     pub requests: u64,
@@ -109,7 +110,8 @@ pub struct FailingRequests {
 }
 
 /// The protection against one loss, without its evidence.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct LossSummary {
     /// The provider or region.
     pub location: String,
@@ -120,7 +122,8 @@ pub struct LossSummary {
 }
 
 /// An open freeze window.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct FreezeState {
     pub reason: String,
     /// End of the window, in Unix milliseconds.
@@ -128,8 +131,8 @@ pub struct FreezeState {
 }
 
 /// An unhealthy subject.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = Unwell)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = Unwell))]
 pub struct UnhealthySubject {
     /// Only the server knows it.
     #[serde(skip)]
@@ -163,7 +166,8 @@ pub enum UnhealthyKind {
 }
 
 /// State of one kind of automation.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SwitchState {
     /// Whether it is enabled.
     pub on: bool,
@@ -179,8 +183,8 @@ pub struct SwitchState {
 }
 
 /// The current leader.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = DriverState)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = DriverState))]
 pub struct LeaderStatus {
     /// Whether the queried server is the leader.
     pub here: bool,
@@ -199,7 +203,8 @@ impl LeaderStatus {
 }
 
 /// A decision in one line.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DecisionLine {
     pub id: u64,
     /// Time of the decision, in Unix milliseconds.
@@ -211,7 +216,8 @@ pub struct DecisionLine {
 }
 
 /// `GET /v1/verdicts`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Verdicts {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -227,7 +233,8 @@ pub struct Verdicts {
 }
 
 /// An observation that is not a fleet-wide verdict.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct FindingLine {
     /// `prober`, `gossip`, `api`, `path`, `endpoint`, `service`, or `place` (a service in one region).
     pub kind: String,
@@ -242,7 +249,8 @@ pub struct FindingLine {
 }
 
 /// One verdict with its votes.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct VerdictLine {
     /// `provider`, `region`, `endpoint` or `edge`.
     pub kind: String,
@@ -267,7 +275,8 @@ pub struct VerdictLine {
 }
 
 /// `GET /v1/members`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Members {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -279,7 +288,8 @@ pub struct Members {
 }
 
 /// A server sharing the store, as seen by the queried server.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ServerLine {
     pub name: String,
     /// Its operator API, as a URL.
@@ -308,7 +318,8 @@ pub struct ServerLine {
 }
 
 /// One gossip member.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct MemberLine {
     pub name: String,
     /// Region, or empty for a server.
@@ -338,7 +349,8 @@ pub struct MemberLine {
 }
 
 /// `GET /v1/edges`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Edges {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -349,7 +361,8 @@ pub struct Edges {
 }
 
 /// One xDS client.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct EdgeLine {
     /// Node id.
     pub node: String,
@@ -369,7 +382,8 @@ pub struct EdgeLine {
 }
 
 /// State of one resource type for one xDS client.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct EdgeType {
     /// `CDS`, `EDS`, `LDS`, `RDS`.
     pub kind: String,
@@ -388,7 +402,8 @@ pub struct EdgeType {
 }
 
 /// `GET /v1/splits`: the traffic split served to each client group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Splits {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -402,7 +417,8 @@ pub struct Splits {
 }
 
 /// `GET /v1/plan?lose=PLACE,PLACE&price=PLACE=3x`: the result of losing these locations together, at these prices.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct WhatIf {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -439,7 +455,8 @@ pub struct WhatIf {
 
 /// `GET /v1/explain/service/{name}`, `/v1/explain/provider/{name}`, `/v1/explain/region/{provider}/{region}`,
 /// `/v1/explain/endpoint/{name}`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Explanation {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -462,8 +479,8 @@ pub struct Explanation {
 }
 
 /// A region's share of traffic and the reasons for it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[schema(as = PlaceLine)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = PlaceLine))]
 pub struct LocationLine {
     pub class: String,
     /// Client group.
@@ -479,7 +496,8 @@ pub struct LocationLine {
 }
 
 /// `GET /v1/decisions/{id}`, and each of `GET /v1/decisions`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DecisionDetail {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -513,7 +531,8 @@ pub struct DecisionDetail {
 }
 
 /// `POST /v1/decisions/{id}/replay`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Replay {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -537,7 +556,8 @@ pub struct Replay {
 
 /// `GET /v1/audit`: one page of operator actions from the journal, oldest first. Hashes are verified starting from the
 /// previous page.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Audit {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -556,7 +576,8 @@ pub struct Audit {
 }
 
 /// One check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct CheckLine {
     pub name: String,
     /// `ok`, `warning` or `failed`.

@@ -1,10 +1,10 @@
 //! `GET /v1/readiness`: what the failover after each loss needs, and the evidence that it is there.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The readiness of the fleet for the loss of any one provider or region.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Readiness {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -22,7 +22,8 @@ impl Readiness {
 }
 
 /// The readiness for one loss.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct LossReadiness {
     /// The provider or region, such as `aws` or `aws/us-east-1`. Several that are lost together are joined by `, `.
     pub location: String,
@@ -38,7 +39,8 @@ pub struct LossReadiness {
 }
 
 /// A service that accepts a loss.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AcceptedGapLine {
     pub service: String,
     pub reason: String,
@@ -59,7 +61,8 @@ impl LossReadiness {
 }
 
 /// Whether the failover after a loss would work. The order is from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Protection {
     /// Every item is verified.
@@ -94,7 +97,8 @@ impl Protection {
 }
 
 /// One prerequisite of a failover.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ReadinessItem {
     pub kind: ItemKind,
     /// The thing that is needed, such as `etcd quorum` or `checkout in cluster gcp-1`. It is unique within a kind and a
@@ -138,7 +142,8 @@ impl ReadinessItem {
 }
 
 /// The result of checking an item against the live system.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(tag = "result", rename_all = "lowercase")]
 pub enum ItemState {
     Verified {
@@ -158,7 +163,8 @@ pub enum ItemState {
 }
 
 /// The kinds of prerequisite, in the order in which they are shown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum ItemKind {
     /// The fleet's mode lets Tidegate act. It is listed only if it does not.

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use utoipa::ToSchema;
 
 /// An entry of the journal and its hash, which depends on every earlier entry. `GET /v1/journal/head` gives the newest.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct JournalHead {
     pub sequence: u64,
     /// SHA-256, in hexadecimal.
@@ -24,7 +24,8 @@ impl fmt::Display for JournalHead {
 }
 
 /// `GET /v1/journal/head`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct JournalEnd {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -40,7 +41,8 @@ pub struct JournalEnd {
 }
 
 /// `GET /v1/journal`: consecutive entries in their stored form, so that a client can check their hashes itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct JournalPage {
     /// `tidegate/v1`.
     pub api_version: String,

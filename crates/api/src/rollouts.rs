@@ -2,10 +2,10 @@
 
 use crate::Document;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// `GET /v1/config`, `GET /v1/config/rollouts/{id}/documents`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Configuration {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -16,7 +16,8 @@ pub struct Configuration {
 }
 
 /// `POST /v1/config/rollouts`: applies a configuration to one canary edge, then to all edges.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RolloutRequest {
     /// File names and contents.
@@ -53,7 +54,8 @@ pub struct RolloutRequest {
 }
 
 /// Response to a rollout request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RolloutBegun {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -70,7 +72,8 @@ pub struct RolloutBegun {
 }
 
 /// `POST /v1/config/withdraw`: rolls back the running canary.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WithdrawRequest {
     /// Rollout ID; defaults to the running rollout.
@@ -81,7 +84,8 @@ pub struct WithdrawRequest {
 }
 
 /// `GET /v1/config/rollouts/{id}`: one rollout.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RolloutLine {
     pub id: u64,
     /// Submission time, in Unix milliseconds.
@@ -112,7 +116,8 @@ pub struct RolloutLine {
 }
 
 /// `GET /v1/config/rollouts`: rollout history, oldest first.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Rollouts {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -121,7 +126,8 @@ pub struct Rollouts {
 }
 
 /// The differences between two configurations.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ConfigDiff {
     /// One line per change, as `tidegate config diff` prints it. The first word is `WIDENS`, `narrows`, `drops`,
     /// `adds`, `removes` or `changes`. Widenings come first. At most 2,000.
@@ -133,7 +139,8 @@ pub struct ConfigDiff {
 }
 
 /// `GET /v1/config/rollouts/{id}/diff`: one rollout, compared with the configuration that was active before it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RolloutDiff {
     /// `tidegate/v1`.
     pub api_version: String,

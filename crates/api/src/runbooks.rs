@@ -3,13 +3,13 @@
 
 use include_dir::Dir;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// Path prefix used in an alert's `runbook` annotation.
 const FOLDER: &str = "docs/runbooks/";
 
 /// `GET /v1/runbooks/{name}`, and the JSON output of `explain runbook NAME`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Runbook {
     /// `tidegate/v1`.
     pub api_version: String,

@@ -1,10 +1,10 @@
 //! The runs of CronJobs, and the cluster that each was granted to. All times are Unix milliseconds.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// `GET /v1/runs`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Runs {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -17,7 +17,8 @@ pub struct Runs {
 }
 
 /// One CronJob, in all its clusters.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BatchLine {
     /// The Placement's name.
     pub name: String,
@@ -31,7 +32,8 @@ pub struct BatchLine {
 }
 
 /// One run.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RunLine {
     /// The Placement's name.
     pub batch: String,
@@ -59,7 +61,8 @@ impl RunLine {
 }
 
 /// How far a run has got.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum RunState {
     /// Its Jobs are suspended, and no cluster has the grant.
@@ -96,7 +99,8 @@ impl RunState {
 }
 
 /// One cluster's permission to start a run.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RunGrant {
     pub cluster: String,
     /// The cluster's country at the time.
@@ -113,7 +117,8 @@ pub struct RunGrant {
 }
 
 /// `POST /v1/runs/{batch}/{job}/attest`: an admin's statement that a run has stopped, so that it may start elsewhere.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AttestRunRequest {
     /// The cluster in which it has stopped. It must have the grant, so that a repeated request moves nothing again.
@@ -125,7 +130,8 @@ pub struct AttestRunRequest {
 }
 
 /// Response to an attestation that was recorded.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct AttestRunAnswer {
     /// `tidegate/v1`.
     pub api_version: String,

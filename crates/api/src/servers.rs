@@ -1,10 +1,10 @@
 //! The fleet's servers, for a client that needs another one when its own fails.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// `GET /v1/servers`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Servers {
     pub api_version: String,
     /// The queried server, then those that share its store, then those of other cells.
@@ -12,7 +12,8 @@ pub struct Servers {
 }
 
 /// One server, as the queried server knows it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct FleetServer {
     /// Its name, or its gRPC address if it belongs to another cell and has not reported one.
     pub name: String,

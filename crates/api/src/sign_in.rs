@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use utoipa::ToSchema;
 
 /// `GET /v1/sign-in`: how users sign in to this fleet. It holds no secret, and needs no token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SignInSettings {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -19,7 +19,8 @@ pub struct SignInSettings {
 }
 
 /// The client of an OpenID Connect provider. Its ID tokens are bearer tokens for this API.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct OidcClient {
     /// The provider's URL, below which its discovery document is.
     pub issuer: String,
@@ -29,14 +30,16 @@ pub struct OidcClient {
 }
 
 /// `POST /v1/sign-in/start`.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SignInStart {
     /// Where the provider sends the browser afterwards. It must be registered at the provider.
     pub redirect_uri: String,
 }
 
 /// A sign-in that the user has ten minutes to complete.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SignInAttempt {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -49,7 +52,8 @@ pub struct SignInAttempt {
 }
 
 /// `POST /v1/sign-in/finish`.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SignInFinish {
     pub attempt: SignInSecret,
     /// The query with which the provider sent the browser back, without the `?`.
@@ -57,13 +61,15 @@ pub struct SignInFinish {
 }
 
 /// `POST /v1/sign-in/renew`.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SignInRenew {
     pub renewal: SignInSecret,
 }
 
 /// A new or renewed session.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SignInSession {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -76,7 +82,8 @@ pub struct SignInSession {
 }
 
 /// Text that must stay out of logs and addresses.
-#[derive(Clone, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SignInSecret(pub String);
 
 impl fmt::Debug for SignInSecret {

@@ -1,10 +1,10 @@
 //! Shares of traffic, which several responses list.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// A class and a share.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ClassShare {
     /// Class name, such as `payroll/open`.
     pub class: String,
@@ -15,7 +15,8 @@ pub struct ClassShare {
 }
 
 /// One split.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SplitLine {
     /// Class name, such as `payroll/eu`.
     pub class: String,
@@ -30,7 +31,8 @@ pub struct SplitLine {
 }
 
 /// A region and its share.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct RegionShare {
     /// Region name, such as `aws/us-east-1`.
     pub region: String,
@@ -39,7 +41,8 @@ pub struct RegionShare {
 }
 
 /// How the answers for one name change.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NameChange {
     pub name: String,
     pub before: Vec<GroupShare>,
@@ -48,7 +51,8 @@ pub struct NameChange {
 }
 
 /// A client group and its share of a name's answers.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct GroupShare {
     pub group: String,
     /// Share in basis points.

@@ -4,13 +4,13 @@
 
 use crate::access::GrantLine;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// Starts the subject of every stored token. No other caller may have such a subject.
 pub const SUBJECT_PREFIX: &str = "token:";
 
 /// `POST /v1/tokens`. The caller must have every role that the token gets.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CreateTokenRequest {
     /// 1 to 63 of `a-z`, `0-9`, `-`, `_` and `.`.
@@ -30,7 +30,8 @@ pub struct CreateTokenRequest {
 }
 
 /// `POST /v1/tokens/revoke`, with either `token` or `created_by`. Repeat it to get new confirmations.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RevokeTokenRequest {
     /// A token's name or ID. The tokens that were made with it are revoked too.
@@ -46,7 +47,8 @@ pub struct RevokeTokenRequest {
 }
 
 /// `POST /v1/tokens/resume`, for tokens that a restore has suspended. Needs the role `admin`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ResumeTokensRequest {
     /// Names or IDs.
@@ -55,7 +57,8 @@ pub struct ResumeTokensRequest {
 }
 
 /// The response to a creation, a revocation or a resumption. The change is stored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TokenChange {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -70,7 +73,8 @@ pub struct TokenChange {
 }
 
 /// `GET /v1/tokens`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TokenList {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -84,7 +88,8 @@ pub struct TokenList {
 }
 
 /// One stored token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct StoredTokenLine {
     /// Random, and not secret. Unlike the name, it is never used again.
     pub id: String,
@@ -104,7 +109,8 @@ pub struct StoredTokenLine {
 }
 
 /// One line of a token file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct FileTokenLine {
     pub subject: String,
     /// `machine`, `viewer`, `operator` or `admin`.
@@ -120,7 +126,8 @@ pub struct FileTokenLine {
 }
 
 /// One server's response to a request about tokens.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct TokenServerLine {
     /// `NAME`, or `CELL/NAME`. A server of another cell that has never responded is named by its URL.
     pub server: String,

@@ -1,10 +1,10 @@
 //! `GET /v1/store/members`: the stores that a server uses, and their members.
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The stores as the queried server last saw them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Stores {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -17,7 +17,8 @@ pub struct Stores {
 }
 
 /// One store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct StoreLine {
     /// Whether it accepts writes: `ok`, `failed` or `unknown`.
     pub state: String,
@@ -33,7 +34,8 @@ pub struct StoreLine {
 }
 
 /// One member of a store.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct StoreMemberLine {
     pub name: String,
     /// `HOST:PORT`, or empty.

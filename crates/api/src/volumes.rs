@@ -3,10 +3,10 @@
 use crate::tokens::Role;
 use serde::{Deserialize, Serialize};
 use tidegate_domain::Millis;
-use utoipa::ToSchema;
 
 /// `GET /v1/volumes`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Volumes {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -17,7 +17,8 @@ pub struct Volumes {
 }
 
 /// The volumes of one workload.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct VolumeLine {
     /// The Placement's name.
     pub name: String,
@@ -56,7 +57,8 @@ pub struct VolumeLine {
 }
 
 /// A PersistentVolumeClaim in the holder.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct ClaimLine {
     pub name: String,
     pub bytes: u64,
@@ -66,7 +68,8 @@ pub struct ClaimLine {
 }
 
 /// A move or failover.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct MigrationLine {
     /// `move` or `failover`.
     pub kind: String,
@@ -101,7 +104,8 @@ pub struct MigrationLine {
 }
 
 /// `POST /v1/volumes/{namespace}/{name}/migrate`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct MigrateRequest {
     pub action: MigrateAction,
@@ -112,7 +116,8 @@ pub struct MigrateRequest {
     pub dry_run: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum MigrateAction {
     /// Moves the volumes to this cluster without losing a write.
@@ -161,7 +166,8 @@ impl MigrateRequest {
 }
 
 /// The answer to a [`MigrateRequest`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct MigrateAnswer {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -179,7 +185,8 @@ pub struct MigrateAnswer {
 }
 
 /// The expected effects of a migration. The times exclude the time to stop and start pods.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct MigrationEstimate {
     pub bytes: u64,
     pub duration_ms: u64,

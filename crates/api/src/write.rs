@@ -3,13 +3,13 @@
 
 use serde::{Deserialize, Serialize};
 use std::ops::Not;
-use utoipa::ToSchema;
 
 /// Maximum length of a reason, in bytes. The audit log records all of it.
 pub const REASON_MAX_BYTES: usize = 1_024;
 
 /// `POST /v1/drains`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DrainRequest {
     /// Provider, region, endpoint or client group, such as `aws`, `aws/us-east-1`, `endpoint:web-1` or `group:edge-de`.
@@ -36,9 +36,10 @@ pub struct DrainRequest {
 }
 
 /// `POST /v1/joins`: creates a join token for a new prober.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
-#[schema(as = JoinAsked)]
+#[cfg_attr(feature = "openapi", schema(as = JoinAsked))]
 pub struct JoinTokenRequest {
     /// The vantage that the prober joins as.
     pub vantage: String,
@@ -49,7 +50,8 @@ pub struct JoinTokenRequest {
 }
 
 /// A join token. It is shown only once.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct JoinToken {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -62,7 +64,8 @@ pub struct JoinToken {
 }
 
 /// `POST /v1/restores`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
     /// Provider, region, endpoint or client group, such as `aws`, `aws/us-east-1`, `endpoint:web-1` or `group:edge-de`.
@@ -85,7 +88,8 @@ pub struct RestoreRequest {
 }
 
 /// Response to a drain or restore request.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DrainAnswer {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -106,7 +110,8 @@ pub struct DrainAnswer {
 }
 
 /// How one split changes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct SplitChange {
     pub class: String,
     /// Client group.
@@ -118,7 +123,8 @@ pub struct SplitChange {
 }
 
 /// `GET /v1/drains/{id}`, and each entry of `GET /v1/drains`: an active drain and its progress.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DrainState {
     pub id: u64,
     /// Provider, region, endpoint or client group, such as `aws/us-east-1`, `endpoint:web-1` or `group:edge-de`.
@@ -158,7 +164,8 @@ pub struct DrainState {
 }
 
 /// The share of a name's answers that a drained client group still has.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct NameShare {
     pub name: String,
     /// Client group.
@@ -168,7 +175,8 @@ pub struct NameShare {
 }
 
 /// `GET /v1/drains`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Drains {
     /// `tidegate/v1`.
     pub api_version: String,
@@ -177,7 +185,8 @@ pub struct Drains {
 }
 
 /// `POST /v1/automation`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AutomationRequest {
     /// `pause` or `resume`.
@@ -192,7 +201,8 @@ pub struct AutomationRequest {
 }
 
 /// `POST /v1/providers/{name}/api`: overrides the probed health of a provider's API.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ProviderApiRequest {
     /// `trouble` marks the API impaired, so only safety moves change the provider's traffic; `well` marks it healthy;
@@ -207,7 +217,8 @@ pub struct ProviderApiRequest {
 }
 
 /// `POST /v1/ramp`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RampRequest {
     /// `pause`, `resume` or `abort`.
@@ -217,7 +228,8 @@ pub struct RampRequest {
 }
 
 /// `POST /v1/config/reload`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ReloadRequest {
     /// File names and contents. If empty, the server rereads its configuration directory.
@@ -243,7 +255,8 @@ pub struct ReloadRequest {
 }
 
 /// A configuration file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Document {
     /// File name, such as `services/payroll.yaml`.
@@ -253,7 +266,8 @@ pub struct Document {
 }
 
 /// Generic response to a write.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Done {
     /// `tidegate/v1`.
     pub api_version: String,

@@ -69,7 +69,7 @@ fn leader_model(app: &App) -> Result<Arc<Model>, HttpError> {
     Ok(model)
 }
 
-#[utoipa::path(get, path = "/v1/approvals", responses((status = 200, body = api::Approvals)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/approvals", responses((status = 200, body = api::Approvals))))]
 pub(super) async fn list_approvals(_: Caller, app: Shared) -> JsonResult<api::Approvals> {
     let all = read(&app, stored::list).await?;
     let model = app.model()?;
@@ -79,7 +79,7 @@ pub(super) async fn list_approvals(_: Caller, app: Shared) -> JsonResult<api::Ap
     Ok(Json(api::Approvals { api_version: api::VERSION.to_owned(), required, requests }))
 }
 
-#[utoipa::path(get, path = "/v1/approvals/{id}", params(("id" = String, Path)), responses((status = 200, body = api::ApprovalDetail)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/approvals/{id}", params(("id" = String, Path)), responses((status = 200, body = api::ApprovalDetail))))]
 pub(super) async fn show_approval(
     _: Caller,
     app: Shared,
@@ -98,7 +98,7 @@ pub(super) async fn show_approval(
     Ok(Json(api::ApprovalDetail { api_version: api::VERSION.to_owned(), request: line(request, &situation), diff }))
 }
 
-#[utoipa::path(get, path = "/v1/approvals/{id}/documents", params(("id" = String, Path)), responses((status = 200, body = api::Configuration)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/approvals/{id}/documents", params(("id" = String, Path)), responses((status = 200, body = api::Configuration))))]
 pub(super) async fn approval_documents(
     _: Caller,
     app: Shared,
@@ -113,7 +113,7 @@ pub(super) async fn approval_documents(
     Ok(rollouts::configuration(&rollout.revision, files))
 }
 
-#[utoipa::path(post, path = "/v1/approvals/{id}/approve", params(("id" = String, Path)), request_body = api::ReasonRequest, responses((status = 200, body = api::RolloutBegun)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/approvals/{id}/approve", params(("id" = String, Path)), request_body = api::ReasonRequest, responses((status = 200, body = api::RolloutBegun))))]
 pub(super) async fn approve_request(
     caller: Caller,
     app: Shared,
@@ -178,7 +178,7 @@ async fn carry_out(
     Ok(reply)
 }
 
-#[utoipa::path(post, path = "/v1/approvals/{id}/reject", params(("id" = String, Path)), request_body = api::ReasonRequest, responses((status = 200, body = api::Done)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/approvals/{id}/reject", params(("id" = String, Path)), request_body = api::ReasonRequest, responses((status = 200, body = api::Done))))]
 pub(super) async fn reject_request(
     caller: Caller,
     app: Shared,

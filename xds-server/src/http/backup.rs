@@ -10,7 +10,7 @@ use futures::stream;
 use std::sync::Arc;
 use tidegate_store::record::{AuditRecord, BackupHeader};
 
-#[utoipa::path(get, path = "/v1/store/backup", responses((status = 200, content_type = "application/octet-stream", description = "The full contents of the store, for `xds-server --restore`. Incomplete without its last frame.")))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/store/backup", responses((status = 200, content_type = "application/octet-stream", description = "The full contents of the store, for `xds-server --restore`. Incomplete without its last frame."))))]
 pub(super) async fn backup(caller: Caller, app: Shared) -> Result<Response, HttpError> {
     tracing::info!(by = caller.subject, "store backup requested");
     let at = clock::wall();

@@ -14,12 +14,12 @@ use tidegate_api::tokens::Role;
 use tidegate_controller::{CommandReply, OperatorCommand};
 use tidegate_domain::{Deny, Jurisdiction};
 
-#[utoipa::path(get, path = "/v1/cells", responses((status = 200, body = api::Cells)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/cells", responses((status = 200, body = api::Cells))))]
 pub(super) async fn cells(_: Caller, app: Shared) -> JsonResult<api::Cells> {
     Ok(Json(app.cells.status(&*app.model()?, app.global_health.problem().is_some())))
 }
 
-#[utoipa::path(post, path = "/v1/denies", request_body = api::DenyRequest, responses((status = 200, body = api::DenyAnswer)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/denies", request_body = api::DenyRequest, responses((status = 200, body = api::DenyAnswer))))]
 pub(super) async fn deny(
     caller: Caller,
     app: Shared,
@@ -40,7 +40,7 @@ pub(super) async fn deny(
     Ok(Json(api::DenyAnswer { api_version: api::VERSION.to_owned(), deny, changed, messages }))
 }
 
-#[utoipa::path(post, path = "/v1/denies/{id}/lift", params(("id" = String, Path)), request_body = api::ReasonRequest, responses((status = 200, body = api::Done)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/denies/{id}/lift", params(("id" = String, Path)), request_body = api::ReasonRequest, responses((status = 200, body = api::Done))))]
 pub(super) async fn lift(
     caller: Caller,
     app: Shared,
@@ -59,7 +59,7 @@ pub(super) async fn lift(
     }
 }
 
-#[utoipa::path(post, path = "/v1/cells/{name}/evict", params(("name" = String, Path)), request_body = api::ReasonRequest, responses((status = 200, body = api::Done)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/cells/{name}/evict", params(("name" = String, Path)), request_body = api::ReasonRequest, responses((status = 200, body = api::Done))))]
 pub(super) async fn evict(
     caller: Caller,
     app: Shared,

@@ -15,7 +15,7 @@ use tidegate_controller::Model;
 use tidegate_domain::{Health, Subject};
 use tidegate_planner::health::unhandled_losses;
 
-#[utoipa::path(get, path = "/v1/checks", responses((status = 200, body = api::Checks)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/checks", responses((status = 200, body = api::Checks))))]
 pub(super) async fn checks(_: Caller, app: Shared) -> JsonResult<api::Checks> {
     let (readiness, token_checks) = tokio::join!(app.readiness(), tokens::checks(&app));
     let model = app.model()?;

@@ -67,7 +67,7 @@ fn base_of<'a>(all: &'a [Rollout], row: &Rollout) -> Option<&'a Rollout> {
     (last_applied.to == row.from).then_some(last_applied)
 }
 
-#[utoipa::path(get, path = "/v1/config/rollouts/{id}/diff", params(("id" = u64, Path)), responses((status = 200, body = api::RolloutDiff)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/config/rollouts/{id}/diff", params(("id" = u64, Path)), responses((status = 200, body = api::RolloutDiff))))]
 pub(super) async fn rollout_diff(
     _: Caller,
     app: Shared,

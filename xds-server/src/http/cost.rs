@@ -9,26 +9,26 @@ use axum::response::{IntoResponse, Response};
 use tidegate_api as api;
 use tidegate_api::tokens::Role;
 
-#[utoipa::path(get, path = "/v1/cost/explain/{service}", params(("service" = String, Path)), responses((status = 200, body = api::CostExplanation)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/cost/explain/{service}", params(("service" = String, Path)), responses((status = 200, body = api::CostExplanation))))]
 pub(super) async fn explain(_: Caller, app: Shared, service: PathParams<String>) -> JsonResult<api::CostExplanation> {
     let model = app.model()?;
     let breakdowns = app.market.run_exclusive(move || market::explain(&model, &service.0, clock::now()));
     Ok(Json(breakdowns.await.map_err(|e| task_failed(&e))??))
 }
 
-#[utoipa::path(get, path = "/v1/cost/report", responses((status = 200, body = api::CostReport)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/cost/report", responses((status = 200, body = api::CostReport))))]
 pub(super) async fn report(_: Caller, app: Shared) -> JsonResult<api::CostReport> {
     Ok(Json(market::report(&*app.model()?)?))
 }
 
-#[utoipa::path(get, path = "/v1/cost/feeds", responses((status = 200, body = api::CostFeeds)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/cost/feeds", responses((status = 200, body = api::CostFeeds))))]
 pub(super) async fn feeds(_: Caller, app: Shared) -> JsonResult<api::CostFeeds> {
     Ok(Json(app.market.feeds(&*app.model()?)))
 }
 
 /// Exports `costs` or `readings` for up to one day. Times are Unix milliseconds. Without `to`, the export runs until
 /// now and includes the current hour.
-#[utoipa::path(get, path = "/v1/cost/export/{what}", params(("what" = String, Path), ("from" = i64, Query), ("to" = Option<i64>, Query)), responses((status = 200, body = String, content_type = "text/csv")))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/cost/export/{what}", params(("what" = String, Path), ("from" = i64, Query), ("to" = Option<i64>, Query)), responses((status = 200, body = String, content_type = "text/csv"))))]
 pub(super) async fn export(
     _: Caller,
     app: Shared,
@@ -38,7 +38,7 @@ pub(super) async fn export(
     Ok(([("content-type", "text/csv")], app.market.export(&what.0, span.0).await?).into_response())
 }
 
-#[utoipa::path(post, path = "/v1/notices", request_body = api::NoticeRequest, responses((status = 200, body = api::Done)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/notices", request_body = api::NoticeRequest, responses((status = 200, body = api::Done))))]
 pub(super) async fn notice(
     caller: Caller,
     app: Shared,
@@ -52,7 +52,7 @@ pub(super) async fn notice(
     Ok(Json(write.check(app.market.notice(&*app.model()?, &caller.subject, &request).await).await?))
 }
 
-#[utoipa::path(post, path = "/v1/notices/watchers", request_body = api::WatcherReport, responses((status = 200, body = api::Done)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/notices/watchers", request_body = api::WatcherReport, responses((status = 200, body = api::Done))))]
 pub(super) async fn watcher_report(
     caller: Caller,
     app: Shared,

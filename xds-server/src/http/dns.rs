@@ -13,7 +13,7 @@ use tidegate_api::render::{self, counted};
 use tidegate_controller::Model;
 use tidegate_domain::{Alarm, DnsNameIx, SERVE_PATH, Scope};
 
-#[utoipa::path(get, path = "/v1/dns", responses((status = 200, body = api::Dns)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/dns", responses((status = 200, body = api::Dns))))]
 pub(super) async fn dns(_: Caller, app: Shared) -> JsonResult<api::Dns> {
     Ok(Json(snapshot(&app, &*app.model()?)))
 }
@@ -61,7 +61,7 @@ fn add_connection(line: &mut api::DnsServerLine, connection: &DnsConnection, gen
     line.error.clone_from(&connection.error);
 }
 
-#[utoipa::path(get, path = "/v1/explain/name/{name}", params(("name" = String, Path)), responses((status = 200, body = api::NameExplanation)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/explain/name/{name}", params(("name" = String, Path)), responses((status = 200, body = api::NameExplanation))))]
 pub(super) async fn explain_name(_: Caller, app: Shared, name: PathParams<String>) -> JsonResult<api::NameExplanation> {
     let model = app.model()?;
     let mut all = snapshot(&app, &model);

@@ -16,7 +16,7 @@ use tidegate_controller::{DrillCommand, OperatorCommand};
 use tidegate_domain::Millis;
 
 /// Starts a drill, or with `dry_run` only checks and predicts it, which a viewer may do.
-#[utoipa::path(post, path = "/v1/drills", request_body = api::DrillRequest, responses((status = 200, body = api::DrillReport)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/drills", request_body = api::DrillRequest, responses((status = 200, body = api::DrillReport))))]
 pub(super) async fn start_drill(
     caller: Caller,
     app: Shared,
@@ -81,7 +81,7 @@ fn check_status(status: api::Status) -> Result<(), Box<ApiError>> {
 }
 
 /// Ends the running drill. Its traffic and databases then return.
-#[utoipa::path(post, path = "/v1/drills/stop", request_body = api::StopDrillRequest, responses((status = 200, body = api::Done)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/drills/stop", request_body = api::StopDrillRequest, responses((status = 200, body = api::Done))))]
 pub(super) async fn stop_drill(
     caller: Caller,
     app: Shared,
@@ -92,12 +92,12 @@ pub(super) async fn stop_drill(
     done(write.submit(command).await?)
 }
 
-#[utoipa::path(get, path = "/v1/drills", responses((status = 200, body = api::Drills)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/drills", responses((status = 200, body = api::Drills))))]
 pub(super) async fn drills(_: Caller, app: Shared) -> JsonResult<api::Drills> {
     Ok(Json(api::Drills { api_version: api::VERSION.to_owned(), drills: app.drills.reports().await? }))
 }
 
-#[utoipa::path(get, path = "/v1/drills/{id}", params(("id" = u64, Path)), responses((status = 200, body = api::DrillReport)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/drills/{id}", params(("id" = u64, Path)), responses((status = 200, body = api::DrillReport))))]
 pub(super) async fn drill_report(
     _: Caller,
     app: Shared,

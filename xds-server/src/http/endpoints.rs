@@ -10,15 +10,14 @@ use std::collections::BTreeMap;
 use tidegate_api::endpoints::{EndpointLine, Endpoints};
 use tidegate_controller::Model;
 use tidegate_domain::{Endpoint, EndpointIx, Fleet, Health, Mono, ServiceIx};
-use utoipa::IntoParams;
 
 const PAGE_DEFAULT: usize = 100;
 const PAGE_MAX: usize = 1_000;
 /// The order in which endpoints are listed.
 const WORST_FIRST: [Health; 4] = [Health::Down, Health::Degraded, Health::Unknown, Health::Healthy];
 
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct EndpointQuery {
     /// Return only the endpoints of this service.
     service: Option<String>,
@@ -34,7 +33,7 @@ pub(super) struct EndpointQuery {
     limit: Option<usize>,
 }
 
-#[utoipa::path(get, path = "/v1/endpoints", params(EndpointQuery), responses((status = 200, body = Endpoints)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/endpoints", params(EndpointQuery), responses((status = 200, body = Endpoints))))]
 pub(super) async fn endpoints(_: Caller, app: Shared, query: QueryParams<EndpointQuery>) -> JsonResult<Endpoints> {
     let model = app.model()?;
     let query = query.0;

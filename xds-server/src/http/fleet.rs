@@ -12,24 +12,23 @@ use tidegate_api as api;
 use tidegate_conditions::outages;
 use tidegate_controller::Model;
 use tidegate_domain::{ClassIx, Fleet, Health, MoveKind, Permitted, RegionIx, Service};
-use utoipa::IntoParams;
 
 /// Default and maximum number of services on a page.
 const PAGE_MAX: usize = 1_000;
 
-#[utoipa::path(get, path = "/v1/whoami", responses((status = 200, body = api::WhoAmI)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/whoami", responses((status = 200, body = api::WhoAmI))))]
 pub(super) async fn whoami(caller: Caller) -> Json<api::WhoAmI> {
     Json(api::WhoAmI::of(&caller))
 }
 
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct RegionQuery {
     /// A service such as `payroll`, or a class such as `payroll/eu`. The default is all traffic.
     traffic: Option<String>,
 }
 
-#[utoipa::path(get, path = "/v1/regions", params(RegionQuery), responses((status = 200, body = api::Regions)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/regions", params(RegionQuery), responses((status = 200, body = api::Regions))))]
 pub(super) async fn regions(_: Caller, app: Shared, query: QueryParams<RegionQuery>) -> JsonResult<api::Regions> {
     let model = app.model()?;
     let fleet = &model.fleet;
@@ -130,8 +129,8 @@ fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct ServiceQuery {
     /// Return only services whose name or domain contains this text, in any case. An exact name comes first.
     search: Option<String>,
@@ -155,7 +154,7 @@ impl EndpointCounts {
     }
 }
 
-#[utoipa::path(get, path = "/v1/services",  params(ServiceQuery), responses((status = 200, body = api::Services)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/services",  params(ServiceQuery), responses((status = 200, body = api::Services))))]
 pub(super) async fn services(_: Caller, app: Shared, query: QueryParams<ServiceQuery>) -> JsonResult<api::Services> {
     let model = app.model()?;
     let ServiceQuery { search, offset, limit } = query.0;
@@ -194,7 +193,7 @@ pub(super) async fn services(_: Caller, app: Shared, query: QueryParams<ServiceQ
     Ok(Json(api::Services { api_version: api::VERSION.to_owned(), total: count(found.len()), services, notes }))
 }
 
-#[utoipa::path(get, path = "/v1/services/{name}/history", params(("name" = String, Path)), responses((status = 200, body = api::ServiceHistory)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/services/{name}/history", params(("name" = String, Path)), responses((status = 200, body = api::ServiceHistory))))]
 pub(super) async fn service_history(
     _: Caller,
     app: Shared,

@@ -11,7 +11,7 @@ use tidegate_api::{ApiError, Code};
 use tidegate_controller::{Model, StoreState};
 use tidegate_domain::{ClassIx, Name, Placement, Plan, PodView, PoolIx, RegionIx, WorkloadRole};
 
-#[utoipa::path(get, path = "/v1/hand-back", responses((status = 200, body = HandBackEvidence)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/hand-back", responses((status = 200, body = HandBackEvidence))))]
 pub(super) async fn evidence(_: Caller, app: Shared) -> JsonResult<HandBackEvidence> {
     let model = app.model()?;
     // A server that is cut off may have missed a narrowing of residency, or a move of traffic.

@@ -27,7 +27,6 @@ use tidegate_store::Store;
 use tidegate_store::archive::ArchiveError;
 use tidegate_store::record::{Decision, Entry, EntryBody, encode_cycle_output, read_input};
 use tokio_stream::wrappers::BroadcastStream;
-use utoipa::{IntoParams, ToSchema};
 
 /// Default page size for decisions.
 const DECISIONS_PAGE_SIZE: usize = 500;
@@ -35,8 +34,8 @@ const DECISIONS_PAGE_SIZE: usize = 500;
 const AUDIT_PAGE_SIZE: usize = 1_000;
 
 /// Query parameters for events.
-#[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct EventQuery {
     /// Return this many of the latest events. Ignored if `from` is set.
     #[serde(default = "default_last")]
@@ -68,7 +67,7 @@ fn bytes(event: &EventLine) -> Bytes {
     Bytes::from(text)
 }
 
-#[utoipa::path(get, path = "/v1/events", params(EventQuery), responses((status = 200, body = EventLine, content_type = "application/x-ndjson")))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/events", params(EventQuery), responses((status = 200, body = EventLine, content_type = "application/x-ndjson"))))]
 pub(super) async fn events(caller: Caller, app: Shared, query: QueryParams<EventQuery>) -> Result<Response, HttpError> {
     let query = query.0;
     // Subscribe first, so that no event is lost between the history and the live stream.
@@ -166,8 +165,8 @@ fn read_error(error: &anyhow::Error) -> HttpError {
 }
 
 /// Pagination parameters.
-#[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct Page {
     /// Return entries after this number. Without it, the decisions endpoint returns the latest.
     after: Option<u64>,
@@ -175,7 +174,7 @@ pub(super) struct Page {
     limit: Option<usize>,
 }
 
-#[utoipa::path(get, path = "/v1/audit", params(Page), responses((status = 200, body = api::Audit)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/audit", params(Page), responses((status = 200, body = api::Audit))))]
 pub(super) async fn audit(_: Caller, app: Shared, QueryParams(page): QueryParams<Page>) -> JsonResult<api::Audit> {
     let after = page.after.unwrap_or(0);
     let limit = page.limit.unwrap_or(AUDIT_PAGE_SIZE);
@@ -202,22 +201,23 @@ fn decision_not_found(id: u64) -> HttpError {
 }
 
 /// `GET /v1/decisions`.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub(super) struct Decisions {
     api_version: String,
     decisions: Vec<api::DecisionDetail>,
 }
 
 /// Selects the source of a list of decisions.
-#[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct Source {
     /// With `after`, include the decisions that were pruned from the store.
     #[serde(default)]
     archived: bool,
 }
 
-#[utoipa::path(get, path = "/v1/decisions", params(Page, Source), responses((status = 200, body = Decisions)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/decisions", params(Page, Source), responses((status = 200, body = Decisions))))]
 pub(super) async fn decisions(
     _: Caller,
     app: Shared,
@@ -246,7 +246,7 @@ pub(super) async fn decisions(
     Ok(Json(Decisions { api_version: api::VERSION.to_owned(), decisions }))
 }
 
-#[utoipa::path(get, path = "/v1/decisions/{id}", params(("id" = u64, Path)), responses((status = 200, body = api::DecisionDetail)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/decisions/{id}", params(("id" = u64, Path)), responses((status = 200, body = api::DecisionDetail))))]
 pub(super) async fn decision(
     _: Caller,
     app: Shared,
@@ -279,7 +279,7 @@ pub(super) async fn decision(
     Ok(Json(detail))
 }
 
-#[utoipa::path(post, path = "/v1/decisions/{id}/replay", params(("id" = u64, Path)), responses((status = 200, body = api::Replay)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/decisions/{id}/replay", params(("id" = u64, Path)), responses((status = 200, body = api::Replay))))]
 pub(super) async fn replay(_: Caller, app: Shared, PathParams(id): PathParams<u64>) -> JsonResult<api::Replay> {
     let started = clock::mono();
     let retention = Arc::clone(&app.retention);

@@ -14,15 +14,14 @@ use tidegate_api::render::readiness::abridged;
 use tidegate_api::render::requests as thresholds;
 use tidegate_controller::Model;
 use tidegate_domain::{Mono, Serving};
-use utoipa::IntoParams;
 
 const PAGE_DEFAULT: usize = 100;
 const PAGE_MAX: usize = 1_000;
 /// Lines of each kind in `status`.
 const SUMMARY_LINES: usize = 5;
 
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct ImpactQuery {
     /// Select only this service.
     service: Option<String>,
@@ -37,7 +36,7 @@ pub(super) struct ImpactQuery {
     limit: Option<usize>,
 }
 
-#[utoipa::path(get, path = "/v1/impact", params(ImpactQuery), responses((status = 200, body = api::Impact)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/impact", params(ImpactQuery), responses((status = 200, body = api::Impact))))]
 pub(super) async fn impact(_: Caller, app: Shared, query: QueryParams<ImpactQuery>) -> JsonResult<api::Impact> {
     let model = app.model()?;
     let ImpactQuery { service, search, recent, offset, limit } = query.0;
@@ -56,14 +55,14 @@ pub(super) async fn impact(_: Caller, app: Shared, query: QueryParams<ImpactQuer
     Ok(Json(report))
 }
 
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct ImpactHistoryQuery {
     /// The default is the whole fleet.
     service: Option<String>,
 }
 
-#[utoipa::path(get, path = "/v1/impact/history", params(ImpactHistoryQuery), responses((status = 200, body = api::ImpactHistory)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/impact/history", params(ImpactHistoryQuery), responses((status = 200, body = api::ImpactHistory))))]
 pub(super) async fn impact_history(
     _: Caller,
     app: Shared,

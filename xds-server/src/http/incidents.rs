@@ -12,25 +12,24 @@ use std::sync::Arc;
 use tidegate_api::incidents::{IncidentDetail, Incidents, Markers};
 use tidegate_api::{ApiError, Code};
 use tidegate_incidents::{DatabaseOwner, Period, Topology};
-use utoipa::IntoParams;
 
 const DEFAULT_LIMIT: usize = 50;
 const DEFAULT_PERIOD_MS: i64 = 3_600_000;
 
-#[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct IncidentQuery {
     /// Maximum number of incidents, up to 1,000. The default is 50.
     limit: Option<usize>,
 }
 
-#[utoipa::path(get, path = "/v1/incidents", params(IncidentQuery), responses((status = 200, body = Incidents)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/incidents", params(IncidentQuery), responses((status = 200, body = Incidents))))]
 pub(super) async fn incidents(_: Caller, app: Shared, query: QueryParams<IncidentQuery>) -> JsonResult<Incidents> {
     catch_up(&app).await?;
     Ok(Json(app.incidents.list(query.0.limit.unwrap_or(DEFAULT_LIMIT))))
 }
 
-#[utoipa::path(get, path = "/v1/incidents/{id}", params(("id" = String, Path)), responses((status = 200, body = IncidentDetail)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/incidents/{id}", params(("id" = String, Path)), responses((status = 200, body = IncidentDetail))))]
 pub(super) async fn incident(_: Caller, app: Shared, PathParams(id): PathParams<String>) -> JsonResult<IncidentDetail> {
     let model = app.model()?;
     catch_up(&app).await?;
@@ -46,8 +45,8 @@ pub(super) async fn incident(_: Caller, app: Shared, PathParams(id): PathParams<
     Ok(Json(detail))
 }
 
-#[derive(Debug, Clone, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, Clone, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct MarkerQuery {
     /// Start of the period, in Unix milliseconds. The default is an hour before its end.
     from_ms: Option<i64>,
@@ -57,7 +56,7 @@ pub(super) struct MarkerQuery {
     service: Option<String>,
 }
 
-#[utoipa::path(get, path = "/v1/markers", params(MarkerQuery), responses((status = 200, body = Markers)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/markers", params(MarkerQuery), responses((status = 200, body = Markers))))]
 pub(super) async fn markers(
     _: Caller,
     app: Shared,

@@ -22,7 +22,6 @@ use tidegate_controller::history::{self, SLICE_MAX};
 use tidegate_store::archive::decision_in;
 use tidegate_store::record::{assemble, encode_entry, input_values};
 use tidegate_store::{BlobHash, Store};
-use utoipa::IntoParams;
 
 /// A page ends after this many decisions, because each takes a request to the store, which may be far away.
 const DECISIONS_MAX: usize = 32;
@@ -32,7 +31,7 @@ const BLOB_BYTES_MAX: usize = 2 << 20;
 type Blobs = BTreeMap<BlobHash, Vec<u8>>;
 type BlobLookup<'a> = dyn Fn(BlobHash) -> Option<Vec<u8>> + 'a;
 
-#[utoipa::path(get, path = "/v1/journal/head", responses((status = 200, body = JournalEnd)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/journal/head", responses((status = 200, body = JournalEnd))))]
 pub(super) async fn journal_head(_: Caller, app: Shared) -> JsonResult<JournalEnd> {
     let model = app.model()?;
     let is_leaderless = app.store.is_shared() && model.is_leaderless();
@@ -45,15 +44,15 @@ pub(super) async fn journal_head(_: Caller, app: Shared) -> JsonResult<JournalEn
 }
 
 /// The position of a page of the journal.
-#[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct JournalQuery {
     /// Return the entries after this sequence number.
     #[serde(default)]
     after: u64,
 }
 
-#[utoipa::path(get, path = "/v1/journal", params(JournalQuery), responses((status = 200, body = JournalPage)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/journal", params(JournalQuery), responses((status = 200, body = JournalPage))))]
 pub(super) async fn journal_page(_: Caller, app: Shared, query: QueryParams<JournalQuery>) -> JsonResult<JournalPage> {
     let retention = Arc::clone(&app.retention);
     let after = query.0.after;

@@ -11,7 +11,7 @@ use tidegate_domain::{
     Reach, WorkloadRole,
 };
 
-#[utoipa::path(get, path = "/v1/clusters", responses((status = 200, body = api::Clusters)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/clusters", responses((status = 200, body = api::Clusters))))]
 pub(super) async fn clusters(_: Caller, app: Shared) -> JsonResult<api::Clusters> {
     let model = app.model()?;
     let fleet = &model.fleet;
@@ -62,7 +62,7 @@ fn pods(model: &Model, pool: PoolIx, count: u32) -> u32 {
     count.saturating_mul(model.pods.pools.get(pool.at()).map_or(1, PoolObservation::workloads))
 }
 
-#[utoipa::path(get, path = "/v1/workloads", responses((status = 200, body = api::Workloads)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/workloads", responses((status = 200, body = api::Workloads))))]
 pub(super) async fn workloads(_: Caller, app: Shared) -> JsonResult<api::Workloads> {
     let model = app.model()?;
     let placements = model.fleet.kubernetes.placements.iter().enumerate();

@@ -11,7 +11,7 @@ use tidegate_failover::{DatabaseRecordError, DatabaseRecordStore};
 use tidegate_global::lock::{self, LockRecord};
 use tidegate_store::StoreError;
 
-#[utoipa::path(get, path = "/v1/locks", responses((status = 200, body = api::Locks)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/locks", responses((status = 200, body = api::Locks))))]
 pub(super) async fn locks(_: Caller, app: Shared) -> JsonResult<api::Locks> {
     let app = Arc::clone(&app);
     let read = move || lock::list(&*app.global)?.into_iter().map(|(name, record)| line(&app, name, record)).collect();

@@ -28,6 +28,8 @@ mod modes;
 mod observed;
 mod only_server;
 mod opa;
+#[cfg(feature = "openapi")]
+pub(crate) mod openapi;
 mod permission;
 mod problems;
 mod readiness;
@@ -54,17 +56,15 @@ pub(crate) use render::unhealthy;
 use crate::app::App;
 use crate::metrics::ScrapeInputs;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json, Router};
 use include_dir::Dir;
 use route::Route;
 use std::sync::Arc;
 use tidegate_api::access::Needs;
-use tidegate_api::document::{self, AuthAndErrors};
 use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code};
-use utoipa::OpenApi;
 
 /// Maximum request body size, large enough for a configuration.
 const BODY_MAX: usize = 32 << 20;
@@ -76,6 +76,8 @@ pub struct Assets {
     pub runbooks: Dir<'static>,
     /// `console/dist`.
     pub console: Dir<'static>,
+    /// `docs/openapi.json`.
+    pub openapi: &'static str,
 }
 
 /// An API error as an HTTP response.
@@ -124,112 +126,6 @@ type Embedded = Extension<&'static Assets>;
 
 /// Result type of JSON handlers.
 pub(crate) type JsonResult<T> = Result<Json<T>, HttpError>;
-
-#[derive(OpenApi)]
-#[openapi(
-    info(title = "Tidegate operator API", description = "See, explain and steer where traffic goes."),
-    paths(
-        reads::status,
-        reads::verdicts,
-        reads::members,
-        reads::edges,
-        dns::dns,
-        reads::databases, locks::locks, kubernetes::clusters, kubernetes::workloads, hand_back::evidence,
-        volumes::volumes,
-        volumes::migrate,
-        runs::runs,
-        runs::attest,
-        cells::cells,
-        cells::deny,
-        cells::lift,
-        cells::evict,
-        reads::splits,
-        fleet::whoami,
-        fleet::regions,
-        fleet::services,
-        fleet::service_history,
-        reads::what_if,
-        checks::checks,
-        readiness::readiness,
-        reads::explain_service,
-        reads::explain_provider,
-        reads::explain_region,
-        reads::explain_endpoint,
-        dns::explain_name,
-        cost::explain,
-        cost::report,
-        cost::feeds,
-        cost::export,
-        cost::notice,
-        cost::watcher_report,
-        history::events,
-        history::audit,
-        history::decisions,
-        history::decision,
-        history::replay,
-        journal::journal_head,
-        journal::journal_page,
-        backup::backup,
-        writes::drain,
-        writes::restore,
-        writes::drains,
-        writes::drain_state,
-        drills::start_drill,
-        drills::stop_drill,
-        drills::drills,
-        drills::drill_report,
-        writes::automation,
-        writes::ramp,
-        writes::database,
-        writes::provider_api,
-        writes::reload,
-        rollouts::standing,
-        rollouts::all,
-        rollouts::one,
-        rollouts::sent,
-        rollouts::begin,
-        rollouts::withdraw,
-        opa::bundle_status,
-        opa::approve_bundle,
-        opa::decision_log,
-        config_diff::rollout_diff,
-        approvals::list_approvals,
-        approvals::show_approval,
-        approvals::approval_documents,
-        approvals::approve_request,
-        approvals::reject_request,
-        servers::servers,
-        impact::impact,
-        impact::impact_history,
-        problems::problems,
-        problems::runbook,
-        endpoints::endpoints,
-        stores::store_members,
-        sign_in::sign_in_settings,
-        sign_in::start_sign_in,
-        sign_in::finish_sign_in,
-        sign_in::renew_sign_in,
-        incidents::incidents,
-        incidents::incident,
-        incidents::markers,
-        observed::observed,
-        tokens::list_tokens,
-        tokens::create_token,
-        tokens::revoke_token,
-        tokens::resume_tokens,
-        writes::join,
-    ),
-    modifiers(&AuthAndErrors)
-)]
-struct Document;
-
-pub(crate) fn openapi() -> utoipa::openapi::OpenApi {
-    let mut openapi = Document::openapi();
-    for route in routes() {
-        document::annotate(&mut openapi, route.method.as_str(), route.path, route.needs);
-    }
-    openapi
-}
 
 /// Every route of the API, with the role that it needs. The router and the roles in the OpenAPI document are made from
 /// this table, and `tests/roles.rs` calls each row with each role.
@@ -343,7 +239,7 @@ fn fleet_routes() -> Vec<Route> {
         Route::get("/v1/incidents/{id}", Read(Viewer), incidents::incident),
         Route::get("/v1/markers", Read(Viewer), incidents::markers),
         Route::get("/v1/observed", Read(Viewer), observed::observed),
-        Route::get("/v1/openapi.json", Public, || async { Json(openapi()) }),
+        Route::get("/v1/openapi.json", Public, openapi_document),
         Route::get("/healthz", Public, || async { "alive\n" }),
     ]
 }
@@ -364,6 +260,10 @@ async fn unknown_path(uri: axum::http::Uri) -> HttpError {
 async fn method_not_allowed(method: axum::http::Method, uri: axum::http::Uri) -> HttpError {
     let why = format!("{} does not support {method}", uri.path());
     HttpError::from(ApiError::new(Code::MethodNotAllowed, why, "GET /v1/openapi.json lists the endpoints"))
+}
+
+async fn openapi_document(assets: Embedded) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], assets.openapi).into_response()
 }
 
 async fn metrics(app: Shared) -> Result<String, HttpError> {
@@ -413,14 +313,4 @@ async fn ready(app: Shared) -> Result<&'static str, HttpError> {
         return Err(ApiError::new(Code::NotReady, "this server's certificate has expired", fix).into());
     }
     Ok("ready\n")
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_shipped_openapi_document_is_current() -> Result<(), serde_json::Error> {
-        let shipped: serde_json::Value = serde_json::from_str(include_str!("../../../docs/openapi.json"))?;
-        assert!(shipped == serde_json::to_value(super::openapi())?, "run `cargo xtask schemas`");
-        Ok(())
-    }
 }

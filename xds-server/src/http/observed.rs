@@ -22,7 +22,7 @@ use tidegate_store::{OPS_MAX, Store};
 
 const MOVES_MAX: usize = 100;
 
-#[utoipa::path(get, path = "/v1/observed", responses((status = 200, body = ObservedReport)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/observed", responses((status = 200, body = ObservedReport))))]
 pub(super) async fn observed(_: Caller, app: Shared) -> JsonResult<ObservedReport> {
     let model = app.model()?;
     super::incidents::catch_up(&app).await?;

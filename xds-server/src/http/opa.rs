@@ -19,7 +19,6 @@ use tidegate_api::{ApiError, Code};
 use tidegate_config::BUNDLE_PREFIX;
 use tidegate_controller::{CommandReply, Model, ReloadCommand, RolloutMode, history, persist};
 use tidegate_domain::RolloutStage;
-use utoipa::IntoParams;
 
 /// The audit log's name for the poller. No token can have it, because of the colon.
 const POLLER: &str = "opa:bundle";
@@ -110,7 +109,7 @@ fn require_leader(model: &Model) -> Result<(), HttpError> {
     Err(error.with_redirect(model.leader.as_ref().map(|leader| leader.api.clone())).retryable().into())
 }
 
-#[utoipa::path(get, path = "/v1/bundle", responses((status = 200, body = api::BundleStatus)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/bundle", responses((status = 200, body = api::BundleStatus))))]
 pub(super) async fn bundle_status(_: Caller, app: Shared) -> JsonResult<api::BundleStatus> {
     let model = app.model()?;
     require_leader(&model)?;
@@ -140,7 +139,7 @@ pub(super) async fn bundle_status(_: Caller, app: Shared) -> JsonResult<api::Bun
     }))
 }
 
-#[utoipa::path(post, path = "/v1/bundle/approve", request_body = api::BundleApproval, responses((status = 200, body = api::RolloutBegun)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/bundle/approve", request_body = api::BundleApproval, responses((status = 200, body = api::RolloutBegun))))]
 pub(super) async fn approve_bundle(
     caller: Caller,
     app: Shared,
@@ -167,14 +166,14 @@ pub(super) async fn approve_bundle(
     Ok(Json(api::RolloutBegun { api_version: api::VERSION.to_owned(), id, changed, narrowed_to: None, messages }))
 }
 
-#[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct LogQuery {
     /// Number of the latest planner decisions to include, from 1 to 1,000. Defaults to 100.
     last: Option<usize>,
 }
 
-#[utoipa::path(get, path = "/v1/decision-log", params(LogQuery), responses((status = 200, body = Vec<DecisionEvent>)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/decision-log", params(LogQuery), responses((status = 200, body = Vec<DecisionEvent>))))]
 pub(super) async fn decision_log(
     _: Caller,
     app: Shared,

@@ -33,7 +33,7 @@ use tokio::time::sleep;
 /// Interval between the background rounds, unless the last one was costly.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-#[utoipa::path(get, path = "/v1/problems", responses((status = 200, body = Problems)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/problems", responses((status = 200, body = Problems))))]
 pub(super) async fn problems(_: Caller, app: Shared) -> Result<Response, HttpError> {
     app.problems.note_request(clock::mono());
     let found = current(&app, true).await?;
@@ -45,7 +45,7 @@ pub(super) async fn problems(_: Caller, app: Shared) -> Result<Response, HttpErr
     Ok(response)
 }
 
-#[utoipa::path(get, path = "/v1/runbooks/{name}", params(("name" = String, Path)), responses((status = 200, body = Runbook)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/runbooks/{name}", params(("name" = String, Path)), responses((status = 200, body = Runbook))))]
 pub(super) async fn runbook(_: Caller, assets: Embedded, name: PathParams<String>) -> JsonResult<Runbook> {
     let name = name.0;
     let unknown =

@@ -10,8 +10,8 @@ use tidegate_api::{self as api, ApiError, Code, ItemKind, Protection, ReadinessI
 use tidegate_controller::Model;
 use tidegate_planner::health::detectability;
 
-#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, serde::Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct ReadinessQuery {
     /// Return only the loss of this provider or region.
     location: Option<String>,
@@ -20,7 +20,7 @@ pub(super) struct ReadinessQuery {
     local: bool,
 }
 
-#[utoipa::path(get, path = "/v1/readiness", params(ReadinessQuery), responses((status = 200, body = api::Readiness)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/readiness", params(ReadinessQuery), responses((status = 200, body = api::Readiness))))]
 pub(super) async fn readiness(
     _: Caller,
     app: Shared,

@@ -14,22 +14,22 @@ use tidegate_api::{ApiError, Code};
 use tidegate_controller::{Denial, Model};
 use tidegate_domain::{Endpoint, Fleet, ServiceIx, SplitReport, Subject, Verdict};
 
-#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, serde::Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct StatusQuery {
     /// Do not wait for the losses to be assessed again. `unprotected` and `unverified` may then lag behind a change.
     #[serde(default)]
     quick: bool,
 }
 
-#[utoipa::path(get, path = "/v1/status", params(StatusQuery), responses((status = 200, body = api::Status)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/status", params(StatusQuery), responses((status = 200, body = api::Status))))]
 pub(super) async fn status(_: Caller, app: Shared, query: QueryParams<StatusQuery>) -> JsonResult<api::Status> {
     let readiness = if query.0.quick { app.assessor.latest() } else { app.readiness().await };
     let model = app.model()?;
     Ok(Json(render::status(&app, &model, &readiness)))
 }
 
-#[utoipa::path(get, path = "/v1/verdicts", responses((status = 200, body = api::Verdicts)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/verdicts", responses((status = 200, body = api::Verdicts))))]
 pub(super) async fn verdicts(_: Caller, app: Shared) -> JsonResult<api::Verdicts> {
     let model = app.model()?;
     let fleet = &model.fleet;
@@ -44,7 +44,7 @@ pub(super) async fn verdicts(_: Caller, app: Shared) -> JsonResult<api::Verdicts
     Ok(Json(verdicts))
 }
 
-#[utoipa::path(get, path = "/v1/members", responses((status = 200, body = api::Members)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/members", responses((status = 200, body = api::Members))))]
 pub(super) async fn members(_: Caller, app: Shared) -> JsonResult<api::Members> {
     let model = app.model()?;
     let gossip = app.gossip.load_full();
@@ -61,19 +61,19 @@ pub(super) async fn members(_: Caller, app: Shared) -> JsonResult<api::Members> 
     Ok(Json(api::Members { servers: render::servers(&app, &model), ..members }))
 }
 
-#[utoipa::path(get, path = "/v1/edges", responses((status = 200, body = api::Edges)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/edges", responses((status = 200, body = api::Edges))))]
 pub(super) async fn edges(_: Caller, app: Shared) -> JsonResult<api::Edges> {
     let model = app.model()?;
     let edges = app.peers.edge_lines(model.generation);
     Ok(Json(api::Edges { api_version: api::VERSION.to_owned(), generation: model.generation, edges }))
 }
 
-#[utoipa::path(get, path = "/v1/databases", responses((status = 200, body = api::Databases)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/databases", responses((status = 200, body = api::Databases))))]
 pub(super) async fn databases(_: Caller, app: Shared) -> JsonResult<api::Databases> {
     Ok(Json(app.databases.status(&*app.model()?, &app.events.all().0)?))
 }
 
-#[utoipa::path(get, path = "/v1/splits", responses((status = 200, body = api::Splits)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/splits", responses((status = 200, body = api::Splits))))]
 pub(super) async fn splits(_: Caller, app: Shared) -> JsonResult<api::Splits> {
     let model = app.model()?;
     let splits = model.plan.as_ref().map_or_else(Vec::new, |p| api_render::splits(&model.fleet, p));
@@ -81,7 +81,7 @@ pub(super) async fn splits(_: Caller, app: Shared) -> JsonResult<api::Splits> {
     Ok(Json(api::Splits { api_version: api::VERSION.to_owned(), generation: model.generation, mode, splits }))
 }
 
-#[utoipa::path(get, path = "/v1/plan", params(("lose" = Option<String>, Query), ("price" = Option<String>, Query)), responses((status = 200, body = api::WhatIf)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/plan", params(("lose" = Option<String>, Query), ("price" = Option<String>, Query)), responses((status = 200, body = api::WhatIf))))]
 pub(super) async fn what_if(_: Caller, app: Shared, query: QueryParams<WhatIfQuery>) -> JsonResult<api::WhatIf> {
     let model = app.model()?;
     // Computing a full plan takes too long for an I/O thread.
@@ -107,7 +107,7 @@ fn not_found(what: &str, name: &str, known: &[String]) -> ApiError {
     ApiError::new(Code::NotFound, format!("the fleet has no {what} `{name}`"), remedy)
 }
 
-#[utoipa::path(get, path = "/v1/explain/service/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/explain/service/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation))))]
 pub(super) async fn explain_service(_: Caller, app: Shared, name: PathParams<String>) -> JsonResult<api::Explanation> {
     let model = app.model()?;
     let name = name.0;
@@ -136,12 +136,12 @@ pub(super) async fn explain_service(_: Caller, app: Shared, name: PathParams<Str
     Ok(Json(explanation(&model, format!("service {name}"), messages, locations, is_relevant)))
 }
 
-#[utoipa::path(get, path = "/v1/explain/provider/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/explain/provider/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation))))]
 pub(super) async fn explain_provider(_: Caller, app: Shared, name: PathParams<String>) -> JsonResult<api::Explanation> {
     explain_subject(&app, "provider", &name.0).await
 }
 
-#[utoipa::path(get, path = "/v1/explain/region/{provider}/{region}", params(("provider" = String, Path), ("region" = String, Path)), responses((status = 200, body = api::Explanation)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/explain/region/{provider}/{region}", params(("provider" = String, Path), ("region" = String, Path)), responses((status = 200, body = api::Explanation))))]
 pub(super) async fn explain_region(
     _: Caller,
     app: Shared,
@@ -150,7 +150,7 @@ pub(super) async fn explain_region(
     explain_subject(&app, "region", &format!("{provider}/{region}")).await
 }
 
-#[utoipa::path(get, path = "/v1/explain/endpoint/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/explain/endpoint/{name}", params(("name" = String, Path)), responses((status = 200, body = api::Explanation))))]
 pub(super) async fn explain_endpoint(_: Caller, app: Shared, name: PathParams<String>) -> JsonResult<api::Explanation> {
     explain_subject(&app, "endpoint", &name.0).await
 }

@@ -69,7 +69,7 @@ pub(super) fn rollout_not_found(id: u64) -> HttpError {
     HttpError::not_found(format!("there is no rollout {id}"), "`tidegate config history` lists them")
 }
 
-#[utoipa::path(get, path = "/v1/config", responses((status = 200, body = api::Configuration)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/config", responses((status = 200, body = api::Configuration))))]
 pub(super) async fn standing(_: Caller, app: Shared) -> JsonResult<api::Configuration> {
     let revision = app.model()?.fleet.revision;
     Ok(configuration(revision, stored_documents(&app).await?))
@@ -82,21 +82,21 @@ pub(super) async fn stored_documents(app: &Arc<App>) -> Result<Vec<(String, Vec<
     Ok(stored.ok_or_else(not_ready)?)
 }
 
-#[utoipa::path(get, path = "/v1/config/rollouts/{id}/documents", params(("id" = u64, Path)), responses((status = 200, body = api::Configuration)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/config/rollouts/{id}/documents", params(("id" = u64, Path)), responses((status = 200, body = api::Configuration))))]
 pub(super) async fn sent(_: Caller, app: Shared, PathParams(id): PathParams<u64>) -> JsonResult<api::Configuration> {
     let (rows, _) = rows(&app, &*app.model()?).await?;
     let row = rows.into_iter().find(|r| r.id == id).ok_or_else(|| rollout_not_found(id))?;
     Ok(configuration(row.to, read(&app, move |store| Ok(persist::documents_of(store, row.documents)?)).await?))
 }
 
-#[utoipa::path(get, path = "/v1/config/rollouts", responses((status = 200, body = api::Rollouts)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/config/rollouts", responses((status = 200, body = api::Rollouts))))]
 pub(super) async fn all(_: Caller, app: Shared) -> JsonResult<api::Rollouts> {
     let (rows, active) = rows(&app, &*app.model()?).await?;
     let rollouts = rows.iter().map(|r| line(r, active)).collect();
     Ok(Json(api::Rollouts { api_version: api::VERSION.to_owned(), rollouts }))
 }
 
-#[utoipa::path(get, path = "/v1/config/rollouts/{id}", params(("id" = u64, Path)), responses((status = 200, body = api::RolloutLine)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/config/rollouts/{id}", params(("id" = u64, Path)), responses((status = 200, body = api::RolloutLine))))]
 pub(super) async fn one(_: Caller, app: Shared, PathParams(id): PathParams<u64>) -> JsonResult<api::RolloutLine> {
     let (rows, active) = rows(&app, &*app.model()?).await?;
     let row = rows.iter().find(|r| r.id == id).ok_or_else(|| rollout_not_found(id))?;
@@ -104,14 +104,14 @@ pub(super) async fn one(_: Caller, app: Shared, PathParams(id): PathParams<u64>)
 }
 
 /// In the query, because an older server ignores that, but refuses an unknown field in the body.
-#[derive(Debug, serde::Deserialize, utoipa::IntoParams)]
-#[into_params(parameter_in = Query)]
+#[derive(Debug, serde::Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct RolloutQuery {
     /// The documents are those of an earlier applied rollout, so the faults that it had do not refuse them.
     rollback: Option<bool>,
 }
 
-#[utoipa::path(post, path = "/v1/config/rollouts", params(RolloutQuery), request_body = api::RolloutRequest, responses((status = 200, body = api::RolloutBegun)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/config/rollouts", params(RolloutQuery), request_body = api::RolloutRequest, responses((status = 200, body = api::RolloutBegun))))]
 pub(super) async fn begin(
     caller: Caller,
     app: Shared,
@@ -439,7 +439,7 @@ async fn probe_and_submit(
     Ok(answer)
 }
 
-#[utoipa::path(post, path = "/v1/config/withdraw", request_body = api::WithdrawRequest, responses((status = 200, body = api::Done)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/config/withdraw", request_body = api::WithdrawRequest, responses((status = 200, body = api::Done))))]
 pub(super) async fn withdraw(
     caller: Caller,
     app: Shared,

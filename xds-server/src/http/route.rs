@@ -24,6 +24,7 @@ const PUBLIC_BODY_MAX: usize = 64 << 10;
 
 /// A method and path, with the role that they need and their handler.
 pub(crate) struct Route {
+    #[cfg_attr(not(any(test, feature = "openapi")), expect(dead_code, reason = "the handler has its own method"))]
     pub(crate) method: Method,
     pub(crate) path: &'static str,
     pub(crate) needs: Needs,

@@ -12,14 +12,14 @@ use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code};
 use tidegate_store::record::AuditRecord;
 
-#[utoipa::path(get, path = "/v1/runs", responses((status = 200, body = Runs)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/runs", responses((status = 200, body = Runs))))]
 pub(super) async fn runs(_: Caller, app: Shared) -> JsonResult<Runs> {
     let model = app.model()?;
     Ok(Json(run_views::status(&model.fleet, &app.runs.snapshot())))
 }
 
 /// Attests that no copy of a run is running, so that it may start from the beginning. Needs an admin.
-#[utoipa::path(post, path = "/v1/runs/{batch}/{job}/attest", params(("batch" = String, Path), ("job" = String, Path)), request_body = AttestRunRequest, responses((status = 200, body = AttestRunAnswer)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/runs/{batch}/{job}/attest", params(("batch" = String, Path), ("job" = String, Path)), request_body = AttestRunRequest, responses((status = 200, body = AttestRunAnswer))))]
 pub(super) async fn attest(
     caller: Caller,
     app: Shared,

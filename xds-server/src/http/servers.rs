@@ -21,7 +21,7 @@ use tidegate_readiness::control_plane::{ComponentHealth, Member, region_of};
 /// Maximum origins in the console's content security policy, which is a response header.
 const ORIGINS_MAX: usize = 64;
 
-#[utoipa::path(get, path = "/v1/servers", responses((status = 200, body = Servers)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/servers", responses((status = 200, body = Servers))))]
 pub(super) async fn servers(_: Caller, app: Shared) -> JsonResult<Servers> {
     let model = app.model()?;
     Ok(Json(Servers { api_version: tidegate_api::VERSION.to_owned(), servers: all_servers(&app, &model) }))

@@ -13,7 +13,7 @@ use tidegate_controller::Model;
 use tidegate_domain::access::Oidc;
 
 /// Get the fleet's display name and its identity provider.
-#[utoipa::path(get, path = "/v1/sign-in", responses((status = 200, body = SignInSettings)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/sign-in", responses((status = 200, body = SignInSettings))))]
 pub(super) async fn sign_in_settings(app: Shared) -> JsonResult<SignInSettings> {
     let model = app.model()?;
     let fleet = &model.whole_fleet;
@@ -26,7 +26,7 @@ pub(super) async fn sign_in_settings(app: Shared) -> JsonResult<SignInSettings> 
 }
 
 /// Start a sign-in at the identity provider.
-#[utoipa::path(post, path = "/v1/sign-in/start", request_body = SignInStart, responses((status = 200, body = SignInAttempt)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/sign-in/start", request_body = SignInStart, responses((status = 200, body = SignInAttempt))))]
 pub(super) async fn start_sign_in(app: Shared, JsonBody(request): JsonBody<SignInStart>) -> JsonResult<SignInAttempt> {
     let model = app.model()?;
     let setup = setup(&app, &model)?;
@@ -34,7 +34,7 @@ pub(super) async fn start_sign_in(app: Shared, JsonBody(request): JsonBody<SignI
 }
 
 /// Exchange the identity provider's answer for a session.
-#[utoipa::path(post, path = "/v1/sign-in/finish", request_body = SignInFinish, responses((status = 200, body = SignInSession)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/sign-in/finish", request_body = SignInFinish, responses((status = 200, body = SignInSession))))]
 pub(super) async fn finish_sign_in(
     app: Shared,
     JsonBody(request): JsonBody<SignInFinish>,
@@ -45,7 +45,7 @@ pub(super) async fn finish_sign_in(
 }
 
 /// Renew a session at the identity provider.
-#[utoipa::path(post, path = "/v1/sign-in/renew", request_body = SignInRenew, responses((status = 200, body = SignInSession)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/sign-in/renew", request_body = SignInRenew, responses((status = 200, body = SignInSession))))]
 pub(super) async fn renew_sign_in(app: Shared, JsonBody(request): JsonBody<SignInRenew>) -> JsonResult<SignInSession> {
     let model = app.model()?;
     let setup = setup(&app, &model)?;

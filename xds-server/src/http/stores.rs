@@ -8,7 +8,7 @@ use tidegate_api::stores::{StoreLine, StoreMemberLine, Stores};
 use tidegate_domain::{Fleet, Mono};
 use tidegate_readiness::control_plane::{ComponentHealth, Member, StoreEvidence, region_of};
 
-#[utoipa::path(get, path = "/v1/store/members", responses((status = 200, body = Stores)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/store/members", responses((status = 200, body = Stores))))]
 pub(super) async fn store_members(_: Caller, app: Shared) -> JsonResult<Stores> {
     let model = app.model()?;
     let evidence = app.control_plane.evidence();

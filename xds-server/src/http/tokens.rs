@@ -18,7 +18,7 @@ use tidegate_api::{ApiError, Code, VERSION};
 use tidegate_proto::v1::TokenSyncRequest;
 use tidegate_store::record::AuditRecord;
 
-#[utoipa::path(get, path = "/v1/tokens", responses((status = 200, body = TokenList)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/tokens", responses((status = 200, body = TokenList))))]
 pub(super) async fn list_tokens(_: Caller, app: Shared) -> JsonResult<TokenList> {
     let (listing, survey) = tokio::join!(app.stored_tokens.list(), survey_files(&app));
     Ok(Json(TokenList {
@@ -30,7 +30,7 @@ pub(super) async fn list_tokens(_: Caller, app: Shared) -> JsonResult<TokenList>
     }))
 }
 
-#[utoipa::path(post, path = "/v1/tokens", request_body = CreateTokenRequest, responses((status = 200, body = TokenChange)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/tokens", request_body = CreateTokenRequest, responses((status = 200, body = TokenChange))))]
 pub(super) async fn create_token(
     caller: Caller,
     app: Shared,
@@ -69,7 +69,7 @@ pub(super) async fn create_token(
     Ok(Json(TokenChange { secret: Some(credential.secret), ..change }))
 }
 
-#[utoipa::path(post, path = "/v1/tokens/revoke", request_body = RevokeTokenRequest, responses((status = 200, body = TokenChange)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/tokens/revoke", request_body = RevokeTokenRequest, responses((status = 200, body = TokenChange))))]
 pub(super) async fn revoke_token(
     caller: Caller,
     app: Shared,
@@ -108,7 +108,7 @@ pub(super) async fn revoke_token(
     Ok(Json(change))
 }
 
-#[utoipa::path(post, path = "/v1/tokens/resume", request_body = ResumeTokensRequest, responses((status = 200, body = TokenChange)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/tokens/resume", request_body = ResumeTokensRequest, responses((status = 200, body = TokenChange))))]
 pub(super) async fn resume_tokens(
     caller: Caller,
     app: Shared,

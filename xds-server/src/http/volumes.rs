@@ -15,12 +15,12 @@ use tidegate_volumes::{Cause, Facts, NOT_PRESERVED, Request, VolumeRecord, targe
 
 const ATTESTATION_MAX_BYTES: usize = 400;
 
-#[utoipa::path(get, path = "/v1/volumes", responses((status = 200, body = api::Volumes)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/volumes", responses((status = 200, body = api::Volumes))))]
 pub(super) async fn volumes(_: Caller, app: Shared) -> JsonResult<api::Volumes> {
     Ok(Json(app.volumes.status(&*app.model()?)))
 }
 
-#[utoipa::path(post, path = "/v1/volumes/{namespace}/{name}/migrate", params(("namespace" = String, Path), ("name" = String, Path)), request_body = api::MigrateRequest, responses((status = 200, body = api::MigrateAnswer)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/volumes/{namespace}/{name}/migrate", params(("namespace" = String, Path), ("name" = String, Path)), request_body = api::MigrateRequest, responses((status = 200, body = api::MigrateAnswer))))]
 pub(super) async fn migrate(
     caller: Caller,
     app: Shared,

@@ -136,7 +136,7 @@ async fn submit_drain_or_restore(
 }
 
 /// Drains a location. A viewer may preview it with `dry_run`, and `break_glass` needs an admin.
-#[utoipa::path(post, path = "/v1/drains", request_body = api::DrainRequest, responses((status = 200, body = api::DrainAnswer)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/drains", request_body = api::DrainRequest, responses((status = 200, body = api::DrainAnswer))))]
 pub(super) async fn drain(
     caller: Caller,
     app: Shared,
@@ -155,7 +155,7 @@ pub(super) async fn drain(
 }
 
 /// Ends drains. A viewer may preview it with `dry_run`.
-#[utoipa::path(post, path = "/v1/restores", request_body = api::RestoreRequest, responses((status = 200, body = api::DrainAnswer)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/restores", request_body = api::RestoreRequest, responses((status = 200, body = api::DrainAnswer))))]
 pub(super) async fn restore(
     caller: Caller,
     app: Shared,
@@ -173,7 +173,7 @@ pub(super) async fn restore(
     submit_drain_or_restore(&app, &caller, &scope, &reason, dry_run, command).await
 }
 
-#[utoipa::path(post, path = "/v1/databases/{name}/orders", params(("name" = String, Path)), request_body = api::DatabaseRequest, responses((status = 200, body = api::DatabaseAnswer)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/databases/{name}/orders", params(("name" = String, Path)), request_body = api::DatabaseRequest, responses((status = 200, body = api::DatabaseAnswer))))]
 pub(super) async fn database(
     caller: Caller,
     app: Shared,
@@ -197,14 +197,14 @@ pub(super) async fn database(
     Ok(Json(write.check(database.execute(&request, audit).await).await?))
 }
 
-#[utoipa::path(get, path = "/v1/drains", responses((status = 200, body = api::Drains)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/drains", responses((status = 200, body = api::Drains))))]
 pub(super) async fn drains(_: Caller, app: Shared) -> JsonResult<api::Drains> {
     let model = app.model()?;
     let drains = model.intents.drains.iter().map(|d| render::drain(&app, &model, d)).collect();
     Ok(Json(api::Drains { api_version: api::VERSION.to_owned(), drains }))
 }
 
-#[utoipa::path(get, path = "/v1/drains/{id}", params(("id" = u64, Path)), responses((status = 200, body = api::DrainState)))]
+#[cfg_attr(feature = "openapi", utoipa::path(get, path = "/v1/drains/{id}", params(("id" = u64, Path)), responses((status = 200, body = api::DrainState))))]
 pub(super) async fn drain_state(
     _: Caller,
     app: Shared,
@@ -220,7 +220,7 @@ pub(super) async fn drain_state(
     Ok(Json(render::drain(&app, &model, drain)))
 }
 
-#[utoipa::path(post, path = "/v1/automation", request_body = api::AutomationRequest, responses((status = 200, body = api::Done)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/automation", request_body = api::AutomationRequest, responses((status = 200, body = api::Done))))]
 pub(super) async fn automation(
     caller: Caller,
     app: Shared,
@@ -243,7 +243,7 @@ pub(super) async fn automation(
     done(write.submit(OperatorCommand::Automation { pause, safety, economic, duration: for_ms.map(Millis) }).await?)
 }
 
-#[utoipa::path(post, path = "/v1/providers/{name}/api", params(("name" = String, Path)), request_body = api::ProviderApiRequest, responses((status = 200, body = api::Done)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/providers/{name}/api", params(("name" = String, Path)), request_body = api::ProviderApiRequest, responses((status = 200, body = api::Done))))]
 pub(super) async fn provider_api(
     caller: Caller,
     app: Shared,
@@ -265,7 +265,7 @@ pub(super) async fn provider_api(
     done(write.submit(OperatorCommand::ProviderApi { provider, impaired, duration }).await?)
 }
 
-#[utoipa::path(post, path = "/v1/ramp", request_body = api::RampRequest, responses((status = 200, body = api::Done)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/ramp", request_body = api::RampRequest, responses((status = 200, body = api::Done))))]
 pub(super) async fn ramp(
     caller: Caller,
     app: Shared,
@@ -284,7 +284,7 @@ pub(super) async fn ramp(
     done(write.submit(OperatorCommand::Ramp(command)).await?)
 }
 
-#[utoipa::path(post, path = "/v1/joins", request_body = api::JoinTokenRequest, responses((status = 200, body = api::JoinToken)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/joins", request_body = api::JoinTokenRequest, responses((status = 200, body = api::JoinToken))))]
 pub(super) async fn join(
     caller: Caller,
     app: Shared,
@@ -307,7 +307,7 @@ pub(super) fn done(CommandReply { messages, changed, .. }: CommandReply) -> Json
     Ok(Json(api::Done { api_version: api::VERSION.to_owned(), changed, messages }))
 }
 
-#[utoipa::path(post, path = "/v1/config/reload", request_body = api::ReloadRequest, responses((status = 200, body = api::Done)))]
+#[cfg_attr(feature = "openapi", utoipa::path(post, path = "/v1/config/reload", request_body = api::ReloadRequest, responses((status = 200, body = api::Done))))]
 pub(super) async fn reload(
     caller: Caller,
     app: Shared,

@@ -26,10 +26,10 @@ use tidegate_controller::{Model, persist};
 use tidegate_domain::{PolicyAnswer, RolloutStage, Wall};
 use tidegate_process::timestamp::format_millis;
 use tidegate_store::record::{Decision, MoveSummary, Rollout};
-use utoipa::ToSchema;
 
 /// An event of OPA's decision log.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub(crate) struct DecisionEvent {
     /// `app`, `id` (the server), `version`, `policy` (its hash) and, with cells, `cell`.
     labels: BTreeMap<String, String>,

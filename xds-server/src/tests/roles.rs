@@ -190,7 +190,7 @@ fn every_route_has_an_expectation_and_is_documented() -> Result<()> {
     let untested: Vec<&String> = routed.symmetric_difference(&expected).collect();
     assert!(untested.is_empty(), "in only one of `http::routes` and `tests/roles/expected.rs`: {untested:?}");
 
-    let document = serde_json::to_value(http::openapi())?;
+    let document: serde_json::Value = serde_json::from_str(ASSETS.openapi)?;
     let mut documented = BTreeSet::new();
     for (path, item) in document["paths"].as_object().context("no paths")? {
         for method in item.as_object().context("no operations")?.keys() {
