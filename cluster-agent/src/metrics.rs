@@ -6,11 +6,12 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
-use prometheus::{Gauge, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder};
+use prometheus::{IntCounterVec, Opts};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tidegate_identity::Identity;
 use tidegate_kubernetes::{Client, Job, WriteError};
+use tidegate_process::metrics::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -54,8 +55,8 @@ pub(crate) struct Status {
 
 impl Status {
     fn page(&self) -> prometheus::Result<String> {
-        let registry = Registry::new_custom(Some("tidegate_cluster_agent".to_owned()), None)?;
-        registry.register(Box::new(self.metrics.writes.clone()))?;
+        let registry = Registry::new("tidegate_cluster_agent")?;
+        registry.register(self.metrics.writes.clone())?;
         let desired = self.desired.borrow().clone();
         let age = self.client.health().answered.map_or(f64::INFINITY, |at| at.elapsed().as_secs_f64());
         for (name, help, value) in [
@@ -65,14 +66,10 @@ impl Status {
             ("term", "Term of the desired state in effect.", desired.state.term as f64),
             ("generation", "Generation of the desired state in effect.", desired.state.generation as f64),
         ] {
-            let gauge = Gauge::new(name, help)?;
-            gauge.set(value);
-            registry.register(Box::new(gauge))?;
+            registry.float_gauge(name, help)?.set(value);
         }
-        let per_workload = |name: &str, help: &str, label| {
-            let gauges = IntGaugeVec::new(Opts::new(name, help), &["namespace", "deployment", label])?;
-            registry.register(Box::new(gauges.clone())).map(|()| gauges)
-        };
+        let per_workload =
+            |name: &str, help: &str, label| registry.gauges(name, help, &["namespace", "deployment", label]);
         let pods = per_workload("pods", "Pods of a workload by state.", "state")?;
         let problems = per_workload("problems", "Problems of a workload by kind.", "kind")?;
         let snapshot = Arc::clone(&self.snapshots.borrow());
@@ -95,18 +92,15 @@ impl Status {
         }
         register_runs(&registry, &snapshot.jobs)?;
         let certificates = self.identity.as_ref().map(|identity| identity.page()).unwrap_or_default();
-        Ok(TextEncoder::new().encode_to_string(&registry.gather())? + &certificates)
+        Ok(registry.page()? + &certificates)
     }
 }
 
 /// These need no server, so a late run pages even if all of them are down.
 fn register_runs(registry: &Registry, jobs: &[Arc<Job>]) -> prometheus::Result<()> {
-    let gauges = |name: &str, help: &str, label: &str| {
-        let gauges = IntGaugeVec::new(Opts::new(name, help), &[label])?;
-        registry.register(Box::new(gauges.clone())).map(|()| gauges)
-    };
-    let waiting = gauges("run_waiting_seconds", "Age of an unstarted Job, unless it is granted elsewhere.", "run")?;
-    let started = gauges("run_started", "1 for a Job that has started in this cluster.", "run")?;
+    let help = "Age of an unstarted Job, unless it is granted elsewhere.";
+    let waiting = registry.gauges("run_waiting_seconds", help, &["run"])?;
+    let started = registry.gauges("run_started", "1 for a Job that has started in this cluster.", &["run"])?;
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
     for job in jobs {
         let run = job.run_name();

@@ -5,17 +5,16 @@ use crate::state::now;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
-use prometheus::{IntCounter, IntGauge, Registry, TextEncoder};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tidegate_identity::Identity;
+use tidegate_process::metrics::Registry;
 use tokio::net::TcpListener;
 
 fn page(gate: &Gate, identity: Option<&Identity>) -> prometheus::Result<String> {
-    let registry = Registry::new_custom(Some("tidegate_csi_gate".to_owned()), None)?;
-    let refusals = IntCounter::new("refusals_total", "Stage and publish calls that were refused.")?;
+    let registry = Registry::new("tidegate_csi_gate")?;
+    let refusals = registry.counter("refusals_total", "Stage and publish calls that were refused.")?;
     refusals.inc_by(gate.refusals.load(Ordering::Relaxed));
-    registry.register(Box::new(refusals))?;
     let state = gate.state.borrow().clone();
     let now = now();
     let managed = state.mounts.values().filter(|mount| mount.session.is_some()).count();
@@ -27,11 +26,9 @@ fn page(gate: &Gate, identity: Option<&Identity>) -> prometheus::Result<String> 
         ("mounts_fenced", "Mounts whose lease has expired or was denied.", fenced),
         ("sessions_without_server", "Sessions whose last renewal no server answered.", failing),
     ] {
-        let gauge = IntGauge::new(name, help)?;
-        gauge.set(value as i64);
-        registry.register(Box::new(gauge))?;
+        registry.gauge_of(name, help, value)?;
     }
-    Ok(TextEncoder::new().encode_to_string(&registry.gather())? + &identity.map(Identity::page).unwrap_or_default())
+    Ok(registry.page()? + &identity.map(Identity::page).unwrap_or_default())
 }
 
 pub(crate) async fn serve(listener: TcpListener, gate: Arc<Gate>, identity: Option<Arc<Identity>>) {

@@ -5,11 +5,11 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
-use prometheus::core::Collector;
-use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
+use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use std::sync::Arc;
 use tidegate_dns::Outcome;
 use tidegate_identity::Identity;
+use tidegate_process::metrics::Registry;
 use tokio::net::TcpListener;
 
 #[derive(Debug)]
@@ -47,47 +47,37 @@ impl QueryCounters {
     }
 }
 
-fn register<M: Collector + Clone + 'static>(registry: &Registry, metric: M) -> prometheus::Result<M> {
-    registry.register(Box::new(metric.clone()))?;
-    Ok(metric)
-}
-
 impl Metrics {
     pub(crate) fn new() -> prometheus::Result<Self> {
-        let registry = Registry::new();
-        let gauge = |name: &str, help: &str| register(&registry, IntGauge::new(name, help)?);
-        let counter = |name: &str, help: &str| register(&registry, IntCounter::new(name, help)?);
-        let counters = |name: &str, help: &str, labels: &[&str]| {
-            register(&registry, IntCounterVec::new(Opts::new(name, help), labels)?)
-        };
+        let registry = Registry::new("tidegate_dns")?;
         let help = "Queries by transport and response, except those that the rate limit dropped.";
-        let queries = counters("tidegate_dns_queries_total", help, &["transport", "result"])?;
-        let limited = counters("tidegate_dns_rate_limited_total", "UDP queries over the rate limit.", &["action"])?;
+        let queries = registry.counters("queries_total", help, &["transport", "result"])?;
+        let limited = registry.counters("rate_limited_total", "UDP queries over the rate limit.", &["action"])?;
         let help = "Tables that were not served: older or invalid ones from a server, and damaged saved ones.";
-        let refused = counters("tidegate_dns_tables_refused_total", help, &["reason"])?;
+        let refused = registry.counters("tables_refused_total", help, &["reason"])?;
         let help = "Addresses and host names of edges, by the result of this instance's own probes.";
-        let targets = IntGaugeVec::new(Opts::new("tidegate_dns_targets", help), &["state"])?;
+        let targets = registry.gauges("targets", help, &["state"])?;
         Ok(Self {
             udp_queries: QueryCounters::new(&queries, "udp"),
             tcp_queries: QueryCounters::new(&queries, "tcp"),
             limit_dropped: limited.with_label_values(&["dropped"]),
             limit_truncated: limited.with_label_values(&["truncated"]),
-            tcp_connections: gauge("tidegate_dns_tcp_connections", "Open TCP connections of clients.")?,
-            tcp_evicted: counter("tidegate_dns_tcp_evicted_total", "TCP connections closed to admit a new one.")?,
-            table_loaded: gauge("tidegate_dns_table_loaded", "1 while the instance has a table with a zone.")?,
-            generation: gauge("tidegate_dns_table_generation", "Generation of the table that is served.")?,
+            tcp_connections: registry.gauge("tcp_connections", "Open TCP connections of clients.")?,
+            tcp_evicted: registry.counter("tcp_evicted_total", "TCP connections closed to admit a new one.")?,
+            table_loaded: registry.gauge("table_loaded", "1 while the instance has a table with a zone.")?,
+            generation: registry.gauge("table_generation", "Generation of the table that is served.")?,
             older_tables: refused.with_label_values(&["older"]),
             invalid_tables: refused.with_label_values(&["invalid"]),
             damaged_tables: refused.with_label_values(&["damaged"]),
-            save_failures: counter("tidegate_dns_save_failures_total", "Failed attempts to save the table.")?,
-            servers_connected: gauge("tidegate_dns_servers_connected", "Servers whose feed is open.")?,
-            own_probes_in_use: gauge(
-                "tidegate_dns_own_probes_in_use",
+            save_failures: registry.counter("save_failures_total", "Failed attempts to save the table.")?,
+            servers_connected: registry.gauge("servers_connected", "Servers whose feed is open.")?,
+            own_probes_in_use: registry.gauge(
+                "own_probes_in_use",
                 "1 while answers depend on the instance's own probes, because there is no leader or a new one.",
             )?,
-            targets: register(&registry, targets)?,
-            geography_missing: gauge(
-                "tidegate_dns_geography_missing",
+            targets,
+            geography_missing: registry.gauge(
+                "geography_missing",
                 "1 while a zone has `geography`, but the instance was started without --geography.",
             )?,
             registry,
@@ -132,7 +122,7 @@ impl Pages {
 
 async fn metrics_page(State(pages): State<Pages>) -> (StatusCode, String) {
     let certificates = pages.identity.map_or_else(String::new, |identity| identity.page());
-    match TextEncoder::new().encode_to_string(&pages.metrics.registry.gather()) {
+    match pages.metrics.registry.page() {
         Ok(text) => (StatusCode::OK, text + &certificates),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }

@@ -2,13 +2,10 @@
 
 use crate::load::Loads;
 use crate::requests::ClientRequests;
-use prometheus::core::Collector;
-use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
-    TextEncoder,
-};
+use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use tidegate_process::metrics::Registry;
 
 /// Maximum class and region pairs with their own labels. The rest share `other`.
 const LABEL_PAIRS_MAX: usize = 4_000;
@@ -126,34 +123,9 @@ pub(crate) struct Metrics {
     pub(crate) connections_refused: IntCounter,
 }
 
-struct MetricFactory<'a>(&'a Registry);
-
-impl MetricFactory<'_> {
-    fn register<M: Collector + Clone + 'static>(&self, metric: M) -> prometheus::Result<M> {
-        self.0.register(Box::new(metric.clone())).map(|()| metric)
-    }
-    fn counters(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<IntCounterVec> {
-        self.register(IntCounterVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?)
-    }
-    fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<IntGaugeVec> {
-        self.register(IntGaugeVec::new(Opts::new(format!("tidegate_edge_{name}"), help), labels)?)
-    }
-    fn histograms(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<HistogramVec> {
-        let options = HistogramOpts::new(format!("tidegate_edge_{name}"), help).buckets(DURATION_BUCKETS.to_vec());
-        self.register(HistogramVec::new(options, labels)?)
-    }
-    fn counter(&self, name: &str, help: &str) -> prometheus::Result<IntCounter> {
-        self.register(IntCounter::new(format!("tidegate_edge_{name}"), help)?)
-    }
-    fn gauge(&self, name: &str, help: &str) -> prometheus::Result<IntGauge> {
-        self.register(IntGauge::new(format!("tidegate_edge_{name}"), help)?)
-    }
-}
-
 impl Metrics {
     pub(crate) fn new() -> prometheus::Result<Self> {
-        let registry = Registry::new();
-        let make = MetricFactory(&registry);
+        let make = Registry::new("tidegate_edge")?;
         let region_counter = |name, help| make.counters(name, help, &["class", "region"]);
         let region_gauge = |name, help| make.gauges(name, help, &["class", "region"]);
         let code_labels = ["class", "region", "code"];
@@ -175,6 +147,7 @@ impl Metrics {
                 "request_duration_seconds",
                 "Time from a forwarded request's headers to the end of its response.",
                 &["class"],
+                &DURATION_BUCKETS,
             )?,
             retries: make.counters("retries_total", "Retries.", &["class", "kind"])?,
             retries_denied: make.counters("retries_denied_total", "Retries that were not made.", &["class", "why"])?,
@@ -204,7 +177,7 @@ impl Metrics {
                 .counter("access_log_dropped_total", "Access log lines that could not be written.")?,
             connections: make.gauge("downstream_connections", "Open client connections.")?,
             connections_refused: make.counter("downstream_connections_refused_total", "Connections over the limit.")?,
-            registry,
+            registry: make,
         })
     }
 
@@ -244,6 +217,6 @@ impl Metrics {
 
     /// Renders the Prometheus text format.
     pub(crate) fn text(&self) -> String {
-        TextEncoder::new().encode_to_string(&self.registry.gather()).unwrap_or_default()
+        self.registry.page().unwrap_or_default()
     }
 }

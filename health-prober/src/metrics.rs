@@ -5,16 +5,13 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
-use prometheus::core::Collector;
-use prometheus::{
-    Counter, Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
-    TextEncoder,
-};
+use prometheus::{Counter, Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use std::sync::Arc;
 use tidegate_detector::gossip::task::Snapshot;
 use tidegate_detector::probe::ProbeKind;
 use tidegate_detector::probe::ProbeList;
 use tidegate_identity::Identity;
+use tidegate_process::metrics::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -31,36 +28,24 @@ pub(crate) struct Metrics {
     pub(crate) references: IntGauge,
 }
 
-fn register<M: Collector + Clone + 'static>(registry: &Registry, metric: M) -> prometheus::Result<M> {
-    registry.register(Box::new(metric.clone()))?;
-    Ok(metric)
-}
-
-fn gauge(registry: &Registry, name: &str, help: &str) -> prometheus::Result<IntGauge> {
-    register(registry, IntGauge::new(name, help)?)
-}
-
 impl Metrics {
     pub(crate) fn new() -> prometheus::Result<Self> {
-        let registry = Registry::new();
-        let by_result = |name, help| register(&registry, IntCounterVec::new(Opts::new(name, help), &["result"])?);
+        let registry = Registry::new("tidegate")?;
+        let by_result = |name, help| registry.counters(name, help, &["result"]);
         let help = "Delay between a probe's scheduled and actual start.";
-        let buckets = vec![0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0];
-        let lateness = HistogramOpts::new("tidegate_prober_start_lateness_seconds", help).buckets(buckets);
-        let targets = IntGaugeVec::new(Opts::new("tidegate_prober_targets", "Targets by state."), &["state"])?;
+        let buckets = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0];
+        let lateness = registry.histogram("prober_start_lateness_seconds", help, &buckets)?;
         let help = "Time during which the vantage distrusted its own results.";
-        let self_doubt_seconds = Counter::new("tidegate_prober_self_doubt_seconds_total", help)?;
-        let pauses = IntCounter::new("tidegate_prober_pauses_total", "Pauses of the probe loop over 500 ms.")?;
-        let help = "1 while the vantage distrusts its own results.";
+        let self_doubt_seconds = Counter::new("prober_self_doubt_seconds_total", help)?;
         Ok(Self {
-            probes: by_result("tidegate_prober_probes_total", "Probes by result.")?,
-            user_path_probes: by_result("tidegate_prober_user_path_probes_total", "Probes of user paths by result.")?,
-            lateness: register(&registry, Histogram::with_opts(lateness)?)?,
-            targets: register(&registry, targets)?,
-            self_doubt: gauge(&registry, "tidegate_prober_self_doubt", help)?,
-            self_doubt_seconds: register(&registry, self_doubt_seconds)?,
-            pauses: register(&registry, pauses)?,
-            references: gauge(&registry, "tidegate_prober_references_reached", "References reached.")?,
+            probes: by_result("prober_probes_total", "Probes by result.")?,
+            user_path_probes: by_result("prober_user_path_probes_total", "Probes of user paths by result.")?,
+            lateness,
+            targets: registry.gauges("prober_targets", "Targets by state.", &["state"])?,
+            self_doubt: registry.gauge("prober_self_doubt", "1 while the vantage distrusts its own results.")?,
+            self_doubt_seconds: registry.register(self_doubt_seconds)?,
+            pauses: registry.counter("prober_pauses_total", "Pauses of the probe loop over 500 ms.")?,
+            references: registry.gauge("prober_references_reached", "References reached.")?,
             registry,
         })
     }
@@ -74,30 +59,23 @@ impl Metrics {
     }
 
     fn text(&self, gossip: &Snapshot) -> prometheus::Result<String> {
-        let mut page = Vec::new();
-        let mut families = self.registry.gather();
-        families.extend(gossip_page(gossip)?.gather());
-        TextEncoder::new().encode(&families, &mut page)?;
-        Ok(String::from_utf8_lossy(&page).into_owned())
+        Ok(self.registry.page()? + &gossip_page(gossip)?)
     }
 }
 
-/// Builds a registry from the gossip node's own counters, on each scrape.
-fn gossip_page(gossip: &Snapshot) -> prometheus::Result<Registry> {
-    let registry = Registry::new_custom(Some("tidegate".to_owned()), None)?;
-    let members = gauge(&registry, "gossip_members", "Other members, up or suspect.")?;
-    members.set(i64::try_from(gossip.members.len()).unwrap_or(i64::MAX));
-    let degraded =
-        gauge(&registry, "gossip_doubts_itself", "1 while poor local health makes the node extend its suspicions.")?;
-    degraded.set(i64::from(gossip.locally_degraded));
+/// Renders the gossip node's own counters, on each scrape.
+fn gossip_page(gossip: &Snapshot) -> prometheus::Result<String> {
+    let registry = Registry::new("tidegate")?;
+    registry.gauge_of("gossip_members", "Other members, up or suspect.", gossip.members.len())?;
+    let help = "1 while poor local health makes the node extend its suspicions.";
+    registry.gauge_of("gossip_doubts_itself", help, gossip.locally_degraded)?;
     for family in gossip.counters.families() {
-        let made = IntCounterVec::new(Opts::new(family.name, family.help), family.label.as_slice())?;
-        registry.register(Box::new(made.clone()))?;
+        let made = registry.counters(family.name, family.help, family.label.as_slice())?;
         for (value, count) in &family.series {
             made.with_label_values(value.as_slice()).inc_by(*count);
         }
     }
-    Ok(registry)
+    registry.page()
 }
 
 type Shared = (Arc<Metrics>, watch::Receiver<Snapshot>, Option<Arc<Identity>>);

@@ -2,13 +2,13 @@
 
 use crate::args::{BootstrapArgs, RunArgs};
 use crate::member::MemberIdentity;
-use prometheus::Registry;
 use std::sync::Arc;
 use tidegate_config::Database;
 use tidegate_domain::{Epoch, FailoverPhase};
 use tidegate_failover::core::agent::ConfirmationRequest;
 use tidegate_failover::wire::{AgentCommand, AgentResponse};
 use tidegate_identity::Identity;
+use tidegate_process::metrics::Registry;
 use tokio::task::JoinSet;
 use tonic::Status;
 

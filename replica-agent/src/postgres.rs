@@ -20,12 +20,10 @@ use crate::engine::{Engine, Role};
 use crate::gate::{Gate, GateSettings, MemberAccess, OpenPorts, certificate};
 use crate::global_store::store;
 use crate::member::{MemberIdentity, ReplicationLogin, slot_name};
-use crate::metrics::{counter, gauge};
 use crate::sql::Sql;
 use crate::stamp_file::StampFile;
 use anyhow::{Context, ensure};
 use arc_swap::ArcSwap;
-use prometheus::Registry;
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -37,6 +35,7 @@ use tidegate_failover::core::agent::{ConfirmationRequest, GateAccess, PostgresRo
 use tidegate_failover::wire::{AgentCommand, AgentResponse};
 use tidegate_failover::{Agents, DatabaseRecordStore};
 use tidegate_identity::{Identity, refuse_plain_text};
+use tidegate_process::metrics::Registry;
 use tokio::task::JoinSet;
 use tonic::Status;
 
@@ -210,7 +209,12 @@ impl Engine for Postgres {
                 &counts.held_back,
             ),
         ];
-        gauges.into_iter().try_for_each(|(name, help, value)| gauge(registry, name, help, value))?;
-        counters.into_iter().try_for_each(|(name, help, n)| counter(registry, name, help, n.load(Ordering::Relaxed)))
+        for (name, help, value) in gauges {
+            registry.gauge_of(name, help, value)?;
+        }
+        for (name, help, count) in counters {
+            registry.counter(name, help)?.inc_by(count.load(Ordering::Relaxed));
+        }
+        Ok(())
     }
 }

@@ -11,9 +11,7 @@ use crate::cells::problems::METRIC_LABELS;
 use crate::dns::DnsConnection;
 use crate::runtime::clock;
 use crate::sweeps::{MissingSweeps, SweepStreams};
-use prometheus::core::Collector;
-use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
-use prometheus::{Opts, Registry, TextEncoder};
+use prometheus::{Histogram, HistogramVec, IntCounter, IntGauge, Result};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_api::conditions::Condition;
 use tidegate_api::skew::{ComponentInfo, max_clock_skew, versions};
@@ -21,6 +19,7 @@ use tidegate_api::{Readiness, ServerLine};
 use tidegate_controller::{Model, StoreState};
 use tidegate_detector::gossip::task::Snapshot;
 use tidegate_domain::{Health, PathFrom, RegionIx, ServiceIx, Serving};
+use tidegate_process::metrics::Registry;
 use tidegate_store::StoreHealth;
 use tidegate_xds::server::Engine;
 
@@ -74,45 +73,9 @@ pub(crate) struct ScrapeInputs<'a> {
     pub(crate) has_store_alarm: bool,
 }
 
-fn registry() -> anyhow::Result<Registry> {
-    Ok(Registry::new_custom(Some("tidegate".to_owned()), None)?)
-}
-
-/// Creates and registers metrics.
-struct MetricBuilder<'a>(&'a Registry);
-
-impl MetricBuilder<'_> {
-    fn register<M: Collector + Clone + 'static>(&self, metric: M) -> anyhow::Result<M> {
-        self.0.register(Box::new(metric.clone()))?;
-        Ok(metric)
-    }
-    fn gauge(&self, name: &str, help: &str, value: impl TryInto<i64>) -> anyhow::Result<()> {
-        self.register_gauge(name, help).map(|gauge| gauge.set(int(value)))
-    }
-    fn register_gauge(&self, name: &str, help: &str) -> anyhow::Result<IntGauge> {
-        self.register(IntGauge::new(name, help)?)
-    }
-    fn vec(&self, name: &str, help: &str, labels: &[&str]) -> anyhow::Result<IntGaugeVec> {
-        self.register(IntGaugeVec::new(Opts::new(name, help), labels)?)
-    }
-    fn counter(&self, name: &str, help: &str) -> anyhow::Result<IntCounter> {
-        self.register(IntCounter::new(name, help)?)
-    }
-    fn counters(&self, name: &str, help: &str, labels: &[&str]) -> anyhow::Result<IntCounterVec> {
-        self.register(IntCounterVec::new(Opts::new(name, help), labels)?)
-    }
-    fn histograms(&self, name: &str, help: &str, labels: &[&str], buckets: &[f64]) -> anyhow::Result<HistogramVec> {
-        self.register(HistogramVec::new(HistogramOpts::new(name, help).buckets(buckets.to_vec()), labels)?)
-    }
-    fn histogram(&self, name: &str, help: &str, buckets: &[f64]) -> anyhow::Result<Histogram> {
-        self.register(Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets.to_vec()))?)
-    }
-}
-
 impl Metrics {
-    pub(crate) fn new() -> anyhow::Result<Self> {
-        let counted = registry()?;
-        let make = MetricBuilder(&counted);
+    pub(crate) fn new() -> Result<Self> {
+        let make = Registry::new("tidegate")?;
         Ok(Self {
             step_seconds: make.histogram(
                 "step_seconds",
@@ -137,53 +100,60 @@ impl Metrics {
                 "policy_widenings_refused_total",
                 "Policy results that allowed something the configuration forbids and were overruled.",
             )?,
-            last_backup: make.register_gauge(
+            last_backup: make.gauge(
                 "last_backup_seconds",
                 "Unix time of the latest complete backup taken from this server; 0 if none since startup.",
             )?,
-            global_store_unreachable: make.register_gauge(
+            global_store_unreachable: make.gauge(
                 "global_store_unreachable",
                 "1 while this server cannot use the store that --global-store names.",
             )?,
             retention_failing: make
-                .register_gauge("retention_failing", "1 while this server cannot archive or prune history.")?,
+                .gauge("retention_failing", "1 while this server cannot archive or prune history.")?,
             retention_limit: make
-                .register_gauge("retention_limit_bytes", "Size limit of the store's history; 0 if retention is off.")?,
-            retention_sealed: make.register_gauge(
+                .gauge("retention_limit_bytes", "Size limit of the store's history; 0 if retention is off.")?,
+            retention_sealed: make.gauge(
                 "retention_sealed_bytes",
                 "Size of the store's history, excluding the newest segment; 0 if retention is off.",
             )?,
-            counted,
+            counted: make,
         })
     }
 
     /// Renders the metrics in Prometheus text format.
-    pub(crate) fn page(&self, inputs: &ScrapeInputs<'_>) -> anyhow::Result<String> {
-        let scraped = registry()?;
-        let make = MetricBuilder(&scraped);
+    pub(crate) fn page(&self, inputs: &ScrapeInputs<'_>) -> Result<String> {
+        let make = Registry::new("tidegate")?;
         let store = inputs.store;
-        make.gauge("edges_connected", "Connected xDS clients.", inputs.engine.connected())?;
-        make.gauge("places_unresolved", "Service and region pairs without any resolved address.", inputs.unresolved)?;
-        make.gauge(
+        make.gauge_of("edges_connected", "Connected xDS clients.", inputs.engine.connected())?;
+        make.gauge_of(
+            "places_unresolved",
+            "Service and region pairs without any resolved address.",
+            inputs.unresolved,
+        )?;
+        make.gauge_of(
             "addresses_refused",
             "Alarms for endpoint addresses that may be in another country.",
             inputs.misplaced,
         )?;
-        make.gauge("store_file_bytes", "Size of the store's file in bytes.", store.file_bytes)?;
+        make.gauge_of("store_file_bytes", "Size of the store's file in bytes.", store.file_bytes)?;
         let help = "Bytes of keys, values and blobs written to the store; 0 if the store is etcd.";
         make.counter("store_written_bytes_total", help)?.inc_by(store.written_bytes);
         let help = "The etcd storage quota in bytes; 0 if unknown or if the store is a directory.";
-        make.gauge("store_quota_bytes", help, store.quota_bytes)?;
+        make.gauge_of("store_quota_bytes", help, store.quota_bytes)?;
         let help = "Bytes of disk or etcd quota reserved for safety moves when the store is full.";
-        make.gauge("store_reserve_bytes", help, store.reserve_bytes)?;
-        make.gauge("store_reserve_wanted_bytes", "Target size of the store's reserve in bytes.", store.reserve_wanted)?;
-        let cell_problems = make.vec("cell_problems", "Active alarms about cells, by kind.", &["kind"])?;
+        make.gauge_of("store_reserve_bytes", help, store.reserve_bytes)?;
+        make.gauge_of(
+            "store_reserve_wanted_bytes",
+            "Target size of the store's reserve in bytes.",
+            store.reserve_wanted,
+        )?;
+        let cell_problems = make.gauges("cell_problems", "Active alarms about cells, by kind.", &["kind"])?;
         for (kind, label) in METRIC_LABELS {
             let count = inputs.cell_problems.iter().filter(|problem| problem.kind == kind).count();
             cell_problems.with_label_values(&[label]).set(int(count));
         }
         let help = "Members of this server's store, or of the global store, that are dead or cannot be used.";
-        make.gauge("store_members_down", help, inputs.broken_store_members)?;
+        make.gauge_of("store_members_down", help, inputs.broken_store_members)?;
         readiness::export(&make, inputs.readiness)?;
         gossip(&make, inputs.gossip)?;
         let is_observing = inputs.model.is_some_and(|model| model.fleet.is_observing());
@@ -199,17 +169,15 @@ impl Metrics {
             failing_services(&make, model, inputs.failing_services)?;
             let dropped_names = dns::export(&make, model, inputs.dns_servers)?;
             let dropped = dropped_splits + dropped_names;
-            make.gauge("series_dropped", "Label sets not exported because there are too many.", dropped)?;
+            make.gauge_of("series_dropped", "Label sets not exported because there are too many.", dropped)?;
             kubernetes::export(&make, model)?;
             let behind = inputs.engine.acked_by_all(model.generation).outstanding.len();
-            make.gauge("edges_behind", "xDS clients that have not acknowledged the committed generation.", behind)?;
+            make.gauge_of("edges_behind", "xDS clients that have not acknowledged the committed generation.", behind)?;
         } else {
             // Export 0 so that alerts fire for a server that never loads its store.
-            make.gauge(LAST_CYCLE, LAST_CYCLE_HELP, 0)?;
+            make.gauge_of(LAST_CYCLE, LAST_CYCLE_HELP, 0)?;
         }
-        let mut families = self.counted.gather();
-        families.extend(scraped.gather());
-        Ok(TextEncoder::new().encode_to_string(&families)?)
+        Ok(self.counted.page()? + &make.page()?)
     }
 }
 
@@ -218,8 +186,8 @@ fn int(value: impl TryInto<i64>) -> i64 {
 }
 
 /// Exports the counters of the server's gossip member.
-fn gossip(make: &MetricBuilder<'_>, gossip: &Snapshot) -> anyhow::Result<()> {
-    make.gauge("gossip_members", "Other gossip members that are alive or suspect.", gossip.members.len())?;
+fn gossip(make: &Registry, gossip: &Snapshot) -> Result<()> {
+    make.gauge_of("gossip_members", "Other gossip members that are alive or suspect.", gossip.members.len())?;
     for family in gossip.counters.families() {
         let made = make.counters(family.name, family.help, family.label.as_slice())?;
         for (value, count) in &family.series {
@@ -230,12 +198,12 @@ fn gossip(make: &MetricBuilder<'_>, gossip: &Snapshot) -> anyhow::Result<()> {
 }
 
 /// Exports which of the fleet's probers sign their reports, and until when they can.
-fn signatures(make: &MetricBuilder<'_>, model: &Model, gossip: &Snapshot) -> anyhow::Result<()> {
-    make.gauge("signed_reports_required", "1 if unsigned reports do not count.", gossip.requires_signatures)?;
+fn signatures(make: &Registry, model: &Model, gossip: &Snapshot) -> Result<()> {
+    make.gauge_of("signed_reports_required", "1 if unsigned reports do not count.", gossip.requires_signatures)?;
     let help = "1 if the vantage's reports have a valid signature. Absent if it is silent, and without TLS.";
-    let signed = make.vec("vantage_signed", help, &["vantage"])?;
+    let signed = make.gauges("vantage_signed", help, &["vantage"])?;
     let help = "Expiry time of the certificate with which the vantage signs.";
-    let ends = make.vec("vantage_certificate_ends_timestamp_seconds", help, &["vantage"])?;
+    let ends = make.gauges("vantage_certificate_ends_timestamp_seconds", help, &["vantage"])?;
     for vantage in &model.fleet.vantages {
         let Some(status) = gossip.signatures.get(&vantage.name) else { continue };
         signed.with_label_values(&[vantage.name.as_str()]).set(i64::from(status.problem.is_none()));
@@ -247,10 +215,10 @@ fn signatures(make: &MetricBuilder<'_>, model: &Model, gossip: &Snapshot) -> any
 }
 
 /// Exports whose sweep is missing. A fleet without a sweep exports zeros, so that alert rules always find the series.
-fn sweeps(make: &MetricBuilder<'_>, model: &Model, streams: &SweepStreams) -> anyhow::Result<()> {
+fn sweeps(make: &Registry, model: &Model, streams: &SweepStreams) -> Result<()> {
     let missing = MissingSweeps::of(model, streams, clock::mono());
     let help = "1 if the vantage reports by gossip, but does not stream its sweep to this server.";
-    let gauge = make.vec("vantage_sweep_missing", help, &["vantage"])?;
+    let gauge = make.gauges("vantage_sweep_missing", help, &["vantage"])?;
     for vantage in &model.fleet.vantages {
         gauge.with_label_values(&[vantage.name.as_str()]).set(i64::from(missing.contains(&vantage.name)));
     }
@@ -259,41 +227,49 @@ fn sweeps(make: &MetricBuilder<'_>, model: &Model, streams: &SweepStreams) -> an
 
 /// Exports metrics about other servers. A single server exports them too, so that alert rules always find the series.
 fn peer_metrics(
-    make: &MetricBuilder<'_>,
+    make: &Registry,
     servers: &[ServerLine],
     components: &[ComponentInfo],
     is_observing: bool,
-) -> anyhow::Result<()> {
+) -> Result<()> {
     let unreachable = servers.iter().filter(|s| s.state == "unheard").count();
     // An observing server serves nothing, but reports its last published generation until it restarts.
     let diverged = if is_observing { 0 } else { servers.iter().map(|s| s.diverged_ms).max().unwrap_or(0) };
-    make.gauge("servers_unheard", "Running servers that this server cannot reach.", unreachable)?;
-    make.gauge("versions", "Distinct versions among live servers and probers.", versions(components).len())?;
+    make.gauge_of("servers_unheard", "Running servers that this server cannot reach.", unreachable)?;
+    make.gauge_of("versions", "Distinct versions among live servers and probers.", versions(components).len())?;
     let help = "Lower bound on the largest clock skew between any two servers or probers.";
-    make.gauge("clocks_apart_milliseconds", help, max_clock_skew(components).ms)?;
+    make.gauge_of("clocks_apart_milliseconds", help, max_clock_skew(components).ms)?;
     let help = "How long another server has been serving a different generation from this one.";
-    make.gauge("server_generations_apart_milliseconds", help, diverged)
+    make.gauge_of("server_generations_apart_milliseconds", help, diverged)
 }
 
 /// Exports the server's own state.
-fn server_state(make: &MetricBuilder<'_>, model: &Model, has_store_alarm: bool) -> anyhow::Result<()> {
+fn server_state(make: &Registry, model: &Model, has_store_alarm: bool) -> Result<()> {
     let wall = clock::wall();
     let cycle_age = int(clock::mono().since(model.cycled).0);
-    make.gauge("generation", "Generation of the committed plan.", model.generation)?;
-    make.gauge("term", "Term of this server.", model.term)?;
-    make.gauge("drives", "1 if this server is the leader, 0 if it is a follower.", model.is_leader)?;
-    make.gauge("observing", "1 if the fleet is in mode `observe`.", model.fleet.is_observing())?;
-    make.gauge(LAST_CYCLE, LAST_CYCLE_HELP, (wall.0 - cycle_age) / 1000)?;
-    make.gauge("store_well", "1 if the store accepts writes.", model.store == StoreState::Healthy && !has_store_alarm)?;
+    make.gauge_of("generation", "Generation of the committed plan.", model.generation)?;
+    make.gauge_of("term", "Term of this server.", model.term)?;
+    make.gauge_of("drives", "1 if this server is the leader, 0 if it is a follower.", model.is_leader)?;
+    make.gauge_of("observing", "1 if the fleet is in mode `observe`.", model.fleet.is_observing())?;
+    make.gauge_of(LAST_CYCLE, LAST_CYCLE_HELP, (wall.0 - cycle_age) / 1000)?;
+    make.gauge_of(
+        "store_well",
+        "1 if the store accepts writes.",
+        model.store == StoreState::Healthy && !has_store_alarm,
+    )?;
     let away = matches!(model.store, StoreState::Unavailable { .. });
-    make.gauge("store_away", "1 while the store is unavailable and this server cannot make decisions.", away)?;
-    let automation = make.vec("automation_on", "1 if this kind of automation is enabled.", &["kind"])?;
+    make.gauge_of("store_away", "1 while the store is unavailable and this server cannot make decisions.", away)?;
+    let automation = make.gauges("automation_on", "1 if this kind of automation is enabled.", &["kind"])?;
     let switches = &model.intents.automation;
     automation.with_label_values(&["safety"]).set(i64::from(switches.safety.is_on(wall)));
     automation.with_label_values(&["economic"]).set(i64::from(switches.economic.is_on(wall)));
     let faults = crate::faults::conditions(model).len();
-    make.gauge("configuration_faults", "Faults of the active configuration, for which a new one is refused.", faults)?;
-    let alarms = make.vec("alarms", "Active alarms by kind.", &["kind"])?;
+    make.gauge_of(
+        "configuration_faults",
+        "Faults of the active configuration, for which a new one is refused.",
+        faults,
+    )?;
+    let alarms = make.gauges("alarms", "Active alarms by kind.", &["kind"])?;
     for alarm in &model.alarms {
         alarms.with_label_values(&[tidegate_api::render::alarm_kind(&alarm.alarm)]).inc();
     }
@@ -301,7 +277,7 @@ fn server_state(make: &MetricBuilder<'_>, model: &Model, has_store_alarm: bool) 
 }
 
 /// Exports the controller's counters.
-fn counts(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
+fn counts(make: &Registry, model: &Model) -> Result<()> {
     let count = |name, help, value| make.counter(name, help).map(|counter| counter.inc_by(value));
     count("cycles_total", "Planning cycles run.", model.cycles)?;
     count("plans_refused_total", "Plans rejected by the independent checker.", model.refused)?;
@@ -322,9 +298,9 @@ fn counts(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
 }
 
 /// Exports the expiry times of operator overrides.
-fn overrides(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
+fn overrides(make: &Registry, model: &Model) -> Result<()> {
     let help = "Unix time at which the next override of this kind expires; 0 if none will.";
-    let ends = make.vec("override_ends_timestamp_seconds", help, &["kind"])?;
+    let ends = make.gauges("override_ends_timestamp_seconds", help, &["kind"])?;
     for (kind, end) in model.override_ends(clock::wall()) {
         ends.with_label_values(&[kind]).set(end.map_or(0, |e| e.0 / 1000));
     }
@@ -332,27 +308,27 @@ fn overrides(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
 }
 
 /// Exports reports from vantages and edges, and the resulting verdicts.
-fn observations(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
+fn observations(make: &Registry, model: &Model) -> Result<()> {
     let fleet = &model.fleet;
     let now = clock::mono();
     let age_help = "Age of the newest report per vantage; -1 for none.";
-    let report_age = make.vec("vantage_report_age_milliseconds", age_help, &["vantage"])?;
+    let report_age = make.gauges("vantage_report_age_milliseconds", age_help, &["vantage"])?;
     for (vantage, report) in fleet.vantages.iter().zip(model.reports.iter()) {
         let age = report.as_ref().map_or(-1, |r| int(now.since(r.arrived).0));
         report_age.with_label_values(&[vantage.name.as_str()]).set(age);
     }
-    let region_down = make.vec("region_down", "1 when the region's verdict is down.", &["region"])?;
+    let region_down = make.gauges("region_down", "1 when the region's verdict is down.", &["region"])?;
     for (region, (health, _)) in fleet.regions.iter().zip(&model.state.regions) {
         let down = i64::from(*health == Health::Down);
         region_down.with_label_values(&[region.name.to_string().as_str()]).set(down);
     }
-    let provider_down = make.vec("provider_down", "1 when the provider's verdict is down.", &["provider"])?;
+    let provider_down = make.gauges("provider_down", "1 when the provider's verdict is down.", &["provider"])?;
     for (provider, (health, _)) in fleet.providers.iter().zip(&model.state.providers) {
         provider_down.with_label_values(&[provider.name.as_str()]).set(i64::from(*health == Health::Down));
     }
     endpoints(make, model)?;
     let help = "1 while the region is unreachable from this client group or provider.";
-    let failing = make.vec("path_failing", help, &["from", "region"])?;
+    let failing = make.gauges("path_failing", help, &["from", "region"])?;
     // Export a series for every group, so that alert rules find it while everything is healthy.
     for (group, region) in fleet.groups.iter().flat_map(|g| fleet.regions.iter().map(move |r| (g, r))) {
         failing.with_label_values(&[group.name.as_str(), region.name.to_string().as_str()]).set(0);
@@ -364,19 +340,19 @@ fn observations(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
         };
         failing.with_label_values(&[from.as_str(), fleet.regions[path.to.at()].name.to_string().as_str()]).set(1);
     }
-    let api_impaired = make.vec("provider_api_trouble", "1 while the provider's API is impaired.", &["provider"])?;
+    let api_impaired = make.gauges("provider_api_trouble", "1 while the provider's API is impaired.", &["provider"])?;
     for (i, provider) in fleet.providers.iter().enumerate() {
         let impaired = model.state.apis.iter().any(|a| a.provider.at() == i);
         api_impaired.with_label_values(&[provider.name.as_str()]).set(i64::from(impaired));
     }
     let cut = model.state.partition.as_ref().map_or(0, |p| p.lost.len());
-    make.gauge("gossip_cut_members", "Probers unreachable by gossip although their regions are healthy.", cut)?;
+    make.gauge_of("gossip_cut_members", "Probers unreachable by gossip although their regions are healthy.", cut)?;
     let lost = "Probers that were gossip members and are now unreachable.";
-    make.gauge("gossip_members_lost", lost, model.lost_members.len())?;
+    make.gauge_of("gossip_members_lost", lost, model.lost_members.len())?;
     let open_help = "Requests and streams in progress, as reported by edges.";
-    let open_there = make.vec("region_requests_in_progress", open_help, &["region"])?;
+    let open_there = make.gauges("region_requests_in_progress", open_help, &["region"])?;
     let rate_help = "Request rate reported by edges, in thousandths of a request per second.";
-    let issued = make.vec("region_issued_rps_milli", rate_help, &["region"])?;
+    let issued = make.gauges("region_issued_rps_milli", rate_help, &["region"])?;
     for (region, (rate, open)) in model.loads.by_region(now).iter().take(SERIES_MAX) {
         open_there.with_label_values(&[region.as_str()]).set(int(*open));
         issued.with_label_values(&[region.as_str()]).set(int(*rate));
@@ -385,10 +361,10 @@ fn observations(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
 }
 
 /// Exports endpoint counts by service, region and health.
-fn endpoints(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
+fn endpoints(make: &Registry, model: &Model) -> Result<()> {
     let fleet = &model.fleet;
     let help = "Endpoints of a service in a region, by health verdict.";
-    let endpoints = make.vec("endpoints", help, &["service", "region", "health"])?;
+    let endpoints = make.gauges("endpoints", help, &["service", "region", "health"])?;
     let mut counts: BTreeMap<(ServiceIx, RegionIx), [i64; 4]> = BTreeMap::new();
     let pools = fleet.kubernetes.pools.iter().zip(&model.state.pools);
     let idle: BTreeSet<usize> =
@@ -410,13 +386,9 @@ fn endpoints(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn failing_services(
-    make: &MetricBuilder<'_>,
-    model: &Model,
-    failing: &[tidegate_api::ImpactLine],
-) -> anyhow::Result<()> {
+fn failing_services(make: &Registry, model: &Model, failing: &[tidegate_api::ImpactLine]) -> Result<()> {
     let help = "1 while at least 5 % of a service's requests fail for its clients, after retries.";
-    let gauge = make.vec("service_failing", help, &["service"])?;
+    let gauge = make.gauges("service_failing", help, &["service"])?;
     for service in model.fleet.services.iter().take(SERIES_MAX) {
         gauge.with_label_values(&[service.name.as_str()]).set(0);
     }
@@ -427,11 +399,11 @@ fn failing_services(
 }
 
 /// Exports the traffic split of every client group. Returns the number of label sets that it omits.
-fn splits(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<i64> {
+fn splits(make: &Registry, model: &Model) -> Result<i64> {
     let fleet = &model.fleet;
     let help = "Share of a class per region and client group.";
-    let shares = make.vec("split_share_basis_points", help, &["class", "group", "region"])?;
-    let sheds = make.vec("shed_basis_points", "Share of a class that is shed.", &["class", "group"])?;
+    let shares = make.gauges("split_share_basis_points", help, &["class", "group", "region"])?;
+    let sheds = make.gauges("shed_basis_points", "Share of a class that is shed.", &["class", "group"])?;
     let mut exported = 0;
     let mut dropped = 0;
     for split in model.plan.iter().flat_map(|p| &p.splits) {

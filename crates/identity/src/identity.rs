@@ -8,12 +8,13 @@ use crate::loaded::{LoadedTls, PortProtocol};
 use crate::role::{ComponentId, ComponentRole};
 use crate::{IdentityError, TlsArgs, expect};
 use arc_swap::ArcSwapOption;
-use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
+use prometheus::IntGaugeVec;
 use rustls::{ClientConfig, ServerConfig};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{SystemTime, UNIX_EPOCH};
+use tidegate_process::metrics::Registry;
 
 /// Certificates in use.
 #[derive(Debug)]
@@ -287,28 +288,25 @@ impl Identity {
         }
         self.other_expiries().into_iter().for_each(|(label, at)| expiry.with_label_values(&[label]).set(at));
         let help = "1 while the certificate files cannot be used and the previous certificates stay in use.";
-        let unusable = IntGauge::new("tidegate_certificate_files_refused", help)?;
-        unusable.set(i64::from(self.reload_status().logged));
+        registry.gauge_of("certificate_files_refused", help, self.reload_status().logged)?;
         let help = "Connections that were refused before their first request.";
-        let refused = IntCounterVec::new(Opts::new("tidegate_tls_refused_total", help), &["reason"])?;
+        let refused = registry.counters("tls_refused_total", help, &["reason"])?;
         for (reason, count) in self.refused.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             refused.with_label_values(&[*reason]).inc_by(*count);
         }
-        registry.register(Box::new(unusable))?;
-        registry.register(Box::new(refused))
+        Ok(())
     }
 }
 
 fn render_metrics(identity: Option<&Identity>, listener_expiry: Option<i64>) -> prometheus::Result<String> {
-    let registry = Registry::new();
+    let registry = Registry::new("tidegate")?;
     let help = "Expiry time of a certificate in use: the program's own, its CA's, its store's or its listeners'.";
-    let expiry = IntGaugeVec::new(Opts::new("tidegate_certificate_ends_timestamp_seconds", help), &["of"])?;
+    let expiry = registry.gauges("certificate_ends_timestamp_seconds", help, &["of"])?;
     if let Some(at) = listener_expiry {
         expiry.with_label_values(&["listener"]).set(at);
     }
     if let Some(identity) = identity {
         identity.export(&registry, &expiry)?;
     }
-    registry.register(Box::new(expiry))?;
-    TextEncoder::new().encode_to_string(&registry.gather())
+    registry.page()
 }

@@ -1,11 +1,12 @@
-//! Process set-up shared by every program: the command line, logging, shutdown signals, reading and replacing files,
-//! and the syntax of decimals, durations and times.
+//! Process set-up shared by every program: the command line, logging, metrics, shutdown signals, reading and replacing
+//! files, and the syntax of decimals, durations and times.
 
 pub mod command_line;
 pub mod decimal;
 pub mod duration;
 pub mod file;
 pub mod log;
+pub mod metrics;
 pub mod secret;
 pub mod terminal;
 pub mod text;

@@ -1,29 +1,29 @@
 //! Prometheus metrics for databases. A follower exports only the counts, as zero.
 
-use prometheus::{GaugeVec, Opts, Registry, TextEncoder};
 use tidegate_api::DatabaseLine;
+use tidegate_process::metrics::Registry;
 
 pub(crate) fn page(all: &[DatabaseLine]) -> prometheus::Result<String> {
-    let registry = Registry::new_custom(Some("tidegate_databases".to_owned()), None)?;
-    let gauge = |name: &str, help: &str, labels: &[&str]| {
-        let made = GaugeVec::new(Opts::new(name, help), labels)?;
-        registry.register(Box::new(made.clone())).map(|()| made)
-    };
-    let unlabelled_gauge = |name: &str, help: &str| {
-        let no_labels: &[&str] = &[];
-        gauge(name, help, no_labels).map(|family| family.with_label_values(no_labels))
-    };
-    let down = unlabelled_gauge("down", "Databases that are not accepting writes.")?;
-    let at_risk = unlabelled_gauge("at_risk", "Databases that one more failure would take down.")?;
-    let second_writers = unlabelled_gauge(
+    let registry = Registry::new("tidegate_databases")?;
+    let down = registry.float_gauge("down", "Databases that are not accepting writes.")?;
+    let at_risk = registry.float_gauge("at_risk", "Databases that one more failure would take down.")?;
+    let second_writers = registry.float_gauge(
         "second_writers",
         "External databases with a writable member that is neither their writer nor its replica.",
     )?;
-    let epoch = gauge("epoch", "The database's current epoch.", &["database"])?;
-    let phase = gauge("phase", "1 for the database's current failover phase.", &["database", "phase"])?;
-    let role = gauge("role", "1 for the role that the member last reported.", &["database", "member", "role"])?;
-    let lag =
-        gauge("lag_seconds", "Age of the latest write that the standby is known to have.", &["database", "member"])?;
+    let epoch = registry.float_gauges("epoch", "The database's current epoch.", &["database"])?;
+    let phase =
+        registry.float_gauges("phase", "1 for the database's current failover phase.", &["database", "phase"])?;
+    let role = registry.float_gauges(
+        "role",
+        "1 for the role that the member last reported.",
+        &["database", "member", "role"],
+    )?;
+    let lag = registry.float_gauges(
+        "lag_seconds",
+        "Age of the latest write that the standby is known to have.",
+        &["database", "member"],
+    )?;
     for summary in all {
         down.add(f64::from(summary.outage.is_some()));
         at_risk.add(f64::from(!summary.risks.is_empty()));
@@ -38,5 +38,5 @@ pub(crate) fn page(all: &[DatabaseLine]) -> prometheus::Result<String> {
             }
         }
     }
-    TextEncoder::new().encode_to_string(&registry.gather())
+    registry.page()
 }

@@ -1,13 +1,15 @@
 //! The metrics of edges, DNS names and DNS servers. All have labels, so a fleet without edges exports none of them.
 
-use super::{HEALTHS, MetricBuilder, SERIES_MAX, int};
+use super::{HEALTHS, SERIES_MAX, int};
 use crate::dns::DnsConnection;
+use prometheus::Result;
 use std::collections::BTreeSet;
 use tidegate_controller::Model;
 use tidegate_domain::{DnsPlan, EdgeVerdict, Ingress};
+use tidegate_process::metrics::Registry;
 
 /// Returns the number of label sets that it omits.
-pub(super) fn export(make: &MetricBuilder<'_>, model: &Model, connections: &[DnsConnection]) -> anyhow::Result<i64> {
+pub(super) fn export(make: &Registry, model: &Model, connections: &[DnsConnection]) -> Result<i64> {
     let ingress = &model.fleet.ingress;
     verdicts(make, ingress, &model.edge_verdicts)?;
     entries(make, model)?;
@@ -18,13 +20,14 @@ pub(super) fn export(make: &MetricBuilder<'_>, model: &Model, connections: &[Dns
     }
 }
 
-fn entries(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
-    let unserved = make.vec("group_unserved_names", "DNS names that a live client group cannot serve.", &["group"])?;
+fn entries(make: &Registry, model: &Model) -> Result<()> {
+    let unserved =
+        make.gauges("group_unserved_names", "DNS names that a live client group cannot serve.", &["group"])?;
     for (group, edge) in model.entries.values().flat_map(|entry| &entry.edges) {
         unserved.with_label_values(&[group]).add(i64::from(edge.failure.is_some()));
     }
     let help = "1 while the users who left an edge of the DNS name have not arrived at another.";
-    let missing = make.vec("name_users_missing", help, &["name"])?;
+    let missing = make.gauges("name_users_missing", help, &["name"])?;
     for name in model.entries.keys().take(SERIES_MAX) {
         let is_missing = model.missing_users.iter().any(|users| users.name == *name);
         missing.with_label_values(&[name]).set(i64::from(is_missing));
@@ -32,9 +35,9 @@ fn entries(make: &MetricBuilder<'_>, model: &Model) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn verdicts(make: &MetricBuilder<'_>, ingress: &Ingress, verdicts: &[EdgeVerdict]) -> anyhow::Result<()> {
+fn verdicts(make: &Registry, ingress: &Ingress, verdicts: &[EdgeVerdict]) -> Result<()> {
     let help = "1 for the verdict on a client group's public addresses, and 0 for the other verdicts.";
-    let gauge = make.vec("group_health", help, &["group", "health"])?;
+    let gauge = make.gauges("group_health", help, &["group", "health"])?;
     for verdict in verdicts {
         // The verdicts are those of the last cycle, which may have run on an earlier configuration.
         let Some(edge) = ingress.edges.get(verdict.edge.at()) else { continue };
@@ -46,9 +49,9 @@ fn verdicts(make: &MetricBuilder<'_>, ingress: &Ingress, verdicts: &[EdgeVerdict
 }
 
 /// Returns the number of label sets that it omits.
-fn shares(make: &MetricBuilder<'_>, ingress: &Ingress, plan: &DnsPlan) -> anyhow::Result<i64> {
+fn shares(make: &Registry, ingress: &Ingress, plan: &DnsPlan) -> Result<i64> {
     let help = "Planned share of a DNS name's answers that lead to a client group.";
-    let gauge = make.vec("name_share_basis_points", help, &["name", "group"])?;
+    let gauge = make.gauges("name_share_basis_points", help, &["name", "group"])?;
     let mut count = 0_usize;
     for name_plan in &plan.names {
         let Some(name) = ingress.names.get(name_plan.name.at()) else { continue };
@@ -64,16 +67,11 @@ fn shares(make: &MetricBuilder<'_>, ingress: &Ingress, plan: &DnsPlan) -> anyhow
 }
 
 /// Exports a series for every DNS server that a zone lists, so that one which never connects is noticed.
-fn servers(
-    make: &MetricBuilder<'_>,
-    ingress: &Ingress,
-    generation: u64,
-    connections: &[DnsConnection],
-) -> anyhow::Result<()> {
+fn servers(make: &Registry, ingress: &Ingress, generation: u64, connections: &[DnsConnection]) -> Result<()> {
     let help = "1 while the DNS server is connected to this server or to one that it reaches.";
-    let connected = make.vec("dns_server_connected", help, &["dns_server"])?;
+    let connected = make.gauges("dns_server_connected", help, &["dns_server"])?;
     let help = "1 while the DNS server is connected, but has not accepted the table of the committed plan.";
-    let behind = make.vec("dns_server_behind", help, &["dns_server"])?;
+    let behind = make.gauges("dns_server_behind", help, &["dns_server"])?;
     let listed = ingress.zones.iter().flat_map(|zone| &zone.servers);
     let names: BTreeSet<&str> = listed.map(|server| server.name.as_str()).collect();
     for name in names {
@@ -89,16 +87,14 @@ fn servers(
 mod tests {
     use super::*;
     use crate::dns::tests::{fleet_with_zones, plan_with_shares};
-    use prometheus::TextEncoder;
     use tidegate_domain::{EdgeIx, Health, Mono};
 
     fn page(ingress: &Ingress, plan: &DnsPlan, edge_verdicts: &[EdgeVerdict], connections: &[DnsConnection]) -> String {
-        let registry = crate::metrics::registry().unwrap();
-        let make = MetricBuilder(&registry);
+        let make = Registry::new("tidegate").unwrap();
         verdicts(&make, ingress, edge_verdicts).unwrap();
         assert_eq!(shares(&make, ingress, plan).unwrap(), 0);
         servers(&make, ingress, 7, connections).unwrap();
-        TextEncoder::new().encode_to_string(&registry.gather()).unwrap()
+        make.page().unwrap()
     }
 
     fn connection(name: &str, acked_generation: u64) -> DnsConnection {

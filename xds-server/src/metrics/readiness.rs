@@ -1,19 +1,21 @@
 //! Metrics of the readiness model.
 
-use super::{MetricBuilder, SERIES_MAX};
+use super::SERIES_MAX;
+use prometheus::Result;
 use tidegate_api::{ItemState, Protection, Readiness};
+use tidegate_process::metrics::Registry;
 
 const PROTECTIONS: [Protection; 3] = [Protection::Protected, Protection::Unverified, Protection::Unprotected];
 const MANUAL: &str = "manual";
 
-pub(super) fn export(make: &MetricBuilder<'_>, readiness: &Readiness) -> anyhow::Result<()> {
+pub(super) fn export(make: &Registry, readiness: &Readiness) -> Result<()> {
     let help =
         "1 for the current protection against this loss. `manual` means that only an admin's decision is missing.";
-    let protections = make.vec("loss_protection", help, &["location", "protection"])?;
+    let protections = make.gauges("loss_protection", help, &["location", "protection"])?;
     let help = "Prerequisites of the failover after this loss that have failed, by kind.";
-    let failed = make.vec("loss_failed_items", help, &["location", "kind"])?;
+    let failed = make.gauges("loss_failed_items", help, &["location", "kind"])?;
     let help = "Unix time at which the last complete drill of this provider or region ended; 0 if there was none.";
-    let drilled = make.vec("loss_drilled_timestamp_seconds", help, &["location"])?;
+    let drilled = make.gauges("loss_drilled_timestamp_seconds", help, &["location"])?;
     for loss in readiness.losses.iter().take(SERIES_MAX / PROTECTIONS.len()) {
         let location = loss.location.as_str();
         // The alert rules select `unprotected` and `unverified`. A manual failover is neither a fault nor protection.

@@ -2,10 +2,10 @@
 
 use super::{BatchState, Runs};
 use crate::runtime::{clock, lock};
-use prometheus::{IntGauge, Registry, TextEncoder};
 use tidegate_api::conditions::{Condition, Kind};
 use tidegate_controller::Model;
 use tidegate_domain::Batch;
+use tidegate_process::metrics::Registry;
 use tidegate_runs::{Facts, Hold, Problem, ProblemKind};
 
 /// How long a CronJob may be unseen before it pages. A hand-over adds the Placement before the agents get access.
@@ -116,14 +116,12 @@ pub(super) fn unseen_since(previous: Option<&BatchState>, facts: &Facts) -> Opti
 }
 
 fn metrics(conditions: &[Condition]) -> prometheus::Result<String> {
-    let registry = Registry::new_custom(Some("tidegate_runs".to_owned()), None)?;
+    let registry = Registry::new("tidegate_runs")?;
     for (kind, name, help) in GAUGES {
-        let gauge = IntGauge::new(name, help)?;
         let active = conditions.iter().filter(|condition| condition.kind == kind && condition.is_active());
-        gauge.set(i64::try_from(active.count()).unwrap_or(i64::MAX));
-        registry.register(Box::new(gauge))?;
+        registry.gauge_of(name, help, active.count())?;
     }
-    TextEncoder::new().encode_to_string(&registry.gather())
+    registry.page()
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Prometheus metrics for managed volumes.
 
 use super::Volumes;
-use prometheus::{GaugeVec, Opts, Registry, TextEncoder};
 use tidegate_api as api;
 use tidegate_controller::Model;
+use tidegate_process::metrics::Registry;
 
 impl Volumes {
     /// The metrics in Prometheus text format.
@@ -14,18 +14,20 @@ impl Volumes {
 }
 
 fn metrics(lines: &[api::VolumeLine]) -> prometheus::Result<String> {
-    let registry = Registry::new_custom(Some("tidegate_volumes".to_owned()), None)?;
-    let gauge = |name: &str, help: &str, labels: &[&str]| {
-        let made = GaugeVec::new(Opts::new(name, help), labels)?;
-        registry.register(Box::new(made.clone())).map(|()| made)
-    };
-    let count = |name, help| gauge(name, help, &[]).map(|made| made.with_label_values::<&str>(&[]));
-    let blocked = count("blocked", "Workloads whose volumes cannot get to where they are needed.")?;
-    let at_risk =
-        count("at_risk", "Workloads whose volumes could not fail over, or have a copy in a forbidden place.")?;
-    let phase =
-        gauge("phase", "1 for the holder of a workload's volumes and their phase.", &["workload", "holder", "phase"])?;
-    let age = gauge("recovery_point_age_seconds", "Age of the data in the newest usable backup.", &["workload"])?;
+    let registry = Registry::new("tidegate_volumes")?;
+    let blocked = registry.float_gauge("blocked", "Workloads whose volumes cannot get to where they are needed.")?;
+    let at_risk = registry
+        .float_gauge("at_risk", "Workloads whose volumes could not fail over, or have a copy in a forbidden place.")?;
+    let phase = registry.float_gauges(
+        "phase",
+        "1 for the holder of a workload's volumes and their phase.",
+        &["workload", "holder", "phase"],
+    )?;
+    let age = registry.float_gauges(
+        "recovery_point_age_seconds",
+        "Age of the data in the newest usable backup.",
+        &["workload"],
+    )?;
     for line in lines {
         blocked.add(f64::from(line.blocked.is_some()));
         at_risk.add(f64::from(!line.risks.is_empty()));
@@ -34,5 +36,5 @@ fn metrics(lines: &[api::VolumeLine]) -> prometheus::Result<String> {
             age.with_label_values(&[&line.name]).set(ms as f64 / 1000.0);
         }
     }
-    TextEncoder::new().encode_to_string(&registry.gather())
+    registry.page()
 }
