@@ -382,14 +382,6 @@ fn rerun_always_suspends_the_old_copy() {
 }
 
 #[test]
-#[ignore = "takes up to a minute: run it when the rules change"]
-fn run_starts_once_or_pages_with_all_faults_together() {
-    for scenario in [RESTORED, MANUAL_RESTORED, Scenario { safe_to_run_twice: true, ..RESTORED }] {
-        assert_eq!(explore(Scenario { recreates: true, ..scenario }).err(), None);
-    }
-}
-
-#[test]
 fn checker_detects_each_removed_rule() {
     for (rule, scenario, violation) in [
         (Rule::CompareAndSet, RESTORED, Violation::RanTwice),
@@ -404,5 +396,17 @@ fn checker_detects_each_removed_rule() {
         (Rule::Page, PLAIN, Violation::Missed),
     ] {
         assert_eq!(explore(Scenario { without: Some(rule), ..scenario }), Err(violation), "{rule:?}");
+    }
+}
+
+/// Run `cargo xtask test --suite models` when the rules change.
+mod exhaustive {
+    use super::{MANUAL_RESTORED, RESTORED, Scenario, explore};
+
+    #[test]
+    fn run_starts_once_or_pages_with_all_faults_together() {
+        for scenario in [RESTORED, MANUAL_RESTORED, Scenario { safe_to_run_twice: true, ..RESTORED }] {
+            assert_eq!(explore(Scenario { recreates: true, ..scenario }).err(), None);
+        }
     }
 }

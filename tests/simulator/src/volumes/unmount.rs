@@ -84,14 +84,6 @@ fn i18_holds_with_the_real_coordinator() {
 }
 
 #[test]
-#[ignore = "a longer search: run it when the rules change"]
-fn i18_holds_with_larger_budgets() {
-    assert_safe(Focus::Nodes, Budget { faults: 3, ..ONE_MOVE }, &[Milestone::MovedAfterLosingNode]);
-    assert_safe(Focus::Agents, Budget { allows_failover: true, ..REPEATED_MOVES }, &[Milestone::MovedBack]);
-    assert_safe(Focus::Agents, Budget { requests: 2, ..MOVE_OR_FAILOVER }, &[Milestone::MovedBack]);
-}
-
-#[test]
 fn i18_breaks_without_any_one_rule() {
     for rule in Rule::ALL {
         let (focus, budget) = match rule {
@@ -118,5 +110,17 @@ fn i18_breaks_without_any_one_rule() {
             panic!("I18 holds without {rule:?}")
         };
         println!("without {rule:?}: {violation}");
+    }
+}
+
+/// Run `cargo xtask test --suite models` when the rules change.
+mod exhaustive {
+    use super::{Budget, Focus, MOVE_OR_FAILOVER, Milestone, ONE_MOVE, REPEATED_MOVES, assert_safe};
+
+    #[test]
+    fn i18_holds_with_larger_budgets() {
+        assert_safe(Focus::Nodes, Budget { faults: 3, ..ONE_MOVE }, &[Milestone::MovedAfterLosingNode]);
+        assert_safe(Focus::Agents, Budget { allows_failover: true, ..REPEATED_MOVES }, &[Milestone::MovedBack]);
+        assert_safe(Focus::Agents, Budget { requests: 2, ..MOVE_OR_FAILOVER }, &[Milestone::MovedBack]);
     }
 }

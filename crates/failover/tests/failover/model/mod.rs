@@ -8,14 +8,15 @@
 //! - **I2**: no two members open a gate under the same epoch.
 //! - From every state, a primary can serve again.
 //!
-//! `cargo test -p tidegate-failover --test failover model -- --nocapture` prints the bounds and the shortest trace to
-//! each violation. Add `--include-ignored` to search wider bounds and longer traces.
+//! `cargo test -p tidegate-failover --test failover model -- --nocapture --skip exhaustive::` prints the bounds and the
+//! shortest trace to each violation. The module `exhaustive` searches wider bounds and longer traces.
 //!
 //! The default bounds are one coordinator, one failover, one synchronous write and no crash. A lease lasts two steps of
 //! the model's clock, and any message may be late or lost. Lag and the watchdog are left to the simulator.
 
 mod disks;
 mod events;
+mod exhaustive;
 mod mutations;
 mod search;
 mod world;
@@ -111,52 +112,8 @@ fn replaced_disk_loses_no_acknowledged_write() {
     assert_nothing_is_lost(&[("a restored disk and a disconnection", DEPARTURE), ("an emptied disk", EMPTIED_DISK)]);
 }
 
-#[test]
-#[ignore = "takes minutes: run it when the failover rules change"]
-fn replaced_disk_of_three_members_loses_no_acknowledged_write() {
-    assert_nothing_is_lost(&[
-        ("three, a restored disk", Bounds { nodes: 3, ..RESTORED_DISK }),
-        ("three, an emptied disk", Bounds { nodes: 3, confirmations: false, ..EMPTIED_DISK }),
-    ]);
-}
-
-#[test]
-#[ignore = "takes minutes and several GB: run it when the failover rules change"]
-fn wider_bounds_keep_the_properties() {
-    assert_properties(&[
-        ("three, a crash", Bounds { crashes: 1, ..THREE }),
-        ("three, two failovers", Bounds { epoch_max: 3, confirmations: false, ..THREE }),
-        ("three, a member joins or leaves, a write", Bounds { membership_changes: 1, ..THREE }),
-        ("two coordinators, a crash", Bounds { coordinators: 2, crashes: 1, ..TWO }),
-        ("two failovers, a crash", Bounds { epoch_max: 3, crashes: 1, ..TWO }),
-        ("a restore, a write", Bounds { restores: Restores::Once, ..TWO }),
-        (
-            "a restore, two coordinators",
-            Bounds { restores: Restores::Once, coordinators: 2, writes: 0, confirmations: false, ..TWO },
-        ),
-        ("proxies, a crash", Bounds { crashes: 1, ..PROXY }),
-    ]);
-}
-
-/// With confirmations, these bounds have over 30 million states, so only the first of those are searched.
-#[test]
-#[ignore = "takes minutes and several GB: run it when the failover rules change"]
-fn restore_after_a_member_joined_keeps_the_properties() {
-    let joined = Bounds { restores: Restores::Once, membership_changes: 1, writes: 0, ..THREE };
-    assert_properties(&[("a restore after a member joined", Bounds { confirmations: false, ..joined })]);
-    let outcome = run("the same, with confirmations", &joined, 2_000_000);
-    assert!(outcome.violation.is_none());
-}
-
 /// Three members, two coordinators, a crash and a restore in one run.
 const ALL_AT_ONCE: Bounds = Bounds { coordinators: 2, crashes: 1, restores: Restores::Once, ..THREE };
-
-#[test]
-#[ignore = "takes several GB: run it when the failover rules change"]
-fn all_at_once_keeps_the_properties_in_the_first_states() {
-    let outcome = run("three, two coordinators, a crash, a restore", &ALL_AT_ONCE, 2_000_000);
-    assert!(outcome.violation.is_none());
-}
 
 /// With these bounds, breadth-first search stops before a failover after a restore can complete. Random walks reach
 /// that depth, but prove nothing about the paths that they do not take.
@@ -256,23 +213,9 @@ const COUNTEREXAMPLES: &[Counterexample] = &[
     broken("23 a departed standby returns and is restored", "LOST", &[DepartedCounts], DEPARTURE),
 ];
 
-/// Counterexamples whose shortest trace is long.
-const DEEP_COUNTEREXAMPLES: &[Counterexample] = &[
-    broken("1 the lease is waited out, but no member is sealed", "LOST", &[NothingIsSealed], THREE),
-    broken("6 confirmations open a gate", "G", &[ConfirmationsOpen], Bounds { epoch_max: 3, writes: 0, ..THREE }),
-    broken("11 a session outlives its epoch", "LOST", &[SessionsOutlive], Bounds { epoch_max: 3, ..NO_CONFIRMATIONS }),
-    broken("19 a proxy's route comes from its disk", "I1c", &[RoutesFromDisk], Bounds { crashes: 1, ..PROXY }),
-];
-
 #[test]
 fn disabling_any_rule_violates_a_property() {
     assert_counterexamples(COUNTEREXAMPLES);
-}
-
-#[test]
-#[ignore = "takes a minute on one core: run it when the failover rules change"]
-fn disabling_a_rule_with_a_deep_counterexample_violates_a_property() {
-    assert_counterexamples(DEEP_COUNTEREXAMPLES);
 }
 
 fn assert_counterexamples(rules: &[Counterexample]) {
