@@ -4,6 +4,7 @@ use crate::fixtures::edge_stats;
 use crate::support::*;
 use crate::world::World;
 use proptest::prelude::*;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::*;
 use tidegate_planner::why;
 
@@ -251,55 +252,89 @@ fn outlier_also_seen_by_probers_returns_when_they_see_it_healthy() {
     assert!(w.clock - start <= 5_500, "only the recovery delay applies, not the ejection time");
 }
 
+/// The observations of one tick in AWS's first region. Statistics are each edge's (requests, failures).
+#[derive(Debug)]
+struct Round {
+    /// The endpoints that have statistics of their own.
+    rows: BTreeMap<usize, Vec<(u64, u64)>>,
+    /// The statistics of the other endpoints together.
+    rest: Vec<(u64, u64)>,
+    /// The endpoints that fail their probes.
+    dead: BTreeSet<usize>,
+}
+
+fn any_round() -> impl Strategy<Value = Round> {
+    let rows = prop::collection::btree_map(0_usize..4, prop::collection::vec((0_u64..120, 0_u64..120), 3), 0..4);
+    let rest = prop::collection::vec((0_u64..300, 0_u64..20), 3);
+    let dead = prop::collection::btree_set(2_usize..4, 0..3);
+    (rows, rest, dead).prop_map(|(rows, rest, dead)| Round { rows, rest, dead })
+}
+
+/// Plays the rounds `gap` milliseconds apart. Each new ejection must satisfy an independent statement of the rule, no
+/// region or provider may go Down, no region may lose more than half of its endpoints, every plan must pass the linter,
+/// and evaluating again must give the same result.
+fn check_rounds(rounds: Vec<Round>, gap: u64) -> Result<(), TestCaseError> {
+    let mut w = World::settled(fleet(4));
+    let own = endpoints_in(&w.fleet, region(&w.fleet, AWS));
+    let three = |edges: &[(u64, u64)]| [0, 1, 2].map(|i| (edges[i].0, edges[i].1.min(edges[i].0)));
+    for Round { rows, rest, dead } in rounds {
+        let rest = row(&w.fleet, AWS, three(&rest));
+        w.traffic = if rest.edges > 0 { vec![rest] } else { vec![] };
+        let endpoint_row = |(at, edges): (&usize, &Vec<(u64, u64)>)| EndpointTraffic {
+            endpoint: own[*at],
+            traffic: row(&w.fleet, AWS, three(edges)),
+        };
+        w.endpoints = rows.iter().map(endpoint_row).filter(|r| r.traffic.edges > 0).collect();
+        let before = w.state.outliers.clone();
+        let violations = w.tick_failing(gap, |e| dead.iter().any(|d| own[*d].at() == e));
+        prop_assert!(violations.is_empty(), "{:?}", violations);
+        let unchanged =
+            |o: &Outlier| before.iter().any(|b| b.endpoint == o.endpoint && b.failure.health == o.failure.health);
+        for o in w.state.outliers.iter().filter(|o| o.is_ejected() && !unchanged(o)) {
+            let t = w.endpoints.iter().find(|e| e.endpoint == o.endpoint).unwrap().traffic;
+            let affected = t.failing + if o.failure.health == Health::Down { 0 } else { t.degraded };
+            let is_confirmed = t.edges >= 2 && affected * 2 > t.edges && t.errors >= 5;
+            let is_only_edge = t.edges == 1 && rest.edges == 1 && o.failure.health == Health::Degraded;
+            prop_assert!(is_confirmed || (is_only_edge && t.errors >= 20 && t.errors * 2 >= t.issued), "{:?}", t);
+            prop_assert!(rest.edges > 0 && rest.errors * 20 < rest.issued, "{:?}", rest);
+            prop_assert!(t.errors * rest.issued > 2 * rest.errors * t.issued, "{:?} {:?}", t, rest);
+        }
+        let left = w.state.outliers.iter().filter(|o| o.is_ejected()).count();
+        prop_assert!(left <= 2, "{left} of four");
+        let (input, output) = w.last.clone().unwrap();
+        let again = tidegate_planner::cycle(&CycleInput { state: output.state.clone(), ..input });
+        prop_assert_eq!(&again.state.outliers, &output.state.outliers);
+        prop_assert_eq!(again.state.plan, output.state.plan);
+        // Two dead endpoints of four do not take a region down, and outlier statistics add nothing to that.
+        prop_assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down));
+    }
+    Ok(())
+}
+
+/// In the second round every endpoint is unhealthy, so the two outliers return. That permits the ejection of the last.
+#[test]
+fn returning_outliers_count_as_healthy_siblings_at_once() {
+    let two_outliers = Round {
+        rows: [(0, vec![(0, 0), (1, 1), (29, 7)]), (1, vec![(0, 0), (1, 1), (79, 10)])].into(),
+        rest: vec![(0, 0), (0, 0), (187, 0)],
+        dead: BTreeSet::new(),
+    };
+    let others_fail = Round {
+        rows: [(3, vec![(0, 0), (1, 1), (5, 5)])].into(),
+        rest: vec![(43, 0), (78, 0), (100, 0)],
+        dead: [2].into(),
+    };
+    check_rounds(vec![two_outliers, others_fail], 500).unwrap();
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// For any endpoint statistics: each new ejection satisfies an independent statement of the rule, no region or
-    /// provider goes Down, no region loses more than half of its endpoints, every plan passes the linter, and
-    /// evaluating again gives the same result.
     #[test]
     fn ejection_requires_all_outlier_conditions(
-        rounds in prop::collection::vec(
-            (
-                prop::collection::btree_map(0_usize..4, prop::collection::vec((0_u64..120, 0_u64..120), 3), 0..4),
-                prop::collection::vec((0_u64..300, 0_u64..20), 3),
-                prop::collection::btree_set(2_usize..4, 0..3),
-            ),
-            1..6,
-        ),
+        rounds in prop::collection::vec(any_round(), 1..6),
         gap in 500_u64..40_000,
     ) {
-        let mut w = World::settled(fleet(4));
-        let own = endpoints_in(&w.fleet, region(&w.fleet, AWS));
-        let three = |edges: &[(u64, u64)]| [0, 1, 2].map(|i| (edges[i].0, edges[i].1.min(edges[i].0)));
-        for (rows, rest, dead) in rounds {
-            let rest = row(&w.fleet, AWS, three(&rest));
-            w.traffic = if rest.edges > 0 { vec![rest] } else { vec![] };
-            let endpoint_row = |(at, edges): (&usize, &Vec<(u64, u64)>)| {
-                EndpointTraffic { endpoint: own[*at], traffic: row(&w.fleet, AWS, three(edges)) }
-            };
-            w.endpoints = rows.iter().map(endpoint_row).filter(|r| r.traffic.edges > 0).collect();
-            let before = w.state.outliers.clone();
-            let violations = w.tick_failing(gap, |e| dead.iter().any(|d| own[*d].at() == e));
-            prop_assert!(violations.is_empty(), "{:?}", violations);
-            let unchanged = |o: &Outlier| before.iter().any(|b| b.endpoint == o.endpoint && b.failure.health == o.failure.health);
-            for o in w.state.outliers.iter().filter(|o| o.is_ejected() && !unchanged(o)) {
-                let t = w.endpoints.iter().find(|e| e.endpoint == o.endpoint).unwrap().traffic;
-                let affected = t.failing + if o.failure.health == Health::Down { 0 } else { t.degraded };
-                let is_confirmed = t.edges >= 2 && affected * 2 > t.edges && t.errors >= 5;
-                let is_only_edge = t.edges == 1 && rest.edges == 1 && o.failure.health == Health::Degraded;
-                prop_assert!(is_confirmed || (is_only_edge && t.errors >= 20 && t.errors * 2 >= t.issued), "{:?}", t);
-                prop_assert!(rest.edges > 0 && rest.errors * 20 < rest.issued, "{:?}", rest);
-                prop_assert!(t.errors * rest.issued > 2 * rest.errors * t.issued, "{:?} {:?}", t, rest);
-            }
-            let left = w.state.outliers.iter().filter(|o| o.is_ejected()).count();
-            prop_assert!(left <= 2, "{left} of four");
-            let (input, output) = w.last.clone().unwrap();
-            let again = tidegate_planner::cycle(&CycleInput { state: output.state.clone(), ..input });
-            prop_assert_eq!(&again.state.outliers, &output.state.outliers);
-            prop_assert_eq!(again.state.plan, output.state.plan);
-            // Two dead endpoints of four do not take a region down, and outlier statistics add nothing to that.
-            prop_assert!(w.state.regions.iter().chain(&w.state.providers).all(|h| h.0 != Health::Down));
-        }
+        check_rounds(rounds, gap)?;
     }
 }

@@ -75,7 +75,8 @@ pub(crate) fn evaluate(
         (is_new_verdict || was.health == Health::Down) && counts[endpoint.at()].outside_region == VoteOutcome::Healthy
     };
     let previous = before.outliers.iter().filter(|o| !is_dead(o.endpoint));
-    // Expire old ejections first, so that they do not block new ones and a repeated evaluation gives the same result.
+    // Every ejection that ends does so before new ones are decided. Otherwise its endpoint would count as unhealthy now
+    // and as healthy in a repeated evaluation, which would then eject a sibling.
     let mut found: BTreeMap<EndpointIx, PassiveFailure> =
         previous.filter_map(|o| Some((o.endpoint, aged(o.failure, now)?))).collect();
     for (endpoint, ejection) in &mut found {
@@ -83,6 +84,14 @@ pub(crate) fn evaluate(
             ejection.health = Health::Healthy;
         }
     }
+    // If every endpoint is unhealthy, one that serves some requests is better than none.
+    let before_returns = siblings(inputs, endpoint_stats, &found, counts);
+    for ejection in found.values_mut().filter(|ejection| ejection.health == Health::Degraded) {
+        if before_returns.get(&(ejection.service, ejection.region)).is_none_or(|s| s.unhealthy >= s.all) {
+            ejection.health = Health::Healthy;
+        }
+    }
+    // An ejection leaves these counts unchanged, because a reported endpoint already counts as unhealthy.
     let siblings = siblings(inputs, endpoint_stats, &found, counts);
     for (endpoint, sum) in endpoint_stats.iter().filter(|(e, _)| !is_dead(**e)) {
         let Some(config) = fleet.endpoints.get(endpoint.at()) else { continue };
@@ -100,12 +109,6 @@ pub(crate) fn evaluate(
         }
         if let Some(failure) = report.merge(found.get(endpoint), config.service, config.region, sum, now) {
             found.insert(*endpoint, failure);
-        }
-    }
-    // If every endpoint is unhealthy, one that serves some requests is better than none.
-    for ejection in found.values_mut().filter(|ejection| ejection.health == Health::Degraded) {
-        if siblings.get(&(ejection.service, ejection.region)).is_none_or(|s| s.unhealthy >= s.all) {
-            ejection.health = Health::Healthy;
         }
     }
     let mut outliers = Vec::new();
