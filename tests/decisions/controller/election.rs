@@ -5,7 +5,7 @@ use crate::edges;
 use crate::world::store::SimulatedStore;
 use crate::world::*;
 use proptest::prelude::*;
-use proptest::test_runner::{Config, TestCaseError, TestRng, TestRunner};
+use proptest::test_runner::{Config, TestCaseError, TestRunner};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_controller::persist::{self, HeadPoller};
@@ -732,9 +732,7 @@ fn apply(cluster: &mut ServerCluster, (what, server, duration): RandomFault) {
 fn random_faults_yield_a_single_history() {
     // Run a tenth of `PROPTEST_CASES`, because each case simulates a minute of three servers.
     let cases = (Config::default().cases / 10).max(1);
-    let config = Config { cases, failure_persistence: None, ..Config::default() };
-    let mut runner =
-        TestRunner::new_with_rng(config, TestRng::deterministic_rng(proptest::test_runner::RngAlgorithm::ChaCha));
+    let mut runner = TestRunner::new(Config { cases, source_file: Some(file!()), ..Config::default() });
     let faults = prop::collection::vec((0u8..13, any::<u8>(), 20u16..2_500), 4..24);
     let candidate = payroll(&[]);
     let run = runner.run(&faults, |faults| {

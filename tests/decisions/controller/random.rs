@@ -90,27 +90,36 @@ fn history(actions: &[RandomAction], inject_defect: fn(&mut World)) -> Result<()
     Ok(())
 }
 
-fn run(cases: u32, inject_defect: fn(&mut World)) -> Result<(), String> {
-    let config = Config { cases, failure_persistence: None, max_shrink_iters: 0, ..Config::default() };
-    let rng = TestRng::deterministic_rng(config.rng_algorithm);
+fn config() -> Config {
+    Config { cases: 64, max_shrink_iters: 0, source_file: Some(file!()), ..Config::default() }
+}
+
+fn run(mut runner: TestRunner, inject_defect: fn(&mut World)) -> Result<(), String> {
     let actions = prop::collection::vec((0_u8..16, any::<u8>(), 20_u16..6_000), 5..25);
-    let mut runner = TestRunner::new_with_rng(config, rng);
     runner.run(&actions, |actions| history(&actions, inject_defect)).map_err(|e| e.to_string())
+}
+
+/// Returns the failure that a defect causes. This saves no case, and ignores `PROPTEST_RNG_SEED`, because the cases of
+/// another seed might miss the defect.
+fn detect(inject_defect: fn(&mut World)) -> String {
+    let config = Config { failure_persistence: None, ..config() };
+    let rng = TestRng::deterministic_rng(config.rng_algorithm);
+    run(TestRunner::new_with_rng(config, rng), inject_defect).unwrap_err()
 }
 
 #[test]
 fn published_plans_are_always_recorded_and_permitted() {
-    run(64, |_| {}).unwrap();
+    run(TestRunner::new(config()), |_| {}).unwrap();
 }
 
 #[test]
 fn checker_detects_intents_lost_on_restart() {
-    let found = run(64, |w| w.ignores_stored_intents = true).unwrap_err();
+    let found = detect(|w| w.ignores_stored_intents = true);
     assert!(found.contains("stored intents match the active ones"), "{found}");
 }
 
 #[test]
 fn checker_detects_torn_writes() {
-    let found = run(64, |w| w.fault(StoreFault::Torn)).unwrap_err();
+    let found = detect(|w| w.fault(StoreFault::Torn));
     assert!(found.contains("committed is"), "{found}");
 }

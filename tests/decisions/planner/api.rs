@@ -187,7 +187,7 @@ fn first_plan_ignores_api_impairments() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(512))]
     /// Without an override: half of the six outside vantages are eligible, and two thirds of those, from two providers,
     /// see it failing.
     #[test]

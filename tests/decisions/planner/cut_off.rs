@@ -145,8 +145,6 @@ fn any_state() -> impl Strategy<Value = TargetState> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
-
     /// For any votes: an excluded prober is contradicted on each target by two thirds of the others, and the verdicts
     /// are the same as if it had reported being cut off itself.
     #[test]

@@ -1,10 +1,19 @@
 //! Small values that several test modules need.
 
 use proptest::test_runner::{Config, TestRng, TestRunner};
+use std::panic::Location;
 use tidegate_domain::*;
 
-/// A property test runner that generates the same cases on every run.
+/// A runner that behaves like `proptest!`: it follows `PROPTEST_RNG_SEED`, and saves failing cases for the caller's file.
+#[track_caller]
 pub(crate) fn runner(cases: u32, max_shrink_iters: u32) -> TestRunner {
+    let source_file = Some(Location::caller().file());
+    TestRunner::new(Config { cases, max_shrink_iters, source_file, ..Config::default() })
+}
+
+/// A runner for a planner that is broken on purpose. It saves no case, and ignores `PROPTEST_RNG_SEED`, because the cases
+/// of another seed might miss the defect.
+pub(crate) fn mutation_runner(cases: u32, max_shrink_iters: u32) -> TestRunner {
     let config = Config { cases, failure_persistence: None, max_shrink_iters, ..Config::default() };
     TestRunner::new_with_rng(config.clone(), TestRng::deterministic_rng(config.rng_algorithm))
 }

@@ -1,10 +1,11 @@
 //! Checks I6 to I10 and I16 over random fleets and long random histories. For each invariant, a deliberately broken
 //! planner must fail the property. The checks sum the weights independently, and run the linter as well.
 
-use crate::fixtures::{edge_stats, paused_until, runner, shed_bps};
+use crate::fixtures::{edge_stats, mutation_runner, paused_until, runner, shed_bps};
 use crate::support::*;
 use crate::world::{Planner, World};
 use proptest::prelude::*;
+use proptest::test_runner::TestRunner;
 use std::sync::Arc;
 use tidegate_domain::*;
 use tidegate_planner::{cycle, lint};
@@ -247,14 +248,14 @@ fn actions() -> impl Strategy<Value = Vec<Action>> {
     prop::collection::vec((0_u8..15, any::<u8>(), 500_u16..25_000), 1..40)
 }
 
-fn run(planner: Planner) -> Result<(), String> {
-    let result = runner(256, 200).run(&(shapes(), actions()), |(shape, actions)| history(&shape, &actions, planner));
+fn run(mut runner: TestRunner, planner: Planner) -> Result<(), String> {
+    let result = runner.run(&(shapes(), actions()), |(shape, actions)| history(&shape, &actions, planner));
     result.map_err(|e| e.to_string())
 }
 
 #[test]
 fn planner_keeps_every_invariant() {
-    run(cycle).unwrap();
+    run(runner(256, 200), cycle).unwrap();
 }
 
 /// Tolerance on shed load, in basis points of demand. The planner skips small refills to avoid flapping.
@@ -308,15 +309,15 @@ fn two_prices(shape: &FleetParams, actions: &[Action], other: &[u8], planner: Pl
     Ok(())
 }
 
-fn run_two_prices(planner: Planner) -> Result<(), String> {
+fn run_two_prices(mut runner: TestRunner, planner: Planner) -> Result<(), String> {
     let all = (shapes(), actions(), prop::collection::vec(any::<u8>(), 9));
-    let result = runner(256, 200).run(&all, |(shape, actions, other)| two_prices(&shape, &actions, &other, planner));
+    let result = runner.run(&all, |(shape, actions, other)| two_prices(&shape, &actions, &other, planner));
     result.map_err(|e| e.to_string())
 }
 
 #[test]
 fn i7_prices_do_not_affect_feasibility() {
-    run_two_prices(cycle).unwrap();
+    run_two_prices(runner(256, 200), cycle).unwrap();
 }
 
 /// Runs the planner on a modified fleet, to imitate a planner that ignores a rule.
@@ -330,7 +331,7 @@ mod mutations {
     use super::*;
 
     fn assert_detected(planner: Planner, by: &[&str]) {
-        let found = run(planner).expect_err("the broken planner must be detected");
+        let found = run(mutation_runner(256, 200), planner).expect_err("the broken planner must be detected");
         assert!(by.iter().any(|b| found.contains(b)), "{found}");
     }
 
@@ -366,7 +367,8 @@ mod mutations {
         all.min_by_key(|(_, r)| rank(r.cost_per_million.0)).unwrap().0
     }
     fn assert_price_dependence_detected(planner: Planner) {
-        let found = run_two_prices(planner).expect_err("the broken planner must be detected");
+        let found =
+            run_two_prices(mutation_runner(256, 200), planner).expect_err("the broken planner must be detected");
         assert!(found.contains("I7"), "{found}");
     }
     #[test]

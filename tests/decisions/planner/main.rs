@@ -18,6 +18,7 @@ mod planner;
 mod prices;
 mod quorum;
 mod recovery;
+mod seed;
 mod shedding;
 mod slow;
 mod small_fleets;

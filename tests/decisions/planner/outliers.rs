@@ -328,7 +328,7 @@ fn returning_outliers_count_as_healthy_siblings_at_once() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
     fn ejection_requires_all_outlier_conditions(

@@ -135,7 +135,7 @@ fn linter_rejects_weight_on_an_unreachable_region() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(64))]
 
     /// For any set of lost paths: the linter finds no violation, each path failure satisfies an independent statement
     /// of the rule, and a region loses weight only in splits that cannot reach it or when something is Down.

@@ -594,8 +594,6 @@ fn any_state() -> impl Strategy<Value = TargetState> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
-
     /// Whatever one vantage reports, and whichever others are silent, nothing alive is Down. Nothing dead is
     /// Healthy while another vantage reports.
     #[test]

@@ -643,14 +643,8 @@ fn relapse_during_recovery_counts_in_the_same_cycle() {
     );
 }
 
-/// Uses the given number of cases unless PROPTEST_CASES is set.
-fn cases(baseline: u32) -> ProptestConfig {
-    let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
-    if std::env::var_os("PROPTEST_CASES").is_some() { config } else { ProptestConfig { cases: baseline, ..config } }
-}
-
 proptest! {
-    #![proptest_config(cases(96))]
+    #![proptest_config(ProptestConfig::with_cases(96))]
 
     /// For any edge statistics: each new passive failure satisfies an independent statement of the rule, no region or
     /// provider goes Down, and every plan passes the linter.

@@ -106,7 +106,7 @@ fn run_step(store: &dyn Store, step: &Step) -> String {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(48))]
     #[test]
     fn embedded_matches_the_model(steps in prop::collection::vec(step(), 1..40)) {
         let (dir, clock) = (tempfile::tempdir().unwrap(), ManualClock::default());

@@ -105,7 +105,7 @@ fn check(fixture: &EconomyFixture) {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: ProptestConfig::default().cases / 32, max_shrink_iters: 40, failure_persistence: None, ..ProptestConfig::default()
+        cases: ProptestConfig::default().cases / 32, max_shrink_iters: 40, ..ProptestConfig::default()
     })]
     #[test]
     fn economic_moves_keep_every_invariant(fleet in fleets(), market in phases()) {

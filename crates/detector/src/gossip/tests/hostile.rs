@@ -218,7 +218,6 @@ fn source_table_is_bounded_and_evicts_idle_sources() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
     /// A misbehaving key holder: a valid message, mutated and truncated, but correctly sealed.
     #[test]
     fn sealed_pieces_of_messages_never_break_a_node(

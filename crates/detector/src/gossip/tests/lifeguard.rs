@@ -48,7 +48,6 @@ fn timer(token: u8) -> Timer<Id> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     fn every_suspicion_ends(steps in prop::collection::vec((any::<bool>(), any::<Option<bool>>(), any::<bool>()), 64)) {
         let mut suspicions = Suspicions::default();

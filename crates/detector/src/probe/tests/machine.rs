@@ -450,7 +450,7 @@ fn arbitrary_event(step: (u8, u64, usize, u64), now: Mono) -> Event {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(256))]
     #[test]
     fn any_event_order_keeps_one_probe_per_target_and_a_near_deadline(
         steps in prop::collection::vec(((0_u8..12, 0_u64..6, 0_usize..5, 0_u64..600), 0_u64..60), 1..200),

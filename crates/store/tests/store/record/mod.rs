@@ -20,7 +20,7 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
 macro_rules! round_trips {
     ($($name:ident: $draw:ident, $encode:ident, $decode:ident;)*) => {
         proptest! {
-            #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
+            #![proptest_config(ProptestConfig::with_cases(256))]
             $(#[test]
             fn $name(bytes in bytes(), cut in any::<prop::sample::Index>(), flip in 1_u8..) {
                 let value = draw(&bytes).$draw();
@@ -80,7 +80,7 @@ round_trips! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
     fn chain_detects_any_changed_entry(seeds in prop::collection::vec(bytes(), 2..8), at in any::<prop::sample::Index>()) {
         let mut last = ChainLink::default();
