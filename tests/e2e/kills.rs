@@ -52,7 +52,7 @@ impl Victims {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_program_may_be_killed_under_load() -> Result<()> {
-    let mut rng = SeededRng::new();
+    let mut rng = SeededRng::new()?;
     let testbed = Testbed::start().await?;
     let envoy = testbed.envoy().await?.map(|(process, _)| process);
     let edge = testbed.edge().await?;
@@ -85,7 +85,7 @@ async fn any_program_may_be_killed_under_load() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_killed_during_write_has_old_or_new_state() -> Result<()> {
-    let mut rng = SeededRng::new();
+    let mut rng = SeededRng::new()?;
     let mut testbed = Testbed::start().await?;
     let (mut drained, mut unanswered) = (false, 0);
     for round in 0..8_u32 {
@@ -120,7 +120,7 @@ async fn server_killed_during_write_has_old_or_new_state() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_killed_during_outage_completes_failover_after_restart() -> Result<()> {
-    let mut rng = SeededRng::new();
+    let mut rng = SeededRng::new()?;
     let mut testbed = Testbed::start().await?;
     let edge = testbed.edge().await?;
     let (before, generation) = (testbed.splits().await?, testbed.status().await?.generation);

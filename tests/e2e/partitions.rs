@@ -165,9 +165,11 @@ async fn history_is_linearizable_under_member_faults() -> Result<()> {
     };
     let run = Arc::new(Run::default());
     let mut clients = Vec::new();
+    let mut seeds = SeededRng::new()?;
     for process in 0..CLIENTS {
+        let rng = seeds.fork();
         let (run, store) = (Arc::clone(&run), open(&etcd, process)?);
-        clients.push(std::thread::spawn(move || run.client(&*store, process, SeededRng::new())));
+        clients.push(std::thread::spawn(move || run.client(&*store, process, rng)));
     }
     let injected = many_faults(&mut etcd, &run).await;
     run.stop.store(true, Ordering::Relaxed);

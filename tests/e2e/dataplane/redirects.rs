@@ -59,7 +59,7 @@ async fn only_leaking_redirects_with_a_body_are_closed(proxy: SocketAddr) -> Res
     ] {
         check(&post(proxy, host, path).await?, expected).with_context(|| format!("{host}{path}"))?;
     }
-    let mut random = SeededRng::new();
+    let mut random = SeededRng::new()?;
     let mut pick = |choices: &[&'static str]| choices[random.below(choices.len() as u64) as usize];
     for _ in 0..100 {
         let host = pick(&["eu.store.test", "EU.store.test.", "eu.store.test:80", "www.store.test", "a.store.test"]);

@@ -63,7 +63,7 @@ fn spelling(random: &mut SeededRng) -> String {
 async fn requests_are_treated_alike_and_no_spelling_of_eu_reaches_belgium() -> Result<()> {
     let Some(proxies) = Proxies::start().await? else { return Ok(()) };
     requests::both_proxies_treat_requests_alike(&proxies).await?;
-    let (mut random, mut served) = (SeededRng::new(), [0; 2]);
+    let (mut random, mut served) = (SeededRng::new()?, [0; 2]);
     for _ in 0..SPELLINGS {
         let request = spelling(&mut random);
         for ((name, proxy), served) in proxies.both().into_iter().zip(&mut served) {

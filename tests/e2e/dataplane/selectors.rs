@@ -209,7 +209,7 @@ async fn tokens(proxy: SocketAddr, key: &KeyPair) -> Result<()> {
 
 /// Paths that some backend reads as `/eu/a`.
 async fn path_spellings(proxy: SocketAddr) -> Result<()> {
-    let (mut random, mut served) = (SeededRng::new(), 0);
+    let (mut random, mut served) = (SeededRng::new()?, 0);
     let mut pick = |choices: &[&'static str]| choices[random.below(choices.len() as u64) as usize];
     for _ in 0..300 {
         let before = pick(&[

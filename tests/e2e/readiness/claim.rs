@@ -1,7 +1,7 @@
 //! Predictions are compared with the losses that they predict.
 //!
-//! Each test draws one broken prerequisite of its fleet. `TIDEGATE_SEED` repeats a draw, and `TIDEGATE_CASE` names a
-//! case instead. `cargo xtask bench readiness` plays them all.
+//! Each test draws one broken prerequisite of its fleet. `PROPTEST_RNG_SEED` changes the draw, and `TIDEGATE_CASE`
+//! names a case instead. `cargo xtask bench readiness` plays them all.
 
 use anyhow::{Context, Result, ensure};
 use std::time::Duration;
@@ -20,7 +20,7 @@ fn choose(fleet: FleetKind, seed: u64) -> Result<&'static Case> {
 }
 
 async fn play_one(fleet: FleetKind) -> Result<()> {
-    let seed = SeededRng::new().below(u32::MAX.into());
+    let seed = SeededRng::new()?.below(u32::MAX.into());
     let case = choose(fleet, seed)?;
     if case.fleet != fleet {
         return skip_unsupported("TIDEGATE_CASE names a case of another fleet");

@@ -9,28 +9,34 @@ use crate::testbed::{HOST_LOCK, LISTEN_IP, TIMEOUT, Testbed, flat, free, ip, sho
 use crate::until_value;
 use anyhow::{Context, Result, ensure};
 use std::fs;
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::SocketAddr;
 use tidegate_api::{Checks, DecisionDetail, Verdicts};
 use tokio::sync::RwLockWriteGuard;
+
+const SEED_VARIABLE: &str = "PROPTEST_RNG_SEED";
 
 /// Waits for exclusive use of the host, for tests that measure time.
 pub async fn exclusive_host() -> RwLockWriteGuard<'static, ()> {
     HOST_LOCK.write().await
 }
 
-/// Seeded random number generator. The seed is printed, and `TIDEGATE_SEED` replays it.
+/// Random number generator that follows `PROPTEST_RNG_SEED`, like the property tests.
 #[derive(Debug)]
 pub struct SeededRng(u64);
 
 impl SeededRng {
-    /// Uses `TIDEGATE_SEED` if set, and a random seed otherwise.
+    /// Fails if the variable is not a whole number. Without it, the seed is 1, as in `.cargo/config.toml`.
+    pub fn new() -> Result<Self> {
+        let text = std::env::var(SEED_VARIABLE).unwrap_or_else(|_| "1".to_owned());
+        let seed = text.parse().with_context(|| format!("{SEED_VARIABLE} must be a whole number, not `{text}`"))?;
+        eprintln!("{SEED_VARIABLE}={seed}");
+        Ok(Self(seed))
+    }
+
+    /// A generator with another sequence, such as for one of several clients.
     #[must_use]
-    pub fn new() -> Self {
-        let requested = std::env::var("TIDEGATE_SEED").ok().and_then(|s| s.parse().ok());
-        let seed = requested.unwrap_or_else(|| RandomState::new().build_hasher().finish());
-        eprintln!("TIDEGATE_SEED={seed}");
-        Self(seed)
+    pub fn fork(&mut self) -> Self {
+        Self(self.below(u64::MAX))
     }
 
     /// A number below `limit` (SplitMix64).
@@ -40,12 +46,6 @@ impl SeededRng {
         z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
         (z ^ (z >> 31)) % limit.max(1)
-    }
-}
-
-impl Default for SeededRng {
-    fn default() -> Self {
-        Self::new()
     }
 }
 
