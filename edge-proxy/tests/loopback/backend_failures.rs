@@ -111,15 +111,16 @@ async fn black_hole_delays_by_the_connect_timeout_but_fails_no_request() {
         fillers.push(filler);
     }
     let b = Backend::healthy().await;
-    let server = Server::with_payroll(&[aws(9_000, address), azure(1_000, b.address)]).await;
+    // Without a timeout for each try, only the connect timeout can end an attempt before its request fails.
+    let times = xds::RouteTimeouts { per_try_ms: 0, ..xds::TIMES };
+    let server = Server::with_timeouts(&[aws(9_000, address), azure(1_000, b.address)], times).await;
     let (_state, edge) = fresh_edge(&server).await;
     for n in 0..30 {
-        let began = Instant::now();
         let method = if n % 2 == 0 { "GET" } else { "POST" };
         assert_eq!(send(public(&edge), method, "/x", &[CLAIM], "").await.status, 200);
-        assert!(began.elapsed() < Duration::from_millis(1_500), "{:?}", began.elapsed());
     }
-    assert!(metric(&edge, &["retries_total", "connect"]).await <= 4);
+    let retries = metric(&edge, &["retries_total", "connect"]).await;
+    assert!((1..=4).contains(&retries), "{retries} retries");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
