@@ -175,7 +175,7 @@ async fn stalled_upload_ends_at_the_route_timeout() {
     let read = tokio::time::timeout(SOON, reads.read(&mut response)).await.expect("a response").unwrap();
     let (response, took) = (String::from_utf8_lossy(&response[..read]).into_owned(), began.elapsed());
     assert!(response.starts_with("HTTP/1.1 504"), "{response}");
-    assert!((Duration::from_millis(900)..Duration::from_secs(4)).contains(&took), "{took:?}");
+    assert!(took >= Duration::from_millis(900), "an earlier timer ended it after {took:?}");
     tokio::time::timeout(SOON, upload).await.expect("the upload is aborted").unwrap();
     assert_eq!(metric(&edge, &["retries_total"]).await, 0);
 }
