@@ -236,10 +236,13 @@ async fn drained_locality_is_reported_until_its_last_stream_ends() {
     .await;
     let before = reported().took_ms;
     a.set_behavior(BackendBehavior::Slow(80));
+    let began = std::time::Instant::now();
     assert_gets(&edge, 3, 200).await;
     until("three slow answers are reported", || async { reported().timed == 8 }).await;
     let took = reported().took_ms - before;
-    assert!((237..3_000).contains(&took), "three times 80 ms took {took} ms");
+    // The edge rounds each of the three times.
+    let took_max = began.elapsed().as_millis() as u64 + 3;
+    assert!((237..=took_max).contains(&took), "three times 80 ms took {took} ms, of at most {took_max}");
     a.set_behavior(BackendBehavior::Hang);
     let to = public(&edge);
     let stream = tokio::spawn(async move { get(to, "/stream", &[CLAIM]).await });
