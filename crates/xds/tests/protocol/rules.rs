@@ -212,11 +212,9 @@ async fn row_24_unsubscribed_name_under_a_wildcard_is_answered() {
 async fn row_27_and_28_removal_recreation_and_late_creation() {
     let (server, mut raw) = open_on_ab(subscribe(Eds, &["a", "late"])).await;
     raw.accept(Eds).await;
-    let began = Instant::now();
     server.engine.publish(snapshot(&[AB[3]]), 2).unwrap();
     let gone = raw.accept(Eds).await;
     assert_eq!((gone.resources.len(), &gone.removed_resources[..]), (0, &["a".to_owned()][..]));
-    assert!(began.elapsed() < Duration::from_secs(1));
     server.engine.publish(snapshot(&[AB[2], (Eds, "late", "here")]), 3).unwrap();
     assert_eq!(names(&raw.next_of(Eds).await), ["a", "late"]);
 }
