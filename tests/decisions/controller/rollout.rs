@@ -250,6 +250,25 @@ fn failover_never_waits_for_a_canary() {
     assert!(with <= without + 2 * STEP_MS, "{with} ms with a canary, {without} ms without");
 }
 
+/// With two clouds, one prober survives, and only the requests of the group's one proxy can confirm what it sees.
+#[test]
+fn canarys_requests_confirm_the_only_prober_left() {
+    let fleet = include_str!("../../simulator/scenarios/fleets/two-clouds/fleet.yaml");
+    let two_clouds = |changes: &[(&str, &str)]| candidate(vec![("fleet.yaml".to_owned(), fleet.to_owned())], changes);
+    let mut w = World::settled(two_clouds(&[]));
+    let proxy = ConnectedEdge { name: "edge-1".to_owned(), group: "edge".to_owned(), ..edges().remove(0) };
+    let rollout = reload_with_canary(&two_clouds(&[("$0.34", "$0.35")]), w.fleet().revision, vec![proxy]);
+    let id = w.command(rollout).unwrap().id;
+    acknowledge(&mut w, id);
+    w.kill("aws");
+    w.run(2_000);
+    assert!(running_canary(&w).is_some() && w.carried("aws") > 0, "one prober alone moves nothing");
+
+    let hanging = RegionLoad { region: "aws/eu-central-1".to_owned(), issued: 15, open: 15, ..RegionLoad::default() };
+    w.feed(vec![Input::Load(load_report("edge", 1, vec![class_load("web/all".to_owned(), vec![hanging])]))]);
+    w.until_empty(1_000, "aws");
+}
+
 #[test]
 fn commands_preempt_a_canary_but_a_second_canary_is_rejected() {
     let (mut w, old) = (settled(), payroll(&[]).fleet.revision);
