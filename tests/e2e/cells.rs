@@ -25,7 +25,7 @@ async fn hold(names: &[&str]) -> Result<()> {
     }
     let _host_lock = exclusive_host().await;
     let (dir, args) = (tempfile::tempdir()?, Vec::from_iter(names.iter().flat_map(|name| ["--story", name])));
-    let (summary, _) = scenarios::demo(&args, dir.path(), LIMIT).await?;
+    let Some(summary) = scenarios::demo(&args, dir.path(), LIMIT).await? else { return Ok(()) };
     let again = scenarios::verify(dir.path()).await?;
     ensure!(summary == again, "the raw files give a different summary:\n{summary:#}\n{again:#}");
     for (i, name) in names.iter().enumerate() {

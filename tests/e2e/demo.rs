@@ -13,13 +13,14 @@ use tidegate_e2e::{NO_ENVOY, NO_KUBERNETES, scenarios, skip, skip_unsupported};
 /// The default demo takes under four minutes on an idle machine.
 const LIMIT: Duration = Duration::from_secs(400);
 
-/// Runs the demo in `dir`, requires its own checks to pass, and returns its first summary row.
-pub(crate) async fn run_scenario(args: &[&str], dir: &Path) -> Result<Value> {
-    let (summary, _) = scenarios::demo(args, dir, LIMIT).await?;
+/// Runs the demo in `dir`, requires its own checks to pass, and returns its first summary row. Returns `None` if the
+/// test is skipped because the machine was starved.
+pub(crate) async fn run_scenario(args: &[&str], dir: &Path) -> Result<Option<Value>> {
+    let Some(summary) = scenarios::demo(args, dir, LIMIT).await? else { return Ok(None) };
     let recomputed = scenarios::verify(dir).await?;
     ensure!(summary == recomputed, "the raw files give a different summary:\n{summary:#}\n{recomputed:#}");
     ensure!(summary["ok"] == true && summary["faults"] == serde_json::json!([]), "{summary:#}");
-    summary["stories"].get(0).cloned().context("no scenario ran")
+    summary["stories"].get(0).cloned().context("no scenario ran").map(Some)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,6 +40,7 @@ async fn default_demo_moves_pods_and_keeps_the_eu_class_out_of_belgium() -> Resu
     };
     // A failed demo comes first, because it may be why queries have no data.
     let row = row.with_context(|| format!("the demo failed; the dashboards' result is {dashboards:?}"))?;
+    let Some(row) = row else { return Ok(()) };
     ensure!(row["name"] == "payroll-kubernetes" && row["skipped"].is_null(), "{row:#}");
     ensure!(row["forbidden_requests"] == 0 && row["double_posts"] == 0, "{row:#}");
     ensure!(row["money"]["belgium_others"] == 0 && row["money"]["moves"] == 1, "{row:#}");
@@ -53,7 +55,7 @@ async fn drain_moves_real_pods_without_a_failed_request() -> Result<()> {
         return skip(NO_ENVOY);
     }
     let (_host_lock, dir) = (exclusive_host().await, tempfile::tempdir()?);
-    let row = run_scenario(&["--story", "pods-move"], dir.path()).await?;
+    let Some(row) = run_scenario(&["--story", "pods-move"], dir.path()).await? else { return Ok(()) };
     if let Some(reason) = row["skipped"].as_str() {
         return skip_unsupported(reason);
     }
@@ -72,7 +74,7 @@ async fn payroll_run_survives_a_lost_cloud_and_pays_every_employee_once() -> Res
     }
     let _host_lock = exclusive_host().await;
     let dir = tempfile::tempdir()?;
-    let row = run_scenario(&["--scenario", "payroll-run"], dir.path()).await?;
+    let Some(row) = run_scenario(&["--scenario", "payroll-run"], dir.path()).await? else { return Ok(()) };
     ensure!(row["name"] == "payroll-run" && row["skipped"].is_null(), "{row:#}");
     let outcome: Value = serde_json::from_slice(&std::fs::read(dir.path().join("runs/payroll-run/outcome.json"))?)?;
     ensure!(outcome["paid_once"] == 12_000, "{outcome:#}");

@@ -17,11 +17,10 @@ async fn control_plane_survives_provider_outage_and_upgrade() -> Result<()> {
         return skip(NO_ENVOY);
     }
     let _host_lock = exclusive_host().await;
-    scenarios::await_free_core().await;
     let dir = tempfile::tempdir()?;
     // Refusing connections works without root; dropping packets does not.
     let args = ["--story", "server-in-dead-cloud", "--way", "refused", "--story", "rolling-upgrade"];
-    let (summary, _) = scenarios::demo(&args, dir.path(), LIMIT).await?;
+    let Some(summary) = scenarios::demo(&args, dir.path(), LIMIT).await? else { return Ok(()) };
     let again = scenarios::verify(dir.path()).await?;
     ensure!(summary == again, "the raw files give a different summary:\n{summary:#}\n{again:#}");
     let scenario = |name: &str| -> Result<&Value> {

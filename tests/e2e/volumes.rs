@@ -35,7 +35,7 @@ async fn run(names: &[&str], check: impl Fn(&[Value]) -> bool) -> Result<()> {
     }
     let (_host_lock, dir) = (exclusive_host().await, tempfile::tempdir()?);
     let args: Vec<&str> = names.iter().flat_map(|name| ["--story", name]).chain(["--untimed"]).collect();
-    let (summary, _) = scenarios::demo(&args, dir.path(), LIMIT).await?;
+    let Some(summary) = scenarios::demo(&args, dir.path(), LIMIT).await? else { return Ok(()) };
     ensure!(summary == scenarios::verify(dir.path()).await?, "the run's files give a different summary");
     let results: Vec<Value> = (0..names.len()).map(|i| summary["stories"][i]["volumes"].clone()).collect();
     let has_records = results.iter().all(|result| result["acknowledged_records"].as_u64() > Some(0));

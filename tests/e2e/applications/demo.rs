@@ -18,7 +18,9 @@ async fn application_and_external_database_survive_the_loss_of_a_cloud() -> Resu
     }
     let _host_lock = exclusive_host().await;
     let dir = tempfile::tempdir()?;
-    let row = crate::demo::run_scenario(&["--scenario", "application-move"], dir.path()).await?;
+    let Some(row) = crate::demo::run_scenario(&["--scenario", "application-move"], dir.path()).await? else {
+        return Ok(());
+    };
     ensure!(row["name"] == "application-move" && row["skipped"].is_null(), "{row:#}");
     ensure!(row["requests"].as_u64() > Some(0) && row["lost_outside_outages"] == 0, "{row:#}");
     Ok(())

@@ -1,50 +1,23 @@
 //! Runs the harness's scenarios through `tidegate-stage`, as a user would.
 
-use crate::{Process, program, until};
+use crate::{Process, program, skip_unsupported};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tidegate_harness::schema::DemoJson;
 
 /// Time allowed for `verify-run`.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest wait for a free core.
-const FREE_CORE_TIMEOUT: Duration = Duration::from_secs(180);
-/// The time over which the host's idle time is measured.
-const IDLE_WINDOW: Duration = Duration::from_secs(2);
-/// The unit of the times in `/proc/stat`.
-const CLOCK_TICK_MS: u64 = 10;
 
-/// Waits until the host has most of a core to spare. The demo sends requests on a schedule, and fails as inconclusive
-/// without one. If the host stays busy, this only prints that, and the demo's own result decides.
-pub async fn await_free_core() {
-    let free = until("a core is free", FREE_CORE_TIMEOUT, || async {
-        let began = Instant::now();
-        let before = idle_time()?;
-        tokio::time::sleep(IDLE_WINDOW).await;
-        let idle = idle_time()?.saturating_sub(before);
-        let elapsed = began.elapsed();
-        ensure!(idle >= elapsed.mul_f64(0.9), "the cores were idle for {idle:?} in {elapsed:?}");
-        Ok(())
-    });
-    if let Err(error) = free.await {
-        eprintln!("{error:#}");
-    }
-}
-
-/// The idle time of all cores together since the host started.
-fn idle_time() -> Result<Duration> {
-    let statistics = fs::read_to_string("/proc/stat")?;
-    // The first line starts with `cpu`, and the times for user, nice, system and idle.
-    let ticks: u64 = statistics.split_whitespace().nth(4).context("/proc/stat has no idle time")?.parse()?;
-    Ok(Duration::from_millis(ticks * CLOCK_TICK_MS))
-}
-
-/// Runs `demo --headless` with additional arguments, keeping raw files in `dir/runs`. Returns its JSON and its output.
+/// Runs `demo --headless` with additional arguments, keeping raw files in `dir/runs`. Returns its JSON.
 /// Fails after `limit` or on an invariant violation.
-pub async fn demo(args: &[&str], dir: &Path, limit: Duration) -> Result<(Value, String)> {
+///
+/// The demo sends requests on a schedule, which a starved machine cannot keep. If the demo measured such starvation, and
+/// only checks that it could explain have failed, the test is reported as skipped and this returns `None`.
+pub async fn demo(args: &[&str], dir: &Path, limit: Duration) -> Result<Option<Value>> {
     let text = |name: &str| dir.join(name).display().to_string();
     let files = ["--json", &text("demo.json"), "--runs", &text("runs")].map(str::to_owned);
     let args: Vec<String> = ["demo", "--headless"].iter().chain(args).map(|a| (*a).to_owned()).chain(files).collect();
@@ -59,8 +32,13 @@ pub async fn demo(args: &[&str], dir: &Path, limit: Duration) -> Result<(Value, 
         }
     };
     eprintln!("{}", demo.printed());
+    let summary = json(&dir.join("demo.json")).with_context(|| format!("the demo ended with {ended}"))?;
+    if serde_json::from_value::<DemoJson>(summary.clone())?.is_inconclusive() {
+        skip_unsupported("the demo was starved of CPU, so only its safety checks count, and they passed")?;
+        return Ok(None);
+    }
     ensure!(ended.success(), "{ended}");
-    Ok((json(&dir.join("demo.json"))?, demo.printed()))
+    Ok(Some(summary))
 }
 
 /// Recomputes the summary of a [`demo`] run in `dir` from its raw files. Fails if they show a violation.

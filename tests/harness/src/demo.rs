@@ -320,7 +320,7 @@ fn print_summary(timeline: &Timeline, json: &DemoJson) {
 fn conclusion(json: &DemoJson) -> &'static str {
     if json.ok {
         "All checks passed"
-    } else if json.inconsistencies.is_empty() && json.scenarios.iter().all(|row| row.violations.is_empty()) {
+    } else if json.is_inconclusive() {
         "INCONCLUSIVE: this machine was starved of CPU. Stop other work and run again"
     } else {
         "Some checks FAILED; see the lines marked `!`"

@@ -20,6 +20,14 @@ pub struct DemoJson {
     pub inconsistencies: Vec<String>,
 }
 
+impl DemoJson {
+    /// Whether the run failed, but only in checks that its starved machine could explain.
+    #[must_use]
+    pub fn is_inconclusive(&self) -> bool {
+        !self.ok && self.inconsistencies.is_empty() && self.scenarios.iter().all(|row| row.violations.is_empty())
+    }
+}
+
 /// Results of one scenario.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ScenarioRow {
