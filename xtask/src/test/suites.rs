@@ -132,6 +132,13 @@ const SUITES: &[Suite] = &[
         also_by_default: &["tests::simulation::random_partitions_break_no_invariant"],
     },
     Suite {
+        name: "models",
+        about: "exhaustive searches of the rules for databases, runs and volumes",
+        packages: &["tidegate-failover", "tidegate-runs", "tidegate-simulator"],
+        modules: &["model::exhaustive", "tests::model::exhaustive", "volumes::unmount::exhaustive"],
+        also_by_default: &[],
+    },
+    Suite {
         name: "dns",
         about: "real resolvers move clients off a dead edge",
         packages: &[END_TO_END],
