@@ -465,7 +465,7 @@ fn every_key_is_compared() {
     let edit = ("clients.yaml", "area: europe, jurisdiction: DE", "area: europe, jurisdiction: NL");
     assert_diff(edit, "WIDENS  clients of edge-de: their jurisdiction is now NL and was DE");
     assert_diff(("policy.yaml", "shareCap: 34 %", "shareCap: 50 %"), "changes Rules shareCap: 34 % -> 50 %");
-    let edit = ("policy.yaml", "minResidency: 30min", "minResidency: 1ms");
+    let edit = ("policy.yaml", "minDwell: 30min", "minDwell: 1ms");
     assert_diff(edit, "changes Rules minDwell: 1800000 ms -> 1 ms");
     assert_diff(("senses.yaml", "name: outside-2", "name: outside-3"), "adds    Vantage outside-3");
     let edit = ("senses.yaml", "network: north", "network: east");

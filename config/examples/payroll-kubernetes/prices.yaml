@@ -31,14 +31,14 @@ spec: { listPrice: $0.10, power: 120 W, carbon: 110 g/kWh } # Belgium
 apiVersion: tidegate/v1
 kind: Workload
 name: payroll/eu
-spec: { perMachine: 5 rps, response: 4 KB, overlap: 8min }
+spec: { perInstance: 5 rps, response: 4 KB, overlap: 8min }
 ---
 apiVersion: tidegate/v1
 kind: Workload
 name: payroll/us
-spec: { perMachine: 5 rps, response: 4 KB, overlap: 10min }
+spec: { perInstance: 5 rps, response: 4 KB, overlap: 10min }
 ---
 apiVersion: tidegate/v1
 kind: Workload
 name: payroll/open
-spec: { perMachine: 10 rps, response: 8 KB, overlap: 10min }
+spec: { perInstance: 10 rps, response: 8 KB, overlap: 10min }

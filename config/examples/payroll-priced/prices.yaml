@@ -62,7 +62,7 @@ apiVersion: tidegate/v1
 kind: Workload
 name: payroll/eu
 spec:
-  perMachine: 5 rps
+  perInstance: 5 rps
   response: 4 KB # per request
   nat: 512 B # per request: calls to banks
   dnsShare: 2 %
@@ -75,22 +75,22 @@ spec:
 apiVersion: tidegate/v1
 kind: Workload
 name: payroll/us-ca
-spec: { perMachine: 5 rps, response: 4 KB, overlap: 10min }
+spec: { perInstance: 5 rps, response: 4 KB, overlap: 10min }
 ---
 apiVersion: tidegate/v1
 kind: Workload
 name: payroll/us
-spec: { perMachine: 5 rps, response: 4 KB, overlap: 10min }
+spec: { perInstance: 5 rps, response: 4 KB, overlap: 10min }
 ---
 apiVersion: tidegate/v1
 kind: Workload
 name: payroll/apac
-spec: { perMachine: 5 rps, response: 4 KB, overlap: 10min }
+spec: { perInstance: 5 rps, response: 4 KB, overlap: 10min }
 ---
 apiVersion: tidegate/v1
 kind: Workload
 name: payroll/open
-spec: { perMachine: 10 rps, response: 8 KB, overlap: 10min }
+spec: { perInstance: 10 rps, response: 8 KB, overlap: 10min }
 ---
 apiVersion: tidegate/v1
 kind: Budget

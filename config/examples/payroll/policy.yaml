@@ -15,7 +15,7 @@ spec:
   minRegionsOn: 1 # every class keeps at least this many serving regions
   shareCap: 34 % # one voluntary step moves at most this share of a class; failovers are not limited
   settle: 10s # the wait between two voluntary steps, so that problems in the receiving region can appear
-  minResidency: 30min # an economic move waits this long after any move of the class
+  minDwell: 30min # an economic move waits this long after any move of the class
   economicMargin: 5 % # an economic move must save at least this much
   reportFresh: 2s # a vantage silent for longer has no vote; a low value detects the loss of two clouds sooner
   # freeze: # only safety moves are allowed in these periods

@@ -6,7 +6,7 @@ use crate::{EXAMPLE_PRICES, example_payroll, json_schema, load_documents};
 /// Loads the priced example with `keys` as the only spellings of one setting. Returns the revision or the errors.
 fn revision(spec: &str, keys: &[&str]) -> Result<String, String> {
     let (line, value) =
-        if spec == "RulesSpec" { ("\n  minResidency: 30min", "7min") } else { ("\n  perMachine: 5 rps", "7 rps") };
+        if spec == "RulesSpec" { ("\n  minDwell: 30min", "7min") } else { ("\n  perInstance: 5 rps", "7 rps") };
     let lines = keys.iter().map(|key| format!("\n  {key}: {value}")).collect::<Vec<_>>().concat();
     let mut files = example_payroll();
     files.push(("prices.yaml".to_owned(), EXAMPLE_PRICES.to_owned()));

@@ -79,7 +79,7 @@ fn at_most_sixteen_cells() {
 
 #[test]
 fn one_site_needs_all_client_groups_in_one_cell() {
-    let prices = EXAMPLE_PRICES.replacen("  perMachine:", "  oneSite: true\n  perMachine:", 1);
+    let prices = EXAMPLE_PRICES.replacen("  perInstance:", "  oneSite: true\n  perInstance:", 1);
     let files = || [example_payroll(), vec![("prices.yaml".to_owned(), prices.clone())]].concat();
     // The example's share limit rules `oneSite` out too.
     let is_refused = |cells: &str| with_cells(files(), cells).unwrap_err().to_string().contains("each cell moves only");

@@ -82,14 +82,14 @@ fn decision_of(entry: Entry) -> Option<Decision> {
 
 #[test]
 fn waits_start_again_in_full_after_a_restart() {
-    let mut w = World::settled(payroll(&[("minResidency: 30min", "minResidency: 20s")]));
+    let mut w = World::settled(payroll(&[("minDwell: 30min", "minDwell: 20s")]));
     w.command(drain("aws")).unwrap();
     w.run(8_000);
     w.restart();
     w.run(9_500);
     assert_eq!(w.share("payroll/eu", "edge-de", "aws"), 2600, "the settle time between two steps (I9)");
     w.until(2_000, "second step", |w| w.share("payroll/eu", "edge-de", "aws") == 0);
-    let mut w = World::settled(payroll(&[("minResidency: 30min", "minResidency: 20s")]));
+    let mut w = World::settled(payroll(&[("minDwell: 30min", "minDwell: 20s")]));
     w.kill("aws");
     w.until_empty(3_000, "aws");
     w.dead.clear();
@@ -103,7 +103,7 @@ fn waits_start_again_in_full_after_a_restart() {
 
 #[test]
 fn failback_resumes_after_restart() {
-    let mut w = World::settled(payroll(&[("minResidency: 30min", "minResidency: 20s")]));
+    let mut w = World::settled(payroll(&[("minDwell: 30min", "minDwell: 20s")]));
     let initial = w.plan();
     w.kill("aws");
     w.until_empty(3_000, "aws");

@@ -8,8 +8,8 @@ use tidegate_store::record::{decode_fleet, encode_fleet};
 const EXPENSIVE_BELGIUM: (&str, &str) = ("costPerMillion: $0.18", "costPerMillion: $0.99");
 
 fn in_mode(mode: Mode, edits: &[(&str, &str)]) -> Candidate {
-    let rules = format!("mode: {mode}\n  minResidency: 20s");
-    let mut all = vec![("minResidency: 30min", rules.as_str())];
+    let rules = format!("mode: {mode}\n  minDwell: 20s");
+    let mut all = vec![("minDwell: 30min", rules.as_str())];
     all.extend_from_slice(edits);
     payroll(&all)
 }

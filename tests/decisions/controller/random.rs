@@ -45,7 +45,7 @@ fn apply(w: &mut World, (what, target, _): RandomAction) {
         12 => w.restart(),
         13 => {
             let new = if w.candidate.fleet.rules.settle == Millis(10_000) {
-                payroll(&[("settle: 10s", "settle: 5s"), ("minResidency: 30min", "minResidency: 20s")])
+                payroll(&[("settle: 10s", "settle: 5s"), ("minDwell: 30min", "minDwell: 20s")])
             } else {
                 payroll(&[])
             };

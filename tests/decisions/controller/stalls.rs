@@ -12,7 +12,7 @@ struct Scripted {
 
 impl Scripted {
     fn new(seed: u64) -> Self {
-        let mut w = World::settled(payroll(&[("minResidency: 30min", "minResidency: 20s")]));
+        let mut w = World::settled(payroll(&[("minDwell: 30min", "minDwell: 20s")]));
         w.run(15_000);
         w.silent = (0..w.fleet().vantages.len()).collect();
         Self { w, random: seed }

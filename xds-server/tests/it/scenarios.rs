@@ -14,7 +14,7 @@ const MOVED_HUNG_MS: u64 = 1_500;
 
 /// The example with a dwell time short enough for a test.
 fn quick() -> tidegate_controller::Candidate {
-    payroll(&[("minResidency: 30min", "minResidency: 20s")])
+    payroll(&[("minDwell: 30min", "minDwell: 20s")])
 }
 
 /// The example plus a second service with one endpoint in each of three regions.

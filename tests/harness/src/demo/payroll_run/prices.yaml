@@ -27,4 +27,4 @@ spec: { listPrice: $0.10, power: 120 W, carbon: 110 g/kWh } # Belgium
 apiVersion: tidegate/v1
 kind: Workload
 name: payroll/eu
-spec: { perMachine: 5 rps, response: 4 KB, overlap: 8min }
+spec: { perInstance: 5 rps, response: 4 KB, overlap: 8min }

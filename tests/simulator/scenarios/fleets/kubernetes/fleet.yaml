@@ -117,7 +117,7 @@ spec: { area: europe, jurisdiction: DE }
 apiVersion: tidegate/v1
 kind: Rules
 name: rules
-spec: { settle: 5s, minResidency: 2min }
+spec: { settle: 5s, minDwell: 2min }
 ---
 apiVersion: tidegate/v1
 kind: Service
