@@ -1,9 +1,19 @@
-//! The canonical encoding of a fleet, and its hash. Strings and lists are length-prefixed so that the encoding is
-//! unambiguous.
+//! The canonical encoding of a fleet, whose hash is its revision.
 //!
-//! The encoding has two parts. This file writes the older keys in binary. That part is frozen, because any addition
-//! would change every fleet's revision. All other keys are hashed as text, which the module `facts` provides as each
-//! object's `text_keys`, so a new key needs no edit here.
+//! **This encoding is a stored format, and must never change for an existing configuration.** Every server computes the
+//! revision again from the stored documents, and compares it with one that another release may have written or sent:
+//!
+//! - A follower publishes the committed plan only if the plan names its own revision. With another hash, it would have
+//!   no routes to serve while an older server leads.
+//! - A server discards a prober's report unless it knows the revision of the target list, which any server may have sent.
+//! - Cells are upgraded one at a time, and their shared head names one revision for all of them.
+//! - Decisions, rollouts and backups name revisions, and the journal's hash chain forbids rewriting them.
+//!
+//! `tests/revisions.rs` pins it. Strings and lists are length-prefixed so that the encoding is unambiguous.
+//!
+//! The encoding has two parts. This file writes a fixed set of keys in binary, because any addition would change every
+//! fleet's revision. All other keys are hashed as text, which the module `facts` provides as each object's `text_keys`,
+//! so a new key needs no edit here.
 //!
 //! For diffs, `facts` shows some structs, such as a route, as one line of text that is not hashed. A field that was
 //! added only to that line would not change the revision. Such structs are therefore destructured exhaustively here,
@@ -16,7 +26,7 @@ use tidegate_domain::{
     Route, SafetyRules, Service, Tariff, UserPath, Vantage, Workload,
 };
 
-/// Encoding version. Increase it with any change to the encoding, which changes every revision.
+/// The first number of the encoding. It is hashed too, so it must not change.
 const VERSION: u64 = 1;
 
 /// SHA-256 of the canonical encoding, excluding the revision itself.

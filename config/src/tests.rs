@@ -18,6 +18,7 @@ mod narrowing;
 mod proxies;
 mod public_edge;
 mod residency;
+mod revisions;
 mod upstream;
 mod user_path;
 
