@@ -11,6 +11,7 @@ mod external;
 pub use external::{External, PasswordSource};
 
 use crate::diagnostic::{Diagnostic, Diagnostics, Sink, Src};
+use crate::document::documents;
 use crate::parse;
 use crate::raw::{At, Doc};
 use crate::{API_VERSION, units};
@@ -293,21 +294,27 @@ pub fn check_databases(dir: &Path, fleet: &Fleet) -> Result<(), Diagnostics> {
 }
 
 fn read(file: &str, text: &str, sink: &mut Sink) -> Option<Database> {
-    let documents = parse::split(text);
-    let [(offset, text)] = documents.as_slice() else {
-        sink.file(file, format!("found {} documents", documents.len()), "write one document of `kind: Database`");
+    let mut all = documents(text);
+    if all.len() != 1 {
+        sink.file(file, format!("found {} documents", all.len()), "write one document of `kind: Database`");
         return None;
-    };
-    let src = Src::new(file, *offset);
+    }
+    let document = all.next()?;
+    let src = Src::new(file, document.offset);
     for (key, wanted) in [("apiVersion", API_VERSION), ("kind", "Database")] {
-        let (line, found) = parse::top_level(text, key).unwrap_or((1, "nothing".to_owned()));
-        if found != wanted {
-            sink.error(&src, line, key, format!("found `{found}`"), &format!("write `{wanted}`"));
+        let found = match document.header(key) {
+            Some(found) => found,
+            // The key may come after the syntax error, which `take` reports.
+            None if document.error.is_some() => continue,
+            None => At { value: "nothing", line: 1 },
+        };
+        if found.value != wanted {
+            sink.error(&src, found.line, key, format!("found `{}`", found.value), &format!("write `{wanted}`"));
             return None;
         }
     }
     let mut documents = Vec::new();
-    parse::take::<Spec>(&src, text, &mut documents, sink);
+    parse::take::<Spec>(&src, &document, &mut documents, sink);
     lower(documents.pop()?, sink)
 }
 

@@ -12,7 +12,7 @@
 //! - One configuration, policy or database file: 32 MiB.
 //! - All files that one command sends, as JSON: 32 MiB.
 //! - All files: 10,000 files and 1 GiB, in 8 levels.
-//! - One document: 2,000,000 keys and values, in 64 levels.
+//! - One document, with each alias counted as a copy: 2,000,000 keys and values, of 64 MiB together, in 64 levels.
 //! - A secret, certificate, `Signals` or target list file: 16 MiB.
 //! - Providers, areas, regions, probers, references, client groups, clusters, DNS names and zones: 65,000 each.
 //! - Classes, a cluster's `podsMax`: 1,000,000 each.
@@ -31,6 +31,7 @@ mod canon;
 mod compare;
 mod database;
 mod diagnostic;
+mod document;
 mod examples;
 mod facts;
 mod faults;
@@ -47,7 +48,6 @@ mod spelling;
 mod structure;
 #[cfg(test)]
 mod tests;
-mod tree;
 mod units;
 
 pub use bundle::BUNDLE_PREFIX;

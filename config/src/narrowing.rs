@@ -15,11 +15,12 @@
 
 use crate::bundle::is_bundle_file;
 use crate::compare::permitted_for_request;
+use crate::document::{Document, documents};
 use crate::read::has_extension;
-use crate::tree::{Node, Value};
-use crate::{Loaded, load_documents, parse};
+use crate::{Loaded, load_documents};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_domain::{ClassIx, ClassMatch, Fleet, Jurisdiction, Permitted, RestoreLimits, Service};
+use tidegate_yaml::Node;
 
 /// A fleet and the files that it was loaded from.
 type Sources<'a> = (&'a Fleet, &'a [(String, Vec<u8>)]);
@@ -110,7 +111,7 @@ impl Narrowing {
         for (path, bytes) in new_files {
             let text = String::from_utf8_lossy(bytes);
             if !is_policy_file(path) {
-                new_documents.extend(documents(&text));
+                new_documents.extend(documents(&text).map(|document| (kind_and_name(&document), document.text)));
             } else if self.policy {
                 files.push((path.clone(), text.into_owned()));
             }
@@ -126,7 +127,8 @@ impl Narrowing {
                 continue;
             }
             let mut rewritten = Vec::new();
-            for (id, text) in documents(&text) {
+            for mut document in documents(&text) {
+                let id = kind_and_name(&document);
                 let kind = id.0.as_str();
                 let name = id.1.as_str();
                 // The keys to copy from the new document. A restricted service copies none: `restrict` edits it below.
@@ -137,19 +139,18 @@ impl Narrowing {
                     "Service" if self.reclassified.contains(name) => &["classes", "unmatched"],
                     "Service" if self.restricted.contains(name) => &[],
                     _ => {
-                        rewritten.push(text);
+                        rewritten.push(document.text);
                         continue;
                     }
                 };
-                let mut document = Node::parse(&text)?;
-                let source = Node::parse(new_documents.get(&id)?)?;
-                let spec = document.get_mut("spec")?;
+                let source = tidegate_yaml::parse(new_documents.get(&id)?).ok()?;
+                let spec = document.root.get_mut("spec")?;
                 let source = source.get("spec")?;
                 keys.iter().for_each(|key| spec.set(key, source.get(key).cloned()));
                 if kind == "Service" {
                     restrict(spec, source, name, old_fleet, new_fleet, may_widen)?;
                 }
-                rewritten.push(document.to_document());
+                rewritten.push(document.root.to_document());
             }
             if !rewritten.is_empty() {
                 files.push((path.clone(), rewritten.join("---\n")));
@@ -242,13 +243,8 @@ fn selected(fleet: &Fleet, service: &Service, selector: Option<&ClassMatch>) -> 
     service.classes.iter().copied().find(matches).or(service.unmatched)
 }
 
-/// The documents of a file, by kind and name.
-fn documents(text: &str) -> impl Iterator<Item = ((String, String), String)> + use<> {
-    parse::split(text).into_iter().map(|(_, text)| {
-        let (_, kind) = parse::top_level(&text, "kind").unwrap_or_default();
-        let (_, name) = parse::top_level(&text, "name").unwrap_or_default();
-        ((kind, name), text)
-    })
+fn kind_and_name(document: &Document) -> (String, String) {
+    (document.header_text("kind").to_owned(), document.header_text("name").to_owned())
 }
 
 /// Limits each class of a service's `spec` to the countries that both fleets permit.
@@ -256,8 +252,7 @@ fn restrict(spec: &mut Node, source: &Node, service: &str, old: &Fleet, new: &Fl
     if spec.get("classes").is_none() {
         spec.set("classes", source.get("classes").cloned());
     }
-    let Value::List(classes) = &mut spec.get_mut("classes")?.value else { return None };
-    for class in classes {
+    for class in spec.get_mut("classes")?.items_mut() {
         let name = class.get("name")?.text()?;
         let permitted = |fleet: &Fleet| {
             let service_index = fleet.service_named(service)?;
@@ -277,7 +272,7 @@ fn restrict(spec: &mut Node, source: &Node, service: &str, old: &Fleet, new: &Fl
                 set.iter().filter(|country| other.contains(**country)).map(ToString::to_string).collect()
             }
         };
-        class.set("permitted", Node::parse(&format!("{countries:?}")));
+        class.set("permitted", tidegate_yaml::parse(&format!("{countries:?}")).ok());
     }
     Some(())
 }

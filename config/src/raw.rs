@@ -24,6 +24,7 @@ pub(crate) use proxies::{
     ListenerSpec, ListenerTlsSpec, OutboundSpec, PathModifierSpec, QueryParamSpec, RedirectSpec, RouteSpec,
     SidecarSpec, UpstreamProtocolSpec, UpstreamSpec, UpstreamTlsSpec,
 };
+pub(crate) use tidegate_yaml::At;
 pub(crate) use tokens::{ClaimSpec, JwtSpec};
 
 use crate::diagnostic::Src;
@@ -31,35 +32,6 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A value and its line within the document.
-#[derive(Debug, Clone)]
-pub(crate) struct At<T> {
-    pub(crate) value: T,
-    pub(crate) line: usize,
-}
-
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for At<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let spanned = serde_saphyr::Spanned::<T>::deserialize(deserializer)?;
-        let line = usize::try_from(spanned.referenced.line()).unwrap_or(0);
-        Ok(Self { value: spanned.value, line })
-    }
-}
-impl<T: JsonSchema> JsonSchema for At<T> {
-    fn inline_schema() -> bool {
-        T::inline_schema()
-    }
-    fn schema_name() -> Cow<'static, str> {
-        T::schema_name()
-    }
-    fn schema_id() -> Cow<'static, str> {
-        T::schema_id()
-    }
-    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        T::json_schema(generator)
-    }
-}
 
 macro_rules! text_units {
     ($($name:ident $pattern:expr, $about:literal;)*) => {$(

@@ -3,8 +3,8 @@
 //! A file of kind Signals names credentials and price files on one machine. It may lie beside the fleet, but it is no
 //! part of a revision and is never sent to a server.
 
-use crate::parse;
-use crate::tree::Node;
+use crate::document::documents;
+use crate::parse::SIGNALS_KIND;
 use std::path::{Component, Path, PathBuf};
 
 /// Whether `file` holds a Signals document and nothing else.
@@ -16,17 +16,17 @@ pub fn is_signals_file(file: &Path) -> bool {
 /// A file with further documents does not count, because they would drop out of the fleet unnoticed.
 pub(crate) fn is_signals(text: &str) -> bool {
     // A fleet's file can have many megabytes, so it is split only if it could be one.
-    if !text.contains(parse::SIGNALS_KIND) {
+    if !text.contains(SIGNALS_KIND) {
         return false;
     }
-    let [(_, document)] = &parse::split(text)[..] else { return false };
-    parse::top_level(document, "kind").is_some_and(|(_, kind)| kind == parse::SIGNALS_KIND)
+    let mut documents = documents(text);
+    documents.len() == 1 && documents.any(|document| document.header_text("kind") == SIGNALS_KIND)
 }
 
 /// The price and key files that the feeds in `text` name. They are relative to the same directory as `file` is.
 pub(crate) fn named_files(file: &Path, text: &str) -> Vec<PathBuf> {
-    let Some(document) = Node::parse(text) else { return Vec::new() };
-    let Some(feeds) = document.get("spec").and_then(|spec| spec.get("feeds")) else { return Vec::new() };
+    let Some(document) = documents(text).next() else { return Vec::new() };
+    let Some(feeds) = document.root.get("spec").and_then(|spec| spec.get("feeds")) else { return Vec::new() };
     let mut files = Vec::new();
     for feed in feeds.items() {
         for name in ["path", "keyFile"].into_iter().filter_map(|key| feed.get(key)?.text()) {

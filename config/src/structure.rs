@@ -1,11 +1,14 @@
-//! Finds every missing, unknown and misshapen key of a document, by comparing it with its JSON schema. The typed parser
-//! decides whether a document is valid, but stops at its first error.
+//! Finds every missing, unknown and misshapen key of a document, by comparing it with its JSON schema. Reading it as
+//! its type decides whether a document is valid, but stops at the first error.
 
 use crate::spelling::{KEY_ALIASES, closest, suggestion};
-use crate::tree::{Node, Value};
-use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
+use schemars::{Schema, SchemaGenerator};
 use serde_json::{Value as Json, json};
+use tidegate_yaml::{Node, Value};
+
+/// Generates the schema of a kind's `spec`.
+pub(crate) type SpecSchema = fn(&mut SchemaGenerator) -> Schema;
 
 /// A structural error.
 #[derive(Debug)]
@@ -17,10 +20,9 @@ pub(crate) struct KeyError {
     pub(crate) hint: String,
 }
 
-/// Checks a document whose `spec` is an `S`.
-pub(crate) fn check<S: JsonSchema>(document: &Node) -> Vec<KeyError> {
+pub(crate) fn check(document: &Node, spec: SpecSchema) -> Vec<KeyError> {
     let mut generator = SchemaSettings::draft2020_12().into_generator();
-    let spec = generator.subschema_for::<S>().to_value();
+    let spec = spec(&mut generator).to_value();
     let text = |description: &str| json!({ "type": "string", "description": description });
     let schema = json!({
         "type": "object",
@@ -31,7 +33,7 @@ pub(crate) fn check<S: JsonSchema>(document: &Node) -> Vec<KeyError> {
     let definitions = Json::Object(generator.take_definitions(false));
     let mut checker = Checker { definitions: &definitions, errors: Vec::new(), misspelled: Vec::new() };
     checker.node(document, &schema, "");
-    let omitted = Node { at: document.at, value: Value::Null };
+    let omitted = Node::empty_map(document.key_line());
     if document.get("spec").is_none() {
         checker.node(&omitted, &spec, ".spec");
     }
@@ -48,7 +50,8 @@ struct Checker<'a> {
 
 impl Checker<'_> {
     fn report(&mut self, node: &Node, path: &str, what: impl Into<String>, hint: impl Into<String>) {
-        self.errors.push(KeyError { line: node.line(), path: path.to_owned(), what: what.into(), hint: hint.into() });
+        let line = node.key_line();
+        self.errors.push(KeyError { line, path: path.to_owned(), what: what.into(), hint: hint.into() });
     }
 
     fn node(&mut self, node: &Node, schema: &Json, path: &str) {
@@ -56,7 +59,7 @@ impl Checker<'_> {
         if let Some(name) = schema["$ref"].as_str().and_then(|target| target.strip_prefix("#/$defs/")) {
             return self.node(node, &definitions[name], path);
         }
-        let is_null = matches!(node.value, Value::Null);
+        let is_null = node.is_null();
         // An optional key has the schema `anyOf: [VALUE, null]`.
         if let Some([value, null]) = schema["anyOf"].as_array().map(Vec::as_slice) {
             if null["type"] == "null" && !is_null {
@@ -69,19 +72,21 @@ impl Checker<'_> {
             return;
         }
         match (types.first().and_then(Json::as_str), &node.value) {
-            (Some("object"), Value::Map(_) | Value::Null) => self.mapping(node, schema, path),
+            (Some("object"), Value::Map(_)) => self.mapping(node, schema, path),
+            (Some("object"), _) if is_null => self.mapping(node, schema, path),
             (Some("object"), _) => self.report(node, path, "expected a mapping", "write `{ key: value }`"),
-            (Some("array"), Value::List(_) | Value::Null) => {
-                for (i, item) in node.items().iter().enumerate() {
+            (Some("array"), Value::List(items)) => {
+                for (i, item) in items.iter().enumerate() {
                     self.node(item, &schema["items"], &format!("{path}[{i}]"));
                 }
             }
+            (Some("array"), _) if is_null => {}
             (Some("array"), _) => self.report(node, path, "expected a list", "write `[a, b]`, or one `- ` per item"),
-            (Some(_), Value::Null) => self.report(node, path, "the key has no value", "add one"),
+            (Some(_), _) if is_null => self.report(node, path, "the key has no value", "add one"),
             (Some(_), Value::Map(_) | Value::List(_)) => {
                 self.report(node, path, "expected a single value", "remove the brackets, or quote the value");
             }
-            (Some(_), Value::Scalar { .. }) | (None, _) => {}
+            (Some(_), Value::Scalar(_)) | (None, _) => {}
         }
     }
 
@@ -90,7 +95,9 @@ impl Checker<'_> {
         let known: Vec<&str> = properties.as_object().into_iter().flat_map(|p| p.keys()).map(String::as_str).collect();
         let mut present = Vec::new();
         let mut misspelled = Vec::new();
-        for (written, value) in node.entries() {
+        for entry in node.entries() {
+            let written = entry.key();
+            let value = &entry.value;
             let key = current_spelling(written);
             let path = format!("{path}.{written}");
             if !known.contains(&key) && schema["additionalProperties"] == false {
@@ -99,7 +106,7 @@ impl Checker<'_> {
                 misspelled.extend(closest(written, &known));
                 continue;
             }
-            if key != &**written && node.get(key).is_some() {
+            if key != written && node.get(key).is_some() {
                 let what = format!("duplicate key: `{written}` is the older spelling of `{key}`");
                 self.report(value, &path, what, format!("remove `{written}`"));
             }

@@ -21,6 +21,7 @@ mod residency;
 mod revisions;
 mod upstream;
 mod user_path;
+mod yaml;
 
 use super::*;
 use proptest::prelude::*;

@@ -82,7 +82,7 @@ pub struct SettingsError(pub Vec<InvalidSetting>);
 pub struct InvalidSetting {
     /// Empty for a setting from the command line.
     pub file: PathBuf,
-    pub line: Option<u64>,
+    pub line: Option<usize>,
     /// Empty for an error about the whole file.
     pub key: String,
     /// The cause and the fix.

@@ -7,12 +7,12 @@ use crate::kind::{CARBON, FeedDefaults, FeedKind, FileValue};
 use crate::secret::KeyGuard;
 use reqwest::Url;
 use serde::Deserialize;
-use serde_saphyr::Spanned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_domain::{CarbonMethod, Name, RegionName};
+use tidegate_yaml::{At, YamlError};
 
 /// A validated settings file of kind `Signals`. The default has no feeds and keeps history on disk.
 #[derive(Debug, Clone, Default)]
@@ -124,20 +124,19 @@ fn read_raw(file: &Path) -> Result<RawFile, InvalidSetting> {
         let fix = if is_undecodable { "save it as UTF-8" } else { "name a file of the kind Signals" };
         refuse(None, format!("{error}: {fix}"))
     })?;
-    serde_saphyr::from_str(&text).map_err(|error| {
+    let invalid = |error: YamlError| {
         let no_break_space = text.lines().position(|line| line.split('#').next().is_some_and(|l| l.contains('\u{a0}')));
         if let Some(at) = no_break_space {
-            return refuse(Some(at as u64 + 1), "the line has a no-break space: replace it with a plain space".into());
+            return refuse(Some(at + 1), "the line has a no-break space: replace it with a plain space".into());
         }
-        // Omit the snippet, because the offending line may contain a secret API key.
-        let error = error.without_snippet();
-        let message = match error {
-            serde_saphyr::Error::Eof { .. } => "the file has no settings: see docs/reference/feeds.md".into(),
-            serde_saphyr::Error::NullIntoString { .. } => "a key has no value: give it one".into(),
-            _ => format!("{error}: docs/reference/feeds.md lists every key"),
+        let message = match error.kind() {
+            tidegate_yaml::ErrorKind::NoValue => "a key has no value: give it one".into(),
+            other => format!("{other}: docs/reference/feeds.md lists every key"),
         };
-        refuse(Some(error.location().map_or(1, |at| at.line())), message)
-    })
+        refuse(Some(error.line()), message)
+    };
+    let settings: Option<RawFile> = tidegate_yaml::from_str(&text).map_err(invalid)?;
+    settings.ok_or_else(|| refuse(Some(1), "the file has no settings: see docs/reference/feeds.md".into()))
 }
 
 impl Feed {
@@ -210,7 +209,7 @@ impl Feed {
     }
 }
 
-type Text = Spanned<String>;
+type Text = At<String>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -243,8 +242,8 @@ struct RawFeed {
     requests_per_minute: Option<Text>,
     method: Option<Text>,
     path: Option<Text>,
-    values: Option<Spanned<Vec<Text>>>,
-    subjects: Vec<Spanned<RawSubject>>,
+    values: Option<At<Vec<Text>>>,
+    subjects: Vec<At<RawSubject>>,
 }
 
 #[derive(Deserialize)]
@@ -316,14 +315,14 @@ struct SettingsValidator<'a> {
     key_path: String,
     errors: Vec<InvalidSetting>,
     /// The line that declares each (subject, measure), for detecting duplicates.
-    declared: BTreeMap<(String, &'static str), u64>,
+    declared: BTreeMap<(String, &'static str), usize>,
 }
 
 impl SettingsValidator<'_> {
-    fn report<T>(&mut self, at: &Spanned<T>, field: &str, what: &str) {
+    fn report<T>(&mut self, at: &At<T>, field: &str, what: &str) {
         self.errors.push(InvalidSetting {
             file: self.file.to_owned(),
-            line: Some(at.referenced.line()),
+            line: Some(at.line),
             key: format!("{}{field}", self.key_path),
             message: what.to_owned(),
         });
@@ -488,7 +487,7 @@ impl SettingsValidator<'_> {
         feed: &Feed,
         feed_url: Option<&str>,
         file: Option<&Url>,
-        at: &Spanned<RawSubject>,
+        at: &At<RawSubject>,
     ) -> Option<FeedSubject> {
         let kind = feed.kind;
         let raw = &at.value;
@@ -525,7 +524,7 @@ impl SettingsValidator<'_> {
         // Likewise, each kind names its subjects in one way: by endpoint, by class and group, or by region.
         let name = endpoint.or(demand).or(region.map(|name| name.to_string()))?;
         for what in feed.provides() {
-            if let Some(line) = self.declared.insert((name.clone(), what), at.referenced.line()) {
+            if let Some(line) = self.declared.insert((name.clone(), what), at.line) {
                 self.report(at, required[0], &format!("line {line} already provides {what} of {name}: keep one"));
             }
         }

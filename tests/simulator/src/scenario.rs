@@ -260,7 +260,7 @@ pub struct Fault {
     /// For `split`: the number of regions on the smaller side, including that of `of`.
     pub regions: u32,
     /// The kind-specific keys present in the file, with their line numbers.
-    keys: Vec<(&'static str, u64)>,
+    keys: Vec<(&'static str, usize)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -535,7 +535,7 @@ impl Scenario {
     /// Parses the text of the file at `path`.
     pub fn parse(text: &str, path: &Path) -> Result<Self> {
         let file = path.display();
-        let mut scenario: Self = serde_saphyr::from_str(text).map_err(|e| anyhow::anyhow!("{file}: {e}"))?;
+        let mut scenario: Self = tidegate_yaml::from_str(text).map_err(|e| anyhow::anyhow!("{file}: {e}"))?;
         ensure!(scenario.api_version == "tidegate/v1", "{file}: apiVersion: write `tidegate/v1`");
         ensure!(scenario.kind == "Scenario", "{file}: kind: write `Scenario`");
         let spec = &scenario.spec;

@@ -11,7 +11,7 @@ pub(super) fn check(file: &Path, fleet: Option<&Fleet>) -> Result<Vec<Diagnostic
     let settings = Settings::load(file).map_err(|errors| {
         let diagnostics = errors.0.into_iter().map(|error| Diagnostic {
             file: error.file.display().to_string(),
-            line: error.line.map(|line| line as usize),
+            line: error.line,
             key: error.key,
             what: error.message,
             hint: String::new(),

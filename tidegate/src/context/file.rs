@@ -83,9 +83,9 @@ impl Contexts {
             Failure::usage(what, "correct or remove the file, or pass --server")
         };
         match tidegate_process::text::read(&path) {
-            Ok(text) => serde_saphyr::from_str::<Option<Self>>(&text)
+            Ok(text) => tidegate_yaml::from_str::<Option<Self>>(&text)
                 .map(Option::unwrap_or_default)
-                .map_err(|error| unusable(error.without_snippet().to_string())),
+                .map_err(|error| unusable(error.to_string())),
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(Self::default()),
             // After `su` or `sudo`, HOME may still name another user's directory.
             Err(_) if fs::symlink_metadata(&path).is_err() => Ok(Self::default()),

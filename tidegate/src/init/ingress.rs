@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     fn object<T: serde::de::DeserializeOwned>(yaml: &str) -> T {
-        serde_json::from_value(serde_saphyr::from_str::<Value>(yaml).unwrap()).unwrap()
+        serde_json::from_value(tidegate_yaml::from_str::<Value>(yaml).unwrap()).unwrap()
     }
 
     const CONTROLLER: &str = "

@@ -72,7 +72,7 @@ impl Home {
     }
 
     fn values(&self, file: &str) -> Value {
-        serde_saphyr::from_str(&self.read(&format!("tidegate-values/{file}.yaml"))).expect("YAML")
+        tidegate_yaml::from_str(&self.read(&format!("tidegate-values/{file}.yaml"))).expect("YAML")
     }
 }
 

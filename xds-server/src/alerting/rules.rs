@@ -48,7 +48,7 @@ struct Annotations {
 
 /// All shipped rules, keyed by alert name.
 pub(crate) fn shipped() -> Result<BTreeMap<String, Rule>> {
-    let file: File = serde_saphyr::from_str(SHIPPED).context("the shipped alert rules")?;
+    let file: File = tidegate_yaml::from_str(SHIPPED).context("the shipped alert rules")?;
     file.groups.into_iter().flat_map(|group| group.rules).map(rule).collect()
 }
 

@@ -5,6 +5,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::fmt;
+use tidegate_yaml::LeadingZero;
 
 const DEPTH_MAX: usize = 64;
 
@@ -23,8 +24,8 @@ impl Json {
         if let Ok(raw) = serde_json::from_str(&text) {
             return Self::from_raw(raw, 0);
         }
-        let options = serde_saphyr::options! { legacy_octal_numbers: true, with_snippet: false };
-        let mut value: Value = serde_saphyr::from_str_with_options(&text, options).context("it is not JSON or YAML")?;
+        let yaml = tidegate_yaml::parse(&text).and_then(|document| document.read_with(LeadingZero::Octal));
+        let mut value: Value = yaml.context("it is not JSON or YAML")?;
         write_whole_floats_as_integers(&mut value);
         Self::from_raw(&serde_json::value::to_raw_value(&value)?, 0)
     }

@@ -51,12 +51,9 @@ pub(super) struct SignInFile {
 
 impl SignInFile {
     pub(super) fn parse(text: &str) -> Result<Self> {
-        // The parser's own message would quote the file.
-        let raw =
-            serde_saphyr::from_str::<RawFile>(text).map_err(|error| match error.without_snippet().location() {
-                Some(at) => anyhow!("line {}: {EXPECTED}", at.line()),
-                None => anyhow!(EXPECTED),
-            })?;
+        // The parser's own message could quote a secret that was mistaken for a key.
+        let raw: RawFile =
+            tidegate_yaml::from_str(text).map_err(|error| anyhow!("line {}: {EXPECTED}", error.line()))?;
         ensure!(raw.issuer.starts_with("https://"), "`issuer` is not an HTTPS URL; copy `oidc.issuer` of the fleet");
         let keys = SessionKeys::parse(&raw.session_keys)
             .context("`sessionKeys` must list keys of 64 hexadecimal digits; generate one with `xds-server key`")?;

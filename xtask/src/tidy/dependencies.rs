@@ -12,6 +12,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("process", &[]),
     ("xds", &[]),
     ("jwks", &[]),
+    ("yaml", &[]),
     ("runs", &[]),
     ("xtask", &[]),
     ("wait", &[]),
@@ -19,8 +20,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("health", &["domain"]),
     ("planner", &["domain", "health"]),
     ("identity", &["jwks", "process"]),
-    ("config", &["domain", "jwks", "process"]),
-    ("feeds", &["domain", "process"]),
+    ("config", &["domain", "jwks", "process", "yaml"]),
+    ("feeds", &["domain", "process", "yaml"]),
     ("detector", &["domain", "identity", "process", "proto"]),
     ("dns", &["domain", "proto"]),
     ("kubernetes", &["domain", "proto", "volumes"]),
@@ -61,7 +62,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     // The harness observes the product from outside, so it must not share the code that decides.
-    ("harness", &["api", "config", "domain", "feeds", "identity", "process", "proto", "wait", "xds"]),
+    ("harness", &["api", "config", "domain", "feeds", "identity", "process", "proto", "wait", "xds", "yaml"]),
     // So do the benchmarks of real processes. Only those that `cargo bench` runs call that code.
     ("benches", &["api", "config", "domain", "harness", "identity", "process", "proto", "wait", "xds"]),
 ];

@@ -18,7 +18,7 @@
 //! | `what`, for operators | `switchover`, `add`, `remove`, `forbid`, `vouch`; with `of: store`: `backup`, `restore`, `break-glass` |
 
 use crate::units::{Length, Share, Span};
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use std::path::Path;
 
@@ -167,7 +167,7 @@ impl Scenario {
         }
         let at = || path.display().to_string();
         let text = std::fs::read_to_string(path).with_context(at)?;
-        let ours = serde_saphyr::from_str::<Head>(&text).is_ok_and(|head| head.kind == KIND);
+        let ours = tidegate_yaml::from_str::<Head>(&text).is_ok_and(|head| head.kind == KIND);
         ours.then(|| Self::parse(&text).with_context(at)).transpose()
     }
 
@@ -178,7 +178,7 @@ impl Scenario {
     }
 
     pub(super) fn parse(text: &str) -> Result<Self> {
-        let scenario: Self = serde_saphyr::from_str(text).map_err(|error| anyhow!("{error}"))?;
+        let scenario: Self = tidegate_yaml::from_str(text)?;
         ensure!(scenario.api_version == "tidegate/v1", "apiVersion: write `tidegate/v1`");
         ensure!(scenario.kind == KIND, "kind: write `{KIND}`");
         ensure!(!scenario.spec.shapes.is_empty(), "spec.shapes: name at least one");

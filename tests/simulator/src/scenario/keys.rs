@@ -5,10 +5,10 @@ use super::FaultKind::{Api, Clock, Cut, Down, Errors, Follows, Lies, Lossy, Path
 use super::{FailureMode, Fault, FaultKind};
 use crate::units::{Drift, Length, Share, Span, whole};
 use serde::Deserialize;
-use serde_saphyr::Spanned;
+use tidegate_yaml::At;
 
 /// A key that may be left out.
-type Key<T> = Option<Spanned<T>>;
+type Key<T> = Option<At<T>>;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(transparent)]
@@ -53,9 +53,9 @@ impl From<RawFault> for Fault {
         let RawFault { at, lasts, what, of, how, share, times, delay, step, drift, back, from, one_way, regions } =
             written;
         let mut keys = Vec::new();
-        fn take<T>(keys: &mut Vec<(&'static str, u64)>, name: &'static str, key: Key<T>) -> Option<T> {
-            let Spanned { value, referenced, .. } = key?;
-            keys.push((name, referenced.line()));
+        fn take<T>(keys: &mut Vec<(&'static str, usize)>, name: &'static str, key: Key<T>) -> Option<T> {
+            let At { value, line } = key?;
+            keys.push((name, line));
             Some(value)
         }
         Self {
@@ -80,7 +80,7 @@ impl From<RawFault> for Fault {
 
 impl Fault {
     /// The first key that does not apply to this kind: its line and an error message.
-    pub(super) fn inapplicable_key(&self) -> Option<(u64, String)> {
+    pub(super) fn inapplicable_key(&self) -> Option<(usize, String)> {
         self.keys.iter().find_map(|(name, line)| {
             let (_, kinds, why) = KEY_KINDS.iter().find(|(key, ..)| key == name)?;
             (!kinds.contains(&self.what)).then(|| (*line, format!("{name}: {why}; remove it")))

@@ -151,7 +151,7 @@ pub(super) async fn write(
     output(&mut init).await?;
 
     let file = paths.file("fleet/fleet.yaml");
-    let mut fleet: Value = serde_saphyr::from_str(&std::fs::read_to_string(&file)?)?;
+    let mut fleet: Value = tidegate_yaml::from_str(&std::fs::read_to_string(&file)?)?;
     let spec = &mut fleet["spec"];
     spec["providers"] = json!(CLOUDS.map(Cloud::provider));
     spec["regions"][OUTSIDE.region()] = json!({"jurisdiction": OUTSIDE.country(), "area": "main", "vantageOnly": true});
