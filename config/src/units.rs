@@ -15,6 +15,7 @@
 //! | Country | `DE` | ISO 3166-1 alpha-2, so not `UK` or `EU` |
 
 use tidegate_domain::{Bps, GB, MilliRps, Millis, PicoDollars, Wall};
+use tidegate_process::decimal;
 
 /// A description of the valid format, used in the error's hint.
 pub(crate) type Expected = &'static str;
@@ -40,20 +41,6 @@ const LOAD_MAX_MILLI: u128 = 1_000_000_000_000;
 /// Maximum amount: 10⁹ dollars.
 const MONEY_MAX_PICO: u128 = 1_000_000_000_000_000_000_000;
 
-/// Parses a decimal as a multiple of 10^-`decimals`; `None` if it is invalid or more precise than that.
-fn fixed(text: &str, decimals: u32) -> Option<u128> {
-    let (whole, part) = text.split_once('.').unwrap_or((text, "0"));
-    let digits = |t: &str| !t.is_empty() && t.len() <= 18 && t.bytes().all(|b| b.is_ascii_digit());
-    if !digits(whole) || !digits(part) {
-        return None;
-    }
-    let part = part.trim_end_matches('0');
-    let given_decimals = u32::try_from(part.len()).ok()?;
-    let missing_decimals = decimals.checked_sub(given_decimals)?;
-    let fraction = if part.is_empty() { 0 } else { part.parse::<u128>().ok()? * 10_u128.pow(missing_decimals) };
-    Some(whole.parse::<u128>().ok()? * 10_u128.pow(decimals) + fraction)
-}
-
 /// Parses a duration such as `500ms`, `1.5s`, `30min`, `2h` or `7d`.
 pub(crate) fn duration(text: &str) -> Result<Millis, Expected> {
     tidegate_process::duration::parse_millis(text).ok().filter(|ms| *ms <= DURATION_MAX_MS).map(Millis).ok_or(DURATION)
@@ -67,21 +54,21 @@ pub(crate) fn duration_or_none(text: &str) -> Result<Millis, Expected> {
 /// Parses a share such as `60 %`.
 pub(crate) fn share(text: &str) -> Result<Bps, Expected> {
     let number = text.trim().strip_suffix('%').ok_or(SHARE)?.trim_end();
-    let value = fixed(number, 2).ok_or(SHARE)?;
+    let value = decimal::exact(number, 100).ok_or(SHARE)?;
     u16::try_from(value).ok().and_then(|v| Bps::new(v).ok()).ok_or(SHARE)
 }
 
 /// Parses a load such as `200 rps`.
 pub(crate) fn load(text: &str) -> Result<MilliRps, Expected> {
     let number = text.trim().strip_suffix("rps").ok_or(LOAD)?.trim_end();
-    let value = fixed(number, 3).filter(|v| *v <= LOAD_MAX_MILLI).ok_or(LOAD)?;
+    let value = decimal::exact(number, 1_000).filter(|v| *v <= LOAD_MAX_MILLI).ok_or(LOAD)?;
     u64::try_from(value).map(MilliRps).map_err(|_| LOAD)
 }
 
 /// Parses an amount such as `$0.35`.
 pub(crate) fn money(text: &str) -> Result<PicoDollars, Expected> {
     let number = text.trim().strip_prefix('$').ok_or(MONEY)?.trim_start();
-    let value = fixed(number, 12).filter(|v| *v <= MONEY_MAX_PICO).ok_or(MONEY)?;
+    let value = decimal::exact(number, 10_u128.pow(12)).filter(|v| *v <= MONEY_MAX_PICO).ok_or(MONEY)?;
     i128::try_from(value).map(PicoDollars).map_err(|_| MONEY)
 }
 
@@ -96,7 +83,8 @@ pub(crate) fn size(text: &str) -> Result<u64, Expected> {
         "TB" | "TiB" => 40,
         _ => return Err(SIZE),
     };
-    let thousandths: u128 = fixed(number.trim(), 3).ok_or(SIZE)? << shift;
+    let thousandths =
+        decimal::exact(number.trim(), 1_000).and_then(|units| units.checked_mul(1 << shift)).ok_or(SIZE)?;
     if !thousandths.is_multiple_of(1_000) {
         return Err(SIZE);
     }
@@ -116,20 +104,20 @@ pub(crate) fn start_rate(text: &str) -> Result<u32, Expected> {
 
 /// Parses a number of pods per pod, such as `0.5`, into thousandths.
 pub(crate) fn ratio(text: &str) -> Result<u32, Expected> {
-    let thousandths = fixed(text.trim(), 3).filter(|value| (1..=1_000_000).contains(value));
+    let thousandths = decimal::exact(text.trim(), 1_000).filter(|value| (1..=1_000_000).contains(value));
     thousandths.map(|value| value as u32).ok_or("a number from 0.001 to 1000, such as `0.5`, three decimals at most")
 }
 
 /// Parses a power draw such as `120 W` into watts.
 pub(crate) fn power(text: &str) -> Result<u32, Expected> {
     let number = text.trim().strip_suffix('W').ok_or(POWER)?.trim_end();
-    fixed(number, 0).filter(|watts| *watts <= 100_000).map(|watts| watts as u32).ok_or(POWER)
+    decimal::exact(number, 1).filter(|watts| *watts <= 100_000).map(|watts| watts as u32).ok_or(POWER)
 }
 
 /// Parses a carbon intensity such as `350 g/kWh` into milligrams per kWh.
 pub(crate) fn carbon(text: &str) -> Result<u64, Expected> {
     let number = text.trim().strip_suffix("g/kWh").ok_or(CARBON)?.trim_end();
-    fixed(number, 3).filter(|mg| *mg <= 2_500_000).map(|mg| mg as u64).ok_or(CARBON)
+    decimal::exact(number, 1_000).filter(|mg| *mg <= 2_500_000).map(|mg| mg as u64).ok_or(CARBON)
 }
 
 /// Parses a date such as `2026-09-20` as midnight UTC.
@@ -226,6 +214,10 @@ mod tests {
             "2026-12-24T00:00:00.0001Z",
         ] {
             assert_eq!(moment(text), Err(MOMENT), "{text}");
+        }
+        // The last is 2^88, whose product with a terabyte wraps around to zero.
+        for text in ["4", "0.5 B", "0.0625 KB", "10241 TB", "309485009821345068724781056 TB"] {
+            assert_eq!(size(text), Err(SIZE), "{text}");
         }
         assert_eq!(duration_or_none("none"), Ok(Millis(0)));
     }
