@@ -148,7 +148,7 @@ impl EdgeProcess {
 
     async fn start_with(server: &Server, state: &Path, at: SocketAddr, admin: SocketAddr, more: &[&str]) -> Self {
         let mut child = tokio::process::Command::new(env!("CARGO_BIN_EXE_edge-proxy"))
-            .args(["--node", "edge-9", "--group", "edge-de", "--admin", &admin.to_string(), "--drain-grace", "5s"])
+            .args(["--node", "edge-9", "--group", "edge-de", "--admin", &admin.to_string()])
             .args(["--log-format", "json", "--worker-threads", "2", "--listen-override", &format!("public={at}")])
             .args(["--server", &format!("http://{}", server.address), "--state-dir"])
             .arg(state)
@@ -332,7 +332,8 @@ async fn a_successor_on_a_shared_port_takes_over_without_a_refusal() {
     assert!(answered > 0 && lost <= 1 && served.contains("tidegate_edge_requests_total"), "{answered} {lost}");
 }
 
-/// Streams that are still open in the old process do not delay its successor.
+/// Streams that are still open in the old process do not delay its successor. The default grace period is longer than
+/// [`SOON`], so a process that exits in time did not wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_successor_serves_while_its_predecessor_ends_its_streams() {
     let (a, server) = backend_and_server().await;
@@ -341,27 +342,34 @@ async fn a_successor_serves_while_its_predecessor_ends_its_streams() {
     // With only idle keep-alive connections, it exits immediately.
     let mut keep_alive = connect(to).await;
     assert_eq!(send_on(&mut keep_alive, "GET", "/x", &[CLAIM], "").await.status, 200);
-    let began = std::time::Instant::now();
     signal(&idle, Signal::SIGTERM);
     assert!(tokio::time::timeout(SOON, idle.wait()).await.expect("the edge exits").unwrap().success());
-    let ended = began.elapsed();
 
     let EdgeProcess { child: mut old, .. } = EdgeProcess::start_with(&server, state.path(), to, admin, &[]).await;
     a.set_behavior(BackendBehavior::Hang);
     let stream = tokio::spawn(async move { get(to, "/stream", &[CLAIM]).await });
     until("the stream is open", || async { a.count() == 2 }).await;
     a.set_behavior(BackendBehavior::Answer);
-    let began_again = std::time::Instant::now();
     signal(&old, Signal::SIGTERM);
     let new = EdgeProcess::start_with(&server, state.path(), to, admin, &[]).await;
     until("the successor serves", || async { TcpStream::connect(to).await.is_ok() }).await;
     assert_eq!(get(to, "/x", &[CLAIM]).await.status, 200);
-    let served = began_again.elapsed();
-    println!("idle: ended after {ended:?}; with a stream: served again after {served:?}");
     assert!(old.try_wait().unwrap().is_none() && !stream.is_finished(), "the old one still has its stream");
-    assert!(ended < Duration::from_secs(2) && served < Duration::from_secs(4), "{ended:?} {served:?}");
-    stream.abort();
+    a.kill();
     assert!(tokio::time::timeout(SOON, old.wait()).await.expect("the edge exits").unwrap().success());
     until("the admin pages are back", || async { TcpStream::connect(admin).await.is_ok() }).await;
     assert_eq!(get(new.admin, "/ready", &[]).await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_that_never_ends_is_closed_after_the_grace_period() {
+    let (a, server) = backend_and_server().await;
+    let state = tempfile::tempdir().unwrap();
+    let mut edge = EdgeProcess::start_with(&server, state.path(), ANY_PORT, ANY_PORT, &["--drain-grace", "1s"]).await;
+    a.set_behavior(BackendBehavior::Hang);
+    let mut client = TcpStream::connect(edge.public).await.unwrap();
+    client.write_all(GET_EU.replace("/x", "/stream").as_bytes()).await.unwrap();
+    until("the stream is open", || async { a.count() == 1 }).await;
+    signal(&edge.child, Signal::SIGTERM);
+    assert!(tokio::time::timeout(SOON, edge.child.wait()).await.expect("the edge exits").unwrap().success());
 }
