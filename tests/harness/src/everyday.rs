@@ -3,6 +3,8 @@
 //! A seed fixes an [`Episode`]: its fleet, its requests and its events. Each [`Proxy`] plays the episode at the same time
 //! with backends of its own, so that a slow moment of the machine reaches all of them. Tidegate's reports are
 //! read only to learn that a fleet has started, and to compare the causes that it names with the events.
+//!
+//! That comparison depends on the machine's speed, so it is left to the benchmark. Tests use [`play_untimed`].
 
 mod application;
 mod causes;
@@ -15,10 +17,12 @@ mod haproxy;
 mod outcome;
 mod side;
 mod tidegate;
+mod untimed;
 
 pub use causes::Diagnosis;
 pub use episode::{Episode, Event, EventKind, FleetKind, Proxy};
 pub use outcome::{Fault, Outcome, SideOutcome};
+pub use untimed::{UntimedOutcome, play_untimed};
 
 use crate::network::Interconnect;
 use crate::paths::{Paths, tool};

@@ -97,7 +97,7 @@ fn side_effects(kind: EventKind, fleet: FleetKind) -> &'static [Origin] {
 }
 
 /// Whether every request that counts can succeed, as long as nothing else happens.
-fn is_harmless_alone(kind: EventKind) -> bool {
+pub(super) fn is_harmless_alone(kind: EventKind) -> bool {
     const HARMLESS: [EventKind; 10] = [
         EventKind::BrokenPage,
         EventKind::BrokenSideService,

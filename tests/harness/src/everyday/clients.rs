@@ -3,10 +3,13 @@
 use super::application::{BROKEN_PATH, READ_PATH, WRITE_PATH};
 use super::episode::{Episode, EventKind};
 use crate::backend::ID_HEADER;
+use crate::lock;
 use anyhow::Result;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
@@ -42,11 +45,34 @@ impl ClientRequest {
     }
 }
 
+/// The requests that have been sent. A request's id is its index.
+#[derive(Debug, Default)]
+struct RequestLog {
+    requests: Vec<ClientRequest>,
+    /// The ids of those that still wait for their response.
+    open: BTreeSet<usize>,
+}
+
+impl RequestLog {
+    fn begin(&mut self, request: ClientRequest) -> usize {
+        let id = self.requests.len();
+        self.requests.push(request);
+        self.open.insert(id);
+        id
+    }
+
+    fn end(&mut self, id: usize, status: Option<u16>) {
+        self.requests[id].status = status;
+        self.open.remove(&id);
+    }
+}
+
 /// Dropping it stops the clients.
 #[derive(Debug)]
 pub(super) struct Clients {
     stop: oneshot::Sender<()>,
-    task: JoinHandle<Vec<ClientRequest>>,
+    task: JoinHandle<()>,
+    log: Arc<Mutex<RequestLog>>,
 }
 
 impl Clients {
@@ -56,13 +82,28 @@ impl Clients {
 
     pub(super) fn start_with(episode: &Episode, http: reqwest::Client, origin: String, began: Instant) -> Self {
         let (stop, stopped) = oneshot::channel();
-        Self { stop, task: tokio::spawn(Sender { http, origin }.run(episode.clone(), began, stopped)) }
+        let log = Arc::default();
+        let sender = Sender { http, origin, log: Arc::clone(&log) };
+        Self { stop, task: tokio::spawn(sender.run(episode.clone(), began, stopped)), log }
+    }
+
+    /// The id that the next request will have.
+    pub(super) fn next_id(&self) -> usize {
+        lock(&self.log).requests.len()
+    }
+
+    /// The requests before the oldest that is still open, in the order of their ids.
+    pub(super) fn finished(&self) -> Vec<ClientRequest> {
+        let log = lock(&self.log);
+        let count = log.open.first().copied().unwrap_or(log.requests.len());
+        log.requests[..count].to_vec()
     }
 
     /// Waits for the open requests, and returns all requests in the order of their ids.
     pub(super) async fn finish(self) -> Result<Vec<ClientRequest>> {
         drop(self.stop);
-        Ok(self.task.await?)
+        self.task.await?;
+        Ok(std::mem::take(&mut lock(&self.log).requests))
     }
 }
 
@@ -70,30 +111,30 @@ impl Clients {
 struct Sender {
     http: reqwest::Client,
     origin: String,
+    log: Arc<Mutex<RequestLog>>,
 }
 
 impl Sender {
-    async fn run(self, episode: Episode, began: Instant, mut stopped: oneshot::Receiver<()>) -> Vec<ClientRequest> {
+    async fn run(self, episode: Episode, began: Instant, mut stopped: oneshot::Receiver<()>) {
         let mut rng = StdRng::seed_from_u64(episode.seed);
-        let mut requests = Vec::new();
         let mut responses = JoinSet::new();
         for request in (0..).flat_map(|second| schedule(&episode, second, &mut rng)) {
             tokio::select! {
                 () = sleep_until(began + request.at) => {}
                 _ = &mut stopped => break,
             }
-            let id = requests.len();
-            let response = self.clone().send(id, request.kind);
-            responses.spawn(async move { (id, response.await.ok()) });
-            requests.push(request);
+            let kind = request.kind;
+            let id = lock(&self.log).begin(request);
+            let sender = self.clone();
+            responses.spawn(async move {
+                let status = sender.send(id, kind).await.ok();
+                lock(&sender.log).end(id, status);
+            });
         }
-        for (id, status) in responses.join_all().await {
-            requests[id].status = status;
-        }
-        requests
+        responses.join_all().await;
     }
 
-    async fn send(self, id: usize, kind: RequestKind) -> reqwest::Result<u16> {
+    async fn send(&self, id: usize, kind: RequestKind) -> reqwest::Result<u16> {
         let request = match kind {
             RequestKind::Read => self.http.get(format!("{}{READ_PATH}", self.origin)),
             RequestKind::Write => self.http.post(format!("{}{WRITE_PATH}", self.origin)).body("one order"),

@@ -5,6 +5,7 @@ use super::episode::{Cloud, Episode, Event, EventKind};
 use super::side::{Balancer, Side};
 use super::tidegate::Component;
 use anyhow::{Context, Result};
+use futures::FutureExt;
 use futures::future::try_join_all;
 use http::StatusCode;
 use std::time::Duration;
@@ -24,15 +25,18 @@ const PAUSE: Duration = Duration::from_secs(3);
 pub(super) async fn play(side: &Side<'_>, episode: &Episode, began: Instant) -> Result<Duration> {
     let each = episode.events.iter().map(|event| async move {
         sleep_until(began + Duration::from_secs(event.start_s)).await;
-        play_event(side, event).await.with_context(|| format!("{} with {}", event.kind, side.proxy))
+        let end = Instant::now() + Duration::from_secs(event.seconds);
+        play_event(side, event, sleep_until(end).map(Ok))
+            .await
+            .with_context(|| format!("{} with {}", event.kind, side.proxy))
     });
     try_join_all(each).await?;
     Ok(began.elapsed())
 }
 
-async fn play_event(side: &Side<'_>, event: &Event) -> Result<()> {
+/// Starts the event, and keeps its symptoms and its dead processes until `end` completes.
+pub(super) async fn play_event(side: &Side<'_>, event: &Event, end: impl Future<Output = Result<()>>) -> Result<()> {
     let duration = Duration::from_secs(event.seconds);
-    let end = Instant::now() + duration;
     let mut injections: Vec<Injection> = inject_symptoms(&side.application, event.kind);
     let mut inject = |scope: Scope, symptoms: &[Symptom]| {
         injections.extend(symptoms.iter().map(|symptom| side.application.inject(scope, *symptom)));
@@ -48,28 +52,28 @@ async fn play_event(side: &Side<'_>, event: &Event) -> Result<()> {
             side.namespace.as_ref().context("only pods have side services")?.break_ads().await?
         }
         EventKind::HungBackend => inject(Scope::Backend(first_backend(side)?.address), &[Symptom::Hangs]),
-        EventKind::CrashLoop => crash_loop(&side.application, first_backend(side)?, end).await,
+        EventKind::CrashLoop => crash_loop(&side.application, first_backend(side)?, Instant::now() + duration).await,
         EventKind::StalledProxy => side.stall_proxy(duration).await?,
         EventKind::BadConfiguration => misconfigure(side, duration).await?,
         EventKind::Drain => match &side.balancer {
             Balancer::Haproxy(haproxy) => haproxy.update(|settings| settings.is_drained = true).await?,
             Balancer::Tidegate(tidegate) => tidegate.drain().await?,
         },
-        EventKind::ServerRestart => side.restart(&[Component::Server], duration).await?,
-        EventKind::AgentRestart => side.restart(&AGENTS, duration).await?,
-        EventKind::ProxyRestart => side.restart(&[Component::Proxy], duration).await?,
+        EventKind::ServerRestart => return side.restart(&[Component::Server], end).await,
+        EventKind::AgentRestart => return side.restart(&AGENTS, end).await,
+        EventKind::ProxyRestart => return side.restart(&[Component::Proxy], end).await,
         EventKind::LostCloud => {
             inject(PREFERRED, &[Symptom::Refuses]);
-            side.restart(&AGENTS, duration).await?;
+            return side.restart(&AGENTS, end).await;
         }
         EventKind::HungCloud => {
             inject(PREFERRED, &[Symptom::Hangs]);
-            side.restart(&AGENTS, duration).await?;
+            return side.restart(&AGENTS, end).await;
         }
         // The others are in the clients' schedule, or are only symptoms.
         _ => {}
     }
-    sleep_until(end).await;
+    end.await?;
     drop(injections);
     Ok(())
 }

@@ -134,14 +134,18 @@ impl<'a> Side<'a> {
     }
 
     /// Kills those of the components that this side has, and starts them again after `downtime`.
-    pub(super) async fn restart(&self, components: &[Component], downtime: Duration) -> Result<()> {
+    pub(super) async fn restart(
+        &self,
+        components: &[Component],
+        downtime: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
         let mut killed = Vec::new();
         for component in components {
             if let Some(process) = lock(&self.processes).remove(component) {
                 killed.push((*component, process.spec.clone()));
             }
         }
-        sleep(downtime).await;
+        downtime.await?;
         for (component, spec) in &killed {
             self.spawn(*component, spec)?;
         }

@@ -184,9 +184,7 @@ impl Tidegate {
 
     /// Applies a rewrite that the backends do not serve. The operator ignores the result, and undoes it after `duration`.
     pub(super) async fn misconfigure(&self, duration: Duration) -> Result<()> {
-        let key = "      healthCheck:";
-        let bad = replace(&lock(&self.text), key, &format!("{BAD_ROUTES}{key}"))?;
-        std::fs::write(self.paths.file(FLEET_FILE), bad)?;
+        self.write_bad_fleet()?;
         let deadline = tokio::time::Instant::now() + duration;
         let applied = tokio::time::timeout_at(deadline, self.operate("config apply fleet --yes")).await;
         tokio::time::sleep_until(deadline).await;
@@ -196,6 +194,20 @@ impl Tidegate {
         }
         self.write_fleet()?;
         self.insist("config apply fleet --yes --at-once").await
+    }
+
+    /// Applies the same rewrite, and waits for the command to fail. No operator undoes it.
+    pub(super) async fn misconfigure_unattended(&self) -> Result<()> {
+        self.write_bad_fleet()?;
+        let applied = self.operate("config apply fleet --yes").await;
+        ensure!(applied.is_err(), "the wrong rewrite was accepted");
+        Ok(())
+    }
+
+    fn write_bad_fleet(&self) -> Result<()> {
+        let key = "      healthCheck:";
+        let bad = replace(&lock(&self.text), key, &format!("{BAD_ROUTES}{key}"))?;
+        Ok(std::fs::write(self.paths.file(FLEET_FILE), bad)?)
     }
 
     /// Repeats a command until it succeeds.
