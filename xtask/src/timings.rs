@@ -46,6 +46,12 @@ const TIMINGS: &[Timing] = &[
         row: "etcd-member-down.first_write_ms",
         test: "etcd_faults::member_down_at_startup_is_used_once_it_starts",
     },
+    Timing { row: "writes-failing.served_ms", test: "everyday::two_clouds_leave_a_region_that_fails_its_writes" },
+    Timing { row: "wrong-rewrite.served_ms", test: "everyday::canary_undoes_a_wrong_rewrite_without_an_operator" },
+    Timing {
+        row: "cloud-hung-in-canary.served_ms",
+        test: "everyday::two_clouds_leave_a_cloud_that_hangs_during_a_canary",
+    },
 ];
 
 pub(crate) fn bench(args: &[String]) -> Result<()> {
