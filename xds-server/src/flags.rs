@@ -84,8 +84,9 @@ pub(crate) struct Serve {
     /// Ignored with etcd, and if the fleet has a ControlPlane document.
     #[arg(long, value_name = "PROVIDER/REGION", value_parser = RegionName::new)]
     pub(crate) region: Option<RegionName>,
-    /// Directory for the automatic backup taken before a store layout migration. Defaults to a location next to the
-    /// store directory.
+    /// Directory for the backups of the store and the global store that an upgraded server writes before it migrates
+    /// the store. Defaults to a location next to the store directory, or with etcd to `store-backups` next to
+    /// --archive-dir.
     #[arg(long, value_name = "DIR")]
     pub(crate) store_backups: Option<PathBuf>,
     /// Restore a backup, or a copy of a store directory, into the empty store given by --store, then exit.
@@ -184,6 +185,11 @@ impl Serve {
         dir.unwrap_or_else(|| self.archive_dir().with_file_name("store-charts"))
     }
 
+    pub(crate) fn store_backups_dir(&self) -> PathBuf {
+        let dir = self.store_backups.clone().or_else(|| self.beside_store("backups"));
+        dir.unwrap_or_else(|| self.archive_dir().with_file_name("store-backups"))
+    }
+
     pub(crate) fn archive_dir(&self) -> PathBuf {
         let dir = self.history.archive_dir.clone().or_else(|| self.beside_store("archive"));
         dir.unwrap_or_else(|| "/var/lib/tidegate/store-archive".into())
@@ -196,7 +202,7 @@ impl Serve {
         let store = [&self.store, &store_access.key, &store_access.user];
         let mut private: Vec<PathBuf> = keys.into_iter().chain(store).flatten().cloned().collect();
         private.push(self.archive_dir());
-        private.extend(self.store_backups.clone().or_else(|| self.beside_store("backups")));
+        private.push(self.store_backups_dir());
         private.extend(self.global.secret_files());
         private.extend(self.opa.secret_files());
         let monitoring = [&paging.alertmanager_user, &paging.alertmanager_token, &health_query.health_query_key];
@@ -273,6 +279,16 @@ mod tests {
                 assert!(error.to_string().contains("a secret of the server"), "{flag}: {error}");
             }
         }
+    }
+
+    /// The chart and the systemd unit can write only below `/var/lib/tidegate`.
+    #[test]
+    fn backups_go_beside_the_store_or_the_archive_by_default() {
+        let dir = |args: &[&str]| Cli::parse_from([&["xds-server"], args].concat()).serve.store_backups_dir();
+        let etcd = "--store=etcd://10.0.1.5:2379/tidegate";
+        assert_eq!(dir(&[etcd]), PathBuf::from("/var/lib/tidegate/store-backups"));
+        assert_eq!(dir(&[etcd, "--archive-dir=/data/archive"]), PathBuf::from("/data/store-backups"));
+        assert_eq!(dir(&["--store=/data/own"]), PathBuf::from("/data/own-backups"));
     }
 
     #[test]

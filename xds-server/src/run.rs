@@ -78,7 +78,6 @@ pub(crate) async fn serve(mut flags: Serve, assets: &'static http::Assets) -> Re
     let global = flags.global.open(flags.insecure_plaintext)?;
     let store = start::store(&flags).await?;
     let keeper = ownership::admit(&flags, &store).await?;
-    start::migrate_store(&flags, &store).await?;
     retention::initialise(&*store)?;
     let metrics = Metrics::new()?;
     let committed = start::committed_documents(&*store, &config_dir)?;
@@ -133,6 +132,7 @@ pub(crate) async fn serve(mut flags: Serve, assets: &'static http::Assets) -> Re
     let loaded = persist::load(&*store, candidate, env!("CARGO_PKG_VERSION"))?;
     cells::check_start(app.flags.cell.as_ref().map(Name::as_str), &loaded)?;
     app.databases.check_mode(&loaded.candidate.fleet)?;
+    let loaded = start::prepare_store(&app.flags, Arc::clone(&store), Arc::clone(&app.global), loaded).await?;
     let newest_rollout = loaded.rollout.as_ref().map_or(0, |rollout| rollout.id);
     app.reload_sources.read_directory(&config_dir, &loaded.candidate, newest_rollout);
     app.names.start(hosts(&loaded.candidate.fleet)).await;
@@ -174,7 +174,7 @@ fn task_failure(exited: Result<Result<()>, tokio::task::JoinError>) -> anyhow::E
 /// Starts the tasks that follow the other servers, if the store is shared.
 fn spawn_peer_tasks(app: &Arc<App>, incarnation: u64, loads: mpsc::Sender<Input>, tasks: &mut JoinSet<Result<()>>) {
     if app.store.is_shared() {
-        tasks.spawn(cluster::watch(Arc::clone(app), app.inputs.clone()).map(Ok));
+        tasks.spawn(cluster::watch(Arc::clone(app), app.inputs.clone()));
         tasks.spawn(cluster::confirm_freshness(Arc::clone(app)).map(Ok));
         tasks.spawn(Arc::clone(&app.peers).run(incarnation, loads, app.inputs.clone()));
     }

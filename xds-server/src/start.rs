@@ -1,7 +1,6 @@
 //! Startup: opens the store and turns configurations into candidates for the controller.
 
-use crate::backup::layout::{self, MigrationOutcome};
-use crate::backup::residency;
+use crate::backup::{layout, residency};
 use crate::flags::Serve;
 use crate::runtime::clock;
 use anyhow::{Context, Result, bail};
@@ -11,10 +10,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidegate_api::tokens::{Tokens, hex};
 use tidegate_config::Loaded;
-use tidegate_controller::Candidate;
 use tidegate_controller::policy::{Bundle, DecisionLogEntry, MaskOutcome};
+use tidegate_controller::{Candidate, LoadedState, persist};
 use tidegate_detector::gossip::Signing;
 use tidegate_domain::{Fleet, PolicyAnswer, Revision};
+use tidegate_global::GlobalStore;
 use tidegate_identity::{ComponentRole, Identity};
 use tidegate_store::record::BackupHeader;
 use tidegate_store::{Embedded, Options, Store};
@@ -75,29 +75,31 @@ pub(crate) fn open(dir: &Path) -> Result<Arc<dyn Store>> {
     Ok(Arc::new(store))
 }
 
-/// Backs up the store and migrates it to this build's layout, unless a live server could not read the result.
-pub(crate) async fn migrate_store(flags: &Serve, store: &Arc<dyn Store>) -> Result<()> {
-    let behind = crate::cluster::outdated_servers(store).await?;
-    // Without a folder, the migration is skipped.
-    let folder =
-        if behind.is_empty() { flags.store_backups.clone().or_else(|| flags.beside_store("backups")) } else { None };
-    let store = Arc::clone(store);
-    let head = BackupHeader { at: clock::wall(), version: env!("CARGO_PKG_VERSION").to_owned() };
-    let migration = tokio::task::spawn_blocking(move || layout::migrate(&*store, folder.as_deref(), &head)).await?;
-    match migration.context("cannot migrate the store to this version's layout")? {
-        MigrationOutcome::Current => {}
-        MigrationOutcome::Migrated(from, backup) => {
-            tracing::info!(from, backup = %backup.display(), "store backed up and migrated to this version's layout");
+/// Backs up a store of an earlier layout, and a separate global store with it. A single server then migrates its store,
+/// and updates `loaded`. A shared one is migrated by the first server of this version that leads.
+///
+/// Call this after every check that can refuse the start, so that the earlier release can still be started instead.
+pub(crate) async fn prepare_store(
+    flags: &Serve,
+    store: Arc<dyn Store>,
+    global: Arc<dyn GlobalStore>,
+    mut loaded: LoadedState,
+) -> Result<LoadedState> {
+    let folder = flags.store_backups_dir();
+    let separate_global = flags.global.is_given().then_some(global);
+    tokio::task::spawn_blocking(move || {
+        let head = BackupHeader { at: clock::wall(), version: env!("CARGO_PKG_VERSION").to_owned() };
+        let failure = || format!("cannot write the backup for this upgrade to {} (--store-backups)", folder.display());
+        for file in layout::back_up(&*store, separate_global.as_deref(), &folder, &head).with_context(failure)? {
+            tracing::info!(file = %file.display(), "wrote a backup from before the upgrade");
         }
-        MigrationOutcome::Skipped(layout) if behind.is_empty() => {
-            tracing::warn!(layout, "store not migrated: set --store-backups to a directory for the backup");
+        if !store.is_shared() {
+            layout::migrate(&*store).context("cannot migrate the store to this version's layout")?;
+            loaded.term = persist::term(&*store)?;
         }
-        MigrationOutcome::Skipped(layout) => {
-            let behind = behind.join(" and ");
-            tracing::warn!(layout, behind, "the store keeps its older layout until the last server is upgraded");
-        }
-    }
-    Ok(())
+        Ok(loaded)
+    })
+    .await?
 }
 
 /// Restores a backup into the empty store named by the flags.
@@ -137,7 +139,7 @@ pub(crate) fn committed_documents(store: &dyn Store, dir: &Path) -> Result<Optio
     for line in residency::compare_with_files(store, dir, clock::wall())? {
         tracing::warn!("after the restore: {line}");
     }
-    Ok(tidegate_controller::persist::documents(store)?)
+    Ok(persist::documents(store)?)
 }
 
 /// Reads the token file, which must not be accessible to other users.

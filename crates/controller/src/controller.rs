@@ -146,8 +146,6 @@ impl Controller {
             Input::Members(reachable) => self.on_members(reachable, now),
             Input::Statuses(statuses) => self.rollouts.record_statuses(statuses, now.mono),
             Input::CertificateExpired(expired) => self.election.certificate_expired = expired,
-            Input::ServerBefore04 => self.observed.server_before_0_4_seen = Some(now.mono),
-            Input::OlderServer => self.observed.demand.note_older_server(now.mono),
             Input::Progress { generation, acked, outstanding } => {
                 self.decisions.on_progress(generation, acked, &outstanding, &mut self.out, now)
             }

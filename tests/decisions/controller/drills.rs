@@ -106,9 +106,6 @@ fn drill_is_refused_unless_the_fleet_is_quiet() {
     w.kill("gcp");
     w.run(5_000);
     assert_eq!(w.command(drill("aws", 600)).unwrap_err().kind, DenialKind::Drill);
-
-    w.feed(vec![Input::OlderServer]);
-    assert_refused(&mut w, drill("aws", 600), "older than 0.3.0");
 }
 
 #[test]

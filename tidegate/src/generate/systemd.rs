@@ -136,7 +136,7 @@ fn tls_settings(file: &str) -> [String; 2] {
 
 fn store_flags(members: &[String]) -> String {
     format!(
-        " --store etcd://{}/tidegate --store-backups /var/lib/tidegate/store-backups --store-quota {ETCD_QUOTA} \
+        " --store etcd://{}/tidegate --store-quota {ETCD_QUOTA} \
          --store-ca /etc/tidegate/store-ca.pem --store-cert /etc/tidegate/store.pem \
          --store-key /etc/tidegate/store.pem",
         members.join(",")

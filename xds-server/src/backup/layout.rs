@@ -1,207 +1,183 @@
-//! Migrates the store's layout to this build's version: a backup first, then one step at a time.
+//! Migrates the store to this build's layout, which shuts the servers of earlier layouts out
+//! (`docs/decisions/0138-lead-only-on-the-current-layout.md`).
 //!
-//! A build also reads the previous layout, so servers can be upgraded one by one, and the last one migrates the store.
-//! Each batch of a step is conditional on the step's starting layout, so an interrupted migration resumes and
-//! concurrent ones apply it only once.
-//!
-//! An upgrade does not change the revision hash of a configuration that uses no newer key. A server before 0.3.0 cannot
-//! read a plan that sheds by measured load, nor the input of a decision that used it. In a fleet with Placements, it
-//! may also be unable to replay other decisions of 0.3.0, including those made mid-upgrade.
+//! A server backs up a store of an earlier layout when it starts, while it can still exit without having changed
+//! anything. The migration itself is one transaction, so it adds no time without a leader.
 
 use crate::backup::BackupOperationError;
 use std::fs::{self, File};
+use std::io::BufWriter;
 use std::path::{Path, PathBuf};
+use tempfile::NamedTempFile;
 use tidegate_controller::keys::{self, CURRENT_LAYOUT};
+use tidegate_controller::persist;
+use tidegate_global::GlobalStore;
+use tidegate_global::backup::GlobalBackupError;
 use tidegate_store::record::BackupHeader;
 use tidegate_store::{Condition, Op, Store, Txn};
 
-struct MigrationStep {
-    to: u32,
-    /// Returns the next batch of changes, or none when the step is complete. Called again after each batch, possibly by
-    /// another server.
-    next: fn(&dyn Store) -> Result<Vec<Op>, BackupOperationError>,
-}
-
-/// All steps in order. Unversioned stores are layout 0. The first step only adds the version, which locks out older
-/// builds.
-const STEPS: &[MigrationStep] = &[MigrationStep { to: 1, next: |_| Ok(Vec::new()) }];
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MigrationOutcome {
-    /// The store already has this build's layout.
-    Current,
-    /// The store keeps this older layout, which this build can read, because no backup folder was given.
-    Skipped(u32),
-    /// The store was migrated from this layout, after a backup to this path.
-    Migrated(u32, PathBuf),
-}
-
-/// Returns the store's layout, or `None` if it is empty.
-pub fn layout(store: &dyn Store) -> Result<Option<u32>, BackupOperationError> {
-    if let Some(row) = store.get(keys::LAYOUT)? {
-        // A value that this build cannot read counts as a newer layout.
-        return Ok(Some(row.value.try_into().map_or(u32::MAX, u32::from_be_bytes)));
-    }
-    let has_journal = store.get(keys::END)?.is_some();
-    // A store that has data but no version is layout 0.
-    Ok(has_journal.then_some(0))
-}
-
-/// Migrates the store to this build's layout, after writing a backup to `folder`. Without a folder, an older layout is
-/// left as it is. Nothing changes if the backup fails; after a store failure, call again to resume.
-pub fn migrate(
+/// Backs up a store of an earlier layout to `folder`, and `global` with it. Returns the files, which replace the
+/// earlier backups of that layout, so that a server that keeps restarting does not fill its disk.
+pub fn back_up(
     store: &dyn Store,
-    folder: Option<&Path>,
+    global: Option<&dyn GlobalStore>,
+    folder: &Path,
     head: &BackupHeader,
-) -> Result<MigrationOutcome, BackupOperationError> {
-    run_steps(store, folder, head, CURRENT_LAYOUT, STEPS)
-}
-
-/// Migrates to the layout `last`, which `steps` lead to.
-fn run_steps(
-    store: &dyn Store,
-    folder: Option<&Path>,
-    head: &BackupHeader,
-    last: u32,
-    steps: &[MigrationStep],
-) -> Result<MigrationOutcome, BackupOperationError> {
-    let Some(found) = layout(store)? else {
-        // The store is new. Another server may be initialising it with the same version.
-        store.txn(Txn::of(vec![Op::put(keys::LAYOUT, last.to_be_bytes())]).when(keys::LAYOUT, Condition::Absent))?;
-        return Ok(MigrationOutcome::Current);
-    };
-    if found > last {
-        return Err(BackupOperationError::Newer { found, known: last });
-    }
-    if found == last {
-        return Ok(MigrationOutcome::Current);
-    }
-    let Some(folder) = folder else { return Ok(MigrationOutcome::Skipped(found)) };
-    let file = backup(store, folder, head, found)?;
-    for step in steps.iter().filter(|step| step.to > found) {
-        let starting_layout = || match step.to - 1 {
-            0 => Condition::Absent,
-            number => Condition::Value(number.to_be_bytes().to_vec()),
-        };
-        loop {
-            let mut ops = (step.next)(store)?;
-            let done = ops.is_empty();
-            if done {
-                ops.push(Op::put(keys::LAYOUT, step.to.to_be_bytes()));
-            }
-            let outcome = store.txn(Txn::of(ops).when(keys::LAYOUT, starting_layout()))?;
-            // If the condition fails, another server has already completed this step.
-            if done || !outcome.succeeded {
-                break;
-            }
+) -> Result<Vec<PathBuf>, BackupOperationError> {
+    let Some(found) = persist::layout(store)?.filter(|found| *found < CURRENT_LAYOUT) else { return Ok(Vec::new()) };
+    fs::create_dir_all(folder)?;
+    let own = NamedTempFile::new_in(folder)?;
+    crate::backup::write(&*store.snapshot()?, head, BufWriter::new(own.as_file()))?;
+    let mut written = vec![(own, format!("layout-{found}.backup"))];
+    if let Some(global) = global {
+        let file = NamedTempFile::new_in(folder)?;
+        match tidegate_global::backup::write(global, head, file.as_file()) {
+            Ok(_) => written.push((file, format!("layout-{found}-global.backup"))),
+            Err(GlobalBackupError::NoRecords) => {}
+            Err(error) => return Err(BackupOperationError::Global(error)),
         }
     }
-    Ok(MigrationOutcome::Migrated(found, file))
+    // Another server may have migrated the store meanwhile. The copies may then be of no use to the earlier release,
+    // and must not replace ones that are.
+    if persist::layout(store)? != Some(found) {
+        return Ok(Vec::new());
+    }
+    let mut paths = Vec::new();
+    for (file, name) in written {
+        let path = folder.join(name);
+        file.as_file().sync_all()?;
+        file.persist(&path).map_err(|failed| failed.error)?;
+        paths.push(path);
+    }
+    File::open(folder)?.sync_all()?;
+    Ok(paths)
 }
 
-/// Atomically writes a backup under a unique name.
-fn backup(store: &dyn Store, folder: &Path, head: &BackupHeader, found: u32) -> Result<PathBuf, BackupOperationError> {
-    fs::create_dir_all(folder)?;
-    let file = folder.join(format!("layout-{found}-{}.backup", head.at.0));
-    let mut temporary = tempfile::NamedTempFile::new_in(folder)?;
-    crate::backup::write(&*store.snapshot()?, head, std::io::BufWriter::new(temporary.as_file_mut()))?;
-    temporary.as_file().sync_all()?;
-    temporary.persist(&file).map_err(|error| error.error)?;
-    File::open(folder)?.sync_all()?;
-    Ok(file)
+/// The last term that any server has taken, in whichever layout; 0 before the first.
+pub(super) fn last_term(store: &dyn Store) -> Result<u64, BackupOperationError> {
+    let before_layout_2 = persist::term_of(store.get(keys::TERM_BEFORE_LAYOUT_2)?.as_ref())?;
+    Ok(persist::term(store)?.max(before_layout_2))
+}
+
+/// Gives the store this build's layout, unless it has it. Fails if it has a later one.
+///
+/// Afterwards no server of an earlier layout can lead, even if it was paused or cut off and never sees the version:
+///
+/// - Every write of a leader compares the term, and the migration ends that term.
+/// - From layout 2 on, a server reads the version together with the term that it wants to succeed.
+/// - Earlier servers read the version only when they start. They take a term of 0 to mean that its key is absent, and
+///   campaign on that condition. A key that is present and holds 0 therefore makes each of their campaigns fail.
+pub fn migrate(store: &dyn Store) -> Result<(), BackupOperationError> {
+    const COMPARED: [&str; 3] = [keys::LAYOUT, keys::TERM, keys::TERM_BEFORE_LAYOUT_2];
+    loop {
+        // These are read first, so the transaction fails if anything that is read below has changed since.
+        let rows = store.get_all(&COMPARED)?;
+        let found = persist::layout(store)?;
+        if found == Some(CURRENT_LAYOUT) {
+            return Ok(());
+        }
+        let mut ops = vec![
+            Op::put(keys::LAYOUT, CURRENT_LAYOUT.to_be_bytes()),
+            Op::put(keys::TERM_BEFORE_LAYOUT_2, 0_u64.to_be_bytes()),
+        ];
+        if found.is_some() {
+            ops.push(Op::put(keys::TERM, (last_term(store)? + 1).to_be_bytes()));
+        }
+        // A full store needs a leader too.
+        let mut txn = Txn::of(ops).urgent();
+        for (key, row) in COMPARED.into_iter().zip(rows) {
+            txn = txn.when(key, row.map_or(Condition::Absent, |row| Condition::Modified(row.modified)));
+        }
+        if store.txn(txn)?.succeeded {
+            if let Some(from) = found {
+                tracing::info!(from, to = CURRENT_LAYOUT, "the store has this version's layout now");
+            }
+            return Ok(());
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::cell::Cell;
+    use std::sync::Arc;
     use tidegate_domain::Wall;
     use tidegate_store::Memory;
-    use tidegate_store::record::ChainLink;
+    use tidegate_store::record::{BackupPart, BackupReader, ChainLink, DATABASES};
 
-    fn head() -> BackupHeader {
-        BackupHeader { at: Wall(1_700_000_000_000), version: "0.2.0".to_owned() }
-    }
+    const HEAD: BackupHeader = BackupHeader { at: Wall(1_700_000_000_000), version: String::new() };
 
-    /// An unversioned store with 250 keys that a later layout moves.
-    fn old() -> Memory {
+    /// A store in term 7, with the version `layout` if it has one.
+    fn store_of(layout: Option<u32>) -> Memory {
         let store = Memory::new(8);
-        let end = keys::encode_end(&ChainLink { sequence: 0, hash: [0; 32] });
-        store.txn(Txn::of(vec![Op::put(keys::END, end)])).unwrap();
-        for n in 0..250 {
-            store.txn(Txn::of(vec![Op::put(format!("old/{n:03}"), "x")])).unwrap();
-        }
+        let end = keys::encode_end(&ChainLink::default());
+        let mut ops = vec![Op::put(keys::END, end), Op::put(keys::TERM_BEFORE_LAYOUT_2, 7_u64.to_be_bytes())];
+        ops.extend(layout.map(|layout| Op::put(keys::LAYOUT, layout.to_be_bytes())));
+        store.txn(Txn::of(ops)).unwrap();
         store
     }
 
-    thread_local! {
-        /// Batches until the injected failure. -1 means never.
-        static LEFT: Cell<i32> = const { Cell::new(-1) };
-    }
-
-    /// Moves the keys under `old/`, forty at a time.
-    fn moves(store: &dyn Store) -> Result<Vec<Op>, BackupOperationError> {
-        if LEFT.replace(LEFT.get() - 1) == 0 {
-            return Err(BackupOperationError::Io(std::io::Error::other("killed here")));
+    fn value_in(backup: &Path, wanted: &str) -> Option<Vec<u8>> {
+        let mut reader = BackupReader::begin(File::open(backup).unwrap()).unwrap();
+        let mut rows = Vec::new();
+        while let Some(part) = reader.part().unwrap() {
+            if let BackupPart::Keys(keys) = part {
+                rows.extend(keys);
+            }
         }
-        let (_, rows) = store.range("old/")?;
-        let both = |(key, row): (String, tidegate_store::record::Row)| {
-            [Op::put(key.replace("old/", "new/"), row.value), Op::delete(key)]
-        };
-        Ok(rows.into_iter().take(40).flat_map(both).collect())
-    }
-    const LATER: &[MigrationStep] =
-        &[MigrationStep { to: 1, next: |_| Ok(Vec::new()) }, MigrationStep { to: 2, next: moves }];
-
-    fn count(store: &dyn Store, prefix: &str) -> usize {
-        store.range(prefix).unwrap().1.len()
+        rows.into_iter().find(|(key, _)| key == wanted).map(|(_, value)| value)
     }
 
     #[test]
-    fn older_store_is_backed_up_then_migrated() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = old();
-        let MigrationOutcome::Migrated(0, file) = run_steps(&store, Some(dir.path()), &head(), 2, LATER).unwrap()
-        else {
-            panic!("expected a migration from layout 0")
-        };
-        assert_eq!((count(&store, "old/"), count(&store, "new/"), layout(&store).unwrap()), (0, 250, Some(2)));
-        let restored = Memory::new(8);
-        crate::backup::restore_from(&file, &restored, head().at, "0.1.0").unwrap();
-        assert_eq!((count(&restored, "old/"), layout(&restored).unwrap()), (250, Some(0)), "the backup's layout");
-        assert_eq!(run_steps(&store, Some(dir.path()), &head(), 2, LATER).unwrap(), MigrationOutcome::Current);
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "exactly one backup, and no partial file");
+    fn every_earlier_layout_is_migrated_once_and_its_term_ends() {
+        for layout in [None, Some(1)] {
+            let store = store_of(layout);
+            migrate(&store).unwrap();
+            assert_eq!(persist::layout(&store).unwrap(), Some(CURRENT_LAYOUT));
+            assert_eq!(persist::term(&store).unwrap(), 8);
+            let revision = store.revision().unwrap();
+            migrate(&store).unwrap();
+            assert_eq!(store.revision().unwrap(), revision);
+        }
     }
 
     #[test]
-    fn interrupted_migration_resumes() {
+    fn empty_store_gets_the_layout_without_a_backup_or_a_term() {
         let dir = tempfile::tempdir().unwrap();
-        let store = old();
-        LEFT.set(3);
-        assert!(run_steps(&store, Some(dir.path()), &head(), 2, LATER).is_err());
-        assert_eq!((count(&store, "old/"), layout(&store).unwrap()), (130, Some(1)));
-        LEFT.set(-1);
-        let resumed = run_steps(&store, Some(dir.path()), &head(), 2, LATER).unwrap();
-        assert!(matches!(resumed, MigrationOutcome::Migrated(1, _)));
-        assert_eq!((count(&store, "new/"), layout(&store).unwrap()), (250, Some(2)));
+        let store = Memory::new(8);
+        assert!(back_up(&store, None, dir.path(), &HEAD).unwrap().is_empty());
+        migrate(&store).unwrap();
+        assert_eq!(persist::layout(&store).unwrap(), Some(CURRENT_LAYOUT));
+        assert_eq!(store.get(keys::TERM).unwrap(), None);
     }
 
     #[test]
-    fn without_a_backup_nothing_changes_and_a_newer_store_is_left_alone() {
+    fn later_layout_is_refused() {
+        let store = store_of(Some(CURRENT_LAYOUT + 1));
+        let revision = store.revision().unwrap();
+        let refusal = migrate(&store).unwrap_err().to_string();
+        assert!(refusal.contains("use the newer build"), "{refusal}");
+        assert_eq!(store.revision().unwrap(), revision);
+    }
+
+    #[test]
+    fn backups_of_both_stores_are_replaced_only_before_the_migration() {
         let dir = tempfile::tempdir().unwrap();
-        let store = old();
-        let file = dir.path().join("file");
-        fs::write(&file, "").unwrap();
-        assert!(run_steps(&store, Some(&file.join("folder")), &head(), 2, LATER).is_err());
-        assert_eq!((count(&store, "old/"), layout(&store).unwrap()), (250, Some(0)));
-        assert_eq!(run_steps(&store, None, &head(), 2, LATER).unwrap(), MigrationOutcome::Skipped(0));
-        run_steps(&store, Some(dir.path()), &head(), 2, LATER).unwrap();
-        let refused = migrate(&store, None, &head()).unwrap_err();
-        assert!(refused.to_string().contains("layout 2"), "{refused}");
-        assert!(matches!(refused, BackupOperationError::Newer { .. }), "{refused}");
-        let empty = Memory::new(8);
-        assert_eq!(layout(&empty).unwrap(), None);
-        assert_eq!(migrate(&empty, None, &head()).unwrap(), MigrationOutcome::Current);
-        assert_eq!(layout(&empty).unwrap(), Some(CURRENT_LAYOUT));
+        let store = store_of(Some(1));
+        let global = tidegate_global::over(Arc::new(Memory::new(8)));
+        let back_up = || back_up(&store, Some(&*global), dir.path(), &HEAD).unwrap();
+        let own_file = dir.path().join("layout-1.backup");
+        let global_file = dir.path().join("layout-1-global.backup");
+        assert_eq!(back_up(), [own_file.as_path()], "the global store has no record yet");
+
+        let record = format!("{DATABASES}payroll");
+        global.txn(Txn::of(vec![Op::put(record.as_str(), "record")])).unwrap();
+        assert_eq!(back_up(), [own_file.as_path(), global_file.as_path()]);
+        migrate(&store).unwrap();
+        assert!(back_up().is_empty());
+
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
+        assert_eq!(value_in(&own_file, keys::LAYOUT), Some(1_u32.to_be_bytes().to_vec()));
+        assert_eq!(value_in(&global_file, &record), Some(b"record".to_vec()));
     }
 }

@@ -24,7 +24,7 @@ use tidegate_controller::history::{self, JournalReadError};
 use tidegate_controller::{keys, persist};
 use tidegate_domain::{Millis, Mono, Principal, Wall};
 use tidegate_global::access_tokens;
-use tidegate_global::backup::RUNS;
+use tidegate_global::backup::{GlobalBackupError, RUNS};
 use tidegate_global::lock::LOCKS;
 use tidegate_store::record::{
     BackupError, BackupHeader, BackupPart, BackupReader, BackupWriter, DATABASES, Entry, EntryBody, Event, EventKind,
@@ -59,11 +59,9 @@ pub enum BackupOperationError {
     /// The stored data is damaged.
     #[error(transparent)]
     Read(#[from] JournalReadError),
-    /// The store was written by a newer build. Nothing was changed.
-    #[error(
-        "the store has layout {found}, but this build supports {known}: use the newer build, or restore a backup from before the upgrade"
-    )]
-    Newer { found: u32, known: u32 },
+    /// A separate global store cannot be backed up.
+    #[error("the global store: {0}")]
+    Global(GlobalBackupError),
     /// The store is not empty. Nothing was changed.
     #[error("the store is not empty: use a new directory or another prefix, or move the old store away first")]
     NotEmpty,
@@ -288,9 +286,11 @@ fn advance_starts(store: &dyn Store, age: Millis, now: Wall) -> Result<(), Backu
     Ok(())
 }
 
-/// In one transaction, advances the counters, journals the restore and removes the marker.
+/// Migrates the restored keys. Then, in one transaction, advances the counters, journals the restore and removes the
+/// marker.
 fn finish_restore(store: &dyn Store, head: BackupHeader, now: Wall) -> Result<RestoreSummary, BackupOperationError> {
-    let old_term = persist::term(store)?;
+    let old_term = layout::last_term(store)?;
+    layout::migrate(store)?;
     let new_term = advanced(old_term, head.at, now);
     let mut puts = BTreeMap::from([(keys::TERM.to_owned(), new_term.to_be_bytes().to_vec())]);
     let has_rows = |prefix: &str| store.range(prefix).map(|(_, rows)| !rows.is_empty());

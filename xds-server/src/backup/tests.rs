@@ -16,6 +16,7 @@ fn memory() -> Memory {
 /// A store with more rows than a page, some of them large, and a few blobs.
 fn filled() -> Memory {
     let store = memory();
+    layout::migrate(&store).unwrap();
     let puts = (0..600).map(|n| Op::put(keys::journal(n), vec![7; if n % 10 == 0 { 60_000 } else { 10 }]));
     for portion in puts.collect::<Vec<_>>().chunks(16) {
         store.txn(Txn::of(portion.to_vec())).unwrap();
@@ -41,7 +42,8 @@ const RELEASED_STORE: &[u8] = include_bytes!("../../fixtures/3ed9be9.redb.zst");
 #[test]
 fn released_backup_opens_verifies_and_replays() {
     let store = memory();
-    restore(Cursor::new(RELEASED_BACKUP), &store, HEAD.at).unwrap();
+    let summary = restore(Cursor::new(RELEASED_BACKUP), &store, HEAD.at).unwrap();
+    assert!(summary.term.0 > 0, "the backup's term was not found");
     check_released_history(&store);
 }
 
@@ -52,6 +54,9 @@ fn released_embedded_store_opens_with_its_whole_journal() {
     std::fs::create_dir(&store_dir).unwrap();
     std::fs::write(store_dir.join("store.redb"), zstd::decode_all(RELEASED_STORE).unwrap()).unwrap();
     let store = Embedded::open(&store_dir, Options::default(), ManualClock::default().clock()).unwrap();
+    let last_term = layout::last_term(&store).unwrap();
+    layout::migrate(&store).unwrap();
+    assert!(last_term > 0 && persist::term(&store).unwrap() > last_term);
     check_released_history(&store);
 
     let restored = memory();
@@ -66,6 +71,7 @@ fn released_embedded_store_opens_with_its_whole_journal() {
 }
 
 fn check_released_history(store: &dyn Store) {
+    assert_eq!(persist::layout(store).unwrap(), Some(keys::CURRENT_LAYOUT));
     let checked = history::verified_page(store, 0, 10_000).unwrap();
     assert_eq!((checked.chain_error, checked.next), (None, None));
     let decisions = history::decisions(store, None, history::end(store).unwrap().sequence, 10_000).unwrap();

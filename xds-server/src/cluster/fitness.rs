@@ -23,9 +23,7 @@ pub(super) fn server(name: &str, grpc: &str, health: Option<&ServerHealth>, cond
 /// hears is the prober's fault.
 pub(super) fn condition(health: Option<&ServerHealth>, own: &ServerHealth, now: Mono) -> ComponentHealth {
     let Some(health) = health else {
-        return ComponentHealth::Unknown(
-            "it reports no health, because it is starting or of an older version".to_owned(),
-        );
+        return ComponentHealth::Unknown("it reports no health, because it is starting".to_owned());
     };
     if health.is_behind {
         return ComponentHealth::broken("it cannot load the current plan", now);

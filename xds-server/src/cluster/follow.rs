@@ -1,11 +1,10 @@
 //! Watches and reads what other servers write to the store, and takes over leadership when the controller asks for it.
 
+use crate::backup::layout;
 use crate::cluster::names::HostResolver;
 use crate::cluster::service::Peers;
 use crate::runtime::lock;
-use anyhow::Result;
-use prost::Message;
-use std::collections::BTreeMap;
+use anyhow::{Result, ensure};
 use std::mem::{discriminant, replace, take};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,17 +16,14 @@ use tidegate_controller::{
     CampaignResult, Candidate, Input, LeaderClaim, LoadedState, ServerIdentity, StoreState, history, keys,
 };
 use tidegate_domain::Fleet;
-use tidegate_proto::v1::ServerRow;
-use tidegate_store::record::{BlobHash, Entry, Row};
-use tidegate_store::{Store, StoreError, Watch, off_runtime};
+use tidegate_store::record::{BlobHash, Entry};
+use tidegate_store::{StoreError, Watch};
 use tokio::sync::{Notify, mpsc};
 
 /// Store polling interval in the absence of watch events.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for resigning at shutdown. If it expires, other servers notice the missing heartbeats instead.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Every live server renews its member list entry within this time.
-const RENEWAL_WINDOW: Duration = Duration::from_secs(3);
 /// Maximum number of past journal entries emitted.
 const MAX_BACKLOG: u64 = 1_000;
 
@@ -160,11 +156,27 @@ fn emit_up_to(server: &impl ServerContext, end: u64) -> Result<()> {
     Ok(())
 }
 
+/// Loads the state on which this server would lead. It leads only on its own layout, and migrates the store to that
+/// once no server of an earlier layout is left. So a leader need not hold back what older servers cannot read.
+fn read_as_leader(server: &impl ServerContext, known: KnownRevisions) -> Result<LoadedState> {
+    let peers = server.peers();
+    let head = HeadSnapshot::read(&*peers.store)?;
+    if head.layout()? == Some(keys::CURRENT_LAYOUT) {
+        return read(server, &head, known);
+    }
+    let older = peers.older_servers()?;
+    ensure!(older.is_empty(), "servers of an earlier release still use the store: {}", older.join(", "));
+    // A server that cannot use the stored state must not shut out the release that can.
+    read(server, &head, known)?;
+    layout::migrate(&*peers.store)?;
+    read(server, &HeadSnapshot::read(&*peers.store)?, known)
+}
+
 /// Becomes leader if `claim` is still valid. Blocks.
 pub fn lead(server: &impl ServerContext, claim: LeaderClaim, me: &ServerIdentity) -> CampaignResult {
     let Peers { store, followed, .. } = server.peers();
     let known = KnownRevisions::capture(server);
-    let result = persist::take_over(&**store, claim, me, || read(server, &HeadSnapshot::read(&**store)?, known));
+    let result = persist::take_over(&**store, claim, me, || read_as_leader(server, known));
     let why = if let CampaignResult::Unavailable { message } = &result { message.clone() } else { String::new() };
     // This is retried twice a second, so log each error only once.
     let previous_error = replace(&mut *lock(&followed.takeover_error), why.clone());
@@ -181,30 +193,6 @@ pub fn lead(server: &impl ServerContext, claim: LeaderClaim, me: &ServerIdentity
         CampaignResult::Lost | CampaignResult::Unavailable { .. } => {}
     }
     result
-}
-
-/// Lists live servers that could not read this build's store layout. A live server renews its row once a second, so
-/// this waits to see which old rows are renewed.
-pub async fn outdated_servers(store: &Arc<dyn Store>) -> Result<Vec<String>, StoreError> {
-    // The revision of each outdated server's row, by name.
-    let outdated_rows = || {
-        off_runtime(Arc::clone(store), |store| {
-            let old = |(_, row): (String, Row)| {
-                let entry = ServerRow::decode(row.value.as_slice()).ok()?;
-                (entry.layout < keys::CURRENT_LAYOUT).then_some((entry.name, row.modified))
-            };
-            let (_, rows) = store.range(keys::SERVERS)?;
-            Ok(rows.into_iter().filter_map(old).collect::<BTreeMap<_, _>>())
-        })
-    };
-    let before = outdated_rows().await?;
-    if before.is_empty() {
-        return Ok(Vec::new());
-    }
-    tokio::time::sleep(RENEWAL_WINDOW).await;
-    let after = outdated_rows().await?;
-    let renewed = after.into_iter().filter(|(name, revision)| before.get(name) != Some(revision));
-    Ok(renewed.map(|(name, _)| name).collect())
 }
 
 /// Leaves the member list at shutdown. A leader also removes its row, so that another server takes over at once.
@@ -234,8 +222,8 @@ fn store_state(error: &anyhow::Error) -> StoreState {
     }
 }
 
-/// Forwards other servers' writes to the main loop until it exits.
-pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>) {
+/// Forwards other servers' writes to the main loop until it exits. Fails if a later release migrates the store.
+pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>) -> Result<()> {
     let mut heads = HeadPoller::default();
     let mut leader_watch = None;
     let mut plan_watch = None;
@@ -244,12 +232,14 @@ pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>)
     loop {
         let reloading = take(&mut reload);
         let context = Arc::clone(&server);
-        let polled = tokio::task::spawn_blocking(move || poll_store(&*context, heads, reloading)).await;
-        let Ok(polled) = polled else { return };
+        let polled = tokio::task::spawn_blocking(move || poll_store(&*context, heads, reloading)).await?;
         heads = polled.heads;
         let (mut updates, found) = match polled.updates {
             Ok(updates) => (updates, StoreState::Healthy),
-            Err(error) => (polled.leader.into_iter().collect(), store_state(&error)),
+            Err(error) if matches!(error.downcast_ref(), Some(JournalReadError::NewerLayout { .. })) => {
+                return Err(error.context("exiting, and edges keep their current configuration"));
+            }
+            Err(error) => (Vec::new(), store_state(&error)),
         };
         // A different message for the same state is not a change.
         let changed = discriminant(&found) != discriminant(&store);
@@ -271,16 +261,14 @@ pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>)
         }
         for input in updates {
             if inputs.send(input).await.is_err() {
-                return;
+                return Ok(());
             }
         }
         // Do this after the plan, which edges are waiting for. A damaged entry does not make the store unhealthy.
         if store == StoreState::Healthy && (reloading || server.term().is_none()) {
             let emitter = Arc::clone(&server);
-            match tokio::task::spawn_blocking(move || emit_journal(&*emitter)).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::debug!("cannot emit the latest journal entries: {error:#}"),
-                Err(_) => return,
+            if let Err(error) = tokio::task::spawn_blocking(move || emit_journal(&*emitter)).await? {
+                tracing::debug!("cannot emit the latest journal entries: {error:#}");
             }
         }
         let peers = server.peers();
@@ -300,8 +288,6 @@ pub async fn watch(server: Arc<impl ServerContext>, inputs: mpsc::Sender<Input>)
 struct StorePoll {
     /// The store's new contents.
     updates: Result<Vec<Input>>,
-    /// The leader's row if `updates` is an error, so that an older version does not consider a newer leader dead.
-    leader: Option<Input>,
     /// The poller, for the next poll.
     heads: HeadPoller,
 }
@@ -325,9 +311,7 @@ fn poll_store(server: &impl ServerContext, mut heads: HeadPoller, reload: bool) 
             followed.leader_revision.store(before.max(*revision), Ordering::Relaxed);
         }
     }
-    let leader = if updates.is_err() { persist::leader(&**store).ok() } else { None };
-    let leader = leader.map(|(revision, leader)| Input::Leader { revision, leader });
-    StorePoll { updates, leader, heads }
+    StorePoll { updates, heads }
 }
 
 /// Returns when `key` changes. A failed or ended watch is reopened on the next call, and polling covers the gap.

@@ -26,7 +26,7 @@ mod updates;
 mod wire;
 
 pub use events::{Events, decision_head, event_line};
-pub use follow::{FollowerState, ServerContext, emit_journal, lead, outdated_servers, resign, watch};
+pub use follow::{FollowerState, ServerContext, emit_journal, lead, resign, watch};
 pub use freshness::confirm_freshness;
 pub use handshakes::ProberHandshakes;
 pub use names::HostResolver;

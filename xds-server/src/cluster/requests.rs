@@ -1,6 +1,6 @@
 //! The request counts that servers exchange, so that each can say what the clients of all proxies saw.
 
-use tidegate_controller::{ClassLoad, Input, LoadEvent};
+use tidegate_controller::ClassLoad;
 use tidegate_domain::{Millis, Mono};
 use tidegate_proto::v1::RequestRow;
 
@@ -48,16 +48,4 @@ pub(crate) fn try_rows(classes: &[ClassLoad]) -> Vec<RequestRow> {
         }
     }
     rows
-}
-
-/// The tries in the load reports that a server of an earlier release relays. It sends no other counts.
-pub(super) fn relayed_tries(inputs: &[Input]) -> Vec<RemoteRequests> {
-    let mut found = Vec::new();
-    for input in inputs {
-        if let Input::RemoteLoad { at, load: LoadEvent::Reported { classes, .. }, .. } = input {
-            found.push(RemoteRequests { at: *at, rows: try_rows(classes) });
-        }
-    }
-    found.retain(|requests| !requests.rows.is_empty());
-    found
 }

@@ -11,7 +11,7 @@ use crate::cluster::handshakes::ProberHandshakes;
 use crate::cluster::progress::GenerationProgress;
 use crate::cluster::rebalance::{EdgeRebalancer, REBALANCE_PERIOD};
 use crate::cluster::report_relay::ReportRelay;
-use crate::cluster::requests::{RemoteRequests, relayed_tries};
+use crate::cluster::requests::RemoteRequests;
 use crate::cluster::table::{PeerTable, PeerUpdate};
 use crate::cluster::updates::UpdateLog;
 use crate::cluster::wire::FORMAT;
@@ -520,6 +520,23 @@ impl Peers {
         Ok(None)
     }
 
+    /// The names of the servers that know only an earlier layout and still use the store. Blocks.
+    ///
+    /// The list is read again, so a server that has just left is not waited for, and one that has just joined or
+    /// returned is.
+    pub(super) fn older_servers(&self) -> Result<Vec<String>, StoreError> {
+        let (_, rows) = self.store.range(keys::SERVERS)?;
+        let others = lock(&self.others);
+        let mut older = Vec::new();
+        for (_, stored) in rows {
+            let Ok(row) = ServerRow::decode(stored.value.as_slice()) else { continue };
+            if row.layout < keys::CURRENT_LAYOUT && !others.has_lapsed(&row.name, stored.modified) {
+                older.push(row.name);
+            }
+        }
+        Ok(older)
+    }
+
     /// Removes this server's row at shutdown, so that others need not wait for it to time out.
     pub(crate) fn leave(&self) -> Result<(), StoreError> {
         let has_already_left = replace(&mut *lock(&self.left), true);
@@ -556,14 +573,6 @@ impl Peers {
                 // Other tasks already warn about an unavailable store.
                 Ok(Err(error)) => tracing::debug!("cannot update the member list: {error}"),
                 Err(_) => return Ok(()),
-            }
-            let has_older_server = lock(&self.others).has_server_without_measured_load();
-            if has_older_server && inputs.send(Input::OlderServer).await.is_err() {
-                return Ok(());
-            }
-            let has_server_before_0_4 = lock(&self.others).has_server_before_0_4();
-            if has_server_before_0_4 && inputs.send(Input::ServerBefore04).await.is_err() {
-                return Ok(());
             }
             let live: BTreeSet<(String, String)> = lock(&self.others).live((self.clock)().mono);
             pollers.extract_if(.., |server, _| !live.contains(server)).for_each(|(_, task)| task.abort());
@@ -650,15 +659,12 @@ impl Peers {
             self.report_relay.receive(envelope);
         }
         let generation = self.engine.tag().unwrap_or(0);
-        let counts_requests = response.counts_requests;
         let requests = std::mem::take(&mut response.requests);
         let update = lock(&self.others).apply_response(name, response, generation, sent_at, (self.clock)())?;
-        let mut batches = if counts_requests { Vec::new() } else { relayed_tries(&update.inputs) };
-        for batch in requests {
-            batches.push(RemoteRequests { at: earlier(sent_at.mono, Millis(batch.age_ms)), rows: batch.rows });
-        }
         let mut waiting = lock(&self.remote_requests);
-        waiting.extend(batches);
+        for batch in requests {
+            waiting.push(RemoteRequests { at: earlier(sent_at.mono, Millis(batch.age_ms)), rows: batch.rows });
+        }
         waiting.truncate(REMOTE_REQUESTS_MAX);
         Ok(update)
     }

@@ -146,14 +146,10 @@ impl PeerTable {
         long_dead.map(|(name, peer)| (name.clone(), peer.written)).collect()
     }
 
-    /// Whether a listed server, live or not, has a version that cannot read a plan or a decision with measured load.
-    pub(crate) fn has_server_without_measured_load(&self) -> bool {
-        self.0.values().any(|peer| ["0.1.", "0.2."].iter().any(|minor| peer.row.version.starts_with(minor)))
-    }
-
-    /// Whether a listed server, live or not, is older than 0.4.0.
-    pub(crate) fn has_server_before_0_4(&self) -> bool {
-        self.has_server_without_measured_load() || self.0.values().any(|peer| peer.row.version.starts_with("0.3."))
+    /// Whether the row of `name` that the revision `written` stored has not been renewed for so long that its server is
+    /// down or cut off from the store.
+    pub(crate) fn has_lapsed(&self, name: &str, written: u64) -> bool {
+        self.0.get(name).is_some_and(|peer| peer.written == written && peer.missed >= MISSED_POLLS_GONE)
     }
 
     /// Names and gRPC addresses of live servers.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, LoadEvent, RegionLoad};
 use tidegate_domain::{EndpointIx, Millis, Revision};
 use tidegate_proto::v1::{LoadEventKind, PeerClassLoad, PeerEdge, PeerLoad, PeerResourceType, UpdatesReply};
-use tidegate_translate::subsets::base_variant;
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{
     GenerationAge, NackStatus, NodeInfo, NodeStatus, PeerInfo, StreamSummary, TypeStatus, Variant,
@@ -30,8 +29,7 @@ pub(crate) fn edge(source: &NodeStatus) -> PeerEdge {
             answered_ms: answered.map_or(0, |m| m.age_ms),
         }
     };
-    // A server of an earlier release would take the suffix for a profile.
-    let variant = base_variant(source.variant.as_str());
+    let variant = source.variant.as_str();
     PeerEdge {
         stream: source.stream,
         node: source.node.id.clone(),

@@ -6,18 +6,12 @@ use crate::runs::changes::dependent_cron_jobs;
 use crate::runtime::clock;
 use std::collections::BTreeSet;
 use tidegate_api::{ApiError, Code};
-use tidegate_domain::{Fleet, Mode};
+use tidegate_domain::Fleet;
 
 /// The most reasons that a refusal lists.
 const DETAILS_MAX: usize = 20;
 
 pub(super) fn check_change(app: &App, active: &Fleet, new: &Fleet) -> Result<(), Box<ApiError>> {
-    if active.rules.mode == Mode::Full && new.rules.mode != Mode::Full {
-        // An older server refuses the stored key, and could not take over as leader.
-        let others = app.peers.lines("").into_iter().filter(|server| server.version != env!("CARGO_PKG_VERSION"));
-        let details = others.map(|server| format!("server {} reports version {}", server.name, server.version));
-        refuse_if_any("`mode` needs the same release on every server", "finish the upgrade first", details.collect())?;
-    }
     if new.is_observing() && !active.is_observing() {
         let remedy = "send users another way and stop these first, or use `mode: failover`";
         refuse_if_any("`mode: observe` would abandon what depends on the plan", remedy, dependants(app, new))?;

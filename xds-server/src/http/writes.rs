@@ -16,7 +16,7 @@ use tidegate_api::{ApiError, Code};
 use tidegate_controller::{
     CommandReply, DrainCommand, DrainOwner, Input, Model, OperatorCommand, RampCommand, ReloadCommand, RestoreCommand,
 };
-use tidegate_domain::{Fleet, Millis, Probing, RestoreLimits};
+use tidegate_domain::{Fleet, Millis, RestoreLimits};
 use tidegate_translate::hosts;
 
 /// Default grace period for open streams.
@@ -383,7 +383,6 @@ pub(super) async fn prepare(
     });
     let (mut reload, mut notes) = read.await.map_err(|e| task_failed(&e))??;
     super::modes::check_change(app, &model.whole_fleet, &reload.candidate.fleet)?;
-    notes.extend(check_older_releases(app, &model.whole_fleet, &reload.candidate.fleet)?);
     reload.removals.extend(app.volumes.interrupted_moves(&model.whole_fleet, &reload.candidate.fleet));
     // `start::candidate` has evaluated the policy, so this reads its cached answers.
     let mask = reload.candidate.bundle.mask(&reload.candidate.fleet, None).mask;
@@ -416,29 +415,4 @@ async fn resolve_hosts(app: &App, old: &Fleet, new: &Fleet) -> Result<Option<Str
         let next = "fix the host names or use IP addresses; if the resolver failed, try again";
         Box::new(ApiError::new(Code::ConfigFaults, what, next).with_details(services).retryable())
     })
-}
-
-/// Refuses the first fleet with a sample, a probe budget or an `Access` document while a server that cannot read it
-/// shares the store. That server could not take over as leader, and would not ask for approvals. Cells do not report
-/// their release, so they get only a note.
-fn check_older_releases(app: &App, active: &Fleet, new: &Fleet) -> Result<Option<String>, Box<ApiError>> {
-    let needs_this_release = |fleet: &Fleet| fleet.probing != Probing::default() || fleet.access.is_some();
-    if needs_this_release(active) || !needs_this_release(new) {
-        return Ok(None);
-    }
-    let need = if new.access.is_some() {
-        "a fleet with an `Access` document needs release 0.3.0 or later"
-    } else {
-        "a fleet with `probeBudget` or more than 4,000 probe targets needs release 0.3.0 or later"
-    };
-    let mut older = app.peers.lines("");
-    older.retain(|server| server.version.starts_with("0.1.") || server.version.starts_with("0.2."));
-    if older.is_empty() {
-        let has_cells = !new.cells.is_empty();
-        return Ok(has_cells.then(|| format!("{need}; a cell with an older release cannot adopt this revision")));
-    }
-    let what = format!("{need} on every server; nothing was changed");
-    let details: Vec<String> =
-        older.iter().map(|server| format!("server {} reports version {}", server.name, server.version)).collect();
-    Err(Box::new(ApiError::new(Code::ConfigFaults, what, "upgrade these servers first").with_details(details)))
 }

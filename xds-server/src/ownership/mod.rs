@@ -20,7 +20,6 @@ mod tests;
 pub(crate) use claimant::{CellClaim, Claimant};
 pub(crate) use keeper::Keeper;
 
-use crate::backup::layout;
 use crate::flags::Serve;
 use anyhow::{Result, bail};
 use keeper::Directory;
@@ -43,7 +42,7 @@ pub(crate) fn fleet_id(store: &dyn Store) -> Result<Option<String>, StoreError> 
     Ok(owner.map(|owner| owner.id))
 }
 
-/// Fails if the store belongs to another fleet. Call this before anything is written.
+/// Fails if the store belongs to another fleet or to a later release. Call this before anything is written.
 pub(crate) async fn admit(flags: &Serve, store: &Arc<dyn Store>) -> Result<Keeper> {
     let claimant = Claimant::new(flags);
     let dir = flags.config.clone();
@@ -63,9 +62,9 @@ fn admit_with(claimant: Claimant, directory: Option<&Fleet>, store: &Arc<dyn Sto
     let mut own_directory = Directory { revisions, has_other_fleet: false };
     // Another server may change the record meanwhile, and this one is then judged again.
     let owner = loop {
-        // No server starts on a partly restored store or on one of a later version. Each has its own error.
-        let is_newer = layout::layout(&**store)?.is_some_and(|found| found > keys::CURRENT_LAYOUT);
-        if is_newer || store.get(keys::RESTORING)?.is_some() {
+        persist::layout(&**store)?;
+        // No server starts on a partly restored store. Loading it gives the error.
+        if store.get(keys::RESTORING)?.is_some() {
             break None;
         }
         let found = StoredOwner::read(&*records, keys::OWNER)?;

@@ -106,7 +106,8 @@ fn server_whose_directory_has_another_fleet_claims_a_store_only_after_leading_fo
 fn store_of_a_later_version_is_left_alone() -> Result<()> {
     let store = empty_store();
     store.txn(Txn::of(vec![Op::put(keys::LAYOUT, (keys::CURRENT_LAYOUT + 1).to_be_bytes())]))?;
-    Server::of_fleet(1)?.start(&store, &[])?;
+    let refusal = Server::of_fleet(1)?.start(&store, &[]).map(drop).expect_err("the server must not start");
+    assert!(refusal.to_string().contains("use the newer build"), "{refusal}");
     assert_eq!(identity(&store)?, None);
     Ok(())
 }

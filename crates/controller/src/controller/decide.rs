@@ -4,7 +4,7 @@ use super::Controller;
 use crate::protocol::effect::{Denial, DenialKind};
 use crate::protocol::input::Now;
 use crate::reconcile::cell;
-use crate::reconcile::cycle::{Urgency, depends_on_load, keep_measured_shed, with_previous_weights};
+use crate::reconcile::cycle::{Urgency, keep_measured_shed, with_previous_weights};
 use crate::reconcile::recorded_input::drop_unused_measurements;
 use crate::reconcile::transaction::CycleOutcome;
 use crate::state::change::StateChange;
@@ -54,10 +54,6 @@ impl Controller {
         if !moved && change.intents.is_none() && change.cell.is_none() {
             self.adopt(output, now);
             return self.flush(now);
-        }
-        // The record of a decision that did not use the load stays readable after a downgrade.
-        if !depends_on_load(&input, &output) {
-            input.view.measured_load.clear();
         }
         if moved {
             drop_unused_measurements(&mut input, &output);

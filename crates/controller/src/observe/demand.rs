@@ -34,8 +34,6 @@ const WARM_UP: Millis = Millis((WINDOW + INCOMPLETE_BUCKETS) * BUCKET_MS);
 const PAUSE_MAX: Millis = Millis(30_000);
 /// Within this time of a server's start, its edges have reconnected and reported for a whole window.
 const STARTUP: Millis = Millis(2 * WARM_UP.0);
-/// An older server leaves the member list while it restarts, so it is expected back for this long.
-pub(super) const OLDER_SERVER_RETURN: Millis = Millis(600_000);
 
 /// The demand of one class at one client group.
 #[derive(Debug, Clone, Default)]
@@ -62,8 +60,6 @@ pub(crate) struct Demand {
     reporting_since: BTreeMap<GroupIx, Mono>,
     /// When this server first looked at the reports.
     started: Option<Mono>,
-    /// When the store last listed a server that cannot read a plan or a decision with measured load.
-    older_server_seen: Option<Mono>,
 }
 
 impl Demand {
@@ -129,20 +125,10 @@ impl Demand {
         self.started.is_none_or(|at| now.since(at) < STARTUP)
     }
 
-    /// Withholds the load from the planner for a while, so that an older server can read what this one stores.
-    pub(crate) fn note_older_server(&mut self, now: Mono) {
-        self.older_server_seen = Some(now);
-    }
-
-    /// Whether a server older than 0.3.0 shares the store, or may be restarting.
-    pub(crate) fn has_older_server(&self, now: Mono) -> bool {
-        self.older_server_seen.is_some_and(|at| now.since(at) < OLDER_SERVER_RETURN)
-    }
-
     /// Returns the load of each class that has or declares any, at the groups where it is known, in fleet order.
     pub(crate) fn loads(&self, fleet: &Fleet, now: Mono) -> Vec<(ClassIx, GroupIx, MilliRps)> {
         // At the limit, a pair that is missing may have traffic.
-        if self.has_older_server(now) || self.loads.len() >= PAIRS_MAX {
+        if self.loads.len() >= PAIRS_MAX {
             return Vec::new();
         }
         let mut levels = BTreeMap::new();

@@ -104,15 +104,3 @@ fn load_counts_failures_outlasts_a_pause_and_is_known_only_while_all_edges_repor
     assert_eq!(run(148..180, 0, true), Some(0));
     assert_eq!(run(180..181, 4, false), None);
 }
-
-#[test]
-fn load_is_withheld_while_an_older_server_may_return() {
-    let fleet = fleet();
-    let group = NameIndex::of(&fleet).group("edge-de").unwrap();
-    let mut demand = Demand::default();
-    demand.note_reporting(&BTreeMap::from([(group, true)]), Mono(0));
-    assert!(!demand.loads(&fleet, Mono(100 * S)).is_empty());
-    demand.note_older_server(Mono(100 * S));
-    assert!(demand.loads(&fleet, Mono(699 * S)).is_empty());
-    assert!(!demand.loads(&fleet, Mono(700 * S)).is_empty());
-}

@@ -2,7 +2,7 @@
 
 use crate::observe::cells::CellObservations;
 use crate::observe::clusters::Clusters;
-use crate::observe::demand::{Demand, OLDER_SERVER_RETURN};
+use crate::observe::demand::Demand;
 use crate::observe::economy::Economy;
 use crate::observe::entries::{Entries, SAMPLE_INTERVAL};
 use crate::observe::errors::ErrorRates;
@@ -20,8 +20,7 @@ use crate::protocol::input::{ClassLoad, IncomingSweep, Now};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tidegate_domain::{
-    AvailableReading, Bps, CostEvaluation, EdgeIx, EntryView, Fleet, Health, Intents, Millis, Mono, Observations, Plan,
-    PlannerState, PodView,
+    AvailableReading, Bps, EdgeIx, Fleet, Health, Intents, Millis, Mono, Observations, Plan, PlannerState, PodView,
 };
 use tidegate_store::record::SavedCostState;
 
@@ -50,8 +49,6 @@ pub(crate) struct Observers {
     pub(crate) members: Members,
     pub(crate) cells: CellObservations,
     pub(crate) resolver_caches: ResolverCaches,
-    /// When the store last listed such a server. The view leaves out what it could not read in a plan or a decision.
-    pub(crate) server_before_0_4_seen: Option<Mono>,
     drains_checked_at: Mono,
 }
 
@@ -111,14 +108,6 @@ impl Observers {
         }
         entries.judge(fleet, state, &self.reports.newest, now);
         entries.view(fleet, intents, now) != before
-    }
-
-    pub(crate) fn has_server_before_0_4(&self, now: Mono) -> bool {
-        self.server_before_0_4_seen.is_some_and(|at| now.since(at) < OLDER_SERVER_RETURN)
-    }
-
-    pub(crate) fn entry_view(&self, fleet: &Fleet, intents: &Intents, now: Mono) -> EntryView {
-        if self.has_server_before_0_4(now) { EntryView::default() } else { self.entries.view(fleet, intents, now) }
     }
 
     /// Finds the client groups that are Down, withdrawn and silent, and drops their demand. A group that still reports
@@ -265,44 +254,26 @@ impl Observers {
     ) -> Observations {
         let (traffic, endpoints) = self.window.traffic(now.mono);
         let loads = fleet.map_or_else(Vec::new, |fleet| self.demand.loads(fleet, now.mono));
-        let has_server_before_0_4 = self.has_server_before_0_4(now.mono);
-        let mut signals = fleet.map_or_else(Vec::new, |fleet| self.signals.view(fleet, &self.reports, now.mono));
-        for signal in &mut signals {
-            signal.partly_failing &= !has_server_before_0_4;
-        }
-        let needed_outliers = match fleet {
-            Some(fleet) if !has_server_before_0_4 => self.signals.needed_outliers(fleet, now.mono),
-            Some(_) | None => Vec::new(),
-        };
+        let signals = fleet.map_or_else(Vec::new, |fleet| self.signals.view(fleet, &self.reports, now.mono));
+        let needed_outliers = fleet.map_or_else(Vec::new, |fleet| self.signals.needed_outliers(fleet, now.mono));
         Observations {
             reports: self.reports.newest.clone(),
             measured_demand: self.economy.with_demand(self.demand.measured(), now.wall),
             measured_load: self.economy.with_load(loads, now.wall),
-            cost: self.cost_view(&self.economy, now.mono),
+            cost: self.economy.evaluation.clone(),
             traffic,
             endpoints,
             needed_outliers,
             signals,
             lost_members: fleet.map_or_else(Vec::new, |fleet| self.members.confirmed_lost(fleet, now.mono)),
             held_receivers: Vec::new(),
-            lists_down_backends: !has_server_before_0_4 && fleet.is_some_and(has_weighted_backends),
+            lists_down_backends: fleet.is_some_and(has_weighted_backends),
             pods: fleet.map(|fleet| self.pod_view(fleet, plan_acknowledged, now)).unwrap_or_default(),
-            entries: fleet.map(|fleet| self.entry_view(fleet, intents, now.mono)).unwrap_or_default(),
+            entries: fleet.map(|fleet| self.entries.view(fleet, intents, now.mono)).unwrap_or_default(),
             cell: None,
             intents: intents.clone(),
             wall: now.wall,
         }
-    }
-
-    /// The last cost evaluation, without the parts that an older server could not read in a recorded decision.
-    pub(crate) fn cost_view(&self, economy: &Economy, now: Mono) -> CostEvaluation {
-        let mut evaluation = economy.evaluation.clone();
-        if self.has_server_before_0_4(now) {
-            evaluation.intensities.clear();
-            evaluation.workers.clear();
-            evaluation.has_price_feed = false;
-        }
-        evaluation
     }
 
     /// The observations that sizing needs.

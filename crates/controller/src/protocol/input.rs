@@ -605,10 +605,6 @@ pub enum Input {
     Members(Vec<String>),
     /// Redirects and client errors that the proxies of any server have reported since the last such input.
     Statuses(Vec<ProxyStatuses>),
-    /// The store lists a server that cannot read a plan or a decision with measured load. Sent every second.
-    OlderServer,
-    /// The store lists a server older than 0.4.0. Sent every second.
-    ServerBefore04,
     /// Whether a certificate of this server has expired. Sent when that changes.
     CertificateExpired(bool),
     /// Acknowledgement progress of a generation. Sent whenever acknowledgements arrive.

@@ -366,11 +366,7 @@ pub(crate) fn complete(cx: Context, change: &mut StateChange, now: Now) -> Resul
     }
     if cell.phase != Phase::Standalone {
         let fleet = change.config_change.as_ref().map_or(&live.fleet, |switch| &switch.live.fleet);
-        let (mut intents, _) = cell.shared.intents().resolve(fleet);
-        if cx.observed.demand.has_older_server(now.mono) {
-            // That server could not read intents with another cell's drill, so this cell takes no part in it.
-            intents.drains.retain(|drain| !drain.drill);
-        }
+        let (intents, _) = cell.shared.intents().resolve(fleet);
         let needs_write = change.config_change.is_some() || intents != cx.current.intents;
         change.intents = needs_write.then_some(intents);
     }

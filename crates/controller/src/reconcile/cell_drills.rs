@@ -2,7 +2,7 @@
 //!
 //! Each cell watches a drill by itself, and the first to see errors ends it for all. The operator reads the report of
 //! the cell that started the drill, which may have seen nothing. So the cause travels in the author of the record that
-//! ends the drill's entry in the shared set. Older servers only show that text in their journal.
+//! ends the drill's entry in the shared set.
 //!
 //! An outage is not passed on. It may concern one cell alone, and would keep the others from switching databases back.
 

@@ -4,8 +4,7 @@ use crate::state::change::StateChange;
 use crate::state::decisions::Decisions;
 use std::sync::Arc;
 use tidegate_domain::{
-    Alarm, Bps, CycleInput, CycleOutput, EdgeShare, EdgeState, EdgeStatus, EndpointHealth, MoveKind, Plan,
-    PlannerState, Serving,
+    Alarm, Bps, CycleInput, CycleOutput, EdgeShare, EdgeState, EdgeStatus, MoveKind, Plan, PlannerState,
 };
 
 /// The effect of a cycle on the plan.
@@ -121,16 +120,6 @@ pub(crate) fn keep_measured_shed(input: &CycleInput, output: &mut CycleOutput) {
         }
         *shed > Bps::ZERO
     });
-}
-
-/// Whether the measured load can have had an effect on the output: it only moves load between pods, lowers shedding,
-/// and is inherited with a group's clients. A hold-down is waived to avoid shedding, which the output then does not show.
-pub(crate) fn depends_on_load(input: &CycleInput, output: &CycleOutput) -> bool {
-    let mut splits = output.state.plan.iter().flat_map(|plan| &plan.splits);
-    let sheds = splits.any(|split| matches!(split.serving, Serving::Routed { shed } if shed > Bps::ZERO));
-    let holds_down = input.state.endpoints.iter().any(EndpointHealth::is_held_down)
-        || input.state.paths.iter().any(|path| path.recoveries > 0);
-    sheds || holds_down || !input.fleet.kubernetes.placements.is_empty() || !input.fleet.ingress.names.is_empty()
 }
 
 #[cfg(test)]

@@ -16,8 +16,7 @@
 //! gap, stay and are listed as not drilled.
 //!
 //! With cells, every cell evacuates, can end the drill, and keeps a report on its own client groups. Only the databases
-//! of the cell that starts the drill are switched over. A cell with a server older than 0.3.0 takes no part. Servers
-//! older than 0.3.0 cannot read a running drill, or replay its decisions. Stop it before a downgrade.
+//! of the cell that starts the drill are switched over.
 
 use crate::protocol::effect::{CommandReply, Denial, DenialKind};
 use crate::protocol::input::{DrillCommand, Now};
@@ -102,13 +101,9 @@ fn refusal(why: impl Into<String>, remedy: impl Into<String>) -> Denial {
     Denial::new(DenialKind::Drill, why, remedy)
 }
 
-/// Refuses a drill that would interfere with an operator's override, or with an upgrade.
+/// Refuses a drill that would interfere with an operator's override.
 fn check_overrides(cx: Context, fleet: &Fleet, drill: &Drain, now: Now) -> Result<(), Denial> {
     let intents = &cx.current.intents;
-    if cx.observed.demand.has_older_server(now.mono) {
-        let why = "a server older than 0.3.0 shares the store, and could not read a drill";
-        return Err(refusal(why, "upgrade every server, and try again 10 minutes after the last"));
-    }
     if let Some(running) = intents.drains.iter().find(|drain| drain.drill) {
         let why = format!("drill #{} of {} is running", running.id, running.scope.name(fleet));
         return Err(refusal(why, "wait for its end, or run `tidegate drill stop`"));

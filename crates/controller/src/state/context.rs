@@ -44,7 +44,7 @@ impl Context<'_> {
     fn aborted_drill(&self, change: &StateChange, now: Now) -> Option<Scope> {
         let drill = self.current.intents.drains.iter().find(|drain| drain.drill)?;
         let goes_on = change.intents.as_ref()?.drains.iter().any(|drain| drain.id == drill.id);
-        if goes_on || change.config_change.is_some() || self.observed.has_server_before_0_4(now.mono) {
+        if goes_on || change.config_change.is_some() {
             return None;
         }
         let is_aborted = match &change.ended_drill {
@@ -67,12 +67,12 @@ impl Context<'_> {
                 let economy = self.observed.economy.reindexed(&old.fleet, &new.fleet, &new.bundle);
                 view.measured_demand = economy.with_demand(demand.measured(), now.wall);
                 view.measured_load = economy.with_load(demand.loads(&new.fleet, now.mono), now.wall);
-                view.cost = self.observed.cost_view(&economy, now.mono);
+                view.cost = economy.evaluation.clone();
                 // These use the old fleet's indexes, and are measured again within seconds.
                 view.traffic.clear();
                 view.endpoints.clear();
                 view.needed_outliers.clear();
-                view.entries = self.observed.entry_view(&new.fleet, &view.intents, now.mono);
+                view.entries = self.observed.entries.view(&new.fleet, &view.intents, now.mono);
                 view.pods = self.observed.clusters.view(&new.fleet, now.mono);
                 (new.clone(), tidegate_planner::remap_state(&old.fleet, &self.current.state, &new.fleet))
             }

@@ -25,6 +25,13 @@ pub enum JournalReadError {
     /// A restore was interrupted.
     #[error("the store is half restored: run `xds-server --restore` on it again")]
     HalfRestored,
+    /// A later release has migrated the store.
+    #[error(
+        "the store has layout {found}, but this build supports {}: use the newer build, or restore a backup from \
+         before the upgrade",
+        keys::CURRENT_LAYOUT
+    )]
+    NewerLayout { found: u32 },
     /// The store was rolled back to an older copy while servers held newer state.
     #[error(
         "{what}: it was put back from an older copy. Save its contents with `tidegate store backup FILE`, restore that into another prefix \

@@ -9,7 +9,10 @@ pub const PLAN: &str = "tidegate/v1/plan";
 /// Active intents, by name.
 pub const INTENTS: &str = "tidegate/v1/intents";
 /// Term of the newest server, eight bytes big-endian.
-pub const TERM: &str = "tidegate/v1/term";
+pub const TERM: &str = "tidegate/v2/term";
+/// The term before layout 2, in the same encoding. From then on it holds 0, which keeps servers of those layouts from
+/// leading.
+pub const TERM_BEFORE_LAYOUT_2: &str = "tidegate/v1/term";
 /// The leader and its heartbeat.
 pub const LEADER: &str = "tidegate/v1/driver";
 /// Prefix of the member list: one row per server that shares the store, keyed by name.
@@ -53,8 +56,9 @@ pub const APPROVALS: &str = "tidegate/v1/approval/";
 pub const GLOBAL_STORE: &str = "tidegate/v1/global-store";
 /// The store's layout version, four bytes big-endian. Absent in stores that predate versioning.
 pub const LAYOUT: &str = "tidegate/v1/layout";
-/// The layout that this build writes. It also reads the previous one.
-pub const CURRENT_LAYOUT: u32 = 1;
+/// The only layout on which this build leads. It follows on earlier ones. Raise it in each release whose leader stores
+/// or sends anything that the servers of the last release cannot use.
+pub const CURRENT_LAYOUT: u32 = 2;
 /// Present while a backup is being restored, so that no server starts on a partial store.
 pub const RESTORING: &str = "tidegate/v1/restoring";
 /// Present from a restore until its configuration has been compared with a server's files.
@@ -158,14 +162,16 @@ mod tests {
             assert!(whole || decode_documents(&bytes[..cut]).is_none(), "cut at {cut}");
         }
     }
-    /// The previous version reads these during a rolling upgrade.
+    /// Stores of earlier releases hold these.
     #[test]
     fn encodings_and_keys_are_stable() {
         let end = [&[1, 0, 0, 0, 0, 0, 0, 1, 2][..], &[9; 32]].concat();
         assert_eq!(encode_end(&ChainLink { sequence: 258, hash: [9; 32] }), end);
         assert_eq!(encode_documents(&[("a".to_owned(), b"x: 1".to_vec())]), b"\x01\0\0\0\x01a\0\0\0\x04x: 1");
         let numbered = [journal(255), decision(16), config(1)];
-        let named = [END, PLAN, INTENTS, TERM, LEADER, SERVERS, DOCUMENTS, ROLLOUT, RESOLVED, LAYOUT, RESTORING, START];
+        let term = TERM_BEFORE_LAYOUT_2;
+        let named = [END, PLAN, INTENTS, term, LEADER, SERVERS, DOCUMENTS, ROLLOUT, RESOLVED, LAYOUT, RESTORING, START];
+        assert_eq!(TERM, "tidegate/v2/term");
         let all =
             named.into_iter().chain(numbered.iter().map(String::as_str)).chain([RETENTION, CUT, SEGMENT, ARCHIVED]);
         assert_eq!(

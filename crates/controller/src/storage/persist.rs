@@ -63,8 +63,14 @@ fn leader_of(row: Option<&Row>) -> Result<(u64, Option<LeaderRow>), JournalReadE
     Ok((row.modified, Some(leader_row)))
 }
 
+/// Returns the store's [layout](HeadSnapshot::layout).
+pub fn layout(store: &dyn Store) -> Result<Option<u32>, JournalReadError> {
+    HeadSnapshot::read(store)?.layout()
+}
+
 /// The head keys, which point to everything else.
-const HEAD_KEYS: [&str; 9] = [
+const HEAD_KEYS: [&str; 10] = [
+    keys::LAYOUT,
     keys::LEADER,
     keys::PLAN,
     keys::INTENTS,
@@ -85,6 +91,19 @@ impl HeadSnapshot {
         let keys = [&HEAD_KEYS[..], &keys::CELL].concat();
         let rows = keys.iter().copied().zip(store.get_all(&keys)?);
         Ok(Self(rows.filter_map(|(key, row)| Some((key, row?))).collect()))
+    }
+    /// Returns the store's layout, or `None` if the store is empty. Fails if this build does not know the layout.
+    pub fn layout(&self) -> Result<Option<u32>, JournalReadError> {
+        let Some(row) = self.0.get(keys::LAYOUT) else {
+            // A store that has a journal but no version is layout 0.
+            return Ok(self.0.contains_key(keys::END).then_some(0));
+        };
+        // A value that this build cannot read counts as a newer layout.
+        let found = row.value.as_slice().try_into().map_or(u32::MAX, u32::from_be_bytes);
+        if found > keys::CURRENT_LAYOUT {
+            return Err(JournalReadError::NewerLayout { found });
+        }
+        Ok(Some(found))
     }
     /// Returns the leader row and the revision that wrote it, or 0 if there was no leader.
     pub fn leader(&self) -> Result<(u64, Option<LeaderRow>), JournalReadError> {
@@ -142,6 +161,7 @@ impl HeadPoller {
     /// an error nothing is marked as seen.
     pub fn poll(&mut self, store: &dyn Store) -> Result<HeadChanges, JournalReadError> {
         let heads = HeadSnapshot::read(store)?;
+        heads.layout()?;
         let (revision, leader_row) = heads.leader()?;
         let written =
             [keys::PLAN, keys::INTENTS, keys::DOCUMENTS, keys::ROLLOUT, keys::CELL[0]].map(|key| heads.written(key));
@@ -192,7 +212,8 @@ pub fn term(store: &dyn Store) -> Result<u64, JournalReadError> {
     term_of(store.get(keys::TERM)?.as_ref())
 }
 
-fn term_of(row: Option<&Row>) -> Result<u64, JournalReadError> {
+/// Decodes the row of a term; 0 if there is none.
+pub fn term_of(row: Option<&Row>) -> Result<u64, JournalReadError> {
     let Some(row) = row else { return Ok(0) };
     number_of(row).ok_or_else(|| damaged("the term"))
 }
@@ -420,6 +441,7 @@ pub fn load_of(
     if heads.0.contains_key(keys::RESTORING) {
         return Err(JournalReadError::HalfRestored);
     }
+    heads.layout()?;
     let (end, end_revision) = history::end_of(heads.0.get(keys::END))?;
     let committed = heads.root(keys::PLAN)?.map(|root| plan(store, root)).transpose()?;
     let documents = heads.documents()?;

@@ -68,7 +68,6 @@ spec:
             - --global-store-token=/etc/tidegate/global-store-token/token
             {{- end }}
             {{- end }}
-            - --store-backups=/var/lib/tidegate/store-backups
             - --archive-dir=/var/lib/tidegate/store-archive
             - --cost-dir=/var/lib/tidegate/store-cost
             {{- with .Values.region }}

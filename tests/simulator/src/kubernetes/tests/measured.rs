@@ -1,7 +1,7 @@
 //! Shedding and overflow by the measured load. The class `eu` declares 400 rps, and a pod takes 10.
 
 use super::{AWS, AZURE, Checked, EU, GCP, World, fresh, settled};
-use tidegate_controller::{Input, history};
+use tidegate_controller::history;
 use tidegate_domain::{Bps, CycleInput, PoolProblem, ProblemKind, Serving};
 use tidegate_planner::lint::{self, LintRule};
 use tidegate_store::Store as _;
@@ -55,16 +55,6 @@ fn restarted_server_does_not_shed_by_the_declared_demand_until_it_knows_the_load
         world.run(1);
         assert_eq!(shed_percent(world, 0), 0, "after {second} s");
     }
-}
-
-#[test]
-fn nothing_that_an_older_server_cannot_read_is_stored_while_one_is_listed() {
-    let world = &mut after_an_outage().0;
-    world.feed(vec![Input::OlderServer]);
-    world.run(2);
-    assert_eq!(shed_percent(world, 0), 60);
-    assert_eq!(world.model().state.plan.as_ref().unwrap().measured_shed, []);
-    assert_eq!(last_input(world).view.measured_load, []);
 }
 
 #[test]
