@@ -59,8 +59,8 @@ groups:
         for: 1h
         labels: { severity: ticket }
         annotations:
-          summary: "Servers and probers run {{ $value }} versions, according to {{ $labels.instance }}"
-          description: An upgrade is unfinished. An older server may be unable to read what a newer one writes.
+          summary: "Programs run {{ $value }} versions, according to {{ $labels.instance }}"
+          description: An upgrade is unfinished, or has missed a program. `tidegate status` names it.
           runbook: docs/runbooks/mixed-versions.md
       - alert: TidegateCertificateEnds
         expr: tidegate_certificate_ends_timestamp_seconds - time() < 21 * 86400

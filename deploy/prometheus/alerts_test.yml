@@ -322,8 +322,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: "s1", severity: "ticket" }
             exp_annotations:
-              summary: 'Servers and probers run 2 versions, according to s1'
-              description: 'An upgrade is unfinished. An older server may be unable to read what a newer one writes.'
+              summary: 'Programs run 2 versions, according to s1'
+              description: 'An upgrade is unfinished, or has missed a program. `tidegate status` names it.'
               runbook: 'docs/runbooks/mixed-versions.md'
   - name: TidegateAlertmanagerSilent fires
     interval: 5s

@@ -7,7 +7,7 @@ use crate::ui::{age, out, percent, shares, show, state, table};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use tidegate_api::render::{counted, plain_label};
-use tidegate_api::skew::{ComponentInfo, versions, versions_summary};
+use tidegate_api::skew::{ComponentInfo, proxy_version, versions, versions_summary};
 use tidegate_api::{EdgeLine, Edges, Members, ServerLine, Splits, Status, VerdictLine, Verdicts, VoteLine};
 
 pub(crate) async fn verdicts(client: &Client, out: Output, all: bool) -> Result<u8, Failure> {
@@ -145,7 +145,7 @@ pub(crate) async fn version(client: &Client, out: Output) -> Result<u8, Failure>
     let reporting = members.members.iter().filter(|m| !m.version.is_empty());
     let probers: BTreeMap<String, String> = reporting.map(|m| (m.name.clone(), m.version.clone())).collect();
     let own = |edge: &EdgeLine| {
-        let version = edge.agent.strip_prefix(OWN_EDGE)?;
+        let version = proxy_version(&edge.agent)?;
         Some((edge.node.clone(), version.to_owned()))
     };
     let edges: BTreeMap<String, String> = edges.edges.iter().filter_map(own).collect();
@@ -161,9 +161,6 @@ pub(crate) async fn version(client: &Client, out: Output) -> Result<u8, Failure>
         }
     })
 }
-
-/// User agent prefix of Tidegate's own edge proxies.
-const OWN_EDGE: &str = "tidegate-edge/";
 
 pub(crate) async fn edges(client: &Client, out: Output) -> Result<u8, Failure> {
     let edges: Edges = client.get("/v1/edges").await?;

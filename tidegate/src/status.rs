@@ -65,6 +65,9 @@ fn print_status(status: &Status) {
         if status.insecure_plaintext { " · INSECURE: the server uses plaintext beyond loopback" } else { "" };
     print_line("store", format!("{}{insecure}", status.store));
     print_section("cost", status.cost.clone());
+    if !status.other_versions.is_empty() {
+        print_line("versions", abridged(&status.other_versions, " · "));
+    }
 }
 
 /// Prints the services that fail now, and then what clients saw in the last minute.

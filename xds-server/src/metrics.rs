@@ -236,7 +236,7 @@ fn peer_metrics(
     // An observing server serves nothing, but reports its last published generation until it restarts.
     let diverged = if is_observing { 0 } else { servers.iter().map(|s| s.diverged_ms).max().unwrap_or(0) };
     make.gauge_of("servers_unheard", "Running servers that this server cannot reach.", unreachable)?;
-    make.gauge_of("versions", "Distinct versions among live servers and probers.", versions(components).len())?;
+    make.gauge_of("versions", "Distinct versions among the connected programs.", versions(components).len())?;
     let help = "Lower bound on the largest clock skew between any two servers or probers.";
     make.gauge_of("clocks_apart_milliseconds", help, max_clock_skew(components).ms)?;
     let help = "How long another server has been serving a different generation from this one.";

@@ -15,6 +15,7 @@ mod rollouts;
 mod stale_files;
 mod store;
 mod stored_tokens;
+mod upgrade;
 mod volumes;
 mod writes;
 

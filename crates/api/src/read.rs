@@ -12,6 +12,9 @@ pub struct Status {
     /// `tidegate/v1`.
     pub api_version: String,
     pub server_version: String,
+    /// The connected programs whose version is not `server_version`; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_versions: Vec<String>,
     /// `ok`, `degraded`, `outage` or `alarm`. An unhealthy store or a missing leader also gives `alarm`.
     pub summary: String,
     /// Absent in mode `full`. In mode `observe`, no decision, move or shedding is carried out.

@@ -1,10 +1,10 @@
-//! Compares the versions and clocks that servers and probers report. Shared by the server's checks and metrics and by
+//! Compares the versions and clocks that components report. Shared by the server's status, checks and metrics and by
 //! the CLI.
 
 use crate::ServerLine;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A server or a prober.
+/// A running program of Tidegate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ComponentInfo {
     pub name: String,
@@ -60,6 +60,12 @@ pub fn max_clock_skew(all: &[ComponentInfo]) -> ClockSkewPair {
     }
     let ms = u64::try_from(fast.min_ms.saturating_sub(slow.max_ms)).unwrap_or(0);
     ClockSkewPair { fast: fast.name.to_owned(), slow: slow.name.to_owned(), ms }
+}
+
+/// The version of `edge-proxy` in an xDS user agent. `None` for other clients, whose versions are not Tidegate's.
+#[must_use]
+pub fn proxy_version(user_agent: &str) -> Option<&str> {
+    user_agent.strip_prefix("tidegate-edge/")
 }
 
 /// Groups component names by version.

@@ -34,7 +34,7 @@ pub struct CheckInputs {
     pub directory: Option<String>,
     /// Servers sharing the store; empty for a single server.
     pub servers: Vec<ServerLine>,
-    /// All live servers and probers.
+    /// The connected programs that report their version.
     pub components: Vec<ComponentInfo>,
     /// Whole days until the server's certificate expires; `None` without TLS.
     pub certificate_days: Option<i64>,
@@ -183,7 +183,7 @@ fn servers(all: &[ServerLine]) -> Condition {
     line(Kind::ServersUnreachable, State::Warning.when(!unreachable.is_empty()), found, hint)
 }
 
-/// Checks clock skew and version skew across servers and probers.
+/// Checks clock skew and version skew.
 fn skew_checks(all: &[ComponentInfo]) -> [Condition; 2] {
     let skew = max_clock_skew(all);
     let skewed = skew.ms > MAX_CLOCK_SKEW_MS;
@@ -193,7 +193,7 @@ fn skew_checks(all: &[ComponentInfo]) -> [Condition; 2] {
         format!("largest confirmed skew: {} ms", skew.ms)
     };
     let fix_clock = "run `tidegate members` to find the outlier, then check time synchronization on that host";
-    let upgrade = "run `tidegate version` to find the older ones, then upgrade them, the leader last";
+    let upgrade = "upgrade the older ones, the servers last; `tidegate status` names those that differ from the server";
     let mixed = State::Warning.when(versions(all).len() > 1);
     [
         line(Kind::ClockSkew, State::Warning.when(skewed), found, fix_clock),

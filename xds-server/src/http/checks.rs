@@ -45,7 +45,7 @@ pub(super) fn inputs(app: &App, model: &Model, readiness: &api::Readiness, direc
         locations_down: down + regions.len() + services,
         directory,
         servers: render::servers(app, model),
-        components: app.peers.components(),
+        components: super::versions::components(app),
         certificate_days: app.identity.as_ref().and_then(|identity| identity.days_left()),
         alertmanagers: app.paging.statuses(),
         endpoints_down: outages::down_endpoints(model).len(),

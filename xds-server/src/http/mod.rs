@@ -44,6 +44,7 @@ mod servers;
 mod sign_in;
 mod stores;
 mod tokens;
+mod versions;
 mod volumes;
 mod writes;
 
@@ -278,7 +279,7 @@ async fn metrics(app: Shared) -> Result<String, HttpError> {
         gossip: &app.gossip.load_full(),
         sweeps: &app.sweeps,
         servers: &app.peers.lines(""),
-        components: &app.peers.components(),
+        components: &versions::components(&app),
         dns_servers: &app.dns.connections(),
         failing_services: &app.impact.failing_services(crate::runtime::clock::mono()),
         readiness: &app.assessor.latest(),

@@ -101,6 +101,7 @@ pub(super) fn status_with(
     api::Status {
         api_version: api::VERSION.to_owned(),
         server_version: env!("CARGO_PKG_VERSION").to_owned(),
+        other_versions: abridge::messages(fleet, super::versions::others(app)),
         summary: summary.to_owned(),
         mode: fleet.rules.mode.into(),
         impact: Some(super::impact::summary(app, model, now)),

@@ -105,8 +105,9 @@ catalogue! {
         .shown_as("the servers reach each other"),
     ClockSkew => entry("The clocks disagree", "clock-skew")
         .check("the clocks agree"),
-    MixedVersions => entry("Servers and probers run different versions", "mixed-versions")
-        .check("servers and probers are of one version"),
+    MixedVersions => entry("Programs run different versions", "mixed-versions")
+        .check("servers and probers are of one version")
+        .shown_as("all programs run one version"),
 
     // Cost.
     FeedFailing => entry("A feed is failing", "feeds")
