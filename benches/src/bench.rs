@@ -127,7 +127,7 @@ pub(crate) struct BenchOptions {
     /// Run `failover` with HTTPS from clients and mTLS to backends, also for the baseline. The targets are the same.
     #[arg(long)]
     tls: bool,
-    /// The older `xds-server` that `xds` compares with. `readiness` upgrades from it and the programs beside it.
+    /// The older `xds-server` that `xds` compares with.
     #[arg(long, value_name = "PROGRAM")]
     baseline: Option<PathBuf>,
     /// The output of `cargo bench -p tidegate-report --bench report_year`, for the row `report-year` of `readiness`.
@@ -167,10 +167,7 @@ pub(crate) async fn bench(options: BenchOptions) -> Result<bool> {
     ensure!(options.failure_mode.is_none() || outlive, "`--failure-mode` only applies to `bench outlive`");
     ensure!(options.scale_down == 1 || kubernetes, "`--scale-down` only applies to `bench kubernetes`");
     ensure!(!options.tls || options.name == "failover", "`--tls` only applies to `bench failover`");
-    ensure!(
-        options.baseline.is_none() || ["xds", "readiness"].contains(&options.name.as_str()),
-        "`--baseline` only applies to `bench xds` and `bench readiness`"
-    );
+    ensure!(options.baseline.is_none() || options.name == "xds", "`--baseline` only applies to `bench xds`");
     let has_scale_flags = options.endpoints.is_some() || options.go_peer.is_some();
     ensure!(!has_scale_flags || options.name == "scale", "`--endpoints` and `--go-peer` only apply to `bench scale`");
     let is_chaos = options.name == "chaos";

@@ -1,312 +1,245 @@
-//! Runs two versions in one control plane under load, with edges and probers of both. The older server leads first,
-//! then the newer one.
+//! Upgrades from the last release in the order of `docs/how-to/upgrade.md`. Clients and the database are the judges.
 //!
-//! `cargo xtask bench upgrade` builds the older programs and passes their directory. Without it, the test runs with
-//! this version alone so that it stays working.
-//!
-//! The older programs get the testbed's flags and fleet, so those may use only what 0.1.0 accepts. The test knows a
-//! process's version by the directory that it was started from, because the programs of 0.2.0 print `0.1.0`.
+//! `cargo xtask bench upgrade` builds that release and runs the ignored tests. Run it after any change to what programs
+//! send or store.
 
+mod fake_node;
+mod fleet;
+
+use crate::databases::fault_test::{LEASE, switch_over};
 use anyhow::{Context, Result, ensure};
-use serde::Deserialize;
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use fleet::{Fleet, SERVERS, Version};
+use nix::sys::signal::Signal;
+use prost::Message;
 use std::time::{Duration, Instant};
-use tidegate_api::{Members, Replay};
-use tidegate_e2e::extras::Edge;
-use tidegate_e2e::testbed::{TIMEOUT, admin_page};
-use tidegate_e2e::{Backend, Load, TestEtcd, Testbed, until, until_value};
-use tidegate_store::record::release_of;
+use tidegate_api::Status;
+use tidegate_e2e::installation::{Installation, ServerOptions};
+use tidegate_e2e::{TestEtcd, until};
+use tidegate_harness::databases::{TIMEOUT, WriteLoad, output};
+use tidegate_proto::v1::ServerRow;
 use tidegate_store::{Op, Store, Txn};
+use tokio::task::block_in_place;
 
-/// Environment variable with the directory of the previous version's programs.
-const BEFORE: &str = "TIDEGATE_BEFORE";
-/// Environment variable that is `true` if that version's probers sign their reports, as they do since 0.3.0.
-const BEFORE_SIGNS: &str = "TIDEGATE_BEFORE_SIGNS";
-
-/// Passive health check failures are honoured for a minute, even if probes recover immediately.
-const PASSIVE_HOLD_TIMEOUT: Duration = Duration::from_secs(90);
-
-/// Counters that a component increments when it cannot use a peer's message.
-const REFUSED: [&str; 10] = [
-    "tidegate_gossip_dropped_total{reason=\"old_format\"}",
-    "tidegate_gossip_dropped_total{reason=\"version\"}",
-    "tidegate_gossip_dropped_total{reason=\"malformed\"}",
-    "tidegate_gossip_dropped_total{reason=\"forged\"}",
-    "tidegate_gossip_dropped_total{reason=\"unknown_key\"}",
-    "tidegate_gossip_reports_total{outcome=\"other_format\"}",
-    "tidegate_gossip_reports_total{outcome=\"malformed\"}",
-    "tidegate_edge_ads_updates_total{answer=\"nack\"",
-    "tidegate_nacks_total",
-    "tidegate_plans_refused_total",
-];
-
-/// Counts by component, phase and series. A restarted component counts from zero.
-#[derive(Default)]
-struct RejectionCounts(BTreeMap<(String, u32, String), u64>);
-
-impl RejectionCounts {
-    /// Reads the counters in every component's page of metrics. Nothing is restarted within a `phase`.
-    fn read(&mut self, phase: u32, pages: &BTreeMap<String, String>) -> Result<()> {
-        for (component, page) in pages {
-            ensure!(page.contains("tidegate_"), "{component} shows no metrics");
-            for line in page.lines().filter(|l| REFUSED.iter().any(|name| l.starts_with(name))) {
-                let (series, count) = line.rsplit_once(' ').context("a series without a value")?;
-                self.0.insert((component.clone(), phase, series.to_owned()), count.parse()?);
-            }
-        }
-        Ok(())
-    }
-
-    fn nonzero(&self) -> Vec<String> {
-        let nonzero = self.0.iter().filter(|(_, count)| **count > 0);
-        nonzero.map(|((name, phase, series), count)| format!("{name}, phase {phase}: {series} {count}")).collect()
-    }
-}
-
-/// JSON output of `tidegate replay`.
-#[derive(Deserialize)]
-struct Replayed {
-    replays: Vec<Replay>,
-}
-
-/// Whether this version's planner may decide differently from the one that made the decision. It has corrections that
-/// 0.1.0 lacks, and an unreleased planner can be anything, but it must reproduce every decision of 0.2.0 and 0.3.0.
-fn may_differ(replay: &Replay) -> bool {
-    let Some(planner) = &replay.other_planner else { return false };
-    !matches!(release_of(planner), Some("bef1a716" | "42b15ad7"))
-}
-
-struct UpgradeFixture {
-    testbed: Testbed,
-    edges: Vec<Edge>,
-    refused: RejectionCounts,
-}
-
-impl UpgradeFixture {
-    /// Each component's page of metrics, by its name.
-    async fn metrics(&self) -> Result<BTreeMap<String, String>> {
-        let mut pages = BTreeMap::new();
-        for (number, api) in (1..).zip(self.testbed.apis()) {
-            pages.insert(format!("server-{number}"), self.testbed.get_at(api, "/metrics").await?);
-        }
-        for (i, address) in self.testbed.prober_metrics.iter().enumerate() {
-            pages.insert(format!("prober {i}"), admin_page(*address, "/metrics").await?);
-        }
-        for (i, edge) in self.edges.iter().enumerate() {
-            pages.insert(format!("edge {i}"), admin_page(edge.admin, "/metrics").await?);
-        }
-        Ok(pages)
-    }
-
-    /// Waits until both servers see each other, serve the same plan, and have votes from every prober.
-    async fn await_agreement(&self, leader: &str) -> Result<()> {
-        until("both servers agree", TIMEOUT, || async {
-            let mut generations = Vec::new();
-            for api in [self.testbed.api, self.testbed.others[0].api] {
-                let members: Members = self.testbed.json_at(api, "/v1/members").await?;
-                ensure!(members.servers.len() == 2, "{members:?}");
-                let as_expected =
-                    members.servers.iter().all(|s| s.state == "alive" && s.is_leader == (s.name == leader));
-                ensure!(as_expected, "{members:?}");
-                ensure!(members.members.iter().filter(|m| m.eligible).count() == 4, "{members:?}");
-                generations.extend(members.servers.iter().map(|s| s.generation));
-            }
-            ensure!(generations.iter().all(|g| *g == generations[0]), "{generations:?}");
-            Ok(())
-        })
-        .await
-    }
-
-    async fn await_share(&self, region: &str, wanted: impl Fn(u16) -> bool) -> Result<()> {
-        until(&format!("the share of {region}"), PASSIVE_HOLD_TIMEOUT, || async {
-            let share = self.testbed.share(region).await?;
-            ensure!(wanted(share), "{share}");
-            Ok(())
-        })
-        .await
-        .with_context(|| self.testbed.server.printed())
-    }
-
-    /// Exercises a drain, a restore and an outage. Recovery from the outage is checked by the next phase.
-    async fn run_phase(&mut self, phase: u32, leader: &str) -> Result<()> {
-        self.await_agreement(leader).await?;
-        self.await_share("two/b", |share| share >= 3_000).await?;
-        self.testbed.tidegate(&["drain", "two", "--reason", "an upgrade"])?;
-        self.await_share("two/b", |share| share == 0).await?;
-        self.testbed.tidegate(&["restore", "two", "--reason", "an upgrade"])?;
-        self.await_share("two/b", |share| share >= 3_000).await?;
-        let addresses = self.testbed.at.two.clone();
-        let began = Instant::now();
-        self.testbed.two.clear();
-        self.await_share("two/b", |share| share == 0).await?;
-        println!("phase {phase}, led by {leader}: a failed region was evacuated after {:?}", began.elapsed());
-        for address in addresses {
-            self.testbed.two.push(Backend::start("two/b", address).await?);
-        }
-        let pages = self.metrics().await?;
-        self.refused.read(phase, &pages)
-    }
-
-    /// Checks that the journal's hash chain is intact, and replays the decisions of both versions.
-    fn verify_records(&self) -> Result<()> {
-        self.testbed.tidegate(&["audit"])?;
-        let output = self.testbed.cli(&["replay", "all", "--output", "json"])?;
-        let Replayed { replays } = serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
-        ensure!(output.status.success(), "a decision counts as altered, or broke residency: {output:?}");
-        ensure!(!replays.is_empty(), "no decision was replayed");
-        for replay in &replays {
-            ensure!(replay.same || may_differ(replay), "a decision replays differently: {replay:?}");
-        }
-        let identical = replays.iter().filter(|replay| replay.same).count();
-        println!("{identical} of {} decisions replay identically", replays.len());
-        Ok(())
-    }
-
-    /// Waits until `check` says `fragment` about the probers' signatures.
-    async fn await_signatures(&self, fragment: &str) -> Result<()> {
-        let check = || self.testbed.check("reports are signed");
-        until_value(fragment, check, |(_, found)| found.contains(fragment)).await
-    }
-
-    fn upgrade_probers(&mut self, which: [usize; 2]) -> Result<()> {
-        for i in which {
-            self.testbed.probers[i].sigkill()?;
-            self.testbed.restart_prober(i)?;
-        }
-        Ok(())
-    }
-}
-
-/// Starts the older version as leader, alongside a newer server, two newer probers and a newer edge.
-async fn begin(cluster: &TestEtcd, tls: bool, before: Option<PathBuf>) -> Result<UpgradeFixture> {
-    let store_url = cluster.etcd.store_url("/upgrade");
-    let mut testbed = Testbed::on_store_with_programs(Path::new(&store_url), tls, before.clone()).await?;
-    testbed.programs = None;
-    testbed.add_server(2)?;
-    let mut fixture = UpgradeFixture { testbed, edges: Vec::new(), refused: RejectionCounts::default() };
-    fixture.upgrade_probers([1, 3])?;
-    fixture.testbed.await_healthy().await?;
-    fixture.testbed.programs = before;
-    fixture.edges.push(fixture.testbed.edge_as("edge-before").await?);
-    fixture.testbed.programs = None;
-    fixture.edges.push(fixture.testbed.edge_as("edge-now").await?);
-    Ok(fixture)
-}
+/// The index of `pg-c`, which is in DE like the first primary.
+const NEXT_PRIMARY: usize = 2;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mixed_versions_run_without_failed_requests() -> Result<()> {
-    upgrade(false).await
-}
-
-/// A cluster with a subset serves nothing from the unlabelled hosts of an earlier server, so the two must never meet.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mixed_versions_take_turns_serving_an_envoy_under_load() -> Result<()> {
-    let before = std::env::var_os(BEFORE).map(PathBuf::from);
-    let dir = tempfile::tempdir()?;
-    let mut testbed = Testbed::on_store_with_programs(&dir.path().join("store"), false, before.clone()).await?;
-    testbed.programs = None;
-    let Some(_envoy) = testbed.envoy().await? else { return Ok(()) };
-    let loads: Vec<Load> = (0..8).map(|_| Load::start(testbed.at.listener)).collect::<Result<_>>()?;
-    for programs in [None, before].iter().cycle().take(7) {
-        testbed.stop_server().await?;
-        testbed.programs.clone_from(programs);
-        testbed.restart_server()?;
-        testbed.await_healthy().await?;
-        testbed.await_acks(1).await?;
-    }
-    for load in loads {
-        let (sent, failed) = load.end().await?;
-        println!("{failed} of {sent} requests failed");
-        ensure!(sent > 0 && failed == 0, "{failed} of {sent} requests failed");
-    }
+#[ignore = "needs the last release: run `cargo xtask bench upgrade`"]
+async fn rolling_upgrade_loses_no_request_row_or_lease() -> Result<()> {
+    let mut fleet = Fleet::start().await?;
+    rolling_upgrade(&mut fleet).await.with_context(|| fleet.db.logs())?;
+    // `cargo xtask bench upgrade` fails without this line, so that a test that did not run does not pass.
     println!("the upgrade completed");
     Ok(())
 }
 
-/// With mutual TLS, the newer probers sign their reports. Programs before 0.3.0 know no signatures. From 0.3.0 on,
-/// the server of each version must accept the signatures of the other's probers.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mixed_versions_run_with_signed_and_unsigned_reports() -> Result<()> {
-    upgrade(true).await
+async fn rolling_upgrade(fleet: &mut Fleet) -> Result<()> {
+    fleet.start_edge("forgotten-edge").await?;
+    fleet.start_edge("old-edge").await?;
+    fleet.install(Version::New)?;
+    let old_edge = fleet.proxies.pop().context("no edge")?;
+    fleet.start_edge("new-edge").await?;
+    old_edge.retire().await?;
+    upgrade_probers(fleet).await?;
+    upgrade_database_agents(fleet).await?;
+
+    // The planned switchover has ended its clients' sessions. From here on, no write may fail.
+    fleet.writes.first(|ack| ack.member == NEXT_PRIMARY).await?;
+    fleet.writes.reset_failures();
+    let routed_writes = WriteLoad::start([fleet.routes.writer]);
+    routed_writes.run_for(Duration::ZERO).await?;
+
+    // A StatefulSet replaces its pods from the last to the first, each once the one before is ready.
+    for server in (1..SERVERS).rev() {
+        fleet.replace_server(server).await?;
+        ensure!(fleet.backup_of(server).is_file(), "the new server wrote no backup");
+    }
+    fleet.leader_among(&[0]).await?;
+    let requests_in_nl = fleet.narrow_residency(0).await?;
+    ensure!(!fleet.is_migrated()?, "the store was migrated while an old server used it");
+    fleet.replace_server(0).await?;
+    let leader = fleet.leader_among(&[0, 1, 2]).await?;
+    ensure!(fleet.is_migrated()?, "a new server leads on the old layout");
+
+    return_old_server(fleet, (leader + 1) % SERVERS).await?;
+    let names_only_the_edge = |status: &Status| status.other_versions == ["proxy forgotten-edge runs 0.4.0"];
+    fleet.await_status(leader, "status names the forgotten edge", names_only_the_edge).await?;
+    let printed = fleet.db.tidegate(&["status"]).await?;
+    ensure!(printed.contains("proxy forgotten-edge runs 0.4.0"), "{printed}");
+
+    // The new leader ends a drain of the old one, and the journal of both versions is one chain.
+    fleet.db.tidegate(&["restore", "aws", "--reason=after the upgrade"]).await?;
+    routed_writes.run_for(LEASE).await?;
+    fleet.db.tidegate(&["audit"]).await?;
+    fleet.db.tidegate(&["replay", "all"]).await?;
+
+    ensure!(routed_writes.failed() == 0, "{} writes through Envoy failed", routed_writes.failed());
+    fleet.end_requests().await?;
+    ensure!(fleet.requests_in_nl() == requests_in_nl, "requests reached NL after the narrowing");
+    let lost = routed_writes.lost(&fleet.db.writer().await?).await?;
+    ensure!(lost.is_empty(), "writes through Envoy were lost: {lost:?}");
+    fleet.check_database(&[0, NEXT_PRIMARY]).await
 }
 
-async fn upgrade(tls: bool) -> Result<()> {
-    let before = std::env::var_os(BEFORE).map(PathBuf::from);
-    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let has_older_programs = before.is_some();
-    let older_probers_sign = std::env::var(BEFORE_SIGNS).is_ok_and(|value| value == "true");
-    let mut fixture = begin(&cluster, tls, before.clone()).await?;
-    let Some((_envoy, _)) = fixture.testbed.envoy().await? else { return Ok(()) };
-    let at = [fixture.testbed.at.listener, fixture.edges[0].listener, fixture.edges[1].listener];
-    let loads = at.map(Load::start).into_iter().collect::<Result<Vec<_>>>()?;
-    fixture.run_phase(1, "server-1").await?;
-    if tls && older_probers_sign {
-        fixture.await_signatures("every prober signs").await?;
+async fn upgrade_probers(fleet: &mut Fleet) -> Result<()> {
+    for index in 0..fleet.db.fleet.probers.len() {
+        let prober = &mut fleet.db.fleet.probers[index];
+        prober.stop(TIMEOUT).await;
+        *prober = fleet.db.testbed.spawn(&prober.spec)?;
+        let upgraded = format!("\"prober-{index}\": \"{}\"", env!("CARGO_PKG_VERSION"));
+        until("the old server hears the new prober", TIMEOUT, || async {
+            let versions = fleet.db.tidegate(&["version", "--output=json"]).await?;
+            ensure!(versions.contains(&upgraded), "{versions}");
+            Ok(())
+        })
+        .await?;
+        fleet
+            .await_status(0, "all probers vote", |status| status.vantages_eligible == status.vantages_configured)
+            .await?;
     }
-    // The older server restarts gracefully as a follower, and reads what the newer one writes.
-    fixture.testbed.stop_server().await?;
-    fixture.testbed.programs = before;
-    fixture.testbed.restart_server()?;
-    fixture.testbed.programs = None;
-    fixture.run_phase(2, "server-2").await?;
-    // Upgrade the rest.
-    fixture.testbed.stop_server().await?;
-    fixture.testbed.restart_server()?;
-    if tls && has_older_programs {
-        fixture.testbed.await_status("every prober votes", |status| status.vantages_eligible == 4).await?;
-        let expected = if older_probers_sign { "every prober signs" } else { "before you require them" };
-        fixture.await_signatures(expected).await?;
+    Ok(())
+}
+
+async fn upgrade_database_agents(fleet: &mut Fleet) -> Result<()> {
+    for member in [1, NEXT_PRIMARY, 0] {
+        if member == 0 {
+            switch_over(&fleet.db, "pg-c", "upgrade").await?;
+            fleet.db.steady().await?;
+        }
+        fleet.db.members[member].stop().await;
+        fleet.db.members[member].start()?;
+        fleet.db.steady().await?;
     }
-    fixture.upgrade_probers([0, 2])?;
-    if tls {
-        fixture.await_signatures("every prober signs").await?;
-    }
-    fixture.run_phase(3, "server-2").await?;
-    let mut all = 0;
-    let mut bad = 0;
-    for (load, proxy) in loads.into_iter().zip(["Envoy", "the old edge", "the new edge"]) {
-        let (sent, failed) = load.end().await?;
-        println!("{proxy}: {failed} of {sent} GETs failed");
-        all += sent;
-        bad += failed;
-    }
-    let refused = fixture.refused.nonzero();
-    println!("failed requests: {bad} of {all}; refused messages: {}", refused.len());
-    ensure!(refused.is_empty(), "refused: {refused:#?}");
-    ensure!(all > 1_000 && bad == 0, "{bad} of {all} GETs failed");
-    fixture.verify_records()?;
-    // `cargo xtask bench upgrade` fails without this line, so that a skipped test does not pass.
+    Ok(())
+}
+
+/// Starts the old program in place of a server, which must refuse the store, and then the new one again.
+async fn return_old_server(fleet: &mut Fleet, index: usize) -> Result<()> {
+    fleet.install(Version::Old)?;
+    let server = &mut fleet.db.servers[index];
+    server.stop().await;
+    server.start()?;
+    ensure!(!server.wait_for_exit().await?.success());
+    let log = fleet.db.testbed.log(&fleet.db.servers[index].name);
+    ensure!(log.contains("use the newer build, or restore a backup"), "{log}");
+    fleet.install(Version::New)?;
+    fleet.replace_server(index).await
+}
+
+/// Only the servers are upgraded here, so the new ones also serve old probers and agents.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the last release: run `cargo xtask bench upgrade`"]
+async fn mixed_servers_outlive_their_leaders_and_the_fleet_can_go_back() -> Result<()> {
+    let mut fleet = Fleet::start().await?;
+    let outcome = async {
+        let upgraded = lose_both_old_leaders(&mut fleet).await?;
+        go_back(&mut fleet, upgraded).await
+    };
+    outcome.await.with_context(|| fleet.db.logs())?;
     println!("the upgrade completed");
     Ok(())
 }
 
+/// Returns the index of an upgraded server.
+async fn lose_both_old_leaders(fleet: &mut Fleet) -> Result<usize> {
+    fleet.start_edge("edge").await?;
+    fleet.install(Version::New)?;
+    let first_leader = fleet.leader_among(&[0, 1, 2]).await?;
+    let upgraded = (first_leader + 1) % SERVERS;
+    let last_old = (first_leader + 2) % SERVERS;
+    fleet.replace_server(upgraded).await?;
+
+    // With two old servers left, the other one takes over.
+    fleet.db.servers[first_leader].kill().await;
+    ensure!(fleet.leader_among(&[upgraded, last_old]).await? == last_old, "a new server leads beside an old one");
+    fleet.replace_server(first_leader).await?;
+    ensure!(!fleet.is_migrated()?, "the store was migrated while an old server used it");
+
+    // The last one hangs, so it neither leaves the member list nor learns of the migration.
+    let new_servers = [upgraded, first_leader];
+    fleet.db.servers[last_old].signal(Signal::SIGSTOP);
+    let hung_at = Instant::now();
+    let leader = fleet.leader_among(&new_servers).await?;
+    println!("a new server led {:.1?} after the last old one hung", hung_at.elapsed());
+    ensure!(fleet.is_migrated()?, "a new server leads on the old layout");
+    fleet.db.servers[last_old].signal(Signal::SIGCONT);
+    let follows = |status: &Status| status.leader.as_ref().is_some_and(|leader| !leader.here && !leader.is_vacant());
+    fleet.await_status(last_old, "the old leader steps down", follows).await?;
+    let woken = format!("server-{last_old} runs 0.4.0");
+    fleet.await_status(leader, "status names the old server", |status| status.other_versions.contains(&woken)).await?;
+
+    // It does not lead even when no other server does.
+    for server in new_servers {
+        fleet.db.servers[server].stop().await;
+    }
+    let leader_row = fleet.stored("driver")?;
+    let journal_end = fleet.stored("end")?;
+    fleet.writes.run_for(LEASE).await?;
+    ensure!(fleet.stored("driver")? == leader_row, "the old server leads again");
+    ensure!(fleet.stored("end")? == journal_end, "the old server has written to the journal");
+    fleet.replace_server(upgraded).await?;
+    fleet.leader_among(&[upgraded]).await?;
+
+    fleet.end_requests().await?;
+    fleet.check_database(&[0]).await?;
+    Ok(upgraded)
+}
+
+/// Follows the restore runbook with the old programs, and the backup that `upgraded` wrote by itself.
+async fn go_back(fleet: &mut Fleet, upgraded: usize) -> Result<()> {
+    for server in &mut fleet.db.servers {
+        server.stop().await;
+    }
+    for member in &mut fleet.db.members {
+        member.stop().await;
+    }
+    fleet.install(Version::Old)?;
+    let store = fleet.db.store.store_url("/before-the-upgrade");
+    let mut restore = tokio::process::Command::new(fleet.db.testbed.program("xds-server")?);
+    restore.args(["--store", &store]).arg("--restore").arg(fleet.backup_of(upgraded));
+    output(restore.arg("--config").arg(fleet.config_dir())).await?;
+    for server in &mut fleet.db.servers {
+        server.flags.push(format!("--store={store}"));
+        server.start()?;
+    }
+    for member in &mut fleet.db.members {
+        member.store.clone_from(&store);
+        member.start()?;
+    }
+    fleet.writes.run_for(Duration::ZERO).await?;
+    let lost = fleet.writes.lost(&fleet.db.writer().await?).await?;
+    ensure!(lost.is_empty(), "going back lost rows: {lost:?}");
+    fleet.db.tidegate(&["audit"]).await.map(drop)
+}
+
+/// Needs no old program: the test renews the member list entry of one, and then lets it lapse.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_migrates_after_backup_and_only_without_older_servers() -> Result<()> {
-    let Some(cluster) = TestEtcd::start_unlocked(None).await? else { return Ok(()) };
-    let mut testbed = Testbed::on_store(Path::new(&cluster.etcd.store_url("/layout"))).await?;
+    let Some(cluster) = TestEtcd::start().await? else { return Ok(()) };
+    let installation = Installation::new()?;
+    let options = ServerOptions::on(&cluster.etcd.store_url("/layout"));
+    installation.start("server-1", &options).await?.process.stop(TIMEOUT).await;
+
     let store = cluster.open("/layout")?;
-    let backups = testbed.file("backups");
-    testbed.server_flags = vec!["--store-backups".to_owned(), backups.display().to_string()];
-    let write = |op: Op| tokio::task::block_in_place(|| store.txn(Txn::of(vec![op])));
-    let mut restart = async || {
-        testbed.stop_server().await?;
-        testbed.restart_server()?;
-        until("it serves", TIMEOUT, || testbed.splits()).await.with_context(|| testbed.server.printed())?;
-        let numbered = tokio::task::block_in_place(|| store.get("tidegate/v1/layout"))?.is_some();
-        anyhow::Ok((numbered, backups.read_dir().map_or(0, Iterator::count)))
-    };
-    // Mimic the version without a layout number: no layout key, and a member list entry with only a name.
+    let write = |op: Op| block_in_place(|| store.txn(Txn::of(vec![op])));
+    let is_migrated = || anyhow::Ok(block_in_place(|| store.get("tidegate/v1/layout"))?.is_some());
+    // The oldest stores have no version.
     write(Op::delete("tidegate/v1/layout"))?;
-    let older = async {
-        while write(Op::put("tidegate/v1/server/old", b"\x0a\x03old".to_vec())).is_ok() {
-            tokio::time::sleep(Duration::from_millis(500)).await;
-        }
-    };
-    tokio::select! {
-        found = restart() => ensure!(found? == (false, 0), "the store was migrated while an older server was running"),
-        () = older => anyhow::bail!("cannot write the member list entry"),
-    }
-    ensure!(restart().await? == (true, 1), "the store was not migrated, or no backup was made");
+    let row = ServerRow { name: "old".to_owned(), ..ServerRow::default() };
+    let renew = || write(Op::put("tidegate/v1/server/old", row.encode_to_vec()));
+    renew()?;
+    let server = installation.spawn("server-1", &options)?;
+    until("the server waits for the older one", TIMEOUT, || async {
+        renew()?;
+        let log = server.process.printed();
+        ensure!(log.contains("still use the store: old"), "{log}");
+        Ok(())
+    })
+    .await?;
+    ensure!(installation.file("store-backups/layout-0.backup").is_file(), "no backup was made");
+    ensure!(!is_migrated()?, "the store was migrated while an older server was running");
+
+    server.await_json(&["status"], |status: Status| status.leader.is_some_and(|leader| leader.here)).await?;
+    ensure!(is_migrated()?, "the server leads on the old layout");
     Ok(())
 }

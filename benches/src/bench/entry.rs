@@ -9,7 +9,6 @@ use super::{BenchRow, BenchRunner, row};
 use anyhow::{Context, Result, bail, ensure};
 use futures::{StreamExt, TryStreamExt};
 use std::fmt::Debug;
-use std::path::Path;
 use tidegate_api::{DrillOutcome, Protection};
 use tidegate_harness::everyday::Proxy;
 use tidegate_harness::everyday::entry::{self, EntryFault, EntryFleet, EntryOptions, Setup};
@@ -92,13 +91,8 @@ pub(super) async fn false_protected(runner: &BenchRunner) -> Result<Tally> {
     Ok(Tally { wrong: counts.iter().sum(), cases: counts.len() })
 }
 
-/// `released` is an older `xds-server`, beside the other programs of its release.
-pub(super) async fn false_alarms(runner: &BenchRunner, released: Option<&Path>) -> Result<Tally> {
-    let mut setups = vec![Setup::Plain, Setup::Undeclared, Setup::RequiredTokens, Setup::ClientCertificates];
-    match released.and_then(Path::parent) {
-        Some(dir) => setups.push(Setup::Released(std::path::absolute(dir)?)),
-        None => runner.timeline.always("the upgraded fleet is skipped: name an older xds-server with --baseline"),
-    }
+pub(super) async fn false_alarms(runner: &BenchRunner) -> Result<Tally> {
+    let setups = [Setup::Plain, Setup::Undeclared, Setup::RequiredTokens, Setup::ClientCertificates];
     let play = async |fleet: &mut EntryFleet, _: &Setup, title: &str| {
         let alarms = entry::false_alarms(fleet).await?;
         let protection = fleet.readiness().await?.protection.name();

@@ -66,7 +66,7 @@ pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Res
     let restarted = restart_fleets(runner, options).await?;
     let mut healthy = Tally::default();
     if options.includes(FALSE_ALARMS) || options.includes(WAY_IN) {
-        let result = entry::false_alarms(runner, options.baseline.as_deref()).await;
+        let result = entry::false_alarms(runner).await;
         healthy = keep(runner, WAY_IN, result).unwrap_or_default();
     }
     if restarted.len() + healthy.cases > 0 {

@@ -2,6 +2,7 @@
 
 mod etcd_chart;
 mod first_failover;
+mod upgrade;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -226,8 +227,11 @@ const SSH: &str = r#"export MACHINE="$HOME/machines/$1"
 mkdir -p "$MACHINE"
 sed "s#/etc/tidegate#$MACHINE/etc#g; s#/var/lib/#$MACHINE/#g" | sh"#;
 
-/// Starts a shipped unit's command with the environment file that a script wrote.
-fn start_unit(machine: &Path, ip: Ipv4Addr, unit: &str) -> Result<Process> {
+/// Returns the path of the program with this name.
+type Locate = fn(&str) -> Result<PathBuf>;
+
+/// Starts a shipped unit's command with the environment file that a script wrote. `locate` finds Tidegate's programs.
+fn start_unit(machine: &Path, ip: Ipv4Addr, unit: &str, locate: Locate) -> Result<Process> {
     let root = machine.display();
     let text = fs::read_to_string(format!("{ROOT}/deploy/systemd/{unit}.service"))?.replace("\\\n", "");
     let text = text.replace("/etc/tidegate", &format!("{root}/etc")).replace("/var/lib/", &format!("{root}/"));
@@ -244,7 +248,7 @@ fn start_unit(machine: &Path, ip: Ipv4Addr, unit: &str) -> Result<Process> {
         command.push_str(&format!(" --admin {ip}:9901"));
     }
     let words: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
-    let executable = if words[0] == "etcd" { tool("etcd").context("no etcd")? } else { program(&words[0])? };
+    let executable = if words[0] == "etcd" { tool("etcd").context("no etcd")? } else { locate(&words[0])? };
     let env: Vec<(String, String)> =
         variables.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
     Process::start_with(&executable, &words[1..], &env, &machine.join(format!("{unit}.log")))
@@ -260,15 +264,27 @@ async fn until_served_by(edge: SocketAddr, backend: &str) -> Result<()> {
     .await
 }
 
-/// The machines are loopback addresses. `ssh` and `systemctl` have stand-ins, and no package is installed.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_servers_take_ten_commands_and_survive_a_machine() -> Result<()> {
+/// A generated installation with three servers.
+struct ThreeMachines {
+    /// The processes of each machine's units.
+    machines: Vec<Vec<Process>>,
+    backends: Vec<Backend>,
+    /// The proxy on the first machine.
+    edge: SocketAddr,
+    user: User,
+}
+
+fn logs(machines: &[Vec<Process>]) -> String {
+    machines.iter().flatten().map(Process::log_tail).collect::<Vec<_>>().join("\n")
+}
+
+/// Runs the manual's commands. The machines are loopback addresses. `ssh` and `systemctl` have stand-ins, and no
+/// package is installed.
+async fn install_three_servers(locate: Locate) -> Result<ThreeMachines> {
     let commands = commands(INSTALL_PAGE, "Three servers")?;
     ensure!(commands.len() <= 10, "{commands:?}");
-    if tool("etcd").is_none() {
-        return skip("no `etcd`: run `cargo xtask setup`");
-    }
     let user = User::new()?;
+    user.stand_in("tidegate", &format!(r#"exec '{}' "$@""#, locate("tidegate")?.display()))?;
     user.stand_in("ssh", SSH)?;
     user.stand_in("systemctl", r#"shift 2; echo "$@" >> "$MACHINE/units""#)?;
     user.stand_in("id", "")?;
@@ -299,12 +315,21 @@ async fn three_servers_take_ten_commands_and_survive_a_machine() -> Result<()> {
     for number in 1..=3 {
         let dir = user.path(&format!("machines/{}", ip(number)));
         let units = fs::read_to_string(dir.join("units"))?;
-        machines.push(units.split_whitespace().map(|unit| start_unit(&dir, ip(number), unit)).collect::<Result<_>>()?);
+        machines.push(
+            units.split_whitespace().map(|unit| start_unit(&dir, ip(number), unit, locate)).collect::<Result<_>>()?,
+        );
     }
-    let logs =
-        |machines: &[Vec<Process>]| machines.iter().flatten().map(Process::log_tail).collect::<Vec<_>>().join("\n");
     user.run(&check.replace("5min", "100s")).await.with_context(|| logs(&machines))?;
     until_served_by(edge, "backend 1").await.with_context(|| logs(&machines))?;
+    Ok(ThreeMachines { machines, backends, edge, user })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_servers_take_ten_commands_and_survive_a_machine() -> Result<()> {
+    if tool("etcd").is_none() {
+        return skip("no `etcd`: run `cargo xtask setup`");
+    }
+    let ThreeMachines { user, mut backends, mut machines, edge } = install_three_servers(program).await?;
 
     // The first machine is lost. Its last process is the proxy, which stays to show where traffic goes.
     let _proxy = machines[0].pop();

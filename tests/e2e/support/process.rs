@@ -1,6 +1,6 @@
 //! The harness's child processes, and the lookup of the tools that tests start.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use std::path::PathBuf;
 pub use tidegate_harness::Process;
 pub use tidegate_harness::paths::program;
@@ -13,6 +13,12 @@ pub(crate) fn installed(name: &str) -> Result<Option<PathBuf>> {
         crate::skip(&format!("{name} is not on PATH or in target/tools: run `cargo xtask setup`"))?;
     }
     Ok(found)
+}
+
+/// The path of a program of the last release, which `cargo xtask bench upgrade` builds.
+pub fn released_program(name: &str) -> Result<PathBuf> {
+    let dir = std::env::var_os("TIDEGATE_BEFORE").context("run this test with `cargo xtask bench upgrade`")?;
+    Ok(PathBuf::from(dir).join(name))
 }
 
 /// The real Envoy, from PATH or `target/tools`.

@@ -85,32 +85,27 @@ fn program_of(folder: Option<&Path>, name: &str) -> Result<PathBuf> {
 impl Testbed {
     /// Starts the backends, references, server and probers, and waits until a plan is committed and all probers vote.
     pub async fn start() -> Result<Self> {
-        Self::with((false, false), None, None).await
+        Self::with((false, false), None).await
     }
 
     /// Like [`Self::start`], with mutual TLS between all components.
     pub async fn with_tls() -> Result<Self> {
-        Self::with((false, true), None, None).await
+        Self::with((false, true), None).await
     }
 
     /// Like [`Self::with_tls`], with the store at `store`.
     pub async fn with_tls_on(store: &Path) -> Result<Self> {
-        Self::with((false, true), Some(store.to_owned()), None).await
+        Self::with((false, true), Some(store.to_owned())).await
     }
 
     /// Starts the wide fleet, with a third provider and two vantages per location.
     pub async fn wide() -> Result<Self> {
-        Self::with((true, false), None, None).await
+        Self::with((true, false), None).await
     }
 
     /// Starts the small fleet with its store at `store`.
     pub async fn on_store(store: &Path) -> Result<Self> {
-        Self::with((false, false), Some(store.to_owned()), None).await
-    }
-
-    /// Like [`Self::on_store`] or [`Self::with_tls_on`], using another version's programs from the directory `programs`.
-    pub async fn on_store_with_programs(store: &Path, tls: bool, programs: Option<PathBuf>) -> Result<Self> {
-        Self::with((false, tls), Some(store.to_owned()), programs).await
+        Self::with((false, false), Some(store.to_owned())).await
     }
 
     /// Starts the small fleet after `edit` has changed its configuration directory. Does not wait for a healthy plan.
@@ -119,11 +114,11 @@ impl Testbed {
         store: Option<PathBuf>,
         edit: impl FnOnce(&Path, &Addresses) -> Result<()>,
     ) -> Result<Self> {
-        Self::launch((false, tls), store, None, edit).await
+        Self::launch((false, tls), store, edit).await
     }
 
-    async fn with(kind: (bool, bool), store: Option<PathBuf>, programs: Option<PathBuf>) -> Result<Self> {
-        let testbed = Self::launch(kind, store, programs, |_, _| Ok(())).await?;
+    async fn with(kind: (bool, bool), store: Option<PathBuf>) -> Result<Self> {
+        let testbed = Self::launch(kind, store, |_, _| Ok(())).await?;
         testbed.await_healthy().await?;
         Ok(testbed)
     }
@@ -131,7 +126,6 @@ impl Testbed {
     async fn launch(
         (wide, tls): (bool, bool),
         store: Option<PathBuf>,
-        programs: Option<PathBuf>,
         edit: impl FnOnce(&Path, &Addresses) -> Result<()>,
     ) -> Result<Self> {
         let host_lock = HOST_LOCK.read().await;
@@ -153,7 +147,7 @@ impl Testbed {
             pki::create_all(&paths.work, vantages(wide).iter().map(|(name, _)| *name))?;
         }
         let store = store.unwrap_or_else(|| paths.file("store"));
-        let own = program_of(programs.as_deref(), "xds-server")?;
+        let own = program("xds-server")?;
         let server = Self::server_process(&own, &installation, &store, "server-1", [api, xds, gossip], &[])?;
         let mut testbed = Self {
             at,
@@ -169,7 +163,7 @@ impl Testbed {
             gossip,
             others: Vec::new(),
             server_flags: Vec::new(),
-            programs,
+            programs: None,
             edges_at: Vec::new(),
             store,
             installation,

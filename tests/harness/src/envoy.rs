@@ -58,7 +58,7 @@ pub(crate) fn version(envoy: &Path) -> Option<String> {
 }
 
 /// Arguments for an Envoy that shares its host with others.
-pub(crate) fn arguments(bootstrap: &Path, base_id: u32, drain_s: u32) -> Vec<String> {
+pub fn arguments(bootstrap: &Path, base_id: u32, drain_s: u32) -> Vec<String> {
     let tokens = ["-c", &bootstrap.display().to_string(), "--concurrency", "1", "--disable-hot-restart", "--base-id"];
     let mut args: Vec<String> = tokens.map(str::to_owned).to_vec();
     args.extend([

@@ -15,7 +15,7 @@ use crate::wait::until;
 use anyhow::{Context, Result, ensure};
 use futures::future::select_ok;
 use std::sync::Arc;
-use tidegate_api::{DatabaseLine, ReplicaLine};
+use tidegate_api::{DatabaseLine, ReplicaLine, Status};
 use tokio::process::Command;
 use tokio_postgres::Client;
 
@@ -132,6 +132,11 @@ impl<M: Sync> TestDatabase<M> {
         let apis = self.servers.iter().map(|server| server.api);
         let mut command = Command::from(self.testbed.paths.cli(apis, &self.secrets.token_file)?);
         output(command.args(args).arg("--insecure-plaintext")).await
+    }
+
+    /// The status according to the server with this index.
+    pub async fn status_at(&self, server: usize) -> Result<Status> {
+        self.api.at(server).status().await
     }
 
     /// Returns the coordinator's index and its view of the database.

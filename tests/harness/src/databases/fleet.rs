@@ -41,7 +41,8 @@ pub struct Fleet {
     pub listener: Option<SocketAddr>,
     /// The application fails everywhere.
     pub(super) is_down: bool,
-    _probers_and_references: Vec<Process>,
+    pub probers: Vec<Process>,
+    _references: Vec<Process>,
 }
 
 impl Fleet {
@@ -54,7 +55,9 @@ impl Fleet {
         };
         let listener = testbed.address(Host::Control)?;
         let (mut locations, mut service) = (location_documents(), service(listener));
-        let (mut endpoints, mut others) = (Vec::new(), Vec::new());
+        let mut endpoints = Vec::new();
+        let mut references = Vec::new();
+        let mut probers = Vec::new();
         let mut addresses = Vec::new();
         for (i, Region { name, jurisdiction }) in EUROPE.into_iter().chain([FORBIDDEN]).enumerate() {
             locations.region(name, ServingRegion::in_europe(jurisdiction, 1000, "$0.20"));
@@ -66,7 +69,7 @@ impl Fleet {
         for i in 0..3 {
             let (at, process) = listen(Host::Reference)?;
             locations.reference(&format!("ref-{i}"), at, &format!("net-{i}"));
-            others.push(process);
+            references.push(process);
         }
         for (i, region) in EUROPE.map(|region| region.name).into_iter().chain([OUTSIDE]).enumerate() {
             let (name, gossip) = (format!("prober-{i}"), testbed.address(Host::Control)?);
@@ -79,12 +82,12 @@ impl Fleet {
             ]);
             args.extend(servers.iter().map(|server| format!("--server=http://{}", server.xds)));
             args.push("--insecure-plaintext".to_owned());
-            others.push(testbed.start(&name, Host::Control, &testbed.program("health-prober")?, args)?);
+            probers.push(testbed.start(&name, Host::Control, &testbed.program("health-prober")?, args)?);
         }
         std::fs::create_dir(testbed.paths.file("fleet"))?;
         std::fs::write(testbed.paths.file("fleet/places.yaml"), locations.text())?;
         std::fs::write(testbed.paths.file("fleet/service.yaml"), service)?;
-        Ok(Self { endpoints, addresses, listener: Some(listener), is_down: false, _probers_and_references: others })
+        Ok(Self { endpoints, addresses, listener: Some(listener), is_down: false, probers, _references: references })
     }
 
     /// Kills every endpoint, as if the application's health check needed a database that is gone.

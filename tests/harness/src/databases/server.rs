@@ -5,9 +5,10 @@ use super::testbed::{DatabaseTestbed, Host, flags};
 use crate::process::{Process, ProcessSpec};
 use crate::programs::{self, Secrets};
 use crate::topology::ServerAddresses;
-use anyhow::Result;
+use anyhow::{Context, Result};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
+use std::process::ExitStatus;
 use std::sync::Arc;
 
 /// One server. Probers, edges and operators connect in plaintext; it calls agents using its certificate.
@@ -58,6 +59,18 @@ impl Server {
         if let Some(mut process) = self.process.take() {
             process.kill().await;
         }
+    }
+
+    /// Stops the server with SIGTERM, as a service manager would.
+    pub async fn stop(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            process.stop(super::TIMEOUT).await;
+        }
+    }
+
+    /// Waits until the server exits by itself.
+    pub async fn wait_for_exit(&mut self) -> Result<ExitStatus> {
+        self.process.take().context("the server was not started")?.wait_for_exit(super::TIMEOUT).await
     }
 
     /// Signals the server if it is running.

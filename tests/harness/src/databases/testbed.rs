@@ -78,6 +78,13 @@ impl DatabaseTestbed {
         Self::open(Interconnect::Loopback)
     }
 
+    /// Like [`Self::on_loopback`], but it starts only the programs that were [installed](Self::install).
+    pub fn without_programs() -> Result<Arc<Self>> {
+        let mut paths = Self::temporary_paths()?;
+        paths.bin.clone_from(&paths.work);
+        BaseTestbed::open_in(paths, &Self::sites(), Interconnect::Loopback).map(Self::around)
+    }
+
     /// Creates a testbed with one network namespace per host, if the system allows it. See [`Self::can_cut`].
     pub fn with_namespaces() -> Result<Arc<Self>> {
         Self::open(Interconnect::Bridge)
@@ -136,11 +143,17 @@ impl DatabaseTestbed {
         if shared.exists() || (for_all && std::fs::hard_link(&built, &shared).is_ok()) {
             return Ok(shared);
         }
+        self.install(&built)?;
+        Ok(shared)
+    }
+
+    /// Copies a program into the working directory. As with a package upgrade, running processes keep the one before.
+    pub fn install(&self, program: &Path) -> Result<()> {
         // Copy in a subprocess: a child of this process could inherit the open file, and executing it would fail with
         // ETXTBSY.
-        let copied = std::process::Command::new("install").args([&built, &shared]).status()?;
-        ensure!(copied.success(), "{} cannot be copied to {}", built.display(), shared.display());
-        Ok(shared)
+        let copied = std::process::Command::new("install").args([program, self.folder()]).status()?;
+        ensure!(copied.success(), "{} cannot be copied to {}", program.display(), self.folder().display());
+        Ok(())
     }
 
     pub(super) fn ip(&self, host: Host) -> Ipv4Addr {

@@ -1,6 +1,6 @@
 //! The experiments that the benchmarks time and the tests check.
 
-use super::configuration::{CLOUDS, Setup};
+use super::configuration::CLOUDS;
 use super::faults::{Edge, EntryFault};
 use super::fleet::{EntryFleet, POLL, TIMEOUT};
 use super::users::Visits;
@@ -70,13 +70,10 @@ pub async fn drill_lockout(fleet: &EntryFleet) -> Result<(DrillReport, Visits)> 
     Ok((report, users.finish().await?))
 }
 
-/// Replaces the parts of a healthy fleet with this build's, one kind at a time. Returns the losses that were called
+/// Restarts the parts of a healthy fleet, one kind at a time. Returns the losses that were called
 /// unprotected, and the alarms about the way in.
 pub async fn false_alarms(fleet: &mut EntryFleet) -> Result<BTreeSet<String>> {
     let mut alarms = watch(fleet).await?;
-    if let Setup::Released(_) = fleet.options.setup {
-        fleet.options.setup = Setup::Undeclared;
-    }
     fleet.start_servers().await?;
     crate::until_every(POLL, "the server has loaded", TIMEOUT, || fleet.get::<Status>("/v1/status")).await?;
     alarms.extend(watch(fleet).await?);

@@ -44,8 +44,6 @@ pub enum Setup {
     Cells,
     /// A second service runs only in the preferred cloud, and accepts its loss.
     AcceptedGap,
-    /// The fleet starts with the programs of an earlier release, from this directory.
-    Released(PathBuf),
     /// Three servers, room for a database, and two edges in use, of which the second is an Envoy. Only the soak starts it.
     Soak,
 }
@@ -212,7 +210,7 @@ fn other_documents(testbed: &BaseTestbed, options: &EntryOptions) -> Result<Vec<
         _ => json!([{ &first: 1 }, { &second: 1 }]),
     };
     let mut name = json!({"host": host_of(LABEL), "ttl": format!("{}s", options.ttl.as_secs()), "groups": groups});
-    if !matches!(options.setup, Setup::Undeclared | Setup::Released(_)) {
+    if options.setup != Setup::Undeclared {
         let resolver = hierarchy::resolver_address(network, DnsProgram::Unbound)?;
         name["probe"] = json!({"caFile": testbed.paths.file(CA_FILE), "resolver": resolver});
     }

@@ -16,7 +16,6 @@ use crate::{envoy, lock, programs, until};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
 use std::time::Duration;
 use tidegate_domain::SERVE_PATH;
 
@@ -31,13 +30,6 @@ pub(super) fn prober_name(cloud: Cloud) -> String {
 }
 
 impl EntryFleet {
-    fn program(&self, name: &str) -> Result<PathBuf> {
-        match &self.options.setup {
-            Setup::Released(dir) => Ok(dir.join(name)),
-            _ => self.testbed.paths.program(name),
-        }
-    }
-
     /// Starts a process, in place of any that has its name.
     fn spawn(&self, spec: &ProcessSpec) -> Result<()> {
         self.kill(&spec.name);
@@ -68,14 +60,15 @@ impl EntryFleet {
         flags.extend(self.servers_of(cloud).iter().map(|server| format!("--server=http://{server}")));
         flags.push(format!("--state-dir={}", paths.file(name).display()));
         flags.push("--insecure-plaintext".to_owned());
-        Ok(paths.process(name, site, self.program(program)?, flags).without_colour())
+        Ok(paths.process(name, site, paths.program(program)?, flags).without_colour())
     }
 
     /// The probers start last. Edges that they saw dead would begin with an outage and a slow failback.
     pub(super) async fn start_all(&self) -> Result<()> {
         let has_tidegate = self.options.proxy != Proxy::Haproxy;
         if has_tidegate {
-            configuration::write(&self.testbed, &self.options, &self.backends, self.program("tidegate")?).await?;
+            configuration::write(&self.testbed, &self.options, &self.backends, self.testbed.paths.program("tidegate")?)
+                .await?;
             self.start_servers().await?;
         }
         for cloud in Cloud::PERMITTED {
@@ -106,7 +99,6 @@ impl EntryFleet {
         for (server, cloud) in self.servers.iter().zip(CLOUDS) {
             let store = paths.file(&server.name).display().to_string();
             let mut spec = programs::server(paths, &self.secrets, server, Some(store))?;
-            spec.program = self.program("xds-server")?;
             spec.args.extend(self.server_flags.get(&server.name).cloned().unwrap_or_default());
             if let Some(url) = &global_store {
                 spec.args.extend([format!("--cell={}", cloud.provider()), format!("--global-store={url}")]);
@@ -138,7 +130,7 @@ impl EntryFleet {
         let inner = match self.options.proxy_in(cloud) {
             Proxy::EdgeProxy => self.component("edge-proxy", &name, &site, cloud, flags)?,
             Proxy::Envoy => {
-                let mut command = tokio::process::Command::new(self.program("tidegate")?);
+                let mut command = tokio::process::Command::new(self.testbed.paths.program("tidegate")?);
                 command.args(["bootstrap", "envoy", "--insecure-plaintext"]);
                 command.args(self.servers_of(cloud).iter().map(|server| format!("--xds={server}")));
                 let bootstrap = paths.file(&format!("{name}.yaml"));
