@@ -94,7 +94,7 @@ const IO: &str = "tokio tokio-util tokio-stream futures hyper hyper-util tonic a
     tokio-rustls redb foca nix tempfile rand getrandom fastrand tracing tracing-subscriber prometheus clap arc-swap \
     backon mimalloc anyhow";
 /// Libraries for encodings and hashes.
-const ENCODINGS: &str = "serde serde_json serde-saphyr schemars utoipa prost aws-lc-rs regorus";
+const ENCODINGS: &str = "serde serde_json serde-saphyr granit-parser schemars utoipa prost aws-lc-rs regorus";
 
 /// Libraries that a pure crate must not depend on.
 const PURE_CRATES: &[(&str, &[&str])] = &[
