@@ -121,8 +121,9 @@ fn common(
     })
 }
 
-/// The curves that Tidegate's own programs support. In TLS 1.2, this list also limits the curve of the peer's certificate.
-pub(crate) const CURVES: [&str; 3] = ["X25519", "P-256", "P-384"];
+/// The key exchanges that Tidegate's own programs support, the post-quantum one first. Every supported version of Envoy
+/// knows them all. In TLS 1.2, this list also limits the curve of the peer's certificate.
+pub(crate) const CURVES: [&str; 4] = ["X25519MLKEM768", "X25519", "P-256", "P-384"];
 /// The signature algorithms that Tidegate's own programs support.
 pub(crate) const SIGNATURE_ALGORITHMS: [&str; 9] = [
     "ecdsa_secp256r1_sha256",

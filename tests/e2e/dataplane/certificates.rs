@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
+use rustls::crypto::SupportedKxGroup;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -38,8 +39,12 @@ impl Authority {
     }
 
     pub(super) fn issue_until(&self, name: &str, names: &[&str], year: i32) -> Result<CertificateDer<'static>> {
-        // Envoy does not accept Ed25519 from clients by default.
-        let algorithm = if name == "client" { &rcgen::PKCS_ED25519 } else { &rcgen::PKCS_ECDSA_P256_SHA256 };
+        let algorithm = match name {
+            // Envoy does not accept Ed25519 from clients by default.
+            "client" => &rcgen::PKCS_ED25519,
+            "p521-client" => &rcgen::PKCS_ECDSA_P521_SHA512,
+            _ => &rcgen::PKCS_ECDSA_P256_SHA256,
+        };
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate_for(algorithm)?);
         params.distinguished_name.push(DnType::CommonName, name);
         params.not_after = rcgen::date_time_ymd(year, 1, 1);
@@ -78,6 +83,14 @@ impl Authority {
             .with_single_cert(chain, key)?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         Ok(Arc::new(config).into())
+    }
+
+    /// A client without a certificate that offers only these key exchanges.
+    pub(super) fn connector_offering(&self, groups: &[&'static dyn SupportedKxGroup]) -> Result<TlsConnector> {
+        let mut provider = Arc::unwrap_or_clone(provider());
+        provider.kx_groups = groups.to_vec();
+        let builder = ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions()?;
+        Ok(Arc::new(builder.with_root_certificates(self.roots()?).with_no_client_auth()).into())
     }
 
     /// A client that trusts this CA, and presents the certificate `name` of the given authority.

@@ -34,7 +34,7 @@ impl Echo {
         Self::with_tls(country, ip, None).await
     }
 
-    /// With TLS, a response also has `x-sni`, and `x-caller` with the client's SPIFFE ID.
+    /// With TLS, a response also has `x-sni`, `x-key-exchange`, and `x-caller` with the client's SPIFFE ID.
     pub(super) async fn with_tls(country: &'static str, ip: &str, tls: Option<TlsAcceptor>) -> Result<Self> {
         let socket = tokio::net::TcpSocket::new_v4()?;
         socket.bind(format!("{ip}:0").parse()?)?;
@@ -103,6 +103,8 @@ async fn accept(
     let caller = session.peer_certificates().and_then(|chain| tidegate_identity::Certificate::read(chain.first()?));
     headers.extend(caller.map(|caller| ("x-caller", caller.ids.concat())));
     headers.extend(session.server_name().map(|name| ("x-sni", name.to_owned())));
+    let group = session.negotiated_key_exchange_group();
+    headers.extend(group.map(|group| ("x-key-exchange", format!("{:?}", group.name()))));
     Ok(stream)
 }
 

@@ -6,6 +6,7 @@ use super::requests::check;
 use super::{Connection, Proxies, get, send};
 use anyhow::{Context, Result, ensure};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidegate_e2e::until_value;
@@ -76,6 +77,7 @@ async fn https_and_mtls_carry_requests_and_certificates_rotate_under_load() -> R
     let Some((proxies, _backends)) = start(&ca).await? else { return Ok(()) };
     for ((name, proxy), (_, plain)) in proxies.at("secure").into_iter().zip(proxies.at("redirect")) {
         requests_and_classes(&ca, proxy).await.context(name)?;
+        post_quantum_key_exchange_is_preferred(&ca, proxy).await.context(name)?;
         let redirect = send(plain, &get("/a?b", "host: bank.test:81")).await?;
         let wanted = format!("https://bank.test:{}/a?b", proxies.at("secure")[0].1.port());
         ensure!(redirect.status == 308 && redirect.header("location") == wanted, "{name}: {redirect:?}");
@@ -130,6 +132,11 @@ async fn requests_and_classes(ca: &Authority, proxy: SocketAddr) -> Result<()> {
         let client = ca.connector(Some((ca, "client")), "http/1.1")?;
         check(&https(&client, proxy, target, "").await?, expected).with_context(|| format!("{names:?} {target}"))?;
     }
+    // Neither proxy asks for this type of key, so the client sends no certificate and gets no class.
+    ca.issue("p521-client", &["spiffe://test/eu/a"])?;
+    let client = ca.connector(Some((ca, "p521-client")), "http/1.1")?;
+    check(&https(&client, proxy, "/", "").await?, "200 country=BE")?;
+
     let other_ca = Authority::new()?;
     other_ca.issue("client", &["spiffe://test/eu/a"])?;
     let foreign = https(&ca.connector(Some((&other_ca, "client")), "http/1.1")?, proxy, "/", "").await;
@@ -142,6 +149,19 @@ async fn requests_and_classes(ca: &Authority, proxy: SocketAddr) -> Result<()> {
     tokio::spawn(driver);
     let response = sender.send_request(hyper::Request::get("https://vault.test/").body(String::new())?).await?;
     ensure!(response.headers().get("x-version").is_some_and(|version| version == "HTTP/2.0"), "{response:?}");
+    Ok(())
+}
+
+/// Checks both sides of the proxy, and that clients without the post-quantum group still connect.
+async fn post_quantum_key_exchange_is_preferred(ca: &Authority, proxy: SocketAddr) -> Result<()> {
+    let groups = [X25519MLKEM768, X25519, SECP256R1, SECP384R1];
+    for (first, expected) in groups.iter().enumerate() {
+        let stream = handshake(&ca.connector_offering(&groups[first..])?, proxy, "bank.test").await?;
+        let group = stream.get_ref().1.negotiated_key_exchange_group().context("no key exchange")?;
+        ensure!(group.name() == expected.name(), "the proxy chose {group:?} instead of {expected:?}");
+        let reply = Connection::over(stream).send(&get("/", "host: bank.test")).await?;
+        check(&reply, "200 key-exchange=X25519MLKEM768")?;
+    }
     Ok(())
 }
 
