@@ -17,7 +17,7 @@ pub enum FeedKind {
     AzurePrices,
     /// Google's Cloud Billing Catalog: on demand and spot.
     GcpPrices,
-    /// Electricity Maps v3: average carbon.
+    /// Electricity Maps v4: average carbon.
     ElectricityMaps,
     /// WattTime v3: marginal carbon.
     WattTime,

@@ -116,7 +116,7 @@ pub(super) fn answer(request: &FakeRequest, snapshot: &RequestSnapshot) -> Reply
         (FeedKind::GcpPrices, "GET", "v1/services/6F81-5844-456A/skus") => {
             if_header_is("x-goog-api-key", key, gcp_skus(request, snapshot))
         }
-        (FeedKind::ElectricityMaps, "GET", "v3/carbon-intensity/latest") => {
+        (FeedKind::ElectricityMaps, "GET", "v4/carbon-intensity/latest") => {
             if_header_is("auth-token", key, electricity_maps(request, snapshot))
         }
         (FeedKind::WattTime, "GET", "login") => {

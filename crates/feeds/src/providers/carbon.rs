@@ -1,4 +1,4 @@
-//! Electricity Maps v3 `carbon-intensity/latest` and WattTime v3 `forecast`.
+//! Electricity Maps v4 `carbon-intensity/latest` and WattTime v3 `forecast`.
 
 use super::{PollResult, ProviderClient, expect, number, timestamp, with_key_hint};
 use crate::error::{FeedError, FeedErrorKind};
@@ -57,7 +57,7 @@ pub(super) async fn electricity_maps(client: &mut ProviderClient, subject: &Feed
     let factor = if direct { "direct" } else { "lifecycle" };
     let method = if direct { CarbonMethod::AverageDirect } else { CarbonMethod::AverageLifecycle };
     let query = [("zone", subject.provider_key.as_str()), ("emissionFactorType", factor)];
-    let url = join_url(&subject.url, "v3/carbon-intensity/latest", &query);
+    let url = join_url(&subject.url, "v4/carbon-intensity/latest", &query);
     let request = client.get(url).await.header("auth-token", secret::header(&client.key().await?)?);
     let response = client.send(request).await?.ensure_success().map_err(|error| with_key_hint(error, KEY_HINT))?;
     let latest: Latest = response.json()?;
