@@ -1,7 +1,7 @@
 //! `bench promotion`: the impact of each database fault on writers, under Tidegate and under Patroni in turn, on one
 //! three-member etcd. The faults are injected in [`comparison`].
 //!
-//! Patroni 4.1.5 shares the etcd, with its shortest timers (`ttl` 20, `loop_wait` 1, `retry_timeout` 3), failsafe mode
+//! Patroni 5.0.0 shares the etcd, with its shortest timers (`ttl` 20, `loop_wait` 1, `retry_timeout` 3), failsafe mode
 //! and quorum commit.
 //!
 //! Three PostgreSQL 15 members use one synchronous standby. An etcd member fails with the primary's machine, but the
@@ -47,7 +47,7 @@ const OUTAGES: [(&str, Outage, u32); 5] = [
 ];
 /// Patroni takes three times as long, so it runs each fault only about this often.
 const PEER_RUNS: u32 = 5;
-const PEER: &str = "Patroni 4.1.5";
+const PEER: &str = "Patroni 5.0.0";
 const SECOND: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(runner: &mut BenchRunner, options: &BenchOptions) -> Result<Vec<BenchRow>> {

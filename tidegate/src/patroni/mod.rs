@@ -10,7 +10,7 @@
 //!
 //! `--loss-bound` assumes that the local clock matches the old primary's. With `--fenced`, the result has
 //! `fence_proof: vouched` instead of `demoted`, and commits after its `safe_until_ms` may be lost. Tests use Patroni
-//! 4.1.5 and PostgreSQL 15.
+//! 5.0.0 and PostgreSQL 15.
 
 mod checks;
 pub(crate) mod command;

@@ -8,7 +8,7 @@ use std::fs;
 /// Written last, so that an interrupted installation is repeated.
 const MARKER: &str = "installed.txt";
 
-const RATTLER: &str = "py-rattler==0.30.0";
+const RATTLER: &str = "py-rattler==0.30.2";
 const RATTLER_SCRIPT: &str = "\
 import asyncio, sys
 from rattler import VirtualPackage, install, solve
@@ -67,6 +67,12 @@ pub(super) const TRAEFIK: Environment = Environment {
     packages: &["traefik"],
     version: "3.7.1",
     purpose: "a slow test puts it in front of the proxies",
+};
+pub(super) const NGINX: Environment = Environment {
+    name: "nginx-conda",
+    packages: &["nginx"],
+    version: "1.31.1",
+    purpose: "`bench edge` compares with it, and a slow test signs in through it",
 };
 pub(super) const HELM: Environment =
     Environment { name: "helm", packages: &["kubernetes-helm"], version: "4.2.0", purpose: "tests install the charts" };

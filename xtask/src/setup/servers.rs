@@ -1,4 +1,4 @@
-//! Debian's etcd, Prometheus, PostgreSQL and proxies. They are unpacked into `target/tools`, because installing their
+//! Debian's etcd, Prometheus, PostgreSQL and haproxy. They are unpacked into `target/tools`, because installing their
 //! packages would start and enable system services.
 
 use super::debian;
@@ -70,8 +70,8 @@ impl Server {
     }
 }
 
-/// A proxy whose package and program have the same name.
-pub(super) fn proxy(name: &str, dry_run: bool) -> Result<()> {
+pub(super) fn haproxy(dry_run: bool) -> Result<()> {
+    let name = "haproxy";
     if succeeds(name, &["-v"]) {
         return Ok(());
     }
