@@ -96,8 +96,6 @@ export async function startKeycloak(port, consoleUrl) {
     const tokens = await call(`${issuer}/protocol/openid-connect/token`, options, String(new URLSearchParams(form)));
     return tokens.access_token;
   };
-  // From Java 24 on, the worker threads of Keycloak 26.4 throw an error on exit unless this package is open to them.
-  process.env.JAVA_OPTS_APPEND = "--add-opens=java.base/java.lang=ALL-UNNAMED";
   await start(join(home, "bin/kc.sh"), args, () => call(`${issuer}/.well-known/openid-configuration`));
   // The first token is slow, and a server would not wait for it.
   await managerToken();

@@ -22,9 +22,9 @@ const IN_IMAGE: [(&str, &str); 6] = [
 ];
 const VELERO: &str = "github.com/vmware-tanzu/velero";
 const SNAPSHOT_CLIENT: &str = "github.com/kubernetes-csi/external-snapshotter/client/v8";
-const KEYCLOAK_VERSION: &str = "26.4.7";
-const KEYCLOAK_SHA256: &str = "aca60ab72ae4d67adc6b8fe7fca5e08d16a6bb5e4a4f2ebb54050e3f5503fd2b";
-const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy";
+const KEYCLOAK_VERSION: &str = "26.7.3";
+const KEYCLOAK_SHA256: &str = "77657f30b7e90d70f727712ce1c967f430fd6a5e9f458d32d8c6df0635345f47";
+const MAVEN_COPY: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy";
 
 pub(super) fn install() -> Result<()> {
     ensure!(succeeds("go", &["version"]), "the suite `interop` needs Go 1.27 or later: install it, and add it to PATH");
