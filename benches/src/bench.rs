@@ -116,10 +116,10 @@ pub(crate) struct BenchOptions {
     /// `batch` and `dns`: a row id. For `edge` and `xds`: a row id up to its first dot. For `cells`: `traffic` or
     /// `lock-takeover`. For `readiness`: a row id or one case, such as `etcd-member-dead`; an unknown name lists them.
     /// For `everyday`: `amplification`, or a fleet or kind of event that every episode must have.
-    #[arg(long = "only", alias = "part", value_name = "SECTION")]
+    #[arg(long = "only", value_name = "SECTION")]
     parts: Vec<String>,
     /// Provider failure mode in `outlive`. By default, rotates through all four.
-    #[arg(long, alias = "way", value_name = "MODE", value_parser = tidegate_harness::scenarios::parse_failure_mode)]
+    #[arg(long, value_name = "MODE", value_parser = tidegate_harness::scenarios::parse_failure_mode)]
     failure_mode: Option<FailureMode>,
     /// Divide every size in `kubernetes` by this number for a quick run. Targets are not checked in such a run.
     #[arg(long, value_name = "FACTOR", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=50))]

@@ -91,7 +91,7 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) reader: Option<SocketAddr>,
     /// PEM file (mode 0600) with the TLS certificate and key that the gate presents to clients.
-    #[arg(long = "gate-cert", alias = "door-cert", value_name = "FILE")]
+    #[arg(long = "gate-cert", value_name = "FILE")]
     pub(crate) gate_cert: Option<PathBuf>,
     /// Admit remote clients even if PostgreSQL asks for no password (`trust` in pg_hba.conf).
     #[arg(long)]

@@ -24,7 +24,7 @@ async fn hold(names: &[&str]) -> Result<()> {
         return skip_unsupported("cells need root");
     }
     let _host_lock = exclusive_host().await;
-    let (dir, args) = (tempfile::tempdir()?, Vec::from_iter(names.iter().flat_map(|name| ["--story", name])));
+    let (dir, args) = (tempfile::tempdir()?, Vec::from_iter(names.iter().flat_map(|name| ["--scenario", name])));
     let Some(summary) = scenarios::demo(&args, dir.path(), LIMIT).await? else { return Ok(()) };
     let again = scenarios::verify(dir.path()).await?;
     ensure!(summary == again, "the raw files give a different summary:\n{summary:#}\n{again:#}");

@@ -55,7 +55,7 @@ async fn drain_moves_real_pods_without_a_failed_request() -> Result<()> {
         return skip(NO_ENVOY);
     }
     let (_host_lock, dir) = (exclusive_host().await, tempfile::tempdir()?);
-    let Some(row) = run_scenario(&["--story", "pods-move"], dir.path()).await? else { return Ok(()) };
+    let Some(row) = run_scenario(&["--scenario", "pods-move"], dir.path()).await? else { return Ok(()) };
     if let Some(reason) = row["skipped"].as_str() {
         return skip_unsupported(reason);
     }

@@ -52,7 +52,7 @@ async fn latency_causes_no_false_positives_and_outage_is_detected() -> Result<()
     let dir = tempfile::tempdir()?;
     // Use a low rate, because every packet passes through one unoptimised thread. This tests probes and gossip, not
     // load.
-    let args = ["--links", MATRIX, "--rate", "60", "--loss", "1", "--single-endpoints", "--story", "far-places"];
+    let args = ["--links", MATRIX, "--rate", "60", "--loss", "1", "--single-endpoints", "--scenario", "far-places"];
     let Some(summary) = scenarios::demo(&args, dir.path(), LIMIT).await? else { return Ok(()) };
     ensure!(summary["network"] == "namespaces with late links", "{summary:#}");
     let scenario = summary["stories"].as_array().and_then(|s| s.first()).context("no scenario")?;

@@ -19,7 +19,7 @@ async fn control_plane_survives_provider_outage_and_upgrade() -> Result<()> {
     let _host_lock = exclusive_host().await;
     let dir = tempfile::tempdir()?;
     // Refusing connections works without root; dropping packets does not.
-    let args = ["--story", "server-in-dead-cloud", "--way", "refused", "--story", "rolling-upgrade"];
+    let args = ["--scenario", "server-in-dead-cloud", "--failure-mode", "refused", "--scenario", "rolling-upgrade"];
     let Some(summary) = scenarios::demo(&args, dir.path(), LIMIT).await? else { return Ok(()) };
     let again = scenarios::verify(dir.path()).await?;
     ensure!(summary == again, "the raw files give a different summary:\n{summary:#}\n{again:#}");

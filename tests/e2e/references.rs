@@ -101,28 +101,14 @@ fn cli_page_is_current() -> Result<()> {
 }
 
 #[test]
-fn older_command_line_names_are_hidden_aliases() -> Result<()> {
-    for (command, name, old, value) in [
-        ("tidegate provider api aws", "--impaired", "--trouble", ""),
-        ("tidegate provider api aws", "--healthy", "--well", ""),
-        ("tidegate pki rotate", "--ca", "--authority", " add"),
-        ("replica-agent run", "--gate-cert", "--door-cert", " file"),
-        ("replica-agent", "watchdog", "guard", ""),
-        ("tidegate-stage demo", "--scenario", "--story", " gray"),
-        ("tidegate-stage demo", "--failure-mode", "--way", " refused"),
-        ("tidegate-stage bench", "--only", "--part", " name"),
-    ] {
-        let help = output(&format!("{command} --help"))?;
-        let lists = |word| help.lines().any(|line| line.split_whitespace().next() == Some(word));
-        ensure!(lists(name) && !lists(old), "{help}");
-        // An unknown name is refused before `--help` is reached.
-        output(&format!("{command} {name}{value} --help"))?;
-        output(&format!("{command} {old}{value} --help"))?;
-    }
-    for role in ["instance", "machine"] {
-        let line = output(&format!("xds-server token --subject spot-0 --role {role}"))?;
-        ensure!(line.contains("machine"), "older servers cannot read this line: {line}");
-    }
+fn agent_accepts_the_command_of_the_shipped_watchdog_unit() -> Result<()> {
+    output("replica-agent guard --help").map(drop)
+}
+
+#[test]
+fn token_file_has_the_stored_name_of_the_role_instance() -> Result<()> {
+    let line = output("xds-server token --subject spot-0 --role instance")?;
+    ensure!(line.contains("machine"), "{line}");
     Ok(())
 }
 

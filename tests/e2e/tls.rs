@@ -44,11 +44,11 @@ async fn certificates_and_ca_rotate_under_load_without_failures() -> Result<()> 
         loads.push(Load::start(testbed.at.listener)?);
     }
     // Reissue leaves from the old CA, add a second CA, reissue leaves from it, and drop the first.
-    for step in [&["--all"][..], &["--authority", "add"], &["--all"], &["--authority", "drop"]] {
+    for step in [&["--all"][..], &["--ca", "add"], &["--all"], &["--ca", "drop"]] {
         let leaves = step == ["--all"];
         if leaves && testbed.file("pki/ca-next.key").exists() {
             // This step changes no file that a component loads.
-            pki::pki(&testbed.file(""), &["rotate", "--authority", "use"])?;
+            pki::pki(&testbed.file(""), &["rotate", "--ca", "use"])?;
         }
         let before = if let Some((_, admin)) = &envoy { shown_by_envoy(*admin).await? } else { String::new() };
         testbed.change_certificates(&[&edge.process], &[&["rotate"][..], step].concat()).await?;
@@ -183,10 +183,10 @@ async fn servers_connect_to_each_other_with_current_certificates() -> Result<()>
     testbed.add_server(2)?;
     let (first, second) = (testbed.api, testbed.others[0].api);
     await_reachability(&testbed, &[first, second], true).await?;
-    testbed.change_certificates(&[], &["rotate", "--authority", "add"]).await?;
-    pki::pki(&testbed.file(""), &["rotate", "--authority", "use"])?;
+    testbed.change_certificates(&[], &["rotate", "--ca", "add"]).await?;
+    pki::pki(&testbed.file(""), &["rotate", "--ca", "use"])?;
     testbed.change_certificates(&[], &["rotate", "--all"]).await?;
-    testbed.change_certificates(&[], &["rotate", "--authority", "drop"]).await?;
+    testbed.change_certificates(&[], &["rotate", "--ca", "drop"]).await?;
     // A new connection using the second server's original certificate would be rejected.
     testbed.server.sigkill()?;
     await_reachability(&testbed, &[second], false).await?;

@@ -34,7 +34,7 @@ async fn run(names: &[&str], check: impl Fn(&[Value]) -> bool) -> Result<()> {
         return result;
     }
     let (_host_lock, dir) = (exclusive_host().await, tempfile::tempdir()?);
-    let args: Vec<&str> = names.iter().flat_map(|name| ["--story", name]).chain(["--untimed"]).collect();
+    let args: Vec<&str> = names.iter().flat_map(|name| ["--scenario", name]).chain(["--untimed"]).collect();
     let Some(summary) = scenarios::demo(&args, dir.path(), LIMIT).await? else { return Ok(()) };
     ensure!(summary == scenarios::verify(dir.path()).await?, "the run's files give a different summary");
     let results: Vec<Value> = (0..names.len()).map(|i| summary["stories"][i]["volumes"].clone()).collect();

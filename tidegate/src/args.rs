@@ -223,7 +223,6 @@ pub(crate) enum Verb {
     Drain(Drain),
     /// End your drains of a provider, region, endpoint or client group. Traffic returns in steps unless another drain
     /// remains.
-    #[command(alias = "undrain")]
     Restore(Restore),
     /// List active drains and their progress.
     Drains,
@@ -542,10 +541,10 @@ pub(crate) struct ProviderApi {
     /// Provider name, such as `aws`.
     pub(crate) provider: String,
     /// Mark the API as impaired.
-    #[arg(long, alias = "trouble")]
+    #[arg(long)]
     pub(crate) impaired: bool,
     /// Mark the API as healthy, regardless of the probes.
-    #[arg(long, alias = "well")]
+    #[arg(long)]
     pub(crate) healthy: bool,
     /// Clear the override and use the probes again.
     #[arg(long)]

@@ -32,7 +32,7 @@ pub(crate) enum Verb {
         #[arg(long)]
         subject: String,
         /// Role granted by the token.
-        #[arg(long, value_parser = PossibleValuesParser::new(Role::NAMES.map(role_value)).try_map(|r| r.parse::<Role>()))]
+        #[arg(long, value_parser = PossibleValuesParser::new(Role::NAMES).try_map(|r| r.parse::<Role>()))]
         role: Role,
         /// Expire after this many days. By default the token never expires.
         #[arg(long)]
@@ -235,11 +235,6 @@ impl Serve {
         let exposed = [self.api, self.xds].into_iter().filter(|address| !address.ip().is_loopback());
         exposed.map(|address| address.to_string()).collect()
     }
-}
-
-/// A value of `--role`, with `machine` as a hidden alias of `instance`.
-fn role_value(name: &'static str) -> clap::builder::PossibleValue {
-    clap::builder::PossibleValue::new(name).aliases((name == "instance").then_some("machine"))
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ impl Role {
 impl FromStr for Role {
     type Err = TokenError;
     fn from_str(text: &str) -> Result<Self, TokenError> {
-        // Token files keep the older name, so that an older server can still read them.
+        // Token files and the API call this role `machine`.
         let text = if text == "instance" { "machine" } else { text };
         let known = [Self::Machine, Self::Viewer, Self::Operator, Self::Admin].into_iter().find(|r| r.as_str() == text);
         known.ok_or_else(|| TokenError(format!("`{text}` is not a role; use instance, viewer, operator or admin")))

@@ -181,7 +181,7 @@ async fn demo_scenarios_pass_and_raw_files_reproduce_summary() -> Result<()> {
         ("forbidden-candidate", true),
         ("mysql-failover", false),
     ] {
-        let summary = harness(&["demo", "--story", name, "--runs", name]).await?;
+        let summary = harness(&["demo", "--scenario", name, "--runs", name]).await?;
         let recomputed = harness(&["verify-run", name]).await?;
         ensure!(summary == recomputed, "the raw files give a different summary:\n{summary:#}\n{recomputed:#}");
         let scenario = &summary["stories"][0];

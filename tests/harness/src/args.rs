@@ -71,10 +71,10 @@ pub struct DemoArgs {
     #[arg(long, conflicts_with_all = ["all", "scenarios"])]
     short: bool,
     /// Run only this scenario; may be repeated.
-    #[arg(long = "scenario", alias = "story", value_name = "SCENARIO")]
+    #[arg(long = "scenario", value_name = "SCENARIO")]
     scenarios: Vec<String>,
     /// Provider failure mode in `server-in-dead-cloud`. Defaults to black-holed if packets can be dropped.
-    #[arg(long = "failure-mode", alias = "way", value_name = "MODE", value_parser = parse_failure_mode)]
+    #[arg(long = "failure-mode", value_name = "MODE", value_parser = parse_failure_mode)]
     failure_mode: Option<FailureMode>,
     /// Keep running afterwards and print commands to try.
     #[arg(long)]
@@ -212,7 +212,7 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!(scenarios(&["--stay"]), ["edge-lost", "payroll-kubernetes"]);
-        assert_eq!(scenarios(&["--story", "gray"]), ["gray"]);
+        assert_eq!(scenarios(&["--scenario", "gray"]), ["gray"]);
         assert_eq!(scenarios(&["--scenario", "gray"]), ["gray"]);
         for flag in ["--short", "--anchor", "--all", "--rate=50"] {
             assert!(scenarios(&[flag]).is_empty(), "{flag}");

@@ -31,7 +31,7 @@ pub(crate) enum PkiVerb {
         all: bool,
         /// Run one of the three steps of a CA rotation instead. Distribute the files to every component before the next
         /// step.
-        #[arg(long = "ca", alias = "authority", value_name = "STEP", value_enum, conflicts_with_all = ["file", "all", "days"])]
+        #[arg(long = "ca", value_name = "STEP", value_enum, conflicts_with_all = ["file", "all", "days"])]
         ca_step: Option<CaRotationStep>,
         /// CA directory.
         #[arg(long, default_value = "pki")]

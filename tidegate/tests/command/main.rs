@@ -162,7 +162,7 @@ fn watch_is_rejected_for_writes() {
         "ramp pause --reason x",
         "join-token aws-1 --reason x",
         "automation pause --reason x",
-        "provider api aws --well --reason x",
+        "provider api aws --healthy --reason x",
         "config reload --reason x",
         "config apply . --reason x",
         "config rollback --reason x",

@@ -666,14 +666,14 @@ fn provider_api_sends_exactly_one_override() {
     let done = tidegate_api::Done { api_version: VERSION.to_owned(), changed: true, messages: vec![MESSAGE.into()] };
     let (server, requests) = start(move |_, _| json(&done));
     let set_override = |more: &[&str]| run(&[&["provider", "api", "aws", "--server", &server][..], more].concat());
-    let out = set_override(&["--trouble", "--for", "2h", "--reason", "their status page"]);
+    let out = set_override(&["--impaired", "--for", "2h", "--reason", "their status page"]);
     assert_eq!((code(&out), stdout(&out)), (0, format!("+ done {MESSAGE}\n").as_str()));
     assert_eq!(requests.all(), ["POST /v1/providers/aws/api"]);
     golden("provider-api.json", stdout(&set_override(&["--forget", "--reason", "over", "-o", "json"])));
-    for wrong in [&["--reason", "x"][..], &["--trouble", "--well", "--reason", "x"], &["--well"]] {
+    for wrong in [&["--reason", "x"][..], &["--impaired", "--healthy", "--reason", "x"], &["--healthy"]] {
         assert_eq!(code(&set_override(wrong)), 2, "{wrong:?}");
     }
-    let region = run_at(&server, "provider api aws/us-east-1 --well --reason x");
+    let region = run_at(&server, "provider api aws/us-east-1 --healthy --reason x");
     assert_exit(&region, 2, "use `aws`");
     assert_eq!(requests.all().len(), 2, "invalid arguments are not sent");
 }

@@ -12,10 +12,6 @@ pub(crate) const FORMAT: u64 = 1;
 const META: TableDefinition<&str, u64> = TableDefinition::new("meta");
 const KEYS: TableDefinition<&str, &[u8]> = TableDefinition::new("keys");
 const HISTORY: TableDefinition<u64, &[u8]> = TableDefinition::new("history");
-// The two lease tables stay empty. They are created because 0.1.0 and 0.2.0 take a file without `leases` for damaged,
-// which would prevent a downgrade.
-const LEASES: TableDefinition<u64, &[u8]> = TableDefinition::new("leases");
-const LEASE_KEYS: TableDefinition<(u64, &str), ()> = TableDefinition::new("lease_keys");
 const BLOBS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("blobs");
 
 /// How much history is kept for watches.
@@ -51,11 +47,9 @@ type TableResult<T> = Result<T, TableError>;
 pub(crate) fn create(txn: &WriteTransaction) -> TableResult<()> {
     txn.open_table(KEYS)?;
     txn.open_table(HISTORY)?;
-    txn.open_table(LEASES)?;
-    txn.open_table(LEASE_KEYS)?;
     txn.open_table(BLOBS)?;
     let mut meta = txn.open_table(META)?;
-    for (key, value) in [("format", FORMAT), ("revision", 0), ("serial", 0), ("compacted", 0), ("lease", 0)] {
+    for (key, value) in [("format", FORMAT), ("revision", 0), ("serial", 0), ("compacted", 0)] {
         meta.insert(key, value)?;
     }
     Ok(())

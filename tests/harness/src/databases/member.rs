@@ -240,7 +240,7 @@ impl Member {
         args.extend(if self.testbed.can_cut() {
             ["--standby-sslmode=disable", "--insecure-trust"].map(str::to_owned).to_vec()
         } else {
-            flags(&[("--door-cert", &certificate.display())])
+            flags(&[("--gate-cert", &certificate.display())])
         });
         args
     }

@@ -1,9 +1,8 @@
-//! Tests of the headings, examples and width of help, and of the released command lines.
+//! Tests of the headings, examples and width of help.
 
 use super::*;
 use crate::args::Cli;
 use crate::printed::words;
-use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 
 #[test]
@@ -43,22 +42,5 @@ fn help_of_every_command_fits_the_width() {
             assert!(wrapped.lines().all(|line| line.chars().count() <= width), "{wrapped}");
         }
         remaining.extend(command.get_subcommands().cloned());
-    }
-}
-
-#[test]
-fn every_command_and_flag_of_0_3_0_parses() {
-    let mut root = Cli::command();
-    for line in include_str!("../../../golden/command-lines-0.3.0.txt").lines().filter(|line| !line.starts_with('#')) {
-        // Clap refuses an unknown name or value before it reaches `--help`, but does not ask for required arguments.
-        let error = root.try_get_matches_from_mut(line.split(' ').chain(["--help"])).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{line}: {error}");
-        // A removed subcommand could pass for a positional argument.
-        let mut command = &root;
-        for word in line.split(' ').skip(1).take_while(|word| !word.starts_with('-')) {
-            if command.has_subcommands() {
-                command = command.find_subcommand(word).expect(line);
-            }
-        }
     }
 }
