@@ -213,7 +213,7 @@ pub struct CostEvaluation {
     pub intensities: Vec<GridIntensity>,
     /// Sorted by placement. Only the workers to which a ceiling, payback window, budget or economics policy applies.
     pub workers: Vec<WorkerDecision>,
-    /// `cheapest` comes from a price feed, so volumes and displaced load follow it too. Never set before 0.4.0.
+    /// `cheapest` comes from a price feed, so volumes and displaced load follow it too.
     pub has_price_feed: bool,
 }
 impl CostEvaluation {

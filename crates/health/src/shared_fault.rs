@@ -4,7 +4,7 @@
 //! quorum. They serve again at once. If the first waited for `upAfter`, they would carry its load too, just when queued
 //! requests and retries arrive.
 //!
-//! This changes a cycle's input before it is recorded, so that the decisions of earlier releases replay unchanged.
+//! This changes a cycle's input before it is recorded.
 
 use crate::transition::{NO_QUORUM_YET, serves};
 use std::collections::{BTreeMap, BTreeSet};

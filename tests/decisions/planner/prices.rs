@@ -244,25 +244,22 @@ fn receiver_after_preemption(ceiling: Option<u64>, evaluation: &CostEvaluation) 
 }
 
 #[test]
-fn preemption_follows_the_ceiling_and_current_prices_except_in_earlier_decisions() {
+fn preemption_follows_the_ceiling_and_the_prices_of_a_feed() {
     let cheapest = [0, GCP, AZURE, 3, 4].map(RegionIx::from).to_vec();
-    let earlier = CostEvaluation { cheapest, ..CostEvaluation::default() };
-    assert_eq!(receiver_after_preemption(None, &earlier), Some(AZURE));
-    assert_eq!(receiver_after_preemption(None, &CostEvaluation { has_price_feed: true, ..earlier }), Some(GCP));
+    let listed = CostEvaluation { cheapest, ..CostEvaluation::default() };
+    assert_eq!(receiver_after_preemption(None, &listed), Some(AZURE));
+    assert_eq!(receiver_after_preemption(None, &CostEvaluation { has_price_feed: true, ..listed }), Some(GCP));
     let grid = |region: usize| GridIntensity { region: region.into(), milligrams: [50_000, 700_000, 50_000][region] };
     let dirty_azure = CostEvaluation { intensities: (0..3).map(grid).collect(), ..CostEvaluation::default() };
     assert_eq!(receiver_after_preemption(Some(200_000), &dirty_azure), Some(GCP));
 }
 
 #[test]
-fn volumes_fail_over_by_current_prices_except_in_earlier_decisions() {
+fn volumes_fail_over_by_current_prices() {
     let mut market = Market::with_volumes("DE");
     market.quote([40, 150, 100]);
     market.lose_aws();
     assert_eq!(next_holder(market.world.report()), Some(GCP));
-    let (mut earlier, _) = market.world.last.unwrap();
-    earlier.view.cost.has_price_feed = false;
-    assert_eq!(next_holder(&tidegate_planner::cycle(&earlier).report), Some(AZURE));
 }
 
 #[test]

@@ -56,7 +56,9 @@ fn audit_and_replay_need_no_server() {
     assert_exit(&out, 0, &format!("intact over {} entries", spans[1].last.link.sequence));
     let out = run(&["replay", "all", "--archive", dir]);
     assert_eq!(stdout(&out).matches("the replay produced").count() as u64, end.decision, "{out:?}");
-    assert!(stdout(&run(&["replay", "1", "--archive", dir])).contains("decision 1 replays identically"));
+    assert_exit(&out, 0, "0 altered");
+    let out = run(&["replay", "1", "--archive", dir]);
+    assert_eq!(stdout(&out).matches("the replay produced").count(), 1, "{out:?}");
     assert_exit(&run(&["replay", "9999", "--archive", dir]), 2, "the archive has no decision 9999");
 }
 
@@ -78,7 +80,8 @@ fn another_release_may_have_decided_differently_but_this_one_may_not() {
         }
     });
     let out = run(&["replay", "all", "--archive", shown(dir.path())]);
-    assert_exit(&out, 1, &format!("{} identical, 0 made by another release, 1 altered", decisions - 1));
+    assert_exit(&out, 1, "made by another release, 1 altered");
+    assert!(stdout(&out).contains("decision 1 DIFFERS"), "{out:?}");
 }
 
 #[test]

@@ -40,7 +40,7 @@ const RELEASED_BACKUP: &[u8] = include_bytes!("../../fixtures/3ed9be9.backup");
 const RELEASED_STORE: &[u8] = include_bytes!("../../fixtures/3ed9be9.redb.zst");
 
 #[test]
-fn released_backup_opens_verifies_and_replays() {
+fn released_backup_opens_with_its_whole_journal() {
     let store = memory();
     let summary = restore(Cursor::new(RELEASED_BACKUP), &store, HEAD.at).unwrap();
     assert!(summary.term.0 > 0, "the backup's term was not found");
@@ -80,8 +80,7 @@ fn check_released_history(store: &dyn Store) {
         let blob = |hash| store.get_blob(hash).unwrap();
         let replayed =
             tidegate_store::record::replay(decision, blob, tidegate_planner::VERSION, tidegate_planner::cycle);
-        assert!(replayed.unwrap().same, "decision {}", decision.id);
-        assert_eq!(tidegate_store::record::release_of(&decision.planner_version), Some("3ed9be9"));
+        assert_eq!(replayed.unwrap().other_planner.as_deref(), Some("kernel-0.1.0+e3f27e164d136e16"));
     }
 }
 

@@ -406,8 +406,8 @@ impl<'a> PlanningContext<'a> {
     pub(crate) fn ranked_by_carbon(&self, split: usize) -> &[RegionIx] {
         self.carbon_order(split).unwrap_or_else(|| self.ranked(split))
     }
-    /// The order of a failover for volumes, and for load that must displace other load. Releases before 0.4.0 ignored
-    /// current prices here, and their decisions must replay unchanged.
+    /// The order of a failover for volumes, and for load that must displace other load. List prices alone do not
+    /// change it.
     pub(crate) fn displacement_order(&self, split: usize) -> &[RegionIx] {
         if self.q.view.cost.has_price_feed {
             return self.fill_order(split, MoveKind::Safety);

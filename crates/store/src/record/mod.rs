@@ -61,7 +61,7 @@ pub use planned::{
     encode_cycle_output, encode_plan, encode_state, encode_verdict,
 };
 pub use recorder::Recorder;
-pub use replay::{ReplayError, ReplayOutcome, output_hash, release_of, replay};
+pub use replay::{ReplayError, ReplayOutcome, output_hash, replay};
 pub use report::{decode_report, encode_report};
 pub use rollout::{Rollout, decode_rollout, encode_rollout};
 pub use rows::{

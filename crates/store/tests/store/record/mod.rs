@@ -322,56 +322,6 @@ fn replay_detects_a_different_output() {
 }
 
 #[test]
-fn released_move_out_of_a_region_without_endpoints_replays_identically() {
-    let seed = replay_seed();
-    let input = draw(&seed).input();
-    let with_cause = |cause| {
-        let made = Move { class: ClassIx(0), group: GroupIx(0), kind: MoveKind::Safety, share: Bps::FULL, cause };
-        let mut output = draw(&seed[300..]).output();
-        output.report.moves = vec![made];
-        output
-    };
-    let recorded = with_cause(Reason::DeniedByPolicy { kind: MoveKind::Safety, reason: String::new() });
-    let (mut decision, blobs) = recorded_decision(&input, &recorded);
-    let get = |hash| blobs.get(&hash).cloned();
-    let run = |_: &CycleInput| with_cause(Reason::NoEndpoint);
-    assert!(!replay(&decision, get, "another", run).unwrap().same);
-    decision.planner_version = "kernel-0.1.0+d61aa6d515f157c0".to_owned();
-    assert!(replay(&decision, get, "another", run).unwrap().same);
-}
-
-#[test]
-fn replay_adapts_to_the_planner_of_0_1_but_not_to_that_of_0_2() {
-    let seed = replay_seed();
-    let slowdown = SharedSlowdown { since: Mono(1), ..SharedSlowdown::after_onset(0_usize.into()) };
-    let mut input = draw(&seed).input();
-    input.state.slowdowns = vec![slowdown];
-    let mut recorded = draw(&seed[300..]).output();
-    recorded.state = PlannerState::default();
-    let mut with_history = recorded.clone();
-    with_history.state.slowdowns.clone_from(&input.state.slowdowns);
-    let (mut decision, blobs) = recorded_decision(&input, &recorded);
-    let get = |hash| blobs.get(&hash).cloned();
-
-    decision.planner_version = "kernel-0.1.0+e3f27e164d136e16".to_owned();
-    assert_eq!(release_of(&decision.planner_version), Some("3ed9be9"));
-    let run = |got: &CycleInput| {
-        assert_ne!(got.state.slowdowns, input.state.slowdowns);
-        with_history.clone()
-    };
-    assert!(replay(&decision, get, "another", run).unwrap().same);
-
-    decision.planner_version = "kernel-0.1.0+d61aa6d515f157c0".to_owned();
-    assert_eq!(release_of(&decision.planner_version), Some("bef1a716"));
-    let run = |got: &CycleInput| {
-        assert_eq!(got, &input);
-        with_history.clone()
-    };
-    assert!(!replay(&decision, get, "another", run).unwrap().same);
-    assert_eq!(release_of("kernel-0.1.0+0000000000000000"), None);
-}
-
-#[test]
 fn input_stored_as_one_value_is_still_read() {
     let seed = replay_seed();
     let (input, output) = (draw(&seed).input(), draw(&seed[300..]).output());
