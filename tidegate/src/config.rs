@@ -15,7 +15,6 @@ use crate::{cells, diff, rollout};
 use serde::Serialize;
 use std::path::Path;
 use sweep::{SampledEndpoint, SweepSummary};
-use tidegate_api::legacy_text;
 use tidegate_api::render::counted;
 use tidegate_api::{Done, PodStartLine, ReloadRequest};
 use tidegate_config::{Diagnostic, Diagnostics, Loaded, Severity, check_databases, is_signals_file, json_schema};
@@ -41,7 +40,7 @@ pub(crate) async fn config(
                 ReloadRequest { documents, yes_remove, accept_gap, skip_probes, undo_narrowing, dry_run, reason };
             let client = client()?;
             let done: Done = client.post_large("/v1/config/reload", &request).await?;
-            let pending = dry_run && !legacy_text::is_already_active(&done.messages);
+            let pending = dry_run && !is_already_active(&done.messages);
             if pending {
                 show(out, &done, |done| crate::ui::print_marked("dry run", &done.messages))?;
             } else {
@@ -62,6 +61,12 @@ pub(crate) async fn config(
         }
         ConfigVerb::Schema => print_json(&json_schema()),
     }
+}
+
+/// Whether a server responded that a configuration and its policy are already active. A dry run changes nothing in
+/// either case, so only its messages tell this apart from a pending change.
+pub(crate) fn is_already_active(messages: &[String]) -> bool {
+    messages.iter().any(|message| message.contains("hold already"))
 }
 
 /// JSON output of `config check`.

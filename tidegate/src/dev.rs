@@ -34,11 +34,11 @@ use report::Report;
 use state::{DevContext, State};
 use std::path::PathBuf;
 use std::time::Duration;
-use tidegate_api::legacy_text;
 use tidegate_api::{Dns, Done, Edges, Members, ReloadRequest, Splits, Status};
 use tidegate_config::Loaded;
 use tidegate_domain::Fleet;
 use tidegate_feeds::{Settings, check_price_file};
+use tidegate_store::record::journal_text;
 use tokio::time::{Instant, sleep};
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -217,7 +217,7 @@ impl<'a> Session<'a> {
         let done = answer.map_err(|failure| Failure { next, ..failure })?;
         if done.changed {
             eprintln!("Applied the changes made to the fleet since the last run.");
-            done.messages.iter().filter(|line| legacy_text::is_widening(line)).for_each(|line| eprintln!("{line}"));
+            done.messages.iter().filter(|line| journal_text::is_widening(line)).for_each(|line| eprintln!("{line}"));
         }
         Ok(())
     }

@@ -7,11 +7,11 @@ use crate::plan::describe_split;
 use crate::ui::{out, print_each, short, show, state, table};
 use serde::Serialize;
 use std::path::Path;
-use tidegate_api::legacy_text;
 use tidegate_api::{SplitLine, render};
 use tidegate_config::{Change, Loaded, compare, guard};
 use tidegate_domain::{Fleet, PolicyMask};
 use tidegate_planner::contingencies;
+use tidegate_store::record::journal_text;
 
 /// Units and their milliseconds, the largest first.
 const TIME_UNITS: [(&str, u64); 3] = [("h", 3_600_000), ("min", 60_000), ("s", 1_000)];
@@ -121,7 +121,7 @@ pub(crate) fn between(old: &Loaded, new: &Loaded) -> Result<Diff, Failure> {
 
 /// Prints one line of a comparison.
 pub(crate) fn print_change(line: &str) {
-    match legacy_text::strip_widening_mark(line) {
+    match journal_text::strip_widening_mark(line) {
         // Use a distinct marker, so that it is visible in a long list and without colour.
         Some(rest) => out!("{}{rest}", state("WIDENS")),
         None => out!("  {}", with_larger_units(line)),

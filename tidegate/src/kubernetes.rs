@@ -8,7 +8,6 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::ui::{age, out, print_each, show, state, table};
 use std::collections::BTreeSet;
-use tidegate_api::legacy_text::AgentProblem;
 use tidegate_api::{ClusterLine, Clusters, PodPoolLine, WorkloadLine, Workloads};
 
 /// The warnings to print. Alarms are always printed.
@@ -96,7 +95,7 @@ fn print_problems<'a>(pools: impl Iterator<Item = (&'a WorkloadLine, &'a PodPool
     for (workload, pool) in pools {
         for problem in &pool.problems {
             let is_warning = problem.kind == "warning";
-            let fix = AgentProblem::parse(&problem.message).map_or(problem.message.as_str(), |parsed| parsed.fix);
+            let fix = problem.message.split_once(": ").map_or(problem.message.as_str(), |(_, fix)| fix);
             if is_warning && warnings == Warnings::OnePerFix && !printed_fixes.insert(fix) {
                 omitted += 1;
                 continue;

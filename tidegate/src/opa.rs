@@ -6,7 +6,6 @@ use crate::client::Client;
 use crate::failure::{Failure, PENDING};
 use crate::rollout::follow;
 use crate::ui::{out, print_each, print_json, print_page, short, show, state, when};
-use tidegate_api::legacy_text;
 use tidegate_api::{BundleApproval, BundleStatus, OfferedBundle, RolloutBegun};
 
 pub(crate) async fn bundle(client: &Client, out: Output, verb: &BundleVerb) -> Result<u8, Failure> {
@@ -50,7 +49,7 @@ async fn approve(client: &Client, out: Output, args: &Approve) -> Result<u8, Fai
     if !begun.changed {
         show(out, &begun, |begun| print_each("", &begun.messages))?;
         // No rollout began: either the bundle is already active, or this is a dry run that found changes.
-        let is_active = legacy_text::is_already_active(&begun.messages);
+        let is_active = crate::config::is_already_active(&begun.messages);
         return Ok(if is_active { 0 } else { PENDING });
     }
     follow(client, out, &begun).await

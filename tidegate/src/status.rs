@@ -157,7 +157,7 @@ fn leader(leader: &LeaderStatus, status: &Status) -> String {
 }
 
 fn unhealthy(unhealthy: &UnhealthySubject) -> String {
-    let subject = tidegate_api::legacy_text::unhealthy_subject(&unhealthy.what);
+    let subject = unhealthy.what.strip_prefix("place ").unwrap_or(&unhealthy.what);
     format!("{subject} {} for {} ({})", plain_label(&unhealthy.health), age(unhealthy.for_ms), unhealthy.evidence)
 }
 

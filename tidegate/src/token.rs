@@ -3,32 +3,21 @@
 use crate::args::Output;
 use crate::args::token::{CreateToken, RevokeToken, TokenVerb};
 use crate::client::Client;
-use crate::failure::{Failure, PENDING, RetryAdvice};
+use crate::failure::{Failure, PENDING};
 use crate::output::stdout_error;
 use crate::ui::{out, print_each, print_marked, show, state, table, when};
-use tidegate_api::legacy_text;
 use tidegate_api::stored_tokens::{
     CreateTokenRequest, FileTokenLine, ResumeTokensRequest, RevokeTokenRequest, StoredTokenLine, TokenChange,
     TokenList, TokenServerLine,
 };
 
 pub(crate) async fn token(client: &Client, out: Output, verb: &TokenVerb) -> Result<u8, Failure> {
-    let outcome = match verb {
+    match verb {
         TokenVerb::Create(args) => create(client, out, args).await,
         TokenVerb::List => list(client, out).await,
         TokenVerb::Revoke(args) => revoke(client, out, args).await,
         TokenVerb::Resume { tokens, reason } => resume(client, out, tokens, reason).await,
-    };
-    outcome.map_err(explain_earlier_release)
-}
-
-/// A server of an earlier release only reports that it does not know the path.
-fn explain_earlier_release(failure: Failure) -> Failure {
-    if failure.after != RetryAdvice::Gone || !legacy_text::is_unknown_path(&failure.message, "/v1/tokens") {
-        return failure;
     }
-    let why = "the server runs an earlier release, which has no stored tokens; nothing was changed";
-    Failure::new(why, "name an upgraded server with --server, or use `xds-server token` and the token file")
 }
 
 async fn create(client: &Client, out: Output, args: &CreateToken) -> Result<u8, Failure> {
@@ -188,17 +177,6 @@ fn expiry(until_ms: Option<i64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tidegate_api::{ApiError, Code};
-
-    fn not_found(message: &str) -> Failure {
-        explain_earlier_release(ApiError::new(Code::NotFound, message, "").into())
-    }
-
-    #[test]
-    fn unknown_path_is_reported_as_an_earlier_release() {
-        assert!(not_found("unknown path /v1/tokens/revoke").message.contains("earlier release"));
-        assert!(not_found("there is no stored token `ci`").message.contains("no stored token `ci`"));
-    }
 
     #[test]
     fn earlier_release_is_a_warning_for_a_new_token_but_not_for_a_revocation() {

@@ -28,7 +28,6 @@ pub mod hand_back;
 pub mod impact;
 pub mod incidents;
 pub mod kubernetes;
-pub mod legacy_text;
 pub mod locks;
 pub mod mode;
 pub mod observed;

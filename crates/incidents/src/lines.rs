@@ -3,8 +3,8 @@
 use crate::subjects::{DATABASE, EDGE, WORKLOAD, subject};
 use std::collections::BTreeSet;
 use tidegate_api::incidents::TimelineKind;
-use tidegate_api::legacy_text::FindingTopic;
 use tidegate_domain::Scope;
+use tidegate_store::record::journal_text::FindingTopic;
 use tidegate_store::record::{
     AuditRecord, Decision, Entry, EntryBody, EventKind, IncidentRecord, IncidentStep, IncidentSubject, Location,
 };

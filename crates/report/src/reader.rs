@@ -6,12 +6,12 @@ use crate::findings::Findings;
 use crate::in_use::{self, RecordedUses};
 use crate::period::Period;
 use std::rc::Rc;
-use tidegate_api::legacy_text;
 use tidegate_api::residency::{
     BreakGlassUse, JournalHead, JournalSummary, MissingCause, ReportedRun, ResidencyWidening,
 };
 use tidegate_domain::{Millis, RolloutStage, Wall};
 use tidegate_store::archive::Segment;
+use tidegate_store::record::journal_text;
 use tidegate_store::record::{
     AuditRecord, ChainLink, ClassUses, Entry, EntryBody, Event, EventKind, IN_USE_HEARTBEAT, verify_chain_from,
 };
@@ -372,7 +372,7 @@ fn begins_term(entry: &Entry) -> bool {
 
 fn is_restore(entry: &Entry) -> bool {
     let EntryBody::Event(event) = &entry.body else { return false };
-    matches!(&event.kind, EventKind::AlarmRaised { alarm } if legacy_text::is_restore_alarm(alarm))
+    matches!(&event.kind, EventKind::AlarmRaised { alarm } if journal_text::is_restore_alarm(alarm))
 }
 
 fn takeover_detail(cause: MissingCause) -> &'static str {
@@ -388,14 +388,14 @@ fn takeover_detail(cause: MissingCause) -> &'static str {
 /// Commands for databases and volumes are journalled as text.
 fn is_break_glass(kind: &EventKind) -> bool {
     if let EventKind::DatabaseCommand { command, .. } | EventKind::VolumeCommand { command, .. } = kind {
-        return legacy_text::is_break_glass_command(command);
+        return journal_text::is_break_glass_command(command);
     }
     matches!(kind, EventKind::DrainRequested { break_glass: true, .. })
 }
 
 /// Whether the next decision can have wider permitted sets because of this event.
 fn may_widen(kind: &EventKind) -> bool {
-    let lifts_deny = matches!(kind, EventKind::CellChanged { message } if legacy_text::is_widening(message));
+    let lifts_deny = matches!(kind, EventKind::CellChanged { message } if journal_text::is_widening(message));
     let starts_canary = matches!(kind, EventKind::RolloutMoved { stage: RolloutStage::CanarySent, .. });
     lifts_deny || starts_canary || matches!(kind, EventKind::ConfigReloaded { .. })
 }

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 use tidegate_api::EventLine;
-use tidegate_api::legacy_text::{self, FailoverStep, FindingTopic};
 use tidegate_config::Database;
+use tidegate_store::record::journal_text::{self, FailoverStep, FindingTopic};
 
 /// Maximum distance in milliseconds between the start of a failover and a related verdict or traffic move.
 const NEAR_MS: u64 = 30_000;
@@ -20,7 +20,8 @@ pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLi
     let mut decisions: BTreeSet<u64> = verdicts.iter().filter_map(|event| event.decision).collect();
     if !verdicts.is_empty() {
         // Endpoints may fail and lose traffic one cycle before their location is declared down.
-        let safety_moves = near.iter().filter(|event| legacy_text::is_safety_decision(event));
+        let safety_moves =
+            near.iter().filter(|event| event.kind == "decision" && journal_text::is_safety_decision(&event.text));
         decisions.extend(safety_moves.filter_map(|event| event.decision));
     }
     let traffic = near.into_iter().filter(|event| {
@@ -33,11 +34,15 @@ pub(crate) fn timeline(database: &Database, events: &[EventLine]) -> Vec<EventLi
 
 /// Whether `event` declares the region or the provider of a member down.
 fn is_down_verdict(database: &Database, event: &EventLine) -> bool {
-    if !legacy_text::declares_down(event) {
+    if event.kind != "verdict" || !journal_text::declares_down(&event.text) {
         return false;
     }
     let mut regions = database.members.iter().filter_map(|member| Some(member.region.as_ref()?.to_string()));
     regions.any(|region| region == event.about || region.split('/').next() == Some(event.about.as_str()))
+}
+
+fn failover_step(event: &EventLine) -> Option<FailoverStep> {
+    FailoverStep::parse(&event.about, &event.text)
 }
 
 /// The events of the latest failover. It starts with the command or fence that stopped writes, and ends when the
@@ -47,17 +52,17 @@ fn steps<'a>(database: &Database, events: &'a [EventLine]) -> Vec<&'a EventLine>
     let is_command = |e: &EventLine| e.kind == "promotion" && e.about == database.name.as_str();
     let all: Vec<&EventLine> =
         events.iter().filter(|e| FindingTopic::parse(&e.about) == Some(topic) || is_command(e)).collect();
-    let Some(fenced) = all.iter().rposition(|e| FailoverStep::of(e) == Some(FailoverStep::Fencing)) else {
+    let Some(fenced) = all.iter().rposition(|e| failover_step(e) == Some(FailoverStep::Fencing)) else {
         return Vec::new();
     };
     // Around the last fence, the failover reaches back as far as writes were stopped, and on to the next STEADY.
     let stops_writes = |e: &EventLine| {
         let requested = is_command(e) && e.at_ms.abs_diff(all[fenced].at_ms) <= NEAR_MS;
-        requested || FailoverStep::of(e).is_some_and(|step| step != FailoverStep::Steady)
+        requested || failover_step(e).is_some_and(|step| step != FailoverStep::Steady)
     };
     let last_serving = all[..fenced].iter().rposition(|e| !stops_writes(e));
     let begin = last_serving.map_or(0, |index| index + 1);
-    let steps_to_steady = all[fenced..].iter().position(|e| FailoverStep::of(e) == Some(FailoverStep::Steady));
+    let steps_to_steady = all[fenced..].iter().position(|e| failover_step(e) == Some(FailoverStep::Steady));
     let end = steps_to_steady.map_or(all.len(), |steps| fenced + steps + 1);
     all[begin..end].to_vec()
 }

@@ -13,12 +13,12 @@ use axum::Json;
 use serde::Deserialize;
 use std::sync::Arc;
 use tidegate_api as api;
-use tidegate_api::legacy_text;
 use tidegate_api::tokens::{Role, hex};
 use tidegate_api::{ApiError, Code};
 use tidegate_config::BUNDLE_PREFIX;
 use tidegate_controller::{CommandReply, Model, ReloadCommand, RolloutMode, history, persist};
 use tidegate_domain::RolloutStage;
+use tidegate_store::record::journal_text;
 
 /// The audit log's name for the poller. No token can have it, because of the colon.
 const POLLER: &str = "opa:bundle";
@@ -80,7 +80,7 @@ async fn apply_bundle_unattended(
         let short_id = format!("{:.ID_MIN$}", bundle.id());
         let mut completed = history.iter().filter(|rollout| rollout.stage == RolloutStage::Complete);
         let earlier =
-            completed.rfind(|rollout| legacy_text::rollout_bundle(&rollout.reason) == Some(short_id.as_str()));
+            completed.rfind(|rollout| journal_text::rollout_bundle(&rollout.reason) == Some(short_id.as_str()));
         let accept_gap = !model.gaps.is_empty();
         let dry_run = earlier.is_some();
         let command = ReloadCommand { unattended: true, accept_gap, dry_run, ..ReloadCommand::default() };

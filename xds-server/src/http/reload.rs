@@ -8,10 +8,10 @@ use crate::app::App;
 use crate::runtime::require_leader;
 use crate::stale_files::{Residency, Source, UndoneNarrowing};
 use std::sync::Arc;
-use tidegate_api::legacy_text;
 use tidegate_api::{ApiError, Code, ReloadRequest};
 use tidegate_controller::{CommandReply, Model, ReloadCommand};
 use tidegate_domain::Revision;
+use tidegate_store::record::journal_text;
 
 /// Applies the request's files, unless that would undo a narrowing unasked. `subject` is the caller.
 pub(super) async fn reload(
@@ -59,7 +59,7 @@ pub(super) async fn reload(
 /// The lines that a dry run adds to its answer. Every answer has the widenings, so they are not repeated.
 fn pending_changes(model: &Model, command: &ReloadCommand) -> Vec<String> {
     let mut lines: Vec<String> =
-        command.changes.iter().filter(|line| !legacy_text::is_widening(line)).cloned().collect();
+        command.changes.iter().filter(|line| !journal_text::is_widening(line)).cloned().collect();
     if command.candidate.bundle.hash() != model.mask.bundle {
         lines.push("changes the policy".to_owned());
     }

@@ -15,7 +15,6 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_api as api;
-use tidegate_api::legacy_text;
 use tidegate_api::render::counted;
 use tidegate_api::tokens::Role;
 use tidegate_api::{ApiError, Code};
@@ -24,6 +23,7 @@ use tidegate_controller::policy::lifted_denials;
 use tidegate_controller::{CommandReply, Model, OperatorCommand, ReloadCommand, RolloutMode, persist};
 use tidegate_domain::{Revision, RolloutStage, TrafficStats};
 use tidegate_store::record::Rollout;
+use tidegate_store::record::journal_text;
 
 pub(super) fn line(rollout: &Rollout, active: Option<u64>) -> api::RolloutLine {
     let Rollout { id, at, by, reason, from, to, documents, changes, edge, stage, why, ended, .. } = rollout.clone();
@@ -331,7 +331,7 @@ async fn request_approval(
     let change = approval_requests::Change { action, basis, lines: needing_approval };
     let HttpError(mut answer) = approval_requests::file(app, write, change, command.candidate.sources).await;
     // Some narrowings, such as a host that passes to a stricter service, show only in the comparison.
-    let lists_narrowing = command.changes.iter().any(|change| legacy_text::is_narrowing(change));
+    let lists_narrowing = command.changes.iter().any(|change| journal_text::is_narrowing(change));
     match step {
         NarrowingStep::None if !lists_narrowing => {}
         NarrowingStep::None | NarrowingStep::Whole | NarrowingStep::Inseparable => {

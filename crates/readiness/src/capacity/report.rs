@@ -1,7 +1,6 @@
 //! Turns the parts of an agent's report into the states of items, going by their age.
 
 use super::evidence::{Outcome, PoolEvidence, Rehearsal};
-use tidegate_api::legacy_text::AgentProblem;
 use tidegate_api::readiness::ItemState;
 use tidegate_domain::{ClusterObservation, Millis, Mono, ProblemKind};
 
@@ -49,9 +48,9 @@ impl PoolEvidence {
         if self.has_new_problem(now) {
             return Some(unverified(message));
         }
-        // A refused write ends with the Kubernetes API's own words, which are not a fix.
-        match AgentProblem::parse(message) {
-            Some(AgentProblem { problem, fix }) if kind != ProblemKind::WriteRefused => Some(failed(problem, fix)),
+        // A message has its fix after the first colon, but a refused write has the Kubernetes API's own words there.
+        match message.split_once(": ") {
+            Some((problem, fix)) if kind != ProblemKind::WriteRefused => Some(failed(problem, fix)),
             Some(_) | None => Some(failed(message, "remove that cause; `tidegate workloads` lists all problems")),
         }
     }

@@ -20,6 +20,7 @@ mod fleet;
 mod incident;
 mod input;
 mod journal;
+pub mod journal_text;
 mod kubernetes;
 mod named;
 mod observed;

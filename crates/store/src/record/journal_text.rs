@@ -1,15 +1,10 @@
-//! The one reader of Tidegate's own sentences.
+//! Reads the facts that journal entries and rollouts hold only as text.
 //!
-//! Released journals, servers and agents state some facts only as text. The journal's hash chain forbids rewriting its
-//! entries, and an upgrade mixes releases, so those texts must stay readable. This module turns them into typed facts.
-//!
-//! The current release still writes the same texts, because earlier releases read them too. Do not reword one, and do
-//! not add one: give a new fact a field or a variant.
+//! The hash chain forbids rewriting an entry, so these texts must stay readable. Do not reword one, and do not add one:
+//! give a new fact a field or a variant.
 
 #[cfg(test)]
 mod tests;
-
-use crate::evidence::EventLine;
 
 /// The thing that a finding in the journal is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,10 +62,10 @@ pub enum FailoverStep {
 }
 
 impl FailoverStep {
-    /// Reads a finding about a database. Returns `None` for any other step.
+    /// Reads the sentence of a finding about a database. Returns `None` for any other step.
     #[must_use]
-    pub fn of(event: &EventLine) -> Option<Self> {
-        let predicate = event.text.strip_prefix(event.about.as_str())?.strip_prefix(" is ")?;
+    pub fn parse(about: &str, sentence: &str) -> Option<Self> {
+        let predicate = sentence.strip_prefix(about)?.strip_prefix(" is ")?;
         let (step, _evidence) = predicate.split_once(' ')?;
         match step {
             "fencing" => Some(Self::Fencing),
@@ -83,16 +78,16 @@ impl FailoverStep {
     }
 }
 
-/// Whether the event changes a verdict to Down. A repeated verdict does not count.
+/// Whether the sentence of a verdict reports a change to Down. A repeated verdict does not count.
 #[must_use]
-pub fn declares_down(event: &EventLine) -> bool {
-    event.kind == "verdict" && event.text.contains(" to down (")
+pub fn declares_down(sentence: &str) -> bool {
+    sentence.contains(" to down (")
 }
 
-/// Whether the event is a decision whose first move is a safety move.
+/// Whether a decision's summary begins with a safety move.
 #[must_use]
-pub fn is_safety_decision(event: &EventLine) -> bool {
-    event.kind == "decision" && event.text.starts_with("safety")
+pub fn is_safety_decision(summary: &str) -> bool {
+    summary.starts_with("safety")
 }
 
 /// Whether a journalled command for a database or for volumes overrides a safety rule.
@@ -133,38 +128,4 @@ pub fn is_widening(line: &str) -> bool {
 #[must_use]
 pub fn is_narrowing(change: &str) -> bool {
     change.starts_with("narrows")
-}
-
-/// Whether a server responded that a configuration and its policy are already active. A dry run changes nothing in
-/// either case, so only its messages tell this apart from a pending change.
-#[must_use]
-pub fn is_already_active(messages: &[String]) -> bool {
-    messages.iter().any(|message| message.contains("hold already"))
-}
-
-/// Whether an error says that the server has no route at or under `path`. A missing object has the same error code.
-#[must_use]
-pub fn is_unknown_path(error: &str, path: &str) -> bool {
-    error.contains(&format!("unknown path {path}"))
-}
-
-/// A workload's problem, which `cluster-agent` sends as one message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AgentProblem<'a> {
-    pub problem: &'a str,
-    pub fix: &'a str,
-}
-
-impl<'a> AgentProblem<'a> {
-    /// Returns `None` if the message names no fix.
-    #[must_use]
-    pub fn parse(message: &'a str) -> Option<Self> {
-        message.split_once(": ").map(|(problem, fix)| Self { problem, fix })
-    }
-}
-
-/// The subject of an entry of the status, without the `place` with which a service in a region begins.
-#[must_use]
-pub fn unhealthy_subject(what: &str) -> &str {
-    what.strip_prefix("place ").unwrap_or(what)
 }

@@ -1,19 +1,6 @@
-//! The texts are worded as releases 0.1.0 to 0.3.0 wrote them. Never update one to follow a change in the code.
+//! The texts are worded as released journals have them. Never update one to follow a change in the code.
 
 use super::*;
-
-fn event(kind: &str, about: &str, text: &str) -> EventLine {
-    EventLine {
-        sequence: 1,
-        at_ms: 0,
-        mono_ns: 0,
-        kind: kind.to_owned(),
-        decision: None,
-        about: about.to_owned(),
-        by: None,
-        text: text.to_owned(),
-    }
-}
 
 #[test]
 fn finding_topics_are_read_with_their_names() {
@@ -50,24 +37,23 @@ fn failover_step_is_read_from_the_finding_and_not_from_its_evidence() {
         ("database orders is rebuilding (… is blocked …)", None),
         ("database orders is no longer blocked", None),
     ] {
-        assert_eq!(FailoverStep::of(&event("finding", "database orders", text)), step, "{text}");
+        assert_eq!(FailoverStep::parse("database orders", text), step, "{text}");
     }
 }
 
 #[test]
 fn only_a_change_to_down_declares_down() {
-    assert!(declares_down(&event("verdict", "aws", "aws went from healthy to down (…)")));
-    assert!(!declares_down(&event("verdict", "aws", "aws went from down to healthy (…)")));
-    assert!(!declares_down(&event("verdict", "aws", "aws is down (…)")));
+    assert!(declares_down("aws went from healthy to down (…)"));
+    assert!(!declares_down("aws went from down to healthy (…)"));
+    assert!(!declares_down("aws is down (…)"));
 }
 
 #[test]
 fn safety_decision_differs_from_a_voluntary_one() {
     let safety = "safety (NL is outside the class's permitted set): moves 40 % of shop/eu for edge-one";
     let voluntary = "voluntary (drained by drain 23): moves 26 % of shop/eu for edge-de";
-    assert!(is_safety_decision(&event("decision", "generation 2", safety)));
-    assert!(!is_safety_decision(&event("decision", "generation 2", voluntary)));
-    assert!(!is_safety_decision(&event("drain", "aws", "safety-team asked to drain aws")));
+    assert!(is_safety_decision(safety));
+    assert!(!is_safety_decision(voluntary));
 }
 
 #[test]
@@ -105,28 +91,4 @@ fn widenings_and_narrowings_are_read_from_the_first_word() {
     assert_eq!(strip_widening_mark("WIDENS payroll/eu: …"), Some(" payroll/eu: …"));
     assert!(is_narrowing("narrows payroll/eu: …"));
     assert!(!is_narrowing("adds    Service narrows"));
-}
-
-#[test]
-fn active_configuration_is_recognised_in_the_words_of_every_release() {
-    let from_0_1 = "revision 1a2b and its policy hold already";
-    let from_0_2 = "nothing to change: revision 1a2b and its policy hold already";
-    assert!(is_already_active(&[from_0_1.to_owned()]));
-    assert!(is_already_active(&[from_0_2.to_owned()]));
-    assert!(!is_already_active(&["revision 3c4d replaces 1a2b".to_owned()]));
-}
-
-#[test]
-fn unknown_path_differs_from_a_missing_object() {
-    assert!(is_unknown_path("unknown path /v1/tokens/revoke", "/v1/tokens"));
-    assert!(!is_unknown_path("unknown path /v1/drills", "/v1/tokens"));
-    assert!(!is_unknown_path("there is no stored token `ci`", "/v1/tokens"));
-}
-
-#[test]
-fn agent_problem_is_split_at_its_first_colon() {
-    let problem = "Deployment shop/api has fewer replicas than its original 3";
-    let fix = "scale it up yourself, or set the Placement's `minReplicas`, or `keepOriginal: false`";
-    assert_eq!(AgentProblem::parse(&format!("{problem}: {fix}")), Some(AgentProblem { problem, fix }));
-    assert_eq!(AgentProblem::parse(problem), None);
 }
