@@ -2,9 +2,7 @@
 //! reports into one.
 //!
 //! A selector matches only Deployments, by their own `metadata.labels`, including those deployed later. `labels: {}`
-//! selects all of a namespace, except Tidegate's own, which have the label `app.kubernetes.io/part-of: tidegate`. An
-//! agent that predates selectors or declared kinds scales nothing for them, and the workload has a problem that says
-//! so.
+//! selects all of a namespace, except Tidegate's own, which have the label `app.kubernetes.io/part-of: tidegate`.
 
 mod merge;
 

@@ -11,7 +11,6 @@ use std::time::Duration;
 use tidegate_identity::explain_tls_error;
 use tidegate_proto::v1::CsiGateStatus;
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The interval while there is a problem or the server does not answer, so that a repair shows soon.
@@ -54,9 +53,7 @@ impl Reporter {
                 process_id: self.process_id,
                 problem: self.problem().await.to_owned(),
             };
-            let result = self.peers.report(&url, &status, CALL_TIMEOUT).await;
-            // A server of an earlier release takes no reports.
-            let error = result.err().filter(|error| error.code() != Code::Unimplemented);
+            let error = self.peers.report(&url, &status, CALL_TIMEOUT).await.err();
             if let Some(error) = &error
                 && !is_failing
             {

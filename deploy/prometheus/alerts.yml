@@ -548,12 +548,12 @@ groups:
           description: It did not vote during that time. Its host or network is unstable.
           runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateGossipDeaf
-        expr: sum by (instance, reason) (increase(tidegate_gossip_dropped_total{reason=~"old_format|unknown_member"}[10m])) > 50
+        expr: sum by (instance, reason) (increase(tidegate_gossip_dropped_total{reason="unknown_member"}[10m])) > 50
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: '{{ $labels.instance }} dropped {{ printf "%.0f" $value }} datagrams from members: {{ $labels.reason }}'
-          description: Members on different gossip versions silently drop each other's messages.
+          description: It does not know the members that they name, so it ignores them.
           runbook: docs/runbooks/prober-not-eligible.md
       - alert: TidegateGossipForged
         expr: sum by (instance) (increase(tidegate_gossip_dropped_total{reason=~"forged|unknown_key|replayed|flood"}[10m])) > 100

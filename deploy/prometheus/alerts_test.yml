@@ -825,25 +825,19 @@ tests:
               summary: 'Prober p1 has poor local health'
               description: 'It reaches too few of the reference hosts that test its network, or its host stalls intermittently. It does not vote.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
-  - name: TidegateGossipDeaf fires for each reason, and not for a few
+  - name: TidegateGossipDeaf fires for many datagrams, and not for a few
     interval: 5s
     input_series:
-      - { series: 'tidegate_gossip_dropped_total{instance="p1",reason="old_format"}', values: '0+1x360' }
       - { series: 'tidegate_gossip_dropped_total{instance="p1",reason="unknown_member"}', values: '0+2x360' }
       - { series: 'tidegate_gossip_dropped_total{instance="p2",reason="unknown_member"}', values: '0x60 20x300' }
     alert_rule_test:
       - eval_time: 25m
         alertname: TidegateGossipDeaf
         exp_alerts:
-          - exp_labels: { instance: "p1", reason: "old_format", severity: "ticket" }
-            exp_annotations:
-              summary: 'p1 dropped 120 datagrams from members: old_format'
-              description: 'Members on different gossip versions silently drop each other''s messages.'
-              runbook: 'docs/runbooks/prober-not-eligible.md'
           - exp_labels: { instance: "p1", reason: "unknown_member", severity: "ticket" }
             exp_annotations:
               summary: 'p1 dropped 240 datagrams from members: unknown_member'
-              description: 'Members on different gossip versions silently drop each other''s messages.'
+              description: 'It does not know the members that they name, so it ignores them.'
               runbook: 'docs/runbooks/prober-not-eligible.md'
   - name: TidegateProberCertificateEnds fires three weeks before
     interval: 1m

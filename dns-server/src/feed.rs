@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 /// The time after which a server that does not respond, or sends no heartbeat, is connected again.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -187,7 +187,6 @@ impl Feed {
 fn describe(status: &Status) -> anyhow::Error {
     match std::error::Error::source(status) {
         Some(cause) => anyhow!("{}", error_chain(cause)),
-        None if status.code() == Code::Unimplemented => anyhow!("the server has no DNS feed: upgrade xds-server"),
         None => anyhow!("{}", status.message()),
     }
 }

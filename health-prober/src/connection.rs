@@ -8,7 +8,6 @@ use tidegate_detector::gossip::task::EnvelopePort;
 use tidegate_domain::Name;
 use tidegate_proto::v1::ReportDelivery;
 use tidegate_proto::v1::prober_reports_client::ProberReportsClient;
-use tonic::Code;
 use tonic::transport::Channel;
 
 /// Stays connected to one server for as long as the program runs.
@@ -26,7 +25,7 @@ pub(crate) async fn maintain(vantage: Name, server: Server, port: EnvelopePort) 
             }
         };
         let result: anyhow::Result<()> = ended.await;
-        // The feed already warns about unreachable servers, and older servers lack these services.
+        // The feed already warns about unreachable servers.
         tracing::debug!(server = %server.uri(), ?result, "connection ended");
         tokio::time::sleep(delays.next().unwrap_or_default()).await;
     }
@@ -45,8 +44,6 @@ async fn send_reports(vantage: &Name, channel: Channel, port: &EnvelopePort) -> 
                     port.record_server_clock(clock);
                 }
             }
-            // A server before 0.4.0 takes reports only by gossip. Its upgrade will end this connection.
-            Err(status) if status.code() == Code::Unimplemented => break,
             Err(status) => tracing::debug!(%status, "report not delivered over gRPC"),
         }
     }

@@ -131,7 +131,7 @@ impl Reporter {
         let mut delays = backoff();
         loop {
             let result = self.report_to(&server).await;
-            // The feed already warns about unreachable servers, and older servers lack this service.
+            // The feed already warns about unreachable servers.
             tracing::debug!(server = %server.uri(), ?result, "entry reports ended");
             sleep(delays.next().unwrap_or(REPORT_INTERVAL).min(REPORT_TIMEOUT)).await;
         }

@@ -17,7 +17,7 @@ pub(crate) async fn run_handshakes(vantage: Name, server: Server) {
     loop {
         let result = timeout(RESPONSE_TIMEOUT, report_clock_offset(&vantage, &server, &mut client)).await;
         if !matches!(result, Ok(Ok(()))) {
-            // The feed already warns about unreachable servers, and older servers lack this RPC.
+            // The feed already warns about unreachable servers.
             tracing::debug!(server = %server.uri(), ?result, "handshake failed");
             client = None;
         }

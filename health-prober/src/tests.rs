@@ -381,7 +381,7 @@ impl ProberFeed for FakeFeed {
     }
 
     async fn greet(&self, _: Request<v1::HandshakeRequest>) -> Result<Response<v1::HandshakeReply>, Status> {
-        Err(Status::unimplemented("older servers lack this RPC"))
+        Err(Status::unimplemented("this fake takes no handshake"))
     }
 }
 

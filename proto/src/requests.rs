@@ -43,9 +43,8 @@ fn decode_line(line: &str) -> Option<RequestRow> {
         failed: columns.next()?.parse().ok()?,
         timed: columns.next()?.parse().ok()?,
         took_ms: columns.next()?.parse().ok()?,
-        // Earlier releases lack these columns.
-        redirects: columns.next().and_then(|text| text.parse().ok()).unwrap_or(0),
-        client_errors: columns.next().and_then(|text| text.parse().ok()).unwrap_or(0),
+        redirects: columns.next()?.parse().ok()?,
+        client_errors: columns.next()?.parse().ok()?,
         ..RequestRow::default()
     })
 }

@@ -81,7 +81,6 @@ pub(crate) async fn check(client: &Client, out: Output, wait_ms: Option<u64>, dn
 /// Just after an installation, no check fails although a cluster's agent may still be starting. A `plan` or `drain` that
 /// followed at once would find nowhere to go.
 async fn has_unverified_plan(client: &Client) -> bool {
-    // Servers of earlier releases may lack this route.
     let Ok(readiness) = client.get::<Readiness>("/v1/readiness").await else { return false };
     let mut items = readiness.losses.iter().flat_map(|loss| &loss.items);
     items.any(|item| item.kind == ItemKind::Plan && matches!(item.state, ItemState::Unverified { .. }))

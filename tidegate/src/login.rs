@@ -67,9 +67,8 @@ fn print_identity(identity: &WhoAmI) {
     if let Some(user) = identity.user.as_ref().filter(|user| **user != identity.subject) {
         out!("created by  {user}");
     }
-    // An older server reports only one role, and nothing about the credential.
     let grants: Vec<String> = identity.grants.iter().map(ToString::to_string).collect();
-    out!("roles       {}", if grants.is_empty() { identity.role.clone() } else { grants.join(" and ") });
+    out!("roles       {}", grants.join(" and "));
     if let Some(method) = &identity.method {
         out!("credential  {}", method.replace('_', " "));
     }
@@ -79,13 +78,7 @@ fn print_identity(identity: &WhoAmI) {
 }
 
 async fn sign_in(client: &Client, args: &Login) -> Result<Credentials, Failure> {
-    let settings: SignInSettings = match client.get("/v1/sign-in").await {
-        Ok(settings) => settings,
-        Err(failure) if failure.after == RetryAdvice::Gone => {
-            return Err(Failure::new("the server is too old for single sign-on", "upgrade it, or use --token-file"));
-        }
-        Err(failure) => return Err(failure),
-    };
+    let settings: SignInSettings = client.get("/v1/sign-in").await?;
     let hint = "use --token-file, or ask an admin to add `oidc` to the fleet's Access document";
     let provider = settings.oidc.ok_or_else(|| Failure::new("the fleet has no identity provider", hint))?;
     if settings.sessions && !args.device {

@@ -18,9 +18,6 @@ pub(crate) async fn live(client: &Client, lose: &[String], price: &[String], out
     }
     let prices = if price.is_empty() { String::new() } else { format!("&price={}", price.join(",")) };
     let found: WhatIf = client.get_large(&format!("/v1/plan?lose={}{prices}", lose.join(","))).await?;
-    if found.cost.is_none() && !price.is_empty() {
-        return Err(Failure::new("the server ignored --price", "it is older than this command: upgrade it"));
-    }
     report(out, &found, "NOW")
 }
 

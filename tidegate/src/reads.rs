@@ -121,7 +121,7 @@ struct Versions {
     command: &'static str,
     /// By server.
     servers: BTreeMap<String, String>,
-    /// By prober. Probers too old to report a version are omitted.
+    /// By prober. Those that have not reported a version yet are omitted.
     probers: BTreeMap<String, String>,
     /// Tidegate's own edge proxies, by node.
     edges: BTreeMap<String, String>,

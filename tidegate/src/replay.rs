@@ -111,7 +111,7 @@ fn print_replay(replay: &Replay, is_chain_intact: bool) {
     match Finding::of(replay, is_chain_intact) {
         Finding::Identical => return out!("{} decision {id} replays identically: {output}", state("ok")),
         Finding::OtherRelease(version) => {
-            let maker = format!("another release (planner version {version})");
+            let maker = format!("another release ({version})");
             out!("{} decision {id} differs, but was made by {maker}: {output}", state("warning"));
         }
         Finding::Altered => out!("{} decision {id} DIFFERS from the record (TG-3003): {output}", state("failed")),

@@ -124,9 +124,7 @@ async fn send(
     progress: Progress,
 ) -> Result<u8, Failure> {
     let ActiveConfig { revision: from, loaded: old } = live(client).await?;
-    // An older server refuses a request with `drop_bundle` set. It never has a bundle either, so the field is set only
-    // if there is one to drop.
-    let drop_bundle = (options.drop_bundle || purpose == Purpose::Rollback) && old.has_bundle();
+    let drop_bundle = options.drop_bundle || purpose == Purpose::Rollback;
     let new = if drop_bundle { new } else { new.or_bundle_of(&old.policy) };
     let mut diff = between(&old, &new)?;
     if options.yes_remove {

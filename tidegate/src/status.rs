@@ -72,8 +72,7 @@ fn print_status(status: &Status) {
 
 /// Prints the services that fail now, and then what clients saw in the last minute.
 fn print_requests(status: &Status) {
-    // A server of an earlier release sends no `impact`, and counts every try.
-    let counts_retries = status.impact.as_ref().is_none_or(|summary| summary.fleet.tries > 0);
+    let counts_retries = status.impact.as_ref().is_some_and(|summary| summary.fleet.tries > 0);
     let named = status.failing.iter().take(FAILING_NAMED_MAX).map(|service| failing(service, counts_retries));
     let others = status.failing.len().saturating_sub(FAILING_NAMED_MAX);
     print_section("failing", named.chain((others > 0).then(|| format!("and {others} more: {JSON_LISTS_THEM}"))));
@@ -101,7 +100,7 @@ fn print_protection(status: &Status) {
     if !status.unverified.is_empty() {
         print_line("unverified", listed(&status.unverified, "", READINESS_LISTS_THEM));
     } else if status.losses.is_empty() {
-        print_line("unverified", "every loss: this server is too old to check what a failover needs".to_owned());
+        print_line("unverified", "every loss: the server has no current assessment".to_owned());
     }
     print_section("drilled", drills(status));
 }

@@ -60,9 +60,6 @@ async fn revoke(client: &Client, out: Output, args: &RevokeToken) -> Result<u8, 
     show(out, &change, |change| {
         print_states(change);
         print_marked("warning", revocation_warnings(change));
-        for server in in_state(&change.servers, TokenServerLine::UNSUPPORTED) {
-            out!("{} had nothing to revoke: {}", server.server, server.why);
-        }
     })?;
     if change.confirmed {
         return Ok(0);
@@ -104,9 +101,6 @@ fn activation_warnings(change: &TokenChange) -> Vec<String> {
     let mut warnings = change.warnings.clone();
     for TokenServerLine { server, why, .. } in in_state(&change.servers, TokenServerLine::UNCONFIRMED) {
         warnings.push(format!("{server} has not confirmed, and may refuse the token: {why}"));
-    }
-    for TokenServerLine { server, why, .. } in in_state(&change.servers, TokenServerLine::UNSUPPORTED) {
-        warnings.push(format!("{server} refuses the token, so writes with it fail while that server leads: {why}"));
     }
     warnings
 }
@@ -179,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earlier_release_is_a_warning_for_a_new_token_but_not_for_a_revocation() {
+    fn server_that_has_not_confirmed_is_a_warning() {
         let server = |name: &str, state: &str| TokenServerLine {
             server: name.to_owned(),
             state: state.to_owned(),
@@ -189,12 +183,12 @@ mod tests {
             api_version: String::new(),
             secret: None,
             tokens: Vec::new(),
-            servers: vec![server("a", "confirmed"), server("b", "unconfirmed"), server("c", "unsupported")],
+            servers: vec![server("a", "confirmed"), server("b", "unconfirmed")],
             confirmed: false,
             warnings: Vec::new(),
         };
         assert_eq!(confirmed_by(&change.servers).as_deref(), Some("a"));
-        assert!(activation_warnings(&change)[1].starts_with("c refuses the token"));
+        assert_eq!(activation_warnings(&change), ["b has not confirmed, and may refuse the token: a reason"]);
         assert_eq!(revocation_warnings(&change), ["b has not confirmed, and may still accept the token: a reason"]);
     }
 }

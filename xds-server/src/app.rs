@@ -35,7 +35,6 @@ use crate::stale_files::ReloadSources;
 use crate::start;
 use crate::stored_tokens::StoredTokens;
 use crate::sweeps::SweepStreams;
-use crate::targets::OutdatedProbers;
 use crate::token_keys::{IssuerKeys, IssuerKeysDependencies};
 use crate::volumes::{VolumeDependencies, Volumes};
 use anyhow::bail;
@@ -137,7 +136,6 @@ pub(crate) struct App {
     pub(crate) preflight: Arc<Preflight>,
     /// The streams on which probers get suspects.
     pub(crate) sweeps: Arc<SweepStreams>,
-    pub(crate) outdated_probers: Arc<OutdatedProbers>,
     /// The files of earlier reloads.
     pub(crate) reload_sources: Arc<ReloadSources>,
     /// Unredeemed join tokens issued by this server.
@@ -238,7 +236,6 @@ impl App {
             problems: Arc::default(),
             preflight: Arc::default(),
             sweeps: Arc::default(),
-            outdated_probers: Arc::default(),
             reload_sources: Arc::default(),
             join_tokens: Arc::default(),
             sessions: Arc::default(),

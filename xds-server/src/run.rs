@@ -325,16 +325,8 @@ async fn grpc(
     };
     let sweeps = SweepService { streams: Arc::clone(&app.sweeps), fleet: fleet.clone(), inputs: app.inputs.clone() };
     let reports = ReportService { peers: Arc::clone(&app.peers), fleet: fleet.clone() };
-    let outdated = Arc::clone(&app.outdated_probers);
-    let probers = targets::TargetFeed {
-        fleet,
-        discovered: app.discovery.samples(),
-        servers,
-        joins,
-        handshakes,
-        behind,
-        outdated,
-    };
+    let probers =
+        targets::TargetFeed { fleet, discovered: app.discovery.samples(), servers, joins, handshakes, behind };
     let for_token_file = Arc::clone(&app);
     let preflight = PreflightService { preflight: Arc::clone(&app.preflight), model: app.model.clone() };
     app.engine

@@ -5,18 +5,16 @@ use crate::runtime::{InputSender, clock, lock};
 use anyhow::Context;
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use futures::Stream;
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tidegate_api::{ApiError, Code};
 use tidegate_controller::Input;
 use tidegate_detector::gossip::KeyFile;
 use tidegate_detector::gossip::join::{JoinTokens, TOKEN_BYTES};
 use tidegate_detector::probe::{Assignment, build_target_list};
-use tidegate_domain::{Discovered, Fleet, HealthCheck, Millis, Name, VantageIx};
+use tidegate_domain::{Discovered, Fleet, Millis, Name, VantageIx};
 use tidegate_identity::{ComponentRole, expect};
 use tidegate_proto::v1::prober_feed_server::ProberFeed;
 use tidegate_proto::v1::{HandshakeReply, HandshakeRequest, JoinReply, JoinRequest, TargetList, WatchTargets};
@@ -28,8 +26,6 @@ use tonic::{Request, Response, Status};
 
 /// Changed samples of discovered pods are sent at most this often.
 const RESAMPLE: Duration = Duration::from_millis(200);
-/// Releases whose probers cannot read a list with a sweep.
-const RELEASES_WITHOUT_SWEEPS: [&str; 2] = ["0.1.", "0.2."];
 
 /// The prober feed service. `fleet` holds the committed fleet.
 #[derive(Debug, Clone)]
@@ -45,51 +41,6 @@ pub(crate) struct TargetFeed {
     pub(crate) handshakes: Arc<ProberHandshakes>,
     /// True while other servers have a newer configuration that this one cannot load.
     pub(crate) behind: watch::Receiver<bool>,
-    pub(crate) outdated: Arc<OutdatedProbers>,
-}
-
-/// The probers that watch this server's feed and cannot read a list with a sweep.
-#[derive(Debug, Default)]
-pub(crate) struct OutdatedProbers(Mutex<BTreeMap<String, Weak<()>>>);
-
-impl OutdatedProbers {
-    /// Notes a new stream of `vantage`, which counts until the result is dropped.
-    fn connect(&self, vantage: &str, reads_sweeps: bool) -> Arc<()> {
-        let connection = Arc::new(());
-        let mut all = lock(&self.0);
-        all.retain(|name, known| name != vantage && known.strong_count() > 0);
-        if !reads_sweeps {
-            all.insert(vantage.to_owned(), Arc::downgrade(&connection));
-        }
-        connection
-    }
-
-    /// Refuses a change that gives the fleet a sweep while one of its probers could not follow. A prober watches only
-    /// one server's feed, so those of other servers are recognised by the version in their handshakes.
-    pub(crate) fn admit(&self, old: &Fleet, new: &Fleet, handshakes: &ProberHandshakes) -> Result<(), Box<ApiError>> {
-        if old.probing.has_sweep() || !new.probing.has_sweep() {
-            return Ok(());
-        }
-        let mut outdated = BTreeSet::new();
-        for (vantage, connection) in lock(&self.0).iter() {
-            if connection.strong_count() > 0 {
-                outdated.insert(vantage.clone());
-            }
-        }
-        for prober in handshakes.components(clock::mono()) {
-            if RELEASES_WITHOUT_SWEEPS.iter().any(|release| prober.version.starts_with(*release)) {
-                outdated.insert(prober.name);
-            }
-        }
-        let vantages = new.vantages.iter().map(|vantage| vantage.name.as_str());
-        let names: Vec<&str> = vantages.filter(|name| outdated.contains(*name)).collect();
-        if names.is_empty() {
-            return Ok(());
-        }
-        let limit = HealthCheck::TARGETS_MAX;
-        let why = format!("these probers are too old for a fleet of more than {limit} targets: {}", names.join(", "));
-        Err(Box::new(ApiError::new(Code::ProbesFailed, why, "upgrade them, and then apply the configuration again")))
-    }
 }
 
 /// The inputs of one target list.
@@ -122,14 +73,6 @@ fn stale_server_error() -> Status {
     Status::unavailable("this server's configuration is out of date; try another server")
 }
 
-/// The error for a prober that would misread a list with a sweep. It keeps probing its current list.
-fn outdated_prober_error() -> Status {
-    let limit = HealthCheck::TARGETS_MAX;
-    Status::failed_precondition(format!(
-        "the fleet has more than {limit} targets, and this prober is too old to read such a list; upgrade health-prober"
-    ))
-}
-
 /// Creates a join token for `vantage`.
 pub(crate) fn issue_join_token(tokens: &Mutex<JoinTokens>, vantage: &str, ttl: Millis) -> anyhow::Result<String> {
     let mut random = [0; TOKEN_BYTES];
@@ -155,25 +98,19 @@ impl ProberFeed for TargetFeed {
 
     async fn watch(&self, request: Request<WatchTargets>) -> Result<Response<Self::WatchStream>, Status> {
         authenticate(&request, &request.get_ref().vantage)?;
-        let WatchTargets { vantage, have_revision, only: is_only_server, sweeps: reads_sweeps } = request.into_inner();
+        let WatchTargets { vantage, have_revision, only: is_only_server, .. } = request.into_inner();
         require_configured(&self.fleet, &vantage)?;
         // A stale list is better than none. A prober that has a list keeps it while it looks for another server.
         if *self.behind.borrow() && !is_only_server && !have_revision.is_empty() {
             return Err(stale_server_error());
         }
-        let connection = self.outdated.connect(&vantage, reads_sweeps);
         let mut prober_revision = have_revision;
         let mut sent_addresses: Option<Arc<Discovered>> = None;
         let fleet = self.fleet.clone();
         let discovered = self.discovered.clone();
         let resampled = WatchStream::from_changes(discovered.clone()).throttle(RESAMPLE).map(drop);
         let sources = WatchStream::new(fleet.clone()).map(drop).merge(resampled).filter_map(move |()| {
-            // The closure owns the connection, which therefore ends with the stream.
-            let _connection = &connection;
             let fleet = fleet.borrow().clone()?;
-            if fleet.probing.has_sweep() && !reads_sweeps {
-                return Some(Err(outdated_prober_error()));
-            }
             let discovered = Arc::clone(&discovered.borrow());
             // Compare with the prober's current list, not the one it connected with, so that a rollback is sent too.
             // The revision does not cover the addresses of discovered pods.
@@ -253,14 +190,13 @@ mod tests {
         let joins = JoinHandler { join_tokens: Arc::default(), keyring: None, inputs: mpsc::channel(1).0 };
         let discovered = watch::channel(Arc::default()).1;
         let handshakes = Arc::default();
-        let outdated = Arc::default();
-        (TargetFeed { fleet, discovered, servers: Vec::new(), joins, handshakes, behind, outdated }, fleet_out, first)
+        (TargetFeed { fleet, discovered, servers: Vec::new(), joins, handshakes, behind }, fleet_out, first)
     }
 
     /// A watch request from the first vantage, which holds the list of `revision`.
     fn watch_request(fleet: &Fleet, revision: &[u8], only: bool) -> Request<WatchTargets> {
         let vantage = fleet.vantages[0].name.to_string();
-        Request::new(WatchTargets { vantage, have_revision: revision.to_vec(), only, sweeps: false })
+        Request::new(WatchTargets { vantage, have_revision: revision.to_vec(), only, sweeps: true })
     }
 
     fn with_sweep(fleet: &Fleet) -> Fleet {
@@ -270,35 +206,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn list_with_a_sweep_goes_only_to_probers_that_read_it() {
+    async fn list_of_a_large_fleet_has_a_sweep() {
         let (_behind, is_behind) = watch::channel(false);
         let (feed, fleet_out, first) = feed(is_behind);
         fleet_out.send_replace(Some(Arc::new(with_sweep(&first))));
-        let mut old = feed.watch(watch_request(&first, &[], false)).await.expect("admitted").into_inner();
-        let error = old.next().await.expect("message").expect_err("no list");
-        assert!(error.message().contains("upgrade health-prober"), "{error}");
-        let mut request = watch_request(&first, &[], false);
-        request.get_mut().sweeps = true;
-        let mut new = feed.watch(request).await.expect("admitted").into_inner();
-        assert!(new.next().await.expect("message").expect("a list").sweep.is_some());
-    }
-
-    #[tokio::test]
-    async fn sweep_is_refused_while_an_outdated_prober_is_known() {
-        let (_behind, is_behind) = watch::channel(false);
-        let (feed, _fleet_out, first) = feed(is_behind);
-        let large = with_sweep(&first);
-        let vantage = first.vantages[0].name.to_string();
-        let stream = feed.watch(watch_request(&first, &[], false)).await.expect("admitted");
-        let refusal = feed.outdated.admit(&first, &large, &feed.handshakes).expect_err("refused");
-        assert!(refusal.message.contains(&vantage), "{}", refusal.message);
-        assert!(feed.outdated.admit(&first, &first, &feed.handshakes).is_ok());
-        drop(stream);
-        assert!(feed.outdated.admit(&first, &large, &feed.handshakes).is_ok());
-
-        let handshake = HandshakeRequest { vantage, version: "0.2.0".to_owned(), ..HandshakeRequest::default() };
-        feed.handshakes.record(handshake, clock::system_now());
-        assert!(feed.outdated.admit(&first, &large, &feed.handshakes).is_err(), "it watches another server");
+        let mut lists = feed.watch(watch_request(&first, &[], false)).await.expect("admitted").into_inner();
+        assert!(lists.next().await.expect("message").expect("a list").sweep.is_some());
     }
 
     #[tokio::test]

@@ -107,7 +107,7 @@ pub struct CostDecisionLine {
     /// Explanation of the outcome, with figures.
     #[serde(rename = "sentence")]
     pub message: String,
-    /// The same in short, as `tidegate status` has it. Older servers omit it.
+    /// The same in short, as `tidegate status` has it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub summary: String,
     /// The best alternative split.

@@ -27,7 +27,7 @@ pub struct Databases {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct DatabaseLine {
     pub name: String,
-    /// `postgresql`, `mysql` or `external`. Older servers omit it.
+    /// `postgresql`, `mysql` or `external`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub engine: String,
     /// `steady`, `fencing`, `promoting`, `routing`, `rebuilding` or `blocked`; `unread` until its record is loaded.

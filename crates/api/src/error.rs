@@ -90,7 +90,7 @@ catalogue! {
     PromotionRefused = "2013", 409, 6, "no member can be promoted as requested";
     /// Data residency forbids the requested primary's location.
     PlaceForbidden = "2014", 409, 4, "residency forbids the database in that location";
-    /// A new or changed endpoint fails its health check, a new issuer gives no keys, or probers are too old.
+    /// A new or changed endpoint fails its health check, or a new issuer gives no keys.
     ProbesFailed = "2020", 409, 1, "the new configuration fails a check against the live fleet";
     /// The change could break the guarantees between cells.
     CellsRefused = "2021", 409, 6, "the change is not safe for the cells";

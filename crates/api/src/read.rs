@@ -20,7 +20,7 @@ pub struct Status {
     /// Absent in mode `full`. In mode `observe`, no decision, move or shedding is carried out.
     #[serde(default, skip_serializing_if = "crate::FleetMode::is_full")]
     pub mode: crate::FleetMode,
-    /// What clients saw in the last minute; absent from servers of earlier releases.
+    /// What clients saw in the last minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impact: Option<crate::ImpactSummary>,
     /// Services of whose requests at least 5 % fail, the worst first; absent if there are none. Fewer than five errors

@@ -131,7 +131,7 @@ pub struct FileTokenLine {
 pub struct TokenServerLine {
     /// `NAME`, or `CELL/NAME`. A server of another cell that has never responded is named by its URL.
     pub server: String,
-    /// `confirmed`, `unconfirmed`, or `unsupported` for an earlier release, which accepts no stored token.
+    /// `confirmed` or `unconfirmed`.
     pub state: String,
     /// Empty if the state is `confirmed`.
     pub why: String,
@@ -140,5 +140,4 @@ pub struct TokenServerLine {
 impl TokenServerLine {
     pub const CONFIRMED: &'static str = "confirmed";
     pub const UNCONFIRMED: &'static str = "unconfirmed";
-    pub const UNSUPPORTED: &'static str = "unsupported";
 }

@@ -128,7 +128,7 @@ impl EntryFinding {
     #[must_use]
     pub fn remedy(self) -> &'static str {
         match self {
-            Self::Unreported => "check that probers run, and upgrade probers and proxies to 0.4.0",
+            Self::Unreported => "check that probers run",
             Self::Passed => "",
             Self::Unsettled => "check that two probers run, and that firewalls treat them alike",
             Self::NotReached => {

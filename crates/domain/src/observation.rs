@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 /// The probe target of a pool that has lost all its addresses. Without a target the pool would be Unknown and keep its
 /// traffic, and its old addresses may be answered by other pods. A prober counts this one as refused without dialling
-/// it, and an older prober gets the same result, because nothing can listen on port 0.
+/// it.
 pub const NO_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// One vantage's view of one target, after applying `HealthCheck::unhealthy_after` and `healthy_after`.

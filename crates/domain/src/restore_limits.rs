@@ -42,7 +42,7 @@ impl RestoreLimits {
         limits
     }
 
-    /// The stored text. It has only comments, so that an earlier release can load the configuration.
+    /// The stored text. It has only comments, so that it adds no document to the configuration.
     #[must_use]
     pub fn text(&self) -> String {
         let withheld = self.withheld.iter().map(|(class, country)| format!("# withheld {class} {country}\n"));

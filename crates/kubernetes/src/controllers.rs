@@ -89,7 +89,7 @@ impl Controllers {
             Watches::Releases { rollouts, canaries } => {
                 let rollout = rollouts.first(&name).map(|rollout| format!("Rollout {}", rollout.0));
                 let canary = canaries.first(&name).map(|canary| format!("Canary {}", canary.0));
-                // A Role from an earlier release hides both kinds. The pods still show such a controller at work.
+                // The Role may hide both kinds. The pods still show such a controller at work.
                 let is_hidden = states.iter().any(|state| matches!(state, ListState::Denied(_)));
                 let only_others_serve = report.ready > 0 && report.running == 0;
                 let is_suspect = is_hidden && only_others_serve && is_unused_template(workload);

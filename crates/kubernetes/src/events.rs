@@ -82,7 +82,7 @@ fn note(write: &Write, reason: &str) -> Option<String> {
 }
 
 async fn send_all(client: Client, mut waiting: mpsc::Receiver<Event>) {
-    // A Role from an earlier release denies every Event, so only the first failure is a warning.
+    // The Role may deny every Event, so only the first failure is a warning.
     let mut has_warned = false;
     while let Some(event) = waiting.recv().await {
         match in_time(send(&client, &event)).await {

@@ -14,9 +14,7 @@ use std::time::Duration;
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const STATUS_RACE_RETRIES: usize = 5;
-/// Part of the message with which `deploy/kubernetes/admission-policy.yaml` refuses a change to an annotation.
-const ANNOTATION_REFUSAL: &str = "the agent may change only its own annotations";
-/// Part of every message with which that policy refuses a change to a field.
+/// Part of every message with which `deploy/kubernetes/admission-policy.yaml` refuses a change to a field.
 const FIELD_REFUSAL: &str = "denied request: the agent may ";
 
 /// The change that a write makes.
@@ -75,13 +73,11 @@ impl From<kube::Error> for WriteError {
     }
 }
 
-/// The contents of a patch. An admission policy may permit only the smaller ones.
+/// The contents of a patch. The admission policy may permit only the smaller one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
     /// The setting, the fence and the record of the original count.
     Recorded,
-    /// Without the record, which the policy of 0.2.0 refuses.
-    Unrecorded,
     /// Only the count, through the scale subresource, which webhooks on the workload do not see.
     Scale,
 }
@@ -93,23 +89,21 @@ impl Write {
             Setting::Pause | Setting::Disown | Setting::Release => json!({}),
         };
         body["metadata"] = json!({"resourceVersion": version.to_string()});
-        if form != Form::Scale {
-            body["metadata"]["annotations"] = self.annotations(form);
+        if form == Form::Recorded {
+            body["metadata"]["annotations"] = self.annotations();
         }
         body
     }
 
     /// In a merge patch, null removes an annotation.
-    fn annotations(&self, form: Form) -> Value {
+    fn annotations(&self) -> Value {
         let mut annotations = json!({TERM: self.fence.term.to_string(), GENERATION: self.fence.generation.to_string()});
-        if form == Form::Recorded {
-            annotations[ORIGINAL] = json!(self.original.map(|count| count.to_string()));
-            annotations[WRITTEN] = match self.setting {
-                Setting::Number(number) => json!(number.to_string()),
-                Setting::Pause | Setting::Disown => json!(self.object.value.to_string()),
-                Setting::Release => json!(RELEASED),
-            };
-        }
+        annotations[ORIGINAL] = json!(self.original.map(|count| count.to_string()));
+        annotations[WRITTEN] = match self.setting {
+            Setting::Number(number) => json!(number.to_string()),
+            Setting::Pause | Setting::Disown => json!(self.object.value.to_string()),
+            Setting::Release => json!(RELEASED),
+        };
         match self.setting {
             Setting::Pause => {
                 annotations[PAUSED_REPLICAS] = json!("0");
@@ -161,10 +155,7 @@ impl Client {
     }
 
     async fn patch_in_permitted_form(&self, write: &Write, params: &PatchParams) -> Result<u64, WriteError> {
-        let mut result = self.patch(write, Form::Recorded, params).await;
-        if is_refused(&result, ANNOTATION_REFUSAL) {
-            result = self.patch(write, Form::Unrecorded, params).await;
-        }
+        let result = self.patch(write, Form::Recorded, params).await;
         // A mutating webhook has changed a field that the agent may not, such as the pod template. The policy checks
         // the fence first, so this refusal also shows that the fence holds. A declared kind may have no such subresource.
         let has_scale = matches!(write.object.kind, ScalableKind::Deployment | ScalableKind::StatefulSet);
@@ -184,7 +175,7 @@ impl Client {
         for _ in 0..STATUS_RACE_RETRIES {
             let patch = Patch::Merge(write.body(form, version));
             let request = match form {
-                Form::Recorded | Form::Unrecorded => requests.patch(name, params, &patch),
+                Form::Recorded => requests.patch(name, params, &patch),
                 Form::Scale => requests.patch_subresource("scale", name, params, &patch),
             };
             match self.request_scalable(kind, request).await {

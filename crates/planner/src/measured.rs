@@ -9,8 +9,8 @@
 //! fit in the regions that have its weight. The measured rate lags a surge, so a region can exceed its limit for those
 //! seconds before shedding begins. Pods are still planned for declared demand. If a higher priority declares all of a
 //! region's capacity, a lower one gets one pod there, and is shed beyond that pod's declared `perPod` although the
-//! region is idle. Lower the declared demand then. The declared demand applies again when reports stop, in
-//! `tidegate plan`, and for ten minutes after the store last listed a server older than 0.3.0.
+//! region is idle. Lower the declared demand then. The declared demand applies again when reports stop, and in
+//! `tidegate plan`.
 
 use crate::context::pods::{Counted, Load};
 use crate::context::supply::is_overload;

@@ -79,7 +79,7 @@ fn edge_problem(
             }
             if finding != EntryFinding::Passed {
                 let reason =
-                    format!("it has not shown that it reaches {backends}; that takes edge-proxy 0.4.0 or Envoy 1.40");
+                    format!("it has not shown that it reaches {backends}; that takes edge-proxy or Envoy 1.40");
                 doubt.get_or_insert(ItemState::Unverified { reason });
             }
         }

@@ -174,7 +174,7 @@ fn forward(fleet: &Fleet, class: ClassIx, route: &FleetRoute, retries: Retries) 
         // 0 disables the timeout, in Envoy as in Tidegate.
         timeout: millis(route.timeout.0),
         idle_timeout: idle_timeout(route),
-        // This repeats Envoy's default. Older edges would ignore the idle timeout, but reject a route with this field.
+        // This repeats Envoy's default.
         flush_timeout: route.options.idle_timeout.and_then(|time| millis(time.0)),
         // Open streams could use up the limit on requests. Envoy keeps one circuit breaker per priority, so streams get
         // the high one.

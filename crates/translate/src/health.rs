@@ -5,7 +5,7 @@
 //!
 //! Withdrawing an edge changes only its routes. Their names then start with `recycle:`, and a Lua filter ends the
 //! connections that use them. In a configuration dump, that filter is the first of two named
-//! `envoy.filters.http.router`, because older versions of `edge-proxy` reject other names.
+//! `envoy.filters.http.router`, which is a name that `edge-proxy` accepts.
 //!
 //! Both proxies follow these rules for the health URLs:
 //!
@@ -17,8 +17,6 @@
 //! - They are never shed, and count neither as demand nor in `edge-proxy`'s request metrics. Access logs list them,
 //!   except on a `healthPort`.
 //! - A `healthPort` speaks plain HTTP without the PROXY protocol, and answers other paths with 404.
-//!
-//! Versions 0.1.0 and 0.2.0 of `edge-proxy` serve the health URLs only if the request has a host.
 
 use crate::frontends::Profile;
 use crate::values::{header, inline, text, tidegate};

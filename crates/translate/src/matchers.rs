@@ -4,8 +4,7 @@
 //! or a refusal.
 //!
 //! Envoy 1.38 joins the values of a repeated header with commas, while later versions and `edge-proxy` test each value.
-//! The matchers are safe under both rules. Those for class headers and hosts use no general regex, because
-//! older edges reject those.
+//! The matchers are safe under both rules.
 
 pub(crate) mod metadata;
 

@@ -6,8 +6,8 @@
 
 use serde_json::{Value, json};
 
-/// Name of the cluster through which the statistics reach the servers. It is not the ADS cluster, because a server of
-/// an earlier release refuses them, and would be ejected from that cluster for it.
+/// Name of the cluster through which the statistics reach the servers. It is not the ADS cluster, because a server
+/// that refuses them would be ejected from that cluster.
 pub const STATS_CLUSTER: &str = "tidegate_stats";
 /// The last part of the name of a cluster's counter of finished requests.
 pub const COMPLETED: &str = "upstream_rq_completed";

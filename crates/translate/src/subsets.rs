@@ -52,8 +52,8 @@ fn label() -> Struct {
 
 /// The assignment with a label on each serving host.
 ///
-/// It has a name of its own, which servers before 0.4.0 do not know. Their unlabelled hosts could otherwise reach a cluster
-/// that still has the subset, and empty it until its replacement is ready.
+/// It has a name of its own. Unlabelled hosts could otherwise reach a cluster that still has the subset, and empty it
+/// until its replacement is ready.
 pub(crate) fn assignment(mut assignment: ClusterLoadAssignment) -> ClusterLoadAssignment {
     assignment.cluster_name.push_str(ALTERNATE_ENDPOINTS_SUFFIX);
     let hosts = assignment.endpoints.iter_mut().flat_map(|locality| &mut locality.lb_endpoints);

@@ -275,7 +275,7 @@ impl Coordinator {
             Fencing::Lease => self.have_leases_ended(record, facts),
             // Without gates there are no sessions, so their absence proves nothing.
             Fencing::Unmount if record.needs_unmount_proof() => record.is_unmounted(facts),
-            // A target with an older agent or without the policy never reports closed. That delays a failover, but
+            // A target without the policy never reports closed. That delays a failover, but
             // must not prevent it.
             Fencing::Unmount => {
                 let limit = Millis(record.fence.wait().0.saturating_mul(2));

@@ -2,7 +2,7 @@
 //!
 //! A failover has no alternative, so only a [`target_problem`] refuses it: the restore would certainly fail, or leave
 //! the data unfenced. The other findings can pass or be mistaken. They hold back a planned move, and are warnings for a
-//! failover. What an older agent does not report is unknown, which holds back nothing.
+//! failover. What an agent does not report is unknown, which holds back nothing.
 //!
 //! - A move and a failover are refused if the target lacks a StorageClass with a CSI provisioner, or cannot use the
 //!   bucket.
@@ -16,7 +16,7 @@
 //!   workload. The failover's restore waits for those pods too.
 //! - A move waits while another backup is in the source's Velero queue, or a Google disk has had its six snapshots of
 //!   the hour.
-//! - Both warn if a node has yet to be added, or the agent or `csi-gate` is too old to check.
+//! - Both warn if a node has yet to be added, or the agent or `csi-gate` has not checked.
 //!
 //! All checks are repeated after the first backup. A move waits in `copying`, with its writers running, and is
 //! abandoned after `backupEvery` and 3 minutes. A move out of a forbidden cluster is checked like a failover. A warning
@@ -177,7 +177,7 @@ pub fn stop_blocker(record: &VolumeRecord, facts: &Facts, migration: &Migration)
     if let Some(why) = leftover_pods(facts, to).or_else(|| record.proof_problem(facts, migration)) {
         return Some(why);
     }
-    // An older `csi-gate` never reports, so silence counts only where the source's does.
+    // The target's silence says something only if this server hears from the source's `csi-gate`.
     let do_gates_report = facts.clusters.get(from).is_some_and(|source| !source.gates.is_empty());
     if record.fencing == Fencing::Lease
         && do_gates_report

@@ -27,8 +27,7 @@
 //! driver with your own, which Google and Microsoft do not support. Autopilot does not allow that.
 //!
 //! Readiness reports the loss of the holder as unprotected, because no failover is automatic. A change to
-//! `fencing: lease` takes effect once all of the holder's pods run under `csi-gate`. A server that predates this fence
-//! can read neither the key nor the workload's record.
+//! `fencing: lease` takes effect once all of the holder's pods run under `csi-gate`.
 
 use crate::facts::{Cause, Facts};
 use crate::record::{Migration, Phase, VolumeRecord};

@@ -147,7 +147,7 @@ fn protocol(name: &str, cluster: &Cluster) -> Result<(bool, Option<Duration>), I
         Some(ProtocolConfig::Http3ProtocolOptions(_)) => return refused(format!("{prefix}HTTP/3 is not supported")),
         Some(_) => return refused(format!("{prefix}only HTTP/1 and HTTP/2 are supported")),
     };
-    // Older servers send no idle timeout. Envoy's default of an hour outlasts that of most backends.
+    // Envoy's default of an hour outlasts that of most backends.
     let idle_timeout = duration(common.idle_timeout.as_ref()).unwrap_or(Duration::from_secs(30));
     Ok((http2, (!idle_timeout.is_zero()).then_some(idle_timeout)))
 }

@@ -34,13 +34,11 @@ const PLACEHOLDER_HISTORY: &str = "# never served\n";
 pub(crate) struct Upstream {
     /// `HOST:PORT` of its replication listener.
     pub(crate) replication: String,
-    /// `HOST:PORT` of its writer listener.
-    pub(crate) writer: String,
 }
 
 impl Upstream {
     pub(super) fn of(member: &DatabaseMember) -> Self {
-        Self { replication: member.replication.clone(), writer: member.writer.clone() }
+        Self { replication: member.replication.clone() }
     }
 }
 
@@ -323,7 +321,7 @@ mod tests {
     fn config_write_is_idempotent_and_preserves_postgresql_conf() {
         let dir = tempfile::tempdir().unwrap();
         let data_dir = data_dir(dir.path());
-        let upstream = Upstream { replication: "[::1]:5433".to_owned(), writer: "[::1]:5432".to_owned() };
+        let upstream = Upstream { replication: "[::1]:5433".to_owned() };
         let config = ReplicationConfig { upstream: Some(upstream), ..ReplicationConfig::default() };
         assert!(!data_dir.write_config(&config).unwrap(), "there is no database yet");
         let files = [

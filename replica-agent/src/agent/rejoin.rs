@@ -8,7 +8,6 @@ use super::data_dir::{DataDir, STANDBY, Upstream, WAS_PRIMARY, remove};
 use super::old_copy::ExpectedData;
 use super::volumes::Volumes;
 use super::{diverged, slots};
-use crate::gate::wire::ONLY_STANDBYS;
 use crate::sql::{Recovery, SESSION_SETTINGS, Sql, lsn};
 use crate::watchdog::{LOCK, raised_limits, remove_stale_lock};
 use std::io::{self, Error};
@@ -185,10 +184,11 @@ impl DataDir {
     async fn rewind(&self, upstream: &Upstream, expected: ExpectedData) -> io::Result<()> {
         // Until a new primary's first checkpoint, `pg_rewind` believes it is still on the old timeline.
         let statements = ["checkpoint", "select pg_relation_filepath('tidegate.heartbeat')"];
-        let (address, heartbeat) = self.query_with_address(upstream, &statements).await?;
+        let heartbeat = self.query_primary(upstream, &statements).await?;
         let rewind = || {
             let mut command = self.program("pg_rewind");
-            command.arg("-D").arg(&self.data).arg("--source-server").arg(self.conninfo(address, Some("postgres")));
+            let source = self.conninfo(&upstream.replication, Some("postgres"));
+            command.arg("-D").arg(&self.data).arg("--source-server").arg(source);
             command
         };
         let dry_run = async {
@@ -253,28 +253,13 @@ impl DataDir {
     /// Runs statements on the primary through `psql`, so that the password file and `sslmode` behave as they do for the
     /// standby.
     pub(super) async fn query_primary(&self, upstream: &Upstream, statements: &[&str]) -> io::Result<String> {
-        let (_, output) = self.query_with_address(upstream, statements).await?;
-        Ok(output)
-    }
-
-    /// Also returns the address that served them. An older agent accepts SQL only at its writer port.
-    async fn query_with_address<'a>(
-        &self,
-        upstream: &'a Upstream,
-        statements: &[&str],
-    ) -> io::Result<(&'a str, String)> {
-        let query = async |address: &'a str| {
-            let mut command = self.program("psql");
-            command.args(["-XAqtw", "-v", "ON_ERROR_STOP=1", "-d"]).arg(self.conninfo(address, Some("postgres")));
-            for statement in statements {
-                command.args(["-c", statement]);
-            }
-            Ok((address, run(&mut command).await?.stdout))
-        };
-        match query(&upstream.replication).await {
-            Err::<_, Error>(error) if error.to_string().contains(ONLY_STANDBYS) => query(&upstream.writer).await,
-            result => result,
+        let mut command = self.program("psql");
+        let primary = self.conninfo(&upstream.replication, Some("postgres"));
+        command.args(["-XAqtw", "-v", "ON_ERROR_STOP=1", "-d"]).arg(primary);
+        for statement in statements {
+            command.args(["-c", statement]);
         }
+        Ok(run(&mut command).await?.stdout)
     }
 
     /// Builds a command for a PostgreSQL program, in the C locale because its output is parsed.

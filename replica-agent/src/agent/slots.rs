@@ -31,8 +31,8 @@ const CREATE: &str = "select pg_create_physical_replication_slot(name::name)::te
 const DROP_STALE_LOGICAL: &str = "select pg_drop_replication_slot(slot_name) from pg_replication_slots \
     where failover and not synced and not active and exists (select from pg_stat_wal_receiver where status = 'streaming')";
 
-/// A query with which a standby finds out whether its slot on the primary is usable. It never creates one, because an older
-/// agent would not bound it. If the standby `is_starved`, an old connection in the slot is one that it has given up. That
+/// A query with which a standby finds out whether its slot on the primary is usable. It never creates one.
+/// If the standby `is_starved`, an old connection in the slot is one that it has given up. That
 /// could hold the slot for a minute, and is terminated.
 pub(super) fn is_usable(slot: &str, is_starved: bool) -> String {
     format!(

@@ -17,9 +17,6 @@ const GSS: u32 = 80_877_104;
 pub(crate) const TLS_REQUEST: [u8; 8] = (8 << 32 | TLS as u64).to_be_bytes();
 /// Major version. Client and server negotiate the minor version.
 const VERSION: u32 = 3;
-/// The start of the replication port's refusal of SQL, in every release. `psql` prints no SQLSTATE for a refused
-/// connection, so agents recognise the refusal by this text. It is part of their protocol, and must not be reworded.
-pub(crate) const ONLY_STANDBYS: &str = "only standbys are served";
 
 /// The first packet of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +64,7 @@ impl SessionKind {
                 Err(refused.hint("set primary_conninfo to the agent's --replication address"))
             }
             (Self::Statements | Self::LogicalReplication, GateAccess::Replication) => {
-                let refused = FatalError::new("0A000", format!("{ONLY_STANDBYS} on this port"));
+                let refused = FatalError::new("0A000", "only standbys are served on this port");
                 Err(refused.hint("connect to the agent's --writer or --reader address"))
             }
         }

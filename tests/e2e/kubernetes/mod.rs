@@ -84,7 +84,6 @@ async fn owners_keep_their_counts_and_their_tools() -> Result<()> {
         gitops::helm_upgrades_a_deployment_without_replicas(&b),
         gitops::removed_placement_gives_the_minimum_back(&a),
         webhooks::writes_pass_a_mutating_webhook(&a),
-        webhooks::policy_of_an_earlier_release_does_not_stop_scaling(&b),
     )
 }
 

@@ -323,7 +323,7 @@ async fn backup_succeeds_only_with_the_data_of_every_claim(cluster: &Cluster) ->
     let spec = &f.velero.get("backups.velero.io/good").await?["spec"];
     ensure!(spec["snapshotMoveData"] == true && spec["labelSelector"]["matchLabels"]["tidegate/workload"] == "db");
     ensure!(spec["defaultVolumesToFsBackup"] == false && spec["csiSnapshotTimeout"] == "600000ms");
-    ensure!(spec["ttl"] == "3600000ms", "a server of an earlier release orders no deletions");
+    ensure!(spec["ttl"] == "3600000ms", "the server orders no deletions");
     Ok(())
 }
 

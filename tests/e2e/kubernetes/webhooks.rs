@@ -1,4 +1,4 @@
-//! The agent's writes pass its admission policy when a webhook adds to them, and when the policy is an earlier one.
+//! The agent's writes pass its admission policy when a webhook adds to them.
 
 use crate::kubernetes::fixture::{Cluster, MANIFESTS, deployment, eventually, object};
 use crate::kubernetes::gitops::{adopted, hpa, until_minimum};
@@ -114,29 +114,5 @@ pub(crate) async fn writes_pass_a_mutating_webhook(cluster: &Cluster) -> Result<
     let injected = ns.get("deployment/injected").await?;
     ensure!(injected["spec"]["replicas"] == 2, "{injected}");
     ensure!(injected["spec"]["template"]["metadata"]["annotations"].is_null(), "{injected}");
-    Ok(())
-}
-
-pub(crate) async fn policy_of_an_earlier_release_does_not_stop_scaling(cluster: &Cluster) -> Result<()> {
-    let ns = cluster.namespace("earlier", &[deployment("api", 1), hpa("api", 1)]).await?;
-    let policy = std::fs::read_to_string(format!("{MANIFESTS}/admission-policy.yaml"))?;
-    let policy = policy.replace(", 'tidegate/original', 'tidegate/written'", "");
-    let policy = policy.replace("tidegate-cluster-agent", "earlier");
-    let scope = "  matchResources: { namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: earlier } } }\n";
-    ns.kubectl_with_input("apply -f -", &(policy + scope)).await?;
-    let as_agent = format!("deployment/api --dry-run=server --kubeconfig={}", cluster.kubeconfig.display());
-    let record = json!({"metadata": {"annotations": {"tidegate/term": "1", "tidegate/written": "1"}}});
-    eventually(async || {
-        let result = ns.patch(&as_agent, &record).await;
-        ensure!(result.as_ref().is_err_and(|error| error.to_string().contains("'earlier'")), "{result:?}");
-        Ok(())
-    })
-    .await?;
-
-    let (_agent, server) = cluster.agent().await?;
-    server.send(1, 1, &[adopted(&ns, "api", Scaler::Hpa, 3)]);
-    let warned = server.until_problem("api", Kind::Warning, "apply this release's Role and admission policy").await?;
-    ensure!(warned.report.autoscaler_min == Some(3) && warned.report.replicas == 3, "{warned:?}");
-    ensure!(!warned.has_problem(Kind::WriteRefused, ""), "{warned:?}");
     Ok(())
 }

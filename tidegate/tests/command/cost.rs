@@ -2,7 +2,7 @@
 //! unchanged.
 
 use crate::server::{Reply, start};
-use crate::{code, golden, run, run_at, shown, stderr, stdout};
+use crate::{code, golden, run, run_at, shown, stdout};
 
 fn read_golden(name: &str) -> String {
     std::fs::read_to_string(format!("{}/golden/{name}", env!("CARGO_MANIFEST_DIR"))).expect("a golden file")
@@ -53,13 +53,11 @@ fn cost_leads_with_the_saving_or_the_loss() {
 }
 
 #[test]
-fn exceeded_bound_and_ignored_price_are_reported() {
+fn exceeded_bound_is_reported() {
     let (server, _) = start(|_, _| {
         Reply::Json(200, read_golden("cost-report.json").replacen("\"paid_micros\": ", "\"paid_micros\": 999", 1))
     });
     assert!(stdout(&run_at(&server, "cost report")).contains("x failed cost bound: payroll/eu"));
-    let (older, _) = start(|_, _| Reply::Json(200, read_golden("plan-live.json")));
-    assert!(stderr(&run_at(&older, "plan --lose aws --price gcp=2x")).contains("ignored --price"));
 }
 
 #[test]

@@ -65,15 +65,13 @@ fn endpoints_are_filtered_by_the_server() {
 }
 
 #[test]
-fn whoami_shows_limited_roles_and_reads_an_older_server() {
+fn whoami_shows_limited_roles() {
     let grants = json!([{ "role": "operator", "services": ["shop"] }, { "role": "viewer" }]);
     let token =
         json!({ "subject": "ci", "role": "viewer", "user": "anna", "grants": grants, "method": "stored_token" });
     let out = run_with("whoami", "/v1/whoami", token);
     assert_prints(&out, "name ci created by anna roles operator of");
     assert_prints(&out, "and viewer credential stored token");
-    let out = run_with("whoami", "/v1/whoami", json!({ "subject": "anna", "role": "admin" }));
-    assert_prints(&out, "name anna roles admin");
 }
 
 #[test]

@@ -87,11 +87,8 @@ fn expired_session_is_renewed_and_outlasts_an_outage_of_the_provider() {
 fn login_explains_why_it_cannot_start() {
     let home = home();
     assert_exit(&run(&home, "login"), 2, "none is selected");
-    let (server, _) = start(|number, _| match number {
-        0 => refusal(&ApiError::new(Code::NotFound, "unknown path", "")),
-        _ => json(&serde_json::json!({ "api_version": "tidegate/v1", "display_name": null, "oidc": null })),
-    });
+    let (server, _) =
+        start(|_, _| json(&serde_json::json!({ "api_version": "tidegate/v1", "display_name": null, "oidc": null })));
     log_in(&home, &server);
-    assert_exit(&run(&home, "login"), 1, "too old");
     assert_exit(&run(&home, "login"), 1, "no identity provider");
 }

@@ -63,10 +63,10 @@ fn invalid_location_is_not_sent() {
     assert_exit(&run_with(Value::Null, "readiness aws&local=true"), 2, "PROVIDER/REGION");
 }
 
-/// The output of `status` for the status of a 0.2.0 server with these changes.
+/// The output of `status` for a minimal status with these changes.
 fn status(changes: &Value) -> String {
     let mut status = json!({
-        "api_version": VERSION, "server_version": "0.2.0", "summary": "ok", "unwell": [], "term": 1, "generation": 1,
+        "api_version": VERSION, "server_version": "1.0.0", "summary": "ok", "unwell": [], "term": 1, "generation": 1,
         "fleet": "f", "policy": "p", "automation_safety": { "on": true }, "automation_economic": { "on": true },
         "drains": [], "waits": [], "alarms": [], "unprotected": [], "vantages_eligible": 3, "vantages_configured": 3,
         "edges": 1, "edges_acked": 1, "shed": [], "insecure_plaintext": false, "store": "ok", "last_cycle_age_ms": 5,
@@ -85,8 +85,8 @@ fn status_claims_protection_only_if_every_loss_is_protected() {
     let losses = json!([{ "location": "aws", "protection": "unverified" }]);
     let open = status(&json!({ "losses": losses, "unverified": ["if aws fails, the agent is silent"] }));
     assert!(!open.contains(claim) && open.contains("unverified   if aws fails"), "{open}");
-    let old = status(&json!({}));
-    assert!(!old.contains(claim) && old.contains("unverified   every loss"), "{old}");
+    let unassessed = status(&json!({}));
+    assert!(!unassessed.contains(claim) && unassessed.contains("unverified   every loss"), "{unassessed}");
 }
 
 #[test]

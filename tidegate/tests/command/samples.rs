@@ -38,7 +38,7 @@ pub(crate) fn members() -> Members {
         _ => Some("it has not reported yet".to_owned()),
     };
     let mut members = Members { servers: servers(), ..render::members(&fleet, &gossip_members, &reports, state, NOW) };
-    // The other probers are too old to report a version or have not sent a handshake yet.
+    // The other probers have not sent a handshake yet.
     let greeted = &mut members.members[0];
     (greeted.version, greeted.ahead_ms, greeted.ahead_error_ms) = ("0.1.0".to_owned(), Some(13), 2);
     members

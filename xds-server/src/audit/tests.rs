@@ -59,16 +59,15 @@ fn silent_or_older_agent_leaves_the_country_unknown() {
 }
 
 #[test]
-fn selector_has_a_country_only_from_an_agent_that_understands_it() {
+fn selector_has_a_country_while_any_member_has_pods() {
     let text = FLEET.replace("scaledBy: tidegate # eu", "scaledBy: tidegate\n  followers: [{ labels: { a: b } }]");
     let fleet = tidegate_config::load_documents(vec![("fleet.yaml".to_owned(), text)]).unwrap().fleet;
     let found =
         |report: &WorkloadReport| countries(&pods(&fleet, pool(&fleet, "shop/eu+{a=b} in aws-de"), Some(report)));
-    assert_eq!(found(&WorkloadReport::default()), "?");
-    assert_eq!(found(&WorkloadReport { is_name_resolved: true, ..WorkloadReport::default() }), "");
+    assert_eq!(found(&WorkloadReport::default()), "");
 
     let members = vec!["empty".to_owned(), "running".to_owned()];
-    let report = WorkloadReport { is_name_resolved: true, members, running: 0, ..running_on("eu-central-1", "") };
+    let report = WorkloadReport { members, running: 0, ..running_on("eu-central-1", "") };
     assert_eq!(found(&report), "DE");
 }
 

@@ -5,7 +5,7 @@
 //! The country depends on the kind of data:
 //!
 //! - Pods: that of their nodes' region label. For a workload that may run anywhere, that of the cluster. It is unknown
-//!   if the agent is silent, lacks a permission or predates 0.3.0, or the label names no region of the fleet.
+//!   if the agent is silent or lacks a permission, or the label names no region of the fleet.
 //! - Jobs of a managed CronJob: that of their cluster, because agents do not report their nodes. A Job counts until its
 //!   cluster reports that it has stopped. If that cluster is silent and forbidden, the country is unknown. A Job
 //!   without a grant counts when it is first reported, even if it has finished.
@@ -15,8 +15,7 @@
 //!   a bucket that is not the configured one.
 //!
 //! The leader writes each change, and everything at the start of its term and every 30 minutes. A new leader that had
-//! watched the previous one records when it last saw it. `tidegate events` shows these entries, and a server of 0.2.0
-//! shows them as findings.
+//! watched the previous one records when it last saw it. `tidegate events` shows these entries.
 
 use crate::app::App;
 use crate::discovery::country_of_label;
@@ -193,11 +192,6 @@ pub(super) fn pods(fleet: &Fleet, pool: PoolIx, report: Option<&WorkloadReport>)
     let unknown = |why: &str| used(UseKind::Pods, None, &format!("{name}: {why}"));
     let Some(report) = report else { return vec![unknown("its agent has no current report")] };
     let has_problem = |kind: Kind| report.problems.iter().any(|problem| problem.kind() == kind);
-    let workload = &fleet.placement_of(pool).deployment;
-    if (workload.selector().is_some() || workload.kind_name().is_some()) && !report.is_name_resolved {
-        // An older agent finds no Deployment of such a name, and reports no pod although some may run.
-        return vec![unknown("its agent is too old for label selectors and declared kinds")];
-    }
     // The count of a label selector is that of its scarcest member, so another member may still have pods.
     let has_member_with_pods = !report.members.is_empty() && !report.node_locations.is_empty();
     if report.running == 0 && !has_member_with_pods {

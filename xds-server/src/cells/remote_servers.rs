@@ -5,7 +5,7 @@ use crate::runtime::lock;
 use tidegate_domain::Fleet;
 use tidegate_proto::v1::CellExchange;
 
-/// The name and the operator API that a server last reported. Both are empty for an earlier release.
+/// The name and the operator API that a server last reported.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Introduction {
     pub(crate) name: String,

@@ -254,7 +254,7 @@ struct Newcomer<'a> {
     store: &'a str,
     /// Whether some cell has written a head into that store.
     has_head: bool,
-    /// A cell whose report shows that it has a head. Cells of older versions send reports, but announce no store.
+    /// A cell whose report shows that it has a head.
     cell_with_head: Option<&'a str>,
     declared_cells: usize,
     /// The time since it first announced the store.

@@ -147,7 +147,6 @@ pub(super) fn encode(discovery: &Discovery, key: &PoolKey) -> Option<Vec<u8>> {
         ready: pool.report.ready,
         running: pool.report.running,
         has_volume_claims: pool.report.has_volume_claims,
-        is_name_resolved: pool.report.is_name_resolved,
         addresses_reset: true,
         added: all.iter().step_by(stride).map(wire::encode_address).collect(),
         ..WorkloadReport::default()

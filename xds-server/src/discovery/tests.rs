@@ -147,15 +147,3 @@ fn rehearsal_is_dated_by_the_agents_clock_and_its_text_is_printable() {
     assert_eq!(rehearsal.at, evidence::before(pool.observed, Millis(7_000)));
     assert_eq!(rehearsal.outcome, Outcome::Unknown { reason: "no answer".to_owned() });
 }
-
-#[test]
-fn name_that_an_older_agent_does_not_know_is_no_proof_of_an_empty_pool() {
-    for name in ["{tier=backend}", "rollouts.argoproj.io/web"] {
-        let observed = |is_name_resolved: bool| {
-            let sent = WorkloadReport { is_name_resolved, ..workload(name, &[]) };
-            connected().apply(&cluster(), 2, report(vec![sent])).unwrap().pools.remove(0).1
-        };
-        assert!(observed(false).has(tidegate_domain::ProblemKind::Permission));
-        assert!(observed(true).problems.is_empty());
-    }
-}

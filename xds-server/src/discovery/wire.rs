@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use tidegate_controller::AddressChange;
 use tidegate_domain::{DeploymentName, PoolObservation, PoolProblem, ProblemKind, SpotUse};
 use tidegate_proto::v1::workload_problem::Kind;
-use tidegate_proto::v1::{ScalingPrerequisites, SpotReport, VolumeReport, WorkloadProblem, WorkloadReport};
+use tidegate_proto::v1::{ScalingPrerequisites, SpotReport, VolumeReport, WorkloadReport};
 
 /// Maximum characters kept of an agent's message.
 const TEXT_MAX: usize = 400;
@@ -42,10 +42,6 @@ pub(super) fn workload(mut report: WorkloadReport) -> Result<Workload, ReportErr
     let decode = |all: Vec<Vec<u8>>| -> Result<Vec<SocketAddr>, ReportError> {
         all.iter().map(|bytes| decode_address(bytes).ok_or_else(|| ReportError::Address(deployment.clone()))).collect()
     };
-    let needs_resolving = deployment.selector().is_some() || deployment.kind_name().is_some();
-    if needs_resolving && !report.is_name_resolved {
-        report.problems = vec![outdated_agent(&deployment)];
-    }
     let has_no_pods = report.replicas == 0 && report.running == 0 && report.terminating == 0;
     let lacks_permission = report.problems.iter().any(|problem| problem.kind() == Kind::Permission);
     let held = match report.held.take() {
@@ -53,7 +49,7 @@ pub(super) fn workload(mut report: WorkloadReport) -> Result<Workload, ReportErr
             let decoded: Option<BTreeSet<SocketAddr>> = held.addresses.iter().map(|bytes| decode_any(bytes)).collect();
             Some(decoded.ok_or_else(|| ReportError::Address(deployment.clone()))?)
         }
-        // An older agent does not say what a workload holds, but one without pods holds nothing.
+        // The agent cannot tell, as when the Service is gone. A workload without pods holds nothing anyway.
         None => (has_no_pods && !lacks_permission).then(BTreeSet::new),
     };
     let change = AddressChange {
@@ -77,13 +73,6 @@ pub(super) fn workload(mut report: WorkloadReport) -> Result<Workload, ReportErr
         clean_prerequisites(prerequisites);
     }
     Ok(Workload { deployment, report, change })
-}
-
-/// An older agent takes the name of a selector or of a declared kind for that of a Deployment, and reports no pods. That
-/// must not pass for proof that a forbidden cluster is empty, so it counts as a lack of access to the workload.
-fn outdated_agent(workload: &DeploymentName) -> WorkloadProblem {
-    let message = format!("the cluster's agent is too old to find {workload}: upgrade it to this server's version");
-    WorkloadProblem { kind: Kind::Permission.into(), message }
 }
 
 /// Bounds the locations of nodes. Forbidden ones come first, so that the limit never hides them.

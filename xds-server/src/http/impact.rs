@@ -111,8 +111,8 @@ fn notes(app: &App, model: &Model, fleet: &api::RequestFigures) -> Vec<String> {
     notes.extend(stale_figures_note(has_proxy, fleet).map(str::to_owned));
     if fleet.tries > 0 {
         notes.push(format!(
-            "{} of the {} requests are tries, so each retry counts: gRPC clients, earlier releases of Tidegate and an \
-             Envoy without the current bootstrap report nothing else, and Envoy reports gRPC errors only that way",
+            "{} of the {} requests are tries, so each retry counts: gRPC clients and an Envoy without the \
+             current bootstrap report nothing else, and Envoy reports gRPC errors only that way",
             fleet.tries, fleet.requests
         ));
     }

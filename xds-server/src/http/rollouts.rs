@@ -103,7 +103,6 @@ pub(super) async fn one(_: Caller, app: Shared, PathParams(id): PathParams<u64>)
     Ok(Json(line(row, active)))
 }
 
-/// In the query, because an older server ignores that, but refuses an unknown field in the body.
 #[derive(Debug, serde::Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::IntoParams), into_params(parameter_in = Query))]
 pub(super) struct RolloutQuery {
@@ -234,7 +233,6 @@ pub(super) async fn apply_prepared(
     let discovered = Arc::clone(&app.discovery.samples().borrow());
     let active = Arc::clone(&model.whole_fleet);
     let candidate = Arc::clone(&command.candidate.fleet);
-    write.check(app.outdated_probers.admit(&active, &candidate, &app.peers.handshakes)).await?;
     let needing_approval = approval_requests::review(model, &mut command).await?;
     let must_wait = !needing_approval.is_empty() && command.approval.is_none();
     if must_wait && !command.dry_run {

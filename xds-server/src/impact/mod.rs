@@ -10,8 +10,6 @@
 //! - Envoy with the current bootstrap. For services and classes: HTTP requests, every 5 s. For regions: tries. Latency:
 //!   not for regions, nor for a service with a route without a timeout.
 //! - Envoy with an earlier bootstrap, gRPC clients. For services and classes: tries. For regions: tries. Latency: no.
-//! - `edge-proxy` of an earlier release. For services and classes: tries. For regions: tries. Latency: to the headers
-//!   of successful tries.
 //!
 //! Among tries, each retry counts, and a request to a class without a healthy endpoint is missing. `status` then says
 //! "tries", and the API gives their number in `tries`. Envoy does not count its 503 for a class that has no permitted

@@ -64,8 +64,11 @@ fn numbers(figures: RequestFigures) -> [u64; 3] {
 fn edge_requests_count_once_and_include_those_that_no_endpoint_took() -> Result<()> {
     let tracker = ImpactTracker::new(at(0));
     tracker.record_tries(&[FEATURE_METADATA.to_owned()], &retried_load("payroll/eu"));
-    record_text(&tracker, &format!("payroll/eu\t{REGION}\t20\t0\t20\t240\tlater\npayroll/open\t\t5\t5\t0\t0\n"));
-    record_text(&tracker, "gone/all\t\t9\t9\t0\t0\npayroll/eu\tno/where\tmany\n");
+    record_text(
+        &tracker,
+        &format!("payroll/eu\t{REGION}\t20\t0\t20\t240\t0\t0\tlater\npayroll/open\t\t5\t5\t0\t0\t0\t0\n"),
+    );
+    record_text(&tracker, "gone/all\t\t9\t9\t0\t0\t0\t0\npayroll/eu\tno/where\tmany\n");
     let impact = report(&tracker, at(1))?;
     assert_eq!(numbers(impact.fleet), [25, 5, 0]);
     assert_eq!(impact.fleet.success_bps, Some(8_000));
@@ -156,7 +159,7 @@ impl Server {
     /// Records one point and one sample, and saves them.
     fn save_traffic(&mut self, seconds: u64) -> Result<()> {
         let now = at(seconds);
-        record_text(&self.tracker, "payroll/eu\t\t7\t7\t0\t0\n");
+        record_text(&self.tracker, "payroll/eu\t\t7\t7\t0\t0\t0\t0\n");
         let points = self.tracker.advance(&*fleet()?, Vec::new(), now).points;
         let pods = vec![tidegate_api::RegionPods { region: REGION.to_owned(), ready: seconds as u32, wanted: 1 }];
         self.shares.record(vec![("payroll".to_owned(), ServiceSample { at_ms: now.wall.0, shares: Vec::new(), pods })]);

@@ -1,4 +1,4 @@
-//! The record that names a store's owner. It has a key of its own, so that older servers neither read nor drop it.
+//! The record that names a store's owner.
 
 use super::marks::Marks;
 use crate::runtime::{clock, random_id};

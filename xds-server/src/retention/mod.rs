@@ -120,7 +120,7 @@ impl RetentionTask {
     fn report(&self, step: &Step) {
         let waiting = (!step.waiting_for.is_empty()).then(|| {
             let servers = step.waiting_for.join(", ");
-            format!("pruning waits for {servers} to archive the oldest history; an older version never does")
+            format!("pruning waits for {servers} to archive the oldest history")
         });
         self.set_problem(step.error.clone().or(waiting));
         let int = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);

@@ -76,9 +76,6 @@ pub(crate) fn file_check(survey: &Survey, now: Wall) -> Option<Condition> {
     for (server, outcome) in &survey.0 {
         match outcome {
             Outcome::Replied(_) => compared.push(server.as_str()),
-            Outcome::Unsupported => not_compared.push(format!(
-                "{server} was not compared: its earlier release reports no token file, and accepts no stored token"
-            )),
             Outcome::Failed(why) => not_compared.push(format!("{server} was not compared: {why}")),
         }
     }
@@ -86,7 +83,7 @@ pub(crate) fn file_check(survey: &Survey, now: Wall) -> Option<Condition> {
     let fix = if !found.is_empty() {
         "give every server the same token file; `tidegate token list` shows which has each line"
     } else if !not_compared.is_empty() {
-        "start or upgrade those servers, or compare their token files by hand"
+        "start those servers, or compare their token files by hand"
     } else {
         return Some(Condition::ok(Kind::TokenFilesDiffer, format!("the same on {}", compared.join(", "))));
     };

@@ -12,11 +12,6 @@
 //!
 //! `--restore` and `--restore-global` suspend the tokens of the store that they fill, and of no other. Tokens created
 //! after the backup are lost, and the restored audit log lacks the later revocations.
-//!
-//! A server of 0.2.0 or earlier refuses stored tokens as unknown, so writes with them fail while it leads. So do the
-//! reads that only a leader answers, such as `tidegate databases`. `token create` names such servers. They have nothing
-//! to revoke, so they do not change the exit code of `token revoke`. Their token files are neither listed nor compared.
-//! The audit log gets the records of tokens when an upgraded server leads.
 
 mod files;
 mod service;

@@ -21,8 +21,6 @@ pub(crate) struct ServerAddress {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Outcome {
     Replied(TokenSyncReply),
-    /// It runs a release from before stored tokens.
-    Unsupported,
     Failed(String),
 }
 
@@ -32,9 +30,6 @@ impl Outcome {
         match self {
             Self::Replied(reply) if reply.error.is_empty() => (TokenServerLine::CONFIRMED, ""),
             Self::Replied(reply) => (TokenServerLine::UNCONFIRMED, reply.error.as_str()),
-            Self::Unsupported => {
-                (TokenServerLine::UNSUPPORTED, "it runs an earlier release, which accepts no stored token")
-            }
             Self::Failed(why) => (TokenServerLine::UNCONFIRMED, why.as_str()),
         }
     }
@@ -88,11 +83,11 @@ impl Survey {
                     let why = format!("its address {} leads to {}", server.url, reply.server);
                     by_name.entry(name.clone()).or_insert(Outcome::Failed(why));
                 }
-                (Some(name), Outcome::Unsupported | Outcome::Failed(_)) => {
+                (Some(name), Outcome::Failed(_)) => {
                     by_name.entry(name.clone()).or_insert_with(|| outcome.clone());
                 }
                 (None, Outcome::Replied(_)) => {}
-                (None, Outcome::Unsupported | Outcome::Failed(_)) => {
+                (None, Outcome::Failed(_)) => {
                     let has_name = servers.iter().any(|other| other.name.is_some() && other.url == server.url);
                     if !has_name {
                         by_name.insert(server.url.clone(), outcome.clone());
@@ -126,7 +121,6 @@ async fn call(dialer: &ServerDialer, url: &str, request: &TokenSyncRequest) -> a
     let mut client = AccessTokenSyncClient::new(dialer.connect(endpoint).await?);
     Ok(match client.confirm(request.clone()).await {
         Ok(response) => Outcome::Replied(response.into_inner()),
-        Err(status) if status.code() == tonic::Code::Unimplemented => Outcome::Unsupported,
         Err(status) => Outcome::Failed(status_message(&status)),
     })
 }

@@ -302,15 +302,15 @@ fn reply(server: &str, token_file: &str) -> TokenSyncReply {
 #[test]
 fn reply_counts_only_for_the_server_that_sent_it() {
     let at = |name: Option<&str>, url: &str| ServerAddress { name: name.map(str::to_owned), url: url.to_owned() };
-    let servers = [at(None, "b-public"), at(Some("b"), "b-local"), at(Some("c"), "b-public"), at(None, "old")];
+    let servers = [at(None, "b-public"), at(Some("b"), "b-local"), at(Some("c"), "b-public"), at(None, "dead")];
     let by_url = BTreeMap::from([
         ("b-public".to_owned(), Outcome::Replied(reply("b", ""))),
         ("b-local".to_owned(), Outcome::Failed("refused".to_owned())),
-        ("old".to_owned(), Outcome::Unsupported),
+        ("dead".to_owned(), Outcome::Failed("refused".to_owned())),
     ]);
     let lines = Survey::attribute(reply("a", ""), &servers, &by_url).lines();
     let states: Vec<String> = lines.iter().map(|line| format!("{} {}", line.server, line.state)).collect();
-    assert_eq!(states, ["a confirmed", "b confirmed", "c unconfirmed", "old unsupported"]);
+    assert_eq!(states, ["a confirmed", "b confirmed", "c unconfirmed", "dead unconfirmed"]);
 }
 
 #[test]
@@ -332,8 +332,10 @@ fn difference_between_token_files_names_the_servers() {
     assert!(rotated.evidence.contains("a line for `anna` (admin) is on a but not on b"), "{rotated:?}");
     assert!(rotated.evidence.contains("a line for `anna` (admin) is on b but not on a"), "{rotated:?}");
 
-    let mixed =
-        BTreeMap::from([("a".to_owned(), Outcome::Replied(reply("a", &anna))), ("b".to_owned(), Outcome::Unsupported)]);
+    let mixed = BTreeMap::from([
+        ("a".to_owned(), Outcome::Replied(reply("a", &anna))),
+        ("b".to_owned(), Outcome::Failed("refused".to_owned())),
+    ]);
     let unverified = file_check(&Survey(mixed), NOW).unwrap();
     assert_eq!(unverified.state, State::Warning);
     assert!(unverified.evidence.starts_with("b was not compared"), "{unverified:?}");

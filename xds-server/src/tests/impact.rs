@@ -12,7 +12,7 @@ use tidegate_proto::requests::METADATA_KEY;
 async fn requests_that_no_endpoint_took_show_in_impact_and_status() -> Result<()> {
     let server = TestServer::new()?;
     let model = server.app.model.latest().context("a snapshot")?;
-    let shed = "payroll/eu\t\t20\t20\t0\t0\n".to_owned();
+    let shed = "payroll/eu\t\t20\t20\t0\t0\t0\t0\n".to_owned();
     server.app.impact.record_metadata("edge", &BTreeMap::from([(METADATA_KEY.to_owned(), shed)]));
     server.app.impact.advance(&model.fleet, Vec::new(), clock::now());
 

@@ -19,8 +19,7 @@
 //!
 //! A rotation closes no connection, and open connections use the new keys from their next request. A WebSocket is
 //! verified only when it opens. Envoy does drain a listener when it gets its first service with fetched keys, or loses
-//! its last. `edge-proxy` saves the keys with its last good state. An `edge-proxy` before 0.3.0 rejects a listener with
-//! fetched keys.
+//! its last. `edge-proxy` saves the keys with its last good state.
 
 mod fetch;
 mod stored;

@@ -15,7 +15,7 @@ pub(crate) const REPORT_MAX: usize = 1_100;
 /// Maximum targets in a report, at two bits each.
 pub(crate) const TARGETS_MAX: usize = 4 * REPORT_MAX;
 
-/// The report format version sent and accepted. Version 1 had no run-length encoding.
+/// The report format version sent and accepted.
 const FORMAT: u32 = 2;
 
 /// A vantage's own report. Publish it at least every second even if unchanged: "no change" digests are only sent while

@@ -3,8 +3,7 @@
 //! Format version 2: version (1 byte), key hint (2), receiver hint (2), sender hash (8) and counter (4), then the
 //! content under ChaCha20-Poly1305. The sender hash and counter form the nonce. The receiver's full hash is
 //! authenticated but not sent. Nonces never repeat: the sender hash covers 32 bits that are random per process, and the
-//! identity changes before the counter wraps. Replay is checked in [`crate::gossip::peer_table`]. Version 1 is
-//! recognised and rejected.
+//! identity changes before the counter wraps. Replay is checked in [`crate::gossip::peer_table`].
 
 use crate::gossip::identity::first_eight;
 use crate::gossip::keyring::Keyring;
@@ -17,11 +16,8 @@ pub const MAX_ENVELOPE: usize = 16 * 1024;
 /// Takes the place of the receiver's hash in an envelope, so that envelopes and datagrams cannot pass for each other.
 const ANY_SERVER: u64 = u64::from_be_bytes(*b"envelope");
 
-/// The only version sent and accepted. A new version must be readable one release before it is sent; see
-/// docs/how-to/upgrade.md.
+/// The only version sent and accepted.
 const VERSION: u8 = 2;
-/// The previous version. It was never released, but a fleet in mid-upgrade may still send it.
-const OLD_VERSION: u8 = 1;
 /// Length of the authenticated header before the nonce.
 const HEAD: usize = 1 + 2 + 2;
 /// Length of everything before the encrypted content.
@@ -41,9 +37,7 @@ pub enum DropReason {
     Oversized,
     /// Too short to hold the header and tag.
     Truncated,
-    /// Format version 1. The sender needs an upgrade.
-    OldFormat,
-    /// Any other version of the format.
+    /// Another version of the format.
     Version,
     /// Sealed by a key that the keyring does not hold.
     UnknownKey,
@@ -68,7 +62,7 @@ impl DropReason {
     /// Whether the datagram was not proven to come from a key holder.
     pub(crate) fn is_unauthenticated(self) -> bool {
         match self {
-            Self::Oversized | Self::Truncated | Self::OldFormat | Self::Version | Self::UnknownKey => true,
+            Self::Oversized | Self::Truncated | Self::Version | Self::UnknownKey => true,
             Self::Misaddressed | Self::Forged => true,
             // A captured datagram decrypts too, no matter who resends it.
             Self::UnknownMember | Self::Replayed | Self::Clock => true,
@@ -76,10 +70,9 @@ impl DropReason {
         }
     }
     /// All reasons, in the order of their counters.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 12] = [
         Self::Oversized,
         Self::Truncated,
-        Self::OldFormat,
         Self::Version,
         Self::UnknownKey,
         Self::Misaddressed,
@@ -97,7 +90,6 @@ impl DropReason {
         match self {
             Self::Oversized => "oversized",
             Self::Truncated => "truncated",
-            Self::OldFormat => "old_format",
             Self::Version => "version",
             Self::UnknownKey => "unknown_key",
             Self::Misaddressed => "misaddressed",
@@ -208,10 +200,8 @@ impl Sealer {
         if datagram.len() < OVERHEAD {
             return Err(DropReason::Truncated);
         }
-        match datagram[0] {
-            VERSION => {}
-            OLD_VERSION => return Err(DropReason::OldFormat),
-            _ => return Err(DropReason::Version),
+        if datagram[0] != VERSION {
+            return Err(DropReason::Version);
         }
         let key_hint = u16::from_be_bytes([datagram[1], datagram[2]]);
         let keys = || self.keyring.keys().filter(|(id, _)| hint(*id) == key_hint).map(|(_, key)| key);

@@ -1,8 +1,8 @@
 //! The format of signed reports, shared by [`crate::gossip::signer`] and [`crate::gossip::verifier`].
 //!
-//! A full report may fill all the bytes that older members accept, so it has no space for a signature. Instead a digest
+//! A full report may fill all the bytes that members accept, so it has no space for a signature. Instead a digest
 //! follows it at once, and every digest is signed and holds the SHA-256 of the last full report. The certificate chain
-//! travels in further digests. Older servers and relays see only ordinary reports, with fields that they skip.
+//! travels in further digests.
 
 use crate::gossip::identity::first_eight;
 use aws_lc_rs::digest::{SHA256, digest};

@@ -34,7 +34,7 @@ const UNPROVEN_MAX: usize = 4;
 /// Incarnations of one vantage whose highest sequence is remembered. The least recently used is dropped.
 const INCARNATIONS_MAX: usize = 256;
 /// The problem of a vantage whose reports claim no signature.
-pub(crate) const UNSIGNED: &str = "it does not sign: it has no usable certificate, or is older than 0.3.0";
+pub(crate) const UNSIGNED: &str = "it does not sign: it has no usable certificate";
 
 /// Whether a vantage signs, as one server sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]

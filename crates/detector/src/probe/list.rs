@@ -16,7 +16,7 @@ const TARGETS_MAX: usize = HealthCheck::TARGETS_MAX;
 pub const LIST_BYTES_MAX: usize = 64 << 20;
 /// The format of a list without a sweep.
 pub(crate) const FORMAT: u32 = 1;
-/// The format of a list with one. An older prober would take its sample for the whole fleet, so it must reject it.
+/// The format of a list with one. Its targets are only a sample of the fleet.
 pub(crate) const FORMAT_WITH_SWEEP: u32 = 2;
 
 /// A validated target list. A target's position is its index in reports.

@@ -105,7 +105,7 @@ impl ClassWindow {
     }
 
     /// Whether Envoy has reported tries by region, and the statistics with the total have not followed. They may be
-    /// turned off, or go to a server of an earlier release. The tries are then better than nothing.
+    /// turned off. The tries are then better than nothing.
     fn is_total_overdue(&self, now: Mono) -> bool {
         let due = Period::Recent.first_bucket(now);
         let mut buckets = self.regions.values().flat_map(|region| &region.0);

@@ -140,8 +140,8 @@ impl Context {
         self.backups.read(&self.to_string(), |own| own.items.contains_key(&task.backup))
     }
 
-    /// Whether this agent could delete a backup of this name later. With the permissions of an earlier release it
-    /// cannot, and backups that do not expire would fill the bucket.
+    /// Whether this agent could delete a backup of this name later. Without that permission,
+    /// backups that do not expire would fill the bucket.
     pub(super) async fn may_delete_backup(&self, name: &str) -> Result<bool> {
         match self.velero(DELETIONS).dry_run_create(DELETION_KIND, deletion(name)).await {
             Ok(()) => Ok(!matches!(self.backups.state(), ListState::Denied(_))),

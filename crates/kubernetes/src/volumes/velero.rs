@@ -248,7 +248,7 @@ impl Context {
     }
 
     /// The other uploads of a failed backup are of no use. Each holds a copy of its disk, and delays the next backup. An
-    /// agent with the permissions of an earlier release cannot cancel them, which is only logged.
+    /// agent without the permission cannot cancel them, which is only logged.
     async fn cancel_uploads(&self, uploads: &[Value]) {
         for upload in uploads.iter().filter(|upload| !has_ended(upload)) {
             let name = text(&upload["metadata"]["name"]);

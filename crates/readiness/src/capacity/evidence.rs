@@ -23,7 +23,7 @@ pub struct PoolEvidence {
     pub images_since: Mono,
     /// When it last had a ready pod, or when this server first saw it.
     pub ready_at: Mono,
-    /// `None` from an agent of 0.2.0 or earlier.
+    /// `None` until the agent has reported them.
     pub prerequisites: Option<Prerequisites>,
 }
 

@@ -14,7 +14,7 @@
 
 use super::evidence::{CapacityEvidence, PoolEvidence, Prerequisites};
 use super::receivers::Receiver;
-use super::report::{failed, old_agent, unverified, worst};
+use super::report::{failed, no_checks, unverified, worst};
 use crate::loss::Loss;
 use tidegate_api::readiness::ItemState;
 use tidegate_domain::{Fleet, Millis, Mono, Placement, PoolIx, ProblemKind};
@@ -45,7 +45,7 @@ pub(super) fn judge(fleet: &Fleet, receiver: &Receiver, report: &PoolEvidence, n
     if receiver.scales_to.is_none() {
         return if receiver.falls_short { problem } else { None };
     }
-    let Some(prerequisites) = &report.prerequisites else { return problem.or_else(|| Some(old_agent())) };
+    let Some(prerequisites) = &report.prerequisites else { return problem.or_else(|| Some(no_checks())) };
     let creation = prerequisites.pod_creation.as_ref();
     let finding = worst([
         problem,

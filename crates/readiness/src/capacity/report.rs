@@ -17,8 +17,8 @@ pub(super) fn failed(problem: impl Into<String>, fix: impl Into<String>) -> Item
     ItemState::Failed { problem: problem.into(), fix: fix.into() }
 }
 
-pub(super) fn old_agent() -> ItemState {
-    unverified("the cluster's agent does not make this check; upgrade cluster-agent")
+pub(super) fn no_checks() -> ItemState {
+    unverified("the cluster's agent has not reported its checks")
 }
 
 /// The first failure, or else the first of the other findings.

@@ -15,7 +15,7 @@
 //! - the ScaledObject is not `Ready` for another reason;
 //! - the pods fit only after `nodeAutoscaling` adds nodes, or each workload fits but all together may not;
 //! - a real write was refused, or another client keeps undoing the writes;
-//! - the agent has not reported for 5 s, or is version 0.2.0 or earlier.
+//! - the agent has not reported for 5 s.
 //!
 //! A failure is shown as unverified for its first 20 s, because a deploy takes up quota and nodes for a moment. If the
 //! ready pods can already take the load, the item needs only a current report. A worker that is not safe to run twice
@@ -23,7 +23,7 @@
 
 use super::evidence::{Outcome, PoolEvidence, Prerequisites};
 use super::receivers::Receiver;
-use super::report::{failed, old_agent, unverified, worst};
+use super::report::{failed, no_checks, unverified, worst};
 use crate::loss::Loss;
 use std::collections::BTreeMap;
 use tidegate_api::readiness::ItemState;
@@ -105,7 +105,7 @@ pub(super) fn judge(
         return Some(ItemState::Verified { evidence, age_ms: report_age.0 });
     };
     let limit = exceeded_limit(fleet, receiver.pool, report, replicas);
-    let Some(prerequisites) = &report.prerequisites else { return worst([blocker, limit, Some(old_agent())]) };
+    let Some(prerequisites) = &report.prerequisites else { return worst([blocker, limit, Some(no_checks())]) };
     let dry_run = if fleet.is_observing() {
         Some(unverified("an observing agent makes no dry run of the scale-up"))
     } else {

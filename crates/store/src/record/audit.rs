@@ -1,7 +1,6 @@
 //! Journal events that only auditors read: where data is, what widened, and who took a backup.
 //!
-//! A server of an earlier release treats an entry with an unknown kind or field as damage, and then serves no audit and
-//! archives nothing. These events are therefore stored as a finding, which every release reads, with JSON as its text.
+//! Each is stored as a finding, with JSON as its text.
 
 use crate::record::incident::IncidentRecord;
 use serde::{Deserialize, Serialize};

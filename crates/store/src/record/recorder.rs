@@ -1,7 +1,6 @@
 //! Stores the input and the plan of each decision. In a fleet with a sweep, each is a delta against the one before.
 //!
-//! A chain of deltas begins with a checkpoint, which holds the whole value. Smaller fleets store whole values only,
-//! which earlier releases can read.
+//! A chain of deltas begins with a checkpoint, which holds the whole value. Smaller fleets store whole values only.
 //!
 //! A fleet with more than 4,000 targets is stored like this:
 //!

@@ -86,11 +86,6 @@ impl Resource {
         &self.version
     }
 
-    /// Whether a client that holds `version` holds this content. Earlier builds wrote 32 digits of the same hash.
-    pub(crate) fn is_version(&self, version: &str) -> bool {
-        version.starts_with(&*self.version)
-    }
-
     /// One entry of field 2 of `DeltaDiscoveryResponse`, key and length included.
     #[must_use]
     pub fn encoded(&self) -> &Bytes {
@@ -196,8 +191,6 @@ mod tests {
         assert_ne!(make("a", b"x").version(), make("a", b"y").version());
         // The version is pinned, because every server must compute the same one, also after a restart.
         assert_eq!(make("a", b"x").version().as_ref(), "2d711642b726b044");
-        let held = ["2d711642b726b044", "2d711642b726b04401627ca9fbac32f5", "2d711642b726b045", "2d71", ""];
-        assert_eq!(held.map(|version| make("a", b"x").is_version(version)), [true, true, false, false, false]);
     }
 
     #[test]

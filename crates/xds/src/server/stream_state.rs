@@ -206,7 +206,7 @@ impl StreamState {
         match request {
             Request::Delta(request) => request.initial_resource_versions.iter().any(|(name, version)| {
                 let table = subscription.table();
-                table.position(name).is_none_or(|at| !table.resources[at].is_version(version))
+                table.position(name).is_none_or(|at| table.resources[at].version().as_ref() != version.as_str())
             }),
             Request::Sotw(request) => {
                 !request.version_info.is_empty() && request.version_info != version_info(subscription.resources())

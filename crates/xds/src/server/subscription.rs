@@ -353,7 +353,8 @@ impl Subscription {
         if let Some(at) = self.table.position(name) {
             if self.wanted(at) {
                 let resource = &self.table.resources[at];
-                self.held[at] = if resource.is_version(version) { resource.content() } else { UNKNOWN_VERSION };
+                self.held[at] =
+                    if resource.version().as_ref() == version { resource.content() } else { UNKNOWN_VERSION };
             }
         } else if let Some(entry) = self.missing.get_mut(name) {
             entry.held = true;

@@ -51,7 +51,8 @@ pub(crate) enum Verdict {
 }
 
 impl History {
-    /// An earlier release reports no history. Its open route names the writer, and its readers were standbys.
+    /// A route that was stored before 0.4.0 has no history. If it is open, it names
+    /// the writer, and its readers were standbys.
     pub(crate) fn from_report(report: &PeerRoute) -> Self {
         let implied =
             WriterHistory { established: report.primary, followers: report.standbys, ..WriterHistory::default() };

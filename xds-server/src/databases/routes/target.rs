@@ -57,7 +57,7 @@ impl Target {
         match self.writer.cmp(&other.writer) {
             Ordering::Greater => self,
             Ordering::Equal => Self { history: self.history.merged(other.history), ..self },
-            // An earlier release closes a route without passing its history on.
+            // A closed route that was stored before 0.4.0 has no history.
             Ordering::Less if other.history.established.is_none() => Self { history: self.history, ..other },
             Ordering::Less => other,
         }

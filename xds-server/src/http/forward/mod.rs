@@ -1,8 +1,8 @@
 //! Passes requests from a follower to the leader.
 //!
 //! The follower repeats the caller's request with the caller's own token, and adds no identity. So the leader
-//! authenticates, authorises and audits it like any other request, and a leader of an earlier release needs nothing
-//! new. A certificate proves an identity only to the server that it was shown to, so its holder is redirected instead.
+//! authenticates, authorises and audits it like any other request. A certificate proves an identity only to the
+//! server that it was shown to, so its holder is redirected instead.
 //!
 //! Each server handles eviction notices, stored tokens and sign-ins itself. Other requests have these outcomes:
 //!
@@ -92,7 +92,7 @@ async fn read(app: &App, leader: &LeaderRow, parts: Parts, body: Body, next: Nex
     }
 }
 
-/// The leader's successful response to a read. A leader of an earlier release may not have the route.
+/// The leader's successful response to a read.
 async fn complete_answer(app: &App, leader: &LeaderRow, parts: &Parts) -> Option<Response> {
     let sent = tokio::time::timeout(COMPLETE_ANSWER_TIMEOUT, send(app, leader, parts, Bytes::new())).await;
     let response = sent.ok()?.ok()?;

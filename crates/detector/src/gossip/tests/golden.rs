@@ -2,14 +2,14 @@
 //! `UPDATE_GOLDEN=1 cargo test -p tidegate-detector golden`, and bump the format version if an older member could not
 //! read it.
 
-use super::world::{KEY, START_MS, addr, name, node};
+use super::world::{KEY, START_MS, name};
 use crate::gossip::identity::{BROADCAST, Id, Role, WireCodec, parts_of, tag_of};
 use crate::gossip::join::{JoinAttempt, JoinTokens, NONCE_BYTES, TOKEN_BYTES};
 use crate::gossip::report::{DecodeReportError, ReportBody, decode, encode_digest, encode_full};
 use crate::gossip::report_cache::{ReportCache, ReportEvent};
 use crate::gossip::seal::Sealer;
 use crate::gossip::wire::{Content, ContentBody, MemberRef, Update, read, write};
-use crate::gossip::{DropReason, Event, Keyring, OwnReport};
+use crate::gossip::{DropReason, Keyring, OwnReport};
 use foca::{BroadcastHandler, Codec, Header, Member, Message, State};
 use prost::Message as _;
 use std::net::SocketAddr;
@@ -205,9 +205,6 @@ fn other_report_format_is_dropped_with_its_own_reason() {
         assert!(events.try_recv().is_err(), "it must not be relayed");
     }
     assert_eq!(decode(&full[..full.len() - 1]), Err(DecodeReportError::Malformed));
-    // Reports written by format version 1.
-    let old: Vec<_> = read_lines("report-1.txt").iter().map(|(_, bytes)| decode(bytes)).collect();
-    assert_eq!(old, vec![Err(DecodeReportError::OtherFormat); 4]);
 }
 
 #[test]
@@ -227,23 +224,9 @@ fn sealed_datagrams_keep_their_bytes() {
         for version in (0..=255).filter(|version| *version != bytes[0]) {
             let mut other = bytes.clone();
             other[0] = version;
-            let expected = if version == 1 { DropReason::OldFormat } else { DropReason::Version };
-            assert_eq!(receiver.open(&other, &[to.hash()]), Err(expected));
+            assert_eq!(receiver.open(&other, &[to.hash()]), Err(DropReason::Version));
         }
     }
-}
-
-/// Datagrams written by format version 1 with a key we hold.
-#[test]
-fn version_1_datagrams_are_dropped_as_old_format() {
-    let mut node = node(0, START_MS, 1, Mono(1));
-    let mut count = 0;
-    for (_, bytes) in read_lines("sealed-1.txt") {
-        node.handle(Event::Datagram { from: addr(1), bytes: &bytes }, Mono(1));
-        count += 1;
-        assert_eq!(node.counters().dropped(DropReason::OldFormat), count);
-    }
-    assert_eq!((count, node.counters().received), (3, 0));
 }
 
 /// `golden/keyring` exercises the keyring syntax. Key IDs must stay stable, or members of different versions could not

@@ -288,8 +288,7 @@ fn user_path_round_trips_and_older_members_read_slow() {
     assert!(decoded == large.states || decoded == large.states.iter().map(plain).collect::<Vec<_>>());
 }
 
-/// A run of targets with one cause costs three bytes, and a healthy fleet costs none. The previous version ignores the
-/// field.
+/// A run of targets with one cause costs three bytes, and a healthy fleet costs none.
 #[test]
 fn causes_are_encoded_for_failing_targets() {
     let unhealthy = |i: usize| (100..400).contains(&i);

@@ -155,10 +155,10 @@ fn each_refusal_has_its_reason() {
     assert_eq!(open(&mut to, &[0; MAX_DATAGRAM + 1]), Err(DropReason::Oversized));
     assert_eq!(open(&mut to, &good[..OVERHEAD - 1]), Err(DropReason::Truncated));
     assert_eq!(open(&mut to, &good[..good.len() - 1]), Err(DropReason::Forged));
-    for (version, expected) in [(1, DropReason::OldFormat), (0, DropReason::Version), (3, DropReason::Version)] {
+    for version in [0, 1, 3] {
         let mut other = good.clone();
         other[0] = version;
-        assert_eq!(open(&mut to, &other), Err(expected));
+        assert_eq!(open(&mut to, &other), Err(DropReason::Version));
     }
     let foreign = seal(OTHER_KEY, &a, &b);
     assert_eq!(open(&mut to, &foreign), Err(DropReason::UnknownKey));

@@ -12,7 +12,7 @@
 //! without errant transactions joins. `tests/failover/group` model-checks that no acknowledged row is lost unless an
 //! operator has accepted that.
 //!
-//! Older servers must be able to read the record, so it uses PostgreSQL's rejections where they fit: `OtherSystem` for
+//! The record uses PostgreSQL's rejections where they fit: `OtherSystem` for
 //! data of another origin, `OtherTimeline` for a member that has lost its data, and `Behind` for a group that lacks
 //! commits.
 //!

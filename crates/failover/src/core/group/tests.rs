@@ -623,7 +623,7 @@ fn unverified_member_stays_out_if_joining_would_clone_over_it() {
         let mut case = Case::steady();
         case.group(&[A, B], A);
         case.of(A).writable = true;
-        // B has an older agent, which reports neither.
+        // B reports neither.
         case.of(A).data = data(7, OriginKind::Adopted);
         case.of(A).purged = Some("g:1-8".parse().unwrap());
         case.offline(C, "g:1-5");

@@ -62,7 +62,6 @@ pub struct GroupStatus {
     /// The group refused to elect it in the current epoch.
     pub election_failed: bool,
     /// The number of transactions that it has committed. Unlike those that it has only received, they survive a crash.
-    /// An older agent omits this field and the following ones.
     pub executed: Option<u64>,
     pub data: Option<DataReport>,
     pub write_block: Option<WriteBlock>,
@@ -254,7 +253,7 @@ impl<'a> GroupView<'a> {
     }
 
     /// Whether MySQL would replace this offline member's data by a clone, because no donor has the binary logs that it
-    /// needs. A donor with an older agent does not say which it has, and is left out.
+    /// needs. A donor that does not report which it has is left out.
     #[must_use]
     pub fn needs_clone(&self, id: MemberId) -> bool {
         let Some(own) = self.status(id).filter(|own| own.state == GroupState::Offline) else { return false };
