@@ -11,7 +11,9 @@ mod deltas;
 mod dns;
 mod proxy_and_prober;
 mod reports;
+mod runs;
 mod server;
+mod sign_in;
 mod tokens;
 mod volumes;
 
@@ -31,11 +33,13 @@ use tidegate_e2e::{Process, program};
 #[derive(Debug, Clone, Copy)]
 struct Release {
     version: &'static str,
-    commit: &'static str,
+    /// The planner version in its decisions.
+    planner: &'static str,
 }
 
-const V0_2: Release = Release { version: "0.2.0", commit: "bef1a716" };
-const V0_3: Release = Release { version: "0.3.0", commit: "42b15ad7" };
+const V0_2: Release = Release { version: "0.2.0", planner: "kernel-0.1.0+d61aa6d515f157c0" };
+const V0_3: Release = Release { version: "0.3.0", planner: "kernel-0.3.0+4bf23126574de281" };
+const V0_4: Release = Release { version: "0.4.0", planner: "kernel-0.4.0+734b3286353a3a7b" };
 
 impl Release {
     /// The path of a file or directory that this release wrote.
@@ -63,6 +67,8 @@ struct Workspace {
 
 impl Workspace {
     fn new(release: Release) -> Result<Self> {
+        // Tests go through several releases, and a failure must show which.
+        eprintln!("using the files of {}", release.version);
         Ok(Self { dir: tempfile::tempdir()?, release })
     }
 

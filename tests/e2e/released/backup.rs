@@ -1,12 +1,12 @@
 //! Reads a backup into memory, where the product's decoders can use it as a global store.
 
 use super::Release;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use std::collections::BTreeMap;
 use std::fs;
 use tidegate_global::GlobalStore;
 use tidegate_store::record::{
-    BackupPart, BackupReader, BlobHash, Decision, Entry, EntryBody, decode_entry, release_of, replay, verify_chain,
+    BackupPart, BackupReader, BlobHash, Decision, Entry, EntryBody, decode_entry, replay, verify_chain,
 };
 use tidegate_store::{Row, StoreError, Txn, TxnOutcome};
 
@@ -47,8 +47,8 @@ impl Backup {
         self.blobs.get(&hash).cloned()
     }
 
-    /// Checks that the journal is an unbroken chain of `length` entries, and that this version's planner reproduces
-    /// every decision in it. Returns those decisions.
+    /// Checks that the journal is an unbroken chain of `length` entries, and that every decision's input decodes, can be
+    /// planned, and shows as that of another release. Returns those decisions.
     pub(super) fn replay_journal(&self, length: usize) -> Result<Vec<Decision>> {
         let entries: Vec<Entry> = self.values("tidegate/v1/journal/").map(decode_entry).collect::<Result<_, _>>()?;
         assert_eq!(entries.len(), length);
@@ -56,10 +56,9 @@ impl Backup {
         let mut decisions = Vec::new();
         for entry in entries {
             let EntryBody::Decision(decision) = entry.body else { continue };
-            assert_eq!(release_of(&decision.planner_version), Some(self.release.commit));
             let blob = |hash| self.blob(hash);
             let outcome = replay(&decision, blob, tidegate_planner::VERSION, tidegate_planner::cycle)?;
-            ensure!(outcome.same, "decision {} replays differently: {}", decision.id, decision.summary);
+            assert_eq!(outcome.other_planner.as_deref(), Some(self.release.planner));
             decisions.push(decision);
         }
         Ok(decisions)

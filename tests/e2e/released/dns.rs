@@ -1,6 +1,6 @@
 //! `dns-server` starts from its saved table, while no server answers.
 
-use super::{V0_3, Workspace, enter_own_network, free_address};
+use super::{Release, V0_3, V0_4, Workspace, enter_own_network, free_address};
 use anyhow::{Context, Result};
 use std::net::SocketAddr;
 use tidegate_e2e::testbed::{LISTEN_IP, TIMEOUT, admin_page};
@@ -29,7 +29,12 @@ async fn query(server: SocketAddr, name: &str) -> Result<Vec<u8>> {
 async fn dns_server_answers_from_its_saved_table() -> Result<()> {
     // It probes the edge's address in the table.
     enter_own_network()?;
-    let workspace = Workspace::new(V0_3)?;
+    check_dns_server(V0_3).await?;
+    check_dns_server(V0_4).await
+}
+
+async fn check_dns_server(release: Release) -> Result<()> {
+    let workspace = Workspace::new(release)?;
     workspace.copy("dns", "state")?;
     let silent_server = TcpListener::bind(free_address()?).await?;
     let listen = free_address()?;

@@ -1,6 +1,6 @@
 //! `edge-proxy` and `health-prober` start from the state directories of each release, while no server answers.
 
-use super::{Release, V0_2, V0_3, Workspace, enter_own_network, free_address};
+use super::{Release, V0_2, V0_3, V0_4, Workspace, enter_own_network, free_address};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
@@ -28,17 +28,15 @@ async fn start_backends() -> Result<Vec<Backend>> {
 }
 
 #[tokio::test]
-async fn proxy_serves_the_last_known_good_routes_of_0_2() -> Result<()> {
-    check_proxy(V0_2, 11).await
-}
-
-#[tokio::test]
-async fn proxy_serves_the_last_known_good_routes_of_0_3() -> Result<()> {
-    check_proxy(V0_3, 15).await
+async fn proxy_serves_its_last_known_good_routes() -> Result<()> {
+    let _backends = start_backends().await?;
+    for (release, generation) in [(V0_2, 11), (V0_3, 15), (V0_4, 15)] {
+        check_proxy(release, generation).await?;
+    }
+    Ok(())
 }
 
 async fn check_proxy(release: Release, generation: u64) -> Result<()> {
-    let _backends = start_backends().await?;
     let workspace = Workspace::new(release)?;
     workspace.copy("proxy", "state")?;
     let silent_server = TcpListener::bind(free_address()?).await?;
@@ -70,17 +68,15 @@ async fn check_proxy(release: Release, generation: u64) -> Result<()> {
 }
 
 #[tokio::test]
-async fn prober_probes_the_cached_targets_of_0_2() -> Result<()> {
-    check_prober(V0_2, 1_798_537_716_134).await
-}
-
-#[tokio::test]
-async fn prober_probes_the_cached_targets_of_0_3() -> Result<()> {
-    check_prober(V0_3, 1_798_835_747_062).await
+async fn prober_probes_its_cached_targets() -> Result<()> {
+    let _backends = start_backends().await?;
+    for (release, incarnation) in [(V0_2, 1_798_537_716_134), (V0_3, 1_798_835_747_062), (V0_4, 1_799_463_374_931)] {
+        check_prober(release, incarnation).await?;
+    }
+    Ok(())
 }
 
 async fn check_prober(release: Release, saved_incarnation: u64) -> Result<()> {
-    let _backends = start_backends().await?;
     let workspace = Workspace::new(release)?;
     workspace.copy("prober", "state")?;
     workspace.copy("server/keyring", "keyring")?;

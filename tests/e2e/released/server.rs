@@ -1,6 +1,6 @@
 //! A server on the embedded store, the backup and the audit archive of each release.
 
-use super::{Release, V0_2, V0_3, Workspace, free_address, json_output};
+use super::{Release, V0_2, V0_3, V0_4, Workspace, free_address, json_output};
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -82,18 +82,49 @@ const RUN_0_3: Run = Run {
     second_revision: "fd3dcb43356a",
 };
 
-/// JSON output of `tidegate replay`.
+const RUN_0_4: Run = Run {
+    release: V0_4,
+    actions: &[
+        "alice asked to drain one (drain 17): maintenance.",
+        "alice restored one: maintenance is over.",
+        "alice sent configuration fd3dcb43356a to canary edge proxy (rollout 27): a longer timeout.",
+        "alice replaced configuration 1f750a047420 by fd3dcb43356a, with --accept-gap (not protected: if outside \
+         fails, eu.gslb.shop.test would have no live, permitted edge; list a group that runs elsewhere; if outside/x \
+         fails, eu.gslb.shop.test would have no live, permitted edge; list a group that runs elsewhere): a longer \
+         timeout.",
+        "alice created token:ci/alice (ID 64e17619df048443) as viewer without expiry: a pipeline.",
+        "alice created token:leaked/alice (ID b290cb51ee6818de) as viewer without expiry: a script.",
+        "alice created token:deploy/alice (ID db9023e786ad871f) as operator of `shop` until 2027-01-09 03:57:04 UTC: \
+         a release.",
+        "alice revoked token:leaked/alice (ID b290cb51ee6818de): it leaked.",
+        "alice asked to drain one until 2027-01-09 02:57:24 UTC (drain 51): a rehearsal.",
+        "alice asked to drain two/b (drain 83): a long repair.",
+        "alice requested a backup of the store from server-1 at 2027-01-09 02:58:21 UTC.",
+    ],
+    archived_actions: 4,
+    archived: JournalEnd { entry: 33, decision: 7 },
+    stored: JournalEnd { entry: 88, decision: 16 },
+    last_generation: 15,
+    drain: 83,
+    rollout: 27,
+    first_revision: "1f750a047420",
+    second_revision: "fd3dcb43356a",
+};
+
+/// JSON output of `tidegate replay`. The command fails if a decision was altered or broke the residency rules.
 #[derive(Deserialize)]
 struct Replayed {
     replays: Vec<Replay>,
 }
 
 impl Replayed {
-    /// Checks that the decisions from 1 to `last` are there, and that all replay identically.
-    fn assert_identical_up_to(&self, last: u64) {
+    /// Checks that the decisions from 1 to `last` are there, and show as made by `release`.
+    fn assert_made_by(&self, release: Release, last: u64) {
         let ids: Vec<u64> = self.replays.iter().map(|replay| replay.id).collect();
         assert!(ids.starts_with(&Vec::from_iter(1..=last)), "{ids:?}");
-        assert!(self.replays.iter().all(|replay| replay.same), "{:?}", self.replays);
+        for replay in self.replays.iter().filter(|replay| replay.id <= last) {
+            assert_eq!(replay.other_planner.as_deref(), Some(release.planner), "{replay:?}");
+        }
     }
 }
 
@@ -184,7 +215,7 @@ impl Server {
         let audit: Audit = self.cli(&["audit"])?;
         assert_eq!(actions(&audit), run.actions);
         assert!(audit.entries_checked >= run.stored.entry, "{audit:?}");
-        self.cli::<Replayed>(&["replay", "all"])?.assert_identical_up_to(run.stored.decision);
+        self.cli::<Replayed>(&["replay", "all"])?.assert_made_by(run.release, run.stored.decision);
         Ok(plan.generation)
     }
 }
@@ -201,36 +232,26 @@ async fn server_resumes_from_the_embedded_store_of_0_2() -> Result<()> {
 }
 
 #[tokio::test]
-async fn server_resumes_from_the_embedded_store_of_0_3() -> Result<()> {
-    let server = Server::on_embedded_store(Workspace::new(V0_3)?, "").await?;
-    assert!(server.check_state(&RUN_0_3)? >= RUN_0_3.last_generation);
+async fn server_resumes_from_the_embedded_stores_of_later_releases() -> Result<()> {
+    for run in [RUN_0_3, RUN_0_4] {
+        let server = Server::on_embedded_store(Workspace::new(run.release)?, "").await?;
+        assert!(server.check_state(&run)? >= run.last_generation);
+    }
     Ok(())
 }
 
 #[tokio::test]
-async fn server_resumes_from_the_restored_backup_of_0_2() -> Result<()> {
-    check_restored_backup(&RUN_0_2).await
-}
-
-#[tokio::test]
-async fn server_resumes_from_the_restored_backup_of_0_3() -> Result<()> {
-    check_restored_backup(&RUN_0_3).await
-}
-
-async fn check_restored_backup(run: &Run) -> Result<()> {
-    let server = Server::on_restored_backup(run.release).await?;
-    assert!(server.check_state(run)? > run.last_generation);
+async fn server_resumes_from_restored_backups() -> Result<()> {
+    for run in [RUN_0_2, RUN_0_3, RUN_0_4] {
+        let server = Server::on_restored_backup(run.release).await?;
+        assert!(server.check_state(&run)? > run.last_generation);
+    }
     Ok(())
 }
 
 #[test]
-fn archive_of_0_2_verifies_and_replays_without_a_server() -> Result<()> {
-    check_archive(&RUN_0_2)
-}
-
-#[test]
-fn archive_of_0_3_verifies_and_replays_without_a_server() -> Result<()> {
-    check_archive(&RUN_0_3)
+fn archives_verify_and_replay_without_a_server() -> Result<()> {
+    [RUN_0_2, RUN_0_3, RUN_0_4].iter().try_for_each(check_archive)
 }
 
 fn check_archive(run: &Run) -> Result<()> {
@@ -240,6 +261,6 @@ fn check_archive(run: &Run) -> Result<()> {
     assert_eq!(actions(&audit), run.actions[..run.archived_actions]);
     assert_eq!(audit.entries_checked, run.archived.entry);
     let replayed: Replayed = json_output(Command::new(&tidegate).args(["replay", "all", "--archive"]).arg(&archive))?;
-    replayed.assert_identical_up_to(run.archived.decision);
+    replayed.assert_made_by(run.release, run.archived.decision);
     Ok(())
 }

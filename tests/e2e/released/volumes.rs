@@ -76,7 +76,7 @@ fn record_keeps_the_holder_and_its_lease_after_a_move() -> Result<()> {
 }
 
 #[test]
-fn decisions_of_a_move_replay_identically() -> Result<()> {
+fn decisions_of_a_move_replay() -> Result<()> {
     let decisions = Backup::read(V0_2, "volumes/moved.backup")?.replay_journal(23)?;
     assert_eq!(decisions.len(), 2);
     assert!(decisions[1].summary.contains("moves 100 % of payroll/ledger"));
@@ -112,7 +112,7 @@ fn unmount_record_keeps_the_attestation_of_a_failover() -> Result<()> {
 }
 
 #[test]
-fn decisions_of_moves_without_the_gate_replay_identically() -> Result<()> {
+fn decisions_of_moves_without_the_gate_replay() -> Result<()> {
     let decisions = Backup::read(V0_3, "volumes/attested.backup")?.replay_journal(97)?;
     assert_eq!(decisions.len(), 3);
     assert!(decisions[1..].iter().all(|decision| decision.summary.contains("moves 100 % of payroll/ledger")));

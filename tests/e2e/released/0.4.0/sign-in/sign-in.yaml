@@ -1,0 +1,2 @@
+issuer: https://127.0.98.70:8443
+sessionKeys: [e81ed189d937ab187130170032e05ed9e1ced5a1aac088876a5f3fe886c7dd32]
