@@ -298,7 +298,7 @@ pub struct Observations {
     pub traffic: Vec<TrafficStats>,
     /// Edge request statistics, by endpoint and group, for failing or slow endpoints whose siblings are healthy.
     pub endpoints: Vec<EndpointTraffic>,
-    /// Current or recent outliers whose site has stopped answering requests, sorted. Empty beside a server of 0.3.0.
+    /// Current or recent outliers whose site has stopped answering requests, sorted.
     pub needed_outliers: Vec<EndpointIx>,
     /// Sorted. Empty while no prober reports a failure.
     pub signals: Vec<SiteSignal>,
@@ -306,8 +306,6 @@ pub struct Observations {
     pub lost_members: Vec<LostMember>,
     /// Regions that an operator or the data plane has marked as unfit for more load.
     pub held_receivers: Vec<RegionIx>,
-    /// The plan may list weighted backends that are down. Not set without such backends, or beside a server of 0.3.0.
-    pub lists_down_backends: bool,
     pub entries: EntryView,
     /// The result of the last cost evaluation, including evicted endpoints.
     pub cost: crate::cost::CostEvaluation,
@@ -352,15 +350,13 @@ impl Observations {
     }
 }
 
-/// Evidence about users' way in. Empty while nothing is wrong and no drill runs.
+/// Evidence about users' way in. Empty while nothing is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EntryView {
     /// All permitted edges of the names that have a failing edge.
     pub verdicts: Vec<EntryVerdict>,
     /// The edges at which the users of the last step have not arrived.
     pub unreached: Vec<UnreachedEdge>,
-    /// A drill's first step in DNS is a small one. Decisions before 0.4.0 lack this.
-    pub starts_small: bool,
     /// The location of a drill that this cycle aborts. Its traffic returns in one step.
     pub aborted_drill: Option<Scope>,
 }

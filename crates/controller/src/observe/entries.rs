@@ -12,7 +12,7 @@ use crate::protocol::entry::EntryReport;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tidegate_domain::{
-    EdgeStatus, EntryFinding, EntryVerdict, EntryView, Fleet, Intents, Millis, Mono, PlannerState, VantageReport,
+    EdgeStatus, EntryFinding, EntryVerdict, EntryView, Fleet, Millis, Mono, PlannerState, VantageReport,
 };
 use tidegate_planner::health::not_eligible;
 
@@ -151,7 +151,7 @@ impl Entries {
         own().next().is_some() && own().all(|edge| edge.failure == Some(EntryFinding::NoBackend) && !edge.is_partial)
     }
 
-    pub(crate) fn view(&self, fleet: &Fleet, intents: &Intents, now: Mono) -> EntryView {
+    pub(crate) fn view(&self, fleet: &Fleet, now: Mono) -> EntryView {
         let mut verdicts = Vec::new();
         for (index, name) in fleet.ingress.names.iter().enumerate() {
             let mut own = Vec::new();
@@ -172,7 +172,6 @@ impl Entries {
                 verdicts.extend(own);
             }
         }
-        let starts_small = !fleet.ingress.zones.is_empty() && intents.drains.iter().any(|drain| drain.drill);
-        EntryView { verdicts, unreached: self.arrivals.unreached(fleet), starts_small, aborted_drill: None }
+        EntryView { verdicts, unreached: self.arrivals.unreached(fleet), aborted_drill: None }
     }
 }

@@ -96,7 +96,7 @@ impl Observers {
         if !has_names || !(is_sample_due || entries.has_changed) {
             return false;
         }
-        let before = entries.view(fleet, intents, now);
+        let before = entries.view(fleet, now);
         if is_sample_due {
             let is_on_time = now < entries.next_sample + SAMPLE_INTERVAL;
             entries.next_sample = if is_on_time { entries.next_sample } else { now } + SAMPLE_INTERVAL;
@@ -107,7 +107,7 @@ impl Observers {
             }
         }
         entries.judge(fleet, state, &self.reports.newest, now);
-        entries.view(fleet, intents, now) != before
+        entries.view(fleet, now) != before
     }
 
     /// Finds the client groups that are Down, withdrawn and silent, and drops their demand. A group that still reports
@@ -267,9 +267,8 @@ impl Observers {
             signals,
             lost_members: fleet.map_or_else(Vec::new, |fleet| self.members.confirmed_lost(fleet, now.mono)),
             held_receivers: Vec::new(),
-            lists_down_backends: fleet.is_some_and(has_weighted_backends),
             pods: fleet.map(|fleet| self.pod_view(fleet, plan_acknowledged, now)).unwrap_or_default(),
-            entries: fleet.map(|fleet| self.entries.view(fleet, intents, now.mono)).unwrap_or_default(),
+            entries: fleet.map(|fleet| self.entries.view(fleet, now.mono)).unwrap_or_default(),
             cell: None,
             intents: intents.clone(),
             wall: now.wall,
@@ -286,10 +285,6 @@ impl Observers {
         self.loads.describe_use(&self.names, now.mono, &mut view);
         view
     }
-}
-
-fn has_weighted_backends(fleet: &Fleet) -> bool {
-    fleet.services.iter().flat_map(|service| &service.routes).any(|route| !route.options.weighted_backends.is_empty())
 }
 
 /// Whether the edge is probed, and all its addresses are Down.

@@ -72,7 +72,7 @@ impl Context<'_> {
                 view.traffic.clear();
                 view.endpoints.clear();
                 view.needed_outliers.clear();
-                view.entries = self.observed.entries.view(&new.fleet, &view.intents, now.mono);
+                view.entries = self.observed.entries.view(&new.fleet, now.mono);
                 view.pods = self.observed.clusters.view(&new.fleet, now.mono);
                 (new.clone(), tidegate_planner::remap_state(&old.fleet, &self.current.state, &new.fleet))
             }

@@ -253,7 +253,6 @@ impl Model {
             signals: Vec::new(),
             lost_members: self.lost_members.clone(),
             held_receivers: Vec::new(),
-            lists_down_backends: false,
             entries: self.edge_measurements.entries.clone(),
             pods: self.pods.as_ref().clone(),
             cost: self.economy.evaluation.clone(),

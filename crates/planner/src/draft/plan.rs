@@ -40,10 +40,13 @@ pub(crate) fn write(cx: &PlanningContext, before: &Ledger, after: &Ledger, rewri
 
 /// The classes of weighted backends whose requests all go to regions that are down, at every client group.
 fn down_backends(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<ClassIx> {
-    if !cx.q.view.lists_down_backends {
+    let fleet = cx.q.fleet;
+    let routes = fleet.services.iter().flat_map(|service| &service.routes);
+    let weighted: BTreeSet<_> =
+        routes.flat_map(|route| &route.options.weighted_backends).map(|backend| &backend.service).collect();
+    if weighted.is_empty() {
         return Vec::new();
     }
-    let fleet = cx.q.fleet;
     let mut down = BTreeSet::new();
     let mut serving = BTreeSet::new();
     for (index, split) in splits.iter().enumerate() {
@@ -58,9 +61,6 @@ fn down_backends(cx: &PlanningContext, splits: &[ClassSplit]) -> Vec<ClassIx> {
         }
     }
     down.retain(|class| !serving.contains(class));
-    let routes = fleet.services.iter().flat_map(|service| &service.routes);
-    let weighted: BTreeSet<_> =
-        routes.flat_map(|route| &route.options.weighted_backends).map(|backend| &backend.service).collect();
     down.retain(|class| weighted.contains(&fleet.services[fleet.classes[class.at()].service.at()].name));
     down.into_iter().collect()
 }

@@ -122,7 +122,7 @@ fn step_cap(q: PlanQuery, name: DnsNameIx) -> Bps {
 
 fn step_size(q: PlanQuery, edges: &Edges, name: &NamePlan) -> Bps {
     let cap = step_cap(q, name.name);
-    if !q.view.entries.starts_small || q.fleet.ingress.zone_of(name.name).is_none() {
+    if q.fleet.ingress.zone_of(name.name).is_none() {
         return cap;
     }
     let home = shares::home(q.fleet, name);

@@ -79,7 +79,6 @@ pub fn drain_check(
         view_without_drain.intents.automation.safety = AutomationSwitch::On;
     }
     let mut view_with_drain = view_without_drain.clone();
-    view_with_drain.entries.starts_small |= drain.drill;
     view_with_drain.intents.drains.retain(|d| d.id != drain.id);
     view_with_drain.intents.drains.push(Drain { until: None, ..drain.clone() });
     // A drain starts the pods that it needs, so the current pod count is no reason to refuse it.

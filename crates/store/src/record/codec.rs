@@ -1,8 +1,9 @@
 //! Converts domain values to and from protobuf messages, and wraps them in the versioned record envelope.
 //!
 //! Decoding is strict: the version must be known, the kind must match, and the bytes must be exactly what this version
-//! would write.
+//! would write, apart from [`retired`] fields.
 
+use crate::record::retired;
 use prost::Message;
 use std::sync::Arc;
 use tidegate_proto::record as w;
@@ -153,7 +154,7 @@ pub(crate) fn encode<T: TopLevel>(value: &T) -> Vec<u8> {
 
 /// Decodes what [`encode`] wrote, and nothing else.
 pub(crate) fn decode<T: TopLevel>(bytes: &[u8]) -> Result<T, RecordError> {
-    let record = w::Record::decode(bytes).map_err(|e| RecordError::Malformed(e.to_string()))?;
+    let mut record = w::Record::decode(bytes).map_err(|e| RecordError::Malformed(e.to_string()))?;
     // Check the version first, because a newer record may have unknown fields.
     if record.version != FORMAT {
         return Err(RecordError::Version { found: record.version, known: FORMAT });
@@ -162,9 +163,11 @@ pub(crate) fn decode<T: TopLevel>(bytes: &[u8]) -> Result<T, RecordError> {
     if record.encode_to_vec() != bytes {
         return Err(RecordError::NotCanonical);
     }
+    let without_retired = retired::clear(&mut record).then(|| record.encode_to_vec());
+    let expected = without_retired.as_deref().unwrap_or(bytes);
     let value = T::from_body(record.body)?;
     // A value may have several encodings (an unsorted set, for example). Only the canonical one is accepted.
-    if encode(&value) == bytes { Ok(value) } else { Err(RecordError::NotCanonical) }
+    if encode(&value) == expected { Ok(value) } else { Err(RecordError::NotCanonical) }
 }
 
 /// Declares a record's public encode and decode functions and its envelope variant.

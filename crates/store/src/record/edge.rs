@@ -16,7 +16,6 @@ mirror! {
     DnsName => w::DnsName { name, host, ttl as ttl_ms, classes, lists_classes, tiers,
         provider_delay as provider_delay_ms, probe }
     EntryProbe => w::EntryProbe { host, ca_file, resolver, port }
-    EntryView => w::EntryView { verdicts, unreached, starts_small, aborted_drill }
     EntryVerdict => w::EntryVerdict { name, edge, serves, fails, is_partial, is_held_down }
     UnreachedEdge => w::UnreachedEdge { name, edge }
     EdgeWeight => w::EdgeWeight { edge, weight }
@@ -32,6 +31,26 @@ mirror! {
     NameStep => w::NameStep { name, at }
     NameWait => w::NameWait { name; reason }
     EdgeVerdict => w::EdgeVerdict { edge, health, since, eligible, agreeing, votes }
+}
+
+impl Wire<w::EntryView> for EntryView {
+    fn to_wire(&self) -> w::EntryView {
+        let Self { verdicts, unreached, aborted_drill } = self;
+        w::EntryView {
+            verdicts: verdicts.to_wire(),
+            unreached: unreached.to_wire(),
+            starts_small: false,
+            aborted_drill: aborted_drill.to_wire(),
+        }
+    }
+    fn from_wire(_: Field, msg: w::EntryView) -> Result<Self, RecordError> {
+        let w::EntryView { verdicts, unreached, starts_small: _, aborted_drill } = msg;
+        Ok(Self {
+            verdicts: parse("EntryView.verdicts", verdicts)?,
+            unreached: parse("EntryView.unreached", unreached)?,
+            aborted_drill: parse("EntryView.aborted_drill", aborted_drill)?,
+        })
+    }
 }
 
 unset_if_default!(Ingress, DnsPlan, EdgeState, EntryProbe, EntryView);

@@ -30,6 +30,7 @@ mod proxies;
 mod recorder;
 mod replay;
 mod report;
+mod retired;
 mod rollout;
 mod rows;
 mod scalars;

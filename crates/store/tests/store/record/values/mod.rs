@@ -332,7 +332,6 @@ impl Draw {
             signals: Vec::new(),
             cell: None,
             held_receivers: self.list(Draw::region),
-            lists_down_backends: false,
             entries: Default::default(),
             intents: self.intents(),
             wall: self.wall(),
