@@ -115,7 +115,7 @@ fn scale(args: &[&str]) -> Result<()> {
 
 /// Whether a benchmark with these arguments measures `row`.
 fn includes_row(args: &[&str], row: &str) -> bool {
-    let selects_rows = args.iter().any(|arg| arg.starts_with("--only") || arg.starts_with("--part"));
+    let selects_rows = args.iter().any(|arg| arg.starts_with("--only"));
     !selects_rows || args.iter().any(|arg| arg.ends_with(row))
 }
 

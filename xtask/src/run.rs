@@ -84,8 +84,7 @@ pub(crate) fn demo(args: &[String]) -> Result<()> {
         setup::mysql(false)?;
     }
     // The default demo includes `edge-lost`.
-    let names_scenarios =
-        args.iter().any(|arg| ["--scenario", "--story", "--short"].iter().any(|flag| arg.starts_with(flag)));
+    let names_scenarios = args.iter().any(|arg| ["--scenario", "--short"].iter().any(|flag| arg.starts_with(flag)));
     if !names_scenarios || args.iter().any(|arg| arg.ends_with("edge-lost")) {
         setup::dns::unpack(setup::dns::FOR_DEMO, false);
     }
