@@ -89,4 +89,9 @@ fn file_that_does_not_decode_must_be_saved_as_utf_8() {
     std::fs::write(&file, [SHORT.as_bytes(), b"# Z\xfcrich\n"].concat()).unwrap();
     let errors = load_dir(file.path()).unwrap_err().to_string();
     assert!(errors.ends_with("cannot be read: line 21 is not UTF-8; save it as UTF-8\n"), "{errors}");
+
+    let unmarked_utf_16: Vec<u8> = SHORT.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    std::fs::write(&file, unmarked_utf_16).unwrap();
+    let errors = load_dir(file.path()).unwrap_err().to_string();
+    assert!(errors.ends_with("cannot be read: it has zero bytes; save it as UTF-8\n"), "{errors}");
 }
