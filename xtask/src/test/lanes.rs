@@ -20,6 +20,7 @@ const COMPUTING_PACKAGES: &[&str] = &[
     "tidegate-runs",
     "tidegate-simulator",
     "tidegate-volumes",
+    "tidegate-yaml",
 ];
 /// Such tests in other packages.
 const OTHER_COMPUTING_TESTS: &str = "binary_id(=tidegate-failover::failover)";
