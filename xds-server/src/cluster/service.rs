@@ -511,13 +511,24 @@ impl Peers {
         // Write even if the store is nearly full, because unlisted servers are not polled.
         let committed = self.store.txn(Txn::of(vec![Op::put(own, row.encode_to_vec())]).urgent())?;
         lock(&self.duplicate_name).record_write(committed.revision);
-        let gone = lock(&self.others).update_members(others, (self.clock)().mono);
+        // The layout matters only beside an older server, so the others are spared this read.
+        let has_older = others.iter().any(|(_, row)| row.layout < keys::CURRENT_LAYOUT);
+        let layout = if has_older { self.stored_layout()? } else { keys::CURRENT_LAYOUT };
+        let now = (self.clock)().mono;
+        let gone = lock(&self.others).update_members(others, now);
+        lock(&self.others).mark_shut_out(layout, now);
         for (name, written) in gone {
             let key = key(&name);
             let condition = Condition::Modified(written);
             self.store.txn(Txn::of(vec![Op::delete(key.clone())]).when(key, condition))?;
         }
         Ok(None)
+    }
+
+    fn stored_layout(&self) -> Result<u32, StoreError> {
+        let row = self.store.get(keys::LAYOUT)?;
+        let bytes = row.and_then(|row| row.value.as_slice().try_into().ok());
+        Ok(bytes.map_or(0, u32::from_be_bytes))
     }
 
     /// The names of the servers that know only an earlier layout and still use the store. Blocks.

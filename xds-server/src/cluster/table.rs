@@ -55,6 +55,8 @@ struct PeerState {
     /// Store revision of the row. `missed` counts the polls since it last changed.
     written: u64,
     missed: u32,
+    /// Since when the store has had a later layout than it knows.
+    shut_out_since: Option<Mono>,
     /// Time of its last response.
     last_seen: Option<Mono>,
     /// Reason it is unreachable; empty if it is reachable.
@@ -144,6 +146,14 @@ impl PeerTable {
         }
         let long_dead = self.0.iter().filter(|(_, peer)| peer.missed >= MISSED_POLLS_DELETE && !peer.is_reachable(now));
         long_dead.map(|(name, peer)| (name.clone(), peer.written)).collect()
+    }
+
+    /// Marks the servers that can never lead on a store with the layout `of_store`.
+    pub(crate) fn mark_shut_out(&mut self, of_store: u32, now: Mono) {
+        for peer in self.0.values_mut() {
+            let since = peer.shut_out_since.unwrap_or(now);
+            peer.shut_out_since = (peer.row.layout < of_store).then_some(since);
+        }
     }
 
     /// Whether the row of `name` that the revision `written` stored has not been renewed for so long that its server is
@@ -337,6 +347,8 @@ impl PeerTable {
                 // The list is read once a second, so the fault began `missed` seconds ago.
                 let since = Mono(now.0.saturating_sub(u64::from(peer.missed) * 1_000_000_000));
                 ComponentHealth::broken("it is down, or cannot write to the store", since)
+            } else if let Some(since) = peer.shut_out_since {
+                ComponentHealth::broken("it runs an earlier release, which cannot lead on this store", since)
             } else if peer.is_reachable(now) {
                 fitness::condition(health, own, now)
             } else {

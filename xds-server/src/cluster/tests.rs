@@ -13,7 +13,8 @@ use std::sync::Arc;
 use tidegate_api::tokens::hex;
 use tidegate_controller::{ClassLoad, EndpointLoad, EndpointLoads, Input, LoadEvent, Now, RegionLoad, keys};
 use tidegate_domain::{EndpointIx, Millis, Mono, Revision, Wall};
-use tidegate_proto::v1::{PeerDnsServer, ServerRow, UpdatesReply, UpdatesRequest};
+use tidegate_proto::v1::{PeerDnsServer, ServerHealth, ServerRow, UpdatesReply, UpdatesRequest};
+use tidegate_readiness::control_plane::ComponentHealth;
 use tidegate_store::{Memory, Store};
 use tidegate_xds::TypeUrl;
 use tidegate_xds::server::{GenerationAge, NackStatus, NodeInfo, NodeStatus, PeerInfo, Progress, TypeStatus, Variant};
@@ -119,6 +120,17 @@ fn loads(inputs: &[Input], ms: u64) -> Vec<(u64, LoadEvent)> {
 
 fn nacks(inputs: &[Input]) -> usize {
     inputs.iter().filter(|input| matches!(input, Input::Nacked { .. })).count()
+}
+
+#[test]
+fn older_server_counts_as_unable_to_lead_only_after_the_migration() {
+    let mut others = peer_table();
+    let mut condition_on = |layout| {
+        others.mark_shut_out(layout, at(0).mono);
+        others.servers(&ServerHealth::default(), at(0).mono).remove(0).member.condition
+    };
+    assert!(!matches!(condition_on(1), ComponentHealth::Broken { .. }));
+    assert!(matches!(condition_on(2), ComponentHealth::Broken { .. }));
 }
 
 #[test]
