@@ -27,7 +27,10 @@ fn released_journal_gives_routes_and_says_what_it_lacks() {
     let requests = eu.used.iter().filter(|used| used.kind == ResidencyUse::Requests);
     let (before, after): (Vec<_>, Vec<_>) = requests.partition(|used| used.first_ms < widening.at_ms);
     assert_eq!(before.iter().map(|used| used.country.as_str()).collect::<Vec<_>>(), ["DE", "NL"]);
-    assert_eq!(after.iter().map(|used| used.country.as_str()).collect::<Vec<_>>(), ["BE", "US"]);
+    assert_eq!(after.iter().map(|used| used.country.as_str()).collect::<Vec<_>>(), ["US"]);
+    // A change of the fleet follows decision 17, so only the planner that made it could tell its routes.
+    let mut unknown = report.missing_evidence.iter().filter(|gap| gap.cause == MissingCause::UnknownPlan);
+    assert!(unknown.any(|gap| gap.detail.starts_with("decision 17 ")), "{report:?}");
 }
 
 #[test]
