@@ -155,8 +155,10 @@ async fn requests_and_classes(ca: &Authority, proxy: SocketAddr) -> Result<()> {
 /// Checks both sides of the proxy, and that clients without the post-quantum group still connect.
 async fn post_quantum_key_exchange_is_preferred(ca: &Authority, proxy: SocketAddr) -> Result<()> {
     let groups = [X25519MLKEM768, X25519, SECP256R1, SECP384R1];
-    for (first, expected) in groups.iter().enumerate() {
-        let stream = handshake(&ca.connector_offering(&groups[first..])?, proxy, "bank.test").await?;
+    // The proxies rank the classical groups differently, so each of those is offered alone.
+    for offered in std::iter::once(&groups[..]).chain(groups.chunks(1)) {
+        let expected = offered[0];
+        let stream = handshake(&ca.connector_offering(offered)?, proxy, "bank.test").await?;
         let group = stream.get_ref().1.negotiated_key_exchange_group().context("no key exchange")?;
         ensure!(group.name() == expected.name(), "the proxy chose {group:?} instead of {expected:?}");
         let reply = Connection::over(stream).send(&get("/", "host: bank.test")).await?;
