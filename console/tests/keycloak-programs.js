@@ -110,7 +110,8 @@ export async function startKeycloak(port, consoleUrl) {
 /** Returns its origin. Apart from `proxy_pass`, the settings only keep nginx in one process and one directory. */
 export async function startNginx(port, upstream) {
   const kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-  const configuration = `daemon off; master_process off; pid nginx.pid; events {}
+  // Started as root, nginx looks up its default group `nobody`, which Debian lacks. Other users ignore `user`.
+  const configuration = `daemon off; master_process off; user root; pid nginx.pid; events {}
     http {
       access_log off;
       ${kinds.map((kind) => `${kind}_temp_path nginx-${kind};`).join(" ")}

@@ -160,12 +160,13 @@ impl Setup {
         (0..).zip(WEIGHTS).map(|(i, weight)| line(self.testbed.endpoint(0, i), weight)).collect()
     }
 
+    /// Started as root, nginx looks up its default group `nobody`, which Debian lacks. Other users ignore `user`.
     fn nginx(&self, address: SocketAddr) -> String {
         let servers = self.endpoints(|at, weight| format!("server {at} weight={weight}; "));
         let (listen, module, scheme) = match self.protocol {
             Protocol::Http1 => ("", "proxy", "http"),
             Protocol::Tls => ("ssl; ssl_certificate cert.pem; ssl_certificate_key cert.pem.key", "proxy", "http"),
-            Protocol::Grpc => ("http2", "grpc", "grpc"),
+            Protocol::Grpc => ("; http2 on", "grpc", "grpc"),
         };
         let limits = if self.feature == Some(Feature::Limits) {
             // The edge also writes its log in batches.
@@ -178,7 +179,7 @@ impl Setup {
             "access_log off;".to_owned()
         };
         format!(
-            "daemon off; master_process off; pid nginx.pid;
+            "daemon off; master_process off; user root; pid nginx.pid;
             events {{ worker_connections 12000; }}
             http {{
               {limits} ssl_protocols TLSv1.3; keepalive_timeout 1h; keepalive_requests 1000000000;
