@@ -191,9 +191,11 @@ pub(crate) fn read(path: &Path, shown: &str, sink: &mut Sink) -> Option<String> 
     let bytes = File::open(path).and_then(|file| text::read_limited(file, FILE_MAX_BYTES));
     let bytes = bytes.map_err(|error| sink.unreadable(shown, &error)).ok()?;
     let problem = match text::decode(&bytes) {
-        // UTF-16 without a byte order mark can be valid UTF-8, but no parser accepts its zero bytes.
-        Ok(text) if text.contains('\0') => "it has zero bytes".to_owned(),
-        Ok(text) => return Some(text),
+        // UTF-16 without a byte order mark can be valid UTF-8, but no parser accepts its NUL characters.
+        Ok(text) => match text.lines().position(|line| line.contains('\0')) {
+            Some(index) => format!("line {} has a NUL character", index + 1),
+            None => return Some(text),
+        },
         Err(error) => error.to_string(),
     };
     sink.file(shown, format!("cannot be read: {problem}"), "save it as UTF-8");

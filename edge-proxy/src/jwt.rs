@@ -7,6 +7,7 @@
 //! | A token has the wrong audience | 401 or 403 | 401 |
 //! | A token's audience is `https://shop/`, and `audiences` lists `shop` | Accepted | 401 |
 //! | A token's `jti` is not a string | 401 | Accepted |
+//! | A token's header `crit` demands an extension | Accepted | 401 |
 //! | Two spaces follow `Bearer` | Routes the request as one without a token | 401 |
 
 mod cache;

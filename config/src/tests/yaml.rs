@@ -93,5 +93,5 @@ fn file_that_does_not_decode_must_be_saved_as_utf_8() {
     let unmarked_utf_16: Vec<u8> = SHORT.encode_utf16().flat_map(u16::to_le_bytes).collect();
     std::fs::write(&file, unmarked_utf_16).unwrap();
     let errors = load_dir(file.path()).unwrap_err().to_string();
-    assert!(errors.ends_with("cannot be read: it has zero bytes; save it as UTF-8\n"), "{errors}");
+    assert!(errors.ends_with("cannot be read: line 1 has a NUL character; save it as UTF-8\n"), "{errors}");
 }

@@ -31,11 +31,12 @@ pub fn read_limited(file: File, limit: usize) -> io::Result<Vec<u8>> {
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, and applies [`normalise`]. The error never quotes the text.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
-    let (text, _, has_errors) = UTF_8.decode(bytes);
+    let (text, encoding, has_errors) = UTF_8.decode(bytes);
     let text = normalise(&text);
     if has_errors {
         let valid_lines = text.lines().take_while(|line| !line.contains(char::REPLACEMENT_CHARACTER)).count();
-        return Err(io::Error::new(ErrorKind::InvalidData, format!("line {} is not UTF-8", valid_lines + 1)));
+        let message = format!("line {} is not {}", valid_lines + 1, encoding.name());
+        return Err(io::Error::new(ErrorKind::InvalidData, message));
     }
     Ok(text)
 }
@@ -74,5 +75,6 @@ mod tests {
         std::fs::write(&file, b"a\r# Z\xfcrich\r").unwrap();
         assert_eq!(read(file.path()).unwrap_err().to_string(), "line 2 is not UTF-8");
         assert_eq!(read_lossy(file.path()).unwrap(), "a\n# Z\u{fffd}rich\n");
+        assert_eq!(decode(b"\xff\xfea\0b").unwrap_err().to_string(), "line 1 is not UTF-16LE");
     }
 }
