@@ -7,6 +7,9 @@ mod schema;
 
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
+// Only `plan.rs` uses it. It cannot be a development dependency, because those cannot be optional.
+#[cfg(feature = "slow")]
+use criterion as _;
 use std::process::ExitCode;
 use tidegate_harness::args::Subcommands;
 use tokio::signal::unix::{SignalKind, signal};

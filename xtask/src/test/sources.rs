@@ -128,6 +128,8 @@ impl Scanner<'_> {
                 let indentation = &line[..line.len() - code.len()];
                 let module = module.child(name, &attributes);
                 open.push(InlineModule { module, last_line: format!("{indentation}}}") });
+            } else if let Some(name) = self_listed_test(item) {
+                self.add(name, module, &attributes);
             } else if attributes.is_test {
                 // An attribute of this test takes several lines.
                 continue;
@@ -146,12 +148,18 @@ impl Scanner<'_> {
         } else {
             return;
         };
-        self.tests.extend(names.into_iter().map(|name| SourceTest {
+        for name in names {
+            self.add(name, module, attributes);
+        }
+    }
+
+    fn add(&mut self, name: &str, module: &Module, attributes: &Attributes) {
+        self.tests.push(SourceTest {
             target: self.target.clone(),
             name: format!("{}{name}", module.prefix),
             ignored: attributes.ignored,
             needs_slow: module.needs_slow || attributes.needs_slow,
-        }));
+        });
     }
 
     fn scan_submodule(&mut self, file: &Path, module: &Module, name: &str, attributes: &Attributes) -> Result<()> {
@@ -168,6 +176,11 @@ impl Scanner<'_> {
             None => Ok(()),
         }
     }
+}
+
+/// An executable without Rust's test harness prints the names of its tests by itself.
+fn self_listed_test(code: &str) -> Option<&str> {
+    code.strip_prefix("println!(\"")?.strip_suffix(": test\");")
 }
 
 fn without_qualifiers(code: &str) -> &str {
@@ -217,6 +230,12 @@ mod tests {
         let tests = tests_in(&[("lib.rs", &root), ("a.rs", "#[test]|fn inherited() {}")]);
         let marks: Vec<_> = tests.iter().map(|test| (test.name.as_str(), test.needs_slow)).collect();
         assert_eq!(marks, [("a::inherited", true), ("slow", true), ("quick", false)]);
+    }
+
+    #[test]
+    fn test_that_its_executable_lists_is_found() {
+        let tests = tests_in(&[("lib.rs", r#"fn main() {|    println!("listed: test");|}"#)]);
+        assert_eq!(tests[0].name, "listed");
     }
 
     #[test]
