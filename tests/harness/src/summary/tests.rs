@@ -170,10 +170,14 @@ fn summary_is_computed_from_raw_lines_alone() {
     }
     // The generator's stall shows that the machine was starved, which could explain the last three.
     assert_eq!((json.ok, row.starved_ms, row.violations.len(), row.inconclusive.len()), (false, Some(500), 2, 3));
-    assert!(!json.is_inconclusive(), "starvation explains no violation");
-    let mut without_violations = json.clone();
-    without_violations.scenarios[0].violations.clear();
-    assert!(without_violations.is_inconclusive());
+    let mut only_violations = json.clone();
+    only_violations.inconsistencies.clear();
+    assert!(!only_violations.is_inconclusive(), "starvation explains no violation");
+    let mut only_inconsistent = json.clone();
+    only_inconsistent.scenarios[0].violations.clear();
+    assert!(!only_inconsistent.is_inconclusive(), "starvation explains no response that no backend recorded");
+    only_inconsistent.inconsistencies.clear();
+    assert!(only_inconsistent.is_inconclusive());
     assert_eq!(FAULT, 5_000 * MS);
 }
 
