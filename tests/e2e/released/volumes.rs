@@ -1,7 +1,7 @@
 //! The record and lock of a workload's volumes during and after a move, and the state of `csi-gate` on its new node.
 
 use super::backup::Backup;
-use super::{V0_2, V0_3, Workspace};
+use super::{Release, V0_2, V0_3, V0_4, Workspace};
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -119,6 +119,36 @@ fn decisions_of_moves_without_the_gate_replay() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn record_of_two_replicas_keeps_a_move_in_progress() -> Result<()> {
+    let store = Backup::read(V0_4, "volumes/restoring.backup")?;
+    let record = record(&store)?;
+    assert_eq!((record.phase, record.epoch, record.claims.len()), (Phase::Restoring, 2, 4));
+    let migration = record.migration.context("no move")?;
+    assert_eq!((migration.from.as_str(), migration.to.as_str()), (SOURCE, TARGET));
+    assert!(migration.fenced_ms.is_some() && migration.source.is_some(), "{migration:?}");
+    assert_eq!(move_lock(&store)?.possible_holders, Some(only(SOURCE)));
+    Ok(())
+}
+
+#[test]
+fn record_of_two_replicas_keeps_the_holder_and_its_lease() -> Result<()> {
+    let record = record(&Backup::read(V0_4, "volumes/moved.backup")?)?;
+    assert_eq!((record.phase, record.holder.as_str(), record.holder_epoch), (Phase::Serving, TARGET, 2));
+    assert_eq!(record.fence.sessions, only(&saved_session(&gate_state(V0_4)?)?));
+    assert_eq!(record.last.context("no finished move")?.error, None);
+    Ok(())
+}
+
+fn gate_state(release: Release) -> Result<Value> {
+    Ok(serde_json::from_slice(&std::fs::read(release.fixture("volumes/state.json"))?)?)
+}
+
+fn saved_session(state: &Value) -> Result<String> {
+    let sessions = state["sessions"].as_object().context("no sessions")?;
+    sessions.keys().next().cloned().context("no session")
+}
+
 /// A server that passes on the releases that it gets.
 struct ReleaseRecorder(mpsc::Sender<LeaseRequest>);
 
@@ -136,6 +166,11 @@ impl VolumeLeases for ReleaseRecorder {
 
 #[tokio::test]
 async fn csi_gate_releases_its_saved_session_after_a_reboot() -> Result<()> {
+    check_gate(V0_2).await?;
+    check_gate(V0_4).await
+}
+
+async fn check_gate(release: Release) -> Result<()> {
     let listener = TcpListener::bind((LISTEN_IP, 0)).await?;
     let url = format!("http://{}", listener.local_addr()?);
     let (releases, mut released) = mpsc::channel(1);
@@ -146,9 +181,10 @@ async fn csi_gate_releases_its_saved_session_after_a_reboot() -> Result<()> {
 
     // Within the same boot, `csi-gate` would fence the saved mount, whose path is outside the workspace. After a reboot
     // it parses the mount and then forgets it.
-    let mut state: Value = serde_json::from_slice(&std::fs::read(V0_2.fixture("volumes/state.json"))?)?;
+    let mut state = gate_state(release)?;
+    let session = saved_session(&state)?;
     state["boot_id"] = json!("an earlier boot");
-    let workspace = Workspace::new(V0_2)?;
+    let workspace = Workspace::new(release)?;
     workspace.write("state/state.json", state.to_string())?;
     let kubeconfig = json!({
         "current-context": "fake",
@@ -162,9 +198,9 @@ async fn csi_gate_releases_its_saved_session_after_a_reboot() -> Result<()> {
     );
     let gate = workspace.start("csi-gate", &args)?;
 
-    let release = tokio::time::timeout(TIMEOUT, released.recv()).await.with_context(|| gate.printed())?;
-    let release = release.context("the server has stopped")?;
-    assert_eq!((release.workload.as_str(), release.epoch, release.session.as_str()), (WORKLOAD, 2, SESSION));
+    let request = tokio::time::timeout(TIMEOUT, released.recv()).await.with_context(|| gate.printed())?;
+    let request = request.context("the server has stopped")?;
+    assert_eq!((request.workload.as_str(), request.epoch, request.session), (WORKLOAD, 2, session));
     server.abort();
     Ok(())
 }
