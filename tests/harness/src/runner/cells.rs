@@ -289,7 +289,8 @@ impl ScenarioRunner<'_> {
     }
 
     fn expect_no_global_store(&self, result: Result<()>) -> Result<()> {
-        self.expect_refusal(result, "cannot reach the global store")
+        // The wording depends on whether the cell has noticed the loss yet.
+        self.expect_refusal(result, "TG-3006")
     }
 
     fn expect_refusal(&self, result: Result<()>, why: &str) -> Result<()> {
