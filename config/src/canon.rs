@@ -306,8 +306,8 @@ fn service(out: &mut CanonicalEncoder, service: &Service) {
 }
 
 fn check_into(check: &HealthCheck, out: &mut CanonicalEncoder) {
-    // `user_path` is encoded separately: services have one, provider APIs do not.
-    let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _ } = check;
+    // `user_path` is encoded separately: services have one, provider APIs do not. `options` are text keys.
+    let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _, options: _ } = check;
     match kind {
         CheckKind::Tcp => out.number(0_u64),
         CheckKind::Http { path, tls, host } => {

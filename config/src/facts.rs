@@ -279,7 +279,7 @@ fn scheme(tls: bool) -> &'static str {
 
 fn api_status(api: &ProviderApi) -> String {
     let ProviderApi { provider: _, host, port, check } = api;
-    let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _ } = check;
+    let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _, options: _ } = check;
     let url = match kind {
         CheckKind::Http { path, tls, host: _ } => format!("{}://{host}:{port}{path}", scheme(*tls)),
         CheckKind::Tcp | CheckKind::Grpc { .. } => format!("{host}:{port}"),
@@ -321,12 +321,13 @@ fn region(region: &Region, fleet: &Fleet) -> Object {
 fn service(service: &Service, fleet: &Fleet) -> Object {
     let Service { name, listener, domains, routes, classes, unmatched, check, upstream, jwt, accepted_gaps } = service;
     let Listener { name: listener_name, address, port, settings } = listener;
-    let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path } = check;
+    let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path, options } = check;
     let mut set = PresentKeys::default();
     for gap in accepted_gaps {
         set.under(&format!("acceptedGaps[{}]", gap.location)).value("reason", Some(&gap.reason));
     }
     proxies::listener(settings, set.under("listener"));
+    proxies::health_check(options, set.under("healthCheck"));
     proxies::upstream(upstream, set.under("upstream"));
     if let Some(jwt) = jwt {
         proxies::jwt(jwt, set.under("jwt"));

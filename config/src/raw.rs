@@ -287,13 +287,14 @@ impl ServiceSpec {
 pub(crate) struct HealthCheckSpec {
     /// Passes if a TCP connection opens.
     pub(crate) tcp: Option<At<TcpSpec>>,
-    /// Passes if a GET returns 200 to 299.
+    /// Passes if a GET returns an expected status.
     pub(crate) http: Option<At<HttpSpec>>,
     /// Passes if `grpc.health.v1.Health/Check` returns SERVING.
     pub(crate) grpc: Option<At<GrpcSpec>>,
     /// Interval between probes. Defaults to 500ms, or to half of `timeout` if that is longer.
     pub(crate) interval: Option<At<DurationText>>,
-    /// Probe timeout. Defaults to 1s, or to twice the `interval` if that is shorter.
+    /// Time allowed for the answer, once the probe has connected. Defaults to 1s, or to twice the `interval` if that is
+    /// shorter.
     pub(crate) timeout: Option<At<DurationText>>,
     /// Consecutive failures before a vantage reports the endpoint as failing. Defaults to 2.
     pub(crate) unhealthy_after: Option<At<u8>>,
@@ -322,10 +323,13 @@ pub(crate) struct UserPathSpec {
     pub(crate) timeout: Option<At<DurationText>>,
 }
 
-/// A TCP probe has no settings.
+/// A TCP probe.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(crate) struct TcpSpec {}
+pub(crate) struct TcpSpec {
+    /// Port to probe. Defaults to the endpoint's.
+    pub(crate) port: Option<At<u16>>,
+}
 
 /// An HTTP probe.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -338,6 +342,8 @@ pub(crate) struct HttpSpec {
     pub(crate) tls: bool,
     /// `Host` header to send. Defaults to the endpoint's host.
     pub(crate) host: Option<At<String>>,
+    /// Port to probe. Defaults to the endpoint's.
+    pub(crate) port: Option<At<u16>>,
 }
 
 /// A gRPC health probe.
@@ -351,6 +357,13 @@ pub(crate) struct GrpcSpec {
     pub(crate) tls: bool,
     /// `:authority` to send. Defaults to the endpoint's host.
     pub(crate) host: Option<At<String>>,
+    /// Port to probe. Defaults to the endpoint's.
+    pub(crate) port: Option<At<u16>>,
+    /// Further headers to send, at most 16. Everyone who can read the configuration sees their values.
+    #[serde(default)]
+    pub(crate) http_headers: Vec<HeaderSpec>,
+    /// The statuses with which the check passes, such as `[200, 302]`. Defaults to 200 to 299.
+    pub(crate) expected_statuses: Option<At<Vec<At<u16>>>>,
 }
 
 /// A residency class.

@@ -5,6 +5,7 @@ mod aliases;
 mod applications;
 mod batches;
 mod cells;
+mod check_options;
 mod corpus;
 mod defaults;
 mod dns;

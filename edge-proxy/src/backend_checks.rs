@@ -121,13 +121,18 @@ async fn try_host(check: BackendCheck, address: SocketAddr, hostname: String, sp
     let host = [check.host, hostname, address.to_string()].into_iter().find(|name| !name.is_empty())?;
     if spec.http2 {
         let scheme = if spec.tls.is_some() { "https" } else { "http" };
-        let request = http::Request::get(format!("{scheme}://{host}{path}")).header("user-agent", USER_AGENT);
+        let mut request = http::Request::get(format!("{scheme}://{host}{path}")).header("user-agent", USER_AGENT);
+        for (name, value) in &check.headers {
+            request = request.header(name, value);
+        }
         let mut connection = Multiplexed::start(connection).await.ok()?;
         let (response, _) = connection.sender.send_request(request.body(()).ok()?, true).ok()?;
         return response.await.ok().map(drop);
     }
+    let extra: Vec<String> = check.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+    let extra = extra.concat();
     let request =
-        format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: {USER_AGENT}\r\nconnection: close\r\n\r\n");
+        format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: {USER_AGENT}\r\n{extra}connection: close\r\n\r\n");
     connection.write_all(request.as_bytes()).await.ok()?;
     connection.flush().await.ok()?;
     let mut start = [0; 5];

@@ -3,7 +3,7 @@
 
 use crate::local_errors::{AddressFamilies, is_name_denied, log_descriptor_shortage};
 use crate::metrics::Metrics;
-use crate::probe::{Connectors, ProbeRequest, TimedResult, backend_settings, connectors, probe};
+use crate::probe::{Connection, Connectors, ProbeRequest, TimedResult, backend_settings, connect, connectors, probe};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,7 +140,7 @@ impl Engine {
     }
 
     fn switch(&mut self, list: Arc<ProbeList>) {
-        let request = list.targets.iter().map(|t| ProbeRequest::new(&t.check.kind, &t.host, t.port));
+        let request = list.targets.iter().map(|t| ProbeRequest::new(&t.check.kind, &t.check.options, &t.host, t.port));
         self.requests = request.collect();
         let request = |t: &Target| ProbeRequest::of_user_path(t.check.user_path.as_ref()?, &t.host, t.port);
         self.user_paths = list.targets.iter().map(request).collect();
@@ -168,7 +168,7 @@ impl Engine {
 
     fn effect(&mut self, effect: Effect, now: Mono) {
         match effect {
-            Effect::Probe { list, target, kind, to, timeout, planned } => {
+            Effect::Probe { list, target, kind, to, timeouts, planned } => {
                 let requests = if kind == ProbeKind::Health { &self.requests } else { &self.user_paths };
                 let not_sent = move |why| Event::NotSent { list, target, kind, why };
                 let Some(request) = requests.get(target).cloned().flatten() else {
@@ -180,13 +180,12 @@ impl Engine {
                 let late_ns = now.0.saturating_sub(planned.0);
                 self.metrics.lateness.observe(Duration::from_nanos(late_ns).as_secs_f64());
                 (self.sinks.lateness)(late_ns / 1_000);
-                let limit = Duration::from_millis(timeout.0);
                 let tls = self.tls.with(verifying_client);
                 let clock = self.clock;
                 self.running.spawn(async move {
                     let started = clock.now();
                     let TimedResult { ended: outcome, at: finished_at, opened } =
-                        match probe(request, to, tls, limit, clock).await {
+                        match probe(request, to, tls, timeouts, clock).await {
                             Ok(result) => result,
                             Err(why) => return not_sent(why),
                         };
@@ -194,6 +193,15 @@ impl Engine {
                     let took = since_start(finished_at);
                     let opened = opened.map(since_start);
                     Event::Probed { list, target, kind, started, ended: outcome, took, opened }
+                });
+            }
+            Effect::Connect { list, target, to, timeout } => {
+                self.running.spawn(async move {
+                    let failure = match connect(to, timeout).await {
+                        Ok(Connection::Failed(failure)) => Some(failure),
+                        Ok(Connection::Open(_)) | Err(_) => None,
+                    };
+                    Event::Connected { list, target, started: now, failure }
                 });
             }
             Effect::Reference { list, index, to, timeout: limit } => {

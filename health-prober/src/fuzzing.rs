@@ -37,8 +37,10 @@ pub fn target_list(data: &[u8]) -> bool {
         let user_path = target.check.user_path.as_ref();
         let extra_headers = usize::from(user_path.is_some_and(|user| user.header.is_some()));
         let user_path = user_path.and_then(|user| ProbeRequest::of_user_path(user, &target.host, target.port));
-        let health = ProbeRequest::new(&target.check.kind, &target.host, target.port);
-        for (probe_request, headers) in [(health, 0), (user_path, extra_headers)] {
+        let health = ProbeRequest::new(&target.check.kind, &target.check.options, &target.host, target.port);
+        // A header `accept` replaces the probe's own.
+        let added = target.check.options.headers.iter().filter(|header| header.name != "accept").count();
+        for (probe_request, headers) in [(health, added), (user_path, extra_headers)] {
             let Some(ProbeRequest::Http { request, .. }) = probe_request else { continue };
             let lines = request.windows(2).filter(|pair| *pair == b"\r\n").count();
             let line_feeds = request.iter().filter(|b| **b == b'\n').count();
@@ -55,7 +57,7 @@ pub fn probe_status(data: &[u8]) -> bool {
         let mut head = Vec::new();
         data.chunks(size).find_map(|chunk| {
             head.extend_from_slice(chunk);
-            status(&mut head)
+            status(&mut head, &[])
         })
     };
     let whole = parse(data.len().max(1));

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tidegate_detector::gossip::task::Clock;
 use tidegate_detector::probe::{ProbeList, Target, Tuning};
-use tidegate_domain::{CheckKind, HealthCheck, Millis, Revision};
+use tidegate_domain::{CheckKind, CheckOptions, HealthCheck, Millis, Revision};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -105,7 +105,15 @@ pub(crate) async fn run(count: usize, seconds: u64, by: Protocol) -> anyhow::Res
     let kind = by.kind();
     let interval = Millis(500);
     let timeout = Millis(1_000);
-    let check = HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 2, user_path: None };
+    let check = HealthCheck {
+        kind,
+        interval,
+        timeout,
+        unhealthy_after: 3,
+        healthy_after: 2,
+        user_path: None,
+        options: CheckOptions::default(),
+    };
     let target = |(i, port): (usize, &u16)| loopback_target(format!("target-{i}"), *port, check.clone());
     let targets = ports.iter().enumerate().map(target).collect();
     let list = ProbeList { revision: Revision([1; 32]), targets, references: vec![], peers: vec![], sweep: None };

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_detector::gossip::task::Clock;
-use tidegate_detector::probe::{ProbeList, ProbeResult, Target};
+use tidegate_detector::probe::{ProbeKind, ProbeList, ProbeResult, ProbeTimeouts, Target};
 use tidegate_domain::observation::NO_ADDRESS;
 use tidegate_domain::{Millis, Name};
 use tidegate_identity::traffic::{BackendSettings, BackendTls};
@@ -25,9 +25,9 @@ const RUNNING_MAX: usize = 128;
 const ATTEMPTS: usize = 2;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Added to a check's timeout, because the round-trip time to a new target is not known yet.
-const ROUND_TRIP_ALLOWANCE: Duration = Duration::from_millis(500);
-/// Longest attempt. All attempts must fit in the time that the server waits.
-const ATTEMPT_MAX: Duration = Duration::from_millis(2_500);
+const ROUND_TRIP_ALLOWANCE: Millis = Millis(500);
+/// Longest wait for a connection, and for an answer. All attempts must fit in the time that the server waits.
+const WAIT_MAX: Millis = Millis(2_500);
 
 /// One server's requests.
 pub(crate) struct PreflightStream {
@@ -88,7 +88,8 @@ async fn probe_all(request: PreflightRequest, tls: &Connectors) -> Vec<Preflight
         };
         let host = &target.host;
         let port = target.port;
-        let health = prepare(ProbeRequest::new(&target.check.kind, host, port), target.check.timeout);
+        let health =
+            prepare(ProbeRequest::new(&target.check.kind, &target.check.options, host, port), target.check.timeout);
         let user_path = target.check.user_path.as_ref();
         let user_path = user_path.and_then(|user| prepare(ProbeRequest::of_user_path(user, host, port), user.timeout));
         let slots = Arc::clone(&slots);
@@ -114,7 +115,8 @@ async fn probe_target(target: &Target, health: Option<Check>, user_path: Option<
         let found = AddressFamilies::now().pick(found.map(|address| address.ip()).collect());
         addresses.extend(found.into_iter().map(|ip| SocketAddr::new(ip, target.port)));
     }
-    let result = health.run(&addresses).await;
+    let checked: Vec<_> = addresses.iter().map(|serving| target.probed_address(ProbeKind::Health, *serving)).collect();
+    let result = health.run(&checked).await;
     if result.passed != Some(true) {
         return result;
     }
@@ -146,10 +148,12 @@ impl Check {
     }
 
     async fn attempt(&self, to: SocketAddr) -> PreflightResult {
-        let allowed = Duration::from_millis(self.timeout.0) + ROUND_TRIP_ALLOWANCE;
+        let allowed = Millis(self.timeout.0 + ROUND_TRIP_ALLOWANCE.0);
+        let limit = allowed.min(WAIT_MAX);
         // A slow body could outlast the server's wait, and keep other targets from being probed.
         let request = self.request.clone().without_body();
-        let sent = probe(request, to, self.tls.clone(), allowed.min(ATTEMPT_MAX), Clock::start());
+        let sent =
+            probe(request, to, self.tls.clone(), ProbeTimeouts { connect: limit, answer: limit }, Clock::start());
         let Ok(result) = sent.await else {
             return unknown("the prober cannot read its TLS files or open a socket");
         };
@@ -158,7 +162,7 @@ impl Check {
             ProbeResult::Refused => failed("connection refused"),
             ProbeResult::Connect => failed("host unreachable"),
             ProbeResult::Timeout if result.opened.is_none() => failed("connection timed out"),
-            ProbeResult::Timeout if allowed > ATTEMPT_MAX => unknown("no result in time"),
+            ProbeResult::Timeout if allowed > WAIT_MAX => unknown("no result in time"),
             ProbeResult::Timeout => failed(format!("no response within {}", self.timeout)),
             ProbeResult::Tls => failed("TLS handshake failed"),
             ProbeResult::Status(code) => failed(format!("HTTP status {code}")),
@@ -195,15 +199,21 @@ mod tests {
             let check = Some(v1::Check { kind, interval_ms, timeout_ms, user_path, ..Default::default() });
             v1::Target { host: to.ip().to_string(), port: to.port().into(), check, ..Default::default() }
         };
+        let mut on_own_port = target(socket.local_addr().unwrap(), "/gone", None);
+        let options =
+            v1::CheckOptions { port: Some(open.port().into()), expected_statuses: vec![404], headers: vec![] };
+        on_own_port.check.as_mut().unwrap().options = Some(options);
         let targets = vec![
             target(open, "/up", Some("/up")),
             target(open, "/upp", None),
             target(open, "/up", Some("/shop")),
             target(socket.local_addr().unwrap(), "/up", None),
             v1::Target::default(),
+            on_own_port,
         ];
         let results = probe_all(PreflightRequest { id: 1, targets, within_ms: 60_000 }, &connectors().unwrap()).await;
         let failures = ["HTTP status 404", "HTTP status 404 on the user path", "connection refused"].map(failed);
         assert_eq!((results[0].passed, &results[1..4], results[4].passed), (Some(true), &failures[..], None));
+        assert_eq!(results[5].passed, Some(true));
     }
 }

@@ -19,8 +19,8 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tidegate_detector::gossip::task::Clock;
-use tidegate_detector::probe::{ProbeResult, SkipReason, Target};
-use tidegate_domain::{CheckKind, Mono, UserPath};
+use tidegate_detector::probe::{ProbeResult, ProbeTimeouts, SkipReason, Target};
+use tidegate_domain::{CheckKind, CheckOptions, Millis, Mono, UserPath};
 use tidegate_identity::traffic::{BackendSettings, BackendTls, KeyPairPaths};
 use tidegate_proto::v1::VerifiedTls;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -43,9 +43,10 @@ pub(crate) enum ProbeRequest {
     Http {
         request: Arc<[u8]>,
         tls: Option<ServerName<'static>>,
-        /// The longest pause in the body, which is read only if this is set. It is the configured timeout, because a
-        /// probe's own limit shrinks to fit the time to the status.
-        body_timeout: Option<Duration>,
+        /// If empty, 200 to 299.
+        expected_statuses: Arc<[u16]>,
+        /// The response must also reach its end, and may pause for as long as its status may take.
+        reads_body: bool,
     },
     Grpc {
         request: Arc<GrpcRequest>,
@@ -55,13 +56,16 @@ pub(crate) enum ProbeRequest {
 
 impl ProbeRequest {
     /// Returns `None` if the check's host is not a valid server name or authority.
-    pub(crate) fn new(kind: &CheckKind, host: &str, port: u16) -> Option<Self> {
+    pub(crate) fn new(kind: &CheckKind, options: &CheckOptions, host: &str, port: u16) -> Option<Self> {
+        let port = options.port.unwrap_or(port);
+        let headers: Vec<_> = options.headers.iter().map(|header| (&*header.name, &*header.value)).collect();
         match kind {
             CheckKind::Tcp => Some(Self::Tcp),
             CheckKind::Http { path, tls, host: named } => Some(Self::Http {
-                request: get(path, None, &authority(named.as_deref(), host, port, *tls)),
+                request: get(path, &headers, &authority(named.as_deref(), host, port, *tls)),
                 tls: server_name(*tls, named.as_deref().unwrap_or(host)).ok()?,
-                body_timeout: None,
+                expected_statuses: options.expected_statuses.as_slice().into(),
+                reads_body: false,
             }),
             CheckKind::Grpc { service, tls, host: named } => {
                 let authority = authority(named.as_deref(), host, port, *tls);
@@ -73,30 +77,34 @@ impl ProbeRequest {
 
     /// Builds a user-path request. Returns `None` as [`ProbeRequest::new`] does.
     pub(crate) fn of_user_path(user: &UserPath, host: &str, port: u16) -> Option<Self> {
-        let UserPath { path, tls, host: named, header, interval: _, timeout } = user;
+        let UserPath { path, tls, host: named, header, interval: _, timeout: _ } = user;
         let header = header.as_ref().map(|(name, value)| (name.as_str(), value.as_str()));
         Some(Self::Http {
-            request: get(path, header, &authority(named.as_deref(), host, port, *tls)),
+            request: get(path, header.as_slice(), &authority(named.as_deref(), host, port, *tls)),
             tls: server_name(*tls, named.as_deref().unwrap_or(host)).ok()?,
-            body_timeout: Some(Duration::from_millis(timeout.0)),
+            expected_statuses: Arc::default(),
+            reads_body: true,
         })
     }
 
     /// The same request, whose probe ends with the status.
     pub(crate) fn without_body(mut self) -> Self {
-        if let Self::Http { body_timeout, .. } = &mut self {
-            *body_timeout = None;
+        if let Self::Http { reads_body, .. } = &mut self {
+            *reads_body = false;
         }
         self
     }
 }
 
-fn get(path: &str, header: Option<(&str, &str)>, authority: &str) -> Arc<[u8]> {
-    let extra_header = header.map_or_else(String::new, |(name, value)| format!("{name}: {value}\r\n"));
-    let request = format!(
-        "GET {path} HTTP/1.1\r\nhost: {authority}\r\nuser-agent: {USER_AGENT}\r\naccept: */*\r\n{extra_header}connection: close\r\n\r\n"
-    );
-    Arc::from(request.into_bytes())
+fn get(path: &str, extra_headers: &[(&str, &str)], authority: &str) -> Arc<[u8]> {
+    let mut headers = vec![("host", authority), ("user-agent", USER_AGENT)];
+    if extra_headers.iter().all(|(name, _)| *name != "accept") {
+        headers.push(("accept", "*/*"));
+    }
+    headers.extend(extra_headers);
+    headers.push(("connection", "close"));
+    let lines: Vec<String> = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+    Arc::from(format!("GET {path} HTTP/1.1\r\n{}\r\n", lines.concat()).into_bytes())
 }
 
 /// A configured name is sent as is. The target's own host gets its port appended unless that is the default.
@@ -138,44 +146,54 @@ pub(crate) struct TimedResult {
     pub(crate) opened: Option<Mono>,
 }
 
-/// Runs one probe, which has `limit` to learn the status. Fails if a local error prevented it.
+/// How an attempt to connect ended.
+pub(crate) enum Connection {
+    Open(TcpStream),
+    Failed(ProbeResult),
+}
+
+/// Fails if a local error prevented the attempt.
+pub(crate) async fn connect(to: SocketAddr, limit: Millis) -> Result<Connection, SkipReason> {
+    match timeout(Duration::from_millis(limit.0), TcpStream::connect(to)).await {
+        Ok(Ok(stream)) => Ok(Connection::Open(stream)),
+        Ok(Err(error)) if is_local_error(&error, to.ip()) => {
+            tracing::debug!(%error, %to, "probe not sent");
+            log_descriptor_shortage(&error);
+            Err(if is_out_of_descriptors(&error) { SkipReason::Exhausted } else { SkipReason::LocalError })
+        }
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Ok(Connection::Failed(ProbeResult::Refused)),
+        Ok(Err(_)) => Ok(Connection::Failed(ProbeResult::Connect)),
+        Err(_) => Ok(Connection::Failed(ProbeResult::Timeout)),
+    }
+}
+
+/// Runs one probe. Its TLS handshake counts as part of the answer, because a busy worker delays that too. Fails if a
+/// local error prevented the probe.
 pub(crate) async fn probe(
     probe_request: ProbeRequest,
     to: SocketAddr,
     tls: Connectors,
-    limit: Duration,
+    timeouts: ProbeTimeouts,
     clock: Clock,
 ) -> Result<TimedResult, SkipReason> {
     if tls.verified.as_ref().is_some_and(|verified| !verified.is_loaded()) {
         return Err(SkipReason::LocalError);
     }
-    let body_timeout = match probe_request {
-        ProbeRequest::Http { body_timeout, .. } => body_timeout,
-        ProbeRequest::Tcp | ProbeRequest::Grpc { .. } => None,
+    let stream = match connect(to, timeouts.connect).await? {
+        Connection::Open(stream) => stream,
+        Connection::Failed(ended) => return Ok(TimedResult { ended, at: clock.now(), opened: None }),
     };
-    let mut opened = None;
-    let probing = async {
-        let stream = match TcpStream::connect(to).await {
-            Ok(stream) => stream,
-            Err(error) if is_local_error(&error, to.ip()) => {
-                tracing::debug!(%error, %to, "probe not sent");
-                log_descriptor_shortage(&error);
-                return Err(if is_out_of_descriptors(&error) { SkipReason::Exhausted } else { SkipReason::LocalError });
-            }
-            Err(e) if e.kind() == ErrorKind::ConnectionRefused => return Ok((ProbeResult::Refused, None)),
-            Err(_) => return Ok((ProbeResult::Connect, None)),
-        };
-        opened = Some(clock.now());
-        Ok(answer(probe_request, stream, tls, limit).await)
-    };
-    let (mut ended, mut rest) = timeout(limit, probing).await.unwrap_or(Ok((ProbeResult::Timeout, None)))?;
+    let opened = Some(clock.now());
+    let reads_body = matches!(probe_request, ProbeRequest::Http { reads_body: true, .. });
+    let limit = Duration::from_millis(timeouts.answer.0);
+    let answered = timeout(limit, answer(probe_request, stream, tls, limit)).await;
+    let (mut ended, mut rest) = answered.unwrap_or((ProbeResult::Timeout, None));
     let at = clock.now();
-    if let Some(body_timeout) = body_timeout
+    if reads_body
         && ended == ProbeResult::Ok
         && let Some(Cleanup::Answer { received, unread }) = &mut rest
     {
-        // A distant target's limit exceeds the configured timeout, and its body can pause for a round trip.
-        ended = body::check(unread, received, body_timeout.max(limit)).await;
+        ended = body::check(unread, received, limit).await;
     }
     // Closing with unread bytes or an open stream resets the connection, which the endpoint would log as an error.
     // Drain it first, within limits.
@@ -200,11 +218,13 @@ async fn answer(
 ) -> (ProbeResult, Option<Cleanup>) {
     match probe_request {
         ProbeRequest::Tcp => (ProbeResult::Ok, None),
-        ProbeRequest::Http { request, tls: None, .. } => exchange(stream, &request).await,
-        ProbeRequest::Http { request, tls: Some(name), .. } => match tls.connect(&tls.http, name, stream).await {
-            Ok(stream) => exchange(stream, &request).await,
-            Err(_) => (ProbeResult::Tls, None),
-        },
+        ProbeRequest::Http { request, tls: name, expected_statuses, .. } => {
+            let Some(name) = name else { return exchange(stream, &request, &expected_statuses).await };
+            match tls.connect(&tls.http, name, stream).await {
+                Ok(stream) => exchange(stream, &request, &expected_statuses).await,
+                Err(_) => (ProbeResult::Tls, None),
+            }
+        }
         ProbeRequest::Grpc { request: health_check, tls: name } => {
             // HTTP/2 opens with several small writes, which Nagle's algorithm would delay.
             let _ = stream.set_nodelay(true);
@@ -217,7 +237,7 @@ async fn answer(
     }
 }
 
-async fn exchange<S>(mut stream: S, request: &[u8]) -> (ProbeResult, Option<Cleanup>)
+async fn exchange<S>(mut stream: S, request: &[u8], expected_statuses: &[u16]) -> (ProbeResult, Option<Cleanup>)
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -230,7 +250,7 @@ where
             Ok(0) | Err(_) => return (ProbeResult::Protocol, None),
             Ok(_) => {}
         }
-        if let Some(ended) = status(&mut head) {
+        if let Some(ended) = status(&mut head, expected_statuses) {
             return (ended, Some(Cleanup::Answer { received: head, unread: Box::new(stream) }));
         }
         if head.len() > HEAD_MAX {
@@ -240,8 +260,8 @@ where
 }
 
 /// Parses the final status line once it is complete, skipping interim (1xx) responses. Returns `None` if more bytes are
-/// needed.
-pub(crate) fn status(head: &mut Vec<u8>) -> Option<ProbeResult> {
+/// needed. Without `expected` statuses, those from 200 to 299 pass.
+pub(crate) fn status(head: &mut Vec<u8>, expected: &[u16]) -> Option<ProbeResult> {
     loop {
         let line = head.windows(2).position(|pair| pair == b"\r\n")?;
         let Some(code) = code(&head[..line]) else { return Some(ProbeResult::Protocol) };
@@ -250,7 +270,8 @@ pub(crate) fn status(head: &mut Vec<u8>) -> Option<ProbeResult> {
                 let end = head.windows(4).position(|four| four == b"\r\n\r\n")?;
                 head.drain(..end + 4);
             }
-            200..=299 => return Some(ProbeResult::Ok),
+            200..=299 if expected.is_empty() => return Some(ProbeResult::Ok),
+            _ if expected.contains(&code) => return Some(ProbeResult::Ok),
             _ => return Some(ProbeResult::Status(code)),
         }
     }
@@ -403,12 +424,54 @@ mod tests {
 
     fn https(host: Option<&str>) -> ProbeRequest {
         let kind = CheckKind::Http { path: "/healthz".to_owned(), tls: true, host: host.map(str::to_owned) };
-        ProbeRequest::new(&kind, "127.0.0.1", 443).expect("a valid request")
+        ProbeRequest::new(&kind, &CheckOptions::default(), "127.0.0.1", 443).expect("a valid request")
     }
 
     /// Probes `to`, and waits at most `limit` for the result.
     pub(super) async fn ended(request: ProbeRequest, to: SocketAddr, limit: Duration) -> ProbeResult {
-        probe(request, to, connectors().expect("connectors"), limit, Clock::start()).await.expect("sent").ended
+        let limit = Millis(limit.as_millis() as u64);
+        let timeouts = ProbeTimeouts { connect: limit, answer: limit };
+        probe(request, to, connectors().expect("connectors"), timeouts, Clock::start()).await.expect("sent").ended
+    }
+
+    /// Answers one request with `status` after `delay`, and returns the request.
+    async fn answer_once(listener: TcpListener, status: u16, delay: Duration) -> String {
+        let (mut stream, _) = listener.accept().await.expect("a probe");
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") && stream.read_buf(&mut head).await.is_ok_and(|n| n > 0) {}
+        tokio::time::sleep(delay).await;
+        let _ = stream.write_all(format!("HTTP/1.1 {status} x\r\n\r\n").as_bytes()).await;
+        String::from_utf8(head).expect("text")
+    }
+
+    fn http(options: &CheckOptions) -> ProbeRequest {
+        let kind = CheckKind::Http { path: "/healthz".to_owned(), tls: false, host: None };
+        ProbeRequest::new(&kind, options, "127.0.0.1", 80).expect("a valid request")
+    }
+
+    #[tokio::test]
+    async fn answer_may_take_longer_than_the_connect_timeout() {
+        let (listener, at) = listener().await;
+        let timeouts = ProbeTimeouts { connect: Millis(1_000), answer: Millis(60_000) };
+        let tls = connectors().expect("connectors");
+        let probing = probe(http(&CheckOptions::default()), at, tls, timeouts, Clock::start());
+        let (result, _) = tokio::join!(probing, answer_once(listener, 200, Duration::from_millis(1_500)));
+        assert_eq!(result.expect("sent").ended, ProbeResult::Ok);
+    }
+
+    #[tokio::test]
+    async fn check_sends_its_headers_and_passes_only_with_an_expected_status() {
+        let header = |name: &str, value: &str| tidegate_domain::Header { name: name.into(), value: value.into() };
+        let headers = vec![header("accept", "application/json"), header("x-key", "a b")];
+        let options = CheckOptions { port: Some(9_000), headers, expected_statuses: vec![204, 302] };
+        for (status, expected) in [(302, ProbeResult::Ok), (204, ProbeResult::Ok), (200, ProbeResult::Status(200))] {
+            let (listener, at) = listener().await;
+            let probing = ended(http(&options), at, Duration::from_secs(30));
+            let (result, request) = tokio::join!(probing, answer_once(listener, status, Duration::ZERO));
+            assert_eq!(result, expected);
+            assert!(request.contains("\r\naccept: application/json\r\nx-key: a b\r\n"), "{request}");
+            assert!(request.contains("host: 127.0.0.1:9000") && !request.contains("*/*"), "{request}");
+        }
     }
 
     #[tokio::test]
@@ -440,7 +503,7 @@ mod tests {
             stream.read_u8().await.expect("a request");
         };
         let kind = CheckKind::Http { path: "/healthz".to_owned(), tls: false, host: None };
-        let request = ProbeRequest::new(&kind, "127.0.0.1", 80).expect("a valid request");
+        let request = ProbeRequest::new(&kind, &CheckOptions::default(), "127.0.0.1", 80).expect("a valid request");
         let (result, ()) = tokio::join!(ended(request, at, Duration::from_secs(5)), reset);
         let cause = result.cause(true).expect("a failure").to_string();
         assert!(cause.starts_with("connection reset"), "{cause}");

@@ -195,14 +195,13 @@ impl SweepLoop {
         let tls = self.tls.with(verifying);
         let hosts = self.hosts.clone();
         let clock = self.clock;
-        let Target { host, port, .. } = target;
         self.running.spawn(async move {
-            let Some(ip) = hosts.address(&host, usize::from(planned.attempt)).await else {
+            let Some(ip) = hosts.address(&target.host, usize::from(planned.attempt)).await else {
                 return (planned, Err(SkipReason::Unresolved));
             };
             let started = clock.now();
-            let limit = Duration::from_millis(planned.timeout.0);
-            let result = probe(request, SocketAddr::new(ip, port), tls, limit, clock).await;
+            let to = target.probed_address(planned.kind, SocketAddr::new(ip, target.port));
+            let result = probe(request, to, tls, planned.timeouts, clock).await;
             let since_start = |at: Mono| Duration::from_nanos(at.0.saturating_sub(started.0));
             let answer = result.map(|result| SweepAnswer {
                 ended: result.ended,
@@ -243,7 +242,7 @@ impl SweepLoop {
 /// Requests are built for each probe. An endpoint is probed too rarely for a prepared one to be worth its memory.
 fn request_for(target: &Target, kind: ProbeKind) -> Option<ProbeRequest> {
     match kind {
-        ProbeKind::Health => ProbeRequest::new(&target.check.kind, &target.host, target.port),
+        ProbeKind::Health => ProbeRequest::new(&target.check.kind, &target.check.options, &target.host, target.port),
         ProbeKind::UserPath => ProbeRequest::of_user_path(target.check.user_path.as_ref()?, &target.host, target.port),
     }
 }

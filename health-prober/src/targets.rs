@@ -242,6 +242,7 @@ pub(crate) fn from_json(bytes: &[u8]) -> Result<ProbeList, TargetFileError> {
             unhealthy_after: t.check.unhealthy_after,
             healthy_after: t.check.healthy_after,
             user_path: t.check.user_path.map(user_path),
+            options: None,
         }),
     };
     let reference = |r: JsonReference| v1::ReferenceHost { name: r.name, address: r.address, network: r.network };

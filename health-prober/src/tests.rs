@@ -17,7 +17,7 @@ use tidegate_detector::gossip::OwnReport;
 use tidegate_detector::gossip::join::{JoinTokens, RedeemTokenError, TOKEN_BYTES};
 use tidegate_detector::gossip::task::Clock;
 use tidegate_detector::probe::{PAUSE, ProbeList, ProbeResult, Reference, Target, Tuning};
-use tidegate_domain::{CheckKind, HealthCheck, Millis, Mono, Name, Revision, TargetState, UserPath};
+use tidegate_domain::{CheckKind, CheckOptions, HealthCheck, Millis, Mono, Name, Revision, TargetState, UserPath};
 use tidegate_proto::v1;
 use tidegate_proto::v1::check::Kind;
 use tidegate_proto::v1::prober_feed_server::{ProberFeed, ProberFeedServer};
@@ -31,7 +31,15 @@ use tonic::{Request, Response, Status};
 fn check() -> HealthCheck {
     let kind = CheckKind::Http { path: "/up".to_owned(), tls: false, host: None };
     let (interval, timeout) = (Millis(50), Millis(1_000));
-    HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 2, user_path: None }
+    HealthCheck {
+        kind,
+        interval,
+        timeout,
+        unhealthy_after: 3,
+        healthy_after: 2,
+        user_path: None,
+        options: CheckOptions::default(),
+    }
 }
 
 /// A listener on a free loopback port, and its address.
@@ -42,7 +50,7 @@ pub(crate) async fn listener() -> (TcpListener, SocketAddr) {
 }
 #[test]
 fn status_lines_are_read_as_soon_as_they_are_whole() {
-    let read = |text: &str| status(&mut text.as_bytes().to_vec());
+    let read = |text: &str| status(&mut text.as_bytes().to_vec(), &[]);
     assert_eq!(read("HTTP/1.1 200 OK\r\n"), Some(ProbeResult::Ok));
     assert_eq!(read("HTTP/1.0 204\r\n"), Some(ProbeResult::Ok));
     assert_eq!(read("HTTP/1.1 200 O"), None);
@@ -51,7 +59,7 @@ fn status_lines_are_read_as_soon_as_they_are_whole() {
     assert_eq!(read("HTTP/1.1 103 Early Hints\r\nlink: a\r\n"), None);
     assert_eq!(read("HTTP/1.1 103 Early Hints\r\nlink: a\r\n\r\nHTTP/1.1 200 OK\r\n"), Some(ProbeResult::Ok));
     let latin1 = b"HTTP/1.1 200 Tr\xe8s bien\r\n";
-    assert_eq!(status(&mut latin1.to_vec()), Some(ProbeResult::Ok), "a reason may hold any byte");
+    assert_eq!(status(&mut latin1.to_vec(), &[]), Some(ProbeResult::Ok), "a reason may hold any byte");
     let broken =
         ["SSH-2.0-x\r\n", "\r\n", "HTTP/1.1 99\r\n", "HTTP/2 200\r\n", "HTTP/1.1 2000 x\r\n", "HTTP/1.1 +20 x\r\n"];
     for text in broken.into_iter().chain(["HTTP/1.1 099 x\r\n", "HTTP/1.1x 200 OK\r\n", "HTTP/1. 200 OK\r\n"]) {
@@ -64,7 +72,15 @@ const TCP: Kind = Kind::Tcp(v1::TcpCheck {});
 /// An assigned target. `streaks` are the probes until it is unhealthy and until it is healthy.
 fn wire_target(endpoint: &str, host: &str, port: u32, kind: Kind, interval_ms: u32, streaks: (u32, u32)) -> v1::Target {
     let (kind, (unhealthy_after, healthy_after)) = (Some(kind), streaks);
-    let check = v1::Check { kind, interval_ms, timeout_ms: 1_000, unhealthy_after, healthy_after, user_path: None };
+    let check = v1::Check {
+        kind,
+        interval_ms,
+        timeout_ms: 1_000,
+        unhealthy_after,
+        healthy_after,
+        user_path: None,
+        options: None,
+    };
     let (endpoint, host) = (endpoint.to_owned(), host.to_owned());
     v1::Target { endpoint, host, port, check: Some(check), assigned: true, sample: Vec::new(), tls: None }
 }

@@ -33,19 +33,25 @@ pub struct BackendCheck {
     pub path: String,
     /// If it is empty, each endpoint gets its own address as the host.
     pub host: String,
+    /// Further headers of the GET, as (name, value).
+    pub headers: Vec<(String, String)>,
 }
 
 impl BackendCheck {
-    /// The fields with a space between them, which none of them can contain.
+    /// The fields with a space between them, which none of them can contain. The headers follow, one on each line.
     #[must_use]
     pub fn encode(&self) -> String {
-        let Self { id, cluster, region, interval_ms, timeout_ms, path, host } = self;
-        format!("{id:x} {cluster} {region} {interval_ms} {timeout_ms} {path} {host}")
+        let Self { id, cluster, region, interval_ms, timeout_ms, path, host, headers } = self;
+        let mut lines = vec![format!("{id:x} {cluster} {region} {interval_ms} {timeout_ms} {path} {host}")];
+        lines.extend(headers.iter().map(|(name, value)| format!("{name} {value}")));
+        lines.join("\n")
     }
 
     #[must_use]
     pub fn decode(text: &str) -> Option<Self> {
-        let mut fields = text.split(' ');
+        let mut lines = text.lines();
+        let mut fields = lines.next()?.split(' ');
+        let header = |line: &str| line.split_once(' ').map(|(name, value)| (name.to_owned(), value.to_owned()));
         Some(Self {
             id: u64::from_str_radix(fields.next()?, 16).ok()?,
             cluster: fields.next()?.to_owned(),
@@ -54,6 +60,7 @@ impl BackendCheck {
             timeout_ms: fields.next()?.parse().ok()?,
             path: fields.next()?.to_owned(),
             host: fields.next()?.to_owned(),
+            headers: lines.map(header).collect::<Option<_>>()?,
         })
     }
 }

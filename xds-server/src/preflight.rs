@@ -260,7 +260,11 @@ impl<'a> Votes<'a> {
 
 /// For example `endpoint web-aws-0 (10.0.0.1:80/healthz)`.
 fn describe(target: &Target) -> String {
-    let address = target.sample.first().cloned().unwrap_or_else(|| format!("{}:{}", target.host, target.port));
+    let mut address = target.sample.first().cloned().unwrap_or_else(|| format!("{}:{}", target.host, target.port));
+    let own_port = target.check.as_ref().and_then(|check| check.options.as_ref()?.port);
+    if let (Some(port), Some((host, _))) = (own_port, address.rsplit_once(':')) {
+        address = format!("{host}:{port}");
+    }
     let path = match target.check.as_ref().and_then(|check| check.kind.as_ref()) {
         Some(check::Kind::Http(http)) => &http.path,
         Some(check::Kind::Tcp(_) | check::Kind::Grpc(_)) | None => "",

@@ -17,7 +17,7 @@ pub(super) fn edge(edge: &Edge, fleet: &Fleet) -> Keys {
             EdgeLocation::Addresses(addresses) => set.list("addresses", addresses),
             EdgeLocation::Hostname(hostname) => set.value("hostname", Some(hostname)),
         };
-        let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _ } = check;
+        let HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: _, options: _ } = check;
         set.value("probe", Some(check_summary(kind)));
         set.under("probe").value("port", Some(port));
         set.time("interval", Some(*interval)).time("timeout", Some(*timeout));

@@ -5,10 +5,10 @@
 
 use super::{Object, PresentKeys, listed};
 use tidegate_domain::{
-    AddressLists, Affinity, ClientLimits, Cors, EnvoyFilter, Fleet, Header, HeaderEdits, JwtProvider, KeyPairFiles,
-    ListenerSettings, ListenerTls, QueryParam, RateLimit, Redirect, RemoteKeys, RouteOptions, Sidecar, SidecarInbound,
-    SidecarOutbound, TokenLocations, TrustedHops, UpstreamProtocol, UpstreamSettings, UpstreamTls, UrlChange,
-    WeightedBackend,
+    AddressLists, Affinity, CheckOptions, ClientLimits, Cors, EnvoyFilter, Fleet, Header, HeaderEdits, JwtProvider,
+    KeyPairFiles, ListenerSettings, ListenerTls, QueryParam, RateLimit, Redirect, RemoteKeys, RouteOptions, Sidecar,
+    SidecarInbound, SidecarOutbound, TokenLocations, TrustedHops, UpstreamProtocol, UpstreamSettings, UpstreamTls,
+    UrlChange, WeightedBackend,
 };
 
 impl PresentKeys {
@@ -91,6 +91,11 @@ pub(super) fn listener(settings: &ListenerSettings, keys: &mut PresentKeys) {
         keys.value("tls.clientValidation.caFile", client_ca_file.as_ref());
         keys.flag("tls.clientValidation.optional", *client_certificate_optional);
     }
+}
+
+pub(super) fn health_check(options: &CheckOptions, keys: &mut PresentKeys) {
+    let CheckOptions { port, headers, expected_statuses } = options;
+    keys.value("port", *port).headers("httpHeaders", headers).list("expectedStatuses", expected_statuses);
 }
 
 pub(super) fn upstream(settings: &UpstreamSettings, keys: &mut PresentKeys) {

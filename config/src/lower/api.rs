@@ -7,7 +7,7 @@ use crate::raw::{ApiStatusSpec, At, DurationText, Raw};
 use crate::units;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use tidegate_domain::{CheckKind, HealthCheck, Millis, ProviderApi, ProviderIx};
+use tidegate_domain::{CheckKind, CheckOptions, HealthCheck, Millis, ProviderApi, ProviderIx};
 
 /// Provider APIs are probed infrequently: they belong to a third party, and the reaction is not urgent.
 const INTERVAL: Millis = Millis(5_000);
@@ -37,7 +37,15 @@ pub(super) fn lower(
     let unhealthy_after = count(unhealthy_after, "unhealthyAfter");
     let healthy_after = count(healthy_after, "healthyAfter");
     let Some((host, port, kind)) = parse_url(url, src, sink) else { return };
-    let check = HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path: None };
+    let check = HealthCheck {
+        kind,
+        interval,
+        timeout,
+        unhealthy_after,
+        healthy_after,
+        user_path: None,
+        options: CheckOptions::default(),
+    };
     built.fleet.apis.push(ProviderApi { provider, host, port, check });
 }
 

@@ -10,8 +10,8 @@ use crate::spelling::suggestion;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use tidegate_domain::{
-    ALIVE_PATH, CheckKind, ClassDemand, Edge, EdgeLocation, Fleet, GroupIx, HealthCheck, Listener, Millis,
-    PublicAddress, RegionIx,
+    ALIVE_PATH, CheckKind, CheckOptions, ClassDemand, Edge, EdgeLocation, Fleet, GroupIx, HealthCheck, Listener,
+    Millis, PublicAddress, RegionIx,
 };
 
 /// Two probes of a black-holed edge time out within about a second. That is faster than for an endpoint, because no
@@ -128,6 +128,7 @@ fn public_address(
         unhealthy_after: UNHEALTHY_AFTER,
         healthy_after: HEALTHY_AFTER,
         user_path: None,
+        options: CheckOptions::default(),
     };
     Some(PublicAddress { location, port: stated_port.unwrap_or(listening_port), check })
 }

@@ -6,6 +6,7 @@ mod api;
 mod backends;
 mod cells;
 mod check;
+mod check_options;
 mod control_plane;
 mod cors;
 mod countries;

@@ -8,7 +8,8 @@
 
 use super::text::{country, is_domain, is_host, port, unit};
 use super::{
-    PartialFleet, SourcePosition, Tables, limits, listener, name, routes, selectors, tokens, upstream, user_path,
+    PartialFleet, SourcePosition, Tables, check_options, limits, listener, name, routes, selectors, tokens, upstream,
+    user_path,
 };
 use crate::diagnostic::{NO_LINE, Sink, Src};
 use crate::raw::{
@@ -257,7 +258,7 @@ pub(super) fn host(stated: Option<&At<String>>, key: &str, src: &Src, sink: &mut
 
 /// The service's health check. A service that states none gets a TCP check.
 fn health_check(stated: Option<&At<HealthCheckSpec>>, src: &Src, sink: &mut Sink) -> HealthCheck {
-    let tcp_check = At { value: TcpSpec {}, line: NO_LINE };
+    let tcp_check = At { value: TcpSpec { port: None }, line: NO_LINE };
     let default = At { value: HealthCheckSpec { tcp: Some(tcp_check), ..Default::default() }, line: NO_LINE };
     let At { value: spec, line } = stated.unwrap_or(&default);
     let key = |field: &str| format!("spec.healthCheck.{field}");
@@ -295,7 +296,8 @@ fn health_check(stated: Option<&At<HealthCheckSpec>>, src: &Src, sink: &mut Sink
         }
     };
     let user_path = spec.user_path.as_ref().map(|user| user_path::lower(&user.value, &kind, src, sink));
-    HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path }
+    let options = check_options::lower(spec, src, sink);
+    HealthCheck { kind, interval, timeout, unhealthy_after, healthy_after, user_path, options }
 }
 
 fn classes(

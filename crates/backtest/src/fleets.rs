@@ -2,9 +2,9 @@
 
 use crate::from_dollars;
 use tidegate_domain::{
-    Area, Bps, CheckKind, Class, ClassMatch, ClientGroup, Demand, Economics, Endpoint, Fleet, GB, HealthCheck,
-    InstancePool, Jurisdiction, Listener, MilliRps, Millis, Name, Permitted, PicoDollars, PriceTier, Provider, Region,
-    RegionName, Service, Tariff, Vantage, Workload,
+    Area, Bps, CheckKind, CheckOptions, Class, ClassMatch, ClientGroup, Demand, Economics, Endpoint, Fleet, GB,
+    HealthCheck, InstancePool, Jurisdiction, Listener, MilliRps, Millis, Name, Permitted, PicoDollars, PriceTier,
+    Provider, Region, RegionName, Service, Tariff, Vantage, Workload,
 };
 
 /// On-demand price of an instance-hour, in dollars.
@@ -165,6 +165,7 @@ fn add_service(fleet: &mut Fleet, sites: usize, migration_cost: PicoDollars) {
             unhealthy_after: 2,
             healthy_after: 3,
             user_path: None,
+            options: CheckOptions::default(),
         },
     });
     fleet.endpoints.extend((0..sites).map(|site| Endpoint {

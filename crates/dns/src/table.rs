@@ -9,7 +9,7 @@ pub use from_plan::build;
 use hickory_proto::rr::Name;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use tidegate_domain::{Bps, CheckKind, EdgeStatus, HealthCheck, Millis};
+use tidegate_domain::{Bps, CheckKind, CheckOptions, EdgeStatus, HealthCheck, Millis};
 use tidegate_proto::v1;
 
 /// The version of the wire form.
@@ -276,5 +276,6 @@ fn health_check(wire: &v1::DnsTableProbe) -> Result<HealthCheck, &'static str> {
         unhealthy_after: streak(wire.unhealthy_after)?,
         healthy_after: streak(wire.healthy_after)?,
         user_path: None,
+        options: CheckOptions::default(),
     })
 }

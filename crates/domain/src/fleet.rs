@@ -14,7 +14,7 @@ use crate::kubernetes::Kubernetes;
 use crate::limits::RateLimit;
 use crate::listener::Listener;
 use crate::probing::Probing;
-use crate::route::Route;
+use crate::route::{Header, Route};
 use crate::sidecar::Sidecar;
 use crate::time::{Millis, Wall};
 use crate::token::JwtProvider;
@@ -23,6 +23,7 @@ use crate::upstream::UpstreamSettings;
 use ingress::Ingress;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 /// The complete configuration at one revision. Indexes from one fleet are never valid in another.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -408,7 +409,8 @@ pub struct HealthCheck {
     pub kind: CheckKind,
     /// Interval between the starts of consecutive probes.
     pub interval: Millis,
-    /// Maximum probe duration. The prober shortens it based on the target's round-trip time.
+    /// Time allowed for the answer, once the connection is open. The limit for connecting follows the target's usual
+    /// latency, and is shorter.
     pub timeout: Millis,
     /// Consecutive failures before a vantage reports the target as failing.
     pub unhealthy_after: u8,
@@ -416,6 +418,32 @@ pub struct HealthCheck {
     pub healthy_after: u8,
     /// An optional additional probe that imitates a user request.
     pub user_path: Option<UserPath>,
+    pub options: CheckOptions,
+}
+
+/// A health check's optional settings. None of them applies to its user path.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CheckOptions {
+    /// The port to probe instead of the endpoint's.
+    pub port: Option<u16>,
+    /// Extra headers of an HTTP check.
+    pub headers: Vec<Header>,
+    /// The statuses with which an HTTP check passes, sorted. If empty, 200 to 299.
+    pub expected_statuses: Vec<u16>,
+}
+
+impl CheckOptions {
+    pub const HEADERS_MAX: usize = 16;
+    /// The final statuses of HTTP.
+    pub const STATUSES: RangeInclusive<u16> = 200..=599;
+
+    /// Whether a check may add a header of this lower-case name. Proxies send the check too, possibly over HTTP/2,
+    /// which forbids headers about the connection.
+    #[must_use]
+    pub fn is_header_name(name: &str) -> bool {
+        let is_about_connection = ["keep-alive", "proxy-connection", "te"].contains(&name);
+        name == "accept" || (UserPath::is_header_name(name) && !is_about_connection)
+    }
 }
 
 impl HealthCheck {
@@ -455,6 +483,7 @@ impl HealthCheck {
             unhealthy_after: self.unhealthy_after,
             healthy_after: self.healthy_after,
             user_path: None,
+            options: CheckOptions::default(),
         })
     }
 }
@@ -472,7 +501,7 @@ pub struct UserPath {
     pub header: Option<(String, String)>,
     /// Interval between the starts of consecutive probes, within the bounds of [`HealthCheck`].
     pub interval: Millis,
-    /// Maximum probe duration. The prober shortens it based on this path's round-trip time.
+    /// As for [`HealthCheck::timeout`].
     pub timeout: Millis,
 }
 
@@ -500,7 +529,7 @@ impl UserPath {
 pub enum CheckKind {
     /// Passes if a connection opens.
     Tcp,
-    /// Passes if a GET returns 200-299.
+    /// Passes if a GET returns an [expected status](CheckOptions::expected_statuses).
     Http {
         /// Path with leading `/`.
         path: String,

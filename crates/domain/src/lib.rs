@@ -76,9 +76,9 @@ pub use fleet::ingress::{
     EntryProbe, Ingress, PublicAddress, SERVE_PATH,
 };
 pub use fleet::{
-    AcceptedGap, Area, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet, FreezeWindow,
-    HealthCheck, HostLocation, Mode, Permitted, Provider, ProviderApi, ReferenceHost, Region, SafetyRules, Service,
-    UserPath, Vantage,
+    AcceptedGap, Area, CheckKind, CheckOptions, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet,
+    FreezeWindow, HealthCheck, HostLocation, Mode, Permitted, Provider, ProviderApi, ReferenceHost, Region,
+    SafetyRules, Service, UserPath, Vantage,
 };
 pub use ids::{
     AreaIx, ClassIx, ClusterIx, DnsNameIx, EdgeIx, EndpointIx, GroupIx, Jurisdiction, Name, NameError, PlacementIx,

@@ -3,11 +3,15 @@
 //! `edge-proxy` runs the checks that a route lists. Envoy gets a small cluster with an active health check for each, so
 //! the results neither eject a host of the real cluster nor appear in its load reports. `public_edge.lua` reads them.
 //!
-//! An edge checks two backends in each permitted region, on a new connection and with the service's health check path.
-//! Any response passes, because a backend's errors are not the edge's fault. The checks run on the edge's own timer, so
-//! a caller cannot send anything to a backend. They count as neither demand nor requests.
+//! An edge checks two backends in each permitted region, on a new connection and with the path and headers of the
+//! service's health check. Any response passes, because a backend's errors are not the edge's fault. If the health
+//! check has a port of its own, the edge only connects: it must reach the port that serves requests, which lacks that
+//! path.
+//!
+//! The checks run on the edge's own timer, so a caller cannot send anything to a backend. They count as neither demand
+//! nor requests.
 
-use crate::values::{ads, list, millis, text, uint};
+use crate::values::{ads, header, list, millis, text, uint};
 use crate::{clusters, names};
 use envoy_types::pb::envoy::config::cluster::v3::circuit_breakers::Thresholds;
 use envoy_types::pb::envoy::config::cluster::v3::cluster::{CommonLbConfig, EdsClusterConfig};
@@ -118,19 +122,26 @@ pub(crate) fn checked_classes<'a>(fleet: &Fleet, names: impl Iterator<Item = &'a
 
 fn check(fleet: &Fleet, class: ClassIx, region: RegionIx) -> BackendCheck {
     let service = &fleet.services[fleet.classes[class.at()].service.at()];
-    let (path, host) = match &service.check.kind {
-        CheckKind::Http { path, host, .. } if !service.listener.settings.tcp => (path.clone(), host.clone()),
-        CheckKind::Http { .. } | CheckKind::Grpc { .. } | CheckKind::Tcp => (String::new(), None),
-    };
-    BackendCheck {
+    let options = &service.check.options;
+    let mut check = BackendCheck {
         id: fleet.backend_check_id(class, region),
         cluster: names::cluster(fleet, class),
         region: names::locality_region(fleet, region),
         interval_ms: fleet.backend_check_interval(class).0,
         timeout_ms: clusters::connect_ms(service) + service.check.timeout.0,
-        path,
-        host: host.unwrap_or_default(),
+        path: String::new(),
+        host: String::new(),
+        headers: Vec::new(),
+    };
+    if let CheckKind::Http { path, host, .. } = &service.check.kind
+        && !service.listener.settings.tcp
+        && options.port.is_none()
+    {
+        check.path.clone_from(path);
+        check.host = host.clone().unwrap_or_default();
+        check.headers = options.headers.iter().map(|extra| (extra.name.clone(), extra.value.clone())).collect();
     }
+    check
 }
 
 /// It has no slash, which keeps it out of the statistics of users' requests.
@@ -147,9 +158,12 @@ pub(crate) fn cluster(fleet: &Fleet, class: ClassIx, check: &BackendCheck, real:
     let checker = if check.path.is_empty() {
         HealthChecker::TcpHealthCheck(TcpHealthCheck::default())
     } else {
+        let mut headers = vec![header("user-agent", backend_check::USER_AGENT)];
+        // Envoy would read a single `%` as the start of a variable.
+        headers.extend(check.headers.iter().map(|(name, value)| header(name, &value.replace('%', "%%"))));
         HealthChecker::HttpHealthCheck(message!(HttpHealthCheck {
             path: check.path.clone(),
-            request_headers_to_add: vec![crate::values::header("user-agent", backend_check::USER_AGENT)],
+            request_headers_to_add: headers,
             expected_statuses: vec![message!(Int64Range { start: 100, end: 600 })],
             codec_client_type: codec as i32
         }))

@@ -7,6 +7,8 @@ mod application_errors;
 #[cfg(feature = "slow")]
 mod browser;
 mod certificates;
+#[cfg(feature = "slow")]
+mod check_options;
 mod echo;
 #[cfg(feature = "slow")]
 mod gateway_api;

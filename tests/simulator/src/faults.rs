@@ -338,7 +338,7 @@ impl FaultTarget {
 
 /// A backend's processing time per request, drawn each time. Faults multiply it.
 pub(crate) const WORK: std::ops::Range<Nanos> = MILLI / 2..3 * MILLI;
-/// A prober's timeout once it has a baseline for its target.
+/// A lower bound on the time for which a prober waits.
 const PROBE_TIMEOUT: Nanos = 250 * MILLI;
 
 /// Whether this slowdown makes half of the answers time out, which is down rather than gray.

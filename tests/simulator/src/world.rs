@@ -45,7 +45,8 @@ use tidegate_detector::gossip::{
     CONFIRM_ATTEMPTS, Config, Effect as Gossip, Event, GossipOutput, Keyring, Node, ReceivedReport, Role, next_start,
 };
 use tidegate_detector::probe::{
-    Effect as ProberEffect, Event as ProberEvent, ProbeKind, ProbeResult, Prober, SweepAnswer, SweepProbe,
+    Effect as ProberEffect, Event as ProberEvent, ProbeKind, ProbeResult, ProbeTimeouts, Prober, SweepAnswer,
+    SweepProbe,
 };
 use tidegate_domain::{EndpointIx, Fleet, Mono, Name, RegionIx, Vantage, VantageIx, Wall};
 use tidegate_proto::v1::Suspects;
@@ -560,12 +561,20 @@ impl World {
         for effect in prober.handle(event, started) {
             match effect {
                 ProberEffect::Report(report) => self.gossip(process, Event::Publish(report))?,
-                ProberEffect::Probe { list, target, kind, timeout, .. } => {
-                    let limit = timeout.0 * MILLI;
+                ProberEffect::Probe { list, target, kind, timeouts, .. } => {
                     let index = EndpointIx::from(prober::target_at(&self.fleet, target));
-                    let (after, ended, opened) = self.probe(process, (index, kind), limit);
+                    let (after, ended, opened) = self.probe(process, (index, kind), timeouts);
                     let took = Duration::from_nanos(after);
                     let event = ProberEvent::Probed { list, target, kind, started, ended, took, opened };
+                    self.send(after, process, ProcessEvent::ProberEvent(Box::new(event)));
+                }
+                ProberEffect::Connect { list, target, timeout, .. } => {
+                    let index = EndpointIx::from(prober::target_at(&self.fleet, target));
+                    let timeouts = ProbeTimeouts { connect: timeout, answer: timeout };
+                    let (after, ended, opened) = self.probe(process, (index, ProbeKind::Health), timeouts);
+                    let event =
+                        ProberEvent::Connected { list, target, started, failure: opened.is_none().then_some(ended) };
+                    let after = opened.map_or(after, |opened| opened.as_nanos() as Nanos);
                     self.send(after, process, ProcessEvent::ProberEvent(Box::new(event)));
                 }
                 ProberEffect::Reference { list, index, timeout, .. } => {
@@ -590,7 +599,7 @@ impl World {
         &mut self,
         process: usize,
         (target, kind): (EndpointIx, ProbeKind),
-        limit: Nanos,
+        timeouts: ProbeTimeouts,
     ) -> (Nanos, ProbeResult, Option<Duration>) {
         let all = self.fleet.endpoints.len();
         let (latency, backend) = match self.fleet.endpoints.get(target.at()) {
@@ -615,6 +624,9 @@ impl World {
         };
         let work = self.rng.random_range(faults::WORK);
         let stalled = faults::stall_delay(&self.faults, self.now, &mut self.rng);
+        let connect_limit = timeouts.connect.0 * MILLI;
+        let connected = latency.map(|latency| latency / 2).filter(|connected| *connected < connect_limit);
+        let limit = connected.map_or(connect_limit, |connected| connected + timeouts.answer.0 * MILLI);
         let (after, ended) = match (latency, backend) {
             (None, _) | (_, Backend::Hangs) => (limit, ProbeResult::Timeout),
             (Some(latency), Backend::Refuses) => (latency / 2, ProbeResult::Refused),
@@ -629,8 +641,7 @@ impl World {
         };
         let (after, ended) = if after >= limit { (limit, ProbeResult::Timeout) } else { (after, ended) };
         let refused = ended == ProbeResult::Refused;
-        let opened =
-            latency.map(|latency| latency / 2).filter(|opened| *opened < limit && !refused).map(Duration::from_nanos);
+        let opened = if refused { None } else { connected.map(Duration::from_nanos) };
         (after, ended, opened)
     }
 

@@ -98,9 +98,10 @@ fn handshake_ms(class: RttClass, service: &Service) -> Option<u64> {
 
 /// The fewest round trips of one probe: to connect, for TLS, and for the request.
 fn probe_round_trips(service: &Service) -> u64 {
+    let shares_tls = service.uses_upstream_tls() && service.check.options.port.is_none();
     match &service.check.kind {
         CheckKind::Tcp => 1,
-        CheckKind::Http { tls, .. } | CheckKind::Grpc { tls, .. } => 2 + u64::from(*tls || service.uses_upstream_tls()),
+        CheckKind::Http { tls, .. } | CheckKind::Grpc { tls, .. } => 2 + u64::from(*tls || shares_tls),
     }
 }
 

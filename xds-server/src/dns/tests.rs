@@ -8,9 +8,9 @@ use futures::channel::mpsc::{UnboundedSender, unbounded};
 use futures::{FutureExt, StreamExt};
 use std::sync::{Arc, Mutex};
 use tidegate_domain::{
-    AreaIx, Bps, CheckKind, ClassIx, Deny, DnsName, DnsNameIx, DnsServer, DnsZone, Edge, EdgeIx, EdgeLocation,
-    EdgeShare, EdgeStatus, EdgeWeight, Fleet, HealthCheck, Jurisdiction, Millis, Name, NamePlan, Permitted, Plan,
-    PolicyMask, PublicAddress,
+    AreaIx, Bps, CheckKind, CheckOptions, ClassIx, Deny, DnsName, DnsNameIx, DnsServer, DnsZone, Edge, EdgeIx,
+    EdgeLocation, EdgeShare, EdgeStatus, EdgeWeight, Fleet, HealthCheck, Jurisdiction, Millis, Name, NamePlan,
+    Permitted, Plan, PolicyMask, PublicAddress,
 };
 use tidegate_proto::v1::dns_feed_request::Kind as RequestKind;
 use tidegate_proto::v1::dns_feed_response::Kind as ResponseKind;
@@ -29,6 +29,7 @@ fn edge(group: &str, country: &str, address: &str) -> Edge {
         unhealthy_after: 2,
         healthy_after: 2,
         user_path: None,
+        options: CheckOptions::default(),
     };
     let location = EdgeLocation::Addresses(vec![address.parse().unwrap()]);
     Edge {

@@ -4,9 +4,9 @@ use super::*;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    Area, AreaIx, Bps, CheckKind, Class, ClassIx, ClassMatch, Fleet, HealthCheck, Jurisdiction, Listener, MilliRps,
-    Millis, MoveKind, Name, Permitted, PicoDollars, PolicyAnswer, PolicyMask, Provider, ProviderIx, Region, RegionName,
-    Route, Service, ServiceIx,
+    Area, AreaIx, Bps, CheckKind, CheckOptions, Class, ClassIx, ClassMatch, Fleet, HealthCheck, Jurisdiction, Listener,
+    MilliRps, Millis, MoveKind, Name, Permitted, PicoDollars, PolicyAnswer, PolicyMask, Provider, ProviderIx, Region,
+    RegionName, Route, Service, ServiceIx,
 };
 
 const SHIPPED: &str = include_str!("../../../../config/policy/residency.rego");
@@ -84,6 +84,7 @@ fn fleet() -> Fleet {
             unhealthy_after: 2,
             healthy_after: 2,
             user_path: None,
+            options: CheckOptions::default(),
         },
     };
     let regions = [(0, "aws/de", "DE"), (0, "aws/nl", "NL"), (1, "gcp/be", "BE"), (1, "gcp/nl", "NL")];

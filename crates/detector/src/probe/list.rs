@@ -6,7 +6,7 @@ use crate::probe::sweep_list::{SweepList, SweptEndpoint, SweptGroup};
 use crate::probe::target::Target;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tidegate_domain::{CheckKind, HealthCheck, Millis, Probing, Revision, UserPath};
+use tidegate_domain::{CheckKind, CheckOptions, Header, HealthCheck, Millis, Probing, Revision, UserPath};
 use tidegate_proto::v1;
 
 /// Maximum targets in one report.
@@ -204,6 +204,31 @@ fn health_check(wire: Option<&v1::Check>) -> Result<HealthCheck, &'static str> {
         unhealthy_after: streak(check.unhealthy_after)?,
         healthy_after: streak(check.healthy_after)?,
         user_path,
+        options: check.options.as_ref().map(options).transpose()?.unwrap_or_default(),
+    })
+}
+
+fn options(wire: &v1::CheckOptions) -> Result<CheckOptions, &'static str> {
+    let port = |port: u32| u16::try_from(port).ok().filter(|port| *port != 0).ok_or("the check has a bad port");
+    let status = |status: &u32| {
+        let status = u16::try_from(*status).ok().filter(|status| CheckOptions::STATUSES.contains(status));
+        status.ok_or("expected statuses must lie between 200 and 599")
+    };
+    if wire.headers.len() > CheckOptions::HEADERS_MAX {
+        return Err("the check has too many headers");
+    }
+    let mut headers = Vec::new();
+    for v1::CheckHeader { name, value } in &wire.headers {
+        let is_repeated = headers.iter().any(|earlier: &Header| earlier.name == *name);
+        if is_repeated || !CheckOptions::is_header_name(name) || !UserPath::is_header_value(value) {
+            return Err("a header of the check is not allowed in probes");
+        }
+        headers.push(Header { name: name.clone(), value: value.clone() });
+    }
+    Ok(CheckOptions {
+        port: wire.port.map(port).transpose()?,
+        headers,
+        expected_statuses: wire.expected_statuses.iter().map(status).collect::<Result<_, _>>()?,
     })
 }
 

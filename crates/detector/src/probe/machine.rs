@@ -1,6 +1,10 @@
 //! The prober's state machine: events in, effects out, no I/O.
 //!
 //! A target has at most one probe of each kind in flight per list, and at most [`RUNNING_MAX`] operations run at once.
+//!
+//! A probe that has connected waits for its whole timeout, which may be longer than the interval. The network can fail
+//! meanwhile. So when the next health check is due and the first is overdue, the prober only opens a connection. If
+//! that fails, both count as failed, and the outage shows as early as it would without the wait.
 
 use crate::gossip::OwnReport;
 use crate::probe::dns_cache::DnsCache;
@@ -9,7 +13,7 @@ use crate::probe::probe_set::ProbeSet;
 use crate::probe::schedule::Start;
 use crate::probe::selfcheck::{ConnectivityChange, SelfCheck, Trust};
 use crate::probe::target::ProbeKind;
-use crate::probe::tracker::{Outcome, Tuning};
+use crate::probe::tracker::{Outcome, ProbeTimeouts, Tuning};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,9 +128,9 @@ impl SkipReason {
     }
 }
 
-/// An input to a prober. Every [`Effect::Probe`], [`Effect::Reference`] and [`Effect::Resolve`] must be answered by
-/// exactly one event, or its slot in [`RUNNING_MAX`] leaks. The event repeats the effect's `list`, `target`, `kind`,
-/// `index` or `host`.
+/// An input to a prober. Every [`Effect::Probe`], [`Effect::Connect`], [`Effect::Reference`] and [`Effect::Resolve`]
+/// must be answered by exactly one event, or its slot in [`RUNNING_MAX`] leaks. The event repeats the effect's `list`,
+/// `target`, `kind`, `index` or `host`.
 #[derive(Debug, Clone)]
 pub enum Event {
     /// Starts due work and emits reports. Other events only update state and may bring the deadline forward. Feed all
@@ -146,6 +150,15 @@ pub enum Event {
         took: Duration,
         /// Time to establish the connection, if it opened. Measures the distance to the target.
         opened: Option<Duration>,
+    },
+    /// An [`Effect::Connect`] has ended.
+    Connected {
+        list: u64,
+        target: usize,
+        /// Start time, on the same clock as `now`.
+        started: Mono,
+        /// `None` if the connection opened, or if a local error prevented the attempt.
+        failure: Option<ProbeResult>,
     },
     /// A probe could not be sent. This says nothing about the target.
     NotSent { list: u64, target: usize, kind: ProbeKind, why: SkipReason },
@@ -180,11 +193,12 @@ pub enum Effect {
         /// The kind of probe; goes back with the result.
         kind: ProbeKind,
         to: SocketAddr,
-        /// Total timeout.
-        timeout: Millis,
+        timeouts: ProbeTimeouts,
         /// The scheduled start, for measuring lateness.
         planned: Mono,
     },
+    /// Open a TCP connection to a target whose health check is still waiting for its answer, and close it.
+    Connect { list: u64, target: usize, to: SocketAddr, timeout: Millis },
     /// Open a TCP connection to a reference of [`Prober::list`].
     Reference {
         /// Number of the list; goes back with the result.
@@ -286,8 +300,23 @@ impl Prober {
             Event::List(list) if self.list.is_resampled(&list) => self.list = list,
             Event::List(list) => self.switch(list, now),
             Event::Probed { list, target, kind, started, ended, took, opened } => {
-                if self.release_slot(list, target, kind) {
+                if self.is_abandoned(list, target, kind, started) {
+                    self.running = self.running.saturating_sub(1);
+                } else if self.release_slot(list, target, kind) {
                     effects.push(self.record_result(target, kind, started, ended, took, opened));
+                    // Waiting for the next scheduled start would delay the verdict on a hung target by an interval.
+                    let has_hung = ended == ProbeResult::Timeout && opened.is_some();
+                    if has_hung && self.probe_set(kind).slots[target].has_missed_start {
+                        effects.push(self.start(Start { target, planned: now }, kind, now));
+                    }
+                }
+            }
+            Event::Connected { list, target, started, failure } => {
+                self.running = self.running.saturating_sub(1);
+                if let Some(failure) = failure
+                    && list == self.list_number
+                {
+                    self.record_lost_connectivity(target, started, failure, now, &mut effects);
                 }
             }
             Event::NotSent { list, target, kind, why } => {
@@ -447,9 +476,17 @@ impl Prober {
         if to == NO_ADDRESS {
             return self.record_result(start.target, kind, now, ProbeResult::Refused, Duration::ZERO, None);
         }
+        let to = target.probed_address(kind, to);
         let slot = &mut self.probe_set(kind).slots[start.target];
-        if slot.running.is_some() {
-            return Effect::Skipped(kind, SkipReason::StillRunning);
+        let timeouts = slot.timeouts(&tuning);
+        slot.has_missed_start = slot.running.is_some();
+        if let Some(since) = slot.running {
+            let is_overdue = kind == ProbeKind::Health && now.since(since) > timeouts.connect;
+            if !is_overdue || running >= RUNNING_MAX {
+                return Effect::Skipped(kind, SkipReason::StillRunning);
+            }
+            self.running += 1;
+            return Effect::Connect { list: self.list_number, target: start.target, to, timeout: timeouts.connect };
         }
         // A page that hangs holds its slot for long, and must leave room for the health checks.
         let running_max = if kind == ProbeKind::UserPath { RUNNING_MAX / 2 } else { RUNNING_MAX };
@@ -458,9 +495,33 @@ impl Prober {
         }
         slot.running = Some(now);
         slot.probes += 1;
-        let timeout = slot.timeout(&tuning);
         self.running += 1;
-        Effect::Probe { list: self.list_number, target: start.target, kind, to, timeout, planned: start.planned }
+        Effect::Probe { list: self.list_number, target: start.target, kind, to, timeouts, planned: start.planned }
+    }
+
+    /// Counts a failed [`Effect::Connect`], and before it the health check that was waiting when it started.
+    fn record_lost_connectivity(
+        &mut self,
+        target: usize,
+        started: Mono,
+        failure: ProbeResult,
+        now: Mono,
+        effects: &mut Vec<Effect>,
+    ) {
+        let until_now = |since: Mono| Duration::from_millis(now.since(since).0);
+        let kind = ProbeKind::Health;
+        let slot = &mut self.health.slots[target];
+        if let Some(waiting) = slot.running.take_if(|since| *since < started) {
+            slot.abandoned_before = started;
+            effects.push(self.record_result(target, kind, waiting, ProbeResult::Timeout, until_now(waiting), None));
+        }
+        effects.push(self.record_result(target, kind, started, failure, until_now(started), None));
+    }
+
+    /// Whether [`Self::record_lost_connectivity`] has already counted the probe that began at `started`.
+    fn is_abandoned(&mut self, list: u64, target: usize, kind: ProbeKind, started: Mono) -> bool {
+        list == self.list_number
+            && self.probe_set(kind).slots.get(target).is_some_and(|slot| started < slot.abandoned_before)
     }
 
     /// Starts reference checks and DNS lookups, up to the concurrency limit.

@@ -30,4 +30,4 @@ pub use sweep::{
 pub use sweep_list::SweepList;
 pub use target::{ProbeKind, Target};
 pub use target_list::{Assignment, build_target_list};
-pub use tracker::Tuning;
+pub use tracker::{ProbeTimeouts, Tuning};

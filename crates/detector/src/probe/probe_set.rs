@@ -4,7 +4,7 @@
 use crate::probe::list::ProbeList;
 use crate::probe::schedule::Schedule;
 use crate::probe::target::{ProbeKind, Target};
-use crate::probe::tracker::{Outcome, TargetTracker, Tuning};
+use crate::probe::tracker::{Outcome, ProbeTimeouts, TargetTracker, Tuning};
 use std::collections::BTreeMap;
 use tidegate_domain::{HealthCheck, Millis, Mono, ProbeFailure, TargetState};
 
@@ -18,6 +18,10 @@ pub(crate) struct ProbeSlot {
     pub(crate) tracker: TargetTracker,
     /// When the probe in flight started.
     pub(crate) running: Option<Mono>,
+    /// A probe was due while that one was in flight.
+    pub(crate) has_missed_start: bool,
+    /// Probes that started earlier have been counted as timed out, whatever they return.
+    pub(crate) abandoned_before: Mono,
     /// Number of probes started under the current list.
     pub(crate) probes: usize,
     /// Cause of the latest failure.
@@ -26,8 +30,8 @@ pub(crate) struct ProbeSlot {
 
 impl ProbeSlot {
     /// How long the next probe may take.
-    pub(crate) fn timeout(&self, tuning: &Tuning) -> Millis {
-        self.check.as_ref().map_or(Millis(0), |check| self.tracker.timeout(check, tuning))
+    pub(crate) fn timeouts(&self, tuning: &Tuning) -> ProbeTimeouts {
+        self.check.as_ref().map(|check| self.tracker.timeouts(check, tuning)).unwrap_or_default()
     }
     /// As [`TargetTracker::is_late`].
     pub(crate) fn is_late(&self) -> Option<bool> {
@@ -73,7 +77,16 @@ impl ProbeSet {
             let before = before.filter(|i| is_same(kind, &old.targets[*i], target) && check == self.slots[*i].check);
             let tracker = before.map_or_else(TargetTracker::default, |i| self.slots[i].tracker);
             let cause = before.and_then(|i| self.slots[i].cause);
-            ProbeSlot { check, is_edge: target.is_edge(), tracker, running: None, probes: 0, cause }
+            ProbeSlot {
+                check,
+                is_edge: target.is_edge(),
+                tracker,
+                running: None,
+                has_missed_start: false,
+                abandoned_before: Mono(0),
+                probes: 0,
+                cause,
+            }
         };
         let slots: Vec<ProbeSlot> = new.targets.iter().map(slot).collect();
         let intervals: Vec<Option<Millis>> = slots.iter().map(|s| s.check.as_ref().map(|c| c.interval)).collect();

@@ -34,6 +34,15 @@ impl Target {
     pub fn is_edge(&self) -> bool {
         self.endpoint.starts_with(EDGE_PREFIX)
     }
+
+    /// Where a probe of this kind goes, if requests go to `serving`.
+    #[must_use]
+    pub fn probed_address(&self, kind: ProbeKind, serving: SocketAddr) -> SocketAddr {
+        match (kind, self.check.options.port) {
+            (ProbeKind::Health, Some(port)) => SocketAddr::new(serving.ip(), port),
+            (ProbeKind::Health, None) | (ProbeKind::UserPath, _) => serving,
+        }
+    }
 }
 
 /// The kind of a probe.

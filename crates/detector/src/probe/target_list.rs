@@ -3,10 +3,12 @@
 use crate::probe::list::{FORMAT, FORMAT_WITH_SWEEP};
 use crate::probe::target::{DISCOVERED_HOST, EDGE_PREFIX};
 use std::collections::BTreeMap;
-use tidegate_domain::{CheckKind, ClassIx, Discovered, EdgeTarget, Endpoint, EndpointIx, Fleet, Millis, ProviderApi};
+use tidegate_domain::{
+    CheckKind, ClassIx, Discovered, EdgeTarget, Endpoint, EndpointIx, Fleet, Header, Millis, ProviderApi,
+};
 use tidegate_proto::v1::{
-    Check, GrpcCheck, HttpCheck, ReferenceHost, Sweep, SweptGroup, Target, TargetList, TcpCheck, UserPath, VerifiedTls,
-    check,
+    Check, CheckHeader, CheckOptions, GrpcCheck, HttpCheck, ReferenceHost, Sweep, SweptGroup, Target, TargetList,
+    TcpCheck, UserPath, VerifiedTls, check,
 };
 
 /// The targets that the planner assigns to one vantage.
@@ -152,13 +154,15 @@ fn target(
 /// `host` is sent in requests unless the check names another.
 fn wire_check(check: &tidegate_domain::HealthCheck, host: &str, is_verified: bool) -> Check {
     let to_send = |stated: &Option<String>| stated.clone().unwrap_or_else(|| host.to_owned());
+    // A management port often speaks plain HTTP although the port for requests has TLS.
+    let shares_tls = is_verified && check.options.port.is_none();
     let kind = match &check.kind {
         CheckKind::Tcp => check::Kind::Tcp(TcpCheck {}),
         CheckKind::Http { path, tls, host } => {
-            check::Kind::Http(HttpCheck { path: path.clone(), tls: *tls || is_verified, host: to_send(host) })
+            check::Kind::Http(HttpCheck { path: path.clone(), tls: *tls || shares_tls, host: to_send(host) })
         }
         CheckKind::Grpc { service, tls, host } => {
-            check::Kind::Grpc(GrpcCheck { service: service.clone(), tls: *tls || is_verified, host: to_send(host) })
+            check::Kind::Grpc(GrpcCheck { service: service.clone(), tls: *tls || shares_tls, host: to_send(host) })
         }
     };
     let ms = |m: Millis| u32::try_from(m.0).unwrap_or(u32::MAX);
@@ -179,5 +183,34 @@ fn wire_check(check: &tidegate_domain::HealthCheck, host: &str, is_verified: boo
         unhealthy_after: u32::from(check.unhealthy_after),
         healthy_after: u32::from(check.healthy_after),
         user_path,
+        options: wire_options(&check.options),
+    }
+}
+
+fn wire_options(options: &tidegate_domain::CheckOptions) -> Option<CheckOptions> {
+    if *options == tidegate_domain::CheckOptions::default() {
+        return None;
+    }
+    let header = |header: &Header| CheckHeader { name: header.name.clone(), value: header.value.clone() };
+    Some(CheckOptions {
+        port: options.port.map(u32::from),
+        headers: options.headers.iter().map(header).collect(),
+        expected_statuses: options.expected_statuses.iter().copied().map(u32::from).collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::probe::tests::world::http_check;
+
+    #[test]
+    fn check_on_its_own_port_does_not_take_the_tls_of_requests() {
+        for (port, uses_tls) in [(None, true), (Some(9_000), false)] {
+            let mut check = http_check();
+            check.options.port = port;
+            let kind = wire_check(&check, "10.0.0.1", true).kind;
+            assert!(matches!(kind, Some(check::Kind::Http(http)) if http.tls == uses_tls));
+        }
     }
 }

@@ -34,7 +34,7 @@ impl Outcome {
 /// Limits that hold for all targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tuning {
-    /// Added to three times the baseline to get the timeout, and so also its minimum.
+    /// Added to three times the baseline to get the connect timeout, and so also its minimum.
     pub margin: Millis,
     /// An answer faster than this is never slow.
     pub slow_floor: Millis,
@@ -43,6 +43,15 @@ impl Default for Tuning {
     fn default() -> Self {
         Self { margin: Millis(250), slow_floor: Millis(50) }
     }
+}
+
+/// The time limits of one probe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ProbeTimeouts {
+    /// For opening the connection. It follows the target's latency, so that dropped packets show early.
+    pub connect: Millis,
+    /// For the answer, from then on. A host that accepts a connection is alive, and its workers may only be busy.
+    pub answer: Millis,
 }
 
 /// Answers needed before the baseline is trusted.
@@ -148,9 +157,15 @@ impl TargetTracker {
         self.late |= self.exceeds_allowance(waited.0.saturating_mul(1_000), tuning);
     }
 
-    /// Timeout for the next probe: three times the baseline plus the margin, capped at the check's timeout. It is
-    /// raised above that cap if needed to cover the network round trips and the margin.
-    pub(crate) fn timeout(&self, check: &HealthCheck, tuning: &Tuning) -> Millis {
+    /// The limits of the next probe. Its answer gets the check's whole timeout, or more if the target is that far away.
+    pub(crate) fn timeouts(&self, check: &HealthCheck, tuning: &Tuning) -> ProbeTimeouts {
+        let connect = self.connect_timeout(check, tuning);
+        ProbeTimeouts { connect, answer: connect.max(check.timeout) }
+    }
+
+    /// Three times the baseline plus the margin, capped at the check's timeout. It is raised above that cap if needed
+    /// to cover the network round trips and the margin.
+    pub(crate) fn connect_timeout(&self, check: &HealthCheck, tuning: &Tuning) -> Millis {
         let by_baseline = if self.samples < BASELINE_AFTER {
             check.timeout.0
         } else {
@@ -173,10 +188,10 @@ impl TargetTracker {
     /// Records how long a connection took to open. Returns true if the caller must discard the probe: this first
     /// measurement shows that its timeout was too short for the distance, so it says nothing about the target.
     pub(crate) fn record_connect(&mut self, opened_us: u64, check: &HealthCheck, tuning: &Tuning) -> bool {
-        let previous_timeout = self.timeout(check, tuning);
+        let previous_timeout = self.connect_timeout(check, tuning);
         let first = self.network_rtt_us == 0;
         self.network_rtt_us = if first { opened_us.max(1) } else { BASELINE.towards(self.network_rtt_us, opened_us) };
-        first && self.timeout(check, tuning) > previous_timeout
+        first && self.connect_timeout(check, tuning) > previous_timeout
     }
 
     /// The smoothed round-trip time as a class: the bit length of its milliseconds, at most 14. It is 15 before the

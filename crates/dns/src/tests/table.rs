@@ -5,8 +5,8 @@ use crate::table::{Table, build};
 use crate::{Outcome, fixtures};
 use hickory_proto::rr::RecordType;
 use tidegate_domain::{
-    AreaIx, Bps, CheckKind, Deny, DnsName, DnsServer, DnsZone, Edge, EdgeLocation, EdgeShare, EdgeStatus, EdgeWeight,
-    Fleet, HealthCheck, Ingress, Jurisdiction, Millis, Name, NamePlan, Plan, PolicyMask, PublicAddress,
+    AreaIx, Bps, CheckKind, CheckOptions, Deny, DnsName, DnsServer, DnsZone, Edge, EdgeLocation, EdgeShare, EdgeStatus,
+    EdgeWeight, Fleet, HealthCheck, Ingress, Jurisdiction, Millis, Name, NamePlan, Plan, PolicyMask, PublicAddress,
 };
 use tidegate_proto::v1::DnsTable;
 
@@ -24,6 +24,7 @@ fn edge(group: &str, code: &str, addresses: &[&str]) -> Edge {
         unhealthy_after: 3,
         healthy_after: 2,
         user_path: None,
+        options: CheckOptions::default(),
     };
     let location = EdgeLocation::Addresses(addresses.iter().map(|address| address.parse().unwrap()).collect());
     Edge {

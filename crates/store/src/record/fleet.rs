@@ -3,9 +3,9 @@
 use crate::record::codec::{Field, RecordError, Wire, bad, mirror, missing, parse, record, unset_if_default, values};
 use crate::record::edge::validate_ingress;
 use tidegate_domain::{
-    AcceptedGap, Area, Cell, CheckKind, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint, Fleet,
-    FreezeWindow, HealthCheck, HostLocation, Millis, Mode, Permitted, Probing, Provider, ProviderApi, ReferenceHost,
-    Region, SafetyRules, Service, UserPath, Vantage,
+    AcceptedGap, Area, Cell, CheckKind, CheckOptions, Class, ClassMatch, ClientGroup, ControlPlane, Demand, Endpoint,
+    Fleet, FreezeWindow, HealthCheck, HostLocation, Millis, Mode, Permitted, Probing, Provider, ProviderApi,
+    ReferenceHost, Region, SafetyRules, Service, UserPath, Vantage,
 };
 use tidegate_proto::record as w;
 
@@ -32,8 +32,9 @@ mirror! {
     Demand => w::Demand { group, load as load_mrps }
     FreezeWindow => w::FreezeWindow { from, until, reason }
     Endpoint => w::Endpoint { name, service, region, host, port }
-    HealthCheck => w::Check { interval as interval_ms, timeout as timeout_ms, unhealthy_after, healthy_after, user_path;
-        kind }
+    HealthCheck => w::Check { interval as interval_ms, timeout as timeout_ms, unhealthy_after, healthy_after, user_path,
+        options; kind }
+    CheckOptions => w::CheckOptions { port, headers, expected_statuses }
     Vantage => w::Vantage { name, region, gossip }
     ReferenceHost => w::Reference { name, address, network }
     ClientGroup => w::ClientGroup { name, area, jurisdiction }
@@ -43,7 +44,7 @@ mirror! {
         mode }
 }
 
-unset_if_default!(Probing);
+unset_if_default!(CheckOptions, Probing);
 
 fn validate(fleet: &Fleet) -> Result<(), RecordError> {
     let sample = &fleet.probing.sample;

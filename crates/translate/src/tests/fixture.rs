@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use tidegate_domain::{
-    Area, AreaIx, Bps, CheckKind, Class, ClassIx, ClassMatch, ClassSplit, ClientGroup, Demand, Endpoint, EndpointIx,
-    Fleet, GroupIx, HealthCheck, Jurisdiction, Listener, MilliRps, Millis, Name, Permitted, PicoDollars, Plan,
-    Provider, ProviderIx, Region, RegionIx, RegionName, Route, Service, ServiceIx, Serving, Weight,
+    Area, AreaIx, Bps, CheckKind, CheckOptions, Class, ClassIx, ClassMatch, ClassSplit, ClientGroup, Demand, Endpoint,
+    EndpointIx, Fleet, GroupIx, HealthCheck, Jurisdiction, Listener, MilliRps, Millis, Name, Permitted, PicoDollars,
+    Plan, Provider, ProviderIx, Region, RegionIx, RegionName, Route, Service, ServiceIx, Serving, Weight,
 };
 
 pub(crate) const EU: ClassIx = ClassIx(0);
@@ -94,6 +94,7 @@ fn service() -> Service {
             unhealthy_after: 3,
             healthy_after: 2,
             user_path: None,
+            options: CheckOptions::default(),
         },
     }
 }

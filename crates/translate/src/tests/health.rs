@@ -4,16 +4,18 @@ use super::envoy::{envoy_installed, params};
 use super::fixture::{self, EDGE_DE, EDGE_US, EU, OPEN, country};
 use super::live::{http_request, launch, send};
 use super::translate_group;
+use crate::backend_checks::BackendChecks;
 use crate::bootstrap::{Source, envoy, files};
 use crate::{Encoder, GroupResources, ResolvedHosts};
 use envoy_types::pb::envoy::config::route::v3::{Route, route::Action, route_match::PathSpecifier};
 use std::collections::BTreeSet;
 use std::io::Read;
 use tidegate_domain::{
-    Bps, ClassIx, DnsName, DnsNameIx, Edge, EdgeIx, EdgeLocation, EdgeShare, EdgeStatus, EdgeWeight, Fleet,
-    KeyPairFiles, ListenerTls, Millis, Name, NamePlan, Permitted, Plan, PublicAddress, ServiceIx, Sidecar,
+    Bps, CheckKind, ClassIx, DnsName, DnsNameIx, Edge, EdgeIx, EdgeLocation, EdgeShare, EdgeStatus, EdgeWeight, Fleet,
+    Header, KeyPairFiles, ListenerTls, Millis, Name, NamePlan, Permitted, Plan, PublicAddress, ServiceIx, Sidecar,
     SidecarOutbound, TrustedHops, UpstreamProtocol,
 };
+use tidegate_proto::backend_check::BackendCheck;
 
 const GERMANY: EdgeIx = EdgeIx(0);
 const SERVE_EU: &str = "/.tidegate/serve/eu.gslb.example";
@@ -248,4 +250,19 @@ fn withdrawn_envoy_answers_health_urls_and_closes_connections_even_after_a_refus
     assert!(response.ends_with("edge-de\n"), "{response}");
     let response = until_closed("GET / HTTP/1.1\r\nhost: payroll.example\r\nx-residency: us-ca\r\n\r\n");
     assert!(response.starts_with("HTTP/1.1 451") && response.contains("connection: close"), "{response}");
+}
+
+#[test]
+fn backend_check_sends_the_headers_of_a_health_check_but_only_connects_if_that_has_its_own_port() {
+    let mut fleet = fleet();
+    let first_check = |fleet: &Fleet| BackendChecks::of(fleet).of_class(EU)[0].clone();
+    fleet.services[0].check.kind = CheckKind::Http { path: "/up".to_owned(), tls: false, host: None };
+    fleet.services[0].check.options.headers = vec![Header { name: "x-key".to_owned(), value: "a b".to_owned() }];
+    let check = first_check(&fleet);
+    assert_eq!(check.headers, [("x-key".to_owned(), "a b".to_owned())]);
+    assert_eq!(BackendCheck::decode(&check.encode()), Some(check));
+
+    fleet.services[0].check.options.port = Some(9_000);
+    let check = first_check(&fleet);
+    assert!(check.path.is_empty() && check.headers.is_empty(), "{check:?}");
 }

@@ -6,7 +6,7 @@ use crate::probe::tests::ended;
 use crate::tests::listener;
 use std::time::Duration;
 use tidegate_detector::probe::ProbeResult;
-use tidegate_domain::{CheckKind, Millis, UserPath};
+use tidegate_domain::{CheckKind, CheckOptions, Millis, UserPath};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
@@ -73,7 +73,8 @@ async fn body_that_keeps_arriving_passes_within_twice_the_timeout() {
     assert!(start.elapsed() <= 2 * LIMIT);
 }
 
-fn user_path(time: Millis) -> ProbeRequest {
+fn user_path() -> ProbeRequest {
+    let time = Millis(60_000);
     let user =
         UserPath { path: "/page".to_owned(), tls: false, host: None, header: None, interval: time, timeout: time };
     ProbeRequest::of_user_path(&user, "127.0.0.1", 80).unwrap()
@@ -99,8 +100,8 @@ async fn probed(request: ProbeRequest, response: &str) -> ProbeResult {
 #[tokio::test]
 async fn only_the_user_path_reads_the_body() {
     let health = CheckKind::Http { path: "/page".to_owned(), tls: false, host: None };
-    let health = ProbeRequest::new(&health, "127.0.0.1", 80).unwrap();
-    let user = user_path(Millis(60_000));
+    let health = ProbeRequest::new(&health, &CheckOptions::default(), "127.0.0.1", 80).unwrap();
+    let user = user_path();
 
     assert_eq!(probed(health, HALF_A_PAGE).await, ProbeResult::Ok);
     assert_eq!(probed(user.clone(), HALF_A_PAGE).await, ProbeResult::Protocol);
@@ -113,7 +114,7 @@ async fn only_the_user_path_reads_the_body() {
 }
 
 /// Probes a page that pauses for three seconds in its body.
-async fn probed_with_pause(configured: Millis, adaptive_limit: Duration) -> ProbeResult {
+async fn probed_with_pause(limit: Duration) -> ProbeResult {
     let (listener, at) = listener().await;
     let backend = async move {
         let mut stream = accept_request(listener).await;
@@ -121,15 +122,14 @@ async fn probed_with_pause(configured: Millis, adaptive_limit: Duration) -> Prob
         sleep(Duration::from_secs(3)).await;
         stream.write_all(b"world").await.unwrap();
     };
-    tokio::join!(ended(user_path(configured), at, adaptive_limit), backend).0
+    tokio::join!(ended(user_path(), at, limit), backend).0
 }
 
-/// The adaptive limit is short for a page that sends its head at once, and long for a distant one.
 #[tokio::test]
-async fn body_may_pause_for_the_longer_of_the_timeout_and_the_adaptive_limit() {
-    let near = probed_with_pause(Millis(60_000), Duration::from_secs(2));
-    let distant = probed_with_pause(Millis(100), Duration::from_secs(60));
-    assert_eq!(tokio::join!(near, distant), (ProbeResult::Ok, ProbeResult::Ok));
+async fn body_may_pause_for_as_long_as_the_status_may_take() {
+    let patient = probed_with_pause(Duration::from_secs(60));
+    let impatient = probed_with_pause(Duration::from_secs(1));
+    assert_eq!(tokio::join!(patient, impatient), (ProbeResult::Ok, ProbeResult::Timeout));
 }
 
 #[tokio::test]

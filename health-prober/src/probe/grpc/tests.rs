@@ -5,7 +5,7 @@ use crate::probe::tests::{ended, server_config};
 use crate::tests::listener;
 use std::time::Duration;
 use tidegate_detector::probe::ProbeResult;
-use tidegate_domain::CheckKind;
+use tidegate_domain::{CheckKind, CheckOptions};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -23,7 +23,7 @@ const LONG: Duration = Duration::from_secs(20);
 
 fn grpc_request(service: &str, tls: bool) -> ProbeRequest {
     let kind = CheckKind::Grpc { service: service.to_owned(), tls, host: Some("grpc.example".to_owned()) };
-    ProbeRequest::new(&kind, "127.0.0.1", 80).expect("a valid request")
+    ProbeRequest::new(&kind, &CheckOptions::default(), "127.0.0.1", 80).expect("a valid request")
 }
 
 #[tokio::test]

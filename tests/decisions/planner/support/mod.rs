@@ -114,6 +114,7 @@ impl FleetBuilder {
                 unhealthy_after: 2,
                 healthy_after: 2,
                 user_path: None,
+                options: CheckOptions::default(),
             },
         });
         self
@@ -176,7 +177,15 @@ impl FleetBuilder {
         let (host, provider) = (format!("api.{provider}.example"), self.fleet.provider(&name(provider)).unwrap());
         let kind = CheckKind::Http { path: "/ping".to_owned(), tls: true, host: None };
         let (interval, timeout) = (Millis(5_000), Millis(2_000));
-        let check = HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 3, user_path: None };
+        let check = HealthCheck {
+            kind,
+            interval,
+            timeout,
+            unhealthy_after: 3,
+            healthy_after: 3,
+            user_path: None,
+            options: CheckOptions::default(),
+        };
         self.fleet.apis.push(ProviderApi { provider, host, port: 443, check });
         self
     }

@@ -2,9 +2,9 @@
 
 use super::*;
 use tidegate_domain::{
-    Area, AreaIx, Bps, CheckKind, ClassIx, ClientGroup, Demand, Endpoint, GroupIx, HealthCheck, Jurisdiction, Listener,
-    MilliRps, Millis, Name, PicoDollars, Provider, ProviderIx, ReferenceHost, RegionIx, RegionName, Revision, Route,
-    SafetyRules, Service, ServiceIx,
+    Area, AreaIx, Bps, CheckKind, CheckOptions, ClassIx, ClientGroup, Demand, Endpoint, GroupIx, HealthCheck,
+    Jurisdiction, Listener, MilliRps, Millis, Name, PicoDollars, Provider, ProviderIx, ReferenceHost, RegionIx,
+    RegionName, Revision, Route, SafetyRules, Service, ServiceIx,
 };
 
 fn name(text: &str) -> Name {
@@ -166,6 +166,7 @@ fn service() -> Service {
             unhealthy_after: 2,
             healthy_after: 2,
             user_path: None,
+            options: CheckOptions::default(),
         },
     }
 }

@@ -56,7 +56,7 @@ impl World {
         if sweep.sweeper.next_deadline().is_some_and(|deadline| deadline <= now) {
             for probe in sweep.sweeper.tick(now) {
                 let target = (EndpointIx(probe.endpoint()), probe.kind);
-                let (after, ended, opened) = self.probe(process, target, probe.timeout.0 * MILLI);
+                let (after, ended, opened) = self.probe(process, target, probe.timeouts);
                 let answer = SweepAnswer { ended, took: Duration::from_nanos(after), opened };
                 self.send(after, process, ProcessEvent::Swept { probe, answer });
             }

@@ -17,7 +17,7 @@ use crate::probe::sweep::results::SweepResults;
 use crate::probe::sweep::slot::{Phase, Slot, SweepAnswer};
 use crate::probe::sweep_list::SweepList;
 use crate::probe::target::{ProbeKind, Target};
-use crate::probe::tracker::Tuning;
+use crate::probe::tracker::{ProbeTimeouts, Tuning};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -52,8 +52,8 @@ const TURNS: [Lane; 4] = [Lane::Urgent, Lane::Sweep, Lane::Urgent, Lane::Recheck
 #[derive(Clone)]
 pub struct SweepProbe {
     pub kind: ProbeKind,
-    /// Total timeout, without the lookup of a host name.
-    pub timeout: Millis,
+    /// They do not cover the lookup of a host name.
+    pub timeouts: ProbeTimeouts,
     /// Differs between successive probes, so that they can rotate over a host name's addresses.
     pub attempt: u8,
     list: Arc<SweepList>,
@@ -385,7 +385,7 @@ impl Sweeper {
         slot.attempt = slot.attempt.wrapping_add(1);
         SweepProbe {
             kind: slot.kind,
-            timeout: slot.timeout(check, &self.tuning),
+            timeouts: slot.timeouts(check, &self.tuning),
             attempt: slot.attempt,
             list: Arc::clone(&self.list),
             position,

@@ -3,11 +3,11 @@
 use crate::probe::machine::{ProbeResult, SkipReason};
 use crate::probe::sweep::queues::Ticket;
 use crate::probe::target::ProbeKind;
-use crate::probe::tracker::{TargetTracker, Tuning};
+use crate::probe::tracker::{ProbeTimeouts, TargetTracker, Tuning};
 use std::time::Duration;
 use tidegate_domain::{HealthCheck, Millis, Mono, ProbeFailure, TargetState};
 
-/// Added to the timeout until an endpoint has answered once. Nothing is known yet about its distance, and a swept
+/// Added to the timeouts until an endpoint has answered once. Nothing is known yet about its distance, and a swept
 /// endpoint gets too few probes to correct a wrong result soon.
 const FIRST_ANSWER_ALLOWANCE: Millis = Millis(300);
 
@@ -72,9 +72,10 @@ impl Slot {
         if self.tracker.fails() { self.cause } else { None }
     }
 
-    pub(super) fn timeout(&self, check: &HealthCheck, tuning: &Tuning) -> Millis {
-        let timeout = self.tracker.timeout(check, tuning);
-        if self.tracker.has_answered() { timeout } else { Millis(timeout.0 + FIRST_ANSWER_ALLOWANCE.0) }
+    pub(super) fn timeouts(&self, check: &HealthCheck, tuning: &Tuning) -> ProbeTimeouts {
+        let ProbeTimeouts { connect, answer } = self.tracker.timeouts(check, tuning);
+        let allowance = if self.tracker.has_answered() { 0 } else { FIRST_ANSWER_ALLOWANCE.0 };
+        ProbeTimeouts { connect: Millis(connect.0 + allowance), answer: Millis(answer.0 + allowance) }
     }
 
     /// Records a probe's result, or returns why it says nothing about the endpoint.

@@ -46,17 +46,17 @@ fn answers(tracker: &mut TargetTracker, count: u32, rtt_us: u64) {
 #[test]
 fn time_outs_follow_the_targets_own_round_trip() {
     let (mut tracker, tuning) = (TargetTracker::default(), Tuning::default());
-    assert_eq!(tracker.timeout(&http_check(), &tuning), Millis(1_000));
+    assert_eq!(tracker.connect_timeout(&http_check(), &tuning), Millis(1_000));
     assert_eq!(tracker.rtt_class(), RttClass(15));
     answers(&mut tracker, 50, 40_000);
-    assert_eq!(tracker.timeout(&http_check(), &tuning), Millis(370));
+    assert_eq!(tracker.connect_timeout(&http_check(), &tuning), Millis(370));
     assert_eq!(tracker.rtt_class(), RttClass(6), "40 ms lies below 64");
     // A hundred slow answers do not make slow the norm.
     answers(&mut tracker, 100, 300_000);
     assert_eq!(tracker.state(), TargetState::Slow);
     // Never over the check's own limit.
     answers(&mut tracker, 5_000, 900_000);
-    assert_eq!(tracker.timeout(&http_check(), &tuning), Millis(1_000));
+    assert_eq!(tracker.connect_timeout(&http_check(), &tuning), Millis(1_000));
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn timeout_allows_for_network_distance() {
     let http = |tls| tight(CheckKind::Http { path: "/up".to_owned(), tls, host: None });
     let far = |check: &HealthCheck, opened_us| {
         let mut tracker = TargetTracker::default();
-        (tracker.record_connect(opened_us, check, &tuning), tracker.timeout(check, &tuning))
+        (tracker.record_connect(opened_us, check, &tuning), tracker.connect_timeout(check, &tuning))
     };
     // Two round trips of 210 ms leave no time in 400 ms; the margin is added to them.
     assert_eq!(far(&http(false), 210_000), (true, Millis(670)));
@@ -80,8 +80,8 @@ fn timeout_allows_for_network_distance() {
     let (check, mut probes) = (http(false), 0);
     tracker.record_connect(1_000, &check, &tuning);
     (0..50).for_each(|_| _ = tracker.record(Outcome::Answered { rtt_us: 2_500 }, &check, &tuning));
-    assert_eq!(tracker.timeout(&check, &tuning), Millis(257));
-    while tracker.timeout(&check, &tuning) < Millis(430) {
+    assert_eq!(tracker.connect_timeout(&check, &tuning), Millis(257));
+    while tracker.connect_timeout(&check, &tuning) < Millis(430) {
         assert!(!tracker.record_connect(210_000, &check, &tuning), "only the first probe is discarded");
         probes += 1;
         assert!(probes < 30, "not learned");

@@ -2,9 +2,9 @@
 
 use crate::probe::{Assignment, ProbeList, build_target_list, skipped_peers};
 use tidegate_domain::{
-    AreaIx, CheckKind, Edge, EdgeLocation, Endpoint, Fleet, HealthCheck, Jurisdiction, Listener, Millis, Name,
-    Provider, ProviderApi, ProviderIx, PublicAddress, ReferenceHost, RegionIx, Revision, Service, ServiceIx, UserPath,
-    Vantage,
+    AreaIx, CheckKind, CheckOptions, Edge, EdgeLocation, Endpoint, Fleet, HealthCheck, Jurisdiction, Listener, Millis,
+    Name, Provider, ProviderApi, ProviderIx, PublicAddress, ReferenceHost, RegionIx, Revision, Service, ServiceIx,
+    UserPath, Vantage,
 };
 use tidegate_proto::v1;
 
@@ -21,6 +21,7 @@ fn wire() -> v1::TargetList {
             unhealthy_after: 3,
             healthy_after: 2,
             user_path: None,
+            options: None,
         }),
         sample: Vec::new(),
         tls: None,
@@ -85,7 +86,15 @@ fn name(text: &str) -> Name {
 
 fn service(service_name: &str, kind: CheckKind) -> Service {
     let (interval, timeout) = (Millis(500), Millis(400));
-    let check = HealthCheck { kind, interval, timeout, unhealthy_after: 2, healthy_after: 3, user_path: None };
+    let check = HealthCheck {
+        kind,
+        interval,
+        timeout,
+        unhealthy_after: 2,
+        healthy_after: 3,
+        user_path: None,
+        options: CheckOptions::default(),
+    };
     let listener =
         Listener { name: name("public"), address: "0.0.0.0".to_owned(), port: 8443, settings: Default::default() };
     let (domains, routes, classes) = (Vec::new(), Vec::new(), Vec::new());
@@ -153,7 +162,15 @@ pub(super) fn fleet() -> Fleet {
 fn api(provider: usize, host: &str) -> ProviderApi {
     let kind = CheckKind::Http { path: "/ping".to_owned(), tls: true, host: None };
     let (interval, timeout) = (Millis(5_000), Millis(3_000));
-    let check = HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 3, user_path: None };
+    let check = HealthCheck {
+        kind,
+        interval,
+        timeout,
+        unhealthy_after: 3,
+        healthy_after: 3,
+        user_path: None,
+        options: CheckOptions::default(),
+    };
     ProviderApi { provider: ProviderIx::from(provider), host: host.to_owned(), port: 443, check }
 }
 

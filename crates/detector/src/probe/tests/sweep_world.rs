@@ -12,8 +12,15 @@ pub(super) const CONNECTIONS: usize = 2_048;
 /// A list that sweeps the endpoints `e0`, `e1` and so on with the default check.
 pub(super) fn swept_list(revision: u8, endpoints: u32, budget: u32) -> v1::TargetList {
     let kind = Some(v1::check::Kind::Tcp(v1::TcpCheck {}));
-    let check =
-        v1::Check { kind, interval_ms: 500, timeout_ms: 400, unhealthy_after: 2, healthy_after: 3, user_path: None };
+    let check = v1::Check {
+        kind,
+        interval_ms: 500,
+        timeout_ms: 400,
+        unhealthy_after: 2,
+        healthy_after: 3,
+        user_path: None,
+        options: None,
+    };
     let group = v1::SweptGroup {
         check: Some(check),
         tls: None,
@@ -114,7 +121,7 @@ impl SweepWorld {
     }
 
     fn send(&mut self, probe: SweepProbe) {
-        let timeout = probe.timeout.0;
+        let timeout = probe.timeouts.connect.0;
         let (ms, ended) = match (self.behaviour)(probe.endpoint(), probe.kind) {
             Behaviour::Answers(ms) if ms <= timeout => (ms, Ok(ProbeResult::Ok)),
             Behaviour::Answers(_) | Behaviour::DropsPackets => (timeout, Ok(ProbeResult::Timeout)),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_domain::{CheckKind, HealthCheck, Millis, Mono, Revision};
+use tidegate_domain::{CheckKind, CheckOptions, HealthCheck, Millis, Mono, Revision};
 
 /// The start time, so that the clock is never zero.
 const START: Mono = Mono(1_000_000_000);
@@ -15,7 +15,15 @@ const START: Mono = Mono(1_000_000_000);
 pub(crate) fn http_check() -> HealthCheck {
     let kind = CheckKind::Http { path: "/up".to_owned(), tls: false, host: None };
     let (interval, timeout) = (Millis(50), Millis(1_000));
-    HealthCheck { kind, interval, timeout, unhealthy_after: 3, healthy_after: 2, user_path: None }
+    HealthCheck {
+        kind,
+        interval,
+        timeout,
+        unhealthy_after: 3,
+        healthy_after: 2,
+        user_path: None,
+        options: CheckOptions::default(),
+    }
 }
 
 pub(crate) fn target(endpoint: &str, interval_ms: u64) -> Target {
@@ -121,14 +129,25 @@ impl World {
     fn perform(&mut self, effect: Effect) {
         let started = self.now;
         match effect {
-            Effect::Probe { list, target, kind, timeout, .. } => {
+            Effect::Probe { list, target, kind, timeouts, .. } => {
                 let name = &self.prober.list().targets[target].endpoint;
                 let answer = if kind == ProbeKind::Health { &self.answer } else { &self.user_path };
                 let Some((ended, ms)) = answer(name) else { return };
-                let (ended, ms) = if ms > timeout.0 { (ProbeResult::Timeout, timeout.0) } else { (ended, ms) };
+                let opened = (self.opens)(name).filter(|opened| *opened <= ms.min(timeouts.connect.0));
+                let limit = opened.map_or(timeouts.connect.0, |opened| opened + timeouts.answer.0);
+                let (ended, ms) = if ms > limit { (ProbeResult::Timeout, limit) } else { (ended, ms) };
                 let took = Duration::from_millis(ms);
-                let opened = (self.opens)(name).map(Duration::from_millis).filter(|opened| *opened <= took);
+                let opened = opened.map(Duration::from_millis);
                 self.later(ms, Event::Probed { list, target, kind, started, ended, took, opened });
+            }
+            Effect::Connect { list, target, timeout, .. } => {
+                let name = &self.prober.list().targets[target].endpoint;
+                let (failure, ms) = match ((self.opens)(name), (self.answer)(name)) {
+                    (None, Some((ProbeResult::Refused, ms))) => (Some(ProbeResult::Refused), ms),
+                    (None, Some((_, ms))) if ms > timeout.0 => (Some(ProbeResult::Timeout), timeout.0),
+                    (opened, _) => (None, opened.unwrap_or(1)),
+                };
+                self.later(ms, Event::Connected { list, target, started, failure });
             }
             Effect::Reference { list, index, timeout, .. } => {
                 let (reached, ms) = (self.reached, if self.reached { 1 } else { timeout.0 });

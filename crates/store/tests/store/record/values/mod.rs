@@ -127,6 +127,7 @@ impl Draw {
             unhealthy_after: self.byte(),
             healthy_after: self.byte(),
             user_path: None,
+            options: CheckOptions::default(),
         }
     }
     pub(crate) fn service(&mut self) -> Service {
